@@ -200,9 +200,9 @@ pub fn entry(id: Id) -> &'static CatalogueEntry {
 }
 
 /// Classifies a connection failure by the transport's error message.
-pub(crate) fn of_connection(reason: &str) -> Id {
+pub(crate) fn classify_connection_error(reason: &str) -> Id {
     let reason = reason.to_lowercase();
-    let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
+    let has = |fragments: &[&str]| fragments.iter().any(|fragment| reason.contains(fragment));
     if has(&["invalidcontenttype", "tls handshake eof"]) {
         Id::PlainPort
     } else if has(&["frame with invalid size"]) {
@@ -258,7 +258,7 @@ const MESSAGES: &[(&str, Id)] = &[
 ];
 
 /// Classifies an error status from the server by its message and code.
-pub(crate) fn of_status(code: Code, message: &str) -> Id {
+pub(crate) fn classify_status(code: Code, message: &str) -> Id {
     if let Some((_, id)) = MESSAGES.iter().find(|(part, _)| message.contains(part)) {
         return *id;
     }
@@ -309,18 +309,18 @@ pub fn errors_page() -> String {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::{Id, TABLE, errors_page, of_connection, of_status};
+    use super::{Id, TABLE, classify_connection_error, classify_status, errors_page};
     use tonic::Code;
 
     #[test]
-    fn ids_are_unique_and_rise() {
+    fn error_ids_are_unique_and_ascending() {
         let ids: Vec<_> = TABLE.iter().map(|entry| entry.id).collect();
         let sorted: BTreeSet<_> = ids.iter().copied().collect();
         assert_eq!(ids, sorted.into_iter().collect::<Vec<_>>());
     }
 
     #[test]
-    fn every_error_says_what_to_do() {
+    fn every_error_has_a_cause_a_next_step_and_a_nonzero_exit_code() {
         for entry in TABLE {
             assert!(entry.cause.ends_with('.') && entry.next.ends_with('.'), "{}", entry.id);
             assert!(entry.exit_code > 0, "{}", entry.id);
@@ -328,8 +328,8 @@ mod tests {
     }
 
     #[test]
-    fn the_servers_words_find_their_entry() {
-        let rows = [
+    fn server_error_messages_map_to_their_catalogue_entries() {
+        let cases = [
             (Code::PermissionDenied, "etcdserver: permission denied", Id::PermissionDenied),
             (Code::InvalidArgument, "etcdserver: user name is empty", Id::NoUser),
             (Code::FailedPrecondition, "etcdserver: user name not found", Id::AuthState),
@@ -343,15 +343,15 @@ mod tests {
             (Code::Unavailable, "connection refused", Id::Unavailable),
             (Code::Unknown, "anything", Id::Server),
         ];
-        for (code, message, id) in rows {
-            assert_eq!(of_status(code, message), id, "{message}");
+        for (code, message, id) in cases {
+            assert_eq!(classify_status(code, message), id, "{message}");
         }
-        assert_eq!(of_connection("Connection refused (os error 111)"), Id::Unreachable);
-        assert_eq!(of_connection("invalid peer certificate: UnknownIssuer"), Id::Tls);
+        assert_eq!(classify_connection_error("Connection refused (os error 111)"), Id::Unreachable);
+        assert_eq!(classify_connection_error("invalid peer certificate: UnknownIssuer"), Id::Tls);
     }
 
     #[test]
-    fn the_page_of_errors_is_up_to_date() {
+    fn errors_reference_page_is_up_to_date() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/errors.md");
         let page = std::fs::read_to_string(path).unwrap_or_default();
         assert!(

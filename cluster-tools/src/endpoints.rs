@@ -12,12 +12,12 @@ use crate::wire::DialOptions;
 /// *Errors*: `Connection` with the last endpoint's error if none does.
 pub async fn connect(endpoints: &[String]) -> Result<Channel, ToolError> {
     let dialing = DialOptions::default();
-    let mut last = ToolError::Usage("no endpoint given".to_owned());
+    let mut last_error = ToolError::Usage("no endpoint given".to_owned());
     for endpoint in endpoints {
         match dialing.channel(endpoint).await {
             Ok(channel) => return Ok(channel),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }

@@ -20,7 +20,7 @@ pub enum ToolError {
         reason: String,
     },
     /// The server returned an error.
-    #[error("{}", said(.0))]
+    #[error("{}", status_message(.0))]
     Rpc(#[from] tonic::Status),
     /// Some members are unhealthy or did not respond. The printed table shows which.
     #[error("{0}")]
@@ -33,7 +33,7 @@ pub enum ToolError {
     Damaged(String),
     /// Any other error from the catalogue, identified by its ID.
     #[error("{text}")]
-    Of {
+    Catalogued {
         /// The ID of the error's entry in the catalogue.
         id: Id,
         /// The error message, with the details of this occurrence.
@@ -47,8 +47,8 @@ pub enum ToolError {
 
 impl ToolError {
     /// Creates an error from a catalogue ID and a message.
-    pub fn of(id: Id, text: impl Into<String>) -> Self {
-        Self::Of { id, text: text.into() }
+    pub fn new(id: Id, text: impl Into<String>) -> Self {
+        Self::Catalogued { id, text: text.into() }
     }
 
     /// Returns the catalogue entry that explains this error.
@@ -56,18 +56,20 @@ impl ToolError {
     pub fn entry(&self) -> &'static CatalogueEntry {
         catalogue::entry(match self {
             Self::Usage(_) => Id::Usage,
-            Self::Connection { reason, .. } => catalogue::of_connection(reason),
-            Self::Rpc(status) => match transport(status) {
-                Some(reason) => match catalogue::of_connection(&reason) {
-                    Id::Unreachable => catalogue::of_status(tonic::Code::Unavailable, &reason),
+            Self::Connection { reason, .. } => catalogue::classify_connection_error(reason),
+            Self::Rpc(status) => match transport_error(status) {
+                Some(reason) => match catalogue::classify_connection_error(&reason) {
+                    Id::Unreachable => {
+                        catalogue::classify_status(tonic::Code::Unavailable, &reason)
+                    }
                     id => id,
                 },
-                None => catalogue::of_status(status.code(), status.message()),
+                None => catalogue::classify_status(status.code(), status.message()),
             },
             Self::Unhealthy(_) | Self::Verdict(_) => Id::Unhealthy,
             Self::Io(_) => Id::Io,
             Self::Damaged(_) => Id::Damaged,
-            Self::Of { id, .. } => *id,
+            Self::Catalogued { id, .. } => *id,
         })
     }
 
@@ -82,15 +84,16 @@ impl ToolError {
 }
 
 /// Returns the transport's error message if the call failed without a response from the server.
-fn transport(status: &tonic::Status) -> Option<String> {
+fn transport_error(status: &tonic::Status) -> Option<String> {
     let source = std::error::Error::source(status)?;
-    let is_ours = source.is::<tonic::transport::Error>() || status.message() == "transport error";
-    is_ours.then(|| innermost(source))
+    let is_transport_error =
+        source.is::<tonic::transport::Error>() || status.message() == "transport error";
+    is_transport_error.then(|| root_cause(source))
 }
 
 /// Returns the transport's error if the call failed there, or else the server's message.
-fn said(status: &tonic::Status) -> String {
-    transport(status).unwrap_or_else(|| match status.message() {
+fn status_message(status: &tonic::Status) -> String {
+    transport_error(status).unwrap_or_else(|| match status.message() {
         "" => status.code().description().to_owned(),
         message => message.to_owned(),
     })
@@ -98,7 +101,7 @@ fn said(status: &tonic::Status) -> String {
 
 /// Returns the message of an error's root cause, such as `Connection refused` rather than
 /// `transport error`.
-pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
         cause = source;
@@ -111,7 +114,7 @@ mod tests {
     use super::ToolError;
 
     #[test]
-    fn exit_codes_are_etcdctls() {
+    fn exit_codes_match_etcdctl() {
         let connection =
             ToolError::Connection { endpoint: "127.0.0.1:1".into(), reason: "refused".into() };
         assert_eq!(connection.exit_code(), 2);
@@ -122,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_that_failed_is_named_by_its_id_only() {
+    fn failed_authentication_maps_to_the_bad_password_error_id() {
         let status = tonic::Status::invalid_argument(
             "etcdserver: authentication failed, invalid user ID or password",
         );

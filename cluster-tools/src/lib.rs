@@ -57,7 +57,7 @@ fn finish(result: Result<(), ToolError>) -> ExitCode {
 }
 
 /// Runs a subcommand to completion on its own small runtime, and returns its exit code.
-fn block_on<F>(worker_threads: usize, verb: F) -> ExitCode
+fn block_on<F>(worker_threads: usize, subcommand: F) -> ExitCode
 where
     F: Future<Output = Result<(), ToolError>>,
 {
@@ -66,7 +66,7 @@ where
         .enable_all()
         .build();
     match runtime {
-        Ok(runtime) => finish(runtime.block_on(verb)),
+        Ok(runtime) => finish(runtime.block_on(subcommand)),
         Err(error) => finish(Err(ToolError::Io(error))),
     }
 }

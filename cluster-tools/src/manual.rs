@@ -49,8 +49,8 @@ fn write_pages(command: &Command, title: &str, folder: &Path) -> Result<usize, T
     clap_mangen::Man::new(command.clone()).title(title.to_uppercase()).render(&mut page)?;
     std::fs::write(folder.join(format!("{title}.1")), page)?;
     let mut written = 1;
-    let shown = |inner: &&Command| !inner.is_hide_set() && inner.get_name() != "help";
-    for inner in command.get_subcommands().filter(shown) {
+    let is_visible = |inner: &&Command| !inner.is_hide_set() && inner.get_name() != "help";
+    for inner in command.get_subcommands().filter(is_visible) {
         written += write_pages(inner, &format!("{title}-{}", inner.get_name()), folder)?;
     }
     Ok(written)
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn each_shell_gets_a_script_that_knows_the_verbs() {
+    fn completion_script_of_each_shell_includes_the_subcommands() {
         for shell in super::SHELLS {
             let script = completions(shell, tree()).expect("a known shell");
             let script = String::from_utf8_lossy(&script);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn each_command_has_a_page() {
+    fn each_command_has_a_man_page() {
         let folder = tempfile::tempdir().expect("a folder");
         let written = pages(tree(), folder.path()).expect("written");
         assert!(written > 60, "{written}");

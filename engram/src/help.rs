@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use server::config::nearest;
 use server::version::{ENGRAM_VERSION, ETCD_VERSION};
 
-const WORDS: [&str; 11] = [
+const COMMANDS: [&str; 11] = [
     "dev",
     "server",
     "apiserver",
@@ -21,7 +21,7 @@ const WORDS: [&str; 11] = [
 ];
 
 /// Subcommands of `engram ctl` that users tend to type without `ctl`.
-const CTL_WORDS: [&str; 10] =
+const CTL_COMMANDS: [&str; 10] =
     ["get", "put", "del", "ls", "txn", "watch", "lease", "member", "doctor", "top"];
 
 const HELP: &str = "\
@@ -49,12 +49,12 @@ as `etcdctl` or `etcdutl`, it is `engram ctl` or `engram util` with those tools'
 
 /// Prints the help.
 pub(crate) fn print() -> ExitCode {
-    say(HELP)
+    print_stdout(HELP)
 }
 
 /// Prints Engram's version and the version of the etcd API.
 pub(crate) fn print_version() -> ExitCode {
-    say(&format!("engram {ENGRAM_VERSION} (etcd API {ETCD_VERSION})\n"))
+    print_stdout(&format!("engram {ENGRAM_VERSION} (etcd API {ETCD_VERSION})\n"))
 }
 
 /// Returns Go's name for this machine's architecture.
@@ -70,7 +70,7 @@ pub(crate) fn go_arch() -> &'static str {
 /// that launch etcd binaries parse the first line.
 pub(crate) fn print_etcd_version() -> ExitCode {
     let machine = go_arch();
-    say(&format!(
+    print_stdout(&format!(
         "etcd Version: {ETCD_VERSION}\nGit SHA: none (Engram {ENGRAM_VERSION})\n\
          Go Version: none (Rust)\nGo OS/Arch: {}/{machine}\n",
         std::env::consts::OS
@@ -78,18 +78,20 @@ pub(crate) fn print_etcd_version() -> ExitCode {
 }
 
 /// Reports an unknown command, with a suggestion if there is a similar one.
-pub(crate) fn unknown(word: &str) -> ExitCode {
-    let meant = match CTL_WORDS.contains(&word) {
-        true => Some(format!("ctl {word}")),
-        false => nearest(word, WORDS.into_iter()).map(str::to_owned),
+pub(crate) fn report_unknown_command(command: &str) -> ExitCode {
+    let suggestion = match CTL_COMMANDS.contains(&command) {
+        true => Some(format!("ctl {command}")),
+        false => nearest(command, COMMANDS.into_iter()).map(str::to_owned),
     };
-    let hint = meant.map(|meant| format!("; did you mean `engram {meant}`?")).unwrap_or_default();
-    complain(&format!("`{word}` is not a command{hint}\n`engram help` lists them"));
+    let hint = suggestion
+        .map(|suggestion| format!("; did you mean `engram {suggestion}`?"))
+        .unwrap_or_default();
+    print_error(&format!("`{command}` is not a command{hint}\n`engram help` lists them"));
     ExitCode::from(2)
 }
 
 /// Writes text to standard output. A closed pipe is not an error.
-pub(crate) fn say(text: &str) -> ExitCode {
+pub(crate) fn print_stdout(text: &str) -> ExitCode {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -99,7 +101,7 @@ pub(crate) fn say(text: &str) -> ExitCode {
 }
 
 /// Writes an error message for the user to standard error.
-pub(crate) fn complain(text: &str) {
+pub(crate) fn print_error(text: &str) {
     // A failed write to standard error cannot be reported.
     drop(writeln!(std::io::stderr().lock(), "engram: {text}"));
 }

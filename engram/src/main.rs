@@ -35,42 +35,46 @@ fn main() -> ExitCode {
 }
 
 fn run_command() -> ExitCode {
-    let mut words = std::env::args_os();
-    let called = words.next().unwrap_or_default();
-    if named(&called, "etcd") {
-        return server::run(words, server::CalledAs::Etcd);
+    let mut args = std::env::args_os();
+    let program = args.next().unwrap_or_default();
+    if is_invoked_as(&program, "etcd") {
+        return server::run(args, server::CalledAs::Etcd);
     }
-    if named(&called, "etcdctl") {
-        return cluster_tools::ctl::run(words, CalledAs::Etcdctl(ETCD_VERSION), dns::find_servers);
+    if is_invoked_as(&program, "etcdctl") {
+        return cluster_tools::ctl::run(args, CalledAs::Etcdctl(ETCD_VERSION), dns::find_servers);
     }
-    if named(&called, "etcdutl") {
-        return cluster_tools::util::run(words, CalledAs::Etcdutl(ETCD_VERSION), wiring::STATES);
+    if is_invoked_as(&program, "etcdutl") {
+        return cluster_tools::util::run(
+            args,
+            CalledAs::Etcdutl(ETCD_VERSION),
+            wiring::STATE_OPENERS,
+        );
     }
-    if named(&called, "kube-apiserver") {
-        return apiserver::run(words);
+    if is_invoked_as(&program, "kube-apiserver") {
+        return apiserver::run(args);
     }
-    if named(&called, "kube-controller-manager") {
-        return controllers::run(words, controllers::CalledAs::ControllerManager);
+    if is_invoked_as(&program, "kube-controller-manager") {
+        return controllers::run(args, controllers::CalledAs::ControllerManager);
     }
-    let Some(word) = words.next() else { return help::print() };
-    match word.to_str().unwrap_or_default() {
-        "dev" => dev::run(words),
-        "server" => server::run(words, server::CalledAs::Engram),
-        "apiserver" => apiserver::run(words),
-        "controllers" => controllers::run(words, controllers::CalledAs::Engram),
-        "node" => node::run(words),
-        "ctl" => cluster_tools::ctl::run(words, CalledAs::Engram, dns::find_servers),
-        "util" => cluster_tools::util::run(words, CalledAs::Engram, wiring::STATES),
-        "bench" => cluster_tools::bench::run(words),
-        "completions" => manual::completions(words),
-        "man" => manual::man(words),
+    let Some(command) = args.next() else { return help::print() };
+    match command.to_str().unwrap_or_default() {
+        "dev" => dev::run(args),
+        "server" => server::run(args, server::CalledAs::Engram),
+        "apiserver" => apiserver::run(args),
+        "controllers" => controllers::run(args, controllers::CalledAs::Engram),
+        "node" => node::run(args),
+        "ctl" => cluster_tools::ctl::run(args, CalledAs::Engram, dns::find_servers),
+        "util" => cluster_tools::util::run(args, CalledAs::Engram, wiring::STATE_OPENERS),
+        "bench" => cluster_tools::bench::run(args),
+        "completions" => manual::completions(args),
+        "man" => manual::man(args),
         "version" | "--version" | "-V" => help::print_version(),
         "help" | "--help" | "-h" => help::print(),
-        other => help::unknown(other),
+        other => help::report_unknown_command(other),
     }
 }
 
 /// Returns whether the program was invoked under this name, ignoring its directory.
-fn named(called: &OsString, name: &str) -> bool {
-    std::path::Path::new(called).file_name().is_some_and(|file| file == name)
+fn is_invoked_as(program: &OsString, name: &str) -> bool {
+    std::path::Path::new(program).file_name().is_some_and(|file| file == name)
 }

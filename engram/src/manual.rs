@@ -14,52 +14,54 @@ use crate::component::flags::{Flag as ComponentFlag, Treatment as ComponentTreat
 use crate::{apiserver, controllers, dev, help, node};
 
 /// Prints the completion script for the shell that the arguments name.
-pub(crate) fn completions(mut words: impl Iterator<Item = OsString>) -> ExitCode {
-    let shell = words.next().unwrap_or_default();
+pub(crate) fn completions(mut args: impl Iterator<Item = OsString>) -> ExitCode {
+    let shell = args.next().unwrap_or_default();
     let shells = manual::SHELLS.join("|");
     if matches!(shell.to_str(), Some("--help" | "-h")) {
-        return help::say(&format!(
+        return help::print_stdout(&format!(
             "Usage: engram completions {shells}\n\nPrints a script; for example\n  engram completions \
              bash > /etc/bash_completion.d/engram\n"
         ));
     }
-    if words.next().is_some() || shell.is_empty() {
-        help::complain(&format!("usage: engram completions {shells}"));
+    if args.next().is_some() || shell.is_empty() {
+        help::print_error(&format!("usage: engram completions {shells}"));
         return ExitCode::from(2);
     }
     match manual::completions(&shell.to_string_lossy(), tree()) {
-        Ok(script) => help::say(&String::from_utf8_lossy(&script)),
-        Err(error) => failed(&error),
+        Ok(script) => help::print_stdout(&String::from_utf8_lossy(&script)),
+        Err(error) => report_failure(&error),
     }
 }
 
 /// Prints the main man page, or writes all man pages to a directory.
-pub(crate) fn man(mut words: impl Iterator<Item = OsString>) -> ExitCode {
-    let folder = words.next();
-    if folder.as_ref().is_some_and(|word| word == "--help" || word == "-h") {
-        return help::say(
+pub(crate) fn man(mut args: impl Iterator<Item = OsString>) -> ExitCode {
+    let folder = args.next();
+    if folder.as_ref().is_some_and(|arg| arg == "--help" || arg == "-h") {
+        return help::print_stdout(
             "Usage: engram man [DIR]\n\nPrints the page engram(1), or writes the pages of all \
              commands to DIR.\n",
         );
     }
-    if words.next().is_some() {
-        help::complain("usage: engram man [DIR]");
+    if args.next().is_some() {
+        help::print_error("usage: engram man [DIR]");
         return ExitCode::from(2);
     }
     let Some(folder) = folder.map(PathBuf::from) else {
         return match manual::page(tree()) {
-            Ok(page) => help::say(&String::from_utf8_lossy(&page)),
-            Err(error) => failed(&error),
+            Ok(page) => help::print_stdout(&String::from_utf8_lossy(&page)),
+            Err(error) => report_failure(&error),
         };
     };
     match manual::pages(tree(), &folder) {
-        Ok(written) => help::say(&format!("{written} pages written to {}\n", folder.display())),
-        Err(error) => failed(&error),
+        Ok(written) => {
+            help::print_stdout(&format!("{written} pages written to {}\n", folder.display()))
+        }
+        Err(error) => report_failure(&error),
     }
 }
 
-fn failed(error: &ToolError) -> ExitCode {
-    help::complain(&error.to_string());
+fn report_failure(error: &ToolError) -> ExitCode {
+    help::print_error(&error.to_string());
     ExitCode::from(2)
 }
 
@@ -75,12 +77,12 @@ fn tree() -> Command {
         .subcommand(
             Command::new("apiserver")
                 .about("Serve the Kubernetes API over any etcd v3; takes kube-apiserver's flags")
-                .args(apiserver::flags::TABLES.iter().copied().flatten().filter_map(of_component)),
+                .args(apiserver::flags::TABLES.iter().copied().flatten().filter_map(component_arg)),
         )
         .subcommand(
             Command::new("controllers")
                 .about("Run controllers, scheduler and simulated nodes against a Kubernetes API")
-                .args(controller_flags.filter_map(of_component)),
+                .args(controller_flags.filter_map(component_arg)),
         )
         .subcommand(named("node", node::NodeCommand::command()))
         .subcommand(named("ctl", cluster_tools::ctl::command()))
@@ -98,8 +100,8 @@ fn tree() -> Command {
 fn server() -> Command {
     use server::config::{FLAGS, FlagKind, Treatment};
     let flags = FLAGS.iter().filter_map(|flag| {
-        let Treatment::Honoured(what) = flag.treatment else { return None };
-        let argument = Arg::new(flag.name).long(flag.name).help(what);
+        let Treatment::Honoured(description) = flag.treatment else { return None };
+        let argument = Arg::new(flag.name).long(flag.name).help(description);
         Some(match flag.kind {
             FlagKind::Bool => argument.action(ArgAction::SetTrue),
             _ => argument.action(ArgAction::Set),
@@ -112,20 +114,22 @@ fn server() -> Command {
         .args(flags)
 }
 
-fn of_component(flag: &ComponentFlag) -> Option<Arg> {
-    let what = match flag.treatment {
-        ComponentTreatment::Honoured(what) => what.to_owned(),
-        ComponentTreatment::NotEnforced { open, .. } => format!("NOT ENFORCED: {open}"),
-        ComponentTreatment::Ignored(_) | ComponentTreatment::Refused(_) => return None,
+fn component_arg(flag: &ComponentFlag) -> Option<Arg> {
+    let description = match flag.treatment {
+        ComponentTreatment::Honoured(description) => description.to_owned(),
+        ComponentTreatment::NotEnforced { consequence: open, .. } => {
+            format!("NOT ENFORCED: {open}")
+        }
+        ComponentTreatment::Ignored(_) | ComponentTreatment::Rejected(_) => return None,
     };
-    let argument = Arg::new(flag.name).long(flag.name).help(what);
+    let argument = Arg::new(flag.name).long(flag.name).help(description);
     Some(if flag.is_switch { argument.action(ArgAction::SetTrue) } else { argument })
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_whole_tree_is_sound() {
+    fn full_command_tree_passes_clap_validation() {
         super::tree().debug_assert();
     }
 }

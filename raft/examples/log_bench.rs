@@ -140,13 +140,13 @@ fn append_for(
             return Ok(latencies);
         }
         if open && waiting < round.waiting {
-            let (done, asked) = (done.clone(), Instant::now());
+            let (done, sent_at) = (done.clone(), Instant::now());
             let entry = Opaque { index, payload: payload.clone() };
             // The channel's capacity covers all pending appends, so sending never blocks.
-            let tell = Box::new(move |result: std::io::Result<()>| {
-                drop(done.send(result.map(|()| asked)));
+            let on_done = Box::new(move |result: std::io::Result<()>| {
+                drop(done.send(result.map(|()| sent_at)));
             });
-            log.append([entry], tell)?;
+            log.append([entry], on_done)?;
             (index, waiting) = (index + 1, waiting + 1);
             if index % PURGE_EVERY == 0 {
                 log.purge(LogPosition { term: 1, index: index - PURGE_EVERY / 2 })?;

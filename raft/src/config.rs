@@ -60,13 +60,13 @@ impl Timing {
     /// The timeout is much longer than the heartbeat interval, so that network latency or a short
     /// pause of a peer does not cost the leadership. It is short enough to leave time for another
     /// heartbeat within the lease if a response is lost.
-    pub(crate) fn heartbeat_answer_max_ms(self) -> u64 {
+    pub(crate) fn heartbeat_timeout_ms(self) -> u64 {
         (self.election_ms / 2).max(self.heartbeat_ms)
     }
 
     /// Returns the timeout for a vote response, in milliseconds. The voter must first write its
     /// vote to disk, so the timeout is as long as openraft allows: just below the lease.
-    pub(crate) fn vote_answer_max_ms(self) -> u64 {
+    pub(crate) fn vote_timeout_ms(self) -> u64 {
         self.lease_ms() - 1
     }
 
@@ -76,7 +76,7 @@ impl Timing {
     /// Invariant: the lease is shorter than the election timeout, so that an isolated leader steps
     /// down before another member campaigns, even with some clock drift.
     pub(crate) fn lease_ms(self) -> u64 {
-        (self.election_ms * 9 / 10).max(self.heartbeat_answer_max_ms() + 2)
+        (self.election_ms * 9 / 10).max(self.heartbeat_timeout_ms() + 2)
     }
 
     /// Returns the timeout of a proposal or a read, after which its outcome is unknown.
@@ -92,7 +92,7 @@ impl Timing {
     }
 
     /// Returns how long a follower still recognizes a leader that it has not heard from.
-    pub fn patience(self) -> Duration {
+    pub fn leader_timeout(self) -> Duration {
         3 * self.lease() / 2
     }
 }
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn every_initial_member_derives_the_same_cluster() {
+    fn every_initial_member_derives_the_same_cluster_id_and_voters() {
         let first = config(&["a", "b", "c"]);
         let mut second = config(&["c", "a", "b"]);
         second.name = "b".into();
@@ -252,14 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn contradicting_initial_clusters_are_refused() {
+    fn inconsistent_initial_clusters_are_rejected() {
         assert!(config(&["b", "c"]).static_ids().is_err());
         assert!(config(&["a", "b", "b"]).static_ids().is_err());
         assert!(config(&[]).static_ids().is_err());
     }
 
     #[test]
-    fn request_timeout_is_etcds() {
+    fn default_request_timeout_matches_etcd() {
         assert_eq!(Timing::default().request_timeout(), Duration::from_secs(7));
     }
 }

@@ -181,7 +181,7 @@ pub enum MembershipError {
     NotEnoughStarted,
     /// The reachable voters would not form a quorum. Retry when more voters are back.
     #[error("unhealthy cluster")]
-    OutOfReach,
+    QuorumUnreachable,
     /// Enough voters respond, but too few have been connected for long enough. Retry in a few
     /// seconds.
     #[error("unhealthy cluster")]
@@ -211,7 +211,7 @@ impl MembershipError {
             Self::LearnerNotReady => EtcdError::LearnerNotReady,
             Self::NotEnoughStarted => EtcdError::MemberNotEnoughStarted,
             Self::TooManyLearners => EtcdError::TooManyLearners,
-            Self::Busy | Self::OutOfReach | Self::NotSettled => EtcdError::Unhealthy,
+            Self::Busy | Self::QuorumUnreachable | Self::NotSettled => EtcdError::Unhealthy,
             Self::NoLeader => EtcdError::NoLeader,
             Self::TimedOut => EtcdError::Timeout,
             Self::Stopped => EtcdError::Stopped,
@@ -227,19 +227,19 @@ pub enum PeerError {
     Unreachable(String),
     /// The connection broke or the deadline passed: the call may have been handled.
     #[error("no answer from peer: {0}")]
-    NoAnswer(String),
+    NoResponse(String),
     /// The peer belongs to another cluster, is another member, or does not know the caller.
     #[error("peer refused the identity: {0}")]
     Identity(String),
     /// The peer is stopping or temporarily cannot handle the call. The call was not handled.
     #[error("peer refused: {0}")]
-    Refused(String),
+    Rejected(String),
 }
 
 impl PeerError {
     /// Returns whether the peer certainly did not process the call.
     pub fn is_certainly_not_handled(&self) -> bool {
-        !matches!(self, Self::NoAnswer(_))
+        !matches!(self, Self::NoResponse(_))
     }
 
     /// Returns the error for a call that reached a different member than it was addressed to.

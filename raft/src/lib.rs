@@ -59,8 +59,12 @@ pub use leadership::Leadership;
 pub use parts::{ConsensusParts, Publisher, RuntimeChoice};
 pub use peer::memory_network::MemoryNetwork;
 pub use peer::url::PeerUrl;
-pub use peer::{Lane, LeaderCalls, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, Transport};
-pub use start::restore::{RestorePlan, RestoredState, bind_restored, restored, taken_over};
+pub use peer::{
+    Lane, LeaderCalls, PeerAddress, PeerFuture, PeerHandler, PeerResponseStream, Transport,
+};
+pub use start::restore::{
+    RestorePlan, RestoredState, bind_restored, build_migrated_state, build_restored_state,
+};
 
 /// The openraft node, instantiated with Engram's types and state machine.
 pub(crate) type Raft = openraft::Raft<types::TypeConfig, apply::machine::Machine>;

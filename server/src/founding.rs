@@ -14,16 +14,16 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::config::{ClusterMember, ClusterState, ConfigError, Endpoint, ServerConfig};
 
 /// The timeout for resolving host names. *Source*: etcd; the DNS server may start late.
-const RESOLVED_WITHIN: Duration = Duration::from_secs(30);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay before a failed DNS lookup is retried. *Source*: etcd.
-const LOOK_UP_AGAIN: Duration = Duration::from_secs(1);
+const RESOLVE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Validates the initial cluster of a configuration. Resolves host names, because one flag may give
 /// a name and another its address.
 ///
 /// *Errors*: etcd's messages; nothing has been modified. *Cancellation*: nothing is left behind.
 pub async fn check_founding(config: &ServerConfig) -> Result<(), ConfigError> {
-    if let Some(error) = &config.founding_error {
+    if let Some(error) = &config.bootstrap_error {
         return Err(error.clone());
     }
     let joins = config.initial_cluster_state == ClusterState::Existing;
@@ -40,20 +40,20 @@ pub async fn check_founding(config: &ServerConfig) -> Result<(), ConfigError> {
             config.name
         ))
     })?;
-    if cluster.has_url_twice() {
+    if cluster.has_duplicate_url() {
         return Err(ConfigError::unusable(format!("initial cluster {cluster} has duplicate url")));
     }
     // Compat: a joining member has already registered its URLs with the cluster.
-    if joins || leads_to(own, &config.advertise_peer_urls).await {
+    if joins || matches_advertised_urls(own, &config.advertise_peer_urls).await {
         return Ok(());
     }
-    Err(other_urls(own, &config.advertise_peer_urls))
+    Err(url_mismatch_error(own, &config.advertise_peer_urls))
 }
 
 /// Returns whether a member's URLs in the initial cluster match its advertised URLs, after
 /// resolving host names.
-async fn leads_to(own: &ClusterMember, advertised: &[Endpoint]) -> bool {
-    let read = |urls: &[Endpoint]| PeerUrl::read_all(urls.iter().map(|url| url.text.as_str()));
+async fn matches_advertised_urls(own: &ClusterMember, advertised: &[Endpoint]) -> bool {
+    let read = |urls: &[Endpoint]| PeerUrl::parse_all(urls.iter().map(|url| url.text.as_str()));
     let (own, advertised) = (read(&own.peer_urls), read(advertised));
     if own == advertised {
         return true;
@@ -63,34 +63,35 @@ async fn leads_to(own: &ClusterMember, advertised: &[Endpoint]) -> bool {
     if own.len() != advertised.len() || !has_names {
         return false;
     }
-    let deadline = Instant::now() + RESOLVED_WITHIN;
-    let mut own_places = Vec::new();
+    let deadline = Instant::now() + RESOLVE_TIMEOUT;
+    let mut own_resolved = Vec::new();
     for url in own {
-        own_places.push(places(url, deadline).await);
+        own_resolved.push(resolve_url(url, deadline).await);
     }
-    let mut advertised_places = Vec::new();
+    let mut advertised_resolved = Vec::new();
     for url in advertised {
-        advertised_places.push(places(url, deadline).await);
+        advertised_resolved.push(resolve_url(url, deadline).await);
     }
-    PeerUrl::lead_to_the_same(&own_places, &advertised_places)
+    PeerUrl::have_same_endpoints(&own_resolved, &advertised_resolved)
 }
 
 /// Resolves a URL into one URL per IP address of its host. Returns the URL unchanged if it has no
 /// host name or the name does not resolve.
-async fn places(url: PeerUrl, deadline: Instant) -> Vec<PeerUrl> {
+async fn resolve_url(url: PeerUrl, deadline: Instant) -> Vec<PeerUrl> {
     if url.is_localhost() {
         let own = [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
-        return own.map(|address| url.clone().at(address)).to_vec();
+        return own.map(|address| url.clone().with_address(address)).to_vec();
     }
     let Some((name, port)) = url.name().map(|(name, port)| (name.to_owned(), port)) else {
         return vec![url];
     };
     loop {
-        let looking = tokio::net::lookup_host((name.as_str(), port));
-        let found = timeout_at(deadline, looking).await;
+        let lookup = tokio::net::lookup_host((name.as_str(), port));
+        let found = timeout_at(deadline, lookup).await;
         let error = match found {
             Ok(Ok(found)) => {
-                let found: Vec<_> = found.map(|address| url.clone().at(address.ip())).collect();
+                let found: Vec<_> =
+                    found.map(|address| url.clone().with_address(address.ip())).collect();
                 if !found.is_empty() {
                     tracing::info!(host = name, "resolved URL Host");
                     return found;
@@ -101,14 +102,14 @@ async fn places(url: PeerUrl, deadline: Instant) -> Vec<PeerUrl> {
             Err(_) => return vec![url],
         };
         tracing::warn!(host = name, error, "failed to resolve URL Host");
-        if Instant::now() + LOOK_UP_AGAIN > deadline {
+        if Instant::now() + RESOLVE_RETRY_INTERVAL > deadline {
             return vec![url];
         }
-        sleep(LOOK_UP_AGAIN).await;
+        sleep(RESOLVE_RETRY_INTERVAL).await;
     }
 }
 
-fn other_urls(own: &ClusterMember, advertised: &[Endpoint]) -> ConfigError {
+fn url_mismatch_error(own: &ClusterMember, advertised: &[Endpoint]) -> ConfigError {
     let name = &own.name;
     let list = |urls: &[&Endpoint]| {
         urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
@@ -141,14 +142,14 @@ mod tests {
 
     use super::*;
 
-    async fn refusal(line: &str) -> Option<String> {
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let read = crate::config::read(&words, &BTreeMap::new()).expect("these flags can be read");
+    async fn validation_error(line: &str) -> Option<String> {
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        let read = crate::config::read(&args, &BTreeMap::new()).expect("these flags can be read");
         check_founding(&read.config).await.err().map(|error| error.text)
     }
 
     #[tokio::test]
-    async fn flags_that_name_no_cluster_are_refused_in_etcds_words() {
+    async fn invalid_initial_cluster_flags_are_rejected_with_etcd_messages() {
         let rows = [
             (
                 "--initial-cluster=a=http://localhost:2380",
@@ -181,16 +182,16 @@ mod tests {
             ),
         ];
         for (line, text) in rows {
-            let refused = refusal(line).await;
+            let error = validation_error(line).await;
             assert!(
-                refused.as_ref().is_some_and(|message| message.contains(text)),
-                "{line}: {refused:?}"
+                error.as_ref().is_some_and(|message| message.contains(text)),
+                "{line}: {error:?}"
             );
         }
     }
 
     #[tokio::test]
-    async fn one_address_in_two_spellings_founds_a_cluster() {
+    async fn bootstrap_accepts_different_spellings_of_the_same_peer_url() {
         let rows = [
             "--initial-cluster=default=http://[::ffff:127.0.0.1]:2380 \
              --initial-advertise-peer-urls=http://[::ffff:7f00:1]:2380",
@@ -206,7 +207,7 @@ mod tests {
              --initial-advertise-peer-urls=http://127.0.0.1:9 --initial-cluster-state=existing",
         ];
         for line in rows {
-            assert_eq!(refusal(line).await, None, "{line}");
+            assert_eq!(validation_error(line).await, None, "{line}");
         }
     }
 }

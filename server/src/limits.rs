@@ -25,7 +25,7 @@ pub const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 /// The maximum number of lease checkpoints in one command. *Source*: etcd.
 pub const LEASE_CHECKPOINTS_PER_COMMAND_MAX: usize = 1000;
 /// How long a stopping leader may take to checkpoint the remaining TTLs of all leases.
-pub const LEASE_HAND_OVER: Duration = Duration::from_millis(500);
+pub const LEASE_HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The delay before a failed revoke of an expired lease is retried. *Source*: etcd.
 pub const LEASE_REVOKE_RETRY: Duration = Duration::from_secs(3);
 /// The number of keys in the first chunk of a RangeStream. *Source*: etcd.
@@ -53,15 +53,15 @@ pub const SNAPSHOT_CHUNKS_QUEUED_MAX: usize = 16;
 pub const GATEWAY_VALUE_PER_REQUEST_BYTE: usize = 4;
 /// The idle time before the first TCP keep-alive probe of a client connection, and the interval
 /// between probes. *Source*: etcd.
-pub const CLIENT_PROBES: Duration = Duration::from_secs(30);
+pub const CLIENT_TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 /// The timeout for the TLS handshake, and for the first byte of any connection. *Source*: etcd: 10
 /// s for handshakes; without TLS, etcd waits forever.
-pub const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+pub const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout, after the handshake, for receiving the complete HTTP/2 preface or as many bytes of
 /// an HTTP/1 request.
-pub const FIRST_REQUEST_WITHIN: Duration = Duration::from_secs(10);
+pub const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The header of an HTTP/1 request must be complete this long after its first byte. *Source*: etcd.
-pub const HTTP1_HEADERS_WITHIN: Duration = Duration::from_secs(300);
+pub const HTTP1_HEADER_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum number of header lines in an HTTP/1 request. hyper requires a limit; Go limits only
 /// the bytes.
 pub const HTTP1_HEADER_LINES_MAX: usize = 4096;

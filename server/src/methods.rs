@@ -151,7 +151,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn the_table_has_exactly_the_rpcs_of_the_descriptors() {
+    fn the_method_table_matches_the_proto_files() {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/messages/proto");
         let names = ["kv", "watch", "lease", "cluster", "maintenance", "auth", "lock", "election"];
         let files: Vec<String> = names.iter().map(|name| format!("etcd/{name}.proto")).collect();

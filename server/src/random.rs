@@ -4,12 +4,12 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A seeded generator of numbers that are very unlikely to collide with those of other members.
-pub(crate) struct Numbers(AtomicU64);
+pub(crate) struct SeededNumbers(AtomicU64);
 
-impl Numbers {
+impl SeededNumbers {
     /// Creates a generator whose output is determined by the seed.
     pub(crate) fn new(seed: u64) -> Self {
-        Numbers(AtomicU64::new(seed))
+        SeededNumbers(AtomicU64::new(seed))
     }
 
     /// Returns the next uniformly distributed, non-negative 63-bit number.
@@ -26,7 +26,7 @@ impl Numbers {
 
 /// Returns a cryptographically secure generator for secrets, which must not be derivable from the
 /// member's seed.
-pub(crate) fn secrets() -> impl rand::Rng {
+pub(crate) fn secure_rng() -> impl rand::Rng {
     rand::rng()
 }
 
@@ -35,8 +35,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_not_negative_and_differ() {
-        let source = Numbers::new(7);
+    fn generated_numbers_are_non_negative_and_distinct() {
+        let source = SeededNumbers::new(7);
         let drawn: std::collections::BTreeSet<i64> =
             (0..1000).map(|_| source.next_positive()).collect();
         assert_eq!(drawn.len(), 1000);

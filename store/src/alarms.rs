@@ -30,7 +30,7 @@ impl Root {
         }
         let adds = match request {
             Request::Put(_) | Request::LeaseGrant(_) => true,
-            Request::Txn(txn) => puts_something(txn),
+            Request::Txn(txn) => contains_put(txn),
             _ => false,
         };
         match adds && self.has_alarm(AlarmType::Nospace.into()) {
@@ -41,10 +41,10 @@ impl Root {
 }
 
 /// Returns whether either branch of a transaction contains a put, at any nesting depth.
-fn puts_something(txn: &TxnRequest) -> bool {
+fn contains_put(txn: &TxnRequest) -> bool {
     let puts = |operation: &RequestOp| match &operation.request {
         Some(Operation::RequestPut(_)) => true,
-        Some(Operation::RequestTxn(txn)) => puts_something(txn),
+        Some(Operation::RequestTxn(txn)) => contains_put(txn),
         _ => false,
     };
     txn.success.iter().any(puts) || txn.failure.iter().any(puts)

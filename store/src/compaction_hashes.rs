@@ -30,7 +30,8 @@ pub(crate) struct CompactionHashes {
 }
 
 impl CompactionHashes {
-    /// Queues a hash for a compaction at `revision`. `before` is the previous compacted revision.
+    /// Queues a hash for a compaction at `revision`. `previous_compacted_revision` is the previous
+    /// compacted revision.
     pub(crate) fn compacted(&mut self, revision: i64, before: i64) {
         self.due.push_back((revision, before));
     }
@@ -56,7 +57,7 @@ impl CompactionHashes {
 
     /// Returns the compacted revision that preceded `revision`, if `revision` is still waiting to
     /// be hashed.
-    pub(crate) fn before(&self, revision: Revision) -> Option<i64> {
+    pub(crate) fn previous_compacted_revision(&self, revision: Revision) -> Option<i64> {
         self.due.iter().find(|(due, _)| *due == revision.0).map(|(_, before)| *before)
     }
 }

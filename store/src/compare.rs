@@ -32,7 +32,7 @@ pub(crate) fn first_failing(
 }
 
 fn holds(view: &View<'_>, compare: &Compare) -> Result<bool, ViewError> {
-    match KeyRange::of(&compare.key, &compare.range_end) {
+    match KeyRange::new(&compare.key, &compare.range_end) {
         KeyRange::Point(key) => match view.state(key) {
             Some(state) => holds_for(view, compare, key, state),
             None => Ok(holds_for_missing(compare)),
@@ -71,25 +71,25 @@ fn holds_for(
         Ok(CompareTarget::Version) => state.version.cmp(&wanted),
         Ok(CompareTarget::Create) => state.created.0.cmp(&wanted),
         Ok(CompareTarget::Mod) => state.modified.main.0.cmp(&wanted),
-        Ok(CompareTarget::Lease) => view.root.leases.of_key(key).0.cmp(&wanted),
+        Ok(CompareTarget::Lease) => view.root.leases.lease_for_key(key).0.cmp(&wanted),
         Ok(CompareTarget::Value) => {
             let row = view.row(state.modified)?;
             key_value::read(&row)?.value.cmp(wanted_value(compare))
         }
         Err(_) => Ordering::Equal,
     };
-    Ok(fits(compare, ordering))
+    Ok(matches_operator(compare, ordering))
 }
 
 fn holds_for_missing(compare: &Compare) -> bool {
     match CompareTarget::try_from(compare.target) {
         Ok(CompareTarget::Value) => false,
-        Ok(_) => fits(compare, 0.cmp(&wanted_number(compare))),
-        Err(_) => fits(compare, Ordering::Equal),
+        Ok(_) => matches_operator(compare, 0.cmp(&wanted_number(compare))),
+        Err(_) => matches_operator(compare, Ordering::Equal),
     }
 }
 
-fn fits(compare: &Compare, ordering: Ordering) -> bool {
+fn matches_operator(compare: &Compare, ordering: Ordering) -> bool {
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering.is_eq(),
         Ok(CompareResult::NotEqual) => ordering.is_ne(),

@@ -27,7 +27,7 @@ pub struct OperationCounts {
 }
 
 impl OperationCounts {
-    pub(crate) fn of_ranges(ranges: u64) -> Self {
+    pub(crate) fn from_ranges(ranges: u64) -> Self {
         Self { ranges, ..Self::default() }
     }
 

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_an_effect_counts() {
+    fn digest_depends_on_every_part_of_an_effect() {
         let base = of(|chain| chain.put(Space::KeyValues, b"key", b"value"));
         for other in [
             of(|_| ()),
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn order_index_term_and_numbers_count() {
+    fn digest_depends_on_write_order_index_term_and_revisions() {
         let put = |chain: &mut DigestChain, key: &[u8]| chain.put(Space::Leases, key, b"");
         let there = of(|chain| [b"a", b"b"].iter().for_each(|key| put(chain, *key)));
         let back = of(|chain| [b"b", b"a"].iter().for_each(|key| put(chain, *key)));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_chain_is_golden() {
+    fn digest_matches_golden_value() {
         let digest = of(|chain| chain.put(Space::KeyValues, b"key", b"value"));
         assert_eq!(digest.to_string(), "f05eebe77f97ecab");
     }

@@ -67,8 +67,9 @@ fn read_shares(
         let one = |(share, read): (&&[WantedRow], &mut Option<_>)| {
             *read = Some(read_share(engine, share))
         };
-        let readings = shares.iter().zip(&mut read);
-        engine.read_at_once(readings.map(|it| Box::new(move || one(it)) as ReadJob<'_>).collect());
+        let jobs = shares.iter().zip(&mut read);
+        engine
+            .run_parallel_reads(jobs.map(|it| Box::new(move || one(it)) as ReadJob<'_>).collect());
     }
     let rest = |(share, read): (&&[WantedRow], Option<_>)| {
         read.unwrap_or_else(|| read_share(engine, share))
@@ -83,7 +84,7 @@ fn read_share(
 ) -> Result<Vec<Option<Bytes>>, StorageError> {
     let mut found = vec![None; places.len()];
     let mut start = 0;
-    for run in places.chunk_by(|one, next| lie_together(one.0, next.0)) {
+    for run in places.chunk_by(|one, next| belong_to_same_run(one.0, next.0)) {
         let end = start + run.len();
         if run.len() >= RUN_ROWS_MIN {
             read_run(engine, run, &mut found[start..end])?;
@@ -101,7 +102,7 @@ fn read_share(
     Ok(found)
 }
 
-fn lie_together(one: RowRevision, next: RowRevision) -> bool {
+fn belong_to_same_run(one: RowRevision, next: RowRevision) -> bool {
     next.main.0 - one.main.0 <= GAP_MAX
 }
 
@@ -116,18 +117,18 @@ fn read_run(
     // The exclusive end of the scan is the smallest name after the last row's name.
     let to = [&put_name(*last)[..], &[0]].concat();
     let mut rest = run.iter().zip(found).peekable();
-    let mut may_pass = PASSED_MAX;
+    let mut skip_budget = PASSED_MAX;
     let mut buffer = BytesMut::new();
     let visit = &mut |name: &[u8], row: &[u8]| {
         // Skip wanted rows that do not exist in the engine.
         while rest.next_if(|((at, _), _)| put_name(*at)[..] < *name).is_some() {}
         match rest.next_if(|((at, _), _)| put_name(*at)[..] == *name) {
             Some((_, found)) => {
-                *found = Some(copied(&mut buffer, row));
-                may_pass += PASSED_MAX;
+                *found = Some(copy_into_buffer(&mut buffer, row));
+                skip_budget += PASSED_MAX;
             }
-            None if may_pass == 0 => return ControlFlow::Break(()),
-            None => may_pass -= 1,
+            None if skip_budget == 0 => return ControlFlow::Break(()),
+            None => skip_budget -= 1,
         }
         ControlFlow::Continue(())
     };
@@ -136,7 +137,7 @@ fn read_run(
 
 /// Copies a row into the buffer, or into a new buffer if that is full. A buffer is freed only when
 /// its last row is dropped, so callers must not keep a row for long.
-fn copied(buffer: &mut BytesMut, row: &[u8]) -> Bytes {
+fn copy_into_buffer(buffer: &mut BytesMut, row: &[u8]) -> Bytes {
     if row.len() > BUFFER_BYTES / 4 {
         return Bytes::copy_from_slice(row);
     }
@@ -172,13 +173,13 @@ mod tests {
 
     fn check(wanted: &[RowRevision]) {
         let found = rows(&engine(), wanted).expect("reads");
-        let there = |at: &RowRevision| all().any(|other| other == *at);
-        let right = wanted.iter().map(|at| there(at).then(|| Bytes::from(at.to_string())));
-        assert_eq!(found, right.collect::<Vec<_>>());
+        let exists = |at: &RowRevision| all().any(|other| other == *at);
+        let expected = wanted.iter().map(|at| exists(at).then(|| Bytes::from(at.to_string())));
+        assert_eq!(found, expected.collect::<Vec<_>>());
     }
 
     #[test]
-    fn rows_come_in_the_order_asked_for_however_they_lie() {
+    fn rows_are_returned_in_request_order_whether_dense_or_sparse() {
         let dense: Vec<_> = all().take(500).collect();
         let mixed: Vec<_> = (0..500).map(|number| dense[number * 7 % 500]).collect();
         let far_apart: Vec<_> = (0..100).rev().map(|n| RowRevision::new(n * 10 + 1, 0)).collect();
@@ -189,13 +190,13 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_are_gone_are_none_and_hide_no_other() {
+    fn missing_rows_are_none_and_other_rows_are_still_found() {
         let with_gaps = (990..1010).map(|main| RowRevision::new(main, main as u32 % 3));
         check(&with_gaps.collect::<Vec<_>>());
     }
 
     #[test]
-    fn rows_that_several_threads_read_come_in_the_order_asked_for() {
+    fn rows_read_by_several_threads_are_returned_in_request_order() {
         let count = (SHARE_ROWS_MIN * READERS_MAX) as i64 + 1;
         let engine = Memory::default();
         let mut batch = WriteBatch::default();

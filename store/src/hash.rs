@@ -40,7 +40,7 @@ pub(crate) fn hash_kv(root: &Root, revision: i64, compacted: i64) -> Result<Hash
 
 /// Returns the hash of an empty history. Compat: etcd accepts a negative revision, and no changes
 /// lie at or below it.
-pub(crate) fn hash_of_nothing(root: &Root, revision: Revision) -> HashKv {
+pub(crate) fn empty_hash(root: &Root, revision: Revision) -> HashKv {
     HashKv {
         hash: crc32c::crc32c(BUCKET),
         compact_revision: Revision(root.compacted),
@@ -81,7 +81,7 @@ impl IncrementalHash {
                 return ControlFlow::Break(());
             }
             (rows, bytes) = (rows + 1, bytes + row.len());
-            match self.row(root, name, row) {
+            match self.hash_row(root, name, row) {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(error) => {
                     read = Err(error);
@@ -103,13 +103,13 @@ impl IncrementalHash {
         }
     }
 
-    fn row(&mut self, root: &Root, name: &[u8], row: &[u8]) -> Result<(), StorageError> {
+    fn hash_row(&mut self, root: &Root, name: &[u8], row: &[u8]) -> Result<(), StorageError> {
         let (at, tombstone) = read_name(name)?;
         let main = at.main.0;
         let superseded =
             main <= self.compacted && !self.keeps_nothing && !self.is_kept(root, at, row)?;
-        let last_word = tombstone && main == self.compacted;
-        if !(superseded || last_word) {
+        let is_tombstone_at_compaction = tombstone && main == self.compacted;
+        if !(superseded || is_tombstone_at_compaction) {
             self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, name), row);
         }
         Ok(())
@@ -145,7 +145,7 @@ pub(crate) fn hash_state(root: &Root) -> Result<u32, StorageError> {
             crc = crc32c::crc32c_append(crc, &number.to_be_bytes());
         }
     }
-    for alarm in root.alarms_of(0) {
+    for alarm in root.alarms_of_type(0) {
         crc = crc32c::crc32c_append(crc, &alarm.encode_to_vec());
     }
     for member in root.members.values() {

@@ -71,7 +71,7 @@ impl Leases {
     }
 
     /// Returns the lease that a key is attached to, or 0 if it has none.
-    pub(crate) fn of_key(&self, key: &[u8]) -> LeaseId {
+    pub(crate) fn lease_for_key(&self, key: &[u8]) -> LeaseId {
         if self.by_key.is_empty() {
             return LeaseId(0);
         }
@@ -100,7 +100,7 @@ impl Leases {
     /// Attaches a key to a lease, detaching it from its previous lease. ID 0 only detaches the key;
     /// any other lease must exist.
     pub(crate) fn attach(&mut self, key: &[u8], id: LeaseId) {
-        let before = self.of_key(key);
+        let before = self.lease_for_key(key);
         if before == id {
             return;
         }
@@ -144,15 +144,15 @@ mod tests {
         leases.attach(b"k", LeaseId(2));
         assert_eq!(leases.keys(LeaseId(1)), Vec::<Bytes>::new());
         assert_eq!(leases.keys(LeaseId(2)), ["k"]);
-        assert_eq!(leases.of_key(b"k"), LeaseId(2));
+        assert_eq!(leases.lease_for_key(b"k"), LeaseId(2));
         leases.attach(b"k", LeaseId(0));
-        assert_eq!(leases.of_key(b"k"), LeaseId(0));
+        assert_eq!(leases.lease_for_key(b"k"), LeaseId(0));
         assert_eq!(leases.keys(LeaseId(2)), Vec::<Bytes>::new());
         assert_eq!(before.keys(LeaseId(1)), ["k"], "a clone never changes");
     }
 
     #[test]
-    fn new_times_keep_the_keys() {
+    fn updating_a_lease_ttl_keeps_its_keys() {
         let mut leases = Leases::default();
         leases.set(LeaseId(-7), RECORD);
         leases.attach(b"k", LeaseId(-7));

@@ -48,7 +48,7 @@ pub use error::StorageError;
 pub use event::{Event, EventKind, EventLimits, RevisionEvents};
 pub use import::{Import, ImportedHead};
 pub use leases::LeaseInfo;
-pub use outcome::{AnswerMode, AppliedBatch, ApplyError, AuthEffect, Outcome, Response};
+pub use outcome::{AppliedBatch, ApplyError, AuthEffect, Outcome, Response, ResponseMode};
 pub use range::can_be_paged;
 pub use read_error::ReadError;
 pub use reader::Reader;

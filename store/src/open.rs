@@ -31,20 +31,20 @@ use crate::types::{Digest, LeaseId, LogId, MemberId, Revision, RowRevision};
 /// Loads the whole state from an engine.
 pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
     let mut root = Root::empty(engine.clone());
-    if let Some(record) = record::<StateRecord>(&*engine, STATE_NAME)? {
+    if let Some(record) = read_record::<StateRecord>(&*engine, STATE_NAME)? {
         if record.state_machine_version > STATE_MACHINE_VERSION {
             return Err(StorageError::Unsupported(format!(
                 "the state has state machine version {}, this release has {}",
                 record.state_machine_version, STATE_MACHINE_VERSION
             )));
         }
-        root.adopt(&record);
+        root.load_state_record(&record);
     }
-    if let Some(record) = record::<CompactionRecord>(&*engine, COMPACTION_NAME)? {
+    if let Some(record) = read_record::<CompactionRecord>(&*engine, COMPACTION_NAME)? {
         root.finished = record.finished;
     }
-    root.membership = record::<MembershipRecord>(&*engine, MEMBERSHIP_NAME)?.map(membership);
-    if let Some(record) = record::<RemovedRecord>(&*engine, REMOVED_NAME)? {
+    root.membership = read_record::<MembershipRecord>(&*engine, MEMBERSHIP_NAME)?.map(membership);
+    if let Some(record) = read_record::<RemovedRecord>(&*engine, REMOVED_NAME)? {
         root.removed = record.member_ids.into_iter().map(MemberId).collect();
     }
     if let Some(row) = engine.get(Space::Meta, DOWNGRADE_NAME)? {
@@ -58,16 +58,16 @@ pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
             root.revision, root.compacted, root.finished
         )));
     }
-    each_row(&*engine, Space::Leases, &mut |name, row| {
+    for_each_row(&*engine, Space::Leases, &mut |name, row| {
         let record: LeaseRecord = codec::decode("a lease", row)?;
         root.leases.set(read_lease_name(name)?, record);
         Ok(())
     })?;
-    each_row(&*engine, Space::Alarms, &mut |name, _| {
+    for_each_row(&*engine, Space::Alarms, &mut |name, _| {
         root.alarms.insert_mut(read_alarm_name(name)?);
         Ok(())
     })?;
-    each_row(&*engine, Space::Members, &mut |_, row| {
+    for_each_row(&*engine, Space::Members, &mut |_, row| {
         let attributes = MemberAttributes::decode(row)
             .map_err(|error| StorageError::Damaged(format!("member attributes: {error}")))?;
         root.members.insert_mut(MemberId(attributes.member_id), attributes);
@@ -86,7 +86,9 @@ pub(crate) fn durable_applied(engine: &dyn Engine) -> Result<Option<LogId>, Stor
 
 /// Returns the applied state of a checkpoint, as a member that installs the checkpoint would see
 /// it.
-pub(crate) fn applied_in(checkpoint: &dyn Checkpoint) -> Result<AppliedState, StorageError> {
+pub(crate) fn checkpoint_applied_state(
+    checkpoint: &dyn Checkpoint,
+) -> Result<AppliedState, StorageError> {
     let mut applied = AppliedState::default();
     if let Some(row) = checkpoint.get(Space::Meta, STATE_NAME)? {
         let record: StateRecord = codec::decode("state", &row)?;
@@ -105,7 +107,7 @@ fn membership(record: MembershipRecord) -> StoredMembership {
     StoredMembership { log_id, bytes: bytes.into() }
 }
 
-fn record<T: DeserializeOwned>(
+fn read_record<T: DeserializeOwned>(
     engine: &dyn Engine,
     name: &[u8],
 ) -> Result<Option<T>, StorageError> {
@@ -117,7 +119,11 @@ fn record<T: DeserializeOwned>(
 type VisitRow<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>;
 
 /// Visits all rows of a space in order, stopping at the first error.
-fn each_row(engine: &dyn Engine, space: Space, visit: VisitRow<'_>) -> Result<(), StorageError> {
+fn for_each_row(
+    engine: &dyn Engine,
+    space: Space,
+    visit: VisitRow<'_>,
+) -> Result<(), StorageError> {
     let mut result = Ok(());
     engine.scan(space, &[], None, Direction::Ascending, &mut |name, row| {
         result = visit(name, row);
@@ -129,7 +135,7 @@ fn each_row(engine: &dyn Engine, space: Space, visit: VisitRow<'_>) -> Result<()
 fn read_users(root: &mut Root) -> Result<(), StorageError> {
     let damaged = |error| StorageError::Damaged(format!("a user or role: {error}"));
     let engine = root.engine.clone();
-    each_row(&*engine, Space::Auth, &mut |row_name, row| {
+    for_each_row(&*engine, Space::Auth, &mut |row_name, row| {
         let row = Bytes::copy_from_slice(row);
         match read_auth_name(row_name)? {
             (AuthRow::User, name) => root.auth.set_user(name, User::decode(row).map_err(damaged)?),
@@ -143,13 +149,13 @@ fn read_users(root: &mut Root) -> Result<(), StorageError> {
 fn read_history(root: &mut Root) -> Result<(), StorageError> {
     let engine = root.engine.clone();
     let mut leased: Vec<(RowRevision, Bytes, LeaseId)> = Vec::new();
-    each_row(&*engine, Space::KeyValues, &mut |name, row| {
+    for_each_row(&*engine, Space::KeyValues, &mut |name, row| {
         let (at, tombstone) = read_name(name)?;
         let kv = key_value::read(row)?;
         // Compat: a restore that raised the revision leaves an empty placeholder row at that
         // revision.
-        let speaks = !tombstone && !row.is_empty();
-        if at.main.0 > root.revision || (speaks && kv.mod_revision != at.main.0) {
+        let has_value = !tombstone && !row.is_empty();
+        if at.main.0 > root.revision || (has_value && kv.mod_revision != at.main.0) {
             return Err(StorageError::Damaged(format!(
                 "change {at} holds revision {}, the store is at {}",
                 kv.mod_revision, root.revision

@@ -13,7 +13,7 @@ use crate::types::{Digest, LeaseId, Revision};
 /// Whether to build range results and previous values, which only the member that proposed the
 /// entry needs. The state and digest do not depend on the mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AnswerMode {
+pub enum ResponseMode {
     /// Builds the complete response.
     Materialise,
     /// Omits the parts that require reads: ranges inside transactions, and previous values.

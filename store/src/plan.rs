@@ -12,7 +12,7 @@ use proto::status::EtcdError;
 
 use crate::compare;
 use crate::counters::OperationCounts;
-use crate::outcome::AnswerMode;
+use crate::outcome::ResponseMode;
 use crate::types::LeaseId;
 use crate::view::{View, ViewError};
 
@@ -30,14 +30,14 @@ pub(crate) struct TxnPlan<'t> {
 
 impl<'t> TxnPlan<'t> {
     /// Builds the plan by evaluating the comparisons.
-    pub(crate) fn of(view: &View<'_>, txn: &'t TxnRequest) -> Result<Self, ViewError> {
+    pub(crate) fn build(view: &View<'_>, txn: &'t TxnRequest) -> Result<Self, ViewError> {
         let failing = compare::first_failing(view, &txn.compare)?;
         let succeeded = failing.is_none();
         let operations: &[RequestOp] = if succeeded { &txn.success } else { &txn.failure };
         let mut nested = Vec::new();
         for operation in operations {
             if let Some(Request::RequestTxn(txn)) = &operation.request {
-                nested.push(TxnPlan::of(view, txn)?);
+                nested.push(TxnPlan::build(view, txn)?);
             }
         }
         let own = failing.map_or(txn.compare.len(), |position| position + 1) as u64;
@@ -88,10 +88,10 @@ pub(crate) fn check_put(view: &View<'_>, put: &PutRequest) -> Result<(), EtcdErr
 
 impl OperationCounts {
     /// Adds the operations of the branches that a transaction takes, without its comparisons.
-    pub(crate) fn and_branches(mut self, plan: &TxnPlan<'_>, answers: AnswerMode) -> Self {
+    pub(crate) fn and_branches(mut self, plan: &TxnPlan<'_>, response_mode: ResponseMode) -> Self {
         for operation in plan.operations {
             match &operation.request {
-                Some(Request::RequestRange(_)) if answers == AnswerMode::Materialise => {
+                Some(Request::RequestRange(_)) if response_mode == ResponseMode::Materialise => {
                     self.ranges += 1;
                 }
                 Some(Request::RequestPut(put)) => self = self.and_put(put),
@@ -99,6 +99,6 @@ impl OperationCounts {
                 _ => {}
             }
         }
-        plan.nested.iter().fold(self, |counts, nested| counts.and_branches(nested, answers))
+        plan.nested.iter().fold(self, |counts, nested| counts.and_branches(nested, response_mode))
     }
 }

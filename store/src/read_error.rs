@@ -34,7 +34,7 @@ pub enum ReadError {
 impl ReadError {
     /// Returns the etcd error to send to the client, or `None` if this is an internal error of the
     /// member.
-    pub fn etcd(&self) -> Option<EtcdError> {
+    pub fn to_etcd_error(&self) -> Option<EtcdError> {
         match self {
             Self::Compacted { .. } => Some(EtcdError::Compacted),
             Self::FutureRevision { .. } => Some(EtcdError::FutureRevision),

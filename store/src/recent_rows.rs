@@ -17,7 +17,7 @@ const BYTES_MAX: usize = 40 << 20;
 /// about as long as sending it. *Units*: bytes.
 const ROW_BYTES_MAX: usize = 4 << 10;
 /// The number of cache slots, a power of two. Each row can be in one of two slots.
-const PLACES: usize = 1 << 17;
+const SLOTS: usize = 1 << 17;
 
 type RowSlot = Option<(RowRevision, Bytes)>;
 
@@ -25,7 +25,7 @@ type RowSlot = Option<(RowRevision, Bytes)>;
 #[derive(Default)]
 pub(crate) struct RecentRows {
     /// The cache slots, allocated when the first row is cached.
-    places: OnceLock<Box<[Mutex<RowSlot>]>>,
+    slots: OnceLock<Box<[Mutex<RowSlot>]>>,
     bytes: AtomicUsize,
     /// The next slot to evict when the cache exceeds its size limit.
     hand: AtomicUsize,
@@ -34,56 +34,56 @@ pub(crate) struct RecentRows {
 impl RecentRows {
     /// Returns the row if it is cached.
     pub(crate) fn get(&self, at: RowRevision) -> Option<Bytes> {
-        let places = self.places.get()?;
-        let first = first_place(at);
-        [first, first ^ 1].into_iter().find_map(|place| {
-            let held = lock(&places[place]);
+        let slots = self.slots.get()?;
+        let first = first_slot(at);
+        [first, first ^ 1].into_iter().find_map(|slot| {
+            let held = lock(&slots[slot]);
             held.as_ref().filter(|(held, _)| *held == at).map(|(_, row)| row.clone())
         })
     }
 
     /// Caches a row, possibly evicting an older row.
-    pub(crate) fn keep(&self, at: RowRevision, row: &Bytes) {
+    pub(crate) fn insert(&self, at: RowRevision, row: &Bytes) {
         if row.len() > ROW_BYTES_MAX {
             return;
         }
-        let places = self.places.get_or_init(|| (0..PLACES).map(|_| Mutex::default()).collect());
-        let first = first_place(at);
-        let is_free = lock(&places[first]).is_none();
+        let slots = self.slots.get_or_init(|| (0..SLOTS).map(|_| Mutex::default()).collect());
+        let first = first_slot(at);
+        let is_free = lock(&slots[first]).is_none();
         // Move the first slot's row to the second slot, so that the older of the two rows is
         // evicted.
         if !is_free {
-            let moved = lock(&places[first]).take();
-            self.put(&places[first ^ 1], moved);
+            let moved = lock(&slots[first]).take();
+            self.put(&slots[first ^ 1], moved);
         }
         self.bytes.fetch_add(row.len(), Relaxed);
-        self.put(&places[first], Some((at, row.clone())));
+        self.put(&slots[first], Some((at, row.clone())));
         while self.bytes.load(Relaxed) > BYTES_MAX {
-            let next = self.hand.fetch_add(1, Relaxed) % PLACES;
-            self.put(&places[next], None);
+            let next = self.hand.fetch_add(1, Relaxed) % SLOTS;
+            self.put(&slots[next], None);
         }
     }
 
     /// Stores a row whose size is already counted, and subtracts the size of the row that it
     /// replaces.
-    fn put(&self, place: &Mutex<RowSlot>, copy: RowSlot) {
-        let before = std::mem::replace(&mut *lock(place), copy);
+    fn put(&self, slot: &Mutex<RowSlot>, copy: RowSlot) {
+        let before = std::mem::replace(&mut *lock(slot), copy);
         if let Some((_, row)) = before {
             self.bytes.fetch_sub(row.len(), Relaxed);
         }
     }
 }
 
-fn lock(place: &Mutex<RowSlot>) -> MutexGuard<'_, RowSlot> {
-    place.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(slot: &Mutex<RowSlot>) -> MutexGuard<'_, RowSlot> {
+    slot.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the first candidate slot for a row. The hash spreads consecutive revisions over all
 /// slots.
-fn first_place(at: RowRevision) -> usize {
+fn first_slot(at: RowRevision) -> usize {
     let mixed = (at.main.0 as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
         ^ u64::from(at.sub).wrapping_mul(0xC2B2_AE3D_27D4_EB4F);
-    (mixed.wrapping_mul(0xFF51_AFD7_ED55_8CCD) >> (64 - PLACES.ilog2())) as usize
+    (mixed.wrapping_mul(0xFF51_AFD7_ED55_8CCD) >> (64 - SLOTS.ilog2())) as usize
 }
 
 #[cfg(test)]
@@ -95,11 +95,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_kept_comes_back_and_nothing_else() {
+    fn cache_returns_only_rows_that_were_inserted() {
         let rows = RecentRows::default();
         assert_eq!(rows.get(RowRevision::new(1, 0)), None);
         for main in 1..=1000 {
-            rows.keep(RowRevision::new(main, 0), &row(main, 300));
+            rows.insert(RowRevision::new(main, 0), &row(main, 300));
         }
         let found = (1..=1000).filter(|main| {
             let found = rows.get(RowRevision::new(*main, 0));
@@ -111,34 +111,34 @@ mod tests {
     }
 
     #[test]
-    fn copies_have_a_bound_and_the_last_ones_stay() {
+    fn cache_size_is_bounded_and_the_newest_row_is_kept() {
         let rows = RecentRows::default();
         let length = ROW_BYTES_MAX;
         let count = 2 * (BYTES_MAX / length) as i64;
         for main in 1..=count {
-            rows.keep(RowRevision::new(main, 0), &row(main, length));
+            rows.insert(RowRevision::new(main, 0), &row(main, length));
             assert!(rows.bytes.load(Relaxed) <= BYTES_MAX);
         }
         assert!(rows.bytes.load(Relaxed) > BYTES_MAX / 2);
         assert_eq!(rows.get(RowRevision::new(count, 0)), Some(row(count, length)));
-        rows.keep(RowRevision::new(0, 0), &row(0, length + 1));
+        rows.insert(RowRevision::new(0, 0), &row(0, length + 1));
         assert_eq!(rows.get(RowRevision::new(0, 0)), None, "too long");
     }
 
     #[test]
-    fn counting_stays_right_when_many_threads_read() {
+    fn byte_count_stays_accurate_under_concurrent_inserts() {
         let rows = RecentRows::default();
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
                     (0..20_000).for_each(|main| {
-                        rows.keep(RowRevision::new(main % 5000, 0), &row(main % 5000, 100));
+                        rows.insert(RowRevision::new(main % 5000, 0), &row(main % 5000, 100));
                     });
                 });
             }
         });
-        let places = rows.places.get().expect("rows were kept");
-        let held = places.iter().filter_map(|place| lock(place).as_ref().map(|it| it.1.len()));
+        let slots = rows.slots.get().expect("rows were kept");
+        let held = slots.iter().filter_map(|slot| lock(slot).as_ref().map(|it| it.1.len()));
         assert_eq!(held.sum::<usize>(), rows.bytes.load(Relaxed));
     }
 }

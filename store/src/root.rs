@@ -116,7 +116,7 @@ impl Root {
     }
 
     /// Loads the values of the state row.
-    pub(crate) fn adopt(&mut self, record: &StateRecord) {
+    pub(crate) fn load_state_record(&mut self, record: &StateRecord) {
         self.applied = record.applied();
         self.digest = Digest(record.digest);
         self.revision = record.revision;
@@ -151,7 +151,7 @@ impl Root {
     }
 
     /// Returns the active alarms of one type, or of all types for 0 (`NONE`), sorted by member.
-    pub(crate) fn alarms_of(&self, kind: i32) -> Vec<AlarmMember> {
+    pub(crate) fn alarms_of_type(&self, kind: i32) -> Vec<AlarmMember> {
         let wanted = |alarm: &&(MemberId, i32)| kind == 0 || alarm.1 == kind;
         self.alarms.iter().filter(wanted).map(alarm_member).collect()
     }

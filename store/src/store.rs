@@ -22,7 +22,7 @@ use crate::format::records::{COMPACTION_NAME, CompactionRecord};
 use crate::hash::IncrementalHash;
 use crate::index::{Compaction, DroppedRow};
 use crate::open;
-use crate::outcome::{AnswerMode, AppliedBatch};
+use crate::outcome::{AppliedBatch, ResponseMode};
 use crate::reader::Reader;
 use crate::root::{AppliedState, Root};
 use crate::sizes::measure_rows;
@@ -64,7 +64,7 @@ pub struct Store {
 }
 
 /// The approximate number of rows that can be hashed in the time it takes to remove one row.
-const READ_PER_REMOVED: usize = 8;
+const ROWS_HASHED_PER_ROW_REMOVED: usize = 8;
 
 impl Store {
     /// Opens the state in an engine and rebuilds the key index from it.
@@ -73,7 +73,7 @@ impl Store {
     pub fn open(engine: Arc<dyn Engine>, _options: StoreOptions) -> Result<Self, StorageError> {
         let root = Arc::new(open::open(engine)?);
         let published = Arc::new(ArcSwap::new(root.clone()));
-        let compaction = unfinished(&root);
+        let compaction = unfinished_compaction(&root);
         Ok(Self { root, published, compaction, hashing: None })
     }
 
@@ -83,7 +83,7 @@ impl Store {
     /// *Errors*: the same as [`Store::open`]. The previous generation then stays in use.
     pub fn install(&mut self, engine: Arc<dyn Engine>) -> Result<(), StorageError> {
         let root = Arc::new(Root { counters: self.root.counters.clone(), ..open::open(engine)? });
-        self.compaction = unfinished(&root);
+        self.compaction = unfinished_compaction(&root);
         self.hashing = None;
         self.publish(root);
         Ok(())
@@ -109,11 +109,11 @@ impl Store {
         &mut self,
         log_id: LogId,
         batch: &Batch,
-        answers: AnswerMode,
+        response_mode: ResponseMode,
     ) -> Result<AppliedBatch, StorageError> {
         let before = self.root.revision;
-        let mut applying = self.begin(log_id, answers);
-        let outcomes = applying.batch(batch)?;
+        let mut applying = self.begin(log_id, response_mode);
+        let outcomes = applying.apply_batch(batch)?;
         let events = self.commit(applying.finish())?;
         let Root { digest, revision, .. } = *self.root;
         assert_eq!(
@@ -126,7 +126,7 @@ impl Store {
 
     /// Applies an entry without commands, which changes only the applied position and the digest.
     pub fn apply_blank(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let applying = self.begin(log_id, AnswerMode::Skip);
+        let applying = self.begin(log_id, ResponseMode::Skip);
         self.commit(applying.finish()).map(drop)
     }
 
@@ -139,8 +139,8 @@ impl Store {
         members: &[MemberId],
         left: &[MemberId],
     ) -> Result<(), StorageError> {
-        let mut applying = self.begin(log_id, AnswerMode::Skip);
-        applying.membership(membership, members, left);
+        let mut applying = self.begin(log_id, ResponseMode::Skip);
+        applying.apply_membership(membership, members, left);
         self.commit(applying.finish()).map(drop)
     }
 
@@ -160,7 +160,9 @@ impl Store {
     /// *Units*: about `rows_max` rows are removed. A crash between steps only causes keys to be
     /// inspected again.
     pub fn compact_step(&mut self, rows_max: usize) -> Result<CompactProgress, StorageError> {
-        if !self.hash_what_is_compacted(rows_max.max(1).saturating_mul(READ_PER_REMOVED))? {
+        if !self
+            .hash_pending_compactions(rows_max.max(1).saturating_mul(ROWS_HASHED_PER_ROW_REMOVED))?
+        {
             return Ok(CompactProgress::Working { rows: 0 });
         }
         let target = Revision(self.root.compacted);
@@ -204,7 +206,7 @@ impl Store {
 
     /// Continues the hashes that must be computed before compacted rows are removed, and returns
     /// whether they are all done.
-    fn hash_what_is_compacted(&mut self, rows_max: usize) -> Result<bool, StorageError> {
+    fn hash_pending_compactions(&mut self, rows_max: usize) -> Result<bool, StorageError> {
         while let Some((revision, before)) = self.root.hashes.next_due() {
             let hashing = match self.hashing.take() {
                 Some(hashing) if hashing.revision() == revision => hashing,
@@ -222,8 +224,8 @@ impl Store {
         Ok(true)
     }
 
-    fn begin(&self, log_id: LogId, answers: AnswerMode) -> EntryApplier {
-        EntryApplier::new((*self.root).clone(), log_id, answers)
+    fn begin(&self, log_id: LogId, response_mode: ResponseMode) -> EntryApplier {
+        EntryApplier::new((*self.root).clone(), log_id, response_mode)
     }
 
     fn commit(
@@ -248,6 +250,6 @@ impl Store {
 }
 
 /// Returns the physical compaction that remains to be done after opening, if any.
-fn unfinished(root: &Root) -> Option<Compaction> {
+fn unfinished_compaction(root: &Root) -> Option<Compaction> {
     (root.finished < root.compacted).then(|| Compaction::new(Revision(root.compacted)))
 }

@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn nesting_is_bounded_before_a_decoder_would_refuse_it() {
+    fn txn_nesting_limit_stays_within_the_protobuf_decoder_limit() {
         assert_eq!(check_txn(&nested(TXN_DEPTH_MAX), 128), Ok(()));
         assert_eq!(check_txn(&nested(TXN_DEPTH_MAX + 1), 128), Err(EtcdError::TooManyOps));
         let deep = nested(TXN_DEPTH_MAX);
@@ -266,19 +266,19 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_operation_has_etcds_word() {
+    fn empty_operation_fails_with_key_not_found_like_etcd() {
         let txn = TxnRequest { failure: vec![RequestOp::default()], ..TxnRequest::default() };
         assert_eq!(check_txn(&txn, 128), Err(EtcdError::KeyNotFound));
     }
 
     #[test]
-    fn the_count_is_looked_at_before_the_operations() {
+    fn operation_count_is_checked_before_the_operations_are_validated() {
         let txn = TxnRequest { success: vec![RequestOp::default(); 129], ..TxnRequest::default() };
         assert_eq!(check_txn(&txn, 128), Err(EtcdError::TooManyOps));
     }
 
     #[test]
-    fn reading_and_serializable_transactions_are_told() {
+    fn read_only_and_serializable_transactions_are_detected() {
         let range = |serializable| {
             let key = "k".into();
             op(Request::RequestRange(RangeRequest { key, serializable, ..Default::default() }))
@@ -295,7 +295,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn merged_intervals_hold_what_the_single_ones_held(
+        fn merged_intervals_contain_the_same_keys_as_the_original_intervals(
             deletes in prop::collection::vec(("[a-d]{1,2}", "[a-d]{0,2}"), 0..8),
             probe in "[a-d]{1,3}",
         ) {

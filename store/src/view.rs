@@ -54,14 +54,14 @@ pub(crate) struct View<'a> {
 impl<'a> View<'a> {
     /// Creates a view for a reader. After the read, `oldest` holds the oldest revision that was
     /// read.
-    pub(crate) fn of(root: &'a Root, oldest: &'a Cell<i64>) -> Self {
+    pub(crate) fn new(root: &'a Root, oldest: &'a Cell<i64>) -> Self {
         oldest.set(root.revision);
         Self { root, pending: &[], revision: root.revision, oldest: Some(oldest) }
     }
 
     /// Resolves the revision of a request, where 0 and below mean the latest. *Errors*: the
     /// revision is compacted or in the future.
-    pub(crate) fn moment(&self, requested: i64) -> Result<(i64, At), ViewError> {
+    pub(crate) fn resolve_revision(&self, requested: i64) -> Result<(i64, At), ViewError> {
         if requested > self.revision {
             return Err(ViewError::FutureRevision);
         }
@@ -69,13 +69,13 @@ impl<'a> View<'a> {
         if revision < self.root.compacted {
             return Err(ViewError::Compacted);
         }
-        self.looks_back_to(revision);
+        self.record_oldest_revision(revision);
         let latest = revision == self.revision;
         Ok((revision, if latest { At::Latest } else { At::Revision(Revision(revision)) }))
     }
 
     /// Records that the read depends on rows from this revision on, including superseded rows.
-    pub(crate) fn looks_back_to(&self, revision: i64) {
+    pub(crate) fn record_oldest_revision(&self, revision: i64) {
         if let Some(oldest) = self.oldest {
             oldest.set(oldest.get().min(revision));
         }
@@ -91,7 +91,7 @@ impl<'a> View<'a> {
         }
         let row = self.root.engine.get(Space::KeyValues, &put_name(at))?;
         let row = row.ok_or(ViewError::Missing(at))?;
-        self.root.recent_rows.keep(at, &row);
+        self.root.recent_rows.insert(at, &row);
         Ok(row)
     }
 

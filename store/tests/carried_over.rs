@@ -41,7 +41,7 @@ fn session() -> Session {
 
 type ExportedRows = Vec<(Vec<u8>, Vec<u8>)>;
 
-fn exported(session: &Session) -> (ExportedRows, ExportedHead) {
+fn export_all(session: &Session) -> (ExportedRows, ExportedHead) {
     let mut rows = ExportedRows::new();
     let head = session.reader().export(&mut |name, value| {
         rows.push((name.to_vec(), value.to_vec()));
@@ -50,7 +50,7 @@ fn exported(session: &Session) -> (ExportedRows, ExportedHead) {
     (rows, head.expect("memory works"))
 }
 
-fn imported(rows: &ExportedRows, head: &ExportedHead) -> Result<Store, StorageError> {
+fn import_all(rows: &ExportedRows, head: &ExportedHead) -> Result<Store, StorageError> {
     let mut import = Import::new(Arc::new(Memory::new()), AT, "members".into())?;
     for (name, value) in rows {
         import.change(name, value)?;
@@ -72,29 +72,33 @@ fn everything(revision: i64) -> RangeRequest {
 }
 
 #[test]
-fn an_imported_state_is_the_exported_one() {
+fn imported_state_equals_the_exported_state() {
     let mut session = session();
     for compacted in [None, Some(10), Some(62)] {
         if let Some(revision) = compacted {
             session
                 .apply(vec![Request::Compaction(CompactionRequest { revision, physical: false })]);
         }
-        let (rows, head) = exported(&session);
-        let store = imported(&rows, &head).expect("the same rows");
-        let (ours, theirs) = (store.reader(), session.reader());
-        assert_eq!(ours.revision(), theirs.revision());
-        assert_eq!(ours.compacted_revision(), theirs.compacted_revision());
-        assert_eq!(ours.leases(), theirs.leases());
-        assert_eq!(ours.lease_keys(head.leases[0].id), theirs.lease_keys(head.leases[0].id));
+        let (rows, head) = export_all(&session);
+        let store = import_all(&rows, &head).expect("the same rows");
+        let (restored, original) = (store.reader(), session.reader());
+        assert_eq!(restored.revision(), original.revision());
+        assert_eq!(restored.compacted_revision(), original.compacted_revision());
+        assert_eq!(restored.leases(), original.leases());
+        assert_eq!(restored.lease_keys(head.leases[0].id), original.lease_keys(head.leases[0].id));
         for revision in [0, 62, 63] {
             let at = everything(revision);
             let kvs = |reader: &store::Reader| reader.range(&at).expect("kept").kvs;
-            assert_eq!(kvs(&ours), kvs(&theirs), "at {revision}");
+            assert_eq!(kvs(&restored), kvs(&original), "at {revision}");
             // Skip the compaction revision: only the process that compacted remembers its earlier
             // hash, as in etcd.
             if Some(revision) != compacted {
                 let hash = |of: &store::Reader| of.hash_kv(Revision(revision)).expect("kept");
-                assert_eq!(hash(&ours), hash(&theirs), "at {revision}, compacted {compacted:?}");
+                assert_eq!(
+                    hash(&restored),
+                    hash(&original),
+                    "at {revision}, compacted {compacted:?}"
+                );
             }
         }
         assert_eq!(store.applied().log_id, Some(AT));
@@ -103,12 +107,12 @@ fn an_imported_state_is_the_exported_one() {
 }
 
 #[test]
-fn an_import_goes_on_with_a_compaction_that_was_not_finished() {
+fn imported_store_resumes_an_unfinished_compaction() {
     let mut session = session();
     session.apply(vec![Request::Compaction(CompactionRequest { revision: 40, physical: false })]);
-    let (rows, head) = exported(&session);
+    let (rows, head) = export_all(&session);
     assert!(head.finished < head.compacted);
-    let mut store = imported(&rows, &head).expect("the same rows");
+    let mut store = import_all(&rows, &head).expect("the same rows");
     let before = store.reader().hash_kv(Revision(0)).expect("kept");
     let progress = store.compact_step(usize::MAX).expect("memory works");
     assert!(matches!(progress, CompactProgress::Finished { rows, .. } if rows > 0), "{progress:?}");
@@ -116,49 +120,49 @@ fn an_import_goes_on_with_a_compaction_that_was_not_finished() {
 }
 
 #[test]
-fn members_imported_from_other_rows_differ_in_their_digest() {
-    let (rows, head) = exported(&session());
-    let whole = imported(&rows, &head).expect("the same rows").applied().digest;
-    assert_eq!(imported(&rows, &head).expect("the same rows").applied().digest, whole);
+fn importing_different_rows_gives_a_different_digest() {
+    let (rows, head) = export_all(&session());
+    let whole = import_all(&rows, &head).expect("the same rows").applied().digest;
+    assert_eq!(import_all(&rows, &head).expect("the same rows").applied().digest, whole);
     let mut fewer = rows.clone();
     fewer.remove(3);
-    assert_ne!(imported(&fewer, &head).expect("a valid history").applied().digest, whole);
+    assert_ne!(import_all(&fewer, &head).expect("a valid history").applied().digest, whole);
 }
 
 #[test]
-fn an_empty_row_raises_the_revision_and_is_no_key_of_a_client() {
-    let (mut rows, head) = exported(&session());
+fn imported_placeholder_row_raises_the_revision_but_is_not_a_visible_key() {
+    let (mut rows, head) = export_all(&session());
     let name = [&1000_i64.to_be_bytes()[..], b"_", &[0; 8]].concat();
     rows.push((name, Vec::new()));
-    let reader = imported(&rows, &head).expect("etcdutl writes such a row").reader();
+    let reader = import_all(&rows, &head).expect("etcdutl writes such a row").reader();
     assert_eq!(reader.revision(), Revision(1000));
     let keys = reader.range(&everything(0)).expect("reads the latest").kvs.len();
     assert_eq!(keys, 3, "a, b and d");
 }
 
 #[test]
-fn rows_that_no_store_wrote_are_refused() {
-    let (rows, head) = exported(&session());
+fn import_rejects_malformed_rows() {
+    let (rows, head) = export_all(&session());
     let name = [&1000_i64.to_be_bytes()[..], b"_", &[0; 8]].concat();
     // The malformed rows: value encoded before key, wrong revision, invalid protobuf, missing key,
     // invalid name.
-    let odd: [(&[u8], &[u8]); 5] = [
+    let malformed: [(&[u8], &[u8]); 5] = [
         (&name, b"\x2a\x01v\x0a\x01k\x18\xe8\x07"),
         (&name, b"\x0a\x01k\x18\x07"),
         (&name, b"\xff"),
         (&name, b"\x18\xe8\x07"),
         (&name[..5], b""),
     ];
-    for (name, value) in odd {
+    for (name, value) in malformed {
         let mut rows = rows.clone();
         rows.push((name.to_vec(), value.to_vec()));
-        let refused = imported(&rows, &head).err().expect("the row is malformed");
-        assert!(matches!(refused, StorageError::Damaged(_)), "{value:02x?}: {refused}");
+        let error = import_all(&rows, &head).err().expect("the row is malformed");
+        assert!(matches!(error, StorageError::Damaged(_)), "{value:02x?}: {error}");
     }
 }
 
 #[test]
-fn nothing_is_imported_over_a_state() {
+fn import_into_a_non_empty_engine_fails() {
     let engine = Arc::new(Memory::new());
     let import = Import::new(engine.clone(), AT, Bytes::new()).expect("empty");
     drop(import.finish(ImportedHead::default()).expect("an empty history"));
@@ -166,7 +170,7 @@ fn nothing_is_imported_over_a_state() {
 }
 
 #[test]
-fn an_export_is_of_one_moment_and_members_hash_alike() {
+fn export_excludes_concurrent_writes_and_equal_states_have_equal_hashes() {
     let (mut one, other) = (session(), session());
     assert_eq!(one.reader().hash().expect("kept"), other.reader().hash().expect("kept"));
     let mut seen = 0;

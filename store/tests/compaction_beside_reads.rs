@@ -63,7 +63,7 @@ fn is_compacted<T>(result: Result<T, ReadError>, at: i64) -> bool {
 }
 
 #[test]
-fn a_range_of_the_present_is_made_again() {
+fn range_at_the_latest_revision_is_retried_after_a_concurrent_compaction() {
     let range = reader(7).range(&both(0)).expect("the latest revision exists");
     let values: Vec<_> = range.kvs.iter().map(|kv| kv.decode().expect("encoded").value).collect();
     assert_eq!(values, ["3", "3"]);
@@ -71,14 +71,14 @@ fn a_range_of_the_present_is_made_again() {
 }
 
 #[test]
-fn a_range_of_what_is_kept_is_not_disturbed() {
+fn range_at_the_compacted_revision_survives_a_concurrent_compaction() {
     let range = reader(5).range(&both(5)).expect("the compacted revision itself is kept");
     let values: Vec<_> = range.kvs.iter().map(|kv| kv.decode().expect("encoded").value).collect();
     assert_eq!(values, ["2", "2"]);
 }
 
 #[test]
-fn a_range_of_the_past_is_refused() {
+fn range_fails_if_its_revision_is_compacted_during_the_read() {
     for (compacted, revision) in [(5, 3), (5, 4), (7, 3), (7, 5)] {
         let range = reader(compacted).range(&both(revision));
         assert!(is_compacted(range, compacted), "{revision}, compacted at {compacted}");
@@ -86,21 +86,21 @@ fn a_range_of_the_past_is_refused() {
 }
 
 #[test]
-fn a_value_of_the_past_is_refused() {
+fn value_at_fails_if_its_revision_is_compacted_during_the_read() {
     for compacted in [5, 7] {
         assert!(is_compacted(reader(compacted).value_at(b"a", Revision(3)), compacted));
     }
 }
 
 #[test]
-fn pages_of_the_past_are_refused() {
+fn range_page_fails_if_its_revision_is_compacted_during_the_read() {
     let reader = reader(7);
     let mut cursor = reader.range_cursor(&both(0)).expect("it needs no row");
     assert!(is_compacted(reader.range_page(&mut cursor, 1), 7));
 }
 
 #[test]
-fn a_transaction_that_looks_at_the_past_is_refused() {
+fn read_txn_fails_if_its_revision_is_compacted_during_the_read() {
     let operation = RequestOp { request: Some(Operation::RequestRange(both(3))) };
     let txn = TxnRequest { success: vec![operation], ..TxnRequest::default() };
     for compacted in [5, 7] {
@@ -109,7 +109,7 @@ fn a_transaction_that_looks_at_the_past_is_refused() {
 }
 
 #[test]
-fn events_of_the_past_are_refused() {
+fn reading_events_fails_if_they_are_compacted_during_the_read() {
     let limits = EventLimits { revisions_max: usize::MAX, bytes_max: usize::MAX };
     for compacted in [5, 7] {
         let events = reader(compacted).events(Revision(2), Revision(4), limits);
@@ -118,7 +118,7 @@ fn events_of_the_past_are_refused() {
 }
 
 #[test]
-fn a_hash_of_the_past_is_refused_and_one_of_the_present_made_again() {
+fn concurrent_compaction_fails_an_old_hash_and_retries_the_latest_hash() {
     for compacted in [5, 7] {
         assert!(is_compacted(reader(compacted).hash_kv(Revision(4)), compacted));
     }

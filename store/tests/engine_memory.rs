@@ -42,7 +42,7 @@ fn row(value: &'static str) -> WriteBatch {
 }
 
 #[test]
-fn the_write_that_was_asked_for_fails_alone() {
+fn injected_write_fault_fails_only_the_chosen_write() {
     let engine = Memory::new();
     engine.set_faults(Faults { write: 2, flush: 0 });
     engine.write(row("1")).expect("the first passes");
@@ -52,7 +52,7 @@ fn the_write_that_was_asked_for_fails_alone() {
 }
 
 #[test]
-fn a_failed_flush_leaves_the_last_one() {
+fn crash_after_a_failed_flush_reverts_to_the_previous_flush() {
     let engine = Memory::new();
     engine.write(row("1")).expect("writes");
     engine.flush().expect("flushes");
@@ -64,7 +64,7 @@ fn a_failed_flush_leaves_the_last_one() {
 }
 
 #[test]
-fn a_process_that_was_lost_writes_into_the_void() {
+fn writes_to_a_crashed_engine_do_not_reach_the_reopened_engine() {
     let engines = MemoryEngines::new();
     let lost = engines.open_current().expect("opens");
     engines.crash();

@@ -27,7 +27,7 @@ fn resident_bytes() -> u64 {
 }
 
 #[test]
-fn a_million_keys_stay_within_the_budget() {
+fn index_of_a_million_keys_stays_within_the_memory_budget() {
     assert_eq!(key(1).len() as u64, KEY_BYTES);
     let before = resident_bytes();
     let mut index = KeyIndex::new();

@@ -19,7 +19,9 @@ proptest! {
     })]
 
     #[test]
-    fn the_store_is_its_model(actions in prop::collection::vec(requests::action(), 1..60)) {
+    fn store_matches_the_reference_model(
+        actions in prop::collection::vec(requests::action(), 1..60),
+    ) {
         let memory = Memory::new();
         let mut crash = || {
             memory.crash();

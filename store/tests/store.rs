@@ -16,7 +16,7 @@ use proto::log::command::Request;
 use proto::log::{Batch, MemberAttributes, StateMachineVersion};
 use store::engine::{Engine, Engines, Faults, Memory, MemoryEngines, Space, WriteBatch};
 use store::{
-    AnswerMode, CompactProgress, LogId, MemberId, ReadError, Response, Revision, StorageError,
+    CompactProgress, LogId, MemberId, ReadError, Response, ResponseMode, Revision, StorageError,
     Store, StoreOptions, StoredMembership,
 };
 use support::session::{Session, open};
@@ -52,7 +52,7 @@ fn entries_are_applied_once_and_in_order() {
 }
 
 #[test]
-fn every_kind_of_entry_moves_position_and_digest() {
+fn every_kind_of_entry_advances_the_applied_position_and_digest() {
     let mut store = open(Arc::new(Memory::new()));
     let mut digests = vec![store.applied().digest];
     store.apply_blank(LogId { term: 1, index: 1 }).expect("memory works");
@@ -62,7 +62,7 @@ fn every_kind_of_entry_moves_position_and_digest() {
     store.apply_membership(at, membership.clone(), &[], &[]).expect("memory works");
     digests.push(store.applied().digest);
     let empty = Batch { state_machine_version: 1, commands: Vec::new() };
-    store.apply(LogId { term: 2, index: 3 }, &empty, AnswerMode::Skip).expect("memory works");
+    store.apply(LogId { term: 2, index: 3 }, &empty, ResponseMode::Skip).expect("memory works");
     digests.push(store.applied().digest);
     let applied = store.applied();
     assert_eq!(applied.log_id, Some(LogId { term: 2, index: 3 }));
@@ -76,7 +76,7 @@ fn every_kind_of_entry_moves_position_and_digest() {
 }
 
 #[test]
-fn a_checkpoint_says_how_far_it_is_applied_and_an_install_follows_it() {
+fn installing_a_checkpoint_restores_its_applied_position_and_keys() {
     let mut session = in_memory();
     session.apply(vec![put("a", "1"), put("b", "1")]);
     let at = session.next;
@@ -102,7 +102,7 @@ fn a_checkpoint_says_how_far_it_is_applied_and_an_install_follows_it() {
 }
 
 #[test]
-fn a_failed_write_shows_nothing_of_its_entry() {
+fn entry_has_no_visible_effect_if_its_engine_write_fails() {
     let memory = Memory::new();
     let mut store = open(Arc::new(memory.clone()));
     let batch = |request| Batch {
@@ -110,17 +110,17 @@ fn a_failed_write_shows_nothing_of_its_entry() {
         commands: vec![proto::log::Command { header: None, request: Some(request) }],
     };
     let at = |index| LogId { term: 1, index };
-    store.apply(at(1), &batch(put("a", "1")), AnswerMode::Skip).expect("memory works");
+    store.apply(at(1), &batch(put("a", "1")), ResponseMode::Skip).expect("memory works");
     let before = (store.applied(), store.reader().range(&everything(0)).expect("the present"));
     memory.set_faults(Faults { write: 1, flush: 0 });
-    let failed = store.apply(at(2), &batch(put("a", "2")), AnswerMode::Skip);
+    let failed = store.apply(at(2), &batch(put("a", "2")), ResponseMode::Skip);
     assert!(matches!(failed, Err(StorageError::Injected(_))));
     let after = (store.applied(), store.reader().range(&everything(0)).expect("the present"));
     assert_eq!(before, after);
 }
 
 #[test]
-fn the_durable_position_is_that_of_the_last_flush() {
+fn durable_applied_position_advances_only_on_flush() {
     let mut session = in_memory();
     session.apply(vec![put("a", "1")]);
     assert_eq!(session.store.durable_applied().expect("memory works"), None);
@@ -131,19 +131,19 @@ fn the_durable_position_is_that_of_the_last_flush() {
 }
 
 #[test]
-fn members_and_the_state_machine_version_are_kept() {
+fn member_attributes_and_state_machine_version_survive_a_restart() {
     let mut session = in_memory();
     let attributes = |name: &str| MemberAttributes {
         member_id: 7,
         name: name.into(),
         client_urls: vec!["http://127.0.0.1:2379".into()],
     };
-    session.one(Request::MemberAttributes(attributes("before")));
-    let outcome = session.one(Request::MemberAttributes(attributes("after")));
+    session.apply_one(Request::MemberAttributes(attributes("before")));
+    let outcome = session.apply_one(Request::MemberAttributes(attributes("after")));
     assert_eq!(outcome.result, Ok(Response::MemberAttributes));
     for version in [1, 0] {
         let raise = Request::StateMachineVersion(StateMachineVersion { version });
-        assert_eq!(session.one(raise).result, Ok(Response::StateMachineVersion));
+        assert_eq!(session.apply_one(raise).result, Ok(Response::StateMachineVersion));
     }
     session.reopen();
     assert_eq!(session.reader().members(), [attributes("after")]);
@@ -151,19 +151,19 @@ fn members_and_the_state_machine_version_are_kept() {
 }
 
 #[test]
-fn hash_kv_is_etcds() {
+fn hash_kv_matches_etcd() {
     let mut session = in_memory();
-    session.one(Request::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 60 }));
+    session.apply_one(Request::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 60 }));
     let leased = PutRequest { key: "y".into(), value: "2".into(), lease: 7, ..Default::default() };
     let plain = PutRequest { key: "x".into(), value: "1".into(), ..Default::default() };
     let operation = |put| proto::etcdserverpb::RequestOp {
         request: Some(proto::etcdserverpb::request_op::Request::RequestPut(put)),
     };
-    session.one(Request::Txn(proto::etcdserverpb::TxnRequest {
+    session.apply_one(Request::Txn(proto::etcdserverpb::TxnRequest {
         success: vec![operation(plain), operation(leased)],
         ..Default::default()
     }));
-    session.one(put("x", &"v".repeat(300)));
+    session.apply_one(put("x", &"v".repeat(300)));
     let hash = session.reader().hash_kv(Revision(0)).expect("the present");
     // The expected hash was computed independently of this code, from etcd's published format.
     assert_eq!(hash.hash, 1_119_781_216);
@@ -171,19 +171,19 @@ fn hash_kv_is_etcds() {
 }
 
 #[test]
-fn damaged_rows_do_not_open() {
-    let spoil = |spoil: &dyn Fn(&mut WriteBatch)| {
+fn store_with_corrupt_rows_fails_to_open() {
+    let corrupt = |corrupt: &dyn Fn(&mut WriteBatch)| {
         let memory = Arc::new(Memory::new());
         let mut session = Session::new(memory.clone());
-        session.one(Request::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 60 }));
+        session.apply_one(Request::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 60 }));
         let leased = PutRequest { key: "k".into(), lease: 7, ..PutRequest::default() };
-        session.one(Request::Put(leased));
+        session.apply_one(Request::Put(leased));
         let mut batch = WriteBatch::new();
-        spoil(&mut batch);
+        corrupt(&mut batch);
         memory.write(batch).expect("memory works");
         Store::open(memory, StoreOptions::default()).map(drop)
     };
-    spoil(&|_| ()).expect("an intact store opens");
+    corrupt(&|_| ()).expect("an intact store opens");
     let name = |main: u8| [&[0; 7], &[main, b'_'][..], &[0; 8]].concat();
     let spoiled: [&dyn Fn(&mut WriteBatch); 6] = [
         &|batch| batch.put(Space::Meta, &b"state"[..], &b"\x01....garbage"[..]),
@@ -194,7 +194,7 @@ fn damaged_rows_do_not_open() {
         &|batch| batch.delete(Space::Leases, 7i64.to_be_bytes().to_vec()),
     ];
     for (number, spoiled) in spoiled.into_iter().enumerate() {
-        let result = spoil(spoiled);
+        let result = corrupt(spoiled);
         assert!(matches!(result, Err(StorageError::Damaged(_))), "{number}: {result:?}");
     }
 }
@@ -202,7 +202,7 @@ fn damaged_rows_do_not_open() {
 /// Readers run continuously while the writer overwrites and compacts. Every response must be
 /// consistent, and a read may fail only if its revision was compacted.
 #[test]
-fn readers_beside_compaction_see_whole_moments() {
+fn reads_are_consistent_during_concurrent_writes_and_compaction() {
     let mut session = in_memory();
     let names: Vec<String> = (0..50).map(|number| format!("k{number:02}")).collect();
     session.apply(names.iter().map(|name| put(name, "0")).collect());
@@ -240,12 +240,12 @@ fn readers_beside_compaction_see_whole_moments() {
 }
 
 #[test]
-fn what_a_removed_member_said_of_itself_is_forgotten_with_the_membership() {
+fn removing_a_member_deletes_its_attributes() {
     let mut session = in_memory();
     for member_id in [1, 2] {
-        let said =
+        let attributes =
             MemberAttributes { member_id, name: format!("m{member_id}"), ..Default::default() };
-        session.one(Request::MemberAttributes(said));
+        session.apply_one(Request::MemberAttributes(attributes));
     }
     let at = session.next;
     let left = [store::MemberId(1)];
@@ -258,7 +258,7 @@ fn what_a_removed_member_said_of_itself_is_forgotten_with_the_membership() {
 }
 
 #[test]
-fn who_left_is_known_for_good() {
+fn removed_member_ids_survive_later_changes_and_a_restart() {
     let mut session = in_memory();
     let ids = |ids: &[u64]| -> Vec<MemberId> { ids.iter().copied().map(MemberId).collect() };
     for (members, left) in [(&[1, 3][..], &[2][..]), (&[1], &[3]), (&[1, 4], &[])] {

@@ -76,7 +76,7 @@ impl EventBatch {
         }
         let mut builder = EncodedEventsBuilder::with_capacity(self.weight_bytes);
         for (revision, event) in events {
-            let previous = previous(history, *revision, event)?;
+            let previous = read_previous_value(history, *revision, event)?;
             builder.push(kind(event.kind), &event.kv, previous.as_deref());
         }
         let encoded = builder.finish();
@@ -88,7 +88,7 @@ impl EventBatch {
     }
 }
 
-fn previous(
+fn read_previous_value(
     history: &dyn History,
     revision: Revision,
     event: &Event,
@@ -112,7 +112,7 @@ fn kind(kind: EventKind) -> EventType {
 }
 
 /// The position of an event: the index of its revision, and its index within that revision.
-pub(crate) type Pick = (u32, u32);
+pub(crate) type EventPosition = (u32, u32);
 
 /// Builds batches from one list of revisions for any number of groups.
 pub(crate) struct Encoder<'a> {
@@ -131,7 +131,11 @@ impl<'a> Encoder<'a> {
     }
 
     /// Builds the batches for a group from its matching events, which must be in order.
-    pub(crate) fn batches(&mut self, picks: &[Pick], prev_kv: bool) -> Vec<Arc<EventBatch>> {
+    pub(crate) fn batches(
+        &mut self,
+        picks: &[EventPosition],
+        prev_kv: bool,
+    ) -> Vec<Arc<EventBatch>> {
         let mut batches = Vec::new();
         let mut rest = picks;
         while !rest.is_empty() {
@@ -144,7 +148,7 @@ impl<'a> Encoder<'a> {
 
     /// Returns how many of the events go into the first batch: whole revisions, until the size
     /// limit is reached.
-    fn first_batch_len(&self, picks: &[Pick], prev_kv: bool) -> usize {
+    fn first_batch_len(&self, picks: &[EventPosition], prev_kv: bool) -> usize {
         let (mut bytes, mut deletes) = (0, 0);
         for (place, pick) in picks.iter().enumerate() {
             let full = bytes >= self.response_bytes_max
@@ -159,12 +163,12 @@ impl<'a> Encoder<'a> {
         picks.len()
     }
 
-    fn batch(&mut self, picks: &[Pick], prev_kv: bool) -> EventBatch {
+    fn batch(&mut self, picks: &[EventPosition], prev_kv: bool) -> EventBatch {
         let (first, last) = (picks[0].0, picks[picks.len() - 1].0);
         let bytes: usize = picks.iter().map(|pick| weight(self.event(*pick), prev_kv)).sum();
         let body = match prev_kv {
             true => Body::WithPrevious {
-                events: picks.iter().map(|pick| self.named(*pick)).collect(),
+                events: picks.iter().map(|pick| self.event_with_revision(*pick)).collect(),
                 encoded: OnceLock::new(),
             },
             false => Body::Encoded(self.join(picks)),
@@ -179,7 +183,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    fn join(&mut self, picks: &[Pick]) -> EncodedEvents {
+    fn join(&mut self, picks: &[EventPosition]) -> EncodedEvents {
         if let [single] = picks {
             return self.encode(*single);
         }
@@ -192,7 +196,7 @@ impl<'a> Encoder<'a> {
         builder.finish()
     }
 
-    fn encode(&mut self, pick: Pick) -> EncodedEvents {
+    fn encode(&mut self, pick: EventPosition) -> EncodedEvents {
         if self.encoded.is_empty() {
             let none = |revision: &RevisionEvents| vec![None; revision.events.len()];
             self.encoded = self.revisions.iter().map(none).collect();
@@ -204,11 +208,11 @@ impl<'a> Encoder<'a> {
             .clone()
     }
 
-    fn named(&self, pick: Pick) -> (Revision, Event) {
+    fn event_with_revision(&self, pick: EventPosition) -> (Revision, Event) {
         (self.revisions[pick.0 as usize].revision, self.event(pick).clone())
     }
 
-    fn event(&self, pick: Pick) -> &'a Event {
+    fn event(&self, pick: EventPosition) -> &'a Event {
         &self.revisions[pick.0 as usize].events[pick.1 as usize]
     }
 }

@@ -54,9 +54,9 @@ impl WatchControl {
 
     /// Responds to a create request that the caller has rejected. `reason` should use etcd's
     /// wording.
-    pub async fn refuse(&self, reason: impl Into<String>) {
+    pub async fn reject(&self, reason: impl Into<String>) {
         let Some(permit) = self.permit().await else { return };
-        self.push_refusal(permit, reason.into());
+        self.push_rejection(permit, reason.into());
     }
 
     /// Cancels a watcher. An unknown ID gets no response, as in etcd.
@@ -65,8 +65,8 @@ impl WatchControl {
         let mut registry = self.shared.registry.lock();
         let mut state = self.stream.state.lock();
         if registry.remove(&self.stream, &mut state, watch_id) {
-            let answer = response::canceled(watch_id, String::new(), registry.published);
-            state.queue.push(Item::Answer(answer));
+            let reply = response::canceled(watch_id, String::new(), registry.published);
+            state.queue.push(Item::Response(reply));
             permit.forget();
         }
         drop(state);
@@ -96,9 +96,9 @@ impl WatchControl {
 
     async fn create_with(&self, request: WatchCreateRequest, recheck: Option<Recheck>) {
         let Some(permit) = self.permit().await else { return };
-        match Interest::of(&request) {
+        match Interest::from_request(&request) {
             Ok(interest) => self.add(permit, &request, interest, recheck),
-            Err(reason) => self.push_refusal(permit, reason.to_owned()),
+            Err(reason) => self.push_rejection(permit, reason.to_owned()),
         }
     }
 
@@ -111,10 +111,10 @@ impl WatchControl {
     ) {
         let mut registry = self.shared.registry.lock();
         let mut state = self.stream.state.lock();
-        let room = state.watchers.len() < self.shared.limits.watchers_per_stream_max;
-        let id = if room { state.free_id(request.watch_id) } else { None };
+        let has_capacity = state.watchers.len() < self.shared.limits.watchers_per_stream_max;
+        let id = if has_capacity { state.free_id(request.watch_id) } else { None };
         let published = registry.published;
-        let answer = match id {
+        let reply = match id {
             _ if state.closed => return,
             Some(id) => {
                 let serial = registry.next_serial();
@@ -138,20 +138,20 @@ impl WatchControl {
                 registry.add(&self.stream, &mut state, id, watcher);
                 Item::Created(response::created(id, published), serial)
             }
-            None if room => refusal(status::WATCH_ID_DUPLICATE, published),
-            None => refusal(EtcdError::TooManyRequests.message(), published),
+            None if has_capacity => rejection(status::WATCH_ID_DUPLICATE, published),
+            None => rejection(EtcdError::TooManyRequests.message(), published),
         };
-        state.queue.push(answer);
+        state.queue.push(reply);
         permit.forget();
         drop(state);
         drop(registry);
         self.stream.wake.notify_one();
     }
 
-    fn push_refusal(&self, permit: SemaphorePermit<'_>, reason: String) {
+    fn push_rejection(&self, permit: SemaphorePermit<'_>, reason: String) {
         let registry = self.shared.registry.lock();
         let mut state = self.stream.state.lock();
-        state.queue.push(Item::Answer(response::refused(reason, registry.published)));
+        state.queue.push(Item::Response(response::rejected(reason, registry.published)));
         permit.forget();
         drop(state);
         drop(registry);
@@ -164,6 +164,6 @@ impl WatchControl {
     }
 }
 
-fn refusal(reason: &str, published: Revision) -> Item {
-    Item::Answer(response::refused(reason.to_owned(), published))
+fn rejection(reason: &str, published: Revision) -> Item {
+    Item::Response(response::rejected(reason.to_owned(), published))
 }

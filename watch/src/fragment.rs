@@ -50,7 +50,7 @@ fn varint(bytes: &mut &[u8]) -> usize {
 
 /// Concatenates fragments, for tests.
 #[cfg(test)]
-fn joined(pieces: &[EncodedEvents]) -> bytes::Bytes {
+fn concatenate(pieces: &[EncodedEvents]) -> bytes::Bytes {
     pieces.iter().flat_map(|piece| piece.bytes.to_vec()).collect()
 }
 
@@ -64,7 +64,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_are_below_the_bound_and_join_to_the_whole(
+        fn fragments_are_below_the_limit_and_concatenate_to_the_input(
             sizes in prop::collection::vec(0usize..400, 1..40),
             bytes_max in 1usize..1000,
         ) {
@@ -74,7 +74,7 @@ mod tests {
             }
             let whole = builder.finish();
             let pieces = fragments(&whole, bytes_max);
-            prop_assert_eq!(joined(&pieces), whole.bytes);
+            prop_assert_eq!(concatenate(&pieces), whole.bytes);
             for piece in &pieces {
                 let single = event_len(&piece.bytes) == piece.len();
                 prop_assert!(single || piece.len() < bytes_max);

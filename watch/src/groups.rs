@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use store::RevisionEvents;
 
-use crate::batch::Pick;
+use crate::batch::EventPosition;
 use crate::index::SpanIndex;
 use crate::interest::Interest;
 use crate::interval::GroupSlot;
@@ -25,7 +25,7 @@ pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) interest: Arc<Interest>,
     pub(crate) streams: BTreeMap<StreamId, Arc<Stream>>,
-    picked: Vec<Pick>,
+    picked: Vec<EventPosition>,
 }
 
 /// All groups of a hub.
@@ -68,10 +68,10 @@ impl Groups {
 
     /// Calls `deliver` for each group that matches any of the events, passing the matching events
     /// in order.
-    pub(crate) fn matching(
+    pub(crate) fn for_each_matching(
         &mut self,
         revisions: &[RevisionEvents],
-        mut deliver: impl FnMut(&Group, &[Pick]),
+        mut deliver: impl FnMut(&Group, &[EventPosition]),
     ) {
         for slot in self.pick(revisions) {
             let group = self.slots[slot as usize].as_mut().expect("the index lists groups");

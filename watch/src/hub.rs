@@ -37,7 +37,7 @@ impl Hub {
     ///
     /// *Shape*: a revision that was already in history is skipped if it is published later.
     pub fn new(history: Arc<dyn History>, limits: Limits) -> Self {
-        limits.assert_sound();
+        limits.assert_valid();
         let registry = Registry::new(history.revision());
         let counters = Arc::default();
         Self {
@@ -82,7 +82,7 @@ impl Hub {
     /// future.
     ///
     /// *Shape*: a revision that was already published has no effect.
-    pub fn installed(&self, revision: Revision) {
+    pub fn snapshot_installed(&self, revision: Revision) {
         let applied = self.shared.history.revision();
         assert!(revision <= applied, "installed {revision} > applied {applied}");
         let mut registry = self.shared.registry.lock();
@@ -145,14 +145,14 @@ impl Hub {
     /// cancel reason.
     pub fn recheck(&self) {
         for stream in self.streams() {
-            let asked: Vec<(i64, Serial, Recheck)> = {
+            let checks: Vec<(i64, Serial, Recheck)> = {
                 let state = stream.state.lock();
-                let asks = state.watchers.iter().filter_map(|(id, watcher)| {
+                let with_recheck = state.watchers.iter().filter_map(|(id, watcher)| {
                     Some((*id, watcher.serial, Arc::clone(watcher.recheck.as_ref()?)))
                 });
-                asks.collect()
+                with_recheck.collect()
             };
-            for (id, serial, recheck) in asked {
+            for (id, serial, recheck) in checks {
                 if let Err(reason) = recheck() {
                     self.shared.revoke(&stream, id, serial, reason);
                 }

@@ -62,7 +62,7 @@ impl Interest {
     ///
     /// Source: as in etcd, an empty key means the smallest key, an end of `\0` means no upper
     /// bound, and unknown filters are ignored.
-    pub(crate) fn of(request: &WatchCreateRequest) -> Result<Self, &'static str> {
+    pub(crate) fn from_request(request: &WatchCreateRequest) -> Result<Self, &'static str> {
         if request.start_revision < 0 {
             return Err(status::WATCH_COMPACTED);
         }

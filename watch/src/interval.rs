@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_inserted_in_order_stay_shallow() {
+    fn tree_stays_balanced_when_ranges_are_inserted_in_order() {
         let mut tree = IntervalTree::default();
         for n in 0..10_000u32 {
             tree.insert(&Bytes::from(format!("{n:06}")), &RangeEnd::Unbounded, n);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_range_leaves_no_node() {
+    fn removing_the_last_slot_of_a_range_frees_its_node() {
         let mut tree = IntervalTree::default();
         let (start, end) = (Bytes::from_static(b"a"), RangeEnd::Before(Bytes::from_static(b"b")));
         tree.insert(&start, &end, 1);

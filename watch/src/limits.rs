@@ -71,7 +71,7 @@ const _: () = assert!(RESPONSE_BYTES_DEFAULT < FRAGMENT_BYTES_DEFAULT);
 impl Limits {
     /// Panics if a limit is zero. Such a limit would block all progress, so the caller's mistake is
     /// caught at startup.
-    pub(crate) fn assert_sound(&self) {
+    pub(crate) fn assert_valid(&self) {
         let rounds = [
             self.catch_up_revisions_max,
             self.catch_up_bytes_max,

@@ -20,7 +20,7 @@ use crate::watcher::{GroupId, Serial};
 /// An item waiting to be sent to the client.
 pub(crate) enum Item {
     /// The response to a request.
-    Answer(WatchResponse),
+    Response(WatchResponse),
     /// The `created` response that announces a watcher.
     Created(WatchResponse, Serial),
     /// A cancellation initiated by the hub. There is at most one per watcher.
@@ -34,8 +34,8 @@ pub(crate) enum Item {
 }
 
 impl Item {
-    fn answers_request(&self) -> bool {
-        matches!(self, Item::Answer(_) | Item::Created(..) | Item::StreamProgress(_))
+    fn is_request_response(&self) -> bool {
+        matches!(self, Item::Response(_) | Item::Created(..) | Item::StreamProgress(_))
     }
 
     fn weight(&self) -> Weight {
@@ -132,7 +132,7 @@ impl Queue {
         if let Item::Events(_, batch) = item {
             self.counters.pending_bytes.sub(batch.release());
         }
-        if item.answers_request() {
+        if item.is_request_response() {
             self.requests.add_permits(1);
         }
     }

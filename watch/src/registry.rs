@@ -168,7 +168,7 @@ impl Registry {
     pub(crate) fn fan_out(&mut self, fresh: &[RevisionEvents], shared: &SharedHub) {
         let mut encoder = Encoder::new(fresh, shared.limits.response_bytes_max);
         let mut left: Vec<(GroupId, StreamId)> = Vec::new();
-        self.groups.matching(fresh, |group, picks| {
+        self.groups.for_each_matching(fresh, |group, picks| {
             let batches = encoder.batches(picks, group.interest.prev_kv);
             for stream in group.streams.values() {
                 let push = |batch| push(stream, group, batch, shared, &mut left);
@@ -203,7 +203,7 @@ impl Registry {
                 return;
             }
             let (stream, id) = entry.remove();
-            if stream.state.lock().start_is_near(id, serial) {
+            if stream.state.lock().activate_future_watcher(id, serial) {
                 stream.wake.notify_one();
             }
         }

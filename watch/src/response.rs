@@ -20,7 +20,7 @@ pub(crate) fn created(watch_id: i64, revision: Revision) -> WatchResponse {
 }
 
 /// Returns the response to a rejected create request.
-pub(crate) fn refused(reason: String, revision: Revision) -> WatchResponse {
+pub(crate) fn rejected(reason: String, revision: Revision) -> WatchResponse {
     WatchResponse {
         created: true,
         canceled: true,

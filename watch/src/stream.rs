@@ -58,7 +58,7 @@ pub(crate) struct StreamState {
 /// The next action of a stream's output.
 pub(crate) enum OutputStep {
     /// Send this response.
-    Answer(WatchResponse),
+    Respond(WatchResponse),
     /// Send the batches as one response to each of these watchers, given as (ID, wants fragments).
     Deliver(Vec<(i64, bool)>, Vec<Arc<EventBatch>>),
     /// Read history for the watchers that are behind.
@@ -108,9 +108,9 @@ impl Stream {
 impl StreamState {
     /// Returns the ID for a new watcher: the requested ID, or the next free ID if 0 was requested.
     /// Returns `None` if the requested ID is in use.
-    pub(crate) fn free_id(&mut self, asked: i64) -> Option<i64> {
-        if asked != 0 {
-            return (!self.watchers.contains_key(&asked)).then_some(asked);
+    pub(crate) fn free_id(&mut self, requested: i64) -> Option<i64> {
+        if requested != 0 {
+            return (!self.watchers.contains_key(&requested)).then_some(requested);
         }
         while self.watchers.contains_key(&self.next_id) {
             self.next_id += 1;
@@ -146,7 +146,7 @@ impl StreamState {
 
     /// Moves a watcher whose start revision has arrived from the future mode to the behind mode.
     /// Returns whether it did so.
-    pub(crate) fn start_is_near(&mut self, id: i64, serial: Serial) -> bool {
+    pub(crate) fn activate_future_watcher(&mut self, id: i64, serial: Serial) -> bool {
         let Some(watcher) = self.watchers.get_mut(&id) else { return false };
         if watcher.serial != serial || watcher.mode != Mode::Future {
             return false;
@@ -245,9 +245,9 @@ impl StreamState {
             match &item {
                 // Order: oldest first, so that a group resumes at its first lost batch.
                 Item::Events(group, batch) => left.extend(self.fall_behind(*group, batch.first)),
-                Item::WatcherProgress(id, serial, _) => self.progress_left(*id, *serial),
+                Item::WatcherProgress(id, serial, _) => self.clear_progress_queued(*id, *serial),
                 Item::StreamProgress(_) => {}
-                Item::Answer(_) | Item::Created(..) | Item::Notice(_) => {
+                Item::Response(_) | Item::Created(..) | Item::Notice(_) => {
                     self.queue.restore(item);
                     continue;
                 }
@@ -277,7 +277,7 @@ impl StreamState {
             match &item {
                 Item::StreamProgress(_) => self.queue.forget(&item),
                 Item::WatcherProgress(id, serial, _) => {
-                    self.progress_left(*id, *serial);
+                    self.clear_progress_queued(*id, *serial);
                     self.queue.forget(&item);
                 }
                 _ => self.queue.restore(item),
@@ -285,7 +285,7 @@ impl StreamState {
         }
     }
 
-    fn progress_left(&mut self, id: i64, serial: Serial) {
+    fn clear_progress_queued(&mut self, id: i64, serial: Serial) {
         if let Some(watcher) = self.watchers.get_mut(&id).filter(|own| own.serial == serial) {
             watcher.progress_queued = false;
         }
@@ -334,25 +334,26 @@ impl StreamState {
         }
         while let Some(item) = self.queue.pop() {
             match item {
-                Item::Answer(answer) | Item::Notice(answer) => return OutputStep::Answer(answer),
-                Item::Created(answer, serial) => {
-                    self.announce(answer.watch_id, serial);
-                    return OutputStep::Answer(answer);
+                Item::Response(reply) | Item::Notice(reply) => return OutputStep::Respond(reply),
+                Item::Created(reply, serial) => {
+                    self.announce(reply.watch_id, serial);
+                    return OutputStep::Respond(reply);
                 }
                 Item::Events(group, batch) => {
                     let targets = self.targets(group, batch.first);
                     if !targets.is_empty() {
-                        let batches = self.together(group, batch, &targets, response_bytes_max);
+                        let batches =
+                            self.coalesce_batches(group, batch, &targets, response_bytes_max);
                         return OutputStep::Deliver(targets, batches);
                     }
                 }
                 Item::StreamProgress(revision) => {
-                    return OutputStep::Answer(response::progress(response::NO_WATCHER, revision));
+                    return OutputStep::Respond(response::progress(response::NO_WATCHER, revision));
                 }
                 Item::WatcherProgress(id, serial, revision) => {
                     if self.watchers.get(&id).is_some_and(|own| own.serial == serial) {
-                        self.progress_left(id, serial);
-                        return OutputStep::Answer(response::progress(id, revision));
+                        self.clear_progress_queued(id, serial);
+                        return OutputStep::Respond(response::progress(id, revision));
                     }
                 }
             }
@@ -363,7 +364,7 @@ impl StreamState {
     /// Returns the batch together with the batches queued directly after it for the same watchers.
     /// A client that is slightly late then gets them in one response, at about the cost of a single
     /// event.
-    fn together(
+    fn coalesce_batches(
         &mut self,
         group: GroupId,
         batch: Arc<EventBatch>,

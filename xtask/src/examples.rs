@@ -62,7 +62,7 @@ struct Block {
     /// The sandbox machine that runs the block, if it is not the first machine.
     machine: Option<String>,
     commands: String,
-    prints: Option<String>,
+    expected_output: Option<String>,
 }
 
 /// Runs the blocks of all pages, or only of pages whose path contains one of `words`. Prints the
@@ -91,19 +91,19 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
     for (path, _) in with_containers.iter().filter(|_| !words.is_empty()) {
         programs::not_run(path, "the page starts containers; `make long PART=pages` runs it");
     }
-    let (passed, failed) = run_side_by_side(root, plain)?;
+    let (passed, failed) = run_in_parallel(root, plain)?;
     println!("suite documents: {passed} passed, {failed} failed");
     Ok(failed == 0 && passed > 0)
 }
 
 /// Returns how many blocks passed and how many failed.
-fn run_side_by_side(root: &Path, pages: Vec<(String, String)>) -> Result<(u64, u64)> {
+fn run_in_parallel(root: &Path, pages: Vec<(String, String)>) -> Result<(u64, u64)> {
     let waiting = Mutex::new(pages.into_iter());
     let next = || waiting.lock().expect("taking a page does not panic").next();
     let (passed, failed) = (AtomicU64::new(0), AtomicU64::new(0));
     let work = || {
         while let Some((path, text)) = next() {
-            let blocks = blocks(&text).with_context(|| path.clone())?;
+            let blocks = parse_blocks(&text).with_context(|| path.clone())?;
             if blocks.is_empty() {
                 continue;
             }
@@ -131,8 +131,8 @@ fn run_in_sandbox(root: &Path, pages: &[(String, String)]) -> Result<bool> {
     for (path, text) in pages {
         let mut page = PageRun::new(root)?;
         (page.client_port, page.kube_port, page.is_in_sandbox) = (2379, 6443, true);
-        sandbox::furnish(root, &page.folder)?;
-        for block in blocks(text)? {
+        sandbox::link_repository(root, &page.folder)?;
+        for block in parse_blocks(text)? {
             if let Err(error) = page.run(&block) {
                 println!("FAILED {path}:{}: {error:#}", block.line);
                 let describe = Block { commands: "describe_cluster".into(), ..Block::default() };
@@ -145,7 +145,7 @@ fn run_in_sandbox(root: &Path, pages: &[(String, String)]) -> Result<bool> {
 }
 
 /// Parses the command blocks of a page.
-fn blocks(text: &str) -> Result<Vec<Block>> {
+fn parse_blocks(text: &str) -> Result<Vec<Block>> {
     let mut blocks: Vec<Block> = Vec::new();
     // Collects the directives that apply to the next `sh` block.
     let mut next = Block::default();
@@ -154,15 +154,18 @@ fn blocks(text: &str) -> Result<Vec<Block>> {
     while let Some((number, line)) = lines.next() {
         let indent = line.len() - line.trim_start().len();
         let line = line.trim();
-        if let Some(says) = line.strip_prefix("<!-- run: ").and_then(|s| s.strip_suffix(" -->")) {
-            if let Some(commands) = says.strip_prefix("unseen ").map(str::to_owned) {
+        if let Some(directive) =
+            line.strip_prefix("<!-- run: ").and_then(|s| s.strip_suffix(" -->"))
+        {
+            if let Some(commands) = directive.strip_prefix("unseen ").map(str::to_owned) {
                 blocks.push(Block { line: number + 1, commands, ..Block::default() });
-            } else if says == "stop" {
+            } else if directive == "stop" {
                 blocks.push(Block { line: number + 1, mode: Mode::Stop, ..Block::default() });
-            } else if let Some(machine) = says.strip_prefix("on ") {
+            } else if let Some(machine) = directive.strip_prefix("on ") {
                 next.machine = Some(machine.to_owned());
             } else if line != sandbox::MARK && line != KUBERNETES_MARK {
-                next.mode = mode_of(says).with_context(|| format!("line {}", number + 1))?;
+                next.mode =
+                    parse_mode(directive).with_context(|| format!("line {}", number + 1))?;
             }
         } else if let Some(kind) = line.strip_prefix("```") {
             let body: Vec<&str> = lines
@@ -178,7 +181,7 @@ fn blocks(text: &str) -> Result<Vec<Block>> {
                     let directives = std::mem::take(&mut next);
                     blocks.push(Block { line: number + 1, commands: body, ..directives });
                 }
-                ("text", Some(block)) if follows => block.prints = Some(body),
+                ("text", Some(block)) if follows => block.expected_output = Some(body),
                 _ => {}
             }
             follows = kind == "sh";
@@ -189,14 +192,14 @@ fn blocks(text: &str) -> Result<Vec<Block>> {
     Ok(blocks)
 }
 
-fn mode_of(says: &str) -> Result<Mode> {
-    match says {
+fn parse_mode(directive: &str) -> Result<Mode> {
+    match directive {
         "dry" => return Ok(Mode::Dry),
         "retry" => return Ok(Mode::Retry),
         _ => {}
     }
-    let text = says.strip_prefix("until \"").and_then(|rest| rest.strip_suffix('"'));
-    let text = text.with_context(|| format!("`run: {says}` is not a known directive"))?;
+    let text = directive.strip_prefix("until \"").and_then(|rest| rest.strip_suffix('"'));
+    let text = text.with_context(|| format!("`run: {directive}` is not a known directive"))?;
     Ok(Mode::Until(text.to_owned()))
 }
 
@@ -226,7 +229,9 @@ impl PageRun {
         let (client, kube) = (self.client_port, self.kube_port);
         let ports = [("2379", client), ("2380", client + 1), ("6443", kube)];
         let first = |text: &str| {
-            let found = ports.iter().filter_map(|(shown, port)| Some((text.find(shown)?, *port)));
+            let found = ports
+                .iter()
+                .filter_map(|(default_port, port)| Some((text.find(default_port)?, *port)));
             found.min()
         };
         // Replace in a single pass, because a substituted port may itself contain the digits of a
@@ -242,7 +247,7 @@ impl PageRun {
     fn run(&mut self, block: &Block) -> Result<()> {
         let time_max = if self.is_in_sandbox { sandbox::BLOCK_TIME_MAX } else { BLOCK_TIME_MAX };
         match block.mode {
-            Mode::Dry => self.dry(&block.commands),
+            Mode::Dry => self.dry_run(&block.commands),
             Mode::Stop => {
                 stop(&mut self.background.pop().context("nothing runs in the background")?);
                 Ok(())
@@ -255,18 +260,18 @@ impl PageRun {
     /// Runs a block's commands, and compares their output with the page.
     fn run_once(&mut self, block: &Block, time_max: Duration) -> Result<()> {
         let mut child = self.command(block)?.spawn().context("starting bash")?;
-        let output = Output::of(&mut child)?;
+        let output = Output::capture(&mut child)?;
         let printed = if let Mode::Until(text) = &block.mode {
             let text = self.with_ports(text);
             self.background.push(child);
-            output.until(&text, time_max)?
+            output.read_until(&text, time_max)?
         } else {
-            let printed = output.whole(&child, time_max)?;
+            let printed = output.read_to_end(&child, time_max)?;
             let status = child.wait()?;
             ensure!(status.success(), "exited with {status} and printed:\n{printed}");
             printed
         };
-        match &block.prints {
+        match &block.expected_output {
             Some(expected) => matches(&self.with_ports(expected), &printed),
             None => Ok(()),
         }
@@ -328,7 +333,7 @@ impl PageRun {
     }
 
     /// Checks with `make -n` that each line names existing make targets.
-    fn dry(&self, commands: &str) -> Result<()> {
+    fn dry_run(&self, commands: &str) -> Result<()> {
         for line in commands.lines().filter(|line| !line.trim().is_empty()) {
             let line = line.split('#').next().unwrap_or_default().trim();
             let Some(targets) = line.strip_prefix("make ") else {
@@ -337,8 +342,8 @@ impl PageRun {
             let mut make = Command::new("make");
             make.arg("-n").args(targets.split_whitespace()).current_dir(&self.root);
             let output = make.env_remove("MAKEFLAGS").output().context("running make -n")?;
-            let said = String::from_utf8_lossy(&output.stderr);
-            ensure!(output.status.success(), "make has no `{targets}`: {said}");
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.success(), "make has no `{targets}`: {stderr}");
         }
         Ok(())
     }
@@ -396,7 +401,7 @@ fn signal_group(child: &Child, signal: &str) {
 struct Output(std::sync::mpsc::Receiver<String>);
 
 impl Output {
-    fn of(child: &mut Child) -> Result<Self> {
+    fn capture(child: &mut Child) -> Result<Self> {
         let stdout = child.stdout.take().context("the block's output is not a pipe")?;
         let (lines, receiver) = channel();
         std::thread::spawn(move || {
@@ -413,7 +418,7 @@ impl Output {
     }
 
     /// Returns the output up to and including the line that contains `text`.
-    fn until(self, text: &str, time_max: Duration) -> Result<String> {
+    fn read_until(self, text: &str, time_max: Duration) -> Result<String> {
         let mut printed = String::new();
         let deadline = Instant::now() + time_max;
         while !printed.contains(text) {
@@ -426,7 +431,7 @@ impl Output {
     }
 
     /// Returns the complete output, or kills the child on timeout.
-    fn whole(self, child: &Child, time_max: Duration) -> Result<String> {
+    fn read_to_end(self, child: &Child, time_max: Duration) -> Result<String> {
         let mut printed = String::new();
         let deadline = Instant::now() + time_max;
         loop {
@@ -475,28 +480,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_read_into_blocks_with_what_they_print() {
+    fn page_is_parsed_into_command_blocks_with_expected_output() {
         let page = "\
 intro\n<!-- run: until \"ready\" -->\n```sh\nmake run\n```\n\n```sh\nengram ctl get a\n```\n\n\
 ```text\na\n…\n```\nsay\n```text\nnot output\n```\n<!-- run: dry -->\n```sh\nmake test\n```\n";
-        let blocks = blocks(page).expect("the page is well formed");
+        let blocks = parse_blocks(page).expect("the page is well formed");
         let modes: Vec<&Mode> = blocks.iter().map(|block| &block.mode).collect();
         assert_eq!(modes, [&Mode::Until("ready".into()), &Mode::Whole, &Mode::Dry]);
-        assert_eq!(blocks[0].prints, None);
-        assert_eq!(blocks[1].prints.as_deref(), Some("a\n…"));
-        assert_eq!(blocks[2].prints, None);
+        assert_eq!(blocks[0].expected_output, None);
+        assert_eq!(blocks[1].expected_output.as_deref(), Some("a\n…"));
+        assert_eq!(blocks[2].expected_output, None);
     }
 
     #[test]
-    fn an_ellipsis_stands_for_a_part_of_a_line_or_for_lines() {
+    fn ellipsis_matches_part_of_a_line_or_whole_lines() {
         assert!(matches("a … c\n…\nend", "a b c\nx\ny\nend\n").is_ok());
         assert!(matches("a … c", "a b d").is_err());
         assert!(matches("a", "a\nb").is_err());
     }
 
     #[test]
-    fn a_directive_that_is_not_known_is_refused() {
-        assert!(blocks("<!-- run: never -->\n```sh\nfalse\n```\n").is_err());
+    fn unknown_run_directive_is_rejected() {
+        assert!(parse_blocks("<!-- run: never -->\n```sh\nfalse\n```\n").is_err());
     }
 
     /// Runs a README with this content in a temporary repository, and returns whether it passes.
@@ -508,7 +513,7 @@ intro\n<!-- run: until \"ready\" -->\n```sh\nmake run\n```\n\n```sh\nengram ctl 
     }
 
     #[test]
-    fn a_page_passes_when_its_commands_do_what_it_shows() {
+    fn page_passes_when_its_commands_print_the_expected_output() {
         let serve =
             "<!-- run: until \"port\" -->\n```sh\necho port 2379; exec tail -f /dev/null\n```\n";
         assert!(page_passes(serve));
@@ -541,7 +546,7 @@ intro\n<!-- run: until \"ready\" -->\n```sh\nmake run\n```\n\n```sh\nengram ctl 
     #[test]
     fn a_machine_directive_applies_to_one_block_and_needs_a_sandbox() {
         let page = "<!-- run: on two -->\n<!-- run: retry -->\n```sh\na\n```\n```sh\nb\n```\n";
-        let blocks = blocks(page).expect("the page is well formed");
+        let blocks = parse_blocks(page).expect("the page is well formed");
         assert_eq!((blocks[0].machine.as_deref(), &blocks[0].mode), (Some("two"), &Mode::Retry));
         assert_eq!((blocks[1].machine.as_deref(), &blocks[1].mode), (None, &Mode::Whole));
         assert!(!page_passes("<!-- run: on two -->\n```sh\ntrue\n```\n"));
@@ -553,7 +558,7 @@ intro\n<!-- run: until \"ready\" -->\n```sh\nmake run\n```\n\n```sh\nengram ctl 
     }
 
     #[test]
-    fn a_page_fails_when_they_do_not() {
+    fn page_fails_when_a_command_fails_or_prints_unexpected_output() {
         assert!(!page_passes("<!-- run: unseen false -->\n```sh\ntrue\n```\n"));
         assert!(!page_passes("```sh\nfalse\n```\n"));
         assert!(!page_passes("```sh\ntrue  # fails\n```\n"));

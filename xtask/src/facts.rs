@@ -17,10 +17,10 @@ const FACTS: [(&str, &[&str]); 2] = [
 
 /// Runs the generator for each fact file, and writes its output if it succeeds.
 pub(crate) fn run(root: &Path) -> Result<bool> {
-    for (file, words) in FACTS {
+    for (file, arguments) in FACTS {
         let output = Command::new("go")
             .args(["run", "."])
-            .args(words)
+            .args(arguments)
             .current_dir(root.join(GENERATOR))
             .stderr(Stdio::inherit())
             .output()

@@ -47,20 +47,20 @@ pub(crate) fn run(root: &Path, target: &Path, arguments: &[String]) -> Result<bo
     for name in &names {
         ensure!(all.iter().any(|bug| bug.name == **name), "no planted bug is called {name:?}");
     }
-    let copy = SourceCopy::make(root, target, &all)?;
-    let asked = all.iter().filter(|bug| names.is_empty() || names.contains(&&bug.name));
+    let copy = SourceCopy::create(root, target, &all)?;
+    let selected = all.iter().filter(|bug| names.is_empty() || names.contains(&&bug.name));
     let (mut passed, mut failed) = (0, 0);
     if !by_unit_tests {
         copy.build_simulation()?;
     }
     println!("{:<26} {:<26} {:<10} what was said", "planted bug", "of etcd", "found");
-    for bug in asked {
-        let (is_right, found, said) = match by_unit_tests {
-            true => by_tests(&copy, bug)?,
-            false => by_simulation(&copy, bug)?,
+    for bug in selected {
+        let (is_right, found, message) = match by_unit_tests {
+            true => check_with_unit_tests(&copy, bug)?,
+            false => check_with_simulation(&copy, bug)?,
         };
         let of_etcd = bug.of_etcd.as_deref().unwrap_or("-");
-        println!("{:<26} {of_etcd:<26} {found:<10} {said}", bug.name);
+        println!("{:<26} {of_etcd:<26} {found:<10} {message}", bug.name);
         *(if is_right { &mut passed } else { &mut failed }) += 1;
     }
     println!("suite planted bugs: {passed} passed, {failed} failed");
@@ -72,14 +72,14 @@ pub(crate) fn run(root: &Path, target: &Path, arguments: &[String]) -> Result<bo
 type BugVerdict = (bool, String, String);
 
 /// Runs the simulation, which must find the bug.
-fn by_simulation(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
+fn check_with_simulation(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
     let mut command = Command::new("timeout");
     command.arg(BUG_MAX_S).arg(copy.simulation());
     let command = command.args(["--seeds", SEEDS_MAX, "--until-found"]);
     let output = copy.with_bug(command, bug).output().context("running the simulation")?;
     let output = String::from_utf8_lossy(&output.stdout);
     Ok(match first_finding(&output) {
-        Some((seed, said)) => (true, format!("seed {seed}"), said.to_owned()),
+        Some((seed, message)) => (true, format!("seed {seed}"), message.to_owned()),
         None => (false, "never".to_owned(), output.lines().last().unwrap_or_default().to_owned()),
     })
 }
@@ -101,7 +101,7 @@ fn first_finding(output: &str) -> Option<(u64, &str)> {
 }
 
 /// The unit tests of the crates that the bug is in must not find it.
-fn by_tests(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
+fn check_with_unit_tests(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
     let mut found = Vec::new();
     for (folder, tests) in UNIT_TESTS {
         if !bug.files().any(|file| file.starts_with(folder)) {
@@ -136,18 +136,22 @@ mod tests {
     }
 
     #[test]
-    fn every_planted_bug_has_one_place_in_the_source() {
+    fn every_planted_bug_matches_the_source_exactly_once() {
         let bugs = PlantedBug::all(root()).expect("the files can be read");
         bug::planted_files(root(), &bugs).expect("each text occurs once");
         for bug in &bugs {
             let has_unit_tests =
                 |file: &str| UNIT_TESTS.iter().any(|(folder, _)| file.starts_with(folder));
-            assert!(bug.files().all(has_unit_tests), "{} is in a crate without unit tests", bug.name);
+            assert!(
+                bug.files().all(has_unit_tests),
+                "{} is in a crate without unit tests",
+                bug.name
+            );
         }
     }
 
     #[test]
-    fn there_are_many_planted_bugs_and_some_that_etcd_had() {
+    fn enough_bugs_are_planted_including_known_etcd_bugs() {
         let bugs = PlantedBug::all(root()).expect("the files can be read");
         let of_etcd: BTreeSet<_> = bugs.iter().filter_map(|bug| bug.of_etcd.as_deref()).collect();
         assert!(bugs.len() >= 18, "with the canaries of the simulation 30: {}", bugs.len());
@@ -155,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_seed_that_failed_is_the_first() {
+    fn first_finding_returns_the_lowest_failing_seed() {
         let output = "seed 9: 1 of 2\n  late\n  plan: x\n10 of 200 seeds, 1 failed\n\
                       seed 8: 1 of 2\n  first\n  second\nsuite sim: 7 passed, 2 failed\n";
         assert_eq!(first_finding(output), Some((8, "first")));

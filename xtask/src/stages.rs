@@ -22,7 +22,7 @@ use cargo_tests::TestGroup;
 use needs::{Availability, Provider};
 use progress::Progress;
 use report::StageReport;
-use run::{Stage, StageOutcome, plain};
+use run::{Stage, StageOutcome, run_program};
 use suite::Suite;
 use suites::SUITES;
 
@@ -60,7 +60,7 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
     checks::rustdoc(root, &mut report);
     let is_built = report.check("build", || {
         let tests = ["build", "--workspace", "--tests", "--bin", "engram", "--locked"];
-        Ok(plain(root, "cargo", &tests)? && build_suites(root, "dev")?)
+        Ok(run_program(root, "cargo", &tests)? && build_suites(root, "dev")?)
     });
     // Timing-sensitive tests need the CPUs, so they start only when nothing is being built.
     println!("waiting for the third-party programs");
@@ -83,7 +83,7 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
         report.add(stage.name, outcome);
     }
     for stage in alone {
-        report.add(stage.name, run::counted(root, &stage));
+        report.add(stage.name, run::run_counted(root, &stage));
     }
     for (name, outcome) in skipped {
         report.add(name, Ok(outcome));
@@ -93,25 +93,25 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
 
 /// Runs everything, or the suites that the arguments select. Resumes an unfinished run.
 pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
-    let words: Vec<String> = arguments.iter().filter(|it| *it != "--fresh").cloned().collect();
-    if words == ["list"] {
+    let selectors: Vec<String> = arguments.iter().filter(|it| *it != "--fresh").cloned().collect();
+    if selectors == ["list"] {
         println!("part minutes  suite");
         for (part, suite) in suites::with_parts() {
             println!("{part:>4} {:>7}  {}", suite.budget_minutes, suite.name);
         }
         return Ok(true);
     }
-    let suites = suites::select(&words)?;
-    let groups = if words.is_empty() { &TEST_GROUPS[..] } else { &[] };
+    let suites = suites::select(&selectors)?;
+    let groups = if selectors.is_empty() { &TEST_GROUPS[..] } else { &[] };
     let mut names: Vec<&str> = groups.iter().map(|group| group.name()).collect();
     names.extend(suites.iter().map(|suite| suite.name));
     let mut report = StageReport::start();
     let mut provider = Provider::new(root, Tier::Long)?;
     let mut progress = Progress::load(root, target(root).join("long-progress.json"))?;
-    if words.len() < arguments.len() {
+    if selectors.len() < arguments.len() {
         progress.forget(&names)?;
     }
-    if words.is_empty() {
+    if selectors.is_empty() {
         checks::source(root, &mut report);
         checks::rustdoc(root, &mut report);
     }
@@ -133,10 +133,10 @@ pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
 }
 
 /// Runs the suites of a release on `ENGRAM_BIN` and `ENGRAM_DIST`. None of them may be skipped.
-pub(crate) fn release_check(root: &Path, words: &[String]) -> Result<bool> {
+pub(crate) fn release_check(root: &Path, selectors: &[String]) -> Result<bool> {
     let is_set = ["ENGRAM_BIN", "ENGRAM_DIST"].iter().all(|it| std::env::var_os(it).is_some());
     ensure!(is_set, "run `make release-check`, which takes the binary from the packages");
-    let mut suites = suites::select(words)?;
+    let mut suites = suites::select(selectors)?;
     suites.retain(|suite| suite.arguments_in(Tier::Release).is_some());
     ensure!(!suites.is_empty(), "the release check has no such suite");
     let mut report = StageReport::start();
@@ -160,7 +160,7 @@ fn run_suite(
     tier: Tier,
     provider: &mut Provider,
 ) -> Result<StageOutcome> {
-    prepare(root, suite, tier, provider).map_or_else(Ok, |stage| run::counted(root, &stage))
+    prepare(root, suite, tier, provider).map_or_else(Ok, |stage| run::run_counted(root, &stage))
 }
 
 /// Provides a suite's needs. Returns its stage, or the outcome to report if it cannot run.
@@ -191,13 +191,13 @@ fn target(root: &Path) -> PathBuf {
 pub(crate) fn fix(root: &Path) -> Result<bool> {
     let clippy =
         ["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"];
-    let linted = plain(root, "cargo", &clippy)?;
-    let formatted = plain(root, "cargo", &["fmt", "--all"])?;
+    let linted = run_program(root, "cargo", &clippy)?;
+    let formatted = run_program(root, "cargo", &["fmt", "--all"])?;
     Ok(generate(root)? && wrap(root, &[])? && linted && formatted)
 }
 
 /// Pages that are made of a crate's tables: the page, the package, and its example that prints it.
-const PRINTED: [(&str, &str, &str); 3] = [
+const GENERATED_PAGES: [(&str, &str, &str); 3] = [
     ("docs/compatibility/etcd.md", "engram-server", "etcd_page"),
     ("docs/compatibility/flags.md", "engram-server", "flags_page"),
     ("docs/reference/ctl.md", "engram-cluster-tools", "ctl_page"),
@@ -205,9 +205,9 @@ const PRINTED: [(&str, &str, &str); 3] = [
 
 /// Regenerates the generated parts of the documentation.
 pub(crate) fn generate(root: &Path) -> Result<bool> {
-    for (page, package, example) in PRINTED {
+    for (page, package, example) in GENERATED_PAGES {
         let arguments = ["run", "--quiet", "--locked", "-p", package, "--example", example];
-        let text = run::printed(root, "cargo", &arguments)?;
+        let text = run::capture_output(root, "cargo", &arguments)?;
         if std::fs::read(root.join(page)).ok().as_ref() != Some(&text) {
             std::fs::write(root.join(page), text).with_context(|| page.to_owned())?;
             println!("wrote {page}");
@@ -234,7 +234,7 @@ pub(crate) fn sim(root: &Path, rest: &[String]) -> Result<bool> {
     if let Some(seed) = rest.first() {
         arguments.extend(["--seed", seed]);
     }
-    plain(root, "cargo", &arguments)
+    run_program(root, "cargo", &arguments)
 }
 
 /// Runs the planted-bug suite.
@@ -247,7 +247,7 @@ pub(crate) fn jepsen(root: &Path, rest: &[String]) -> Result<bool> {
     let rounds = rest.first().map_or("30", String::as_str);
     ensure!(build_suites(root, "quick")?, "the build failed");
     let harness = root.join("bin/engram-harness").display().to_string();
-    plain(root, &harness, &["rounds", "--rounds", rounds])
+    run_program(root, &harness, &["rounds", "--rounds", rounds])
 }
 
 /// Benchmarks Engram against etcd, and its control plane against kube-apiserver.
@@ -256,9 +256,9 @@ pub(crate) fn bench(root: &Path, rest: &[String]) -> Result<bool> {
     let program = |name| root.join("bin").join(name).display().to_string();
     let mut arguments = vec!["bench"];
     arguments.extend(rest.iter().map(String::as_str));
-    let stored = plain(root, &program("engram-harness"), &arguments)?;
+    let stored = run_program(root, &program("engram-harness"), &arguments)?;
     // Arguments apply only to the store benchmark, so the Kubernetes benchmarks are skipped if any
     // are given.
-    let table = |name| plain(root, &program("engram-kubernetes"), &[name]);
+    let table = |name| run_program(root, &program("engram-kubernetes"), &[name]);
     Ok(stored && (!rest.is_empty() || (table("bench")? && table("bench-controllers")?)))
 }

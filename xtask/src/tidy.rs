@@ -174,12 +174,13 @@ fn check_files(root: &Path) -> Result<Findings> {
 /// Returns the relative path and text of every source file, in a fixed order.
 pub(crate) fn sources(root: &Path) -> Result<Vec<(String, String)>> {
     const KINDS: &[&str] = &["rs", "go", "sh", "md", "toml", "proto"];
-    const NOT_OURS: &[&str] = &["target", "bin", "engram-dev"];
+    const OUTPUT_DIRECTORIES: &[&str] = &["target", "bin", "engram-dev"];
     let mut sources = Vec::new();
     let walk = WalkDir::new(root).sort_by_file_name().into_iter().filter_entry(|entry| {
         let name = entry.file_name().to_string_lossy();
         let hidden = name.starts_with('.');
-        entry.depth() == 0 || !(hidden || entry.depth() == 1 && NOT_OURS.contains(&name.as_ref()))
+        entry.depth() == 0
+            || !(hidden || entry.depth() == 1 && OUTPUT_DIRECTORIES.contains(&name.as_ref()))
     });
     for entry in walk {
         let entry = entry.context("walking the tree")?;

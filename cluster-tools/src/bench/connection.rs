@@ -30,7 +30,7 @@ const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 const FRAME_BYTES_MAX: u32 = 64 << 10;
 /// The timeout for connecting and completing the HTTP/2 handshake.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An open HTTP/2 connection, shared by its clones. The runtime that opened the connection drives
 /// it.
@@ -61,16 +61,16 @@ impl Connection {
             let opened = http2.handshake(GatheredWrites::requests(stream)).await;
             opened.map_err(|error| failed(error.to_string()))
         };
-        let late = |_| failed("no connection within the dial timeout".to_owned());
+        let timed_out = |_| failed("no connection within the dial timeout".to_owned());
         let (requests, connection) =
-            tokio::time::timeout(HANDSHAKE_WITHIN, opening).await.map_err(late)??;
+            tokio::time::timeout(HANDSHAKE_TIMEOUT, opening).await.map_err(timed_out)??;
         // The connection's result is dropped, because each call gets its own error when it closes.
         tokio::spawn(connection.map(drop));
         Ok(Self { requests, origin })
     }
 
     /// Waits until the connection can take another request, and returns a handle to send it with.
-    pub(crate) async fn requests(&self) -> Result<SendRequest<Bytes>, h2::Error> {
+    pub(crate) async fn ready_sender(&self) -> Result<SendRequest<Bytes>, h2::Error> {
         self.requests.clone().ready().await
     }
 
@@ -81,7 +81,7 @@ impl Connection {
 }
 
 impl Service<http::Request<Body>> for Connection {
-    type Response = http::Response<AnswerBody>;
+    type Response = http::Response<H2ResponseBody>;
     type Error = h2::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
@@ -93,9 +93,9 @@ impl Service<http::Request<Body>> for Connection {
         let (head, body) = request.into_parts();
         let sent = self.requests.send_request(http::Request::from_parts(head, ()), false);
         Box::pin(async move {
-            let (answer, sender) = sent?;
+            let (response, sender) = sent?;
             send(body, sender).await?;
-            Ok(answer.await?.map(|body| AnswerBody { body, is_read: false }))
+            Ok(response.await?.map(|body| H2ResponseBody { body, is_read: false }))
         })
     }
 }
@@ -103,8 +103,8 @@ impl Service<http::Request<Body>> for Connection {
 /// Sends a request body. A single message is sent together with the end of the stream. For a
 /// streaming request, a spawned task sends the later messages.
 async fn send(mut body: Body, mut sender: SendStream<Bytes>) -> Result<(), h2::Error> {
-    let first = next(&mut body).await.unwrap_or_default();
-    let second = next(&mut body).now_or_never();
+    let first = next_data(&mut body).await.unwrap_or_default();
+    let second = next_data(&mut body).now_or_never();
     sender.send_data(first, matches!(second, Some(None)))?;
     if let Some(None) = second {
         return Ok(());
@@ -113,7 +113,7 @@ async fn send(mut body: Body, mut sender: SendStream<Bytes>) -> Result<(), h2::E
         sender.send_data(data, false)?;
     }
     tokio::spawn(async move {
-        while let Some(data) = next(&mut body).await {
+        while let Some(data) = next_data(&mut body).await {
             if sender.send_data(data, false).is_err() {
                 return;
             }
@@ -125,18 +125,18 @@ async fn send(mut body: Body, mut sender: SendStream<Bytes>) -> Result<(), h2::E
 }
 
 /// Returns the next data frame of the body, or `None` at its end or on an encoding error.
-async fn next(body: &mut Body) -> Option<Bytes> {
+async fn next_data(body: &mut Body) -> Option<Bytes> {
     body.frame().await?.ok()?.into_data().ok()
 }
 
 /// A response body. Reading it releases flow-control capacity to the sender.
 #[derive(Debug)]
-pub(crate) struct AnswerBody {
+pub(crate) struct H2ResponseBody {
     body: RecvStream,
     is_read: bool,
 }
 
-impl http_body::Body for AnswerBody {
+impl http_body::Body for H2ResponseBody {
     type Data = Bytes;
     type Error = h2::Error;
 

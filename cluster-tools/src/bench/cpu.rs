@@ -10,16 +10,16 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Returns the user and system CPU time that the processes have used so far. A process that has
 /// exited counts as zero.
-pub(crate) fn used(pids: &[u32]) -> Duration {
-    pids.iter().filter_map(|pid| of(&format!("/proc/{pid}/stat"))).sum()
+pub(crate) fn time_of_processes(pids: &[u32]) -> Duration {
+    pids.iter().filter_map(|pid| read_cpu_time(&format!("/proc/{pid}/stat"))).sum()
 }
 
 /// Returns the user and system CPU time that this process has used so far.
-pub(crate) fn used_here() -> Duration {
-    of("/proc/self/stat").unwrap_or_default()
+pub(crate) fn time_of_self() -> Duration {
+    read_cpu_time("/proc/self/stat").unwrap_or_default()
 }
 
-fn of(path: &str) -> Option<Duration> {
+fn read_cpu_time(path: &str) -> Option<Duration> {
     parse(&std::fs::read_to_string(path).ok()?)
 }
 
@@ -39,7 +39,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_name_with_brackets_does_not_shift_the_fields() {
+    fn stat_line_parses_when_the_command_name_contains_parentheses() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 2 3 4 150 50 0 0 20 0 9 0 5 6 7";
         assert_eq!(parse(stat), Some(Duration::from_secs(2)));
         assert_eq!(parse("nonsense"), None);

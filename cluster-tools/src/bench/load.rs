@@ -21,11 +21,11 @@ use crate::ToolError;
 const LATENCY_NS_MAX: u64 = 60_000_000_000;
 
 /// The maximum number of load threads. More would take CPU from the server on a small machine.
-const CREWS_MAX: usize = 2;
+const LOAD_THREADS_MAX: usize = 2;
 
 const WARMING: u8 = 0;
 const MEASURING: u8 = 1;
-const OVER: u8 = 2;
+const FINISHED: u8 = 2;
 
 /// The operation counts and latencies of one worker, or their sum over several workers.
 struct Tally {
@@ -39,31 +39,32 @@ struct Tally {
 pub(crate) async fn run(load: &LoadOptions, workload: Workload) -> Result<BenchReport, ToolError> {
     let watchers = Watchers::open(load).await?;
     let phase = Arc::new(AtomicU8::new(WARMING));
-    let mut crews = Vec::new();
-    for number in 0..crew_count(load) {
-        crews.push(LoadThread::start(load, workload, number, Arc::clone(&phase)).await?);
+    let mut threads = Vec::new();
+    for number in 0..thread_count(load) {
+        threads.push(LoadThread::start(load, workload, number, Arc::clone(&phase)).await?);
     }
     if workload != Workload::Fill {
         tokio::time::sleep(load.warmup()).await;
     }
-    let (server_before, client_before) = (cpu::used(&load.server_pids), cpu::used_here());
+    let (server_before, client_before) =
+        (cpu::time_of_processes(&load.server_pids), cpu::time_of_self());
     let events_before = watchers.events();
     let started = Instant::now();
     phase.store(MEASURING, Ordering::Release);
     if workload != Workload::Fill {
         tokio::time::sleep(load.window()).await;
-        phase.store(OVER, Ordering::Release);
+        phase.store(FINISHED, Ordering::Release);
     }
     let mut elapsed = started.elapsed();
-    let (mut server, mut client) = used_since(load, server_before, client_before);
+    let (mut server, mut client) = cpu_time_since(load, server_before, client_before);
     let events = watchers.events() - events_before;
     let mut total = Tally::new();
-    for crew in crews {
-        total.add(crew.end().await?);
+    for load_thread in threads {
+        total.add(load_thread.join().await?);
     }
     if workload == Workload::Fill {
         elapsed = started.elapsed();
-        (server, client) = used_since(load, server_before, client_before);
+        (server, client) = cpu_time_since(load, server_before, client_before);
     }
     let mut report = total.report(load, workload, elapsed, server, client);
     report.events_per_second = events as f64 / elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
@@ -72,8 +73,8 @@ pub(crate) async fn run(load: &LoadOptions, workload: Workload) -> Result<BenchR
 
 /// Returns the number of load threads. There are never more threads than clients: a client has one
 /// request in flight at a time, so a second thread would only add wakeups.
-fn crew_count(load: &LoadOptions) -> usize {
-    load.clients.min(load.connections).min(CREWS_MAX)
+fn thread_count(load: &LoadOptions) -> usize {
+    load.clients.min(load.connections).min(LOAD_THREADS_MAX)
 }
 
 /// A thread that runs some of the connections and their clients. Responses that arrive together are
@@ -96,7 +97,7 @@ impl LoadThread {
         let load = load.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("load".to_owned()).spawn(move || {
-            let work = work(&load, workload, number, phase, ready);
+            let work = run_load_thread(&load, workload, number, phase, ready);
             // The receiver is gone if the command has already failed.
             let _ = done.send(runtime.block_on(work));
         })?;
@@ -104,32 +105,32 @@ impl LoadThread {
         if is_ready.await.is_err() {
             return match tally.await {
                 Ok(Err(error)) => Err(error),
-                _ => Err(ended()),
+                _ => Err(client_stopped_error()),
             };
         }
         Ok(Self { tally })
     }
 
-    async fn end(self) -> Result<Tally, ToolError> {
-        self.tally.await.map_err(|_| ended())?
+    async fn join(self) -> Result<Tally, ToolError> {
+        self.tally.await.map_err(|_| client_stopped_error())?
     }
 }
 
-fn ended() -> ToolError {
+fn client_stopped_error() -> ToolError {
     ToolError::Unhealthy("a client stopped unexpectedly".to_owned())
 }
 
 /// Runs one load thread: opens its connections and drives their clients until the measurement
 /// window ends.
-async fn work(
+async fn run_load_thread(
     load: &LoadOptions,
     workload: Workload,
-    crew: usize,
+    thread_index: usize,
     phase: Arc<AtomicU8>,
     ready: oneshot::Sender<()>,
 ) -> Result<Tally, ToolError> {
     let mut workers = JoinSet::new();
-    for connection in (crew..load.connections).step_by(crew_count(load)) {
+    for connection in (thread_index..load.connections).step_by(thread_count(load)) {
         let opened = Connection::open(endpoint(load, connection)).await?;
         for client in (connection..load.clients).step_by(load.connections) {
             let worker = Worker::new(opened.clone(), load, workload, client);
@@ -140,13 +141,16 @@ async fn work(
     let _ = ready.send(());
     let mut total = Tally::new();
     while let Some(tally) = workers.join_next().await {
-        total.add(tally.map_err(|_| ended())?);
+        total.add(tally.map_err(|_| client_stopped_error())?);
     }
     Ok(total)
 }
 
-fn used_since(load: &LoadOptions, server: Duration, client: Duration) -> (Duration, Duration) {
-    (cpu::used(&load.server_pids).saturating_sub(server), cpu::used_here().saturating_sub(client))
+fn cpu_time_since(load: &LoadOptions, server: Duration, client: Duration) -> (Duration, Duration) {
+    (
+        cpu::time_of_processes(&load.server_pids).saturating_sub(server),
+        cpu::time_of_self().saturating_sub(client),
+    )
 }
 
 pub(super) async fn open(load: &LoadOptions) -> Result<Vec<Channel>, ToolError> {
@@ -164,13 +168,13 @@ fn endpoint(load: &LoadOptions, number: usize) -> &str {
 
 /// Sends a worker's requests until the measurement window ends. Only operations that start and
 /// finish inside the window are counted.
-async fn drive(mut worker: Worker, phase: Arc<AtomicU8>, to_the_end: bool) -> Tally {
+async fn drive(mut worker: Worker, phase: Arc<AtomicU8>, until_done: bool) -> Tally {
     let mut tally = Tally::new();
-    while phase.load(Ordering::Acquire) != OVER && !worker.done() {
-        let counted = to_the_end || phase.load(Ordering::Acquire) == MEASURING;
+    while phase.load(Ordering::Acquire) != FINISHED && !worker.is_done() {
+        let counted = until_done || phase.load(Ordering::Acquire) == MEASURING;
         let started = Instant::now();
         let outcome = worker.step().await;
-        let inside = to_the_end || phase.load(Ordering::Acquire) == MEASURING;
+        let inside = until_done || phase.load(Ordering::Acquire) == MEASURING;
         let failed = outcome.is_err();
         if counted && inside {
             tally.count(outcome, started.elapsed());
@@ -180,7 +184,7 @@ async fn drive(mut worker: Worker, phase: Arc<AtomicU8>, to_the_end: bool) -> Ta
             // benchmark would measure its own busy loop.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        if to_the_end && tally.errors > 100 {
+        if until_done && tally.errors > 100 {
             break;
         }
     }

@@ -116,8 +116,8 @@ impl LoadOptions {
     }
 
     fn check(&self) -> Result<(), ToolError> {
-        let fits = self.clients > 0 && self.connections > 0 && self.keys > 0;
-        if !fits || !(0.0..=86_400.0).contains(&self.seconds) {
+        let is_valid = self.clients > 0 && self.connections > 0 && self.keys > 0;
+        if !is_valid || !(0.0..=86_400.0).contains(&self.seconds) {
             return Err(ToolError::Usage(
                 "--clients, --connections and --keys must be at least 1, --seconds 0 to 86400"
                     .to_owned(),
@@ -135,8 +135,8 @@ pub fn command() -> clap::Command {
 
 /// Parses and runs one `engram bench` command; `arguments` start after the word `bench`.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let words = std::iter::once(OsString::from("engram bench")).chain(arguments);
-    match Bench::try_parse_from(words) {
+    let argv = std::iter::once(OsString::from("engram bench")).chain(arguments);
+    match Bench::try_parse_from(argv) {
         // The load runs on its own threads. This runtime only has to count watch events.
         Ok(bench) => crate::block_on(bench.load.watchers.clamp(1, 2), measure(bench)),
         Err(error) => {

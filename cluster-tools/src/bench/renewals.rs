@@ -17,7 +17,7 @@ const TTL_S: i64 = 60;
 pub(crate) struct Renewals {
     id: i64,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
-    answers: Streaming<LeaseKeepAliveResponse>,
+    responses: Streaming<LeaseKeepAliveResponse>,
 }
 
 impl Renewals {
@@ -27,11 +27,11 @@ impl Renewals {
         let mut client = LeaseClient::with_origin(connection.clone(), connection.origin());
         let request = LeaseGrantRequest { ttl: TTL_S, ..LeaseGrantRequest::default() };
         let id = client.lease_grant(request).await?.into_inner().id;
-        let (requests, waiting) = mpsc::channel(1);
+        let (requests, receiver) = mpsc::channel(1);
         requests.try_send(LeaseKeepAliveRequest { id }).expect("the channel has capacity for one");
-        let answers = client.lease_keep_alive(ReceiverStream::new(waiting)).await?.into_inner();
-        let mut renewals = Self { id, requests, answers };
-        renewals.answer().await?;
+        let responses = client.lease_keep_alive(ReceiverStream::new(receiver)).await?.into_inner();
+        let mut renewals = Self { id, requests, responses };
+        renewals.receive_response().await?;
         Ok(renewals)
     }
 
@@ -40,18 +40,18 @@ impl Renewals {
     /// *Errors*: the stream ended, or the lease no longer exists.
     pub(crate) async fn renew(&mut self) -> Result<(), Status> {
         let request = LeaseKeepAliveRequest { id: self.id };
-        self.requests.send(request).await.map_err(|_| closed())?;
-        self.answer().await
+        self.requests.send(request).await.map_err(|_| stream_closed_error())?;
+        self.receive_response().await
     }
 
-    async fn answer(&mut self) -> Result<(), Status> {
-        match self.answers.message().await?.ok_or_else(closed)?.ttl {
+    async fn receive_response(&mut self) -> Result<(), Status> {
+        match self.responses.message().await?.ok_or_else(stream_closed_error)?.ttl {
             ..=0 => Err(Status::not_found("the lease is gone")),
             _ => Ok(()),
         }
     }
 }
 
-fn closed() -> Status {
+fn stream_closed_error() -> Status {
     Status::unavailable("the server closed the keep-alive stream")
 }

@@ -40,8 +40,8 @@ impl Watchers {
         if load.watchers > 0 {
             let channels = load::open(load).await?;
             for (number, channel) in channels.into_iter().enumerate() {
-                let more = usize::from(number < load.watchers % load.connections);
-                let count = load.watchers / load.connections + more;
+                let extra = usize::from(number < load.watchers % load.connections);
+                let count = load.watchers / load.connections + extra;
                 if count > 0 {
                     let stream = OpenStream::open(channel, &load.prefix, count).await?;
                     streams.spawn(stream.count(Arc::clone(&events)));
@@ -69,14 +69,14 @@ struct EventCount {
 
 /// A watch stream and the watchers on it.
 struct OpenStream {
-    answers: Streaming<EventCount>,
+    responses: Streaming<EventCount>,
     /// The request sender, which is kept because dropping it would close the stream.
     _requests: mpsc::Sender<WatchRequest>,
 }
 
 impl OpenStream {
     async fn open(channel: Channel, prefix: &str, watchers: usize) -> Result<Self, ToolError> {
-        let (requests, waiting) = mpsc::channel(watchers.max(1));
+        let (requests, receiver) = mpsc::channel(watchers.max(1));
         let create = WatchCreateRequest {
             key: Bytes::from(prefix.to_owned()),
             range_end: prefix_end(prefix.as_bytes()).into(),
@@ -89,23 +89,23 @@ impl OpenStream {
         }
         let mut client = Grpc::new(channel).max_decoding_message_size(usize::MAX);
         client.ready().await.map_err(|error| ToolError::Unhealthy(error.to_string()))?;
-        let requests_to_come = Request::new(ReceiverStream::new(waiting));
+        let request_stream = Request::new(ReceiverStream::new(receiver));
         let (path, codec) = (PathAndQuery::from_static(WATCH), FittedCodec::default());
-        let answers = client.streaming(requests_to_come, path, codec).await?;
-        let mut answers: Streaming<EventCount> = answers.into_inner();
+        let responses = client.streaming(request_stream, path, codec).await?;
+        let mut responses: Streaming<EventCount> = responses.into_inner();
         let mut created = 0;
         while created < watchers {
-            let answer = answers.message().await?.ok_or_else(|| {
+            let response = responses.message().await?.ok_or_else(|| {
                 ToolError::Unhealthy("the server closed the watch stream".to_owned())
             })?;
-            created += usize::from(answer.created);
+            created += usize::from(response.created);
         }
-        Ok(Self { answers, _requests: requests })
+        Ok(Self { responses, _requests: requests })
     }
 
     async fn count(mut self, events: Arc<AtomicU64>) {
-        while let Ok(Some(answer)) = self.answers.message().await {
-            events.fetch_add(answer.events.len() as u64, Ordering::Relaxed);
+        while let Ok(Some(response)) = self.responses.message().await {
+            events.fetch_add(response.events.len() as u64, Ordering::Relaxed);
         }
     }
 }

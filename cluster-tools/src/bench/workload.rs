@@ -77,7 +77,7 @@ impl Worker {
     }
 
     /// Returns whether `fill` has written all keys assigned to this client.
-    pub(crate) fn done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.workload == Workload::Fill && self.next_fill >= self.fill_end
     }
 
@@ -109,7 +109,7 @@ impl Worker {
     }
 
     async fn put(&mut self) -> Result<u64, tonic::Status> {
-        let number = self.draw();
+        let number = self.next_key_number();
         self.client.put(self.put_request(number)).await?;
         Ok(1)
     }
@@ -130,27 +130,27 @@ impl Worker {
             }],
             failure: vec![RequestOp { request: Some(Request::RequestRange(range)) }],
         };
-        let answer = self.client.txn(request).await?.into_inner();
-        self.mod_revision = seen_revision(&answer);
+        let response = self.client.txn(request).await?.into_inner();
+        self.mod_revision = mod_revision_after_cas(&response);
         Ok(1)
     }
 
     async fn get(&mut self, serializable: bool) -> Result<u64, tonic::Status> {
         let key = self.key(self.random % self.keys);
-        self.draw();
+        self.next_key_number();
         self.client.range(RangeRequest { key, serializable, ..RangeRequest::default() }).await?;
         Ok(1)
     }
 
     async fn page(&mut self) -> Result<u64, tonic::Status> {
-        let number = self.draw();
+        let number = self.next_key_number();
         let request = RangeRequest {
             key: self.key(number),
             range_end: Bytes::from_static(b"\0"),
             limit: PAGE_KEYS,
             ..RangeRequest::default()
         };
-        long_answer::length(&self.connection, RANGE, &request).await?;
+        long_answer::response_length(&self.connection, RANGE, &request).await?;
         Ok(1)
     }
 
@@ -160,7 +160,7 @@ impl Worker {
             range_end: prefix_end(self.prefix.as_bytes()).into(),
             ..RangeRequest::default()
         };
-        long_answer::length(&self.connection, RANGE, &request).await?;
+        long_answer::response_length(&self.connection, RANGE, &request).await?;
         Ok(1)
     }
 
@@ -186,7 +186,7 @@ impl Worker {
 
     /// Returns the next pseudo-random number below `keys`. Uses xorshift64*, so that a run is
     /// repeatable.
-    fn draw(&mut self) -> u64 {
+    fn next_key_number(&mut self) -> u64 {
         self.random ^= self.random >> 12;
         self.random ^= self.random << 25;
         self.random ^= self.random >> 27;
@@ -196,12 +196,12 @@ impl Worker {
 
 /// Returns the key's mod revision after a `cas`: the transaction's revision if it wrote the key,
 /// otherwise the mod revision that it read.
-fn seen_revision(answer: &proto::etcdserverpb::TxnResponse) -> i64 {
+fn mod_revision_after_cas(txn_response: &proto::etcdserverpb::TxnResponse) -> i64 {
     use proto::etcdserverpb::response_op::Response;
-    if answer.succeeded {
-        return answer.header.as_ref().map_or(0, |header| header.revision);
+    if txn_response.succeeded {
+        return txn_response.header.as_ref().map_or(0, |header| header.revision);
     }
-    match answer.responses.first().and_then(|response| response.response.as_ref()) {
+    match txn_response.responses.first().and_then(|response| response.response.as_ref()) {
         Some(Response::ResponseRange(range)) => range.kvs.first().map_or(0, |kv| kv.mod_revision),
         _ => 0,
     }

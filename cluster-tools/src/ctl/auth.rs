@@ -12,8 +12,8 @@ use services::etcdserverpb::auth_client::AuthClient;
 
 use super::global::Global;
 use super::prompt;
-use super::range::ends;
-use super::show::{self, Output, PrintableAnswer, Table, text};
+use super::range::key_range;
+use super::show::{self, Output, PrintableResponse, Table, text};
 use crate::ToolError;
 use crate::wire::Wire;
 
@@ -88,7 +88,7 @@ struct PasswordSource {
 
 impl PasswordSource {
     fn password(&self, user: &str) -> Result<String, ToolError> {
-        if self.interactive { prompt::new_password(user) } else { prompt::first_line() }
+        if self.interactive { prompt::new_password(user) } else { prompt::read_first_line() }
     }
 }
 
@@ -188,8 +188,8 @@ struct PermissionKeys {
 }
 
 impl PermissionKeys {
-    fn ends(&self) -> Result<(Vec<u8>, Vec<u8>), ToolError> {
-        let (key, end) = ends(&self.key, self.end_key.as_deref(), self.prefix, self.from_key)?;
+    fn key_range(&self) -> Result<(Vec<u8>, Vec<u8>), ToolError> {
+        let (key, end) = key_range(&self.key, self.end_key.as_deref(), self.prefix, self.from_key)?;
         // Compat: a permission on the empty key applies to the smallest key, a single zero byte.
         Ok((if key.is_empty() { vec![0] } else { key }, end))
     }
@@ -204,18 +204,18 @@ pub(crate) async fn auth(global: &Global, verb: Auth) -> Result<(), ToolError> {
     let output = &global.output;
     match verb {
         Auth::Enable => {
-            let answer = enable(&mut client).await?;
-            output.say(&answer, || "Authentication Enabled".to_owned())
+            let response = enable(&mut client).await?;
+            output.show_line(&response, || "Authentication Enabled".to_owned())
         }
         Auth::Disable => {
-            let answer = client.auth_disable(pb::AuthDisableRequest {}).await?.into_inner();
-            output.say(&answer, || "Authentication Disabled".to_owned())
+            let response = client.auth_disable(pb::AuthDisableRequest {}).await?.into_inner();
+            output.show_line(&response, || "Authentication Disabled".to_owned())
         }
         Auth::Status => {
-            let answer = client.auth_status(pb::AuthStatusRequest {}).await?.into_inner();
-            output.say(&answer, || {
-                let revision = answer.auth_revision;
-                format!("Authentication Status: {}\nAuthRevision: {revision}", answer.enabled)
+            let response = client.auth_status(pb::AuthStatusRequest {}).await?.into_inner();
+            output.show_line(&response, || {
+                let revision = response.auth_revision;
+                format!("Authentication Status: {}\nAuthRevision: {revision}", response.enabled)
             })
         }
     }
@@ -227,7 +227,7 @@ pub(crate) async fn auth(global: &Global, verb: Auth) -> Result<(), ToolError> {
 /// missing.
 async fn enable(client: &mut AuthClient<Wire>) -> Result<pb::AuthEnableResponse, ToolError> {
     match client.auth_enable(pb::AuthEnableRequest {}).await {
-        Ok(answer) => return Ok(answer.into_inner()),
+        Ok(response) => return Ok(response.into_inner()),
         Err(status) if status.message().contains("root user does not have root role") => {}
         Err(status) => return Err(status.into()),
     }
@@ -247,39 +247,39 @@ pub(crate) async fn user(global: &Global, verb: User) -> Result<(), ToolError> {
         User::Add(add) => {
             let request = add.request()?;
             let name = request.name.clone();
-            let answer = client(global).await?.user_add(request).await?.into_inner();
-            output.say(&answer, || format!("User {name} created"))
+            let response = client(global).await?.user_add(request).await?.into_inner();
+            output.show_line(&response, || format!("User {name} created"))
         }
         User::Delete(UserName { user }) => {
             let request = pb::AuthUserDeleteRequest { name: user.clone() };
-            let answer = client(global).await?.user_delete(request).await?.into_inner();
-            output.say(&answer, || format!("User {user} deleted"))
+            let response = client(global).await?.user_delete(request).await?.into_inner();
+            output.show_line(&response, || format!("User {user} deleted"))
         }
         User::Get(get) => user_get(global, get).await,
         User::List => {
-            let answer = client(global).await?.user_list(pb::AuthUserListRequest {}).await?;
-            let answer = answer.into_inner();
-            names(output, &answer, "users", "USER", &answer.users)
+            let response = client(global).await?.user_list(pb::AuthUserListRequest {}).await?;
+            let response = response.into_inner();
+            print_names(output, &response, "users", "USER", &response.users)
         }
-        User::Passwd(Passwd { user, asked }) => {
-            let password = asked.password(&user)?;
+        User::Passwd(Passwd { user, asked: password_source }) => {
+            let password = password_source.password(&user)?;
             let request = pb::AuthUserChangePasswordRequest {
                 name: user,
                 password,
                 ..pb::AuthUserChangePasswordRequest::default()
             };
-            let answer = client(global).await?.user_change_password(request).await?;
-            output.say(&answer.into_inner(), || "Password updated".to_owned())
+            let response = client(global).await?.user_change_password(request).await?;
+            output.show_line(&response.into_inner(), || "Password updated".to_owned())
         }
         User::GrantRole(UserRole { user, role }) => {
             let request = pb::AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
-            let answer = client(global).await?.user_grant_role(request).await?.into_inner();
-            output.say(&answer, || format!("Role {role} is granted to user {user}"))
+            let response = client(global).await?.user_grant_role(request).await?.into_inner();
+            output.show_line(&response, || format!("Role {role} is granted to user {user}"))
         }
         User::RevokeRole(UserRole { user, role }) => {
             let request = pb::AuthUserRevokeRoleRequest { name: user.clone(), role: role.clone() };
-            let answer = client(global).await?.user_revoke_role(request).await?.into_inner();
-            output.say(&answer, || format!("Role {role} is revoked from user {user}"))
+            let response = client(global).await?.user_revoke_role(request).await?.into_inner();
+            output.show_line(&response, || format!("Role {role} is revoked from user {user}"))
         }
     }
 }
@@ -309,38 +309,38 @@ async fn user_get(global: &Global, get: UserGet) -> Result<(), ToolError> {
     let output = &global.output;
     let mut client = client(global).await?;
     let request = pb::AuthUserGetRequest { name: get.user.clone() };
-    let answer = client.user_get(request).await?.into_inner();
+    let response = client.user_get(request).await?.into_inner();
     if get.detail {
         show::line(format!("User: {}", get.user))?;
-        for role in &answer.roles {
+        for role in &response.roles {
             let request = pb::AuthRoleGetRequest { role: role.clone() };
-            let more = client.role_get(request).await?.into_inner();
-            show::write(format!("\n{}", permissions_text(role, &more.perm)).as_bytes())?;
+            let role_response = client.role_get(request).await?.into_inner();
+            show::write(format!("\n{}", permissions_text(role, &role_response.perm)).as_bytes())?;
         }
         return Ok(());
     }
     output.show(
-        &answer,
+        &response,
         || {
-            let roles: String = answer.roles.iter().map(|role| format!(" {role}")).collect();
+            let roles: String = response.roles.iter().map(|role| format!(" {role}")).collect();
             format!("User: {}\nRoles:{roles}\n", get.user).into()
         },
         || {
-            let roles = answer.roles.join(", ");
+            let roles = response.roles.join(", ");
             format!("user   {}\nroles  {}\n", get.user, show::table::or_dash(&roles))
         },
     )
 }
 
-fn names(
+fn print_names(
     output: &Output,
-    answer: impl PrintableAnswer,
+    response: impl PrintableResponse,
     field: &'static str,
     column: &'static str,
     names: &[String],
 ) -> Result<(), ToolError> {
     output.show(
-        answer,
+        response,
         || names.iter().map(|name| format!("{name}\n")).collect::<String>().into(),
         || {
             let mut table = Table::new(&[column]);
@@ -356,29 +356,29 @@ pub(crate) async fn role(global: &Global, verb: Role) -> Result<(), ToolError> {
     match verb {
         Role::Add(RoleName { role }) => {
             let request = pb::AuthRoleAddRequest { name: role.clone() };
-            let answer = client.role_add(request).await?.into_inner();
-            output.say(&answer, || format!("Role {role} created"))
+            let response = client.role_add(request).await?.into_inner();
+            output.show_line(&response, || format!("Role {role} created"))
         }
         Role::Delete(RoleName { role }) => {
             let request = pb::AuthRoleDeleteRequest { role: role.clone() };
-            let answer = client.role_delete(request).await?.into_inner();
-            output.say(&answer, || format!("Role {role} deleted"))
+            let response = client.role_delete(request).await?.into_inner();
+            output.show_line(&response, || format!("Role {role} deleted"))
         }
         Role::Get(RoleName { role }) => {
             let request = pb::AuthRoleGetRequest { role: role.clone() };
-            let answer = client.role_get(request).await?.into_inner();
+            let response = client.role_get(request).await?.into_inner();
             output.show(
-                &answer,
-                || permissions_text(&role, &answer.perm).into(),
-                || permissions_table(&role, &answer.perm),
+                &response,
+                || permissions_text(&role, &response.perm).into(),
+                || permissions_table(&role, &response.perm),
             )
         }
         Role::List => {
-            let answer = client.role_list(pb::AuthRoleListRequest {}).await?.into_inner();
-            names(output, &answer, "roles", "ROLE", &answer.roles)
+            let response = client.role_list(pb::AuthRoleListRequest {}).await?.into_inner();
+            print_names(output, &response, "roles", "ROLE", &response.roles)
         }
         Role::GrantPermission(Grant { role, permission, keys }) => {
-            let (key, range_end) = keys.ends()?;
+            let (key, range_end) = keys.key_range()?;
             let perm_type = match permission {
                 PermissionKind::Read => Type::Read,
                 PermissionKind::Write => Type::Write,
@@ -387,18 +387,18 @@ pub(crate) async fn role(global: &Global, verb: Role) -> Result<(), ToolError> {
             let perm = Permission { perm_type, key: key.into(), range_end: range_end.into() };
             let request =
                 pb::AuthRoleGrantPermissionRequest { name: role.clone(), perm: Some(perm) };
-            let answer = client.role_grant_permission(request).await?.into_inner();
-            output.say(&answer, || format!("Role {role} updated"))
+            let response = client.role_grant_permission(request).await?.into_inner();
+            output.show_line(&response, || format!("Role {role} updated"))
         }
         Role::RevokePermission(Revoke { role, keys }) => {
-            let (key, end) = keys.ends()?;
+            let (key, end) = keys.key_range()?;
             let request = pb::AuthRoleRevokePermissionRequest {
                 role: role.clone(),
                 key: key.clone().into(),
                 range_end: end.clone().into(),
             };
-            let answer = client.role_revoke_permission(request).await?.into_inner();
-            output.say(&answer, || revoked_text(&role, &keys.key, &end))
+            let response = client.role_revoke_permission(request).await?.into_inner();
+            output.show_line(&response, || revoked_text(&role, &keys.key, &end))
         }
     }
 }
@@ -456,13 +456,13 @@ fn permissions_table(role: &str, all: &[Permission]) -> String {
     }
     let mut table = Table::new(&["MAY", "KEYS"]);
     for permission in all {
-        let may = match Type::try_from(permission.perm_type) {
+        let access = match Type::try_from(permission.perm_type) {
             Ok(Type::Read) => "read",
             Ok(Type::Write) => "write",
             Ok(Type::Readwrite) => "read, write",
             Err(_) => "?",
         };
-        table.row(vec![may.to_owned(), range_text(permission, text::printable)]);
+        table.row(vec![access.to_owned(), range_text(permission, text::printable)]);
     }
     table.text("no permissions")
 }
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_is_shown_as_etcdctl_shows_it() {
+    fn role_permissions_are_formatted_like_etcdctl() {
         let all =
             [permission(1, "\0", "\0"), permission(2, "foo", ""), permission(0, "foo", "fop")];
         let expected = "Role r1\nKV Read:\n\tfoo\n\t[foo, fop) (prefix foo)\nKV Write:\n\
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_range_is_named() {
+    fn revoke_message_includes_the_key_range() {
         assert!(revoked_text("r", "a", b"b").contains("[a, b)"));
         assert!(revoked_text("r", "a", b"\0").contains("[a, <open ended>"));
     }

@@ -71,11 +71,11 @@ const CONNECTIONS: usize = 16;
 /// etcdctl's thresholds in seconds: the check fails if the slowest write or the standard deviation
 /// of the latencies exceeds its threshold.
 const SLOWEST_MAX_S: f64 = 0.5;
-const SPREAD_MAX_S: f64 = 0.1;
+const STDDEV_MAX_S: f64 = 0.1;
 
 impl Size {
     /// Returns the writes per second and the number of clients for `check perf`.
-    fn pace(self) -> (u64, usize) {
+    fn rate_and_clients(self) -> (u64, usize) {
         match self {
             Self::S => (150, 50),
             Self::M => (1_000, 200),
@@ -85,7 +85,7 @@ impl Size {
     }
 
     /// Returns the number of keys and the number of clients for `check datascale`.
-    fn keys(self) -> (u64, usize) {
+    fn keys_and_clients(self) -> (u64, usize) {
         match self {
             Self::S => (10_000, 50),
             Self::M => (100_000, 200),
@@ -112,7 +112,7 @@ struct CheckPlan<'a> {
     /// The total number of writes.
     writes: u64,
     /// The target rate in writes per second, or `None` to write as fast as possible.
-    pace: Option<u64>,
+    rate: Option<u64>,
 }
 
 pub(crate) async fn run(global: &Global, check: CheckVerb) -> Result<(), ToolError> {
@@ -121,7 +121,7 @@ pub(crate) async fn run(global: &Global, check: CheckVerb) -> Result<(), ToolErr
         CheckVerb::Datascale(load) => (load, "/etcdctl-check-datascale/", false),
     };
     let prefix = load.prefix.clone().unwrap_or_else(|| default_prefix.to_owned());
-    refuse_used(global, &prefix).await?;
+    ensure_prefix_is_empty(global, &prefix).await?;
     let (mut interrupt, mut terminate) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let work = async {
@@ -132,9 +132,9 @@ pub(crate) async fn run(global: &Global, check: CheckVerb) -> Result<(), ToolErr
         }
     };
     let outcome = tokio::select! {
-        ended = work => ended,
-        _ = interrupt.recv() => Err(ToolError::of(Id::Exec, "interrupted")),
-        _ = terminate.recv() => Err(ToolError::of(Id::Exec, "interrupted")),
+        result = work => result,
+        _ = interrupt.recv() => Err(ToolError::new(Id::Exec, "interrupted")),
+        _ = terminate.recv() => Err(ToolError::new(Id::Exec, "interrupted")),
     };
     clean_up(global, &prefix, load.auto_compact).await?;
     if load.auto_defrag {
@@ -146,7 +146,7 @@ pub(crate) async fn run(global: &Global, check: CheckVerb) -> Result<(), ToolErr
     outcome
 }
 
-async fn refuse_used(global: &Global, prefix: &str) -> Result<(), ToolError> {
+async fn ensure_prefix_is_empty(global: &Global, prefix: &str) -> Result<(), ToolError> {
     let request = pb::RangeRequest {
         key: prefix.to_owned().into(),
         range_end: prefix_end(prefix.as_bytes()).into(),
@@ -154,28 +154,28 @@ async fn refuse_used(global: &Global, prefix: &str) -> Result<(), ToolError> {
         keys_only: true,
         ..pb::RangeRequest::default()
     };
-    let answer = global.kv().await?.range(request).await?.into_inner();
-    if prefix.is_empty() || !answer.kvs.is_empty() {
+    let response = global.kv().await?.range(request).await?.into_inner();
+    if prefix.is_empty() || !response.kvs.is_empty() {
         let text = format!(
             "prefix {prefix:?} has keys: delete them first with `engram ctl del --prefix {prefix}`"
         );
-        return Err(ToolError::of(Id::Input, text));
+        return Err(ToolError::new(Id::Input, text));
     }
     Ok(())
 }
 
 async fn clean_up(global: &Global, prefix: &str, compact: bool) -> Result<(), ToolError> {
-    let mut patient = global.clone();
-    patient.dialing.request_timeout = Some(Duration::from_secs(30));
-    let mut client = patient.kv().await?;
+    let mut with_long_timeout = global.clone();
+    with_long_timeout.dialing.request_timeout = Some(Duration::from_secs(30));
+    let mut client = with_long_timeout.kv().await?;
     let request = pb::DeleteRangeRequest {
         key: prefix.to_owned().into(),
         range_end: prefix_end(prefix.as_bytes()).into(),
         prev_kv: false,
     };
-    let answer = client.delete_range(request).await?.into_inner();
+    let response = client.delete_range(request).await?.into_inner();
     if compact {
-        let revision = answer.header.map_or(0, |header| header.revision);
+        let revision = response.header.map_or(0, |header| header.revision);
         client.compact(pb::CompactionRequest { revision, physical: true }).await?;
         notice(format!("compacted revision {revision}"));
     }
@@ -183,45 +183,45 @@ async fn clean_up(global: &Global, prefix: &str, compact: bool) -> Result<(), To
 }
 
 async fn perf(global: &Global, load: &CheckOptions, prefix: &str) -> Result<(), ToolError> {
-    let (pace, clients) = load.load.pace();
-    let writes = (pace as f64 * load.duration.as_secs_f64()).ceil() as u64;
+    let (rate, clients) = load.load.rate_and_clients();
+    let writes = (rate as f64 * load.duration.as_secs_f64()).ceil() as u64;
     let plan =
-        CheckPlan { prefix, key_bytes: 256, value_bytes: 1024, clients, writes, pace: Some(pace) };
-    let seen = write(global, &plan).await?;
-    let figures = Figures::of(&seen);
-    let passed = figures.verdict(pace, &seen.errors);
-    if global.output.format.is_whole() {
+        CheckPlan { prefix, key_bytes: 256, value_bytes: 1024, clients, writes, rate: Some(rate) };
+    let tally = write(global, &plan).await?;
+    let stats = PerfStats::from_tally(&tally);
+    let failures = stats.failure_reasons(rate, &tally.errors);
+    if global.output.format.is_machine_readable() {
         global.output.document(
             &MapBuilder::new()
-                .with("passed", passed.is_empty())
-                .with("writes_per_s", figures.per_s)
-                .with("slowest_s", figures.slowest_s)
-                .with("spread_s", figures.spread_s)
-                .with("errors", seen.errors.len())
+                .with("passed", failures.is_empty())
+                .with("writes_per_s", stats.per_s)
+                .with("slowest_s", stats.slowest_s)
+                .with("spread_s", stats.stddev_s)
+                .with("errors", tally.errors.len())
                 .into(),
         )?;
     } else {
-        show::line(format!("throughput  {:.0} writes/s, the target is {pace}", figures.per_s))?;
-        show::line(format!("slowest     {:.6} s, at most {SLOWEST_MAX_S} s", figures.slowest_s))?;
-        show::line(format!("spread      {:.6} s, at most {SPREAD_MAX_S} s", figures.spread_s))?;
-        passed.iter().try_for_each(|why| show::line(format!("FAIL: {why}")))?;
-        show::line(if passed.is_empty() { "PASS" } else { "FAIL" })?;
+        show::line(format!("throughput  {:.0} writes/s, the target is {rate}", stats.per_s))?;
+        show::line(format!("slowest     {:.6} s, at most {SLOWEST_MAX_S} s", stats.slowest_s))?;
+        show::line(format!("spread      {:.6} s, at most {STDDEV_MAX_S} s", stats.stddev_s))?;
+        failures.iter().try_for_each(|reason| show::line(format!("FAIL: {reason}")))?;
+        show::line(if failures.is_empty() { "PASS" } else { "FAIL" })?;
     }
-    if passed.is_empty() { Ok(()) } else { Err(ToolError::Verdict(1)) }
+    if failures.is_empty() { Ok(()) } else { Err(ToolError::Verdict(1)) }
 }
 
 async fn scale(global: &Global, load: &CheckOptions, prefix: &str) -> Result<(), ToolError> {
-    let (writes, clients) = load.load.keys();
+    let (writes, clients) = load.load.keys_and_clients();
     let before = memory_bytes(global).await?;
     notice(format!("writing {writes} pairs of 1024 bytes with {clients} clients"));
-    let plan = CheckPlan { prefix, key_bytes: 512, value_bytes: 512, clients, writes, pace: None };
-    let seen = write(global, &plan).await?;
+    let plan = CheckPlan { prefix, key_bytes: 512, value_bytes: 512, clients, writes, rate: None };
+    let tally = write(global, &plan).await?;
     let used = memory_bytes(global).await? - before;
-    if let Some(error) = seen.errors.first() {
-        show::line(format!("FAIL: {} writes failed, the first with: {error}", seen.errors.len()))?;
+    if let Some(error) = tally.errors.first() {
+        show::line(format!("FAIL: {} writes failed, the first with: {error}", tally.errors.len()))?;
         return Err(ToolError::Verdict(1));
     }
-    global.output.say(
+    global.output.show_line(
         || MapBuilder::new().with("passed", true).with("memory_bytes", used).into(),
         || format!("PASS: Approximate system memory used : {:.2} MB.", used / f64::from(1 << 20)),
     )
@@ -232,7 +232,7 @@ async fn memory_bytes(global: &Global) -> Result<f64, ToolError> {
     let page = wire::get(&global.dialing, endpoint, "/metrics", global.command_timeout).await?;
     ScrapedMetrics::parse(&page.body).sum("process_resident_memory_bytes").ok_or_else(|| {
         let text = format!("{endpoint} has no process_resident_memory_bytes at /metrics");
-        ToolError::of(Id::Unimplemented, text)
+        ToolError::new(Id::Unimplemented, text)
     })
 }
 
@@ -257,10 +257,10 @@ async fn write(global: &Global, plan: &CheckPlan<'_>) -> Result<CheckTally, Tool
                 if at >= plan.writes {
                     return (latencies_s, errors);
                 }
-                if let Some(pace) = plan.pace {
+                if let Some(rate) = plan.rate {
                     // Each write has its own scheduled time, so that a slow write does not delay
                     // the others.
-                    let due = Duration::from_secs_f64(at as f64 / pace as f64);
+                    let due = Duration::from_secs_f64(at as f64 / rate as f64);
                     tokio::time::sleep_until(began + due).await;
                 }
                 let sent = Instant::now();
@@ -274,12 +274,12 @@ async fn write(global: &Global, plan: &CheckPlan<'_>) -> Result<CheckTally, Tool
     });
     let done = join_all(clients).await;
     bar.finish_and_clear();
-    let mut seen = CheckTally { took_s: began.elapsed().as_secs_f64(), ..CheckTally::default() };
+    let mut tally = CheckTally { took_s: began.elapsed().as_secs_f64(), ..CheckTally::default() };
     for (latencies_s, errors) in done {
-        seen.latencies_s.extend(latencies_s);
-        seen.errors.extend(errors);
+        tally.latencies_s.extend(latencies_s);
+        tally.errors.extend(errors);
     }
-    Ok(seen)
+    Ok(tally)
 }
 
 impl CheckPlan<'_> {
@@ -298,58 +298,58 @@ impl CheckPlan<'_> {
 
 /// The statistics that `check perf` compares with its thresholds.
 #[derive(Debug)]
-struct Figures {
+struct PerfStats {
     per_s: f64,
     slowest_s: f64,
     /// The standard deviation of the latencies, in seconds.
-    spread_s: f64,
+    stddev_s: f64,
 }
 
-impl Figures {
-    fn of(seen: &CheckTally) -> Self {
-        let count = seen.latencies_s.len().max(1) as f64;
-        let mean = seen.latencies_s.iter().sum::<f64>() / count;
-        let squares = seen.latencies_s.iter().map(|latency| (latency - mean).powi(2));
+impl PerfStats {
+    fn from_tally(tally: &CheckTally) -> Self {
+        let count = tally.latencies_s.len().max(1) as f64;
+        let mean = tally.latencies_s.iter().sum::<f64>() / count;
+        let squares = tally.latencies_s.iter().map(|latency| (latency - mean).powi(2));
         Self {
-            per_s: seen.latencies_s.len() as f64 / seen.took_s.max(1e-9),
-            slowest_s: seen.latencies_s.iter().copied().fold(0.0, f64::max),
-            spread_s: (squares.sum::<f64>() / count).sqrt(),
+            per_s: tally.latencies_s.len() as f64 / tally.took_s.max(1e-9),
+            slowest_s: tally.latencies_s.iter().copied().fold(0.0, f64::max),
+            stddev_s: (squares.sum::<f64>() / count).sqrt(),
         }
     }
 
     /// Returns the reasons why the check fails, or an empty list if it passes.
-    fn verdict(&self, pace: u64, errors: &[String]) -> Vec<String> {
-        let mut why = Vec::new();
+    fn failure_reasons(&self, rate: u64, errors: &[String]) -> Vec<String> {
+        let mut reasons = Vec::new();
         if let Some(error) = errors.first() {
-            why.push(format!("{} writes failed, the first with: {error}", errors.len()));
+            reasons.push(format!("{} writes failed, the first with: {error}", errors.len()));
         }
-        if self.per_s / pace as f64 <= 0.9 {
-            why.push("throughput too low".to_owned());
+        if self.per_s / rate as f64 <= 0.9 {
+            reasons.push("throughput too low".to_owned());
         }
         if self.slowest_s > SLOWEST_MAX_S {
-            why.push("slowest request took too long".to_owned());
+            reasons.push("slowest request took too long".to_owned());
         }
-        if self.spread_s > SPREAD_MAX_S {
-            why.push("standard deviation too high".to_owned());
+        if self.stddev_s > STDDEV_MAX_S {
+            reasons.push("standard deviation too high".to_owned());
         }
-        why
+        reasons
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{CheckTally, Figures};
+    use super::{CheckTally, PerfStats};
 
     #[test]
-    fn the_limits_are_etcdctls() {
-        let seen = |latencies_s: Vec<f64>| {
-            Figures::of(&CheckTally { latencies_s, errors: Vec::new(), took_s: 1.0 })
+    fn perf_check_applies_etcdctl_thresholds() {
+        let tally = |latencies_s: Vec<f64>| {
+            PerfStats::from_tally(&CheckTally { latencies_s, errors: Vec::new(), took_s: 1.0 })
         };
-        let quick = seen(vec![0.01; 100]);
-        assert!(quick.verdict(100, &[]).is_empty());
-        assert_eq!(quick.verdict(200, &[]).len(), 1, "too few");
-        assert_eq!(quick.verdict(100, &["no".into()]).len(), 1, "errors");
-        let slow = seen([vec![0.01; 50], vec![0.6; 50]].concat());
-        assert_eq!(slow.verdict(100, &[]).len(), 2, "slowest and spread");
+        let quick = tally(vec![0.01; 100]);
+        assert!(quick.failure_reasons(100, &[]).is_empty());
+        assert_eq!(quick.failure_reasons(200, &[]).len(), 1, "too few");
+        assert_eq!(quick.failure_reasons(100, &["no".into()]).len(), 1, "errors");
+        let slow = tally([vec![0.01; 50], vec![0.6; 50]].concat());
+        assert_eq!(slow.failure_reasons(100, &[]).len(), 2, "slowest and spread");
     }
 }

@@ -75,18 +75,19 @@ struct Contexts {
 
 /// Returns the path of the contexts file: `ENGRAM_CONTEXTS` if it is set, otherwise a file in the
 /// user's configuration directory.
-fn place() -> Result<PathBuf, ToolError> {
+fn contexts_path() -> Result<PathBuf, ToolError> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     set("ENGRAM_CONTEXTS")
         .or_else(|| set("XDG_CONFIG_HOME").map(|folder| folder.join("engram/contexts.json")))
         .or_else(|| set("HOME").map(|folder| folder.join(".config/engram/contexts.json")))
-        .ok_or_else(|| ToolError::of(Id::Context, "neither ENGRAM_CONTEXTS nor HOME is set"))
+        .ok_or_else(|| ToolError::new(Id::Context, "neither ENGRAM_CONTEXTS nor HOME is set"))
 }
 
 impl Contexts {
     /// Reads the contexts file. A missing file is treated as empty.
     fn load(path: &Path) -> Result<Self, ToolError> {
-        let bad = |why: String| ToolError::of(Id::Context, format!("{}: {why}", path.display()));
+        let bad =
+            |reason: String| ToolError::new(Id::Context, format!("{}: {reason}", path.display()));
         match fs::read_to_string(path) {
             Ok(text) => serde_json::from_str(&text).map_err(|error| bad(error.to_string())),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
@@ -100,25 +101,25 @@ impl Contexts {
         }
         let text = serde_json::to_string_pretty(self).map_err(std::io::Error::other)?;
         // Write a temporary file and rename it, so that a crash leaves the old file intact.
-        let beside = path.with_extension(format!("json.{}", std::process::id()));
+        let temp_path = path.with_extension(format!("json.{}", std::process::id()));
         let mut file = fs::OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .mode(0o600)
-            .open(&beside)?;
+            .open(&temp_path)?;
         file.write_all(format!("{text}\n").as_bytes())?;
         file.sync_all()?;
-        crate::durable::rename(&beside, path)?;
+        crate::durable::rename(&temp_path, path)?;
         Ok(())
     }
 
-    fn named(&self, name: &str, path: &Path) -> Result<&CtlContext, ToolError> {
+    fn get(&self, name: &str, path: &Path) -> Result<&CtlContext, ToolError> {
         self.contexts.get(name).ok_or_else(|| {
             let known: Vec<_> = self.contexts.keys().map(String::as_str).collect();
             let known = if known.is_empty() { "no context".to_owned() } else { known.join(", ") };
             let text = format!("no context {name:?} in {}, which has {known}", path.display());
-            ToolError::of(Id::Context, text)
+            ToolError::new(Id::Context, text)
         })
     }
 }
@@ -126,11 +127,11 @@ impl Contexts {
 /// Returns the named context, or else the current one, or `None` if no context is current.
 ///
 /// *Errors*: `Context` if the requested context does not exist or the file cannot be read.
-pub(crate) fn chosen(name: Option<&str>) -> Result<Option<CtlContext>, ToolError> {
-    let Ok(path) = place() else { return Ok(None) };
+pub(crate) fn selected(name: Option<&str>) -> Result<Option<CtlContext>, ToolError> {
+    let Ok(path) = contexts_path() else { return Ok(None) };
     let contexts = Contexts::load(&path)?;
     match name.or(contexts.current.as_deref()) {
-        Some(name) => contexts.named(name, &path).cloned().map(Some),
+        Some(name) => contexts.get(name, &path).cloned().map(Some),
         None => Ok(None),
     }
 }
@@ -138,45 +139,47 @@ pub(crate) fn chosen(name: Option<&str>) -> Result<Option<CtlContext>, ToolError
 /// Runs a `context` subcommand. `given` holds the settings from the global flags and environment
 /// variables.
 pub(crate) fn run(output: &Output, verb: ContextVerb, given: CtlContext) -> Result<(), ToolError> {
-    let path = place()?;
+    let path = contexts_path()?;
     let mut contexts = Contexts::load(&path)?;
     match verb {
         ContextVerb::List => list(output, &contexts, &path),
         ContextVerb::Use(Name { name }) => {
-            contexts.named(&name, &path)?;
+            contexts.get(&name, &path)?;
             contexts.current = Some(name.clone());
             contexts.save(&path)?;
-            output.say(|| named("current", &name), || format!("switched to context {name}"))
+            output.show_line(|| named("current", &name), || format!("switched to context {name}"))
         }
         ContextVerb::Set(Set { name, current }) => {
             if name.is_empty() {
                 return Err(ToolError::Usage("a context needs a name".to_owned()));
             }
             let mut context = contexts.contexts.remove(&name).unwrap_or_default();
-            context.change(given)?;
+            context.update(given)?;
             contexts.contexts.insert(name.clone(), context);
             if current || contexts.contexts.len() == 1 {
                 contexts.current = Some(name.clone());
             }
             contexts.save(&path)?;
-            output
-                .say(|| named("set", &name), || format!("context {name} set in {}", path.display()))
+            output.show_line(
+                || named("set", &name),
+                || format!("context {name} set in {}", path.display()),
+            )
         }
         ContextVerb::Delete(Name { name }) => {
-            contexts.named(&name, &path)?;
+            contexts.get(&name, &path)?;
             contexts.contexts.remove(&name);
             if contexts.current.as_deref() == Some(&name) {
                 contexts.current = None;
                 notice("it was the current context; no context is selected now");
             }
             contexts.save(&path)?;
-            output.say(|| named("deleted", &name), || format!("context {name} deleted"))
+            output.show_line(|| named("deleted", &name), || format!("context {name} deleted"))
         }
     }
 }
 
 impl CtlContext {
-    fn change(&mut self, given: CtlContext) -> Result<(), ToolError> {
+    fn update(&mut self, given: CtlContext) -> Result<(), ToolError> {
         if !given.endpoints.is_empty() {
             self.endpoints = given.endpoints;
         }
@@ -197,23 +200,23 @@ impl CtlContext {
     }
 }
 
-fn named(what: &'static str, name: &str) -> Doc {
-    MapBuilder::new().with(what, name).into()
+fn named(field: &'static str, name: &str) -> Doc {
+    MapBuilder::new().with(field, name).into()
 }
 
 fn list(output: &Output, contexts: &Contexts, path: &Path) -> Result<(), ToolError> {
     let is_current = |name: &String| contexts.current.as_ref() == Some(name);
     output.show(
         || {
-            let one = |(name, context): (&String, &CtlContext)| {
+            let to_document = |(name, context): (&String, &CtlContext)| {
                 MapBuilder::new()
                     .with("name", name)
                     .with("current", is_current(name))
                     .with("endpoints", context.endpoints.as_slice())
-                    .some("user", context.user.clone())
+                    .with_nonempty("user", context.user.clone())
                     .into()
             };
-            Doc::list(&contexts.contexts, one)
+            Doc::list(&contexts.contexts, to_document)
         },
         || contexts.contexts.keys().map(|name| format!("{name}\n")).collect::<String>().into(),
         || {
@@ -242,7 +245,7 @@ mod tests {
     use super::{Contexts, CtlContext};
 
     #[test]
-    fn the_file_is_the_users_own_and_comes_back_as_it_was() {
+    fn contexts_file_has_mode_0600_and_round_trips() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("engram/contexts.json");
         let mut contexts = Contexts::default();
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_an_error_with_its_name() {
+    fn corrupt_contexts_file_returns_an_error_that_names_the_file() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("contexts.json");
         std::fs::write(&path, "{\"contexts\": 7").expect("written");
@@ -269,10 +272,10 @@ mod tests {
     }
 
     #[test]
-    fn a_password_does_not_get_into_a_context() {
+    fn context_rejects_a_user_name_that_includes_a_password() {
         let mut context = CtlContext { endpoints: vec!["a:1".into()], ..CtlContext::default() };
         let given = CtlContext { user: Some("root:secret".into()), ..CtlContext::default() };
-        let error = context.change(given).expect_err("rejected");
+        let error = context.update(given).expect_err("rejected");
         assert!(!error.to_string().contains("secret"));
     }
 }

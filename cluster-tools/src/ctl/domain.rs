@@ -60,14 +60,14 @@ pub(crate) struct Domain {
 }
 
 impl Domain {
-    fn given(&self) -> Option<&str> {
+    fn name(&self) -> Option<&str> {
         self.discovery_srv.as_deref().filter(|domain| !domain.is_empty())
     }
 
     /// Returns the name that every endpoint's certificate must be valid for, regardless of its
     /// host. This is the discovery domain, unless insecure discovery is enabled.
-    pub(crate) fn vouched_for(&self) -> Option<&str> {
-        self.given().filter(|_| !self.insecure_discovery)
+    pub(crate) fn required_server_name(&self) -> Option<&str> {
+        self.name().filter(|_| !self.insecure_discovery)
     }
 
     /// Returns the discovered endpoints. The list is empty if no domain is set, or if all endpoints
@@ -78,7 +78,7 @@ impl Domain {
         &self,
         find_servers: FindServers,
     ) -> Result<Vec<String>, ToolError> {
-        let Some(domain) = self.given() else { return Ok(Vec::new()) };
+        let Some(domain) = self.name() else { return Ok(Vec::new()) };
         let (mut endpoints, mut failures) = (Vec::new(), Vec::new());
         for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
             let service = match self.discovery_srv_name.as_deref() {
@@ -88,7 +88,7 @@ impl Domain {
             match find_servers(service, domain.to_owned()).await {
                 Ok(servers) => endpoints
                     .extend(servers.iter().map(|(host, port)| format!("{scheme}://{host}:{port}"))),
-                Err(why) => failures.push(why),
+                Err(failure) => failures.push(failure),
             }
         }
         if endpoints.is_empty() {

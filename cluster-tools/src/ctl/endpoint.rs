@@ -16,7 +16,7 @@ use super::member::names::MemberNames;
 use super::show::fields::Fields;
 use super::show::figures::bytes;
 use super::show::table::or_dash;
-use super::show::{Doc, MapBuilder, PrintableAnswer, Table, answers, notice};
+use super::show::{Doc, MapBuilder, PrintableResponse, Table, answers, notice};
 use crate::ToolError;
 
 /// Options of `endpoint`.
@@ -53,7 +53,7 @@ pub(crate) async fn run(global: &Global, endpoint: EndpointOptions) -> Result<()
 }
 
 /// Fetches the status of one endpoint.
-pub(crate) async fn status_of(
+pub(crate) async fn fetch_status(
     global: &Global,
     endpoint: &str,
 ) -> Result<pb::StatusResponse, ToolError> {
@@ -62,7 +62,7 @@ pub(crate) async fn status_of(
 }
 
 /// Fetches the hash of one endpoint's history up to a revision. Revision 0 means the latest.
-pub(crate) async fn hash_of(
+pub(crate) async fn fetch_hash(
     global: &Global,
     endpoint: &str,
     revision: i64,
@@ -81,7 +81,7 @@ pub(crate) struct Health {
 }
 
 /// Checks the health of one endpoint with a linearizable read and a query for alarms.
-pub(crate) async fn health_of(global: &Global, endpoint: &str) -> Health {
+pub(crate) async fn check_health(global: &Global, endpoint: &str) -> Health {
     let mut took = Duration::ZERO;
     let error = probe(global, endpoint, &mut took).await.err().map(|error| error.to_string());
     Health { endpoint: endpoint.to_owned(), took, error }
@@ -91,9 +91,9 @@ async fn probe(global: &Global, endpoint: &str, took: &mut Duration) -> Result<(
     let wire = global.channel_to(endpoint).await?;
     let began = Instant::now();
     let request = pb::RangeRequest { key: "health".into(), ..pb::RangeRequest::default() };
-    let answer = global.kv_on(wire.clone()).range(request).await;
+    let response = global.kv_on(wire.clone()).range(request).await;
     *took = began.elapsed();
-    match answer {
+    match response {
         // A permission error also proves that the member reached a quorum.
         Err(status) if status.code() != Code::PermissionDenied => return Err(status.into()),
         _ => {}
@@ -106,9 +106,9 @@ async fn probe(global: &Global, endpoint: &str, took: &mut Duration) -> Result<(
     {
         return Err(ToolError::Unhealthy(fault.clone()));
     }
-    let answer = maintenance.alarm(pb::AlarmRequest::default()).await;
-    let fetched = |_| ToolError::Unhealthy("Unable to fetch the alarm list".to_owned());
-    let alarms = answer.map_err(fetched)?.into_inner().alarms;
+    let response = maintenance.alarm(pb::AlarmRequest::default()).await;
+    let fetch_error = |_| ToolError::Unhealthy("Unable to fetch the alarm list".to_owned());
+    let alarms = response.map_err(fetch_error)?.into_inner().alarms;
     if alarms.is_empty() {
         return Ok(());
     }
@@ -128,13 +128,13 @@ pub(crate) fn alarm_name(kind: i32) -> &'static str {
 }
 
 async fn status(global: &Global, targets: &[String]) -> Result<(), ToolError> {
-    let all = join_all(targets.iter().map(|endpoint| status_of(global, endpoint)));
+    let all = join_all(targets.iter().map(|endpoint| fetch_status(global, endpoint)));
     let (all, names) = futures::join!(all, MemberNames::for_table(global));
     let mut found = Vec::new();
     let mut failed = 0;
-    for (endpoint, answer) in targets.iter().zip(all) {
-        match answer {
-            Ok(answer) => found.push((endpoint, answer)),
+    for (endpoint, response) in targets.iter().zip(all) {
+        match response {
+            Ok(response) => found.push((endpoint, response)),
             Err(error) => {
                 notice(format!("Failed to get the status of endpoint {endpoint} ({error})"));
                 failed += 1;
@@ -144,7 +144,7 @@ async fn status(global: &Global, targets: &[String]) -> Result<(), ToolError> {
     global.output.show(
         Statuses(&found),
         || {
-            let lines = found.iter().map(|(endpoint, answer)| status_line(endpoint, answer));
+            let lines = found.iter().map(|(endpoint, response)| status_line(endpoint, response));
             lines.collect::<String>().into()
         },
         || status_table(&found, &names),
@@ -155,23 +155,23 @@ async fn status(global: &Global, targets: &[String]) -> Result<(), ToolError> {
 /// The status of each endpoint that responded.
 struct Statuses<'a>(&'a [(&'a String, pb::StatusResponse)]);
 
-impl PrintableAnswer for Statuses<'_> {
+impl PrintableResponse for Statuses<'_> {
     fn document(self, _: bool) -> Doc {
-        Doc::list(self.0, |(endpoint, answer)| {
+        Doc::list(self.0, |(endpoint, response)| {
             let object = MapBuilder::new().with("Endpoint", *endpoint);
-            object.with("Status", answers::status(answer)).into()
+            object.with("Status", answers::status(response)).into()
         })
     }
 
     fn fields(self, fields: &mut Fields, _: bool) {
-        self.0.iter().for_each(|(endpoint, answer)| fields.status(endpoint, answer));
+        self.0.iter().for_each(|(endpoint, response)| fields.status(endpoint, response));
     }
 }
 
 /// The health check result of each endpoint.
 struct Healths<'a>(&'a [Health]);
 
-impl PrintableAnswer for Healths<'_> {
+impl PrintableResponse for Healths<'_> {
     fn document(self, _: bool) -> Doc {
         Doc::list(self.0, health_document)
     }
@@ -190,58 +190,58 @@ impl PrintableAnswer for Healths<'_> {
 /// The hash of each endpoint that responded.
 struct Hashes<'a>(&'a [(&'a String, pb::HashKvResponse)]);
 
-impl PrintableAnswer for Hashes<'_> {
+impl PrintableResponse for Hashes<'_> {
     fn document(self, _: bool) -> Doc {
-        Doc::list(self.0, |(endpoint, answer)| {
+        Doc::list(self.0, |(endpoint, response)| {
             let object = MapBuilder::new().with("Endpoint", *endpoint);
-            object.with("HashKV", answers::hash_kv(answer)).into()
+            object.with("HashKV", answers::hash_kv(response)).into()
         })
     }
 
     fn fields(self, fields: &mut Fields, _: bool) {
-        for (endpoint, answer) in self.0 {
-            fields.header(answer.header.as_ref());
+        for (endpoint, response) in self.0 {
+            fields.header(response.header.as_ref());
             fields.quoted("Endpoint", endpoint);
-            fields.value("Hash", answer.hash);
-            fields.value("HashRevision", answer.hash_revision);
+            fields.value("Hash", response.hash);
+            fields.value("HashRevision", response.hash_revision);
             fields.end();
         }
     }
 }
 
-fn unhealthy_unless(well: bool, failed: usize) -> Result<(), ToolError> {
-    if well {
+fn unhealthy_unless(all_healthy: bool, failed: usize) -> Result<(), ToolError> {
+    if all_healthy {
         return Ok(());
     }
-    Err(ToolError::Unhealthy(format!("{failed} endpoint(s) failed to respond")))
+    Err(ToolError::Unhealthy(format!("{failed} endpoint(s) failed or are unhealthy")))
 }
 
 fn unsigned(size: i64) -> u64 {
     u64::try_from(size).unwrap_or(0)
 }
 
-fn percentage_not_in_use(answer: &pb::StatusResponse) -> i64 {
-    100 - (answer.db_size_in_use * 100).checked_div(answer.db_size).unwrap_or(100)
+fn percentage_not_in_use(response: &pb::StatusResponse) -> i64 {
+    100 - (response.db_size_in_use * 100).checked_div(response.db_size).unwrap_or(100)
 }
 
-fn status_line(endpoint: &str, answer: &pb::StatusResponse) -> String {
-    let member = answer.header.as_ref().map_or(0, |header| header.member_id);
-    let downgrade = answer.downgrade_info.clone().unwrap_or_default();
+fn status_line(endpoint: &str, response: &pb::StatusResponse) -> String {
+    let member = response.header.as_ref().map_or(0, |header| header.member_id);
+    let downgrade = response.downgrade_info.clone().unwrap_or_default();
     [
         endpoint.to_owned(),
         format!("{member:x}"),
-        answer.version.clone(),
-        answer.storage_version.clone(),
-        bytes(unsigned(answer.db_size)),
-        bytes(unsigned(answer.db_size_in_use)),
-        format!("{}%", percentage_not_in_use(answer)),
-        bytes(unsigned(answer.db_size_quota)),
-        (answer.leader == member).to_string(),
-        answer.is_learner.to_string(),
-        answer.raft_term.to_string(),
-        answer.raft_index.to_string(),
-        answer.raft_applied_index.to_string(),
-        answer.errors.join(", "),
+        response.version.clone(),
+        response.storage_version.clone(),
+        bytes(unsigned(response.db_size)),
+        bytes(unsigned(response.db_size_in_use)),
+        format!("{}%", percentage_not_in_use(response)),
+        bytes(unsigned(response.db_size_quota)),
+        (response.leader == member).to_string(),
+        response.is_learner.to_string(),
+        response.raft_term.to_string(),
+        response.raft_index.to_string(),
+        response.raft_applied_index.to_string(),
+        response.errors.join(", "),
         downgrade.target_version,
         downgrade.enabled.to_string(),
     ]
@@ -254,20 +254,20 @@ fn status_table(found: &[(&String, pb::StatusResponse)], names: &MemberNames) ->
         "ENDPOINT", "MEMBER", "ROLE", "VERSION", "DB SIZE", "IN USE", "QUOTA", "TERM", "INDEX",
         "APPLIED", "ERRORS",
     ]);
-    for (endpoint, answer) in found {
-        let member = answer.header.as_ref().map_or(0, |header| header.member_id);
+    for (endpoint, response) in found {
+        let member = response.header.as_ref().map_or(0, |header| header.member_id);
         table.row(vec![
             (*endpoint).clone(),
             format!("{member:x}"),
-            role(answer).to_owned(),
-            answer.version.clone(),
-            bytes(unsigned(answer.db_size)),
-            bytes(unsigned(answer.db_size_in_use)),
-            bytes(unsigned(answer.db_size_quota)),
-            answer.raft_term.to_string(),
-            answer.raft_index.to_string(),
-            answer.raft_applied_index.to_string(),
-            or_dash(&answer.errors.join(", ")),
+            role(response).to_owned(),
+            response.version.clone(),
+            bytes(unsigned(response.db_size)),
+            bytes(unsigned(response.db_size_in_use)),
+            bytes(unsigned(response.db_size_quota)),
+            response.raft_term.to_string(),
+            response.raft_index.to_string(),
+            response.raft_applied_index.to_string(),
+            or_dash(&response.errors.join(", ")),
             names.cell(member),
         ]);
     }
@@ -275,9 +275,9 @@ fn status_table(found: &[(&String, pb::StatusResponse)], names: &MemberNames) ->
 }
 
 /// Returns a member's role: leader, follower or learner, or "no leader" if it knows of none.
-pub(crate) fn role(answer: &pb::StatusResponse) -> &'static str {
-    let member = answer.header.as_ref().map_or(0, |header| header.member_id);
-    match (answer.is_learner, answer.leader) {
+pub(crate) fn role(response: &pb::StatusResponse) -> &'static str {
+    let member = response.header.as_ref().map_or(0, |header| header.member_id);
+    match (response.is_learner, response.leader) {
         (true, _) => "learner",
         (false, 0) => "no leader",
         (false, leader) if leader == member => "leader",
@@ -286,7 +286,7 @@ pub(crate) fn role(answer: &pb::StatusResponse) -> &'static str {
 }
 
 async fn health(global: &Global, targets: &[String]) -> Result<(), ToolError> {
-    let mut all = join_all(targets.iter().map(|endpoint| health_of(global, endpoint))).await;
+    let mut all = join_all(targets.iter().map(|endpoint| check_health(global, endpoint))).await;
     // Compat: etcdctl prints the results in arrival order, and unhealthy endpoints to standard
     // error.
     all.sort_by(|one, other| one.endpoint.cmp(&other.endpoint));
@@ -311,11 +311,11 @@ async fn health(global: &Global, targets: &[String]) -> Result<(), ToolError> {
         || {
             let mut table = Table::new(&["ENDPOINT", "HEALTH", "TOOK", "ERROR"]);
             for Health { endpoint, took, error } in &all {
-                let word = if error.is_none() { "healthy" } else { "unhealthy" };
+                let state = if error.is_none() { "healthy" } else { "unhealthy" };
                 let error = or_dash(error.as_deref().unwrap_or_default());
                 table.row(vec![
                     endpoint.clone(),
-                    word.into(),
+                    state.into(),
                     duration::print_unsigned(*took),
                     error,
                 ]);
@@ -331,45 +331,45 @@ fn health_document(health: &Health) -> Doc {
         .with("endpoint", &health.endpoint)
         .with("health", health.error.is_none())
         .with("took", duration::print_unsigned(health.took))
-        .some("error", health.error.clone())
+        .with_nonempty("error", health.error.clone())
         .into()
 }
 
 async fn hash_kv(global: &Global, targets: &[String], revision: i64) -> Result<(), ToolError> {
-    let all = join_all(targets.iter().map(|endpoint| hash_of(global, endpoint, revision))).await;
+    let all = join_all(targets.iter().map(|endpoint| fetch_hash(global, endpoint, revision))).await;
     let mut found = Vec::new();
-    let mut last = None;
-    for (endpoint, answer) in targets.iter().zip(all) {
-        match answer {
-            Ok(answer) => found.push((endpoint, answer)),
+    let mut last_error = None;
+    for (endpoint, response) in targets.iter().zip(all) {
+        match response {
+            Ok(response) => found.push((endpoint, response)),
             Err(error) => {
                 notice(format!("Failed to get the hash of endpoint {endpoint} ({error})"));
-                last = Some(error);
+                last_error = Some(error);
             }
         }
     }
     global.output.show(
         Hashes(&found),
         || {
-            let lines = found.iter().map(|(endpoint, answer)| {
-                format!("{endpoint}, {}, {}\n", answer.hash, answer.hash_revision)
+            let lines = found.iter().map(|(endpoint, response)| {
+                format!("{endpoint}, {}, {}\n", response.hash, response.hash_revision)
             });
             lines.collect::<String>().into()
         },
         || {
             let mut table = Table::new(&["ENDPOINT", "HASH", "REVISION", "COMPACTED"]);
-            for (endpoint, answer) in &found {
-                let figures = [
-                    answer.hash.to_string(),
-                    answer.hash_revision.to_string(),
-                    answer.compact_revision.to_string(),
+            for (endpoint, response) in &found {
+                let cells = [
+                    response.hash.to_string(),
+                    response.hash_revision.to_string(),
+                    response.compact_revision.to_string(),
                 ];
-                table.row(std::iter::once((*endpoint).clone()).chain(figures).collect());
+                table.row(std::iter::once((*endpoint).clone()).chain(cells).collect());
             }
             table.text("no endpoint responded")
         },
     )?;
-    last.map_or(Ok(()), Err)
+    last_error.map_or(Ok(()), Err)
 }
 
 #[cfg(test)]
@@ -378,13 +378,13 @@ mod tests {
     use proto::etcdserverpb::{ResponseHeader, StatusResponse};
 
     #[test]
-    fn a_status_without_a_size_is_no_division_by_zero() {
+    fn status_line_handles_a_database_size_of_zero() {
         let line = status_line("a:1", &StatusResponse::default());
         assert!(line.contains(", 0%, "), "{line}");
     }
 
     #[test]
-    fn a_member_is_leader_follower_learner_or_lost() {
+    fn role_is_leader_follower_learner_or_no_leader() {
         let header = Some(ResponseHeader { member_id: 7, ..Default::default() });
         let status = |leader, is_learner| StatusResponse {
             header,

@@ -213,43 +213,43 @@ impl Flags {
     /// current one.
     ///
     /// *Errors*: `Context`, `TlsFiles`, `Password`.
-    pub(crate) fn resolve(self, called: CalledAs) -> Result<Global, ToolError> {
+    pub(crate) fn resolve(self, invoked_as: CalledAs) -> Result<Global, ToolError> {
         // With explicit endpoints the contexts file is not read, so a corrupt file does no harm.
         let context = match (&self.context, &self.endpoints) {
             (None, Some(_)) => context::CtlContext::default(),
-            (None, None) if called != CalledAs::Engram => context::CtlContext::default(),
-            (name, _) => context::chosen(name.as_deref())?.unwrap_or_default(),
+            (None, None) if invoked_as != CalledAs::Engram => context::CtlContext::default(),
+            (name, _) => context::selected(name.as_deref())?.unwrap_or_default(),
         };
         let files = tls::Files {
             cacert: self.cacert.or(context.cacert),
             cert: self.cert.or(context.cert),
             key: self.key.or(context.key),
             skip_verify: self.insecure_skip_tls_verify || context.insecure_skip_tls_verify,
-            valid_for: self.domain.vouched_for().map(str::to_owned),
+            valid_for: self.domain.required_server_name().map(str::to_owned),
         };
         let endpoints = self
             .endpoints
             .or_else(|| (!context.endpoints.is_empty()).then_some(context.endpoints))
             .unwrap_or_else(|| vec!["127.0.0.1:2379".to_owned()]);
-        let configured = files.any() || files.skip_verify || files.valid_for.is_some();
+        let configured = files.has_any_file() || files.skip_verify || files.valid_for.is_some();
         let dialing = DialOptions {
             dial_timeout: self.dial_timeout,
             request_timeout: Some(self.command_timeout),
             keepalive: Some((self.keepalive_time, self.keepalive_timeout)),
             tls: configured.then(|| files.config()).transpose()?,
-            tls_by_default: files.any() || !self.insecure_transport,
+            tls_by_default: files.has_any_file() || !self.insecure_transport,
         };
         if self.debug {
             notice(format!("endpoints {}", endpoints.join(",")));
             notice(format!("tls by default {}, {files:?}", dialing.tls_by_default));
         }
         Ok(Global {
-            called,
+            invoked_as,
             endpoints: endpoints.iter().map(|endpoint| endpoint.trim().to_owned()).collect(),
             output: Output { format: self.output, hex: self.hex },
             dialing,
             tls_files: files,
-            login: login(self.user.or(context.user), self.password, self.auth_jwt_token)?,
+            login: resolve_login(self.user.or(context.user), self.password, self.auth_jwt_token)?,
             command_timeout: self.command_timeout,
             send_bytes_max: if self.max_request_bytes == 0 {
                 2 << 20
@@ -284,7 +284,7 @@ impl Flags {
 
 /// Determines the credentials by etcdctl's rules: a token, `name:password`, or a user name and a
 /// separate password.
-pub(crate) fn login(
+pub(crate) fn resolve_login(
     user: Option<String>,
     password: Option<String>,
     token: Option<String>,
@@ -292,7 +292,7 @@ pub(crate) fn login(
     if let Some(token) = token.filter(|token| !token.is_empty()) {
         return Ok(Login::Token(token));
     }
-    let Some(user) = user.filter(|user| !user.is_empty()) else { return Ok(Login::Nobody) };
+    let Some(user) = user.filter(|user| !user.is_empty()) else { return Ok(Login::Anonymous) };
     if let Some(password) = password.filter(|password| !password.is_empty()) {
         return Ok(Login::Password { user, password });
     }

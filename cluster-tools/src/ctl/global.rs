@@ -16,7 +16,7 @@ use crate::{CalledAs, ToolError};
 /// The resolved global flags.
 #[derive(Debug, Clone)]
 pub(crate) struct Global {
-    pub(crate) called: CalledAs,
+    pub(crate) invoked_as: CalledAs,
     /// The endpoints in the order in which they are tried. There is at least one.
     pub(crate) endpoints: Vec<String>,
     pub(crate) output: Output,
@@ -32,7 +32,7 @@ pub(crate) struct Global {
 
 impl Global {
     /// Returns these options with the endpoints replaced, unless `endpoints` is empty.
-    pub(crate) fn or_at(self, endpoints: Vec<String>) -> Self {
+    pub(crate) fn with_endpoints_if_any(self, endpoints: Vec<String>) -> Self {
         match endpoints.is_empty() {
             true => self,
             false => Self { endpoints, ..self },
@@ -50,7 +50,7 @@ impl Global {
     /// Connects to the given endpoint and authenticates.
     pub(crate) async fn channel_to(&self, endpoint: &str) -> Result<Wire, ToolError> {
         let channel = self.dialing.channel(endpoint).await?;
-        let credentials = Credentials::of(&self.login, &channel).await?;
+        let credentials = Credentials::log_in(&self.login, &channel).await?;
         Ok(Wire::new(channel, credentials))
     }
 

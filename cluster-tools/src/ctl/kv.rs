@@ -136,51 +136,51 @@ pub(crate) struct Compaction {
 pub(crate) async fn get(global: &Global, get: Get) -> Result<(), ToolError> {
     let request = get.request()?;
     let mut client = global.kv().await?;
-    let answer = if get.stream {
-        merged(client.range_stream(request).await?.into_inner()).await?
+    let response = if get.stream {
+        merge_chunks(client.range_stream(request).await?.into_inner()).await?
     } else {
         client.range(request).await?.into_inner()
     };
     let output = &global.output;
     if get.print_value_only {
         let mut lines = Vec::new();
-        answer.kvs.iter().for_each(|kv| output.raw(&kv.value, &mut lines));
+        response.kvs.iter().for_each(|kv| output.push_simple_line(&kv.value, &mut lines));
         return show::write(&lines);
     }
     if get.count_only && matches!(output.format, Format::Table | Format::Simple) {
-        return show::line(answer.count.to_string());
+        return show::line(response.count.to_string());
     }
     output.show(
-        &answer,
-        || range_lines(output, &answer),
-        || range_table(output, &answer, !get.range.is_one_key(), get.keys_only),
+        &response,
+        || range_lines(output, &response),
+        || range_table(output, &response, !get.range.is_one_key(), get.keys_only),
     )
 }
 
-async fn merged(
+async fn merge_chunks(
     mut stream: tonic::Streaming<proto::etcdserverpb::RangeStreamResponse>,
 ) -> Result<RangeResponse, ToolError> {
-    let mut whole = RangeResponse::default();
+    let mut merged_response = RangeResponse::default();
     while let Some(part) = stream.message().await? {
         let Some(part) = part.range_response else { continue };
-        whole.kvs.extend(part.kvs);
+        merged_response.kvs.extend(part.kvs);
         // Only the last chunk carries the header, `more` and `count`.
-        whole.header = part.header.or(whole.header);
-        whole.more |= part.more;
-        whole.count = whole.count.max(part.count);
+        merged_response.header = part.header.or(merged_response.header);
+        merged_response.more |= part.more;
+        merged_response.count = merged_response.count.max(part.count);
     }
-    Ok(whole)
+    Ok(merged_response)
 }
 
 /// Appends a key and its value as two lines, as the `simple` output format prints them.
 pub(crate) fn pair_lines(output: &Output, kv: &KeyValue, into: &mut Vec<u8>) {
-    output.raw(&kv.key, into);
-    output.raw(&kv.value, into);
+    output.push_simple_line(&kv.key, into);
+    output.push_simple_line(&kv.value, into);
 }
 
-pub(crate) fn range_lines(output: &Output, answer: &RangeResponse) -> Vec<u8> {
+pub(crate) fn range_lines(output: &Output, response: &RangeResponse) -> Vec<u8> {
     let mut lines = Vec::new();
-    answer.kvs.iter().for_each(|kv| pair_lines(output, kv, &mut lines));
+    response.kvs.iter().for_each(|kv| pair_lines(output, kv, &mut lines));
     lines
 }
 
@@ -190,8 +190,8 @@ const VALUE_CHARACTERS_MAX: usize = 100;
 
 pub(crate) fn range_table(
     output: &Output,
-    answer: &RangeResponse,
-    cut: bool,
+    response: &RangeResponse,
+    truncate: bool,
     keys_only: bool,
 ) -> String {
     let mut table = if keys_only {
@@ -199,12 +199,12 @@ pub(crate) fn range_table(
     } else {
         Table::new(&["KEY", "VALUE", "CREATED", "MODIFIED", "VERSION", "LEASE"])
     };
-    for kv in &answer.kvs {
+    for kv in &response.kvs {
         let mut cells = vec![output.cell(&kv.key)];
         if !keys_only {
             let value = output.cell(&kv.value);
-            let most = if cut { VALUE_CHARACTERS_MAX } else { usize::MAX };
-            cells.push(text::shortened(value, most, kv.value.len()));
+            let max = if truncate { VALUE_CHARACTERS_MAX } else { usize::MAX };
+            cells.push(text::truncate(value, max, kv.value.len()));
         }
         cells.extend([kv.create_revision, kv.mod_revision, kv.version].map(|n| n.to_string()));
         if !keys_only {
@@ -214,9 +214,9 @@ pub(crate) fn range_table(
         table.row(cells);
     }
     let mut text = table.text("no such key");
-    if answer.more {
-        let shown = answer.kvs.len();
-        text.push_str(&format!("… {shown} of {} keys; there are more\n", answer.count));
+    if response.more {
+        let displayed = response.kvs.len();
+        text.push_str(&format!("… {displayed} of {} keys; there are more\n", response.count));
     }
     text
 }
@@ -224,13 +224,13 @@ pub(crate) fn range_table(
 impl Get {
     /// Builds the range request. Also used for a `get` line of a transaction.
     pub(crate) fn request(&self) -> Result<RangeRequest, ToolError> {
-        let (key, range_end) = self.range.ends()?;
-        for (what, least, most) in [
+        let (key, range_end) = self.range.key_range()?;
+        for (kind, min, max) in [
             ("create", self.min_create_rev, self.max_create_rev),
             ("mod", self.min_mod_rev, self.max_mod_rev),
         ] {
-            if most > 0 && least > most {
-                let text = format!("--min-{what}-rev {least} is above --max-{what}-rev {most}");
+            if max > 0 && min > max {
+                let text = format!("--min-{kind}-rev {min} is above --max-{kind}-rev {max}");
                 return Err(ToolError::Usage(text));
             }
         }
@@ -293,7 +293,7 @@ impl Put {
 impl Del {
     /// Builds the delete request. Also used for a `del` line of a transaction.
     pub(crate) fn request(&self) -> Result<DeleteRangeRequest, ToolError> {
-        let (key, range_end) = self.range.ends()?;
+        let (key, range_end) = self.range.key_range()?;
         Ok(DeleteRangeRequest {
             key: key.into(),
             range_end: range_end.into(),
@@ -304,15 +304,15 @@ impl Del {
 
 pub(crate) async fn put(global: &Global, put: Put) -> Result<(), ToolError> {
     let request = put.request(true)?;
-    let answer = global.kv().await?.put(request).await?.into_inner();
+    let response = global.kv().await?.put(request).await?.into_inner();
     let output = &global.output;
     output.show(
-        &answer,
-        || put_lines(output, &answer),
+        &response,
+        || put_lines(output, &response),
         || {
-            let revision = answer.header.map_or(0, |header| header.revision);
+            let revision = response.header.map_or(0, |header| header.revision);
             let mut text = format!("OK, revision {revision}\n");
-            if let Some(previous) = &answer.prev_kv {
+            if let Some(previous) = &response.prev_kv {
                 text.push_str("before:\n");
                 let before = RangeResponse { kvs: vec![previous.clone()], ..Default::default() };
                 text.push_str(&range_table(output, &before, false, false));
@@ -322,26 +322,26 @@ pub(crate) async fn put(global: &Global, put: Put) -> Result<(), ToolError> {
     )
 }
 
-pub(crate) fn put_lines(output: &Output, answer: &PutResponse) -> Vec<u8> {
+pub(crate) fn put_lines(output: &Output, response: &PutResponse) -> Vec<u8> {
     let mut lines = b"OK\n".to_vec();
-    answer.prev_kv.iter().for_each(|kv| pair_lines(output, kv, &mut lines));
+    response.prev_kv.iter().for_each(|kv| pair_lines(output, kv, &mut lines));
     lines
 }
 
 pub(crate) async fn del(global: &Global, del: Del) -> Result<(), ToolError> {
-    let answer = global.kv().await?.delete_range(del.request()?).await?.into_inner();
+    let response = global.kv().await?.delete_range(del.request()?).await?.into_inner();
     let output = &global.output;
     output.show(
-        &answer,
-        || delete_lines(output, &answer),
+        &response,
+        || delete_lines(output, &response),
         || {
-            let mut text = match answer.deleted {
+            let mut text = match response.deleted {
                 0 => "nothing deleted: no such key\n".to_owned(),
                 1 => "1 key deleted\n".to_owned(),
                 many => format!("{many} keys deleted\n"),
             };
-            if !answer.prev_kvs.is_empty() {
-                let before = RangeResponse { kvs: answer.prev_kvs.clone(), ..Default::default() };
+            if !response.prev_kvs.is_empty() {
+                let before = RangeResponse { kvs: response.prev_kvs.clone(), ..Default::default() };
                 text.push_str(&range_table(output, &before, true, false));
             }
             text
@@ -349,22 +349,26 @@ pub(crate) async fn del(global: &Global, del: Del) -> Result<(), ToolError> {
     )
 }
 
-pub(crate) fn delete_lines(output: &Output, answer: &DeleteRangeResponse) -> Vec<u8> {
-    let mut lines = format!("{}\n", answer.deleted).into_bytes();
-    answer.prev_kvs.iter().for_each(|kv| pair_lines(output, kv, &mut lines));
+pub(crate) fn delete_lines(output: &Output, response: &DeleteRangeResponse) -> Vec<u8> {
+    let mut lines = format!("{}\n", response.deleted).into_bytes();
+    response.prev_kvs.iter().for_each(|kv| pair_lines(output, kv, &mut lines));
     lines
 }
 
-pub(crate) async fn compaction(global: &Global, ask: Compaction) -> Result<(), ToolError> {
-    let request = CompactionRequest { revision: ask.revision, physical: ask.physical };
-    let answer = global.kv().await?.compact(request).await?.into_inner();
+pub(crate) async fn compaction(global: &Global, options: Compaction) -> Result<(), ToolError> {
+    let request = CompactionRequest { revision: options.revision, physical: options.physical };
+    let response = global.kv().await?.compact(request).await?.into_inner();
     if matches!(global.output.format, Format::Fields | Format::Protobuf) {
-        return global.output.whole(&answer);
+        return global.output.show_machine_readable(&response);
     }
-    global.output.say(
+    global.output.show_line(
         // etcdctl prints a plain line in every format. Engram prints a document if the user
         // requested one.
-        || answers::headed(answer.header.as_ref()).with("compacted", ask.revision).into(),
-        || format!("compacted revision {}", ask.revision),
+        || {
+            answers::with_header(response.header.as_ref())
+                .with("compacted", options.revision)
+                .into()
+        },
+        || format!("compacted revision {}", options.revision),
     )
 }

@@ -26,7 +26,7 @@ pub(crate) enum LeaseVerb {
     /// Create a lease that expires after TTL seconds.
     Grant(Grant),
     /// Revoke a lease; its keys are deleted.
-    Revoke(OfLease),
+    Revoke(LeaseIdArg),
     /// Show the remaining time to live of a lease.
     Timetolive(TimeToLive),
     /// List the leases.
@@ -45,7 +45,7 @@ pub(crate) struct Grant {
 
 /// The argument of commands that take a lease ID.
 #[derive(Debug, Args)]
-pub(crate) struct OfLease {
+pub(crate) struct LeaseIdArg {
     /// The lease's ID, in hexadecimal.
     #[arg(value_parser = parse_lease_id)]
     id: i64,
@@ -55,7 +55,7 @@ pub(crate) struct OfLease {
 #[derive(Debug, Args)]
 pub(crate) struct TimeToLive {
     #[command(flatten)]
-    lease: OfLease,
+    lease: LeaseIdArg,
     /// Also show the attached keys.
     #[arg(long)]
     keys: bool,
@@ -65,7 +65,7 @@ pub(crate) struct TimeToLive {
 #[derive(Debug, Args)]
 pub(crate) struct KeepAlive {
     #[command(flatten)]
-    lease: OfLease,
+    lease: LeaseIdArg,
     /// Renew the lease once and exit.
     #[arg(long)]
     once: bool,
@@ -78,40 +78,40 @@ pub(crate) async fn run(global: &Global, lease: LeaseVerb) -> Result<(), ToolErr
     match lease {
         LeaseVerb::Grant(grant) => {
             let request = LeaseGrantRequest { ttl: grant.ttl, id: 0 };
-            let answer = client.lease_grant(request).await?.into_inner();
-            output.say(&answer, || {
-                format!("lease {:016x} granted with TTL({}s)", answer.id, answer.ttl)
+            let response = client.lease_grant(request).await?.into_inner();
+            output.show_line(&response, || {
+                format!("lease {:016x} granted with TTL({}s)", response.id, response.ttl)
             })
         }
         LeaseVerb::Revoke(lease) => {
             let request = LeaseRevokeRequest { id: lease.id };
-            let answer = client.lease_revoke(request).await?.into_inner();
-            output.say(&answer, || format!("lease {:016x} revoked", lease.id))
+            let response = client.lease_revoke(request).await?.into_inner();
+            output.show_line(&response, || format!("lease {:016x} revoked", lease.id))
         }
-        LeaseVerb::Timetolive(ask) => {
-            let request = LeaseTimeToLiveRequest { id: ask.lease.id, keys: ask.keys };
-            let answer = client.lease_time_to_live(request).await?.into_inner();
-            output.say(&answer, || time_to_live_text(output, &answer, ask.keys))?;
-            if answer.ttl < 0 { gone(global.called) } else { Ok(()) }
+        LeaseVerb::Timetolive(options) => {
+            let request = LeaseTimeToLiveRequest { id: options.lease.id, keys: options.keys };
+            let response = client.lease_time_to_live(request).await?.into_inner();
+            output.show_line(&response, || time_to_live_text(output, &response, options.keys))?;
+            if response.ttl < 0 { expired_lease_result(global.invoked_as) } else { Ok(()) }
         }
         LeaseVerb::List => {
-            let answer = client.lease_leases(LeaseLeasesRequest {}).await?.into_inner();
-            list(output, &mut client, &answer).await
+            let response = client.lease_leases(LeaseLeasesRequest {}).await?.into_inner();
+            list(output, &mut client, &response).await
         }
         LeaseVerb::KeepAlive(keep) => keep_alive(global, wire, &keep).await,
     }
 }
 
-fn time_to_live_text(output: &Output, answer: &LeaseTimeToLiveResponse, keys: bool) -> String {
-    if answer.ttl < 0 {
-        return format!("lease {:016x} already expired", answer.id);
+fn time_to_live_text(output: &Output, response: &LeaseTimeToLiveResponse, keys: bool) -> String {
+    if response.ttl < 0 {
+        return format!("lease {:016x} already expired", response.id);
     }
     let mut text = format!(
         "lease {:016x} granted with TTL({}s), remaining({}s)",
-        answer.id, answer.granted_ttl, answer.ttl
+        response.id, response.granted_ttl, response.ttl
     );
     if keys {
-        let keys = answer
+        let keys = response
             .keys
             .iter()
             .map(|key| if output.is_table() { output.cell(key) } else { text::safe_lines(key) });
@@ -123,50 +123,52 @@ fn time_to_live_text(output: &Output, answer: &LeaseTimeToLiveResponse, keys: bo
 async fn list(
     output: &Output,
     client: &mut LeaseClient<Wire>,
-    answer: &LeaseLeasesResponse,
+    response: &LeaseLeasesResponse,
 ) -> Result<(), ToolError> {
     let mut table = Table::new(&["LEASE", "TTL", "REMAINING", "KEYS"]);
     if output.is_table() {
-        for lease in &answer.leases {
-            let ask = LeaseTimeToLiveRequest { id: lease.id, keys: true };
-            let more = client.lease_time_to_live(ask).await?.into_inner();
-            let remaining = if more.ttl < 0 { "expired".into() } else { format!("{}s", more.ttl) };
-            let cells = [format!("{}s", more.granted_ttl), remaining, more.keys.len().to_string()];
+        for lease in &response.leases {
+            let request = LeaseTimeToLiveRequest { id: lease.id, keys: true };
+            let details = client.lease_time_to_live(request).await?.into_inner();
+            let remaining =
+                if details.ttl < 0 { "expired".into() } else { format!("{}s", details.ttl) };
+            let cells =
+                [format!("{}s", details.granted_ttl), remaining, details.keys.len().to_string()];
             table.row(std::iter::once(format!("{:016x}", lease.id)).chain(cells).collect());
         }
     }
     output.show(
-        answer,
+        response,
         || {
-            let mut text = format!("found {} leases\n", answer.leases.len());
-            answer.leases.iter().for_each(|lease| text.push_str(&format!("{:016x}\n", lease.id)));
+            let mut text = format!("found {} leases\n", response.leases.len());
+            response.leases.iter().for_each(|lease| text.push_str(&format!("{:016x}\n", lease.id)));
             text.into()
         },
         || table.text("no leases"),
     )
 }
 
-async fn keep_alive(global: &Global, wire: Wire, keep: &KeepAlive) -> Result<(), ToolError> {
-    let id = keep.lease.id;
+async fn keep_alive(global: &Global, wire: Wire, options: &KeepAlive) -> Result<(), ToolError> {
+    let id = options.lease.id;
     let mut renewal = Renewal::start(wire, id).await?;
     loop {
-        let answer = renewal.once().await?;
-        if answer.ttl <= 0 {
-            if keep.once {
+        let response = renewal.renew_once().await?;
+        if response.ttl <= 0 {
+            if options.once {
                 return Err(
                     tonic::Status::not_found("etcdserver: requested lease not found").into()
                 );
             }
             show::line(format!("lease {id:016x} expired or revoked."))?;
-            return gone(global.called);
+            return expired_lease_result(global.invoked_as);
         }
-        global
-            .output
-            .say(&answer, || format!("lease {id:016x} keepalived with TTL({})", answer.ttl))?;
-        if keep.once {
+        global.output.show_line(&response, || {
+            format!("lease {id:016x} keepalived with TTL({})", response.ttl)
+        })?;
+        if options.once {
             return Ok(());
         }
-        tokio::time::sleep(pause(answer.ttl)).await;
+        tokio::time::sleep(renewal_interval(response.ttl)).await;
     }
 }
 
@@ -174,8 +176,8 @@ async fn keep_alive(global: &Global, wire: Wire, keep: &KeepAlive) -> Result<(),
 ///
 /// Compat: etcdctl exits with 0 in this case, and scripts that invoke Engram as `etcdctl` may rely
 /// on that.
-fn gone(called: CalledAs) -> Result<(), ToolError> {
-    match called {
+fn expired_lease_result(invoked_as: CalledAs) -> Result<(), ToolError> {
+    match invoked_as {
         CalledAs::Engram => Err(ToolError::Verdict(1)),
         CalledAs::Etcdctl(_) | CalledAs::Etcdutl(_) => Ok(()),
     }
@@ -183,7 +185,7 @@ fn gone(called: CalledAs) -> Result<(), ToolError> {
 
 /// Returns the interval between renewals: a third of the TTL, which leaves two more attempts before
 /// the lease expires.
-fn pause(ttl_s: i64) -> Duration {
+fn renewal_interval(ttl_s: i64) -> Duration {
     Duration::from_millis(u64::try_from(ttl_s).unwrap_or(1).saturating_mul(1000) / 3)
 }
 
@@ -197,39 +199,41 @@ pub(crate) struct Renewal {
 /// An open keep-alive stream.
 struct KeepAliveStream {
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
-    answers: tonic::Streaming<LeaseKeepAliveResponse>,
+    responses: tonic::Streaming<LeaseKeepAliveResponse>,
     /// Whether the request that opened the stream still awaits its response. If so, the next
     /// renewal sends no new request.
-    asked: bool,
+    has_pending_request: bool,
 }
 
 impl Renewal {
     /// Opens the keep-alive stream and sends the first renewal.
     pub(crate) async fn start(wire: Wire, id: i64) -> Result<Self, ToolError> {
-        let stream = wire.again(async || KeepAliveStream::open(&wire, id).await).await?;
+        let stream = wire.call_with_retry(async || KeepAliveStream::open(&wire, id).await).await?;
         Ok(Self { wire, id, stream })
     }
 
     /// Renews the lease once. A TTL of 0 in the response means that the lease no longer exists.
-    pub(crate) async fn once(&mut self) -> Result<LeaseKeepAliveResponse, ToolError> {
+    pub(crate) async fn renew_once(&mut self) -> Result<LeaseKeepAliveResponse, ToolError> {
         let (wire, id, stream) = (&self.wire, self.id, &mut self.stream);
         let mut is_new = true;
         let renew = async || {
             if !std::mem::take(&mut is_new) {
                 *stream = KeepAliveStream::open(wire, id).await?;
             }
-            stream.once(id).await
+            stream.renew(id).await
         };
-        Ok(wire.again(renew).await?)
+        Ok(wire.call_with_retry(renew).await?)
     }
 
     /// Keeps renewing the lease until it no longer exists or a renewal fails, and returns that
     /// error.
-    pub(crate) async fn keep(mut self) -> ToolError {
+    pub(crate) async fn keep_renewing(mut self) -> ToolError {
         loop {
-            match self.once().await {
-                Ok(answer) if answer.ttl > 0 => tokio::time::sleep(pause(answer.ttl)).await,
-                Ok(_) => return lost(),
+            match self.renew_once().await {
+                Ok(response) if response.ttl > 0 => {
+                    tokio::time::sleep(renewal_interval(response.ttl)).await
+                }
+                Ok(_) => return session_expired_error(),
                 Err(error) => return error,
             }
         }
@@ -239,27 +243,27 @@ impl Renewal {
 impl KeepAliveStream {
     async fn open(wire: &Wire, id: i64) -> Result<Self, Status> {
         let (requests, outgoing) = mpsc::channel(1);
-        requests.send(LeaseKeepAliveRequest { id }).await.map_err(|_| ended())?;
+        requests.send(LeaseKeepAliveRequest { id }).await.map_err(|_| stream_ended_error())?;
         let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
         let mut client = LeaseClient::new(wire.clone());
-        let answers = client.lease_keep_alive(outgoing).await?.into_inner();
-        Ok(Self { requests, answers, asked: true })
+        let responses = client.lease_keep_alive(outgoing).await?.into_inner();
+        Ok(Self { requests, responses, has_pending_request: true })
     }
 
-    async fn once(&mut self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
-        if !std::mem::take(&mut self.asked) {
+    async fn renew(&mut self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
+        if !std::mem::take(&mut self.has_pending_request) {
             // A send error is ignored, because reading from a closed stream returns the actual
             // reason.
             let _ = self.requests.send(LeaseKeepAliveRequest { id }).await;
         }
-        self.answers.message().await?.ok_or_else(ended)
+        self.responses.message().await?.ok_or_else(stream_ended_error)
     }
 }
 
-fn ended() -> Status {
+fn stream_ended_error() -> Status {
     Status::unavailable("the keep-alive stream ended")
 }
 
-fn lost() -> ToolError {
-    ToolError::of(Id::SessionLost, "session expired")
+fn session_expired_error() -> ToolError {
+    ToolError::new(Id::SessionLost, "session expired")
 }

@@ -38,7 +38,7 @@ pub(crate) struct Ls {
 struct ListingEntry {
     name: Vec<u8>,
     /// The number of keys under the segment, or `None` if the entry is a key.
-    below: Option<i64>,
+    key_count: Option<i64>,
     depth: u16,
 }
 
@@ -47,7 +47,7 @@ struct RevisionReader {
     client: KvClient<Wire>,
     revision: i64,
     header: Option<proto::etcdserverpb::ResponseHeader>,
-    left: usize,
+    remaining_lines: usize,
 }
 
 pub(crate) async fn run(global: &Global, ls: Ls) -> Result<(), ToolError> {
@@ -55,7 +55,7 @@ pub(crate) async fn run(global: &Global, ls: Ls) -> Result<(), ToolError> {
         client: global.kv().await?,
         revision: 0,
         header: None,
-        left: ls.limit as usize,
+        remaining_lines: ls.limit as usize,
     };
     let prefix = ls.prefix.as_bytes();
     let total = reader.count(prefix).await?;
@@ -66,33 +66,42 @@ pub(crate) async fn run(global: &Global, ls: Ls) -> Result<(), ToolError> {
         || document(&reader, total, &entries),
         || {
             let mut lines = Vec::new();
-            entries.iter().for_each(|entry| output.raw(&entry.name, &mut lines));
+            entries.iter().for_each(|entry| output.push_simple_line(&entry.name, &mut lines));
             lines
         },
-        || table(output, &ls, reader.left == 0, total, &entries),
+        || table(output, &ls, reader.remaining_lines == 0, total, &entries),
     )
 }
 
 fn document(reader: &RevisionReader, total: i64, entries: &[ListingEntry]) -> Doc {
-    let one = |entry: &ListingEntry| {
-        MapBuilder::new().with("name", Doc::bytes(&entry.name)).some("keys", entry.below).into()
+    let to_document = |entry: &ListingEntry| {
+        MapBuilder::new()
+            .with("name", Doc::bytes(&entry.name))
+            .with_nonempty("keys", entry.key_count)
+            .into()
     };
-    answers::headed(reader.header.as_ref())
+    answers::with_header(reader.header.as_ref())
         .with("keys", total)
-        .with("more", reader.left == 0)
-        .with("entries", Doc::list(entries, one))
+        .with("more", reader.remaining_lines == 0)
+        .with("entries", Doc::list(entries, to_document))
         .into()
 }
 
-fn table(output: &Output, ls: &Ls, is_cut: bool, total: i64, entries: &[ListingEntry]) -> String {
+fn table(
+    output: &Output,
+    ls: &Ls,
+    is_truncated: bool,
+    total: i64,
+    entries: &[ListingEntry],
+) -> String {
     let mut table = Table::new(&["NAME", "KEYS"]);
     for entry in entries {
         let indent = "  ".repeat(usize::from(entry.depth - 1));
-        let below = entry.below.map(|count| count.to_string()).unwrap_or_default();
-        table.row(vec![format!("{indent}{}", output.cell(&entry.name)), below]);
+        let key_count = entry.key_count.map(|count| count.to_string()).unwrap_or_default();
+        table.row(vec![format!("{indent}{}", output.cell(&entry.name)), key_count]);
     }
     let mut text = table.text(&format!("no key begins with {:?}", ls.prefix));
-    if is_cut {
+    if is_truncated {
         text.push_str(&format!("… truncated at {} lines (--limit)\n", ls.limit));
     }
     text.push_str(&format!("{total} keys\n"));
@@ -102,12 +111,12 @@ fn table(output: &Output, ls: &Ls, is_cut: bool, total: i64, entries: &[ListingE
 impl RevisionReader {
     async fn read(&mut self, request: RangeRequest) -> Result<RangeResponse, ToolError> {
         let request = RangeRequest { revision: self.revision, ..request };
-        let answer = self.client.range(request).await?.into_inner();
+        let response = self.client.range(request).await?.into_inner();
         if self.revision == 0 {
-            self.header = answer.header;
-            self.revision = answer.header.map_or(0, |header| header.revision);
+            self.header = response.header;
+            self.revision = response.header.map_or(0, |header| header.revision);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn count(&mut self, prefix: &[u8]) -> Result<i64, ToolError> {
@@ -129,13 +138,13 @@ impl RevisionReader {
         depth_max: u16,
         entries: &mut Vec<ListingEntry>,
     ) -> Result<(), ToolError> {
-        for (name, below) in self.level(&prefix).await? {
-            if self.left == 0 {
+        for (name, key_count) in self.list_level(&prefix).await? {
+            if self.remaining_lines == 0 {
                 return Ok(());
             }
-            self.left -= 1;
-            entries.push(ListingEntry { name: name.clone(), below, depth });
-            if below.is_some() && depth < depth_max {
+            self.remaining_lines -= 1;
+            entries.push(ListingEntry { name: name.clone(), key_count, depth });
+            if key_count.is_some() && depth < depth_max {
                 Box::pin(self.list(name, depth + 1, depth_max, entries)).await?;
             }
         }
@@ -143,11 +152,14 @@ impl RevisionReader {
     }
 
     /// Returns the entries directly under a prefix: keys, and segments with their key counts.
-    async fn level(&mut self, prefix: &[u8]) -> Result<Vec<(Vec<u8>, Option<i64>)>, ToolError> {
+    async fn list_level(
+        &mut self,
+        prefix: &[u8],
+    ) -> Result<Vec<(Vec<u8>, Option<i64>)>, ToolError> {
         let end = prefix_end(prefix);
         let mut from = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };
         let mut found: Vec<(Vec<u8>, Option<i64>)> = Vec::new();
-        while found.len() <= self.left {
+        while found.len() <= self.remaining_lines {
             let page = self.page(&from, &end).await?;
             let Some(last) = page.kvs.last() else { break };
             from = [&last.key[..], &[0]].concat();
@@ -204,8 +216,8 @@ mod tests {
     use super::segment;
 
     #[test]
-    fn a_segment_ends_with_its_slash() {
-        let rows: [(&str, usize, Option<&str>); 6] = [
+    fn key_segment_extends_through_the_next_slash_after_the_prefix() {
+        let cases: [(&str, usize, Option<&str>); 6] = [
             ("a/b/c", 0, Some("a/")),
             ("/registry/pods/x", 0, Some("/registry/")),
             ("/registry/pods/x", "/registry/".len(), Some("/registry/pods/")),
@@ -213,7 +225,7 @@ mod tests {
             ("plain", 0, None),
             ("/registry/pods/x", "/registry/pods/".len(), None),
         ];
-        for (key, prefix, expected) in rows {
+        for (key, prefix, expected) in cases {
             assert_eq!(
                 segment(key.as_bytes(), prefix),
                 expected.map(str::as_bytes),

@@ -15,7 +15,7 @@ use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tokio::io::AsyncWriteExt as _;
 
-use super::endpoint::{alarm_name, status_of};
+use super::endpoint::{alarm_name, fetch_status};
 use super::global::Global;
 use super::member::names::{self, MemberNames};
 use super::show::figures::bytes;
@@ -79,7 +79,7 @@ pub(crate) async fn alarm(global: &Global, verb: Alarm) -> Result<(), ToolError>
     let mut client = MaintenanceClient::new(global.channel().await?);
     let listed = client.alarm(pb::AlarmRequest::default()).await?.into_inner();
     let names = MemberNames::for_table(global).await;
-    let show = |alarms, none| show_alarms(&global.output, alarms, &names, none);
+    let show = |alarms, empty_message| show_alarms(&global.output, alarms, &names, empty_message);
     let Alarm::Disarm = verb else { return show(&listed, "no alarms") };
     // Compat: like etcd's client, disarm each alarm separately and return a response without a
     // header.
@@ -90,53 +90,53 @@ pub(crate) async fn alarm(global: &Global, verb: Alarm) -> Result<(), ToolError>
             member_id: alarm.member_id,
             alarm: alarm.alarm,
         };
-        let answer = client.alarm(request).await?.into_inner();
-        cleared.alarms.extend(answer.alarms);
+        let response = client.alarm(request).await?.into_inner();
+        cleared.alarms.extend(response.alarms);
     }
     show(&cleared, "no alarms to disarm")
 }
 
 fn show_alarms(
     output: &Output,
-    answer: &pb::AlarmResponse,
+    response: &pb::AlarmResponse,
     names: &MemberNames,
-    none: &str,
+    empty_message: &str,
 ) -> Result<(), ToolError> {
     output.show(
-        answer,
+        response,
         || {
-            let lines = answer.alarms.iter().map(|alarm| {
+            let lines = response.alarms.iter().map(|alarm| {
                 format!("memberID:{} alarm:{}\n", alarm.member_id, alarm_name(alarm.alarm))
             });
             lines.collect::<String>().into()
         },
         || {
             let mut table = names.table(&["MEMBER", "ALARM"]);
-            for alarm in &answer.alarms {
+            for alarm in &response.alarms {
                 let (id, kind) = (alarm.member_id, alarm_name(alarm.alarm));
                 table.row(vec![format!("{id:x}"), kind.into(), names.cell(id)]);
             }
-            table.text(none)
+            table.text(empty_message)
         },
     )
 }
 
 pub(crate) async fn defrag(global: &Global, defrag: Defrag) -> Result<(), ToolError> {
     // Rewriting a large database takes longer than the usual request timeout.
-    let mut patient = global.clone();
-    patient.dialing.request_timeout = None;
+    let mut without_timeout = global.clone();
+    without_timeout.dialing.request_timeout = None;
     let mut failed = 0;
     for endpoint in global.targets(defrag.cluster).await? {
         let began = Instant::now();
         let outcome = async {
-            let mut client = MaintenanceClient::new(patient.channel_to(&endpoint).await?);
+            let mut client = MaintenanceClient::new(without_timeout.channel_to(&endpoint).await?);
             client.defragment(pb::DefragmentRequest {}).await?;
             Ok::<_, ToolError>(())
         }
         .await;
         let took = duration::print_unsigned(began.elapsed());
         match outcome {
-            Ok(()) => global.output.say(
+            Ok(()) => global.output.show_line(
                 || MapBuilder::new().with("endpoint", &endpoint).with("took", took.as_str()).into(),
                 || format!("Finished defragmenting etcd member[{endpoint}]. took {took}"),
             )?,
@@ -154,8 +154,8 @@ pub(crate) async fn defrag(global: &Global, defrag: Defrag) -> Result<(), ToolEr
     Err(ToolError::Unhealthy(format!("{failed} member(s) could not be defragmented")))
 }
 
-pub(crate) async fn move_leader(global: &Global, ask: MoveLeader) -> Result<(), ToolError> {
-    let status = |endpoint| async move { (endpoint, status_of(global, endpoint).await) };
+pub(crate) async fn move_leader(global: &Global, options: MoveLeader) -> Result<(), ToolError> {
+    let status = |endpoint| async move { (endpoint, fetch_status(global, endpoint).await) };
     let endpoints = global.endpoints.iter().map(String::as_str);
     let mut statuses: FuturesUnordered<_> = endpoints.map(status).collect();
     while let Some((endpoint, status)) = statuses.next().await {
@@ -165,29 +165,29 @@ pub(crate) async fn move_leader(global: &Global, ask: MoveLeader) -> Result<(), 
             continue;
         }
         let wire = global.channel_to(endpoint).await?;
-        let target_id = names::resolve(&wire, &ask.target).await?;
+        let target_id = names::resolve(&wire, &options.target).await?;
         let request = pb::MoveLeaderRequest { target_id };
-        let answer = MaintenanceClient::new(wire).move_leader(request).await?.into_inner();
-        return global
-            .output
-            .say(&answer, || format!("Leadership transferred from {member:x} to {target_id:x}"));
+        let response = MaintenanceClient::new(wire).move_leader(request).await?.into_inner();
+        return global.output.show_line(&response, || {
+            format!("Leadership transferred from {member:x} to {target_id:x}")
+        });
     }
     let text = format!("no leader endpoint given at [{}]", global.endpoints.join(" "));
     Err(ToolError::Usage(text))
 }
 
 pub(crate) async fn downgrade(global: &Global, verb: Downgrade) -> Result<(), ToolError> {
-    let (action, version, word) = match verb {
+    let (action, version, action_name) = match verb {
         Downgrade::Validate(target) => (DowngradeAction::Validate, target.version, "validate"),
         Downgrade::Enable(target) => (DowngradeAction::Enable, target.version, "enable"),
         Downgrade::Cancel => (DowngradeAction::Cancel, String::new(), "cancel"),
     };
     let mut client = MaintenanceClient::new(global.channel().await?);
     let request = pb::DowngradeRequest { action: action as i32, version };
-    let answer = client.downgrade(request).await?.into_inner();
-    global
-        .output
-        .say(&answer, || format!("Downgrade {word} success, cluster version {}", answer.version))
+    let response = client.downgrade(request).await?.into_inner();
+    global.output.show_line(&response, || {
+        format!("Downgrade {action_name} success, cluster version {}", response.version)
+    })
 }
 
 pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), ToolError> {
@@ -196,31 +196,31 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), 
         let text = "a snapshot is taken from one member: specify one endpoint";
         return Err(ToolError::Usage(text.to_owned()));
     }
-    let beside = PathBuf::from(format!("{}.part", file.display()));
-    let saved = save(global, &beside).await;
+    let temp_path = PathBuf::from(format!("{}.part", file.display()));
+    let saved = save(global, &temp_path).await;
     let (size, version) = match saved {
         Ok(saved) => saved,
         Err(error) => {
             // A partial snapshot is useless. An error from removing it is ignored, so that it does
             // not hide the original error.
-            drop(tokio::fs::remove_file(&beside).await);
+            drop(tokio::fs::remove_file(&temp_path).await);
             return Err(error);
         }
     };
-    crate::durable::rename(&beside, &file)?;
-    let place = file.display().to_string();
+    crate::durable::rename(&temp_path, &file)?;
+    let path = file.display().to_string();
     match global.output.format {
-        Format::Table => show::line(format!("Snapshot saved at {place}, {}", bytes(size))),
+        Format::Table => show::line(format!("Snapshot saved at {path}, {}", bytes(size))),
         Format::Simple | Format::Protobuf => {
-            show::line(format!("Snapshot saved at {place}"))?;
+            show::line(format!("Snapshot saved at {path}"))?;
             if version.is_empty() {
                 Ok(())
             } else {
                 show::line(format!("Server version {version}"))
             }
         }
-        _ => global.output.whole(|| {
-            let saved = MapBuilder::new().with("file", place).with("size_bytes", size);
+        _ => global.output.show_machine_readable(|| {
+            let saved = MapBuilder::new().with("file", path).with("size_bytes", size);
             saved.with("version", version).into()
         }),
     }
@@ -228,12 +228,13 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), 
 
 /// Streams the database into a file and syncs the file. Returns its size and the server's storage
 /// version.
-async fn save(global: &Global, beside: &PathBuf) -> Result<(u64, String), ToolError> {
+async fn save(global: &Global, temp_path: &PathBuf) -> Result<(u64, String), ToolError> {
     let mut client =
         MaintenanceClient::new(global.channel().await?).max_decoding_message_size(usize::MAX);
     let mut stream = client.snapshot(pb::SnapshotRequest {}).await?.into_inner();
     let mut options = tokio::fs::OpenOptions::new();
-    let mut out = options.write(true).create(true).truncate(true).mode(0o600).open(beside).await?;
+    let mut out =
+        options.write(true).create(true).truncate(true).mode(0o600).open(temp_path).await?;
     let (mut size, mut version) = (0u64, String::new());
     while let Some(part) = stream.message().await? {
         if !part.version.is_empty() {

@@ -18,7 +18,7 @@ use proto::key_range::prefix_end;
 use proto::mvccpb::event::EventType;
 use services::etcdserverpb::kv_client::KvClient;
 
-use super::flags::login;
+use super::flags::resolve_login;
 use super::global::Global;
 use super::show::notice;
 use super::watch_stream::ResumingWatch;
@@ -77,7 +77,7 @@ pub(crate) struct MirrorOptions {
 const PAGE_KEYS: i64 = 1000;
 
 /// The interval between progress lines, the same as in etcdctl.
-const PROGRESS: Duration = Duration::from_secs(30);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(crate) async fn run(global: &Global, mirror: MirrorOptions) -> Result<(), ToolError> {
     let mut source = global.clone();
@@ -87,10 +87,10 @@ pub(crate) async fn run(global: &Global, mirror: MirrorOptions) -> Result<(), To
     let progress = {
         let copied = Arc::clone(&copied);
         async move {
-            let mut every = tokio::time::interval(PROGRESS);
-            every.tick().await;
+            let mut ticker = tokio::time::interval(PROGRESS_INTERVAL);
+            ticker.tick().await;
             loop {
-                every.tick().await;
+                ticker.tick().await;
                 // Compat: etcdctl prints the bare number, and scripts wait for it.
                 super::show::line(copied.load(Ordering::Relaxed).to_string())?;
             }
@@ -99,14 +99,14 @@ pub(crate) async fn run(global: &Global, mirror: MirrorOptions) -> Result<(), To
     let work = async {
         let mut from = mirror.rev;
         if from <= 0 {
-            from = 1 + mirror.base(&source, &mut destination, &copied).await?;
+            from = 1 + mirror.copy_existing_keys(&source, &mut destination, &copied).await?;
             notice(format!("{} keys copied; following", copied.load(Ordering::Relaxed)));
         }
         mirror.follow(&source, &mut destination, from, &copied).await
     };
     tokio::select! {
-        ended = work => ended,
-        ended = progress => ended,
+        result = work => result,
+        result = progress => result,
     }
 }
 
@@ -120,9 +120,10 @@ impl MirrorOptions {
         };
         let mut destination = global.clone();
         destination.endpoints = vec![self.destination.clone()];
-        destination.dialing.tls = files.any().then(|| files.config()).transpose()?;
-        destination.dialing.tls_by_default = files.any() || !self.dest_insecure_transport;
-        destination.login = login(self.dest_user.clone(), self.dest_password.clone(), None)?;
+        destination.dialing.tls = files.has_any_file().then(|| files.config()).transpose()?;
+        destination.dialing.tls_by_default = files.has_any_file() || !self.dest_insecure_transport;
+        destination.login =
+            resolve_login(self.dest_user.clone(), self.dest_password.clone(), None)?;
         Ok(destination)
     }
 
@@ -133,17 +134,17 @@ impl MirrorOptions {
     }
 
     /// Maps a source key to its key at the destination by replacing the prefix.
-    fn moved(&self, key: &[u8]) -> Vec<u8> {
-        let kept = if self.no_dest_prefix {
+    fn destination_key(&self, key: &[u8]) -> Vec<u8> {
+        let new_prefix = if self.no_dest_prefix {
             &[]
         } else {
             self.dest_prefix.as_ref().unwrap_or(&self.prefix).as_bytes()
         };
-        [kept, key.strip_prefix(self.prefix.as_bytes()).unwrap_or(key)].concat()
+        [new_prefix, key.strip_prefix(self.prefix.as_bytes()).unwrap_or(key)].concat()
     }
 
     /// Copies the existing keys, and returns the revision at which they were read.
-    async fn base(
+    async fn copy_existing_keys(
         &self,
         source: &Global,
         destination: &mut KvClient<Wire>,
@@ -178,7 +179,7 @@ impl MirrorOptions {
 
     fn put(&self, key: &[u8], value: &bytes::Bytes) -> Request {
         Request::RequestPut(pb::PutRequest {
-            key: self.moved(key).into(),
+            key: self.destination_key(key).into(),
             value: value.clone(),
             ..pb::PutRequest::default()
         })
@@ -199,23 +200,23 @@ impl MirrorOptions {
             ..pb::WatchCreateRequest::default()
         };
         let source = Global { receive_bytes_max: usize::MAX, ..source.clone() };
-        let mut answers = match self.rev {
+        let mut responses = match self.rev {
             1.. => ResumingWatch::new(&source, create),
             _ => ResumingWatch::after_read(&source, create),
         };
         loop {
-            let answer = answers.next().await?;
-            if answer.canceled {
-                let reason = if answer.compact_revision > 0 {
+            let response = responses.next().await?;
+            if response.canceled {
+                let reason = if response.compact_revision > 0 {
                     "etcdserver: mvcc: required revision has been compacted"
                 } else {
-                    &answer.cancel_reason
+                    &response.cancel_reason
                 };
-                return Err(ToolError::of(Id::WatchCanceled, reason));
+                return Err(ToolError::new(Id::WatchCanceled, reason));
             }
             let mut pending: Vec<Request> = Vec::new();
             let mut last = 0;
-            for event in &answer.events {
+            for event in &response.events {
                 let Some(kv) = &event.kv else { continue };
                 let is_next = last != 0 && kv.mod_revision > last;
                 if is_next || pending.len() == self.max_txn_ops as usize {
@@ -223,7 +224,7 @@ impl MirrorOptions {
                 }
                 last = kv.mod_revision;
                 pending.push(if event.r#type == EventType::Delete as i32 {
-                    let key = self.moved(&kv.key).into();
+                    let key = self.destination_key(&kv.key).into();
                     Request::RequestDeleteRange(pb::DeleteRangeRequest {
                         key,
                         ..Default::default()

@@ -47,7 +47,7 @@ use global::Global;
 pub use domain::FindServers;
 pub use reference::page as reference_page;
 
-const ABOUT_VERSION: &str = env!("CARGO_PKG_VERSION");
+const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Work with a running cluster: all etcdctl commands, plus contexts, key browsing, a live console,
 /// safe member replacement and diagnostics.
@@ -64,11 +64,11 @@ struct Ctl {
     #[command(flatten)]
     flags: flags::Flags,
     #[command(subcommand)]
-    verb: CtlVerb,
+    verb: CtlCommand,
 }
 
 #[derive(Subcommand)]
-enum CtlVerb {
+enum CtlCommand {
     /// Read a key, or a range of keys.
     #[command(
         after_help = "Examples:\n  engram ctl get greeting\n  engram ctl get --prefix /app/ --keys-only\n  engram ctl get greeting --rev 7 -o json"
@@ -181,22 +181,22 @@ pub fn command() -> clap::Command {
 /// applies only if it is named explicitly.
 pub fn run(
     arguments: impl IntoIterator<Item = OsString>,
-    called: CalledAs,
+    invoked_as: CalledAs,
     find_servers: FindServers,
 ) -> ExitCode {
-    let arguments = one_list_of_endpoints(plain_booleans(arguments.into_iter().collect()));
-    let words = std::iter::once(OsString::from("engram ctl")).chain(arguments);
-    let parsed = command_as(called)
-        .try_get_matches_from(words)
+    let arguments = merge_endpoint_flags(normalize_boolean_flags(arguments.into_iter().collect()));
+    let argv = std::iter::once(OsString::from("engram ctl")).chain(arguments);
+    let parsed = command_as(invoked_as)
+        .try_get_matches_from(argv)
         .and_then(|matches| Ctl::from_arg_matches(&matches));
     match parsed {
-        Ok(ctl) => begin(ctl, called, find_servers),
-        Err(error) => refuse(&error),
+        Ok(ctl) => execute(ctl, invoked_as, find_servers),
+        Err(error) => report_parse_error(&error),
     }
 }
 
-fn command_as(called: CalledAs) -> clap::Command {
-    match called {
+fn command_as(invoked_as: CalledAs) -> clap::Command {
+    match invoked_as {
         CalledAs::Engram => Ctl::command(),
         _ => Ctl::command().mut_arg("output", |output| output.default_value("simple")),
     }
@@ -204,7 +204,7 @@ fn command_as(called: CalledAs) -> clap::Command {
 
 /// Prints help and exits successfully, or reports any other clap error as a usage error with its
 /// ID.
-fn refuse(error: &clap::Error) -> ExitCode {
+fn report_parse_error(error: &clap::Error) -> ExitCode {
     if !error.use_stderr() {
         // A closed output pipe is not an error.
         drop(error.print());
@@ -215,20 +215,24 @@ fn refuse(error: &clap::Error) -> ExitCode {
     crate::finish(Err(ToolError::Usage(text.to_owned())))
 }
 
-fn begin(ctl: Ctl, called: CalledAs, find_servers: FindServers) -> ExitCode {
+fn execute(ctl: Ctl, invoked_as: CalledAs, find_servers: FindServers) -> ExitCode {
     let Ctl { flags, verb } = ctl;
     match verb {
-        CtlVerb::Context(verb) => {
+        CtlCommand::Context(verb) => {
             crate::finish(context::run(&flags.output(), verb, flags.as_context()))
         }
-        CtlVerb::Completion { shell } => crate::finish(completion(&shell)),
-        CtlVerb::Version => crate::finish(version(&flags.output(), called)),
-        CtlVerb::Options => crate::finish(options()),
+        CtlCommand::Completion { shell } => crate::finish(completion(&shell)),
+        CtlCommand::Version => crate::finish(version(&flags.output(), invoked_as)),
+        CtlCommand::Options => crate::finish(options()),
         verb => {
             let domain = flags.domain.clone();
-            match flags.resolve(called) {
+            match flags.resolve(invoked_as) {
                 Ok(global) => crate::block_on(1, async {
-                    dispatch(global.or_at(domain.endpoints(find_servers).await?), verb).await
+                    dispatch(
+                        global.with_endpoints_if_any(domain.endpoints(find_servers).await?),
+                        verb,
+                    )
+                    .await
                 }),
                 Err(error) => crate::finish(Err(error)),
             }
@@ -236,38 +240,39 @@ fn begin(ctl: Ctl, called: CalledAs, find_servers: FindServers) -> ExitCode {
     }
 }
 
-async fn dispatch(global: Global, verb: CtlVerb) -> Result<(), ToolError> {
+async fn dispatch(global: Global, verb: CtlCommand) -> Result<(), ToolError> {
     let global = &global;
     match verb {
-        CtlVerb::Get(get) => kv::get(global, get).await,
-        CtlVerb::Put(put) => kv::put(global, put).await,
-        CtlVerb::Del(del) => kv::del(global, del).await,
-        CtlVerb::Ls(ls) => ls::run(global, ls).await,
-        CtlVerb::Txn(txn) => txn::run(global, txn).await,
-        CtlVerb::Compaction(ask) => kv::compaction(global, ask).await,
-        CtlVerb::Watch(watch) => watch::run(global, watch).await,
-        CtlVerb::Lease(lease) => lease::run(global, lease).await,
-        CtlVerb::Member(verb) => member::run(global, verb).await,
-        CtlVerb::Endpoint(endpoint) => endpoint::run(global, endpoint).await,
-        CtlVerb::Top(top) => top::run(global, top).await,
-        CtlVerb::Doctor(doctor) => doctor::run(global, doctor).await,
-        CtlVerb::Alarm(verb) => maintenance::alarm(global, verb).await,
-        CtlVerb::Defrag(defrag) => maintenance::defrag(global, defrag).await,
-        CtlVerb::MoveLeader(ask) => maintenance::move_leader(global, ask).await,
-        CtlVerb::Snapshot(verb) => maintenance::snapshot(global, verb).await,
-        CtlVerb::Downgrade(verb) => maintenance::downgrade(global, verb).await,
-        CtlVerb::Lock(lock) => session::lock(global, lock).await,
-        CtlVerb::Elect(elect) => session::elect(global, elect).await,
-        CtlVerb::Auth(verb) => auth::auth(global, verb).await,
-        CtlVerb::User(verb) => auth::user(global, verb).await,
-        CtlVerb::Role(verb) => auth::role(global, verb).await,
-        CtlVerb::Check(check) => check::run(global, check).await,
-        CtlVerb::MakeMirror(mirror) => mirror::run(global, mirror).await,
-        CtlVerb::Migrate(migrate) => migrate::run(global, migrate).await,
+        CtlCommand::Get(get) => kv::get(global, get).await,
+        CtlCommand::Put(put) => kv::put(global, put).await,
+        CtlCommand::Del(del) => kv::del(global, del).await,
+        CtlCommand::Ls(ls) => ls::run(global, ls).await,
+        CtlCommand::Txn(txn) => txn::run(global, txn).await,
+        CtlCommand::Compaction(options) => kv::compaction(global, options).await,
+        CtlCommand::Watch(watch) => watch::run(global, watch).await,
+        CtlCommand::Lease(lease) => lease::run(global, lease).await,
+        CtlCommand::Member(verb) => member::run(global, verb).await,
+        CtlCommand::Endpoint(endpoint) => endpoint::run(global, endpoint).await,
+        CtlCommand::Top(top) => top::run(global, top).await,
+        CtlCommand::Doctor(doctor) => doctor::run(global, doctor).await,
+        CtlCommand::Alarm(verb) => maintenance::alarm(global, verb).await,
+        CtlCommand::Defrag(defrag) => maintenance::defrag(global, defrag).await,
+        CtlCommand::MoveLeader(options) => maintenance::move_leader(global, options).await,
+        CtlCommand::Snapshot(verb) => maintenance::snapshot(global, verb).await,
+        CtlCommand::Downgrade(verb) => maintenance::downgrade(global, verb).await,
+        CtlCommand::Lock(lock) => session::lock(global, lock).await,
+        CtlCommand::Elect(elect) => session::elect(global, elect).await,
+        CtlCommand::Auth(verb) => auth::auth(global, verb).await,
+        CtlCommand::User(verb) => auth::user(global, verb).await,
+        CtlCommand::Role(verb) => auth::role(global, verb).await,
+        CtlCommand::Check(check) => check::run(global, check).await,
+        CtlCommand::MakeMirror(mirror) => mirror::run(global, mirror).await,
+        CtlCommand::Migrate(migrate) => migrate::run(global, migrate).await,
         // These subcommands contact no server and were handled earlier.
-        CtlVerb::Context(_) | CtlVerb::Completion { .. } | CtlVerb::Version | CtlVerb::Options => {
-            Ok(())
-        }
+        CtlCommand::Context(_)
+        | CtlCommand::Completion { .. }
+        | CtlCommand::Version
+        | CtlCommand::Options => Ok(()),
     }
 }
 
@@ -280,17 +285,17 @@ fn completion(shell: &str) -> Result<(), ToolError> {
 /// The API version that the corresponding etcdctl release reports.
 const API_VERSION: &str = "3.7";
 
-fn version(output: &show::Output, called: CalledAs) -> Result<(), ToolError> {
-    if let CalledAs::Etcdctl(version) = called {
+fn version(output: &show::Output, invoked_as: CalledAs) -> Result<(), ToolError> {
+    if let CalledAs::Etcdctl(version) = invoked_as {
         let text = format!("etcdctl version: {version}\nAPI version: {API_VERSION}\n");
         return show::write(text.as_bytes());
     }
-    output.say(
+    output.show_line(
         || {
-            let versions = show::MapBuilder::new().with("version", ABOUT_VERSION);
+            let versions = show::MapBuilder::new().with("version", PROGRAM_VERSION);
             versions.with("api_version", API_VERSION).into()
         },
-        || format!("engram ctl version: {ABOUT_VERSION}\nAPI version: {API_VERSION}"),
+        || format!("engram ctl version: {PROGRAM_VERSION}\nAPI version: {API_VERSION}"),
     )
 }
 
@@ -316,7 +321,7 @@ fn options() -> Result<(), ToolError> {
 /// unchanged.
 ///
 /// Compat: Go accepts `--prefix=true` and `--prefix=false`, but clap's switches take no value.
-fn plain_booleans(arguments: Vec<OsString>) -> Vec<OsString> {
+fn normalize_boolean_flags(arguments: Vec<OsString>) -> Vec<OsString> {
     let mut switches = BTreeSet::new();
     collect_switches(&Ctl::command(), &mut switches);
     let mut past_flags = false;
@@ -340,7 +345,7 @@ fn plain_booleans(arguments: Vec<OsString>) -> Vec<OsString> {
 ///
 /// Compat: Go combines endpoints given before and after the subcommand, for example by a shell
 /// alias and by hand, whereas clap would drop the first.
-fn one_list_of_endpoints(arguments: Vec<OsString>) -> Vec<OsString> {
+fn merge_endpoint_flags(arguments: Vec<OsString>) -> Vec<OsString> {
     const FLAG: &str = "--endpoints";
     let mut endpoints = Vec::new();
     let mut others = Vec::new();
@@ -376,20 +381,20 @@ mod tests {
     use std::ffi::OsString;
 
     use super::show::Format;
-    use super::{Ctl, command_as, one_list_of_endpoints, plain_booleans};
+    use super::{Ctl, command_as, merge_endpoint_flags, normalize_boolean_flags};
     use crate::CalledAs;
     use clap::{CommandFactory as _, FromArgMatches as _, Parser as _};
 
     #[test]
-    fn the_command_tree_is_sound() {
+    fn command_tree_passes_clap_validation() {
         Ctl::command().debug_assert();
     }
 
     #[test]
-    fn called_etcdctl_it_answers_in_etcdctls_form() {
-        let format = |called, line: &str| {
-            let words = ["engram ctl"].into_iter().chain(line.split(' '));
-            let matches = command_as(called).try_get_matches_from(words).expect("valid");
+    fn output_defaults_to_simple_when_invoked_as_etcdctl() {
+        let format = |invoked_as, line: &str| {
+            let argv = ["engram ctl"].into_iter().chain(line.split(' '));
+            let matches = command_as(invoked_as).try_get_matches_from(argv).expect("valid");
             Ctl::from_arg_matches(&matches).expect("valid").flags.output().format
         };
         let etcdctl = CalledAs::Etcdctl("3.7.3");
@@ -399,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn no_verb_has_an_argument_with_the_id_of_a_global_flag() {
+    fn no_subcommand_argument_shares_its_id_with_a_global_flag() {
         fn walk(command: &clap::Command, globals: &[String], path: &str) {
             for argument in command.get_arguments().filter(|argument| !argument.is_global_set()) {
                 let id = argument.get_id().to_string();
@@ -416,27 +421,27 @@ mod tests {
     }
 
     #[test]
-    fn switches_may_be_given_as_go_takes_them() {
-        let words = ["get", "k", "--prefix=true", "--keys-only=false", "--", "--prefix=true"];
-        let plain = plain_booleans(words.iter().map(OsString::from).collect());
+    fn boolean_flags_accept_go_style_true_and_false_values() {
+        let argv = ["get", "k", "--prefix=true", "--keys-only=false", "--", "--prefix=true"];
+        let plain = normalize_boolean_flags(argv.iter().map(OsString::from).collect());
         assert_eq!(plain, ["get", "k", "--prefix", "--", "--prefix=true"]);
     }
 
     #[test]
-    fn endpoints_before_and_after_the_verb_add_up() {
+    fn endpoints_before_and_after_the_subcommand_are_merged() {
         let joined = |line: &str| {
-            let words = one_list_of_endpoints(line.split(' ').map(OsString::from).collect());
-            words.join(&OsString::from(" ")).into_string().expect("text")
+            let argv = merge_endpoint_flags(line.split(' ').map(OsString::from).collect());
+            argv.join(&OsString::from(" ")).into_string().expect("text")
         };
         let twice = "--endpoints a:1 get k --endpoints=b:2,c:3 -- --endpoints=x";
         assert_eq!(joined(twice), "--endpoints=a:1,b:2,c:3 get k -- --endpoints=x");
-        for as_it_was in ["get --endpoints a:1 k", "get k --endpoints", "lock n -- --endpoints=x"] {
-            assert_eq!(joined(as_it_was), as_it_was);
+        for unchanged in ["get --endpoints a:1 k", "get k --endpoints", "lock n -- --endpoints=x"] {
+            assert_eq!(joined(unchanged), unchanged);
         }
     }
 
     #[test]
-    fn etcdctls_spellings_are_understood() {
+    fn etcdctl_command_lines_are_accepted() {
         for line in [
             "get a -w json",
             "get a --write-out=json --order=DESCEND --sort-by=modify",
@@ -456,8 +461,8 @@ mod tests {
             "completion bash",
             "snapshot save f --command-timeout 1m30s",
         ] {
-            let words = ["engram ctl"].into_iter().chain(line.split(' '));
-            assert!(Ctl::try_parse_from(words).is_ok(), "{line}");
+            let argv = ["engram ctl"].into_iter().chain(line.split(' '));
+            assert!(Ctl::try_parse_from(argv).is_ok(), "{line}");
         }
     }
 }

@@ -10,20 +10,20 @@ use crate::catalogue::Id;
 /// *Errors*: `Exec` if the command cannot be started or is killed; `Verdict` with its exit code if
 /// that is not 0.
 pub(crate) async fn run(
-    words: &[String],
+    argv: &[String],
     variables: &[(&'static str, String)],
 ) -> Result<(), ToolError> {
-    let Some((program, arguments)) = words.split_first() else { return Ok(()) };
+    let Some((program, arguments)) = argv.split_first() else { return Ok(()) };
     let status = tokio::process::Command::new(program)
         .args(arguments)
         .envs(variables.iter().map(|(name, value)| (name, value)))
         .kill_on_drop(true)
         .status()
         .await
-        .map_err(|error| ToolError::of(Id::Exec, format!("{program}: {error}")))?;
+        .map_err(|error| ToolError::new(Id::Exec, format!("{program}: {error}")))?;
     match status.code() {
         Some(0) => Ok(()),
         Some(code) => Err(ToolError::Verdict(u8::try_from(code).unwrap_or(1))),
-        None => Err(ToolError::of(Id::Exec, format!("{program}: {status}"))),
+        None => Err(ToolError::new(Id::Exec, format!("{program}: {status}"))),
     }
 }

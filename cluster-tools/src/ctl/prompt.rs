@@ -18,12 +18,12 @@ use crate::catalogue::Id;
 /// is empty.
 pub(crate) fn password(prompt: &str) -> Result<String, ToolError> {
     if !std::io::stdin().is_terminal() {
-        return first_line();
+        return read_first_line();
     }
     // The prompt goes to standard error, because standard output may be redirected to a file.
     eprint!("{prompt}");
     enable_raw_mode()?;
-    let typed = type_hidden();
+    let typed = read_without_echo();
     disable_raw_mode()?;
     notice("");
     typed
@@ -35,22 +35,22 @@ pub(crate) fn password(prompt: &str) -> Result<String, ToolError> {
 pub(crate) fn new_password(user: &str) -> Result<String, ToolError> {
     let first = password(&format!("Password of {user}: "))?;
     if first.is_empty() {
-        return Err(ToolError::of(Id::Password, "the password is empty"));
+        return Err(ToolError::new(Id::Password, "the password is empty"));
     }
     if std::io::stdin().is_terminal() {
         let second = password(&format!("Type password of {user} again for confirmation: "))?;
         if first != second {
-            return Err(ToolError::of(Id::Password, "the two passwords differ"));
+            return Err(ToolError::new(Id::Password, "the two passwords differ"));
         }
     }
     Ok(first)
 }
 
 /// Reads the first line of standard input, for `--interactive=false`.
-pub(crate) fn first_line() -> Result<String, ToolError> {
+pub(crate) fn read_first_line() -> Result<String, ToolError> {
     let mut line = String::new();
     if std::io::stdin().lock().read_line(&mut line)? == 0 {
-        return Err(ToolError::of(
+        return Err(ToolError::new(
             Id::Password,
             "no terminal for the prompt, and standard input is empty",
         ));
@@ -58,7 +58,7 @@ pub(crate) fn first_line() -> Result<String, ToolError> {
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-fn type_hidden() -> Result<String, ToolError> {
+fn read_without_echo() -> Result<String, ToolError> {
     let mut typed = String::new();
     loop {
         let Event::Key(key) = read()? else { continue };
@@ -71,7 +71,7 @@ fn type_hidden() -> Result<String, ToolError> {
                 typed.pop();
             }
             KeyCode::Char('c' | 'd') if key.modifiers.contains(KeyModifiers::CONTROL) => {
-                return Err(ToolError::of(Id::Password, "interrupted"));
+                return Err(ToolError::new(Id::Password, "interrupted"));
             }
             KeyCode::Char('u') if key.modifiers.contains(KeyModifiers::CONTROL) => typed.clear(),
             KeyCode::Char(character) => typed.push(character),

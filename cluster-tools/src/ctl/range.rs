@@ -33,13 +33,13 @@ impl Range {
     ///
     /// *Errors*: `Usage` if the arguments specify the range in two ways, which is possible in a
     /// line of a transaction.
-    pub(crate) fn ends(&self) -> Result<(Vec<u8>, Vec<u8>), ToolError> {
-        ends(&self.key, self.range_end.as_deref(), self.prefix, self.from_key)
+    pub(crate) fn key_range(&self) -> Result<(Vec<u8>, Vec<u8>), ToolError> {
+        key_range(&self.key, self.range_end.as_deref(), self.prefix, self.from_key)
     }
 }
 
 /// Returns the key and range end for a single key, an explicit range, `--prefix` or `--from-key`.
-pub(crate) fn ends(
+pub(crate) fn key_range(
     key: &str,
     range_end: Option<&str>,
     prefix: bool,
@@ -66,18 +66,18 @@ pub(crate) fn parse_lease_id(text: &str) -> Result<i64, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ends, parse_lease_id};
+    use super::{key_range, parse_lease_id};
 
     #[test]
-    fn a_range_is_named_in_one_way_only() {
-        assert!(ends("a", Some("b"), true, false).is_err());
-        assert_eq!(ends("a", None, true, false).ok(), Some((b"a".to_vec(), b"b".to_vec())));
-        assert_eq!(ends("", None, true, false).ok(), Some((vec![0], vec![0])));
-        assert_eq!(ends("a", None, false, true).ok(), Some((b"a".to_vec(), vec![0])));
+    fn range_end_prefix_and_from_key_are_mutually_exclusive() {
+        assert!(key_range("a", Some("b"), true, false).is_err());
+        assert_eq!(key_range("a", None, true, false).ok(), Some((b"a".to_vec(), b"b".to_vec())));
+        assert_eq!(key_range("", None, true, false).ok(), Some((vec![0], vec![0])));
+        assert_eq!(key_range("a", None, false, true).ok(), Some((b"a".to_vec(), vec![0])));
     }
 
     #[test]
-    fn ids_are_hexadecimal() {
+    fn lease_ids_are_parsed_as_hexadecimal() {
         assert_eq!(parse_lease_id("7f"), Ok(127));
         assert!(parse_lease_id("xyz").is_err());
     }

@@ -31,7 +31,7 @@ so it works with every etcd v3 endpoint. Generated from the command tree in
 - `--user NAME` prompts for the password without showing it; scripts set `ETCDCTL_PASSWORD`.
 - The first usable endpoint is chosen. Learners and members that do not respond or
   have no leader are skipped. A read, the renewal of a lease, `watch`, `lock`, `elect` and
-  `make-mirror` fail over within 2 s if their endpoint stops responding. A write is never sent twice.
+  `make-mirror` fail over within 2 s if the endpoint stops responding. A write is never sent twice.
 - MEMBER, OLD and TARGET are a member's name, or its id in hexadecimal.
 - Errors have an id, a cause and a next step: [errors](errors.md).
 
@@ -66,7 +66,7 @@ Engram's followers do not call each other, so between them `links` tests only th
 pub fn page() -> String {
     let root = super::Ctl::command();
     let mut page = format!("{HEAD}| command | what it does |\n|---|---|\n");
-    rows(&root, "", &mut page);
+    push_command_rows(&root, "", &mut page);
     page.push_str(
         "\n## Global flags\n\n| flag | variable | default | meaning |\n|---|---|---|---|\n",
     );
@@ -91,11 +91,11 @@ pub fn page() -> String {
     page
 }
 
-fn rows(command: &clap::Command, path: &str, page: &mut String) {
+fn push_command_rows(command: &clap::Command, path: &str, page: &mut String) {
     for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
         let path = format!("{path}{}", inner.get_name());
         if inner.has_subcommands() {
-            rows(inner, &format!("{path} "), page);
+            push_command_rows(inner, &format!("{path} "), page);
             continue;
         }
         let about = inner.get_about().map(ToString::to_string).unwrap_or_default();
@@ -126,7 +126,7 @@ fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_page_of_ctl_is_up_to_date() {
+    fn ctl_reference_page_is_up_to_date() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/ctl.md");
         let page = std::fs::read_to_string(path).unwrap_or_default();
         let fresh = super::page();

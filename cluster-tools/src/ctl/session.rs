@@ -57,7 +57,7 @@ pub(crate) struct Elect {
 const ELECTION_TTL_S: i64 = 60;
 
 /// A waiter's position in the queue: its key and that key's create revision.
-struct SessionPlace {
+struct QueuePosition {
     key: Vec<u8>,
     revision: i64,
 }
@@ -68,25 +68,25 @@ struct Session<'a> {
 }
 
 pub(crate) async fn lock(global: &Global, lock: Lock) -> Result<(), ToolError> {
-    let held = async |session: &Session<'_>, place: &SessionPlace| {
+    let while_locked = async |session: &Session<'_>, position: &QueuePosition| {
         if lock.exec.is_empty() {
-            session.show(&place.key).await?;
+            session.show(&position.key).await?;
             return std::future::pending().await;
         }
-        let key = String::from_utf8_lossy(&place.key).into_owned();
-        let variables = [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", place.revision.to_string())];
+        let key = String::from_utf8_lossy(&position.key).into_owned();
+        let variables = [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", position.revision.to_string())];
         process::run(&lock.exec, &variables).await
     };
-    in_session(global, &lock.name, Vec::new(), lock.ttl, held).await
+    in_session(global, &lock.name, Vec::new(), lock.ttl, while_locked).await
 }
 
 pub(crate) async fn elect(global: &Global, elect: Elect) -> Result<(), ToolError> {
     let Some(proposal) = elect.proposal else { return observe(global, &elect.name).await };
-    let leading = async |session: &Session<'_>, place: &SessionPlace| {
-        session.show(&place.key).await?;
+    let while_leader = async |session: &Session<'_>, position: &QueuePosition| {
+        session.show(&position.key).await?;
         std::future::pending().await
     };
-    in_session(global, &elect.name, proposal.into_bytes(), ELECTION_TTL_S, leading).await
+    in_session(global, &elect.name, proposal.into_bytes(), ELECTION_TTL_S, while_leader).await
 }
 
 /// Joins the queue, waits to reach its front, runs `first`, and then leaves the queue.
@@ -95,7 +95,7 @@ async fn in_session(
     name: &str,
     value: Vec<u8>,
     ttl_s: i64,
-    first: impl AsyncFnOnce(&Session<'_>, &SessionPlace) -> Result<(), ToolError>,
+    first: impl AsyncFnOnce(&Session<'_>, &QueuePosition) -> Result<(), ToolError>,
 ) -> Result<(), ToolError> {
     let wire = global.channel().await?;
     let mut leases = LeaseClient::new(wire.clone());
@@ -106,13 +106,13 @@ async fn in_session(
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let renewal = Renewal::start(wire, lease).await?;
     let work = async {
-        let place = session.enter(name, value).await?;
-        session.wait(name, &place).await?;
-        first(&session, &place).await
+        let position = session.enqueue(name, value).await?;
+        session.wait(name, &position).await?;
+        first(&session, &position).await
     };
     let outcome = tokio::select! {
-        ended = work => ended,
-        lost = renewal.keep() => Err(lost),
+        result = work => result,
+        lost = renewal.keep_renewing() => Err(lost),
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
     };
@@ -132,7 +132,7 @@ async fn in_session(
 }
 
 impl Session<'_> {
-    async fn enter(&self, name: &str, value: Vec<u8>) -> Result<SessionPlace, ToolError> {
+    async fn enqueue(&self, name: &str, value: Vec<u8>) -> Result<QueuePosition, ToolError> {
         let key = format!("{name}/{:x}", self.lease).into_bytes();
         let compare = pb::Compare {
             result: CompareResult::Equal as i32,
@@ -156,47 +156,47 @@ impl Session<'_> {
             success: vec![pb::RequestOp { request: Some(put) }],
             failure: vec![pb::RequestOp { request: Some(get) }],
         };
-        let answer = self.global.kv().await?.txn(request).await?.into_inner();
-        let found = answer.responses.into_iter().find_map(|op| match op.response {
+        let txn_response = self.global.kv().await?.txn(request).await?.into_inner();
+        let found = txn_response.responses.into_iter().find_map(|op| match op.response {
             Some(Response::ResponseRange(range)) => range.kvs.into_iter().next(),
             _ => None,
         });
         let revision = match found {
             Some(kv) => kv.create_revision,
-            None => answer.header.map_or(0, |header| header.revision),
+            None => txn_response.header.map_or(0, |header| header.revision),
         };
-        Ok(SessionPlace { key, revision })
+        Ok(QueuePosition { key, revision })
     }
 
     /// Waits until no other waiter is ahead in the queue.
-    async fn wait(&self, name: &str, place: &SessionPlace) -> Result<(), ToolError> {
+    async fn wait(&self, name: &str, position: &QueuePosition) -> Result<(), ToolError> {
         let prefix = format!("{name}/").into_bytes();
         let mut client = self.global.kv().await?;
         loop {
             let request = pb::RangeRequest {
                 key: prefix.clone().into(),
                 range_end: prefix_end(&prefix).into(),
-                max_create_revision: place.revision - 1,
+                max_create_revision: position.revision - 1,
                 sort_order: 2,
                 sort_target: 2,
                 limit: 1,
                 ..pb::RangeRequest::default()
             };
-            let answer = client.range(request).await?.into_inner();
-            let Some(before) = answer.kvs.into_iter().next() else { break };
-            let revision = answer.header.map_or(0, |header| header.revision);
-            self.gone(before.key, revision + 1).await?;
+            let response = client.range(request).await?.into_inner();
+            let Some(predecessor) = response.kvs.into_iter().next() else { break };
+            let revision = response.header.map_or(0, |header| header.revision);
+            self.wait_for_deletion(predecessor.key, revision + 1).await?;
         }
         // The session's own key may have been deleted while waiting, if its lease expired.
-        let own = pb::RangeRequest { key: place.key.clone().into(), ..Default::default() };
+        let own = pb::RangeRequest { key: position.key.clone().into(), ..Default::default() };
         if client.range(own).await?.into_inner().kvs.is_empty() {
-            return Err(ToolError::of(Id::SessionLost, "session expired while waiting"));
+            return Err(ToolError::new(Id::SessionLost, "session expired while waiting"));
         }
         Ok(())
     }
 
     /// Waits until a key is deleted.
-    async fn gone(&self, key: bytes::Bytes, from: i64) -> Result<(), ToolError> {
+    async fn wait_for_deletion(&self, key: bytes::Bytes, from: i64) -> Result<(), ToolError> {
         let create = pb::WatchCreateRequest {
             key,
             start_revision: from,
@@ -204,12 +204,12 @@ impl Session<'_> {
         };
         let mut events = ResumingWatch::after_read(self.global, create);
         loop {
-            let answer = events.next().await?;
-            if answer.canceled {
-                let text = format!("watch was canceled ({})", answer.cancel_reason);
-                return Err(ToolError::of(Id::WatchCanceled, text));
+            let response = events.next().await?;
+            if response.canceled {
+                let text = format!("watch was canceled ({})", response.cancel_reason);
+                return Err(ToolError::new(Id::WatchCanceled, text));
             }
-            if answer.events.iter().any(|event| event.r#type == EventType::Delete as i32) {
+            if response.events.iter().any(|event| event.r#type == EventType::Delete as i32) {
                 return Ok(());
             }
         }
@@ -218,20 +218,20 @@ impl Session<'_> {
     /// Prints the key that holds the lock or leads.
     async fn show(&self, key: &[u8]) -> Result<(), ToolError> {
         let request = pb::RangeRequest { key: key.to_vec().into(), ..Default::default() };
-        let answer = self.global.kv().await?.range(request).await?.into_inner();
-        if answer.kvs.is_empty() {
-            return Err(ToolError::of(Id::SessionLost, "lock lost on init"));
+        let response = self.global.kv().await?.range(request).await?.into_inner();
+        if response.kvs.is_empty() {
+            return Err(ToolError::new(Id::SessionLost, "lock lost on init"));
         }
-        show_pair(self.global, &answer)
+        show_pair(self.global, &response)
     }
 }
 
-fn show_pair(global: &Global, answer: &pb::RangeResponse) -> Result<(), ToolError> {
+fn show_pair(global: &Global, response: &pb::RangeResponse) -> Result<(), ToolError> {
     let output = &global.output;
     output.show(
-        answer,
-        || kv::range_lines(output, answer),
-        || kv::range_table(output, answer, false, false),
+        response,
+        || kv::range_lines(output, response),
+        || kv::range_table(output, response, false, false),
     )
 }
 
@@ -240,9 +240,9 @@ async fn observe(global: &Global, name: &str) -> Result<(), ToolError> {
     let prefix = format!("{name}/").into_bytes();
     let (mut interrupt, mut terminate) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let looking = async {
+    let observing = async {
         let mut client = global.kv().await?;
-        let mut shown = None;
+        let mut last_printed = None;
         loop {
             let request = pb::RangeRequest {
                 key: prefix.clone().into(),
@@ -252,14 +252,14 @@ async fn observe(global: &Global, name: &str) -> Result<(), ToolError> {
                 limit: 1,
                 ..pb::RangeRequest::default()
             };
-            let answer = client.range(request).await?.into_inner();
-            let revision = answer.header.map_or(0, |header| header.revision);
-            let leader = answer.kvs.first().map(|kv| (kv.key.clone(), kv.mod_revision));
-            if leader.is_some() && leader != shown {
-                let alone = pb::RangeResponse { more: false, ..answer };
-                show_pair(global, &alone)?;
+            let response = client.range(request).await?.into_inner();
+            let revision = response.header.map_or(0, |header| header.revision);
+            let leader = response.kvs.first().map(|kv| (kv.key.clone(), kv.mod_revision));
+            if leader.is_some() && leader != last_printed {
+                let leader_only = pb::RangeResponse { more: false, ..response };
+                show_pair(global, &leader_only)?;
             }
-            shown = leader;
+            last_printed = leader;
             let create = pb::WatchCreateRequest {
                 key: prefix.clone().into(),
                 range_end: prefix_end(&prefix).into(),
@@ -268,18 +268,18 @@ async fn observe(global: &Global, name: &str) -> Result<(), ToolError> {
             };
             let mut events = ResumingWatch::after_read(global, create);
             loop {
-                let answer = events.next().await?;
-                if answer.canceled {
-                    return Err(ToolError::of(Id::WatchCanceled, "elect: observer lost"));
+                let response = events.next().await?;
+                if response.canceled {
+                    return Err(ToolError::new(Id::WatchCanceled, "elect: observer lost"));
                 }
-                if !answer.events.is_empty() {
+                if !response.events.is_empty() {
                     break;
                 }
             }
         }
     };
     tokio::select! {
-        ended = looking => ended,
+        result = observing => result,
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
     }

@@ -17,7 +17,7 @@ use proto::etcdserverpb::{Compare, RequestOp, TxnRequest, TxnResponse};
 use super::global::Global;
 use super::kv;
 use super::show::{self, Output};
-use super::words::words;
+use super::words::split_words;
 use crate::ToolError;
 use crate::catalogue::Id;
 
@@ -49,9 +49,9 @@ pub(crate) async fn run(global: &Global, txn: Txn) -> Result<(), ToolError> {
                 if txn.interactive { show::line(prompt) } else { Ok(()) }
             },
         )?;
-    let answer = global.kv().await?.txn(request).await?.into_inner();
+    let response = global.kv().await?.txn(request).await?.into_inner();
     let output = &global.output;
-    output.show(&answer, || simple(output, &answer), || table(output, &answer))
+    output.show(&response, || simple_output(output, &response), || table(output, &response))
 }
 
 fn read(
@@ -59,43 +59,45 @@ fn read(
     prompt: impl Fn(&str) -> Result<(), ToolError>,
 ) -> Result<TxnRequest, ToolError> {
     let mut request = TxnRequest::default();
-    for (part, what) in PROMPTS.iter().enumerate() {
-        prompt(what)?;
+    for (part, prompt_text) in PROMPTS.iter().enumerate() {
+        prompt(prompt_text)?;
         loop {
             let mut line = String::new();
-            let ended = input.read_line(&mut line)? == 0;
+            let at_eof = input.read_line(&mut line)? == 0;
             let line = line.trim();
             if line.is_empty() {
                 // Compat: etcdctl also requires an empty line after the last section, which is
                 // optional here.
-                if ended && part < PROMPTS.len() - 1 {
+                if at_eof && part < PROMPTS.len() - 1 {
                     let text = format!("the transaction ends before its {}", PROMPTS[part + 1]);
-                    return Err(bad(text.trim_end_matches(':')));
+                    return Err(input_error(text.trim_end_matches(':')));
                 }
                 break;
             }
             match part {
-                0 => request.compare.push(compare(line)?),
-                1 => request.success.push(operation(line)?),
-                _ => request.failure.push(operation(line)?),
+                0 => request.compare.push(parse_compare(line)?),
+                1 => request.success.push(parse_operation(line)?),
+                _ => request.failure.push(parse_operation(line)?),
             }
         }
     }
     Ok(request)
 }
 
-fn bad(text: impl Into<String>) -> ToolError {
-    ToolError::of(Id::Input, text)
+fn input_error(text: impl Into<String>) -> ToolError {
+    ToolError::new(Id::Input, text)
 }
 
 /// Parses a comparison of the form `target("key") op "value"`.
-fn compare(line: &str) -> Result<Compare, ToolError> {
-    let malformed = || bad(format!("malformed comparison: {line}"));
+fn parse_compare(line: &str) -> Result<Compare, ToolError> {
+    let malformed = || input_error(format!("malformed comparison: {line}"));
     let (target, rest) = line.split_once('(').ok_or_else(malformed)?;
     let (key, rest) = rest.rsplit_once(')').ok_or_else(malformed)?;
-    let parts = words(rest).map_err(|why| bad(format!("malformed comparison: {line}: {why}")))?;
+    let parts = split_words(rest)
+        .map_err(|reason| input_error(format!("malformed comparison: {line}: {reason}")))?;
     let [operator, operand] = parts.as_slice() else { return Err(malformed()) };
-    let key = words(key).ok().filter(|words| words.len() == 1).ok_or_else(malformed)?.remove(0);
+    let key =
+        split_words(key).ok().filter(|words| words.len() == 1).ok_or_else(malformed)?.remove(0);
     let result = match operator.as_str() {
         "=" | "==" => CompareResult::Equal,
         "!=" => CompareResult::NotEqual,
@@ -103,18 +105,25 @@ fn compare(line: &str) -> Result<Compare, ToolError> {
         "<" => CompareResult::Less,
         _ => return Err(malformed()),
     };
-    let number =
-        || operand.parse::<i64>().map_err(|_| bad(format!("invalid txn compare request: {line}")));
+    let number = || {
+        operand
+            .parse::<i64>()
+            .map_err(|_| input_error(format!("invalid txn compare request: {line}")))
+    };
     let (target, union) = match target.trim() {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number()?)),
         "c" | "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number()?)),
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number()?)),
         "val" | "value" => (CompareTarget::Value, TargetUnion::Value(operand.clone().into())),
         "lease" => {
-            let lease = super::range::parse_lease_id(operand).map_err(bad)?;
+            let lease = super::range::parse_lease_id(operand).map_err(input_error)?;
             (CompareTarget::Lease, TargetUnion::Lease(lease))
         }
-        other => return Err(bad(format!("malformed comparison: {line} (unknown target {other})"))),
+        other => {
+            return Err(input_error(format!(
+                "malformed comparison: {line} (unknown target {other})"
+            )));
+        }
     };
     Ok(Compare {
         result: result as i32,
@@ -125,9 +134,10 @@ fn compare(line: &str) -> Result<Compare, ToolError> {
     })
 }
 
-fn operation(line: &str) -> Result<RequestOp, ToolError> {
-    let invalid = || bad(format!("invalid txn request: {line}"));
-    let words = words(line).map_err(|why| bad(format!("invalid txn request: {line}: {why}")))?;
+fn parse_operation(line: &str) -> Result<RequestOp, ToolError> {
+    let invalid = || input_error(format!("invalid txn request: {line}"));
+    let words = split_words(line)
+        .map_err(|reason| input_error(format!("invalid txn request: {line}: {reason}")))?;
     let request = match TxnLine::try_parse_from(words).map_err(|_| invalid())? {
         TxnLine::Get(get) => Request::RequestRange(get.request()?),
         TxnLine::Put(put) => Request::RequestPut(put.request(false).map_err(|_| invalid())?),
@@ -136,30 +146,31 @@ fn operation(line: &str) -> Result<RequestOp, ToolError> {
     Ok(RequestOp { request: Some(request) })
 }
 
-fn simple(output: &Output, answer: &TxnResponse) -> Vec<u8> {
-    let mut lines = if answer.succeeded { b"SUCCESS\n".to_vec() } else { b"FAILURE\n".to_vec() };
-    for response in &answer.responses {
+fn simple_output(output: &Output, txn_response: &TxnResponse) -> Vec<u8> {
+    let mut lines =
+        if txn_response.succeeded { b"SUCCESS\n".to_vec() } else { b"FAILURE\n".to_vec() };
+    for response in &txn_response.responses {
         lines.push(b'\n');
         lines.extend(match &response.response {
             Some(Response::ResponseRange(range)) => kv::range_lines(output, range),
             Some(Response::ResponsePut(put)) => kv::put_lines(output, put),
             Some(Response::ResponseDeleteRange(deleted)) => kv::delete_lines(output, deleted),
-            Some(Response::ResponseTxn(txn)) => simple(output, txn),
+            Some(Response::ResponseTxn(txn)) => simple_output(output, txn),
             None => Vec::new(),
         });
     }
     lines
 }
 
-fn table(output: &Output, answer: &TxnResponse) -> String {
-    let revision = answer.header.map_or(0, |header| header.revision);
-    let held = if answer.succeeded {
+fn table(output: &Output, txn_response: &TxnResponse) -> String {
+    let revision = txn_response.header.map_or(0, |header| header.revision);
+    let outcome = if txn_response.succeeded {
         "all comparisons are true: SUCCESS requests were run"
     } else {
         "a comparison is false: FAILURE requests were run"
     };
-    let mut text = format!("{held}, revision {revision}\n");
-    for (at, response) in answer.responses.iter().enumerate() {
+    let mut text = format!("{outcome}, revision {revision}\n");
+    for (at, response) in txn_response.responses.iter().enumerate() {
         text.push_str(&format!("{}: ", at + 1));
         text.push_str(&match &response.response {
             Some(Response::ResponseRange(range)) => {
@@ -178,32 +189,32 @@ fn table(output: &Output, answer: &TxnResponse) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{compare, operation, read};
+    use super::{parse_compare, parse_operation, read};
     use proto::etcdserverpb::compare::TargetUnion;
     use proto::etcdserverpb::request_op::Request;
 
     #[test]
-    fn a_compare_names_target_key_and_operand() {
-        let parsed = compare(r#"mod("k") > "5""#).expect("a valid compare");
+    fn comparison_is_parsed_into_target_key_and_operand() {
+        let parsed = parse_compare(r#"mod("k") > "5""#).expect("a valid compare");
         assert_eq!(parsed.target_union, Some(TargetUnion::ModRevision(5)));
         assert_eq!(&parsed.key[..], b"k");
         for bad in ["k = 5", r#"mod("k") ~ "5""#, r#"mod("k") > "x""#, r#"size("k") > "1""#] {
-            assert_eq!(compare(bad).expect_err(bad).exit_code(), 3);
+            assert_eq!(parse_compare(bad).expect_err(bad).exit_code(), 3);
         }
     }
 
     #[test]
-    fn a_request_takes_the_verbs_own_flags() {
-        let parsed = operation("get k --prefix --limit 3").expect("valid");
+    fn txn_request_line_accepts_the_flags_of_its_subcommand() {
+        let parsed = parse_operation("get k --prefix --limit 3").expect("valid");
         let Some(Request::RequestRange(range)) = parsed.request else { panic!("a get") };
         assert_eq!((&range.range_end[..], range.limit), (&b"l"[..], 3));
         for bad in ["put k", "get", "drop k", "get k --nope"] {
-            assert!(operation(bad).is_err(), "{bad}");
+            assert!(parse_operation(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn empty_lines_part_compares_then_and_else() {
+    fn empty_lines_separate_compare_success_and_failure_sections() {
         let text = "ver(\"k\") = \"0\"\n\nput k v\n\nget k\n";
         let request = read(text.as_bytes(), |_| Ok(())).expect("a valid transaction");
         assert_eq!(

@@ -15,14 +15,14 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::global::Global;
-use super::range::ends;
+use super::range::key_range;
 use super::show::{self, Output, notice};
-use super::watch_stream::{ResumingWatch, ask, connect, ended, open};
-use super::words::{quote, words};
+use super::watch_stream::{ResumingWatch, connect, open, send_request, stream_ended_error};
+use super::words::{quote, split_words};
 use super::{kv, process};
 use crate::ToolError;
 use crate::catalogue::Id;
-use crate::wire::is_stale;
+use crate::wire::is_stale_token;
 
 /// Options of `watch`.
 #[derive(Debug, Clone, Args)]
@@ -68,26 +68,26 @@ pub(crate) async fn run(global: &Global, watch: Watch) -> Result<(), ToolError> 
     }
     let mut responses = ResumingWatch::new(global, watch.request()?);
     loop {
-        let answer = responses.next().await?;
-        if answer.canceled {
-            return Err(canceled(&answer));
+        let response = responses.next().await?;
+        if response.canceled {
+            return Err(canceled_error(&response));
         }
-        print(&global.output, &answer)?;
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-        for event in &answer.events {
+        print(&global.output, &response)?;
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        for event in &response.events {
             if !watch.exec.is_empty() {
-                process::run(&watch.exec, &variables(revision, event)).await?;
+                process::run(&watch.exec, &event_variables(revision, event)).await?;
             }
         }
     }
 }
 
 async fn interactive(global: &Global, default_key: Option<String>) -> Result<(), ToolError> {
-    let (forward, mut answers) = mpsc::channel(16);
+    let (forward, mut responses) = mpsc::channel(16);
     let mut requests = open(global, connect(global).await?, forward.clone());
     // Compat: etcd ends a stream's watches when its request side closes, so old senders are kept.
-    let mut earlier = Vec::new();
-    let mut lines = typed_lines();
+    let mut old_senders = Vec::new();
+    let mut lines = spawn_stdin_reader();
     // The most recent request, kept so that it can be resent once if the stream's token has
     // expired.
     let mut last = None;
@@ -96,29 +96,29 @@ async fn interactive(global: &Global, default_key: Option<String>) -> Result<(),
             line = lines.recv() => {
                 let Some(line) = line else {
                     let text = "the interactive watch stopped at the end of its input";
-                    return Err(ToolError::of(Id::Input, text));
+                    return Err(ToolError::new(Id::Input, text));
                 };
-                match understand(&line, default_key.as_ref()) {
+                match parse_line(&line, default_key.as_ref()) {
                     Ok(union) => {
                         last = Some(union.clone());
-                        ask(&requests, union).await?;
+                        send_request(&requests, union).await?;
                     }
-                    Err(why) => notice(format!("Invalid command {line} ({why})")),
+                    Err(reason) => notice(format!("Invalid command {line} ({reason})")),
                 }
             }
-            answer = answers.recv() => {
-                let answer = answer.transpose()?.ok_or_else(ended)?;
-                if answer.canceled && is_stale(&Status::unknown(&answer.cancel_reason))
+            response = responses.recv() => {
+                let response = response.transpose()?.ok_or_else(stream_ended_error)?;
+                if response.canceled && is_stale_token(&Status::unknown(&response.cancel_reason))
                     && let Some(union) = last.take()
                 {
                     // Opening a stream logs in again; existing watches stay on the old stream.
                     let fresh = open(global, connect(global).await?, forward.clone());
-                    earlier.push(std::mem::replace(&mut requests, fresh));
-                    ask(&requests, union).await?;
-                } else if answer.canceled {
-                    notice(canceled(&answer).to_string());
+                    old_senders.push(std::mem::replace(&mut requests, fresh));
+                    send_request(&requests, union).await?;
+                } else if response.canceled {
+                    notice(canceled_error(&response).to_string());
                 } else {
-                    print(&global.output, &answer)?;
+                    print(&global.output, &response)?;
                 }
             }
         }
@@ -127,8 +127,8 @@ async fn interactive(global: &Global, default_key: Option<String>) -> Result<(),
 
 /// Returns a channel with the lines of standard input. They are read on a separate thread, because
 /// reading blocks.
-fn typed_lines() -> mpsc::Receiver<String> {
-    let (lines, typed) = mpsc::channel(16);
+fn spawn_stdin_reader() -> mpsc::Receiver<String> {
+    let (lines, receiver) = mpsc::channel(16);
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().lines() {
             // The thread stops if reading fails or if the watch that receives the lines has ended.
@@ -138,11 +138,11 @@ fn typed_lines() -> mpsc::Receiver<String> {
             }
         }
     });
-    typed
+    receiver
 }
 
-fn understand(line: &str, default_key: Option<&String>) -> Result<RequestUnion, String> {
-    match WatchLine::try_parse_from(words(line)?) {
+fn parse_line(line: &str, default_key: Option<&String>) -> Result<RequestUnion, String> {
+    match WatchLine::try_parse_from(split_words(line)?) {
         Ok(WatchLine::Progress) => Ok(RequestUnion::ProgressRequest(WatchProgressRequest {})),
         Ok(WatchLine::Watch(mut watch)) => {
             watch.key = watch.key.or_else(|| default_key.cloned());
@@ -156,7 +156,7 @@ impl Watch {
     fn request(&self) -> Result<WatchCreateRequest, ToolError> {
         let missing = || ToolError::Usage("watch needs a key (or ETCDCTL_WATCH_KEY)".to_owned());
         let key = self.key.as_deref().ok_or_else(missing)?;
-        let (key, range_end) = ends(key, self.range_end.as_deref(), self.prefix, false)?;
+        let (key, range_end) = key_range(key, self.range_end.as_deref(), self.prefix, false)?;
         Ok(WatchCreateRequest {
             key: key.into(),
             range_end: range_end.into(),
@@ -168,45 +168,46 @@ impl Watch {
     }
 }
 
-fn canceled(answer: &WatchResponse) -> ToolError {
-    let text = if answer.compact_revision > 0 {
+fn canceled_error(response: &WatchResponse) -> ToolError {
+    let text = if response.compact_revision > 0 {
         format!(
             "watch was canceled (etcdserver: mvcc: required revision has been compacted); the \
              oldest available revision is {}",
-            answer.compact_revision
+            response.compact_revision
         )
     } else {
-        format!("watch was canceled ({})", answer.cancel_reason)
+        format!("watch was canceled ({})", response.cancel_reason)
     };
-    ToolError::of(Id::WatchCanceled, text)
+    ToolError::new(Id::WatchCanceled, text)
 }
 
-fn print(output: &Output, answer: &WatchResponse) -> Result<(), ToolError> {
-    if answer.created {
+fn print(output: &Output, response: &WatchResponse) -> Result<(), ToolError> {
+    if response.created {
         return Ok(());
     }
-    if answer.events.is_empty() {
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
+    if response.events.is_empty() {
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
         show::line(format!("progress notify: {revision}"))?;
     }
     output.show(
-        answer,
+        response,
         || {
             let mut lines = Vec::new();
-            for event in &answer.events {
-                lines.extend_from_slice(format!("{}\n", name(event)).as_bytes());
+            for event in &response.events {
+                lines.extend_from_slice(format!("{}\n", event_type_name(event)).as_bytes());
                 let pairs = event.prev_kv.iter().chain(&event.kv);
                 pairs.for_each(|pair| kv::pair_lines(output, pair, &mut lines));
             }
             lines
         },
-        || answer.events.iter().map(|event| event_line(output, event)).collect(),
+        || response.events.iter().map(|event| event_line(output, event)).collect(),
     )
 }
 
 fn event_line(output: &Output, event: &Event) -> String {
     let kv = event.kv.clone().unwrap_or_default();
-    let mut line = format!("{:<6}  {:>8}  {}", name(event), kv.mod_revision, output.cell(&kv.key));
+    let mut line =
+        format!("{:<6}  {:>8}  {}", event_type_name(event), kv.mod_revision, output.cell(&kv.key));
     if event.r#type == EventType::Put as i32 {
         line.push_str(&format!(" = {}", output.cell(&kv.value)));
     }
@@ -217,16 +218,16 @@ fn event_line(output: &Output, event: &Event) -> String {
     line
 }
 
-fn name(event: &Event) -> &'static str {
+fn event_type_name(event: &Event) -> &'static str {
     if event.r#type == EventType::Delete as i32 { "DELETE" } else { "PUT" }
 }
 
 /// Returns the environment variables that describe an event to the user's command.
-fn variables(revision: i64, event: &Event) -> Vec<(&'static str, String)> {
+fn event_variables(revision: i64, event: &Event) -> Vec<(&'static str, String)> {
     let kv = event.kv.clone().unwrap_or_default();
     vec![
         ("ETCD_WATCH_REVISION", revision.to_string()),
-        ("ETCD_WATCH_EVENT_TYPE", quote(name(event).as_bytes())),
+        ("ETCD_WATCH_EVENT_TYPE", quote(event_type_name(event).as_bytes())),
         ("ETCD_WATCH_KEY", quote(&kv.key)),
         ("ETCD_WATCH_VALUE", quote(&kv.value)),
     ]
@@ -234,27 +235,27 @@ fn variables(revision: i64, event: &Event) -> Vec<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{canceled, understand};
+    use super::{canceled_error, parse_line};
     use proto::etcdserverpb::WatchResponse;
     use proto::etcdserverpb::watch_request::RequestUnion;
 
     #[test]
-    fn a_line_is_a_watch_or_a_question_for_progress() {
-        let Ok(RequestUnion::CreateRequest(create)) = understand("watch k --rev 3 --prefix", None)
+    fn interactive_line_parses_as_a_watch_or_a_progress_request() {
+        let Ok(RequestUnion::CreateRequest(create)) = parse_line("watch k --rev 3 --prefix", None)
         else {
             panic!("a watch")
         };
         assert_eq!((create.start_revision, &create.range_end[..]), (3, &b"l"[..]));
-        assert!(matches!(understand("progress", None), Ok(RequestUnion::ProgressRequest(_))));
-        assert!(understand("watch", None).is_err());
-        assert!(understand("watch", Some(&"k".to_owned())).is_ok());
-        assert!(understand("get k", None).is_err());
+        assert!(matches!(parse_line("progress", None), Ok(RequestUnion::ProgressRequest(_))));
+        assert!(parse_line("watch", None).is_err());
+        assert!(parse_line("watch", Some(&"k".to_owned())).is_ok());
+        assert!(parse_line("get k", None).is_err());
     }
 
     #[test]
-    fn a_compacted_watch_names_the_oldest_revision() {
-        let answer = WatchResponse { compact_revision: 7, canceled: true, ..Default::default() };
-        let error = canceled(&answer);
+    fn compacted_watch_error_includes_the_oldest_available_revision() {
+        let response = WatchResponse { compact_revision: 7, canceled: true, ..Default::default() };
+        let error = canceled_error(&response);
         assert!(error.to_string().ends_with("is 7"), "{error}");
         assert_eq!(error.exit_code(), 5);
     }

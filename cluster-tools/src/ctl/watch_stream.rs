@@ -72,18 +72,18 @@ impl<'a> ResumingWatch<'a> {
         };
         let response = tokio::select! {
             biased;
-            response = stream.responses.recv() => response.ok_or_else(ended)??,
+            response = stream.responses.recv() => response.ok_or_else(stream_ended_error)??,
             status = &mut stream.silence => return Err(status.into()),
         };
         self.has_reached_cluster = true;
         // A batch of historical events carries the store's current revision in its header, so the
         // resume point is taken from the events.
-        let seen = match response.events.last().and_then(|event| event.kv.as_ref()) {
+        let delivered_revision = match response.events.last().and_then(|event| event.kv.as_ref()) {
             Some(kv) => kv.mod_revision,
             None if response.created && self.create.start_revision > 0 => 0,
             None => response.header.map_or(0, |header| header.revision),
         };
-        self.create.start_revision = self.create.start_revision.max(seen + 1);
+        self.create.start_revision = self.create.start_revision.max(delivered_revision + 1);
         Ok(response)
     }
 }
@@ -94,7 +94,7 @@ impl OpenWatch {
         let (forward, responses) = mpsc::channel(16);
         let wire = connect(global).await?;
         let requests = open(global, wire.clone(), forward);
-        ask(&requests, RequestUnion::CreateRequest(create)).await?;
+        send_request(&requests, RequestUnion::CreateRequest(create)).await?;
         let silence = Box::pin(async move { wire.fail_over().await });
         Ok(Self { _requests: requests, responses, silence })
     }
@@ -102,9 +102,9 @@ impl OpenWatch {
 
 /// Connects to the cluster without a request timeout.
 pub(super) async fn connect(global: &Global) -> Result<Wire, ToolError> {
-    let mut unhurried = global.clone();
-    unhurried.dialing.request_timeout = None;
-    unhurried.channel().await
+    let mut without_timeout = global.clone();
+    without_timeout.dialing.request_timeout = None;
+    without_timeout.channel().await
 }
 
 /// Opens a watch stream, and sends its responses and its final error to `forward`. etcd responds to
@@ -129,28 +129,28 @@ pub(super) fn open(
                 return;
             }
         };
-        while let Some(answer) = stream.message().await.transpose() {
-            let is_last = answer.is_err();
-            if forward.send(answer).await.is_err() || is_last {
+        while let Some(response) = stream.message().await.transpose() {
+            let is_last = response.is_err();
+            if forward.send(response).await.is_err() || is_last {
                 return;
             }
         }
-        drop(forward.send(Err(ended())).await);
+        drop(forward.send(Err(stream_ended_error())).await);
     });
     requests
 }
 
 /// Returns the error of a stream that the server has closed.
-pub(super) fn ended() -> Status {
+pub(super) fn stream_ended_error() -> Status {
     Status::unavailable("the watch stream ended")
 }
 
 /// Sends a request on a watch stream.
-pub(super) async fn ask(
+pub(super) async fn send_request(
     requests: &mpsc::Sender<WatchRequest>,
     union: RequestUnion,
 ) -> Result<(), ToolError> {
     let request = WatchRequest { request_union: Some(union) };
-    let closed = |_| ToolError::Rpc(ended());
+    let closed = |_| ToolError::Rpc(stream_ended_error());
     requests.send(request).await.map_err(closed)
 }

@@ -6,7 +6,7 @@
 /// Splits a line into words.
 ///
 /// *Errors*: a message about an unclosed quote or an invalid escape.
-pub(crate) fn words(line: &str) -> Result<Vec<String>, String> {
+pub(crate) fn split_words(line: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut rest = line.chars().peekable();
     while let Some(&next) = rest.peek() {
@@ -14,10 +14,10 @@ pub(crate) fn words(line: &str) -> Result<Vec<String>, String> {
             rest.next();
         } else if next == '"' {
             rest.next();
-            words.push(quoted(&mut rest)?);
+            words.push(read_double_quoted(&mut rest)?);
         } else if next == '\'' {
             rest.next();
-            words.push(plain(&mut rest)?);
+            words.push(read_single_quoted(&mut rest)?);
         } else {
             let mut word = String::new();
             while let Some(character) = rest.next_if(|character| !character.is_whitespace()) {
@@ -29,7 +29,7 @@ pub(crate) fn words(line: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-fn plain(rest: &mut impl Iterator<Item = char>) -> Result<String, String> {
+fn read_single_quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, String> {
     let mut word = String::new();
     for character in rest {
         if character == '\'' {
@@ -40,19 +40,19 @@ fn plain(rest: &mut impl Iterator<Item = char>) -> Result<String, String> {
     Err("a closing single quote is missing".to_owned())
 }
 
-fn quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, String> {
+fn read_double_quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, String> {
     let mut word = String::new();
     while let Some(character) = rest.next() {
         match character {
             '"' => return Ok(word),
-            '\\' => word.push(escape(rest)?),
+            '\\' => word.push(read_escape(rest)?),
             _ => word.push(character),
         }
     }
     Err("a closing quote is missing".to_owned())
 }
 
-fn escape(rest: &mut impl Iterator<Item = char>) -> Result<char, String> {
+fn read_escape(rest: &mut impl Iterator<Item = char>) -> Result<char, String> {
     let kind = rest.next().ok_or("a closing quote is missing")?;
     let digits = match kind {
         'n' => return Ok('\n'),
@@ -91,22 +91,22 @@ pub(crate) fn quote(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{quote, words};
+    use super::{quote, split_words};
 
     #[test]
-    fn quoting_keeps_a_shell_variable_on_one_line() {
+    fn quote_escapes_quotes_backslashes_newlines_and_invalid_utf8() {
         assert_eq!(quote(b"a\"b\\\n\xff"), r#""a\"b\\\n\xff""#);
     }
 
     #[test]
-    fn quoted_words_keep_their_blanks() {
-        let split = |line: &str| words(line).unwrap_or_default();
+    fn quoted_words_keep_spaces_and_decode_escapes() {
+        let split = |line: &str| split_words(line).unwrap_or_default();
         assert_eq!(split(r#"put "a b" "say \"x\"""#), ["put", "a b", "say \"x\""]);
         assert_eq!(split(r"put 'a \b' c"), ["put", r"a \b", "c"]);
         assert_eq!(split(r#""\x41\u00e9\n""#), ["Aé\n"]);
         assert_eq!(split(r#""""#), [""]);
         for bad in ["put \"open", "'open", r#""\q""#, r#""\xff""#, r#""\x4""#] {
-            assert!(words(bad).is_err(), "{bad}");
+            assert!(split_words(bad).is_err(), "{bad}");
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::catalogue::Id;
 
 /// The committed entries in etcd's log that its database lacks, converted to Engram commands.
 #[derive(Debug, Default)]
-pub(super) struct LaterEntries {
+pub(super) struct UnappliedEntries {
     /// The cluster ID and the member ID of the log's owner.
     pub(super) owner: (u64, u64),
     /// The commands that the database has not applied, in log order.
@@ -24,10 +24,10 @@ pub(super) struct LaterEntries {
     /// Whether any of these entries is a membership change.
     pub(super) changes_members: bool,
     /// The index range of the entries: the first index is exclusive and the second is inclusive.
-    pub(super) between: (u64, u64),
+    pub(super) index_range: (u64, u64),
     /// The number of further entries that are skipped, because this log does not show whether they
     /// were committed.
-    pub(super) given_up: usize,
+    pub(super) skipped: usize,
     /// A final write that a crash left incomplete. It was never acknowledged.
     pub(super) torn: Option<TornWrite>,
 }
@@ -45,7 +45,8 @@ impl EtcdLog {
     /// error.
     pub(super) fn open(directory: &Path) -> Result<Self, ToolError> {
         let mut segments = segments(directory)?;
-        let survey = etcd_wal::survey(&mut segments).map_err(|error| refused(directory, &error))?;
+        let survey =
+            etcd_wal::survey(&mut segments).map_err(|error| log_error(directory, &error))?;
         Ok(Self { segments, survey })
     }
 
@@ -59,19 +60,19 @@ impl EtcdLog {
     ///
     /// *Errors*: the log belongs to another member, or does not reach back to the database's last
     /// entry.
-    pub(super) fn after(
+    pub(super) fn entries_after(
         mut self,
         directory: &Path,
         contents: &Contents,
-    ) -> Result<LaterEntries, ToolError> {
+    ) -> Result<UnappliedEntries, ToolError> {
         let applied = contents.consistent_index;
-        let refused = |error: &WalError| refused(directory, error);
-        let tail = etcd_wal::entries(&mut self.segments, applied).map_err(|e| refused(&e))?;
-        let other = |what: String| refused(&WalError::Entries(what));
+        let to_tool_error = |error: &WalError| log_error(directory, error);
+        let tail = etcd_wal::entries(&mut self.segments, applied).map_err(|e| to_tool_error(&e))?;
+        let mismatch = |message: String| to_tool_error(&WalError::Entries(message));
         if let Some(term) =
             tail.term_before.filter(|term| contents.term > 0 && *term != contents.term)
         {
-            return Err(other(format!(
+            return Err(mismatch(format!(
                 "entry {applied} has term {term} in the log and term {} in the database: they \
                  belong to different members",
                 contents.term
@@ -79,32 +80,32 @@ impl EtcdLog {
         }
         let Survey { node_id, cluster_id, hard_state, ref torn, .. } = self.survey;
         if !is_member(contents, &tail.entries, node_id) {
-            return Err(other(format!(
+            return Err(mismatch(format!(
                 "the log belongs to member {node_id:x}, which is not in the database"
             )));
         }
         let last = tail.last_index.max(self.snapshot_index());
         if last < applied {
-            return Err(other(format!(
+            return Err(mismatch(format!(
                 "the log ends with entry {last}, but the database has applied {applied}"
             )));
         }
         let voters = contents.members.iter().filter(|member| !member.is_learner);
         let voters = voters.map(|member| member.id);
         let count = etcd_wal::committed(&tail.entries, applied, &hard_state, node_id, voters)
-            .map_err(|error| refused(&error))?;
-        let (committed, given_up) = tail.entries.split_at(count);
+            .map_err(|error| to_tool_error(&error))?;
+        let (committed, skipped) = tail.entries.split_at(count);
         let commands = committed.iter().filter_map(|entry| etcd_wal::command(entry).transpose());
-        let commands = commands.collect::<Result<_, _>>().map_err(|error| refused(&error))?;
+        let commands = commands.collect::<Result<_, _>>().map_err(|error| to_tool_error(&error))?;
         let until = committed.last().map_or(applied, |entry| entry.index);
-        let (given_up, torn) = (given_up.len(), torn.clone());
+        let (skipped, torn) = (skipped.len(), torn.clone());
         let changes_members = committed.iter().any(|entry| entry.kind == entry_kind::CONF_CHANGE);
-        Ok(LaterEntries {
+        Ok(UnappliedEntries {
             owner: (cluster_id, node_id),
             commands,
             changes_members,
-            between: (applied, until),
-            given_up,
+            index_range: (applied, until),
+            skipped,
             torn,
         })
     }
@@ -126,13 +127,13 @@ fn segments(directory: &Path) -> Result<Vec<Segment<File>>, ToolError> {
         let name = path.file_name().and_then(|name| name.to_str());
         if let Some(name) = name.and_then(SegmentName::parse) {
             let content = File::open(&path)?;
-            let (shown, bytes) = (path.display().to_string(), content.metadata()?.len());
-            segments.push(Segment { shown, name, bytes, content });
+            let (display_path, bytes) = (path.display().to_string(), content.metadata()?.len());
+            segments.push(Segment { display_name: display_path, name, bytes, content });
         }
     }
     Ok(segments)
 }
 
-fn refused(directory: &Path, error: &WalError) -> ToolError {
-    ToolError::of(Id::EtcdLog, format!("etcd's log in {}: {error}", directory.display()))
+fn log_error(directory: &Path, error: &WalError) -> ToolError {
+    ToolError::new(Id::EtcdLog, format!("etcd's log in {}: {error}", directory.display()))
 }

@@ -9,31 +9,31 @@ use std::path::Path;
 use store::{Import, LogId};
 
 use super::print::{self, Format};
-use super::restore::{Bump, fill};
-use super::{States, source, state};
+use super::restore::{Bump, import_database};
+use super::{StateOpeners, source, state};
 use crate::ToolError;
 
 /// Prints a database file's statistics, as `etcdutl snapshot status` does.
 pub(super) fn status(path: &Path, format: Format) -> Result<(), ToolError> {
-    let database = source::any_file(path)?;
+    let database = source::open_for_inspection(path)?;
     print::summary(&bbolt::etcd::summary(&database)?, format)
 }
 
 /// Prints the hash of a database file's history. The hash depends on the key index, so the file is
 /// first imported into a temporary directory.
 pub(super) fn hash_kv(
-    states: States,
+    states: StateOpeners,
     path: &Path,
     revision: i64,
     format: Format,
 ) -> Result<(), ToolError> {
-    let database = source::any_file(path)?;
+    let database = source::open_for_inspection(path)?;
     let private = Permissions::from_mode(0o700);
     let scratch = tempfile::Builder::new().prefix("engram-util-").permissions(private).tempdir()?;
     let damaged = |error: store::StorageError| ToolError::Damaged(error.to_string());
     let engine = (states.write)(scratch.path()).map_err(damaged)?;
-    let nobody = LogId { term: 0, index: 1 };
-    let import = Import::new(engine, nobody, Default::default()).map_err(damaged)?;
-    let store = fill(import, &database, &Bump::NONE)?;
+    let placeholder_log_id = LogId { term: 0, index: 1 };
+    let import = Import::new(engine, placeholder_log_id, Default::default()).map_err(damaged)?;
+    let store = import_database(import, &database, &Bump::NONE)?;
     state::print_hash(&store.reader(), revision, format)
 }

@@ -41,23 +41,23 @@ pub(super) struct LockedDirectory {
 impl DataDir {
     /// Locks the directory of a stopped member. *Errors*: the directory is in use, or is not a data
     /// directory.
-    pub(super) fn hold(&self) -> Result<LockedDirectory, ToolError> {
-        hold(&self.data_dir, self.wal_dir.clone())
+    pub(super) fn lock_directory(&self) -> Result<LockedDirectory, ToolError> {
+        lock_directory(&self.data_dir, self.wal_dir.clone())
     }
 }
 
 /// Locks the directory of a stopped member.
-pub(super) fn hold(
+pub(super) fn lock_directory(
     data_dir: &Path,
     wal_dir: Option<PathBuf>,
 ) -> Result<LockedDirectory, ToolError> {
     let member = data_dir.join("member");
     if !member.join("state").is_dir() {
-        let what = match member.join("snap/db").is_file() {
+        let problem = match member.join("snap/db").is_file() {
             true => "is a data directory of etcd: use `engram util import` to import it",
             false => "is not a member's data directory: it has no member/state",
         };
-        return Err(ToolError::Damaged(format!("{} {what}", data_dir.display())));
+        return Err(ToolError::Damaged(format!("{} {problem}", data_dir.display())));
     }
     let lock = match File::options().write(true).open(data_dir.join("LOCK")) {
         Ok(lock) => Some(lock),
@@ -65,15 +65,15 @@ pub(super) fn hold(
         Err(error) => return Err(error.into()),
     };
     if let Some(lock) = &lock {
-        take(lock, data_dir)?;
+        acquire_lock(lock, data_dir)?;
     }
     Ok(LockedDirectory { member, wal_dir, _lock: lock })
 }
 
-fn take(lock: &File, data_dir: &Path) -> Result<(), ToolError> {
+fn acquire_lock(lock: &File, data_dir: &Path) -> Result<(), ToolError> {
     match lock.try_lock() {
         Ok(()) => Ok(()),
-        Err(TryLockError::WouldBlock) => Err(ToolError::of(
+        Err(TryLockError::WouldBlock) => Err(ToolError::new(
             Id::InUse,
             format!("{} is in use by a running member", data_dir.display()),
         )),
@@ -114,13 +114,13 @@ pub(super) fn create(
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
     };
     if !empty {
-        let shown = data_dir.display().to_string();
-        let text = format!("data-dir {shown:?} not empty or could not be read");
+        let display_path = data_dir.display().to_string();
+        let text = format!("data-dir {display_path:?} not empty or could not be read");
         return Err(ToolError::Damaged(text));
     }
     if let Some(wal_dir) = wal_dir.as_ref().filter(|path| path.exists()) {
-        let shown = wal_dir.display().to_string();
-        return Err(ToolError::Damaged(format!("wal-dir {shown:?} exists")));
+        let display_path = wal_dir.display().to_string();
+        return Err(ToolError::Damaged(format!("wal-dir {display_path:?} exists")));
     }
     let member = data_dir.join("member");
     for path in [&data_dir.to_owned(), &member, &member.join("state")] {
@@ -128,6 +128,6 @@ pub(super) fn create(
     }
     let lock =
         File::options().create(true).truncate(false).write(true).open(data_dir.join("LOCK"))?;
-    take(&lock, data_dir)?;
+    acquire_lock(&lock, data_dir)?;
     Ok(LockedDirectory { member, wal_dir, _lock: Some(lock) })
 }

@@ -14,26 +14,26 @@ pub(super) fn dump(directory: &Path) -> Result<(), ToolError> {
     let mut outcome = Ok(());
     let report = inspect(directory, |record| {
         if outcome.is_ok() {
-            outcome = show(&record);
+            outcome = print_record(&record);
         }
     });
     outcome?;
-    sum(&report.map_err(damaged)?)
+    print_summary(&report.map_err(to_tool_error)?)
 }
 
 /// Reads and validates the whole log, and prints only the summary.
 pub(super) fn verify(directory: &Path) -> Result<(), ToolError> {
-    sum(&inspect(directory, |_| ()).map_err(damaged)?)
+    print_summary(&inspect(directory, |_| ()).map_err(to_tool_error)?)
 }
 
-fn damaged(error: LogError) -> ToolError {
+fn to_tool_error(error: LogError) -> ToolError {
     match error {
         LogError::Io(error) => ToolError::Io(error),
         other => ToolError::Damaged(other.to_string()),
     }
 }
 
-fn show(record: &InspectedRecord) -> Result<(), ToolError> {
+fn print_record(record: &InspectedRecord) -> Result<(), ToolError> {
     let position = record.position.map_or(String::new(), |position| {
         format!(" term {} index {}", position.term, position.index)
     });
@@ -46,7 +46,7 @@ fn show(record: &InspectedRecord) -> Result<(), ToolError> {
     ))
 }
 
-fn sum(report: &LogReport) -> Result<(), ToolError> {
+fn print_summary(report: &LogReport) -> Result<(), ToolError> {
     let LogReport { records, entries, purged, committed, torn } = report;
     let index = |position: &Option<raft::log::LogPosition>| {
         position.map_or("none".to_owned(), |position| position.index.to_string())

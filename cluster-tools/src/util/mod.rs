@@ -38,7 +38,7 @@ pub type OpenState = fn(&Path) -> Result<Arc<dyn Engine>, StorageError>;
 /// The functions that open a member's state. The binary supplies them, because it chooses the
 /// engine.
 #[derive(Debug, Clone, Copy)]
-pub struct States {
+pub struct StateOpeners {
     /// Opens the state read-only.
     pub read: OpenState,
     /// Opens the state for writing, and creates an empty state if there is none.
@@ -122,12 +122,12 @@ pub fn command() -> clap::Command {
 /// Parses and runs one `engram util` command; `arguments` start after the word `util`.
 pub fn run(
     arguments: impl IntoIterator<Item = OsString>,
-    called: CalledAs,
-    states: States,
+    invoked_as: CalledAs,
+    states: StateOpeners,
 ) -> ExitCode {
-    let words = std::iter::once(OsString::from("engram util")).chain(arguments);
-    match Util::try_parse_from(words) {
-        Ok(Util { verb: UtilVerb::Version, .. }) => crate::finish(version(called)),
+    let argv = std::iter::once(OsString::from("engram util")).chain(arguments);
+    match Util::try_parse_from(argv) {
+        Ok(Util { verb: UtilVerb::Version, .. }) => crate::finish(version(invoked_as)),
         Ok(util) => crate::finish(dispatch(util, states)),
         Err(error) => {
             let _ = error.print();
@@ -136,39 +136,48 @@ pub fn run(
     }
 }
 
-fn dispatch(util: Util, states: States) -> Result<(), ToolError> {
+fn dispatch(util: Util, states: StateOpeners) -> Result<(), ToolError> {
     let format = util.write_out;
     match util.verb {
         UtilVerb::Snapshot(SnapshotVerb::Status { file }) => file::status(&file, format),
         UtilVerb::Snapshot(SnapshotVerb::Restore(restore)) => restore.run(states),
         UtilVerb::Import(import) => import.run(states),
         UtilVerb::Hashkv(HashKv { from, rev }) => match from.is_dir() {
-            true => state::hash_kv(states.read, &folder::hold(&from, None)?.state(), rev, format),
+            true => state::hash_kv(
+                states.read,
+                &folder::lock_directory(&from, None)?.state(),
+                rev,
+                format,
+            ),
             false => file::hash_kv(states, &from, rev, format),
         },
-        UtilVerb::Status(at) => {
-            let held = at.hold()?;
-            state::summary_of(states.read, &held.state())?;
-            log::verify(&held.log())
+        UtilVerb::Status(directory) => {
+            let locked = directory.lock_directory()?;
+            state::print_status(states.read, &locked.state())?;
+            log::verify(&locked.log())
         }
-        UtilVerb::Dump(DumpVerb::Log(at)) | UtilVerb::LogDump(at) => log::dump(&at.hold()?.log()),
-        UtilVerb::Dump(DumpVerb::State(at)) | UtilVerb::StateDump(at) => {
-            state::dump(states.read, &at.hold()?.state())
+        UtilVerb::Dump(DumpVerb::Log(directory)) | UtilVerb::LogDump(directory) => {
+            log::dump(&directory.lock_directory()?.log())
         }
-        UtilVerb::Verify(at) => {
-            let held = at.hold()?;
-            log::verify(&held.log())?;
-            state::verify(states.read, &held.state())
+        UtilVerb::Dump(DumpVerb::State(directory)) | UtilVerb::StateDump(directory) => {
+            state::dump(states.read, &directory.lock_directory()?.state())
         }
-        UtilVerb::Defrag(at) => state::defrag(states.write, &at.hold()?.state()),
+        UtilVerb::Verify(directory) => {
+            let locked = directory.lock_directory()?;
+            log::verify(&locked.log())?;
+            state::verify(states.read, &locked.state())
+        }
+        UtilVerb::Defrag(directory) => {
+            state::defrag(states.write, &directory.lock_directory()?.state())
+        }
         // `version` was handled earlier.
         UtilVerb::Version => Ok(()),
     }
 }
 
 /// Prints the version. Compat: when invoked as `etcdutl`, prints etcdutl's two lines.
-fn version(called: CalledAs) -> Result<(), ToolError> {
-    match called {
+fn version(invoked_as: CalledAs) -> Result<(), ToolError> {
+    match invoked_as {
         CalledAs::Etcdutl(version) => {
             let api = version.rsplit_once('.').map_or(version, |(api, _)| api);
             line(format_args!("etcdutl version: {version}\nAPI version: {api}"))

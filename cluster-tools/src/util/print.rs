@@ -39,7 +39,7 @@ pub(super) fn summary(sum: &Summary, format: Format) -> Result<(), ToolError> {
             line(format_args!("\"Size\" : {}", sum.total_bytes))?;
             line(format_args!("\"Version\" : {}", sum.version))
         }
-        Format::Simple | Format::Table => row(
+        Format::Simple | Format::Table => print_row(
             &["hash", "revision", "total keys", "total size", "version"],
             &[
                 format!("{:x}", sum.hash),
@@ -69,7 +69,7 @@ pub(super) fn hash(hash: &HashKv, format: Format) -> Result<(), ToolError> {
             line(format_args!("\"Hash revision\" : {hash_revision}"))?;
             line(format_args!("\"Compact revision\" : {compact_revision}"))
         }
-        Format::Simple | Format::Table => row(
+        Format::Simple | Format::Table => print_row(
             &["hash", "hash revision", "compact revision"],
             &[hash.to_string(), hash_revision.to_string(), compact_revision.to_string()],
             format,
@@ -78,7 +78,7 @@ pub(super) fn hash(hash: &HashKv, format: Format) -> Result<(), ToolError> {
 }
 
 /// Prints one row of values, either comma-separated or as a table with a header.
-fn row(names: &[&str], values: &[String], format: Format) -> Result<(), ToolError> {
+fn print_row(names: &[&str], values: &[String], format: Format) -> Result<(), ToolError> {
     if format != Format::Table {
         return line(format_args!("{}", values.join(", ")));
     }
@@ -121,9 +121,9 @@ mod tests {
     use super::human_bytes;
 
     #[test]
-    fn sizes_are_etcdutls() {
-        let shown = [(0, "0 B"), (20_480, "20 kB"), (4_096, "4.1 kB"), (16_801_792, "17 MB")];
-        for (bytes, text) in shown {
+    fn sizes_are_formatted_like_etcdutl() {
+        let cases = [(0, "0 B"), (20_480, "20 kB"), (4_096, "4.1 kB"), (16_801_792, "17 MB")];
+        for (bytes, text) in cases {
             assert_eq!(human_bytes(bytes), text);
         }
         assert_eq!(human_bytes(u64::MAX), "18 EB");

@@ -5,9 +5,9 @@
 //! from it; a command that etcd rejected is rejected again and changes nothing.
 
 use proto::log::Batch;
-use store::{AnswerMode, LogId, StorageError, Store};
+use store::{LogId, ResponseMode, StorageError, Store};
 
-use super::etcd_log::LaterEntries;
+use super::etcd_log::UnappliedEntries;
 use super::line;
 use crate::ToolError;
 
@@ -20,7 +20,7 @@ const COMMANDS_MAX: usize = 64;
 pub(super) fn replay(
     mut store: Store,
     applied: LogId,
-    later: &LaterEntries,
+    later: &UnappliedEntries,
 ) -> Result<Store, ToolError> {
     let damaged = |error: StorageError| ToolError::Damaged(error.to_string());
     let mut log_id = applied;
@@ -28,22 +28,22 @@ pub(super) fn replay(
         log_id.index += 1;
         let state_machine_version = store.reader().state_machine_version();
         let batch = Batch { state_machine_version, commands: commands.to_vec() };
-        store.apply(log_id, &batch, AnswerMode::Skip).map_err(damaged)?;
+        store.apply(log_id, &batch, ResponseMode::Skip).map_err(damaged)?;
     }
     store.flush().map_err(damaged)?;
     Ok(store)
 }
 
-impl LaterEntries {
+impl UnappliedEntries {
     /// Prints which log entries were replayed and which were skipped.
-    pub(super) fn tell(&self) -> Result<(), ToolError> {
+    pub(super) fn print_remarks(&self) -> Result<(), ToolError> {
         self.remarks().iter().try_for_each(|remark| line(format_args!("{remark}")))
     }
 
     /// Returns one message each about the replayed entries, a torn write and the skipped entries,
     /// if there are any.
     pub(super) fn remarks(&self) -> Vec<String> {
-        let (after, until) = self.between;
+        let (after, until) = self.index_range;
         let applied = (until > after).then(|| {
             let (first, commands) = (after + 1, self.commands.len());
             format!(
@@ -58,13 +58,13 @@ impl LaterEntries {
                 torn.file, torn.offset
             )
         });
-        let given_up = (self.given_up > 0).then(|| {
+        let skipped = (self.skipped > 0).then(|| {
             format!(
                 "{} entries after {until} are skipped: this member's log does not show whether \
                  they were committed. Another member's directory may have them as committed",
-                self.given_up
+                self.skipped
             )
         });
-        [applied, torn, given_up].into_iter().flatten().collect()
+        [applied, torn, skipped].into_iter().flatten().collect()
     }
 }

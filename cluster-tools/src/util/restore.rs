@@ -18,7 +18,7 @@ use tonic::codegen::http::Uri;
 
 use super::replay::replay;
 use super::source::{CheckedDatabase, History};
-use super::{States, folder, line, source};
+use super::{StateOpeners, folder, line, source};
 use crate::ToolError;
 
 /// The identity of the restored member. The flag names match etcdutl's.
@@ -91,24 +91,24 @@ pub(super) struct ImportFrom {
 }
 
 impl Restore {
-    pub(super) fn run(&self, states: States) -> Result<(), ToolError> {
-        let open = || source::snapshot(&self.file, self.skip_hash_check).map(History::from);
+    pub(super) fn run(&self, states: StateOpeners) -> Result<(), ToolError> {
+        let open = || source::open_snapshot(&self.file, self.skip_hash_check).map(History::from);
         restore(states, &self.identity, &self.bump, open)
     }
 }
 
 impl ImportFrom {
-    pub(super) fn run(&self, states: States) -> Result<(), ToolError> {
+    pub(super) fn run(&self, states: StateOpeners) -> Result<(), ToolError> {
         let open = || match self.from.is_dir() {
-            true => source::data_dir(&self.from, self.from_wal_dir.as_deref()),
-            false => source::snapshot(&self.from, self.skip_hash_check).map(History::from),
+            true => source::open_data_dir(&self.from, self.from_wal_dir.as_deref()),
+            false => source::open_snapshot(&self.from, self.skip_hash_check).map(History::from),
         };
         restore(states, &self.identity, &self.bump, open)
     }
 }
 
 fn restore(
-    states: States,
+    states: StateOpeners,
     identity: &RestoreIdentity,
     bump: &Bump,
     open: impl FnOnce() -> Result<History, ToolError>,
@@ -118,7 +118,8 @@ fn restore(
         return Err(ToolError::Usage(text.to_owned()));
     }
     let plan = identity.plan()?;
-    let restored = raft::restored(&plan).map_err(|error| ToolError::Usage(error.to_string()))?;
+    let restored =
+        raft::build_restored_state(&plan).map_err(|error| ToolError::Usage(error.to_string()))?;
     let history = open()?;
     if bump.bump_revision > 0 && !history.later.commands.is_empty() {
         let text = "--bump-revision: etcd's database is behind its log: import without the flag, save \
@@ -126,25 +127,25 @@ fn restore(
         return Err(ToolError::Usage(text.to_owned()));
     }
     let data_dir = identity.data_dir();
-    let held = folder::create(&data_dir, identity.wal_dir.clone())?;
-    let made = (states.write)(&held.state()).map_err(damaged).and_then(|engine| {
+    let locked = folder::create(&data_dir, identity.wal_dir.clone())?;
+    let imported = (states.write)(&locked.state()).map_err(damaged_error).and_then(|engine| {
         let import = Import::new(engine, restored.applied, restored.membership.clone());
-        let store = fill(import.map_err(damaged)?, &history.database, bump)?;
+        let store = import_database(import.map_err(damaged_error)?, &history.database, bump)?;
         replay(store, restored.applied, &history.later)
     });
-    let store = match made {
+    let store = match imported {
         Ok(store) => store,
         Err(error) => {
-            held.abandon(&data_dir);
+            locked.abandon(&data_dir);
             return Err(error);
         }
     };
     // Order: the log is bound to the member's identity only after the state is durable.
-    let log = RealLogFiles::open(&held.log())?;
+    let log = RealLogFiles::open(&locked.log())?;
     raft::bind_restored(&log, &restored, plan.seed)
         .map_err(|error| ToolError::Damaged(error.to_string()))?;
     let reader = store.reader();
-    history.later.tell()?;
+    history.later.print_remarks()?;
     line(format_args!(
         "restored revision {}, compacted {}, {} keys, {} leases",
         reader.revision(),
@@ -163,7 +164,7 @@ fn restore(
 }
 
 /// Copies a validated database file into an import, finishes the import and returns the store.
-pub(super) fn fill(
+pub(super) fn import_database(
     mut import: Import,
     database: &CheckedDatabase,
     bump: &Bump,
@@ -172,22 +173,22 @@ pub(super) fn fill(
     let mut newest = 0;
     bbolt::etcd::each_change(database, &mut |change: HistoryChange<'_>| {
         newest = newest.max(change.main);
-        import.change(change.name, change.value).map_err(damaged)
+        import.change(change.name, change.value).map_err(damaged_error)
     })?;
-    let mut head = head(&contents);
+    let mut head = imported_head(&contents);
     if bump.bump_revision > 0 {
-        let raised = i64::try_from(bump.bump_revision).ok().and_then(|by| newest.checked_add(by));
-        let raised = raised.ok_or_else(|| {
+        let bumped = i64::try_from(bump.bump_revision).ok().and_then(|by| newest.checked_add(by));
+        let bumped = bumped.ok_or_else(|| {
             ToolError::Usage("--bump-revision raises the revision above its maximum".to_owned())
         })?;
         // Compat: write the same marker as etcdutl, byte for byte: an empty row at the bumped
         // revision.
-        let name = [&raised.to_be_bytes()[..], b"_", &[0; 8]].concat();
-        import.change(&name, b"").map_err(damaged)?;
-        head.compacted = Some(Revision(raised));
+        let name = [&bumped.to_be_bytes()[..], b"_", &[0; 8]].concat();
+        import.change(&name, b"").map_err(damaged_error)?;
+        head.compacted = Some(Revision(bumped));
     }
-    rest(&mut import, &contents).map_err(damaged)?;
-    import.finish(head).map_err(damaged)
+    import_leases_alarms_and_auth(&mut import, &contents).map_err(damaged_error)?;
+    import.finish(head).map_err(damaged_error)
 }
 
 impl Bump {
@@ -195,7 +196,7 @@ impl Bump {
     pub(super) const NONE: Self = Self { bump_revision: 0, mark_compacted: false };
 }
 
-fn head(contents: &Contents) -> ImportedHead {
+fn imported_head(contents: &Contents) -> ImportedHead {
     ImportedHead {
         compacted: contents.compacted().map(Revision),
         finished: contents.finished_compaction.map(Revision),
@@ -204,7 +205,10 @@ fn head(contents: &Contents) -> ImportedHead {
     }
 }
 
-fn rest(import: &mut Import, contents: &Contents) -> Result<(), StorageError> {
+fn import_leases_alarms_and_auth(
+    import: &mut Import,
+    contents: &Contents,
+) -> Result<(), StorageError> {
     for lease in &contents.leases {
         import.lease(LeaseInfo {
             id: LeaseId(lease.id),
@@ -217,7 +221,7 @@ fn rest(import: &mut Import, contents: &Contents) -> Result<(), StorageError> {
     contents.roles.iter().try_for_each(|role| import.role(role))
 }
 
-pub(super) fn damaged(error: StorageError) -> ToolError {
+pub(super) fn damaged_error(error: StorageError) -> ToolError {
     ToolError::Damaged(error.to_string())
 }
 
@@ -229,11 +233,11 @@ impl RestoreIdentity {
     /// Validates the identity flags and builds the restore plan. *Errors*: the messages are etcd's
     /// where etcd makes the same check.
     fn plan(&self) -> Result<RestorePlan, ToolError> {
-        let initial_cluster = cluster(&self.initial_cluster)?;
-        let own = urls(&self.initial_advertise_peer_urls)?;
+        let initial_cluster = parse_initial_cluster(&self.initial_cluster)?;
+        let own = parse_urls(&self.initial_advertise_peer_urls)?;
         let this = initial_cluster.iter().find(|member| member.name == self.name);
         let listed = this.map(|member| member.peer_urls.clone()).unwrap_or_default();
-        if this.is_some() && !lead_to_the_same(&own, &listed) {
+        if this.is_some() && !resolve_to_same_addresses(&own, &listed) {
             let list = |urls: &[String]| {
                 urls.iter().map(|url| format!("{}={url}", self.name)).collect::<Vec<_>>().join(",")
             };
@@ -254,29 +258,29 @@ impl RestoreIdentity {
 
 /// Returns whether two lists of URLs refer to the same addresses. Host names are resolved, so that
 /// a name in one list can match an IP address in the other.
-fn lead_to_the_same(one: &[String], other: &[String]) -> bool {
-    let read = |urls: &[String]| PeerUrl::read_all(urls.iter().map(String::as_str));
+fn resolve_to_same_addresses(one: &[String], other: &[String]) -> bool {
+    let read = |urls: &[String]| PeerUrl::parse_all(urls.iter().map(String::as_str));
     let (one, other) = (read(one), read(other));
-    let places = |urls: &[PeerUrl]| -> Vec<Vec<PeerUrl>> {
+    let resolve_all = |urls: &[PeerUrl]| -> Vec<Vec<PeerUrl>> {
         let found = |url: &PeerUrl| {
             let addresses = url.name().and_then(|name| name.to_socket_addrs().ok());
-            let at = |address: SocketAddr| url.clone().at(address.ip());
+            let at = |address: SocketAddr| url.clone().with_address(address.ip());
             addresses.map_or_else(|| vec![url.clone()], |all| all.map(at).collect())
         };
         urls.iter().map(found).collect()
     };
-    one == other || PeerUrl::lead_to_the_same(&places(&one), &places(&other))
+    one == other || PeerUrl::have_same_endpoints(&resolve_all(&one), &resolve_all(&other))
 }
 
 /// Parses `--initial-cluster`, such as `a=http://one:2380,b=http://two:2380`. A repeated name gives
 /// a member several URLs.
-fn cluster(text: &str) -> Result<Vec<InitialMember>, ToolError> {
+fn parse_initial_cluster(text: &str) -> Result<Vec<InitialMember>, ToolError> {
     let mut members: Vec<InitialMember> = Vec::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (name, url) = part.split_once('=').ok_or_else(|| {
             ToolError::Usage(format!("--initial-cluster: {part:?} is not name=URL"))
         })?;
-        let url = urls(url)?.remove(0);
+        let url = parse_urls(url)?.remove(0);
         match members.iter_mut().find(|member| member.name == name) {
             Some(member) => member.peer_urls.push(url),
             None => members.push(InitialMember { name: name.to_owned(), peer_urls: vec![url] }),
@@ -287,19 +291,19 @@ fn cluster(text: &str) -> Result<Vec<InitialMember>, ToolError> {
 
 /// Parses and validates comma-separated URLs. Compat: etcd requires a scheme, a host and a port,
 /// and no path.
-fn urls(text: &str) -> Result<Vec<String>, ToolError> {
+fn parse_urls(text: &str) -> Result<Vec<String>, ToolError> {
     let check = |url: &str| {
-        let refused = |what: &str| ToolError::Usage(format!("{what}: {url}"));
-        let parsed: Uri = url.parse().map_err(|_| refused("URL cannot be read"))?;
+        let invalid = |problem: &str| ToolError::Usage(format!("{problem}: {url}"));
+        let parsed: Uri = url.parse().map_err(|_| invalid("URL cannot be read"))?;
         match parsed.scheme_str() {
             Some("http" | "https") => {}
-            _ => return Err(refused("URL scheme must be http, https, unix, or unixs")),
+            _ => return Err(invalid("URL scheme must be http, https, unix, or unixs")),
         }
         if parsed.port().is_none() {
-            return Err(refused("URL address does not have the form \"host:port\""));
+            return Err(invalid("URL address does not have the form \"host:port\""));
         }
         if !matches!(parsed.path(), "" | "/") || url.ends_with('/') {
-            return Err(refused("URL must not contain a path"));
+            return Err(invalid("URL must not contain a path"));
         }
         Ok(url.to_owned())
     };
@@ -311,12 +315,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_initial_cluster_is_read_by_name() {
-        let members = cluster("a=http://a:1,b=http://b:2,a=http://a:3").expect("valid");
-        let shown: Vec<_> = members.iter().map(|m| (m.name.as_str(), m.peer_urls.len())).collect();
-        assert_eq!(shown, [("a", 2), ("b", 1)]);
+    fn initial_cluster_groups_urls_by_member_name_and_rejects_invalid_urls() {
+        let members =
+            parse_initial_cluster("a=http://a:1,b=http://b:2,a=http://a:3").expect("valid");
+        let summary: Vec<_> =
+            members.iter().map(|m| (m.name.as_str(), m.peer_urls.len())).collect();
+        assert_eq!(summary, [("a", 2), ("b", 1)]);
         for wrong in ["a", "a=ftp://a:1", "a=http://a", "a=http://a:1/x", "a=http://a:1/"] {
-            assert!(cluster(wrong).is_err(), "{wrong}");
+            assert!(parse_initial_cluster(wrong).is_err(), "{wrong}");
         }
     }
 }

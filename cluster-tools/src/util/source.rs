@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use bbolt::{BboltError, Database};
 
-use super::etcd_log::{EtcdLog, LaterEntries};
+use super::etcd_log::{EtcdLog, UnappliedEntries};
 use crate::ToolError;
 use crate::catalogue::Id;
 
@@ -21,12 +21,12 @@ pub(super) struct History {
     /// The data that was written to the database.
     pub(super) database: CheckedDatabase,
     /// The entries that were only in the log.
-    pub(super) later: LaterEntries,
+    pub(super) later: UnappliedEntries,
 }
 
 impl From<CheckedDatabase> for History {
     fn from(database: CheckedDatabase) -> Self {
-        Self { database, later: LaterEntries::default() }
+        Self { database, later: UnappliedEntries::default() }
     }
 }
 
@@ -41,10 +41,13 @@ impl From<BboltError> for ToolError {
 
 /// Opens and validates a snapshot file. With `skip_hash_check`, a missing or wrong checksum is
 /// accepted.
-pub(super) fn snapshot(path: &Path, skip_hash_check: bool) -> Result<CheckedDatabase, ToolError> {
-    let named = |error: ToolError| match error {
+pub(super) fn open_snapshot(
+    path: &Path,
+    skip_hash_check: bool,
+) -> Result<CheckedDatabase, ToolError> {
+    let with_path = |error: ToolError| match error {
         ToolError::Io(error) => ToolError::Damaged(format!("{}: {error}", path.display())),
-        ToolError::Damaged(what) => ToolError::Damaged(format!("{}: {what}", path.display())),
+        ToolError::Damaged(problem) => ToolError::Damaged(format!("{}: {problem}", path.display())),
         other => other,
     };
     let open = || -> Result<CheckedDatabase, ToolError> {
@@ -56,26 +59,26 @@ pub(super) fn snapshot(path: &Path, skip_hash_check: bool) -> Result<CheckedData
         database.check()?;
         Ok(database)
     };
-    open().map_err(named)
+    open().map_err(with_path)
 }
 
 /// Opens a database file for inspection. A wrong checksum is an error, but a missing one is not.
-pub(super) fn any_file(path: &Path) -> Result<CheckedDatabase, ToolError> {
+pub(super) fn open_for_inspection(path: &Path) -> Result<CheckedDatabase, ToolError> {
     let length = std::fs::metadata(path)
         .map_err(|error| ToolError::Damaged(format!("{}: {error}", path.display())))?
         .len();
-    snapshot(path, !bbolt::has_trailer(length))
+    open_snapshot(path, !bbolt::has_trailer(length))
 }
 
 /// Opens the database and the log in a stopped etcd's data directory.
 ///
 /// *Errors*: etcd is running in the directory, or the log is corrupt or belongs to a different
 /// member than the database.
-pub(super) fn data_dir(path: &Path, wal_dir: Option<&Path>) -> Result<History, ToolError> {
+pub(super) fn open_data_dir(path: &Path, wal_dir: Option<&Path>) -> Result<History, ToolError> {
     let (member, file_path) = member_and_database(path)?;
     // The lock is held until the log has been read, so that no etcd writes to the database or the
     // log.
-    let file = unused(path, &file_path)?;
+    let file = open_if_not_in_use(path, &file_path)?;
     let wal_dir = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
     if !wal_dir.is_dir() {
         return Err(ToolError::Damaged(format!(
@@ -85,45 +88,45 @@ pub(super) fn data_dir(path: &Path, wal_dir: Option<&Path>) -> Result<History, T
         )));
     }
     let log = EtcdLog::open(&wal_dir)?;
-    let mut database = checked(file)?;
+    let mut database = open_checked(file)?;
     let mut contents = bbolt::etcd::contents(&database)?;
     let snapshot = log.snapshot_index();
     if snapshot > contents.consistent_index {
         // Compat: etcd had received a snapshot database, but had not yet replaced its own database
         // with it.
-        let sent = member.join(format!("snap/{snapshot:016x}.snap.db"));
-        let file = File::open(&sent).map_err(|error| {
+        let received_snapshot = member.join(format!("snap/{snapshot:016x}.snap.db"));
+        let file = File::open(&received_snapshot).map_err(|error| {
             let applied = contents.consistent_index;
-            ToolError::of(
+            ToolError::new(
                 Id::EtcdLog,
                 format!(
                     "the database goes to entry {applied}, the snapshot to {snapshot}, and {} \
                      cannot be opened: {error}",
-                    sent.display()
+                    received_snapshot.display()
                 ),
             )
         })?;
-        database = checked(file)?;
+        database = open_checked(file)?;
         contents = bbolt::etcd::contents(&database)?;
     }
-    let later = log.after(&wal_dir, &contents)?;
+    let later = log.entries_after(&wal_dir, &contents)?;
     Ok(History { database, later })
 }
 
-fn checked(file: File) -> Result<CheckedDatabase, ToolError> {
+fn open_checked(file: File) -> Result<CheckedDatabase, ToolError> {
     let database = Database::open(file)?;
     database.check()?;
     Ok(database)
 }
 
 /// Opens a database file with a shared lock. Fails if a running etcd has the file open.
-fn unused(data_dir: &Path, path: &Path) -> Result<File, ToolError> {
+fn open_if_not_in_use(data_dir: &Path, path: &Path) -> Result<File, ToolError> {
     let file = File::open(path)?;
     match file.try_lock_shared() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             let text = format!("{} is in use by a running etcd", data_dir.display());
-            Err(ToolError::of(Id::InUse, text))
+            Err(ToolError::new(Id::InUse, text))
         }
         Err(TryLockError::Error(error)) => Err(error.into()),
     }
@@ -137,9 +140,9 @@ fn member_and_database(path: &Path) -> Result<(PathBuf, PathBuf), ToolError> {
             return Ok((member, database));
         }
     }
-    let what = match path.join("member/state").is_dir() {
+    let problem = match path.join("member/state").is_dir() {
         true => "is already an Engram data directory: there is nothing to import",
         false => "is not an etcd data directory: it has no member/snap/db",
     };
-    Err(ToolError::Damaged(format!("{} {what}", path.display())))
+    Err(ToolError::Damaged(format!("{} {problem}", path.display())))
 }

@@ -14,7 +14,7 @@ use crate::ToolError;
 /// The number of keys per read.
 const PAGE_KEYS: i64 = 1000;
 
-fn reader(open: OpenState, directory: &Path) -> Result<Reader, ToolError> {
+fn open_reader(open: OpenState, directory: &Path) -> Result<Reader, ToolError> {
     let damaged = |error: store::StorageError| ToolError::Damaged(error.to_string());
     let engine = open(directory).map_err(damaged)?;
     let store = Store::open(engine, StoreOptions::default()).map_err(damaged)?;
@@ -24,8 +24,8 @@ fn reader(open: OpenState, directory: &Path) -> Result<Reader, ToolError> {
 /// Prints a summary of the state, then every key at the latest revision with its revisions and
 /// size.
 pub(super) fn dump(open: OpenState, directory: &Path) -> Result<(), ToolError> {
-    let reader = reader(open, directory)?;
-    summary(&reader)?;
+    let reader = open_reader(open, directory)?;
+    print_summary(&reader)?;
     let mut key = vec![0];
     loop {
         let request = RangeRequest {
@@ -56,8 +56,8 @@ pub(super) fn dump(open: OpenState, directory: &Path) -> Result<(), ToolError> {
 }
 
 /// Prints only the summary of the state.
-pub(super) fn summary_of(open: OpenState, directory: &Path) -> Result<(), ToolError> {
-    summary(&reader(open, directory)?)
+pub(super) fn print_status(open: OpenState, directory: &Path) -> Result<(), ToolError> {
+    print_summary(&open_reader(open, directory)?)
 }
 
 /// Opens a state directory and prints the hash of its key-value history.
@@ -67,7 +67,7 @@ pub(super) fn hash_kv(
     revision: i64,
     format: Format,
 ) -> Result<(), ToolError> {
-    print_hash(&reader(open, directory)?, revision, format)
+    print_hash(&open_reader(open, directory)?, revision, format)
 }
 
 /// Prints the hash of the key-value history up to a revision. Revision 0 means the latest.
@@ -80,7 +80,7 @@ pub(super) fn print_hash(reader: &Reader, revision: i64, format: Format) -> Resu
 
 /// Rewrites the state's files to reclaim the space of deleted data.
 pub(super) fn defrag(open: OpenState, directory: &Path) -> Result<(), ToolError> {
-    let reader = reader(open, directory)?;
+    let reader = open_reader(open, directory)?;
     let before = reader.sizes().total_bytes;
     reader.reclaim().map_err(|error| ToolError::Damaged(error.to_string()))?;
     let after = reader.sizes().total_bytes;
@@ -90,15 +90,15 @@ pub(super) fn defrag(open: OpenState, directory: &Path) -> Result<(), ToolError>
 /// Verifies the state. Opening it checks the index against the stored rows, and hashing it reads
 /// every row.
 pub(super) fn verify(open: OpenState, directory: &Path) -> Result<(), ToolError> {
-    let reader = reader(open, directory)?;
-    summary(&reader)?;
+    let reader = open_reader(open, directory)?;
+    print_summary(&reader)?;
     let hash = reader
         .hash_kv(store::Revision(0))
         .map_err(|error| ToolError::Damaged(error.to_string()))?;
     line(format_args!("state: every row read, hash {}", hash.hash))
 }
 
-fn summary(reader: &Reader) -> Result<(), ToolError> {
+fn print_summary(reader: &Reader) -> Result<(), ToolError> {
     let (applied, digest) = reader.digest_at_applied();
     line(format_args!(
         "state: revision {}, compacted {}, {} keys, applied term {} index {}, digest {digest}",

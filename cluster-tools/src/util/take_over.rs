@@ -12,10 +12,10 @@ use bbolt::etcd::{Contents, EtcdMember};
 use raft::log::RealLogFiles;
 use store::Import;
 
-use super::etcd_log::LaterEntries;
+use super::etcd_log::UnappliedEntries;
 use super::replay::replay;
-use super::restore::{Bump, damaged, fill};
-use super::{States, source};
+use super::restore::{Bump, damaged_error, import_database};
+use super::{StateOpeners, source};
 use crate::ToolError;
 
 /// The source and destination directories for taking over an etcd member's data.
@@ -48,18 +48,18 @@ pub struct TakenOver {
 ///
 /// *Errors*: etcd is running in the directory, its files are corrupt, or it is one of several
 /// members whose logs may have diverged. *Durability*: the files are durable on return.
-pub fn take_over(states: States, plan: &TakeOver<'_>) -> Result<TakenOver, ToolError> {
-    let history = source::data_dir(plan.from, plan.from_wal_dir)?;
+pub fn take_over(states: StateOpeners, plan: &TakeOver<'_>) -> Result<TakenOver, ToolError> {
+    let history = source::open_data_dir(plan.from, plan.from_wal_dir)?;
     let contents = bbolt::etcd::contents(&history.database)?;
     let voters = voters(&contents, &history.later, plan)?;
     let nodes = voters.into_iter().map(|voter| (voter.id, voter.peer_urls.clone()));
     let (cluster_id, member_id) = history.later.owner;
-    let restored = raft::taken_over(cluster_id, member_id, nodes)
+    let restored = raft::build_migrated_state(cluster_id, member_id, nodes)
         .map_err(|error| ToolError::Damaged(error.to_string()))?;
     DirBuilder::new().recursive(true).mode(0o700).create(&plan.state)?;
-    let engine = (states.write)(&plan.state).map_err(damaged)?;
+    let engine = (states.write)(&plan.state).map_err(damaged_error)?;
     let import = Import::new(engine, restored.applied, restored.membership.clone());
-    let store = fill(import.map_err(damaged)?, &history.database, &Bump::NONE)?;
+    let store = import_database(import.map_err(damaged_error)?, &history.database, &Bump::NONE)?;
     let store = replay(store, restored.applied, &history.later)?;
     // Order: the log is bound to the member's identity only after the state is durable.
     let log = RealLogFiles::open(&plan.log)?;
@@ -77,33 +77,34 @@ pub fn take_over(states: States, plan: &TakeOver<'_>) -> Result<TakenOver, ToolE
 /// member.
 fn voters<'a>(
     contents: &'a Contents,
-    later: &LaterEntries,
+    later: &UnappliedEntries,
     plan: &TakeOver<'_>,
 ) -> Result<Vec<&'a EtcdMember>, ToolError> {
     let (_, own_id) = later.owner;
     let voters: Vec<_> = contents.members.iter().filter(|member| !member.is_learner).collect();
     let own = voters.iter().find(|member| member.id == own_id).copied();
     let Some(own) = own.filter(|_| !later.changes_members) else {
-        return Err(refused(plan, "its database does not know all members yet"));
+        return Err(take_over_error(plan, "its database does not know all members yet"));
     };
     if plan.alone || voters.len() == 1 {
         return Ok(vec![own]);
     }
     // `etcdutl snapshot restore` writes one entry per member, so a member with more entries has run
     // since the restore.
-    let founding = voters.len() as u64;
-    let is_restored = contents.consistent_index == founding && later.between.1 == founding;
+    let voter_count = voters.len() as u64;
+    let is_restored =
+        contents.consistent_index == voter_count && later.index_range.1 == voter_count;
     if is_restored {
         return Ok(voters);
     }
     let text = format!(
-        "it belongs to one of {founding} members, whose logs may end at different entries; \
+        "it belongs to one of {voter_count} members, whose logs may end at different entries; \
          restore one snapshot for all of them, or start this one alone with \
          --force-new-cluster"
     );
-    Err(refused(plan, &text))
+    Err(take_over_error(plan, &text))
 }
 
-fn refused(plan: &TakeOver<'_>, why: &str) -> ToolError {
-    ToolError::Usage(format!("{} cannot be taken over at startup: {why}", plan.from.display()))
+fn take_over_error(plan: &TakeOver<'_>, reason: &str) -> ToolError {
+    ToolError::Usage(format!("{} cannot be taken over at startup: {reason}", plan.from.display()))
 }

@@ -19,7 +19,7 @@ use crate::catalogue::Id;
 pub(crate) enum Login {
     /// No credentials.
     #[default]
-    Nobody,
+    Anonymous,
     /// A user with a password.
     Password { user: String, password: String },
     /// An existing token, such as a JWT.
@@ -29,7 +29,7 @@ pub(crate) enum Login {
 impl std::fmt::Debug for Login {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.write_str(match self {
-            Self::Nobody => "Anonymous",
+            Self::Anonymous => "Anonymous",
             Self::Password { .. } => "Password",
             Self::Token(_) => "Token",
         })
@@ -49,11 +49,11 @@ impl Credentials {
     /// Compat: as in etcd's client, a password is ignored if authentication is disabled.
     ///
     /// *Errors*: the server's authentication error.
-    pub(crate) async fn of(login: &Login, channel: &Channel) -> Result<Self, ToolError> {
+    pub(crate) async fn log_in(login: &Login, channel: &Channel) -> Result<Self, ToolError> {
         let credentials = Self { login: Arc::new(login.clone()), token: Arc::default() };
         match login {
-            Login::Nobody => {}
-            Login::Token(token) => credentials.keep(token)?,
+            Login::Anonymous => {}
+            Login::Token(token) => credentials.store_token(token)?,
             Login::Password { .. } => credentials.renew(channel).await?,
         }
         Ok(credentials)
@@ -69,22 +69,22 @@ impl Credentials {
         let Login::Password { user, password } = &*self.login else { return Ok(()) };
         let request = AuthenticateRequest { name: user.clone(), password: password.clone() };
         match AuthClient::new(channel.clone()).authenticate(request).await {
-            Ok(answer) => self.keep(&answer.into_inner().token),
+            Ok(response) => self.store_token(&response.into_inner().token),
             Err(status) if is_not_enabled(&status) => Ok(()),
             Err(status) => Err(status.into()),
         }
     }
 
-    fn keep(&self, token: &str) -> Result<(), ToolError> {
+    fn store_token(&self, token: &str) -> Result<(), ToolError> {
         let mut token = HeaderValue::try_from(token)
-            .map_err(|_| ToolError::of(Id::NoUser, "the token is not a valid header value"))?;
+            .map_err(|_| ToolError::new(Id::NoUser, "the token is not a valid header value"))?;
         token.set_sensitive(true);
         *self.token.write().unwrap_or_else(PoisonError::into_inner) = Some(token);
         Ok(())
     }
 
     /// Adds the token to a request's headers.
-    pub(crate) fn put(&self, headers: &mut http::HeaderMap) {
+    pub(crate) fn add_to_headers(&self, headers: &mut http::HeaderMap) {
         if let Some(token) = &*self.token.read().unwrap_or_else(PoisonError::into_inner) {
             headers.insert(proto::metadata::TOKEN, token.clone());
         }
@@ -99,7 +99,7 @@ fn is_not_enabled(status: &Status) -> bool {
 /// since it was issued, or authentication was enabled after the login.
 ///
 /// *Source*: etcd's client (`retry_interceptor.go`).
-pub(crate) fn is_stale(status: &Status) -> bool {
+pub(crate) fn is_stale_token(status: &Status) -> bool {
     const STALE: [&str; 3] =
         ["invalid auth token", "revision of auth store is old", "user name is empty"];
     STALE.iter().any(|text| status.message().ends_with(text))
@@ -107,31 +107,31 @@ pub(crate) fn is_stale(status: &Status) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Credentials, Login, is_stale};
+    use super::{Credentials, Login, is_stale_token};
     use tonic::Status;
 
     #[test]
-    fn a_new_token_helps_only_where_the_old_one_is_the_reason() {
-        let rows = [
+    fn only_token_errors_are_classified_as_stale() {
+        let cases = [
             ("etcdserver: invalid auth token", true),
             ("etcdserver: revision of auth store is old", true),
             ("etcdserver: user name is empty", true),
             ("etcdserver: permission denied", false),
             ("etcdserver: authentication failed, invalid user ID or password", false),
         ];
-        for (text, stale) in rows {
-            assert_eq!(is_stale(&Status::unknown(text)), stale, "{text}");
+        for (text, stale) in cases {
+            assert_eq!(is_stale_token(&Status::unknown(text)), stale, "{text}");
         }
     }
 
     #[test]
-    fn nothing_secret_is_shown() {
+    fn debug_output_hides_the_password_and_token() {
         let login = Login::Password { user: "u".to_owned(), password: "secret".to_owned() };
         let credentials = Credentials { login: login.into(), ..Credentials::default() };
-        credentials.keep("very.secret").expect("a token");
+        credentials.store_token("very.secret").expect("a token");
         assert!(!format!("{credentials:?}").contains("secret"), "{credentials:?}");
         let mut headers = http::HeaderMap::new();
-        credentials.put(&mut headers);
+        credentials.add_to_headers(&mut headers);
         assert_eq!(headers["token"], "very.secret");
     }
 }

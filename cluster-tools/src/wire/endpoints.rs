@@ -16,7 +16,7 @@ use super::probe::{Candidate, Readiness, choose};
 use crate::ToolError;
 
 /// The delay before the next endpoint is tried.
-const PAUSE: Duration = Duration::from_millis(25);
+const RETRY_DELAY: Duration = Duration::from_millis(25);
 /// The total time for which a read is retried across the endpoints.
 ///
 /// *Source*: etcd's client gives up after 100 attempts that are 25 ms apart (`options.go`).
@@ -25,7 +25,7 @@ const RETRY_TIME: Duration = Duration::from_millis(2500);
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of probes that another endpoint must serve before the current one counts as
 /// unresponsive.
-const SILENT_AFTER_PROBES: usize = 3;
+const FAILOVER_AFTER_PROBES: usize = 3;
 
 /// The channel in use, and the endpoint list and options for opening another. Clones share both.
 #[derive(Debug, Clone)]
@@ -43,7 +43,7 @@ struct Current {
 
 impl Endpoints {
     /// Wraps a single channel, with no other endpoint to fail over to.
-    pub(super) fn one(channel: Channel) -> Self {
+    pub(super) fn single(channel: Channel) -> Self {
         Self { current: Arc::new(Mutex::new(Current { channel, index: 0 })), all: None }
     }
 
@@ -76,9 +76,9 @@ impl Endpoints {
     }
 
     /// Waits briefly, then switches to the next usable endpoint.
-    pub(super) async fn next(&self) {
+    pub(super) async fn switch_to_next(&self) {
         let Some((dialing, list)) = self.all.as_deref() else { return };
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         let next = self.current().index + 1;
         if let Ok(connected) = connect_from(dialing, list, next).await {
             *self.current() = connected;
@@ -99,7 +99,7 @@ impl Endpoints {
             tokio::select! {
                 biased;
                 alive = until_alive(dialing, list, index, known) => probed = Some(alive),
-                other = steady_other(dialing, list, index) => {
+                other = find_stable_alternative(dialing, list, index) => {
                     *self.current() = Current { channel: other.channel, index: other.index };
                     return;
                 }
@@ -145,7 +145,11 @@ async fn until_alive(
 }
 
 /// Completes when an endpoint other than the one at `index` has served several probes in a row.
-async fn steady_other(dialing: &DialOptions, list: &[String], index: usize) -> Candidate {
+async fn find_stable_alternative(
+    dialing: &DialOptions,
+    list: &[String],
+    index: usize,
+) -> Candidate {
     'search: loop {
         tokio::time::sleep(PROBE_INTERVAL).await;
         let others = (1..list.len()).map(|step| (index + step) % list.len()).collect();
@@ -153,7 +157,7 @@ async fn steady_other(dialing: &DialOptions, list: &[String], index: usize) -> C
         if other.readiness != Readiness::Serving {
             continue;
         }
-        for _ in 1..SILENT_AFTER_PROBES {
+        for _ in 1..FAILOVER_AFTER_PROBES {
             tokio::time::sleep(PROBE_INTERVAL).await;
             if !other.still_serves(dialing).await {
                 continue 'search;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::{Address, DialOptions, innermost, open};
+use super::{Address, DialOptions, open, root_cause};
 use crate::ToolError;
 
 /// The maximum size of a response, which exceeds the size of any member's metrics.
@@ -35,12 +35,12 @@ pub(crate) async fn get(
 ) -> Result<FetchedPage, ToolError> {
     let failed = |reason: String| ToolError::Connection { endpoint: endpoint.into(), reason };
     let address = dialing.address(endpoint)?;
-    let asked = ask(dialing, &address, path);
-    let answer = tokio::time::timeout(deadline, asked)
+    let request = send_get(dialing, &address, path);
+    let response = tokio::time::timeout(deadline, request)
         .await
         .map_err(|_| failed(format!("GET {path} timed out")))?
-        .map_err(|error| failed(innermost(&error)))?;
-    let text = String::from_utf8_lossy(&answer);
+        .map_err(|error| failed(root_cause(&error)))?;
+    let text = String::from_utf8_lossy(&response);
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
     let status = head.lines().next().unwrap_or_default();
     if status.split(' ').nth(1) != Some("200") {
@@ -53,7 +53,11 @@ pub(crate) async fn get(
     Ok(FetchedPage { date, body: body.to_owned() })
 }
 
-async fn ask(dialing: &DialOptions, address: &Address, path: &str) -> std::io::Result<Vec<u8>> {
+async fn send_get(
+    dialing: &DialOptions,
+    address: &Address,
+    path: &str,
+) -> std::io::Result<Vec<u8>> {
     let tls = if address.tls() {
         let config = dialing.tls_config().map_err(std::io::Error::other)?;
         let mut plain_http = (*config).clone();
@@ -70,11 +74,11 @@ async fn ask(dialing: &DialOptions, address: &Address, path: &str) -> std::io::R
     );
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
-    let mut answer = Vec::new();
-    match stream.take(BODY_BYTES_MAX).read_to_end(&mut answer).await {
-        Ok(_) => Ok(answer),
+    let mut response = Vec::new();
+    match stream.take(BODY_BYTES_MAX).read_to_end(&mut response).await {
+        Ok(_) => Ok(response),
         // A TLS peer that closes without `close_notify` has still sent the whole response.
-        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(answer),
+        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(response),
         Err(error) => Err(error),
     }
 }

@@ -21,9 +21,9 @@ use hyper_util::rt::TokioIo;
 use services::gathered::GatheredWrites;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use crate::error::innermost;
+use crate::error::root_cause;
 
-pub(crate) use credentials::{Credentials, Login, is_stale};
+pub(crate) use credentials::{Credentials, Login, is_stale_token};
 pub(crate) use http_get::get;
 pub(crate) use sending::{Wire, is_broken};
 pub(crate) use stream::{Address, certificates, open};
@@ -108,7 +108,7 @@ impl DialOptions {
         tokio::time::timeout(self.dial_timeout, builder.connect_with_connector(connector))
             .await
             .map_err(|_| failed("no connection within the dial timeout".to_owned()))?
-            .map_err(|error| failed(innermost(&error)))
+            .map_err(|error| failed(root_cause(&error)))
     }
 
     /// Returns the TLS configuration. Without TLS options, it trusts the system's CAs.
@@ -119,4 +119,3 @@ impl DialOptions {
         }
     }
 }
-

@@ -50,7 +50,7 @@ pub(super) struct Candidate {
 
 /// Sends one probe.
 ///
-/// *Errors*: the connection failed, the member is stopping, or `timeout` has elapsed.
+/// *Errors*: the connection failed, the member is stopping, or `probe_timeout` has elapsed.
 pub(super) async fn probe(channel: Channel, timeout: Duration) -> Result<Readiness, Status> {
     let mut request = Request::new(MemberListRequest { linearizable: false });
     request.metadata_mut().insert(REQUIRE_LEADER, MetadataValue::from_static(REQUIRE_LEADER_ON));
@@ -77,17 +77,17 @@ impl Candidate {
         index: usize,
     ) -> Result<Self, ToolError> {
         let channel = dialing.channel(&list[index]).await?;
-        let readiness = probe(channel.clone(), timeout(dialing)).await?;
+        let readiness = probe(channel.clone(), probe_timeout(dialing)).await?;
         Ok(Self { index, channel, readiness })
     }
 
     /// Probes the endpoint again, and returns whether it can still serve requests.
     pub(super) async fn still_serves(&self, dialing: &DialOptions) -> bool {
-        matches!(probe(self.channel.clone(), timeout(dialing)).await, Ok(Readiness::Serving))
+        matches!(probe(self.channel.clone(), probe_timeout(dialing)).await, Ok(Readiness::Serving))
     }
 }
 
-fn timeout(dialing: &DialOptions) -> Duration {
+fn probe_timeout(dialing: &DialOptions) -> Duration {
     dialing.request_timeout.unwrap_or(PROBE_TIMEOUT)
 }
 

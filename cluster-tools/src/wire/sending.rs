@@ -4,7 +4,8 @@
 //! Invariants: a call that was rejected because of its token is resent after one new login, so that
 //! a command can outlive its token. A read is retried at another endpoint if its endpoint
 //! disconnects, cannot serve it or stops responding; a write never is, because the first endpoint
-//! may have applied it. A streaming call is sent only once, unless the caller uses [`Wire::again`].
+//! may have applied it. A streaming call is sent only once, unless the caller uses
+//! [`Wire::call_with_retry`].
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -18,7 +19,7 @@ use tonic::{Code, Status};
 use tower::{Service, ServiceExt as _};
 
 use super::DialOptions;
-use super::credentials::{Credentials, Login, is_stale};
+use super::credentials::{Credentials, Login, is_stale_token};
 use super::endpoints::Endpoints;
 use super::probe::{Readiness, probe};
 use crate::ToolError;
@@ -40,7 +41,7 @@ pub(crate) struct Wire {
 impl Wire {
     /// Wraps a single channel with these credentials.
     pub(crate) fn new(channel: Channel, credentials: Credentials) -> Self {
-        Self { endpoints: Endpoints::one(channel), credentials }
+        Self { endpoints: Endpoints::single(channel), credentials }
     }
 
     /// Connects to the first usable endpoint, and logs in.
@@ -50,7 +51,7 @@ impl Wire {
         login: &Login,
     ) -> Result<Self, ToolError> {
         let endpoints = Endpoints::connect(dialing, endpoints).await?;
-        let credentials = Credentials::of(login, &endpoints.channel()).await?;
+        let credentials = Credentials::log_in(login, &endpoints.channel()).await?;
         Ok(Self { endpoints, credentials })
     }
 
@@ -74,30 +75,30 @@ impl Wire {
 
     /// Makes a streaming call. Retries it once with a new token if the old token is rejected, and
     /// once at another endpoint if the current endpoint fails, so the call must be safe to repeat.
-    pub(crate) async fn again<T>(
+    pub(crate) async fn call_with_retry<T>(
         &self,
         mut call: impl AsyncFnMut() -> Result<T, Status>,
     ) -> Result<T, Status> {
         let mut may_renew = self.credentials.can_renew();
-        let mut may_move = self.endpoints.has_several();
+        let mut may_fail_over = self.endpoints.has_several();
         loop {
             let outcome = tokio::select! {
                 biased;
                 outcome = call() => outcome,
-                () = self.endpoints.fail_over(), if may_move => {
-                    may_move = false;
+                () = self.endpoints.fail_over(), if may_fail_over => {
+                    may_fail_over = false;
                     continue;
                 }
             };
             match outcome {
-                Err(status) if may_renew && is_stale(&status) => {
+                Err(status) if may_renew && is_stale_token(&status) => {
                     may_renew = false;
                     // If the login also fails, the original error is the more informative one.
                     self.renew().await.map_err(|_| status)?;
                 }
-                Err(status) if may_move && is_broken(&status) => {
-                    may_move = false;
-                    self.endpoints.next().await;
+                Err(status) if may_fail_over && is_broken(&status) => {
+                    may_fail_over = false;
+                    self.endpoints.switch_to_next().await;
                 }
                 outcome => return outcome,
             }
@@ -107,7 +108,10 @@ impl Wire {
     /// Returns whether a read failed with an internal error, such as damaged files, and can be
     /// retried at another endpoint.
     fn may_read_elsewhere(&self, is_read: bool, response: &SendResult) -> bool {
-        let is_internal = || refusal(response).is_some_and(|why| why.code() == Code::Internal);
+        let is_internal = || {
+            status_in_headers(response)
+                .is_some_and(|error_status| error_status.code() == Code::Internal)
+        };
         is_read && self.endpoints.has_several() && is_internal()
     }
 
@@ -120,10 +124,10 @@ impl Wire {
             Ok(body) => body.to_bytes(),
             Err(status) => return Ok(status.into_http()),
         };
-        let once = || {
+        let attempt = || {
             let body = Body::new(Full::new(body.clone()));
             let mut request = http::Request::from_parts(head.clone(), body);
-            self.credentials.put(request.headers_mut());
+            self.credentials.add_to_headers(request.headers_mut());
             self.endpoints.channel().oneshot(request)
         };
         let (began, is_read) = (Instant::now(), is_read(head.uri.path()));
@@ -133,26 +137,29 @@ impl Wire {
             // what keeps its endpoint busy.
             let elsewhere = async {
                 self.endpoints.fail_over().await;
-                once().await
+                attempt().await
             };
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                answer = once() => answer,
-                answer = elsewhere, if is_read => answer,
+                response = attempt() => response,
+                response = elsewhere, if is_read => response,
             };
-            if may_renew && refusal(&answer).is_some_and(|why| is_stale(&why)) {
+            if may_renew
+                && status_in_headers(&response)
+                    .is_some_and(|error_status| is_stale_token(&error_status))
+            {
                 may_renew = false;
                 if self.renew().await.is_err() {
-                    return answer;
+                    return response;
                 }
-            } else if !(is_unavailable(&answer) || self.may_read_elsewhere(is_read, &answer)) {
-                return answer;
+            } else if !(is_unavailable(&response) || self.may_read_elsewhere(is_read, &response)) {
+                return response;
             } else if is_read && began.elapsed() < self.endpoints.retry_time() {
-                self.endpoints.next().await;
-            } else if is_timeout(&answer) && self.lacks_leader().await {
-                return Ok(no_quorum(is_read).into_http());
+                self.endpoints.switch_to_next().await;
+            } else if is_timeout(&response) && self.lacks_leader().await {
+                return Ok(no_quorum_error(is_read).into_http());
             } else {
-                return answer;
+                return response;
             }
         }
     }
@@ -165,7 +172,7 @@ pub(crate) fn is_broken(status: &Status) -> bool {
 }
 
 /// Returns the error that replaces a timeout when the member has no leader.
-fn no_quorum(is_read: bool) -> Status {
+fn no_quorum_error(is_read: bool) -> Status {
     let outcome = if is_read { "" } else { "; a write may still be applied later" };
     Status::unavailable(format!("the member has no leader and cannot reach a quorum{outcome}"))
 }
@@ -182,7 +189,7 @@ impl Service<http::Request<Body>> for Wire {
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         if is_stream(request.uri().path()) {
-            self.credentials.put(request.headers_mut());
+            self.credentials.add_to_headers(request.headers_mut());
             return Box::pin(self.endpoints.channel().oneshot(request));
         }
         Box::pin(self.clone().send(request))
@@ -211,18 +218,22 @@ fn is_read(path: &str) -> bool {
 
 /// Returns the gRPC status in the response headers, which is present if the server rejected the
 /// call immediately.
-fn refusal(answer: &SendResult) -> Option<Status> {
-    answer.as_ref().ok().and_then(|answer| Status::from_header_map(answer.headers()))
+fn status_in_headers(response: &SendResult) -> Option<Status> {
+    response.as_ref().ok().and_then(|response| Status::from_header_map(response.headers()))
 }
 
-fn is_timeout(answer: &SendResult) -> bool {
-    let message = match answer {
-        Ok(_) => refusal(answer).map(|status| status.message().to_owned()).unwrap_or_default(),
-        Err(error) => super::innermost(error),
+fn is_timeout(response: &SendResult) -> bool {
+    let message = match response {
+        Ok(_) => status_in_headers(response)
+            .map(|status| status.message().to_owned())
+            .unwrap_or_default(),
+        Err(error) => super::root_cause(error),
     };
-    catalogue::of_status(Code::Unknown, &message) == Id::Timeout
+    catalogue::classify_status(Code::Unknown, &message) == Id::Timeout
 }
 
-fn is_unavailable(answer: &SendResult) -> bool {
-    answer.is_err() || refusal(answer).is_some_and(|why| why.code() == Code::Unavailable)
+fn is_unavailable(response: &SendResult) -> bool {
+    response.is_err()
+        || status_in_headers(response)
+            .is_some_and(|error_status| error_status.code() == Code::Unavailable)
 }

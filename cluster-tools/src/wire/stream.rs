@@ -31,7 +31,7 @@ impl Address {
     /// Parses `host:port`, `http://…`, `https://…`, `unix://…` or `unixs://…`.
     pub(crate) fn parse(endpoint: &str, tls_by_default: bool) -> Result<Self, ToolError> {
         let endpoint = endpoint.trim();
-        let bad = |why: &str| ToolError::Usage(format!("bad endpoint {endpoint:?}: {why}"));
+        let bad = |reason: &str| ToolError::Usage(format!("bad endpoint {endpoint:?}: {reason}"));
         let (scheme, rest) = endpoint.split_once("://").unwrap_or(("", endpoint));
         let tls = match scheme {
             "" => tls_by_default,
@@ -95,8 +95,8 @@ pub(crate) async fn certificates(
 ) -> io::Result<Vec<CertificateDer<'static>>> {
     let plain = connect(address).await?;
     let stream = TlsConnector::from(tls).connect(address.server_name()?, plain).await?;
-    let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
-    Ok(shown.to_vec())
+    let presented = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    Ok(presented.to_vec())
 }
 
 async fn connect(address: &Address) -> io::Result<Box<dyn Socket>> {
@@ -115,7 +115,7 @@ mod tests {
     use super::Address;
 
     #[test]
-    fn the_scheme_says_whether_tls_is_spoken() {
+    fn endpoint_scheme_determines_whether_tls_is_used() {
         let tls =
             |text, by_default| Address::parse(text, by_default).map(|address| address.tls()).ok();
         assert_eq!(tls("127.0.0.1:2379", false), Some(false));

@@ -39,7 +39,7 @@ pub(crate) struct Files {
 
 impl Files {
     /// Returns whether any TLS file is set, in which case endpoints without a scheme use TLS.
-    pub(crate) fn any(&self) -> bool {
+    pub(crate) fn has_any_file(&self) -> bool {
         self.cacert.is_some() || self.cert.is_some() || self.key.is_some()
     }
 
@@ -50,7 +50,7 @@ impl Files {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
-            .map_err(|error| ToolError::of(Id::Tls, error.to_string()))?;
+            .map_err(|error| ToolError::new(Id::Tls, error.to_string()))?;
         let valid_for = self.valid_for.clone().map(ServerName::try_from).transpose();
         let valid_for = valid_for.map_err(|error| ToolError::Usage(error.to_string()))?;
         let trust = self.trust(provider)?.valid_for(valid_for);
@@ -59,15 +59,16 @@ impl Files {
             (None, None) => builder.with_no_client_auth(),
             (Some(cert), Some(key)) => {
                 let chain = certificates(cert)?;
-                let file = std::fs::read(key).map_err(|error| bad(key, error))?;
+                let file = std::fs::read(key).map_err(|error| file_error(key, error))?;
                 let secret =
-                    credentials::pem::private_key(&file).map_err(|error| bad(key, error))?;
-                let pair = certified_key(chain, &secret).map_err(|error| bad(cert, error))?;
+                    credentials::pem::private_key(&file).map_err(|error| file_error(key, error))?;
+                let pair =
+                    certified_key(chain, &secret).map_err(|error| file_error(cert, error))?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))
             }
             _ => {
                 let text = "--cert and --key must be specified together";
-                return Err(ToolError::of(Id::TlsFiles, text));
+                return Err(ToolError::new(Id::TlsFiles, text));
             }
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
@@ -79,36 +80,36 @@ impl Files {
             return Ok(ServerTrust::anyone(provider));
         }
         let Some(path) = self.cacert.clone().or_else(system_cas) else {
-            return Ok(ServerTrust::of_cas(provider, TrustedCertificates::default()));
+            return Ok(ServerTrust::from_cas(provider, TrustedCertificates::default()));
         };
         let cas = TrustedCertificates::new(&certificates(&path)?);
         if cas.is_empty() {
-            return Err(bad(&path, "it holds no valid certificate"));
+            return Err(file_error(&path, "it holds no valid certificate"));
         }
-        Ok(ServerTrust::of_cas(provider, cas))
+        Ok(ServerTrust::from_cas(provider, cas))
     }
 }
 
 fn system_cas() -> Option<PathBuf> {
     let chosen = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let mut places = chosen.into_iter().chain(SYSTEM_CAS.iter().map(PathBuf::from));
-    places.find(|path| path.is_file())
+    let mut paths = chosen.into_iter().chain(SYSTEM_CAS.iter().map(PathBuf::from));
+    paths.find(|path| path.is_file())
 }
 
 /// Reads the certificates in a PEM file.
 ///
 /// *Errors*: `TlsFiles` if the file contains no certificate.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ToolError> {
-    let file = std::fs::read(path).map_err(|error| bad(path, error))?;
-    let all = credentials::pem::certificates(&file).map_err(|error| bad(path, error))?;
+    let file = std::fs::read(path).map_err(|error| file_error(path, error))?;
+    let all = credentials::pem::certificates(&file).map_err(|error| file_error(path, error))?;
     if all.is_empty() {
-        return Err(bad(path, "it holds no certificate"));
+        return Err(file_error(path, "it holds no certificate"));
     }
     Ok(all)
 }
 
-fn bad(path: &Path, why: impl std::fmt::Display) -> ToolError {
-    ToolError::of(Id::TlsFiles, format!("{}: {why}", path.display()))
+fn file_error(path: &Path, reason: impl std::fmt::Display) -> ToolError {
+    ToolError::new(Id::TlsFiles, format!("{}: {reason}", path.display()))
 }
 
 #[cfg(test)]
@@ -116,14 +117,14 @@ mod tests {
     use super::Files;
 
     #[test]
-    fn a_certificate_without_its_key_is_refused() {
+    fn client_certificate_without_a_key_is_rejected() {
         let files = Files { cert: Some("/nonexistent".into()), ..Files::default() };
         let error = files.config().expect_err("half a pair");
         assert_eq!(error.entry().id, "E-CTL-012");
     }
 
     #[test]
-    fn a_missing_ca_file_is_named() {
+    fn error_for_a_missing_ca_file_includes_its_path() {
         let files = Files { cacert: Some("/nonexistent/ca.pem".into()), ..Files::default() };
         let error = files.config().expect_err("no such file");
         assert!(error.to_string().starts_with("/nonexistent/ca.pem: "), "{error}");

@@ -5,16 +5,16 @@ use std::path::Path;
 
 use apiserver::serve::{AdmissionConfiguration, Options};
 
-use crate::component::flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, supported};
 
 /// The admission flags of `engram apiserver`.
 pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
-    works(
+    supported(
         "enable-admission-plugins",
         "NodeRestriction, in addition to the default plugins; any other name causes a warning",
     ),
-    works("disable-admission-plugins", "plugins to disable; NamespaceLifecycle always runs"),
-    works(
+    supported("disable-admission-plugins", "plugins to disable; NamespaceLifecycle always runs"),
+    supported(
         "admission-control-config-file",
         "plugin configuration: the defaults and exemptions of PodSecurity; settings for other \
          plugins cause a warning",
@@ -25,7 +25,7 @@ pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
 const ALWAYS_ON: &str = "NamespaceLifecycle";
 
 /// The admission plugins that are enabled by default.
-const ON: &[&str] = &[
+const ENABLED_BY_DEFAULT: &[&str] = &[
     "CertificateApproval",
     "CertificateSigning",
     "CertificateSubjectRestriction",
@@ -59,7 +59,7 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), 
     for name in given.list("enable-admission-plugins") {
         if name == "NodeRestriction" {
             options.node_restriction = true;
-        } else if name != ALWAYS_ON && !ON.contains(&name.as_str()) {
+        } else if name != ALWAYS_ON && !ENABLED_BY_DEFAULT.contains(&name.as_str()) {
             given.warnings.push(format!(
                 "--enable-admission-plugins={name} is NOT ENFORCED: Engram has no such plugin"
             ));
@@ -72,9 +72,10 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), 
     }
     if let Some(path) = given.last("admission-control-config-file").filter(|it| !it.is_empty()) {
         let read = AdmissionConfiguration::read(Path::new(path));
-        options.admission = read.map_err(|why| format!("failed to apply admission: {why}"))?;
+        options.admission =
+            read.map_err(|reason| format!("failed to apply admission: {reason}"))?;
     }
-    given.warnings.extend(options.admission.not_read.iter().map(|name| {
+    given.warnings.extend(options.admission.ignored_plugins.iter().map(|name| {
         format!("--admission-control-config-file: the configuration of {name} is NOT ENFORCED")
     }));
     Ok(())
@@ -85,18 +86,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plugins_are_switched_on_and_off_by_name() {
-        let words = "--enable-admission-plugins=NodeRestriction,PodSecurity,AlwaysPullImages \
+    fn admission_plugins_are_enabled_and_disabled_by_name() {
+        let args = "--enable-admission-plugins=NodeRestriction,PodSecurity,AlwaysPullImages \
                      --disable-admission-plugins=Priority,NamespaceLifecycle,AlwaysPullImages";
-        let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
-        let mut given = GivenFlags::read(&words, &[ADMISSION_FLAGS]).expect("valid");
+        let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
+        let mut given = GivenFlags::read(&args, &[ADMISSION_FLAGS]).expect("valid");
         let mut options = Options::new(([127, 0, 0, 1], 0).into(), "x".into());
         read(&mut given, &mut options).expect("there is no file");
         assert!(options.node_restriction);
         assert_eq!(options.plugins_off, ["Priority", "NamespaceLifecycle", "AlwaysPullImages"]);
-        let said = given.warnings.join("\n");
-        assert!(said.contains("=AlwaysPullImages is NOT ENFORCED"), "{said}");
-        assert!(said.contains("=NamespaceLifecycle has no effect: it always runs"), "{said}");
-        assert_eq!(given.warnings.len(), 2, "{said}");
+        let warnings_text = given.warnings.join("\n");
+        assert!(warnings_text.contains("=AlwaysPullImages is NOT ENFORCED"), "{warnings_text}");
+        assert!(
+            warnings_text.contains("=NamespaceLifecycle has no effect: it always runs"),
+            "{warnings_text}"
+        );
+        assert_eq!(given.warnings.len(), 2, "{warnings_text}");
     }
 }

@@ -7,26 +7,29 @@ use std::sync::Arc;
 use apiserver::audit::{AuditLog, AuditMode, AuditPolicy};
 use server::config::LogRotation;
 
-use crate::component::flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, supported};
 use crate::logging::file::LogFile;
 
 /// The table of audit log flags.
 pub(crate) const AUDIT_FLAGS: &[Flag] = &[
-    works("audit-policy-file", "the policy that selects which requests are recorded, and in how much detail"),
-    works(
+    supported(
+        "audit-policy-file",
+        "the policy that selects which requests are recorded, and in how much detail",
+    ),
+    supported(
         "audit-log-path",
         "the audit log file, with one JSON object per line; - for standard output",
     ),
-    works(
+    supported(
         "audit-log-maxsize",
         "the size in megabytes at which the file is rotated (100); 0: never",
     ),
-    works("audit-log-maxbackup", "how many rotated files are kept (100); 0: all"),
-    works("audit-log-maxage", "how many days rotated files are kept (366); 0: forever"),
-    works("audit-log-compress", "whether rotated files are compressed").switch(),
-    works("audit-log-format", "json"),
-    works("audit-log-version", "audit.k8s.io/v1"),
-    works(
+    supported("audit-log-maxbackup", "how many rotated files are kept (100); 0: all"),
+    supported("audit-log-maxage", "how many days rotated files are kept (366); 0: forever"),
+    supported("audit-log-compress", "whether rotated files are compressed").switch(),
+    supported("audit-log-format", "json"),
+    supported("audit-log-version", "audit.k8s.io/v1"),
+    supported(
         "audit-log-mode",
         "blocking (default): responses wait until their event is written, for 5 s at most; \
          blocking-strict: requests that cannot be recorded fail; batch: nothing waits, and events \
@@ -40,7 +43,9 @@ const MEGABYTE: u64 = 1024 * 1024;
 pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>, String> {
     for (name, only) in [("audit-log-format", "json"), ("audit-log-version", "audit.k8s.io/v1")] {
         if let Some(other) = given.last(name).filter(|value| *value != only) {
-            return Err(format!("invalid argument {other:?} for --{name}: only {only} is supported"));
+            return Err(format!(
+                "invalid argument {other:?} for --{name}: only {only} is supported"
+            ));
         }
     }
     let mode = match given.last("audit-log-mode") {
@@ -94,29 +99,29 @@ fn rotation(given: &GivenFlags) -> Result<LogRotation, String> {
 mod tests {
     use super::*;
 
-    fn opened(line: &str) -> Result<(bool, Vec<String>), String> {
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let mut given = GivenFlags::read(&words, &[AUDIT_FLAGS])?;
+    fn open_with_flags(line: &str) -> Result<(bool, Vec<String>), String> {
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        let mut given = GivenFlags::read(&args, &[AUDIT_FLAGS])?;
         let log = open(&mut given)?;
         Ok((log.is_some(), given.warnings))
     }
 
     #[test]
-    fn a_policy_and_a_path_make_a_log() {
+    fn audit_log_is_enabled_only_with_both_a_policy_and_a_path() {
         let folder = tempfile::tempdir().expect("a folder");
         let (policy, log) = (folder.path().join("policy"), folder.path().join("log"));
         let text = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
         std::fs::write(&policy, text).expect("written");
         let policy = format!("--audit-policy-file={}", policy.display());
         let log = format!("--audit-log-path={}", log.display());
-        assert_eq!(opened(&format!("{policy} {log}")), Ok((true, Vec::new())));
-        assert_eq!(opened(&policy), Ok((false, Vec::new())));
+        assert_eq!(open_with_flags(&format!("{policy} {log}")), Ok((true, Vec::new())));
+        assert_eq!(open_with_flags(&policy), Ok((false, Vec::new())));
         let warning = "no --audit-policy-file is given: nothing is recorded".to_owned();
-        assert_eq!(opened(&log), Ok((false, vec![warning])));
+        assert_eq!(open_with_flags(&log), Ok((false, vec![warning])));
     }
 
     #[test]
-    fn what_cannot_be_is_told() {
+    fn invalid_audit_flags_and_policies_are_rejected() {
         let folder = tempfile::tempdir().expect("a folder");
         let policy = folder.path().join("policy");
         std::fs::write(&policy, "{apiVersion: audit.k8s.io/v1, kind: Policy}").expect("written");
@@ -127,7 +132,7 @@ mod tests {
             "--audit-policy-file=/nowhere/policy",
             &format!("--audit-policy-file={}", policy.display()),
         ] {
-            assert!(opened(line).is_err(), "{line}");
+            assert!(open_with_flags(line).is_err(), "{line}");
         }
     }
 }

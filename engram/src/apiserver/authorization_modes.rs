@@ -17,7 +17,7 @@ pub(crate) fn read(
     // Compat: an empty value is an empty list, but an empty element of a list is an invalid mode.
     let given = values.iter().filter(|value| !value.is_empty());
     let names: Vec<&str> = given.flat_map(|value| value.split(',')).collect();
-    let (mut modes, mut faults) = (Vec::new(), Vec::new());
+    let (mut modes, mut errors) = (Vec::new(), Vec::new());
     for name in &names {
         match *name {
             "AlwaysAllow" => modes.push(AuthorizationMode::AlwaysAllow),
@@ -28,29 +28,29 @@ pub(crate) fn read(
                 modes.push(AuthorizationMode::Abac);
                 if policy_file.is_none() {
                     let text = "authorization-mode ABAC's authorization policy file not passed";
-                    faults.push(text.to_owned());
+                    errors.push(text.to_owned());
                 }
             }
             "Webhook" => {
-                faults.push(format!("authorization-mode {name} is not supported: use RBAC"));
+                errors.push(format!("authorization-mode {name} is not supported: use RBAC"));
             }
-            other => faults.push(format!("authorization-mode {other:?} is not a valid mode")),
+            other => errors.push(format!("authorization-mode {other:?} is not a valid mode")),
         }
     }
     if policy_file.is_some() && !names.contains(&"ABAC") {
         let text = "cannot specify --authorization-policy-file without mode ABAC";
-        faults.push(text.to_owned());
+        errors.push(text.to_owned());
     }
     let is_repeated = |at: usize| names[..at].contains(&names[at]);
     if (0..names.len()).any(is_repeated) {
-        let shown: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
-        let shown = shown.join(" ");
-        faults.push(format!("authorization-mode [{shown}] has mode specified more than once"));
+        let quoted: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
+        let quoted = quoted.join(" ");
+        errors.push(format!("authorization-mode [{quoted}] has mode specified more than once"));
     }
     if modes.is_empty() {
         modes.push(AuthorizationMode::AlwaysAllow);
     }
-    match faults.as_slice() {
+    match errors.as_slice() {
         [] => Ok(modes),
         [one] => Err(one.clone()),
         several => Err(format!("[{}]", several.join(", "))),
@@ -66,7 +66,7 @@ mod tests {
     type ModesRead = Result<Vec<AuthorizationMode>, String>;
 
     #[test]
-    fn modes_are_taken_and_refused_as_by_kube_apiserver() {
+    fn authorization_modes_are_validated_like_kube_apiserver() {
         let not_valid = |mode: &str| format!("authorization-mode {mode:?} is not a valid mode");
         let table: [(&[&str], ModesRead); 10] = [
             (&[], Ok(vec![AlwaysAllow])),
@@ -91,13 +91,13 @@ mod tests {
     }
 
     #[test]
-    fn a_mode_that_is_not_there_is_refused() {
-        let fault = read(&["Webhook".to_owned()], None).expect_err("unsupported mode");
-        assert_eq!(fault, "authorization-mode Webhook is not supported: use RBAC");
+    fn unsupported_webhook_authorization_mode_is_rejected() {
+        let error = read(&["Webhook".to_owned()], None).expect_err("unsupported mode");
+        assert_eq!(error, "authorization-mode Webhook is not supported: use RBAC");
     }
 
     #[test]
-    fn the_mode_abac_and_its_file_belong_together() {
+    fn abac_mode_and_its_policy_file_must_be_specified_together() {
         let modes = |mode: &str, file| read(&[mode.to_owned()], file);
         assert_eq!(modes("ABAC", Some("f")), Ok(vec![AuthorizationMode::Abac]));
         let missing = "authorization-mode ABAC's authorization policy file not passed";

@@ -5,93 +5,104 @@ use super::audit_flags::AUDIT_FLAGS;
 use super::front_proxy_flags::FRONT_PROXY_FLAGS;
 use super::kubelet_flags::KUBELET_FLAGS;
 use super::token_flags::TOKEN_FLAGS;
-use crate::component::flags::{Flag, ignored, not_enforced, refused, works};
+use crate::component::flags::{Flag, ignored, not_enforced, rejected, supported};
 
-const LATER_AUTH: &str = "this authentication method is not supported";
-const AUDIT_ROOM: &str = "the buffer of pending audit events is limited by their total size";
-const NOT_HERE: &str = "Engram has no such setting";
+const UNSUPPORTED_AUTHENTICATION: &str = "this authentication method is not supported";
+const AUDIT_BUFFER_BOUNDED: &str =
+    "the buffer of pending audit events is limited by their total size";
+const NO_SUCH_SETTING: &str = "Engram has no such setting";
 const ADMISSION: &str = "pods tolerate lost nodes for five minutes";
 const METRICS: &str = "metrics cannot be filtered";
-const SIGNED_HERE: &str = "tokens are signed with a key from a file";
+const SIGNED_WITH_KEY_FILE: &str = "tokens are signed with a key from a file";
 const NO_WEBHOOK: &str = "webhooks are not supported: use RBAC";
 const NO_MORE_CHECKS: &str = "no admission plugins are added to the default set";
 const NO_AUDIT: &str = "requests are recorded in a file, not sent to a server";
 
 /// The kube-apiserver flags that Engram supports.
 pub(crate) const HONOURED: &[Flag] = &[
-    works("etcd-servers", "the store: http(s)://host:port or unix://path, separated by commas"),
-    works("etcd-cafile", "the CAs that verify the store's certificate (the system's CAs)"),
-    works("etcd-certfile", "the client certificate presented to the store; reloaded for each connection"),
-    works("etcd-keyfile", "the matching key"),
-    works("etcd-prefix", "the prefix of all keys in the store (/registry)"),
-    works("etcd-compaction-interval", "how often history is compacted (5m0s); 0 for never"),
-    works("bind-address", "the address to listen on (0.0.0.0)"),
-    works("secure-port", "the port to listen on (6443)"),
-    works("advertise-address", "the address at which clients reach this server; added to its certificate"),
-    works("external-hostname", "a host name at which clients reach this server; added to its certificate"),
-    works(
+    supported("etcd-servers", "the store: http(s)://host:port or unix://path, separated by commas"),
+    supported("etcd-cafile", "the CAs that verify the store's certificate (the system's CAs)"),
+    supported(
+        "etcd-certfile",
+        "the client certificate presented to the store; reloaded for each connection",
+    ),
+    supported("etcd-keyfile", "the matching key"),
+    supported("etcd-prefix", "the prefix of all keys in the store (/registry)"),
+    supported("etcd-compaction-interval", "how often history is compacted (5m0s); 0 for never"),
+    supported("bind-address", "the address to listen on (0.0.0.0)"),
+    supported("secure-port", "the port to listen on (6443)"),
+    supported(
+        "advertise-address",
+        "the address at which clients reach this server; added to its certificate",
+    ),
+    supported(
+        "external-hostname",
+        "a host name at which clients reach this server; added to its certificate",
+    ),
+    supported(
         "cert-dir",
         "the directory for generated certificates, keys and kubeconfigs \
          (engram-apiserver)",
     ),
-    works("tls-cert-file", "the serving certificate to use"),
-    works("tls-private-key-file", "the matching key"),
-    works(
+    supported("tls-cert-file", "the serving certificate to use"),
+    supported("tls-private-key-file", "the matching key"),
+    supported(
         "client-ca-file",
         "the CAs that verify client certificates; with --tls-cert-file, no other CA is trusted",
     ),
-    works("token-auth-file", "bearer tokens: token,user,uid,\"group1,group2\""),
-    works(
+    supported("token-auth-file", "bearer tokens: token,user,uid,\"group1,group2\""),
+    supported(
         "service-cluster-ip-range",
         "the IPv4 range of Services (10.0.0.0/24). IPv6 is not supported: a second range is \
          ignored with a warning, and startup fails if the first range is IPv6",
     ),
-    works(
+    supported(
         "enable-priority-and-fairness",
         "whether priority levels share the sum of the next two limits, with queues (true)",
     )
     .switch(),
-    works("max-requests-inflight", "the limit on concurrent reads (400)"),
-    works("max-mutating-requests-inflight", "the limit on concurrent writes (200)"),
-    works(
+    supported("max-requests-inflight", "the limit on concurrent reads (400)"),
+    supported("max-mutating-requests-inflight", "the limit on concurrent writes (200)"),
+    supported(
         "max-connections",
         "the limit on open connections (100000, or what the file limit allows)",
     ),
-    works(
+    supported(
         "runtime-config",
         "built-in APIs to disable, such as batch/v1=false; none can be added",
     ),
-    works("simulated-metrics", "whether metrics.k8s.io is served, for simulated nodes").switch(),
-    works(
+    supported("simulated-metrics", "whether metrics.k8s.io is served, for simulated nodes")
+        .switch(),
+    supported(
         "anonymous-auth",
         "whether requests without a credential are accepted as anonymous (true)",
     )
     .switch(),
-    works(
+    supported(
         "authorization-mode",
         "the authorizers, in the order given: Node, RBAC, ABAC, AlwaysDeny, AlwaysAllow (default)",
     ),
-    works(
+    supported(
         "authorization-policy-file",
         "the policies for ABAC mode, one JSON object per line; read at startup",
     ),
-    works("tls-min-version", "the minimum TLS version: VersionTLS12 (default) or VersionTLS13"),
-    works(
+    supported("tls-min-version", "the minimum TLS version: VersionTLS12 (default) or VersionTLS13"),
+    supported(
         "tls-cipher-suites",
         "TLS 1.2 cipher suites; only the listed suites with forward secrecy and authenticated \
          encryption are offered",
     ),
-    works(
+    supported(
         "encryption-provider-config",
         "the resources to encrypt, with their keys and providers: aesgcm, aescbc, secretbox, kms",
     ),
-    works(
+    supported(
         "encryption-provider-config-automatic-reload",
         "whether the encryption configuration is reloaded when it changes (false)",
     )
     .switch(),
-    works("logging-format", "text or json"),
-    works("v", "the log verbosity; 4 or higher enables debug messages"),
+    supported("logging-format", "text or json"),
+    supported("v", "the log verbosity; 4 or higher enables debug messages"),
 ];
 
 /// Flags that are accepted with a warning, although the protection that they promise is not
@@ -100,28 +111,32 @@ pub(crate) const NOT_ENFORCED: &[Flag] = &[
     not_enforced("allow-privileged", "true", "privileged containers are always allowed").switch(),
     not_enforced("admission-control", "", NO_MORE_CHECKS),
     not_enforced("audit-webhook-config-file", "", NO_AUDIT),
-    not_enforced("feature-gates", "", "feature gates are not applied; all APIs and fields stay available"),
+    not_enforced(
+        "feature-gates",
+        "",
+        "feature gates are not applied; all APIs and fields stay available",
+    ),
     not_enforced("strict-transport-security-directives", "", "the header is not sent"),
 ];
 
 /// Flags that are rejected, because it would be unsafe to ignore them.
-pub(crate) const REFUSED: &[Flag] = &[
-    refused("etcd-servers-overrides", "all resources live in one store"),
-    refused("authentication-config", LATER_AUTH),
-    refused("authentication-token-webhook-config-file", LATER_AUTH),
-    refused("oidc-ca-file", LATER_AUTH),
-    refused("oidc-client-id", LATER_AUTH),
-    refused("oidc-groups-claim", LATER_AUTH),
-    refused("oidc-groups-prefix", LATER_AUTH),
-    refused("oidc-issuer-url", LATER_AUTH),
-    refused("oidc-required-claim", LATER_AUTH),
-    refused("oidc-signing-algs", LATER_AUTH),
-    refused("oidc-username-claim", LATER_AUTH),
-    refused("oidc-username-prefix", LATER_AUTH),
-    refused("authorization-config", "select authorizers with --authorization-mode"),
-    refused("authorization-webhook-config-file", NO_WEBHOOK),
-    refused("egress-selector-config-file", "kubelets, pods and webhooks are reached directly"),
-    refused("tls-sni-cert-key", "all clients get the same serving certificate"),
+pub(crate) const REJECTED: &[Flag] = &[
+    rejected("etcd-servers-overrides", "all resources live in one store"),
+    rejected("authentication-config", UNSUPPORTED_AUTHENTICATION),
+    rejected("authentication-token-webhook-config-file", UNSUPPORTED_AUTHENTICATION),
+    rejected("oidc-ca-file", UNSUPPORTED_AUTHENTICATION),
+    rejected("oidc-client-id", UNSUPPORTED_AUTHENTICATION),
+    rejected("oidc-groups-claim", UNSUPPORTED_AUTHENTICATION),
+    rejected("oidc-groups-prefix", UNSUPPORTED_AUTHENTICATION),
+    rejected("oidc-issuer-url", UNSUPPORTED_AUTHENTICATION),
+    rejected("oidc-required-claim", UNSUPPORTED_AUTHENTICATION),
+    rejected("oidc-signing-algs", UNSUPPORTED_AUTHENTICATION),
+    rejected("oidc-username-claim", UNSUPPORTED_AUTHENTICATION),
+    rejected("oidc-username-prefix", UNSUPPORTED_AUTHENTICATION),
+    rejected("authorization-config", "select authorizers with --authorization-mode"),
+    rejected("authorization-webhook-config-file", NO_WEBHOOK),
+    rejected("egress-selector-config-file", "kubelets, pods and webhooks are reached directly"),
+    rejected("tls-sni-cert-key", "all clients get the same serving certificate"),
 ];
 
 /// Flags that are accepted with a warning and have no effect.
@@ -133,53 +148,53 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("allow-metric-labels-manifest", METRICS),
     ignored("disabled-metrics", METRICS),
     ignored("show-hidden-metrics-for-version", METRICS),
-    ignored("service-account-signing-endpoint", SIGNED_HERE),
-    ignored("authentication-token-webhook-cache-ttl", LATER_AUTH),
-    ignored("authentication-token-webhook-version", LATER_AUTH),
+    ignored("service-account-signing-endpoint", SIGNED_WITH_KEY_FILE),
+    ignored("authentication-token-webhook-cache-ttl", UNSUPPORTED_AUTHENTICATION),
+    ignored("authentication-token-webhook-version", UNSUPPORTED_AUTHENTICATION),
     ignored("authorization-webhook-cache-authorized-ttl", NO_WEBHOOK),
     ignored("authorization-webhook-cache-unauthorized-ttl", NO_WEBHOOK),
     ignored("authorization-webhook-version", NO_WEBHOOK),
-    ignored("audit-log-batch-buffer-size", AUDIT_ROOM),
-    ignored("audit-log-batch-max-size", AUDIT_ROOM),
-    ignored("audit-log-batch-max-wait", AUDIT_ROOM),
-    ignored("contention-profiling", NOT_HERE).switch(),
-    ignored("coordinated-leadership-lease-duration", NOT_HERE),
-    ignored("cors-allowed-origins", NOT_HERE),
-    ignored("delete-collection-workers", NOT_HERE),
-    ignored("disable-http2-serving", NOT_HERE).switch(),
-    ignored("emulated-version", NOT_HERE),
-    ignored("enable-garbage-collector", NOT_HERE).switch(),
-    ignored("enable-logs-handler", NOT_HERE).switch(),
-    ignored("endpoint-reconciler-type", NOT_HERE),
-    ignored("etcd-count-metric-poll-period", NOT_HERE),
-    ignored("etcd-db-metric-poll-interval", NOT_HERE),
-    ignored("etcd-healthcheck-timeout", NOT_HERE),
-    ignored("etcd-readycheck-timeout", NOT_HERE),
+    ignored("audit-log-batch-buffer-size", AUDIT_BUFFER_BOUNDED),
+    ignored("audit-log-batch-max-size", AUDIT_BUFFER_BOUNDED),
+    ignored("audit-log-batch-max-wait", AUDIT_BUFFER_BOUNDED),
+    ignored("contention-profiling", NO_SUCH_SETTING).switch(),
+    ignored("coordinated-leadership-lease-duration", NO_SUCH_SETTING),
+    ignored("cors-allowed-origins", NO_SUCH_SETTING),
+    ignored("delete-collection-workers", NO_SUCH_SETTING),
+    ignored("disable-http2-serving", NO_SUCH_SETTING).switch(),
+    ignored("emulated-version", NO_SUCH_SETTING),
+    ignored("enable-garbage-collector", NO_SUCH_SETTING).switch(),
+    ignored("enable-logs-handler", NO_SUCH_SETTING).switch(),
+    ignored("endpoint-reconciler-type", NO_SUCH_SETTING),
+    ignored("etcd-count-metric-poll-period", NO_SUCH_SETTING),
+    ignored("etcd-db-metric-poll-interval", NO_SUCH_SETTING),
+    ignored("etcd-healthcheck-timeout", NO_SUCH_SETTING),
+    ignored("etcd-readycheck-timeout", NO_SUCH_SETTING),
     ignored("event-ttl", "events live for an hour"),
-    ignored("goaway-chance", NOT_HERE),
-    ignored("http2-max-streams-per-connection", NOT_HERE),
-    ignored("kubernetes-service-node-port", NOT_HERE),
-    ignored("lease-reuse-duration-seconds", NOT_HERE),
-    ignored("livez-grace-period", NOT_HERE),
-    ignored("log-flush-frequency", NOT_HERE),
-    ignored("min-compatibility-version", NOT_HERE),
-    ignored("min-request-timeout", NOT_HERE),
-    ignored("permit-address-sharing", NOT_HERE).switch(),
-    ignored("permit-port-sharing", NOT_HERE).switch(),
-    ignored("profiling", NOT_HERE).switch(),
+    ignored("goaway-chance", NO_SUCH_SETTING),
+    ignored("http2-max-streams-per-connection", NO_SUCH_SETTING),
+    ignored("kubernetes-service-node-port", NO_SUCH_SETTING),
+    ignored("lease-reuse-duration-seconds", NO_SUCH_SETTING),
+    ignored("livez-grace-period", NO_SUCH_SETTING),
+    ignored("log-flush-frequency", NO_SUCH_SETTING),
+    ignored("min-compatibility-version", NO_SUCH_SETTING),
+    ignored("min-request-timeout", NO_SUCH_SETTING),
+    ignored("permit-address-sharing", NO_SUCH_SETTING).switch(),
+    ignored("permit-port-sharing", NO_SUCH_SETTING).switch(),
+    ignored("profiling", NO_SUCH_SETTING).switch(),
     ignored("request-timeout", "requests time out after a minute"),
     ignored("service-node-port-range", "the range is always 30000-32767"),
-    ignored("shutdown-delay-duration", NOT_HERE),
-    ignored("shutdown-send-retry-after", NOT_HERE).switch(),
-    ignored("shutdown-watch-termination-grace-period", NOT_HERE),
-    ignored("storage-backend", NOT_HERE),
-    ignored("storage-initialization-timeout", NOT_HERE),
+    ignored("shutdown-delay-duration", NO_SUCH_SETTING),
+    ignored("shutdown-send-retry-after", NO_SUCH_SETTING).switch(),
+    ignored("shutdown-watch-termination-grace-period", NO_SUCH_SETTING),
+    ignored("storage-backend", NO_SUCH_SETTING),
+    ignored("storage-initialization-timeout", NO_SUCH_SETTING),
     ignored("storage-media-type", "objects are stored as JSON, which kube-apiserver reads too"),
-    ignored("tls-curve-preferences", NOT_HERE),
-    ignored("tracing-config-file", NOT_HERE),
-    ignored("vmodule", NOT_HERE),
+    ignored("tls-curve-preferences", NO_SUCH_SETTING),
+    ignored("tracing-config-file", NO_SUCH_SETTING),
+    ignored("vmodule", NO_SUCH_SETTING),
     ignored("watch-cache", "the watch cache is always on").switch(),
-    ignored("watch-cache-sizes", NOT_HERE),
+    ignored("watch-cache-sizes", NO_SUCH_SETTING),
 ];
 
 /// All flag tables of `engram apiserver`.
@@ -191,7 +206,7 @@ pub(crate) const TABLES: [&[Flag]; 9] = [
     FRONT_PROXY_FLAGS,
     KUBELET_FLAGS,
     NOT_ENFORCED,
-    REFUSED,
+    REJECTED,
     IGNORED,
 ];
 
@@ -200,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flag_stands_in_the_table_once() {
+    fn each_flag_appears_only_once_in_the_tables() {
         let mut names: Vec<&str> = TABLES.iter().flat_map(|t| t.iter()).map(|f| f.name).collect();
         let all = names.len();
         names.sort_unstable();

@@ -3,24 +3,39 @@
 use apiserver::serve::{FrontProxyOptions, RequestHeaders};
 use credentials::reload::PairFiles;
 
-use crate::component::flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, supported};
 
 /// The table of flags for extension API servers and authenticating proxies.
 pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
-    works("proxy-client-cert-file", "the client certificate presented to extension API servers"),
-    works("proxy-client-key-file", "the matching key"),
-    works(
+    supported(
+        "proxy-client-cert-file",
+        "the client certificate presented to extension API servers",
+    ),
+    supported("proxy-client-key-file", "the matching key"),
+    supported(
         "aggregator-reject-forwarding-redirect",
         "whether a redirect from an extension API server is replaced by a 502 (true)",
     )
     .switch(),
-    works("requestheader-client-ca-file", "the CA of proxies that may pass the user's identity in headers"),
-    works("requestheader-allowed-names", "the allowed common names of such proxies; any name if empty"),
-    works("requestheader-username-headers", "headers with the user's name, such as X-Remote-User"),
-    works("requestheader-uid-headers", "headers with the uid; X-Remote-Uid must be among them"),
-    works("requestheader-group-headers", "headers with groups, such as X-Remote-Group"),
-    works("requestheader-extra-headers-prefix", "header prefixes for extra values, such as X-Remote-Extra-"),
-    works(
+    supported(
+        "requestheader-client-ca-file",
+        "the CA of proxies that may pass the user's identity in headers",
+    ),
+    supported(
+        "requestheader-allowed-names",
+        "the allowed common names of such proxies; any name if empty",
+    ),
+    supported(
+        "requestheader-username-headers",
+        "headers with the user's name, such as X-Remote-User",
+    ),
+    supported("requestheader-uid-headers", "headers with the uid; X-Remote-Uid must be among them"),
+    supported("requestheader-group-headers", "headers with groups, such as X-Remote-Group"),
+    supported(
+        "requestheader-extra-headers-prefix",
+        "header prefixes for extra values, such as X-Remote-Extra-",
+    ),
+    supported(
         "generate-front-proxy-certs",
         "whether a CA and a certificate in --cert-dir replace the --proxy-client and \
          --requestheader flags (false)",
@@ -38,7 +53,8 @@ pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions, String> {
         (None, None) => None,
         _ => {
             return Err(
-                "--proxy-client-cert-file and --proxy-client-key-file must be specified together".into()
+                "--proxy-client-cert-file and --proxy-client-key-file must be specified together"
+                    .into(),
             );
         }
     };

@@ -4,26 +4,26 @@ use apiserver::serve::KubeletOptions;
 use credentials::reload::PairFiles;
 use go_text::duration;
 
-use crate::component::flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, supported};
 
 /// The table of flags for connecting to kubelets.
 pub(crate) const KUBELET_FLAGS: &[Flag] = &[
-    works("kubelet-client-certificate", "the client certificate presented to kubelets"),
-    works("kubelet-client-key", "the matching key"),
-    works(
+    supported("kubelet-client-certificate", "the client certificate presented to kubelets"),
+    supported("kubelet-client-key", "the matching key"),
+    supported(
         "kubelet-certificate-authority",
         "the CA of kubelets' serving certificates; without it they are not checked",
     ),
-    works(
+    supported(
         "generate-kubelet-certs",
         "whether the CA in --cert-dir replaces those three files (false)",
     )
     .switch(),
-    works(
+    supported(
         "kubelet-preferred-address-types",
         "which address of a node is used (Hostname,InternalDNS,InternalIP,ExternalDNS,ExternalIP)",
     ),
-    works("kubelet-timeout", "how long connecting to a kubelet may take (5s); 0 for no limit"),
+    supported("kubelet-timeout", "how long connecting to a kubelet may take (5s); 0 for no limit"),
 ];
 
 /// Reads the kubelet connection options from the flags. *Errors*: a message for the user.
@@ -36,7 +36,8 @@ pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
         (None, None) => None,
         _ => {
             return Err(
-                "--kubelet-client-certificate and --kubelet-client-key must be specified together".into()
+                "--kubelet-client-certificate and --kubelet-client-key must be specified together"
+                    .into(),
             );
         }
     };

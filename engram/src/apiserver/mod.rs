@@ -28,11 +28,11 @@ use self::flags::TABLES;
 use crate::component::flags::GivenFlags;
 use crate::component::{self, Component};
 use crate::help;
-use crate::system::signals::EndSignals;
+use crate::system::signals::ShutdownSignals;
 use crate::system::{file_limit, machine, notify};
 
 /// The exit code for an invalid flag, the same as in kube-apiserver.
-const WRONG_FLAG: u8 = 1;
+const EXIT_INVALID_FLAG: u8 = 1;
 const USAGE: &str = "Usage: engram apiserver --etcd-servers=http://127.0.0.1:2379 [flags]\n\n\
     Serves the Kubernetes API on any etcd v3. Invoking engram as `kube-apiserver` does the same.";
 
@@ -51,7 +51,7 @@ struct ApiServerSetup {
 struct Encryption {
     configuration: EncryptionConfiguration,
     /// The path of the configuration file, if it is to be reloaded when it changes.
-    follows: Option<PathBuf>,
+    reload_path: Option<PathBuf>,
 }
 
 impl Encryption {
@@ -66,44 +66,47 @@ impl Encryption {
         };
         let configuration =
             EncryptionConfiguration::read(&path).map_err(|error| error.to_string())?;
-        let follows = given.is_on(reload, false).then_some(path);
-        Ok(Some(Encryption { configuration, follows }))
+        let reload_path = given.is_on(reload, false).then_some(path);
+        Ok(Some(Encryption { configuration, reload_path }))
     }
 }
 
 /// Runs `engram apiserver` until a signal stops it.
-pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
-    let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
-    for word in &words {
-        match word.as_str() {
-            "--help" | "-h" => return help::say(&component::flags::help(USAGE, &TABLES)),
+pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
+    let args: Vec<String> = args.map(|arg| arg.to_string_lossy().into_owned()).collect();
+    for arg in &args {
+        match arg.as_str() {
+            "--help" | "-h" => return help::print_stdout(&component::flags::help(USAGE, &TABLES)),
             "--version" | "--version=true" => {
-                return help::say(&format!("Kubernetes {}\n", apiserver::rest::KUBERNETES_VERSION));
+                return help::print_stdout(&format!(
+                    "Kubernetes {}\n",
+                    apiserver::rest::KUBERNETES_VERSION
+                ));
             }
             _ => {}
         }
     }
-    let setup = match ApiServerSetup::read(&words) {
+    let setup = match ApiServerSetup::read(&args) {
         Ok(setup) => setup,
         Err(error) => {
-            help::complain(&error);
-            return ExitCode::from(WRONG_FLAG);
+            help::print_error(&error);
+            return ExitCode::from(EXIT_INVALID_FLAG);
         }
     };
     let ApiServerSetup { options, endpoints, store, encryption, component } = setup;
-    match component.live(serve_until_signal(options, endpoints, store, encryption)) {
+    match component.run(serve_until_signal(options, endpoints, store, encryption)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(error = format!("{error:#}"), "the API server stopped");
-            help::complain(&format!("{error:#}"));
+            help::print_error(&format!("{error:#}"));
             ExitCode::FAILURE
         }
     }
 }
 
 impl ApiServerSetup {
-    fn read(words: &[String]) -> Result<Self, String> {
-        let mut given = GivenFlags::read(words, &TABLES)?;
+    fn read(args: &[String]) -> Result<Self, String> {
+        let mut given = GivenFlags::read(args, &TABLES)?;
         let endpoints = given.list("etcd-servers");
         if endpoints.is_empty() {
             return Err("--etcd-servers must be specified".to_owned());
@@ -217,18 +220,18 @@ async fn serve_until_signal(
     encryption: Option<Encryption>,
 ) -> Result<()> {
     let began = Instant::now();
-    let mut signals = EndSignals::new().context("cannot listen for signals")?;
+    let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
     let prefix = store.prefix.clone();
     let storage = EtcdStorage::remote(&endpoints, store)
         .with_context(|| format!("--etcd-servers={}", endpoints.join(",")))?;
     let storage: Arc<dyn Storage> = match encryption {
         None => Arc::new(storage),
-        Some(Encryption { configuration, follows }) => {
+        Some(Encryption { configuration, reload_path }) => {
             let storage = serve::encrypted(Arc::new(storage), &prefix, configuration);
-            if storage.start().await || follows.is_some() {
+            if storage.start().await || reload_path.is_some() {
                 options.kms_check = Some(storage.clone());
             }
-            if let Some(path) = follows {
+            if let Some(path) = reload_path {
                 tokio::spawn(storage.clone().follow(path));
             }
             Arc::new(storage)
@@ -257,7 +260,7 @@ async fn serve_until_signal(
     tracing::info!(signal, "stopping");
     tokio::select! {
         () = server.stop() => {}
-        () = signals.again() => {}
+        () = signals.second_interrupt() => {}
     }
     tracing::info!("stopped");
     Ok(())
@@ -268,12 +271,12 @@ mod tests {
     use super::*;
 
     fn read(line: &str) -> Result<ApiServerSetup, String> {
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        ApiServerSetup::read(&words)
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        ApiServerSetup::read(&args)
     }
 
     #[test]
-    fn the_usual_flags_of_a_test_rig_are_taken() {
+    fn flags_of_a_typical_test_environment_are_accepted() {
         let line = "--etcd-servers=http://127.0.0.1:1,http://127.0.0.1:2 --secure-port=7443 \
                     --bind-address 127.0.0.1 --cert-dir=/tmp/c --allow-privileged \
                     --authorization-mode=Node,RBAC --token-auth-file=/tmp/t \
@@ -294,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn the_interval_of_compactions_is_written_as_go_writes_durations() {
+    fn compaction_interval_flag_is_parsed_as_a_go_duration() {
         let interval = |text: &str| {
             let line = format!("--etcd-servers=a --etcd-compaction-interval={text}");
             read(&line).map(|setup| setup.options.compaction_interval.map(|it| it.as_secs()))
@@ -308,11 +311,11 @@ mod tests {
     }
 
     #[test]
-    fn what_it_cannot_do_is_refused() {
+    fn missing_or_invalid_apiserver_flags_are_rejected() {
         assert!(read("").is_err());
         let line = "--etcd-servers=a --encryption-provider-config=/no/such/file";
-        let words = "error opening encryption provider configuration file \"/no/such/file\"";
-        assert!(read(line).expect_err("rejected").contains(words));
+        let message = "error opening encryption provider configuration file \"/no/such/file\"";
+        assert!(read(line).expect_err("rejected").contains(message));
         assert!(read("--etcd-servers=a --tls-cert-file=x").is_err());
         assert!(read("--etcd-servers=a --secure-port=x").is_err());
     }

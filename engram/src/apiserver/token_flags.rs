@@ -4,36 +4,48 @@
 use apiserver::serve::{Options, TokenOptions};
 use go_text::duration;
 
-use crate::component::flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, supported};
 
 /// The table of flags for service account tokens and bootstrap tokens.
 pub(crate) const TOKEN_FLAGS: &[Flag] = &[
-    works(
+    supported(
         "service-account-issuer",
         "the issuer of service account tokens (https://kubernetes.default.svc.cluster.local); \
          the first is used for new tokens, all are accepted",
     ),
-    works(
+    supported(
         "service-account-signing-key-file",
         "the key that signs these tokens: RSA or ECDSA (sa.key in --cert-dir, created \
          if missing; all servers need the same key)",
     ),
-    works(
+    supported(
         "service-account-key-file",
         "keys that verify service account tokens; may be repeated (the signing key)",
     ),
-    works("service-account-jwks-uri", "the URL at which the public keys are published (this server's own endpoint)"),
-    works("service-account-lookup", "whether deleting a Secret invalidates the token in it (true)")
-        .switch(),
-    works("service-account-max-token-expiration", "the maximum lifetime of a token; at least one hour"),
-    works(
+    supported(
+        "service-account-jwks-uri",
+        "the URL at which the public keys are published (this server's own endpoint)",
+    ),
+    supported(
+        "service-account-lookup",
+        "whether deleting a Secret invalidates the token in it (true)",
+    )
+    .switch(),
+    supported(
+        "service-account-max-token-expiration",
+        "the maximum lifetime of a token; at least one hour",
+    ),
+    supported(
         "service-account-extend-token-expiration",
         "whether the hourly tokens of pods are valid for a year, as long as the pod exists (true)",
     )
     .switch(),
-    works("api-audiences", "the token audiences that this server accepts (the issuers)"),
-    works("enable-bootstrap-token-auth", "whether new nodes may authenticate with bootstrap tokens (false)")
-        .switch(),
+    supported("api-audiences", "the token audiences that this server accepts (the issuers)"),
+    supported(
+        "enable-bootstrap-token-auth",
+        "whether new nodes may authenticate with bootstrap tokens (false)",
+    )
+    .switch(),
 ];
 
 /// Reads the token flags into `options`. *Errors*: a message for the user.
@@ -73,8 +85,8 @@ mod tests {
     use super::*;
 
     fn options(line: &str) -> Result<(Options, Vec<String>), String> {
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let mut given = GivenFlags::read(&words, &[TOKEN_FLAGS])?;
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        let mut given = GivenFlags::read(&args, &[TOKEN_FLAGS])?;
         let mut options = Options::new(([127, 0, 0, 1], 0).into(), "x".into());
         read(&mut given, &mut options)?;
         Ok((options, given.warnings))
@@ -92,15 +104,15 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_life_of_tokens_is_an_hour_or_more() {
-        let most = |text: &str| {
+    fn max_token_expiration_must_be_at_least_one_hour() {
+        let max_expiration = |text: &str| {
             let line = format!("--service-account-max-token-expiration={text}");
             options(&line).map(|(options, _)| options.tokens.seconds_max)
         };
-        assert_eq!(most("0"), Ok(None));
-        assert_eq!(most("1h"), Ok(Some(3600)));
+        assert_eq!(max_expiration("0"), Ok(None));
+        assert_eq!(max_expiration("1h"), Ok(Some(3600)));
         for text in ["59m", "5000000000s", "x"] {
-            assert!(most(text).is_err(), "{text}");
+            assert!(max_expiration(text).is_err(), "{text}");
         }
     }
 }

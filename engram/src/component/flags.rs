@@ -19,12 +19,12 @@ pub(crate) enum Treatment {
     /// The flag is accepted, but the protection that it promises is not enforced.
     NotEnforced {
         /// A description of what remains unprotected.
-        open: &'static str,
+        consequence: &'static str,
         /// The flag value that requests no protection, and so produces no warning.
         harmless: &'static str,
     },
     /// The flag fails the startup. The text gives the reason.
-    Refused(&'static str),
+    Rejected(&'static str),
 }
 
 /// One entry in a component's flag table.
@@ -38,13 +38,13 @@ pub(crate) struct Flag {
 }
 
 /// Declares a supported flag.
-pub(crate) const fn works(name: &'static str, what: &'static str) -> Flag {
-    Flag { name, is_switch: false, treatment: Treatment::Honoured(what) }
+pub(crate) const fn supported(name: &'static str, description: &'static str) -> Flag {
+    Flag { name, is_switch: false, treatment: Treatment::Honoured(description) }
 }
 
 /// Declares a flag that is accepted but has no effect.
-pub(crate) const fn ignored(name: &'static str, why: &'static str) -> Flag {
-    Flag { name, is_switch: false, treatment: Treatment::Ignored(why) }
+pub(crate) const fn ignored(name: &'static str, reason: &'static str) -> Flag {
+    Flag { name, is_switch: false, treatment: Treatment::Ignored(reason) }
 }
 
 /// Declares a flag whose protection is not enforced. It produces a warning unless it has the
@@ -52,14 +52,14 @@ pub(crate) const fn ignored(name: &'static str, why: &'static str) -> Flag {
 pub(crate) const fn not_enforced(
     name: &'static str,
     harmless: &'static str,
-    open: &'static str,
+    consequence: &'static str,
 ) -> Flag {
-    Flag { name, is_switch: false, treatment: Treatment::NotEnforced { open, harmless } }
+    Flag { name, is_switch: false, treatment: Treatment::NotEnforced { consequence, harmless } }
 }
 
 /// Declares a flag that fails the startup.
-pub(crate) const fn refused(name: &'static str, why: &'static str) -> Flag {
-    Flag { name, is_switch: false, treatment: Treatment::Refused(why) }
+pub(crate) const fn rejected(name: &'static str, reason: &'static str) -> Flag {
+    Flag { name, is_switch: false, treatment: Treatment::Rejected(reason) }
 }
 
 impl Flag {
@@ -79,15 +79,15 @@ pub(crate) struct GivenFlags {
 
 impl GivenFlags {
     /// Parses `--name=value`, `--name value` and `--switch`. *Errors*: a message for the user.
-    pub(crate) fn read(words: &[String], tables: &[&'static [Flag]]) -> Result<Self, String> {
+    pub(crate) fn read(args: &[String], tables: &[&'static [Flag]]) -> Result<Self, String> {
         let mut given = GivenFlags::default();
-        let mut words = words.iter();
-        while let Some(word) = words.next() {
-            let stripped = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
-            let Some(word) = stripped else { return Err(format!("{word:?} is not a flag")) };
-            let (name, value) = match word.split_once('=') {
+        let mut args = args.iter();
+        while let Some(arg) = args.next() {
+            let stripped = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-'));
+            let Some(arg) = stripped else { return Err(format!("{arg:?} is not a flag")) };
+            let (name, value) = match arg.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
-                None => (word, None),
+                None => (arg, None),
             };
             let all = || tables.iter().flat_map(|table| table.iter());
             let Some(flag) = all().find(|flag| flag.name == name) else {
@@ -98,17 +98,17 @@ impl GivenFlags {
             let value = match value {
                 Some(value) => value,
                 None if flag.is_switch => "true".to_owned(),
-                None => match words.next() {
+                None => match args.next() {
                     Some(value) => value.clone(),
                     None => return Err(format!("flag needs an argument: --{name}")),
                 },
             };
-            given.take(flag, value)?;
+            given.record(flag, value)?;
         }
         Ok(given)
     }
 
-    fn take(&mut self, flag: &Flag, value: String) -> Result<(), String> {
+    fn record(&mut self, flag: &Flag, value: String) -> Result<(), String> {
         let name = flag.name;
         let value = match flag.is_switch {
             false => value,
@@ -121,14 +121,16 @@ impl GivenFlags {
         };
         match flag.treatment {
             Treatment::Honoured(_) => self.values.entry(name).or_default().push(value),
-            Treatment::Refused(_) if flag.is_switch && value == "false" => {}
-            Treatment::Refused(why) => return Err(format!("--{name} cannot be used: {why}")),
-            Treatment::Ignored(why) => {
-                self.warnings.push(format!("--{name} has no effect: {why}"));
+            Treatment::Rejected(_) if flag.is_switch && value == "false" => {}
+            Treatment::Rejected(reason) => {
+                return Err(format!("--{name} cannot be used: {reason}"));
             }
-            Treatment::NotEnforced { open, harmless } => {
+            Treatment::Ignored(reason) => {
+                self.warnings.push(format!("--{name} has no effect: {reason}"));
+            }
+            Treatment::NotEnforced { consequence, harmless } => {
                 if !value.is_empty() && value != harmless {
-                    self.warnings.push(format!("--{name}={value} is NOT ENFORCED: {open}"));
+                    self.warnings.push(format!("--{name}={value} is NOT ENFORCED: {consequence}"));
                 }
                 self.values.entry(name).or_default().push(value);
             }
@@ -181,16 +183,18 @@ pub(crate) fn help(usage: &str, tables: &[&'static [Flag]]) -> String {
     let mut text = format!("{usage}\n\n");
     for flag in tables.iter().flat_map(|table| table.iter()) {
         match flag.treatment {
-            Treatment::Honoured(what) => {
-                text.push_str(&format!("  --{}\n        {what}\n", flag.name));
+            Treatment::Honoured(description) => {
+                text.push_str(&format!("  --{}\n        {description}\n", flag.name));
             }
-            Treatment::NotEnforced { open, .. } => {
-                text.push_str(&format!("  --{}\n        NOT ENFORCED: {open}\n", flag.name));
+            Treatment::NotEnforced { consequence, .. } => {
+                text.push_str(&format!("  --{}\n        NOT ENFORCED: {consequence}\n", flag.name));
             }
-            Treatment::Ignored(_) | Treatment::Refused(_) => {}
+            Treatment::Ignored(_) | Treatment::Rejected(_) => {}
         }
     }
-    text.push_str("\nOther flags of the Kubernetes component are ignored with a warning, or rejected.\n");
+    text.push_str(
+        "\nOther flags of the Kubernetes component are ignored with a warning, or rejected.\n",
+    );
     text
 }
 
@@ -200,22 +204,22 @@ fn page(components: &[(&str, &str, &[&'static [Flag]])]) -> String {
     let mut page = String::from(
         "# Flags of `engram apiserver` and `engram controllers`\n\n\
          Generated from the tables in `engram/src`; a test compares them. A flag has the name\n\
-         that the Kubernetes component gives it, or is specific to Engram. An ignored flag causes one\n\
+         that it has in Kubernetes, or is specific to Engram. An ignored flag causes one\n\
          warning; a refused or unlisted flag makes the startup fail. A switch\n\
          without a value means true. Defaults are in parentheses.\n\n\
          **Not enforced** means: the flag is accepted, but the protection that it promises is\n\
          missing. A warning is logged at each start. Do not rely on such a flag.\n",
     );
-    for (command, real, tables) in components {
-        page += &format!("\n## `engram {command}`\n\nThe flags of {real}.\n\n");
+    for (command, upstream, tables) in components {
+        page += &format!("\n## `engram {command}`\n\nThe flags of {upstream}.\n\n");
         page += "| flag | state | note |\n|---|---|---|\n";
         let rows = tables.iter().flat_map(|table| table.iter());
         let row = |flag: &Flag| {
             let (state, note) = match flag.treatment {
-                Treatment::Honoured(what) => ("honoured", what),
-                Treatment::Ignored(why) => ("ignored", why),
-                Treatment::Refused(why) => ("refused", why),
-                Treatment::NotEnforced { open, .. } => ("**not enforced**", open),
+                Treatment::Honoured(description) => ("honoured", description),
+                Treatment::Ignored(reason) => ("ignored", reason),
+                Treatment::Rejected(reason) => ("refused", reason),
+                Treatment::NotEnforced { consequence, .. } => ("**not enforced**", consequence),
             };
             let switch = if flag.is_switch { ", a switch" } else { "" };
             format!("| `--{}` | {state}{switch} | {note} |\n", flag.name)
@@ -230,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_of_components_flags_is_generated_from_the_tables() {
+    fn component_flags_reference_page_matches_the_flag_tables() {
         let page = page(&[
             ("apiserver", "kube-apiserver 1.37", &crate::apiserver::flags::TABLES),
             ("controllers", "kube-controller-manager 1.37", &crate::controllers::TABLES),
@@ -241,21 +245,21 @@ mod tests {
     }
 
     const TABLE: &[Flag] = &[
-        works("name", "what it is called"),
-        works("on", "whether").switch(),
+        supported("name", "what it is called"),
+        supported("on", "whether").switch(),
         ignored("old", "nothing needs it"),
-        refused("secret", "it would not be kept"),
+        rejected("secret", "it would not be kept"),
         not_enforced("lock", "open", "access is not limited"),
         not_enforced("alarm", "false", "no alert is sent").switch(),
     ];
 
     fn read(line: &str) -> Result<GivenFlags, String> {
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        GivenFlags::read(&words, &[TABLE])
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        GivenFlags::read(&args, &[TABLE])
     }
 
     #[test]
-    fn values_come_behind_a_space_or_an_equals_sign() {
+    fn flag_values_follow_a_space_or_an_equals_sign() {
         let given = read("--name a --name=b,c --on --old=1").expect("valid");
         assert_eq!(given.last("name"), Some("b,c"));
         assert_eq!(given.list("name"), ["a", "b", "c"]);
@@ -265,10 +269,10 @@ mod tests {
     }
 
     #[test]
-    fn a_protection_that_is_missing_is_warned_of_unless_none_is_asked_for() {
+    fn unenforced_flag_warns_unless_its_value_requests_no_protection() {
         let warnings = |line: &str| read(line).expect("valid").warnings;
-        let open = "--lock=strong is NOT ENFORCED: access is not limited";
-        assert_eq!(warnings("--lock=strong"), [open]);
+        let consequence = "--lock=strong is NOT ENFORCED: access is not limited";
+        assert_eq!(warnings("--lock=strong"), [consequence]);
         assert_eq!(warnings("--alarm"), ["--alarm=true is NOT ENFORCED: no alert is sent"]);
         for harmless in ["--lock=open", "--lock=", "--alarm=false", "--alarm=F"] {
             assert!(warnings(harmless).is_empty(), "{harmless}");
@@ -276,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_said() {
+    fn invalid_flags_return_a_descriptive_error() {
         let table = [
             ("--nam x", "unknown flag: --nam; did you mean --name?"),
             ("--name", "flag needs an argument: --name"),

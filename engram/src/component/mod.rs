@@ -16,7 +16,7 @@ use crate::logging;
 /// must not block all others.
 const WORKERS_MIN: usize = 2;
 /// How long tasks in the blocking pool may delay the shutdown.
-const LAST_WORK: Duration = Duration::from_millis(100);
+const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The logging and thread settings of a Kubernetes component that is about to start.
 #[derive(Debug)]
@@ -35,7 +35,9 @@ impl Component {
         let format = match given.last("logging-format") {
             Some("json") => LogFormat::Json,
             None | Some("text") => LogFormat::Console,
-            Some(other) => return Err(format!("--logging-format must be text or json, not {other:?}")),
+            Some(other) => {
+                return Err(format!("--logging-format must be text or json, not {other:?}"));
+            }
         };
         let level = match given.parsed::<u8>("v")? {
             Some(4..) => "debug",
@@ -45,7 +47,7 @@ impl Component {
     }
 
     /// Starts logging and a runtime, and runs `work` to completion.
-    pub(crate) fn live(self, work: impl Future<Output = Result<()>>) -> Result<()> {
+    pub(crate) fn run(self, work: impl Future<Output = Result<()>>) -> Result<()> {
         logging::start(self.level, self.format, &["stderr".to_owned()])?;
         for warning in &self.warnings {
             tracing::warn!("{warning}");
@@ -58,8 +60,8 @@ impl Component {
             .enable_all()
             .build()
             .context("cannot start threads")?;
-        let ended = runtime.block_on(work);
-        runtime.shutdown_timeout(LAST_WORK);
-        ended
+        let result = runtime.block_on(work);
+        runtime.shutdown_timeout(BLOCKING_SHUTDOWN_TIMEOUT);
+        result
     }
 }

@@ -3,7 +3,7 @@
 use controllers::autoscaling::AutoscalerSettings;
 
 use super::node_flags::duration;
-use crate::component::flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, supported};
 
 const PERIOD: &str = "horizontal-pod-autoscaler-sync-period";
 const WORKERS: &str = "concurrent-horizontal-pod-autoscaler-syncs";
@@ -14,27 +14,33 @@ const READINESS: &str = "horizontal-pod-autoscaler-initial-readiness-delay";
 
 /// The table of flags for the horizontal pod autoscaler.
 pub(crate) const AUTOSCALER_FLAGS: &[Flag] = &[
-    works(PERIOD, "how often each autoscaler reads its metrics (15s)"),
-    works(WORKERS, "how many autoscalers are synced concurrently (5)"),
-    works(STABILIZATION, "how long the load must stay low before pods are removed (5m)"),
-    works(TOLERANCE, "the fraction by which a metric may miss its target (0.1)"),
-    works(INITIALIZATION, "the period after a pod starts in which its CPU counts only while it is ready (5m)"),
-    works(READINESS, "a pod that became unready within this time of starting counts as never ready (30s)"),
+    supported(PERIOD, "how often each autoscaler reads its metrics (15s)"),
+    supported(WORKERS, "how many autoscalers are synced concurrently (5)"),
+    supported(STABILIZATION, "how long the load must stay low before pods are removed (5m)"),
+    supported(TOLERANCE, "the fraction by which a metric may miss its target (0.1)"),
+    supported(
+        INITIALIZATION,
+        "the period after a pod starts in which its CPU counts only while it is ready (5m)",
+    ),
+    supported(
+        READINESS,
+        "a pod that became unready within this time of starting counts as never ready (30s)",
+    ),
 ];
 
 /// Reads the autoscaler's settings from the flags. *Errors*: a message for the user.
-pub(crate) fn autoscaler(given: &GivenFlags) -> Result<AutoscalerSettings, String> {
-    let usual = AutoscalerSettings::default();
+pub(crate) fn read_autoscaler_settings(given: &GivenFlags) -> Result<AutoscalerSettings, String> {
+    let defaults = AutoscalerSettings::default();
     let settings = AutoscalerSettings {
-        sync_period: duration(given, PERIOD)?.unwrap_or(usual.sync_period),
-        workers: given.parsed(WORKERS)?.unwrap_or(usual.workers),
+        sync_period: duration(given, PERIOD)?.unwrap_or(defaults.sync_period),
+        workers: given.parsed(WORKERS)?.unwrap_or(defaults.workers),
         downscale_stabilization: duration(given, STABILIZATION)?
-            .unwrap_or(usual.downscale_stabilization),
-        tolerance: given.parsed(TOLERANCE)?.unwrap_or(usual.tolerance),
+            .unwrap_or(defaults.downscale_stabilization),
+        tolerance: given.parsed(TOLERANCE)?.unwrap_or(defaults.tolerance),
         cpu_initialization_period: duration(given, INITIALIZATION)?
-            .unwrap_or(usual.cpu_initialization_period),
+            .unwrap_or(defaults.cpu_initialization_period),
         initial_readiness_delay: duration(given, READINESS)?
-            .unwrap_or(usual.initial_readiness_delay),
+            .unwrap_or(defaults.initial_readiness_delay),
     };
     if settings.sync_period.is_zero() {
         Err(format!("--{PERIOD} must be longer than 0s"))
@@ -52,9 +58,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_flags_of_the_autoscaler_are_read_and_invalid_values_refused() {
+    fn autoscaler_flags_are_parsed_and_invalid_values_are_rejected() {
         let read = |flag: &str, value: &str| {
-            autoscaler(&GivenFlags::read(&[format!("--{flag}={value}")], &[AUTOSCALER_FLAGS])?)
+            read_autoscaler_settings(&GivenFlags::read(
+                &[format!("--{flag}={value}")],
+                &[AUTOSCALER_FLAGS],
+            )?)
         };
         assert_eq!(read(PERIOD, "1m").map(|it| it.sync_period.as_secs()), Ok(60));
         for (flag, value) in [(PERIOD, "0"), (WORKERS, "0"), (TOLERANCE, "-1"), (TOLERANCE, "NaN")]

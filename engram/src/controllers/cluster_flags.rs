@@ -6,29 +6,39 @@ use controllers::network::ip_range::IpRange;
 use controllers::node::ranges::NodeRangeSettings;
 
 use super::node_flags::duration;
-use crate::component::flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, supported};
 
 const TOKEN_PERIOD: &str = "legacy-service-account-token-clean-up-period";
 
 /// The table of flags for address ranges, endpoint slices, volumes and legacy tokens.
 pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
-    works("allocate-node-cidrs", "whether each node gets a range of pod addresses").switch(),
-    works("cidr-allocator-type", "only RangeAllocator is supported"),
-    works("cluster-cidr", "the range from which the nodes' pod ranges are allocated; one for each IP family"),
-    works("node-cidr-mask-size", "the prefix length of a node's range in a single-stack cluster"),
-    works("node-cidr-mask-size-ipv4", "the prefix length of a node's IPv4 range (24)"),
-    works("node-cidr-mask-size-ipv6", "the prefix length of a node's IPv6 range (64)"),
-    works("service-cluster-ip-range", "the Service IP ranges, which are never allocated to a node"),
-    works(
+    supported("allocate-node-cidrs", "whether each node gets a range of pod addresses").switch(),
+    supported("cidr-allocator-type", "only RangeAllocator is supported"),
+    supported(
+        "cluster-cidr",
+        "the range from which the nodes' pod ranges are allocated; one for each IP family",
+    ),
+    supported(
+        "node-cidr-mask-size",
+        "the prefix length of a node's range in a single-stack cluster",
+    ),
+    supported("node-cidr-mask-size-ipv4", "the prefix length of a node's IPv4 range (24)"),
+    supported("node-cidr-mask-size-ipv6", "the prefix length of a node's IPv6 range (64)"),
+    supported(
+        "service-cluster-ip-range",
+        "the Service IP ranges, which are never allocated to a node",
+    ),
+    supported(
         "load-balancer-range",
         "the addresses for Services of type LoadBalancer; one range for each IP family",
     ),
-    works("max-endpoints-per-slice", "how many pods an EndpointSlice lists (100)"),
-    works("enable-dynamic-provisioning", "whether volumes are provisioned dynamically").switch(),
-    works("pvclaimbinder-sync-period", "how often a pending claim repeats its event (15s)"),
-    works("disable-force-detach-on-timeout", "whether a lost node keeps its mounted disks")
+    supported("max-endpoints-per-slice", "how many pods an EndpointSlice lists (100)"),
+    supported("enable-dynamic-provisioning", "whether volumes are provisioned dynamically")
         .switch(),
-    works(TOKEN_PERIOD, "how long a generated token Secret may be unused (8760h)"),
+    supported("pvclaimbinder-sync-period", "how often a pending claim repeats its event (15s)"),
+    supported("disable-force-detach-on-timeout", "whether a lost node keeps its mounted disks")
+        .switch(),
+    supported(TOKEN_PERIOD, "how long a generated token Secret may be unused (8760h)"),
 ];
 
 /// Reads the flags of this table into `options`. *Errors*: a message for the user.
@@ -84,7 +94,9 @@ fn node_ranges(given: &GivenFlags) -> Result<NodeRangeSettings, String> {
         let prefix = any.unwrap_or(if range.is_v6() { v6.unwrap_or(64) } else { v4.unwrap_or(24) });
         match (range.prefix()..=range.prefix_max()).contains(&prefix) {
             true => Ok((range, prefix)),
-            false => Err(format!("--cluster-cidr: {range} cannot be split into ranges of /{prefix}")),
+            false => {
+                Err(format!("--cluster-cidr: {range} cannot be split into ranges of /{prefix}"))
+            }
         }
     });
     let services = ranges(given, "service-cluster-ip-range")?;
@@ -107,14 +119,14 @@ mod tests {
     use super::*;
 
     fn prefixes(line: &str) -> Result<Vec<u32>, String> {
-        let words = line.split(' ').chain(["--allocate-node-cidrs"]).map(str::to_owned);
+        let args = line.split(' ').chain(["--allocate-node-cidrs"]).map(str::to_owned);
         let mut options = Options::default();
-        read(&GivenFlags::read(&words.collect::<Vec<_>>(), &[CLUSTER_FLAGS])?, &mut options)?;
+        read(&GivenFlags::read(&args.collect::<Vec<_>>(), &[CLUSTER_FLAGS])?, &mut options)?;
         Ok(options.node_ranges.cluster.iter().map(|(_, prefix)| *prefix).collect())
     }
 
     #[test]
-    fn ranges_that_cannot_be_cut_for_nodes_are_refused() {
+    fn cluster_cidrs_that_cannot_be_split_into_node_ranges_are_rejected() {
         assert_eq!(prefixes("--cluster-cidr=fd00::/56,10.0.0.0/16"), Ok(vec![64, 24]));
         assert_eq!(prefixes("--cluster-cidr=10.0.0.0/16 --node-cidr-mask-size=26"), Ok(vec![26]));
         for rest in [

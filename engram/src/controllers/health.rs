@@ -30,7 +30,7 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 use super::CalledAs;
-use crate::component::flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, supported};
 
 /// The default port for health checks and metrics. Compat: this is kube-controller-manager's port,
 /// which kubeadm probes.
@@ -43,11 +43,17 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) const HEALTH_FLAGS: &[Flag] = &[
-    works("secure-port", "the HTTPS port of health checks and metrics (10257); 0 for none"),
-    works("bind-address", "the address of that port (127.0.0.1; 0.0.0.0 when invoked as kube-controller-manager)"),
-    works("tls-cert-file", "the serving certificate of that port (a self-signed one, kept in memory)"),
-    works("tls-private-key-file", "the key of that certificate"),
-    works(
+    supported("secure-port", "the HTTPS port of health checks and metrics (10257); 0 for none"),
+    supported(
+        "bind-address",
+        "the address of that port (127.0.0.1; 0.0.0.0 when invoked as kube-controller-manager)",
+    ),
+    supported(
+        "tls-cert-file",
+        "the serving certificate of that port (a self-signed one, kept in memory)",
+    ),
+    supported("tls-private-key-file", "the key of that certificate"),
+    supported(
         "authorization-always-allow-paths",
         "the paths that need no token; a trailing * matches any suffix (/healthz,/readyz,/livez)",
     ),
@@ -63,7 +69,7 @@ impl HealthCheck for ControllersCheck {
     }
 
     fn fault(&self) -> Option<String> {
-        describe(self.0.controller_faults().into_iter().chain(self.0.watch_faults()))
+        describe_faults(self.0.controller_faults().into_iter().chain(self.0.watch_faults()))
     }
 
     fn is_vital(&self) -> bool {
@@ -75,7 +81,7 @@ impl HealthCheck for ControllersCheck {
     }
 }
 
-fn describe(checks: impl Iterator<Item = (String, Option<&'static str>)>) -> Option<String> {
+fn describe_faults(checks: impl Iterator<Item = (String, Option<&'static str>)>) -> Option<String> {
     let faults = checks.filter_map(|(name, fault)| Some(format!("{name}: {}", fault?)));
     Some(faults.collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
 }
@@ -100,8 +106,8 @@ struct HealthServer {
 impl HealthSettings {
     /// Reads the settings from the flags. *Errors*: a flag has an invalid value, or only one of the
     /// certificate and the key is given.
-    pub(crate) fn read(given: &GivenFlags, called: CalledAs) -> Result<Self> {
-        let default_address = match called {
+    pub(crate) fn read(given: &GivenFlags, invoked_as: CalledAs) -> Result<Self> {
+        let default_address = match invoked_as {
             CalledAs::Engram => Ipv4Addr::LOCALHOST,
             CalledAs::ControllerManager => Ipv4Addr::UNSPECIFIED,
         };
@@ -156,8 +162,11 @@ impl HealthSettings {
             }
             None => {
                 let names = ["localhost", "127.0.0.1"].map(str::to_owned);
-                let made = rcgen::generate_simple_self_signed(names)?;
-                let pair = certified_key(vec![made.cert.der().clone()], &made.signing_key.into())?;
+                let generated = rcgen::generate_simple_self_signed(names)?;
+                let pair = certified_key(
+                    vec![generated.cert.der().clone()],
+                    &generated.signing_key.into(),
+                )?;
                 Arc::new(SingleCertAndKey::from(pair))
             }
         };
@@ -172,8 +181,8 @@ impl HealthSettings {
 
 impl HealthServer {
     async fn accept(self: Arc<Self>, listener: TcpListener) {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
             let Ok((stream, _)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
@@ -183,7 +192,7 @@ impl HealthServer {
                 if let Ok(Err(error)) = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await {
                     tracing::debug!(%error, "a connection closed with an error");
                 }
-                drop(place);
+                drop(permit);
             });
         }
     }
@@ -243,7 +252,7 @@ fn report(health: &Health, page: &str, query: &str) -> (StatusCode, String) {
         health.controller_faults().into_iter().map(|(it, fault)| (it, fault.map(Into::into))),
     );
     if page != "livez" {
-        checks.push(("watches".to_owned(), describe(health.watch_faults().into_iter())));
+        checks.push(("watches".to_owned(), describe_faults(health.watch_faults().into_iter())));
     }
     let (mut text, mut has_failed) = (String::new(), false);
     for (name, fault) in checks {

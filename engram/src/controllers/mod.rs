@@ -19,19 +19,19 @@ use controllers::Options;
 use scheduler::SchedulerConfig;
 use tokio_util::sync::CancellationToken;
 
-use self::autoscaler_flags::{AUTOSCALER_FLAGS, autoscaler};
+use self::autoscaler_flags::{AUTOSCALER_FLAGS, read_autoscaler_settings};
 use self::cluster_flags::CLUSTER_FLAGS;
 use self::health::{HEALTH_FLAGS, HealthSettings};
-use self::node_flags::{NODE_FLAGS, node_lifecycle};
+use self::node_flags::{NODE_FLAGS, read_node_lifecycle_settings};
 use self::signing_flags::SIGNING_FLAGS;
 use crate::component::Component;
-use crate::component::flags::{self, Flag, GivenFlags, ignored, works};
+use crate::component::flags::{self, Flag, GivenFlags, ignored, supported};
 use crate::help;
-use crate::system::signals::EndSignals;
+use crate::system::signals::ShutdownSignals;
 
-const WRONG_FLAG: u8 = 1;
+const EXIT_INVALID_FLAG: u8 = 1;
 /// How long work in progress may delay the shutdown.
-const END_WITHIN: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between attempts to reach the API server at startup.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const LEASE_MIN: Duration = Duration::from_secs(3);
@@ -40,33 +40,37 @@ const USAGE: &str = "Usage: engram controllers --kubeconfig=FILE [flags]\n\n\
     When invoked as `kube-controller-manager`, it runs the simulated nodes and the scheduler\n\
     only if --controllers lists them.";
 
-const TUNES: &str = "Engram has no such setting";
+const NO_SUCH_SETTING: &str = "Engram has no such setting";
 const REVIEWS: &str = "tokens are reviewed with the credentials of --kubeconfig";
 const TOKENS_ONLY: &str = "metrics are served only to holders of bearer tokens";
 
 const HONOURED: &[Flag] = &[
-    works("kubeconfig", "the API server's address and the credentials to use"),
-    works("master", "the API server's address; overrides the one in the kubeconfig"),
-    works("scheduler-config", "a KubeSchedulerConfiguration: profiles, plugins and extenders"),
-    works("controllers", "the controllers to run: *, name, -name (separated by commas)"),
-    works("sim-nodes", "the number of simulated nodes (3)"),
-    works("leader-elect", "whether only the elected leader runs the controllers (true)").switch(),
-    works("leader-elect-lease-duration", "how long a leader that stops renewing keeps the lease (15s; at least 3s)"),
-    works(
+    supported("kubeconfig", "the API server's address and the credentials to use"),
+    supported("master", "the API server's address; overrides the one in the kubeconfig"),
+    supported("scheduler-config", "a KubeSchedulerConfiguration: profiles, plugins and extenders"),
+    supported("controllers", "the controllers to run: *, name, -name (separated by commas)"),
+    supported("sim-nodes", "the number of simulated nodes (3)"),
+    supported("leader-elect", "whether only the elected leader runs the controllers (true)")
+        .switch(),
+    supported(
+        "leader-elect-lease-duration",
+        "how long a leader that stops renewing keeps the lease (15s; at least 3s)",
+    ),
+    supported(
         "leader-elect-resource-name",
         "the name of the lease (engram-controllers; kube-controller-manager with \
          --use-service-account-credentials)",
     ),
-    works(
+    supported(
         "use-service-account-credentials",
         "whether each controller uses its own service account in kube-system, with only the \
          permissions it needs",
     )
     .switch(),
-    works("root-ca-file", "a CA that every namespace gets as kube-root-ca.crt"),
-    works("terminated-pod-gc-threshold", "how many finished pods are kept (12500); 0 for all"),
-    works("logging-format", "text or json"),
-    works("v", "the log verbosity; 4 or higher enables debug messages"),
+    supported("root-ca-file", "a CA that every namespace gets as kube-root-ca.crt"),
+    supported("terminated-pod-gc-threshold", "how many finished pods are kept (12500); 0 for all"),
+    supported("logging-format", "text or json"),
+    supported("v", "the log verbosity; 4 or higher enables debug messages"),
 ];
 
 const IGNORED: &[Flag] = &[
@@ -76,24 +80,24 @@ const IGNORED: &[Flag] = &[
     ignored("authorization-kubeconfig", REVIEWS),
     ignored("cert-dir", "the self-signed certificate is kept in memory"),
     ignored("client-ca-file", TOKENS_ONLY),
-    ignored("cluster-name", TUNES),
-    ignored("concurrent-deployment-syncs", TUNES),
-    ignored("concurrent-gc-syncs", TUNES),
-    ignored("concurrent-job-syncs", TUNES),
-    ignored("concurrent-namespace-syncs", TUNES),
-    ignored("concurrent-replicaset-syncs", TUNES),
-    ignored("concurrent-resource-quota-syncs", TUNES),
-    ignored("feature-gates", TUNES),
-    ignored("kube-api-burst", TUNES),
-    ignored("kube-api-content-type", TUNES),
-    ignored("kube-api-qps", TUNES),
-    ignored("leader-elect-renew-deadline", TUNES),
-    ignored("leader-elect-resource-lock", TUNES),
-    ignored("leader-elect-retry-period", TUNES),
-    ignored("min-resync-period", TUNES),
-    ignored("profiling", TUNES).switch(),
+    ignored("cluster-name", NO_SUCH_SETTING),
+    ignored("concurrent-deployment-syncs", NO_SUCH_SETTING),
+    ignored("concurrent-gc-syncs", NO_SUCH_SETTING),
+    ignored("concurrent-job-syncs", NO_SUCH_SETTING),
+    ignored("concurrent-namespace-syncs", NO_SUCH_SETTING),
+    ignored("concurrent-replicaset-syncs", NO_SUCH_SETTING),
+    ignored("concurrent-resource-quota-syncs", NO_SUCH_SETTING),
+    ignored("feature-gates", NO_SUCH_SETTING),
+    ignored("kube-api-burst", NO_SUCH_SETTING),
+    ignored("kube-api-content-type", NO_SUCH_SETTING),
+    ignored("kube-api-qps", NO_SUCH_SETTING),
+    ignored("leader-elect-renew-deadline", NO_SUCH_SETTING),
+    ignored("leader-elect-resource-lock", NO_SUCH_SETTING),
+    ignored("leader-elect-retry-period", NO_SUCH_SETTING),
+    ignored("min-resync-period", NO_SUCH_SETTING),
+    ignored("profiling", NO_SUCH_SETTING).switch(),
     ignored("requestheader-client-ca-file", TOKENS_ONLY),
-    ignored("resource-quota-sync-period", TUNES),
+    ignored("resource-quota-sync-period", NO_SUCH_SETTING),
 ];
 
 /// All flag tables of `engram controllers`.
@@ -121,31 +125,31 @@ struct ControllersSetup {
 }
 
 /// Runs `engram controllers` until a signal stops it.
-pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> ExitCode {
-    let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
-    if words.iter().any(|word| word == "--help" || word == "-h") {
-        return help::say(&flags::help(USAGE, &TABLES));
+pub(crate) fn run(args: impl Iterator<Item = OsString>, invoked_as: CalledAs) -> ExitCode {
+    let args: Vec<String> = args.map(|arg| arg.to_string_lossy().into_owned()).collect();
+    if args.iter().any(|arg| arg == "--help" || arg == "-h") {
+        return help::print_stdout(&flags::help(USAGE, &TABLES));
     }
-    let setup = match ControllersSetup::read(&words, called) {
+    let setup = match ControllersSetup::read(&args, invoked_as) {
         Ok(setup) => setup,
         Err(error) => {
-            help::complain(&error);
-            return ExitCode::from(WRONG_FLAG);
+            help::print_error(&error);
+            return ExitCode::from(EXIT_INVALID_FLAG);
         }
     };
-    match live(setup) {
+    match run_with_setup(setup) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            help::complain(&format!("{error:#}"));
+            help::print_error(&format!("{error:#}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn live(setup: ControllersSetup) -> Result<()> {
+fn run_with_setup(setup: ControllersSetup) -> Result<()> {
     let ControllersSetup { mut options, kubeconfig, master, own_accounts, serving, component } =
         setup;
-    component.live(async {
+    component.run(async {
         let master = master.as_deref();
         let (client, anonymous) = match &kubeconfig {
             Some((path, text)) => connect::connect_following(path, text, master).await?,
@@ -161,11 +165,11 @@ fn live(setup: ControllersSetup) -> Result<()> {
 }
 
 impl ControllersSetup {
-    fn read(words: &[String], called: CalledAs) -> Result<Self, String> {
-        let given = GivenFlags::read(words, &TABLES)?;
+    fn read(args: &[String], invoked_as: CalledAs) -> Result<Self, String> {
+        let given = GivenFlags::read(args, &TABLES)?;
         let mut options = Options::default();
         let mut selected = given.list("controllers");
-        if called == CalledAs::ControllerManager {
+        if invoked_as == CalledAs::ControllerManager {
             // Compat: in Kubernetes the scheduler and the nodes are separate programs, so they are
             // off by default under this name.
             if selected.is_empty() {
@@ -180,7 +184,7 @@ impl ControllersSetup {
         if !selected.is_empty() {
             options.select(&selected).map_err(|error| format!("--controllers: {error}"))?;
         }
-        options.autoscaler = autoscaler(&given)?;
+        options.autoscaler = read_autoscaler_settings(&given)?;
         options.sim_nodes = given.parsed("sim-nodes")?.unwrap_or(options.sim_nodes);
         options.leader_elect = given.is_on("leader-elect", true);
         let lease = node_flags::duration(&given, "leader-elect-lease-duration")?;
@@ -192,15 +196,15 @@ impl ControllersSetup {
             None if own_accounts => options.lease_name = "kube-controller-manager".to_owned(),
             None => {}
         }
-        if let Some(most) = given.parsed::<i32>("terminated-pod-gc-threshold")? {
+        if let Some(threshold) = given.parsed::<i32>("terminated-pod-gc-threshold")? {
             // Compat: a negative threshold keeps all finished pods, as 0 does.
-            options.finished_pods_max = usize::try_from(most).unwrap_or_default();
+            options.finished_pods_max = usize::try_from(threshold).unwrap_or_default();
         }
         let read = |path: &str| {
             std::fs::read_to_string(Path::new(path))
                 .map_err(|error| format!("cannot read {path}: {error}"))
         };
-        options.node_lifecycle = node_lifecycle(&given)?;
+        options.node_lifecycle = read_node_lifecycle_settings(&given)?;
         options.root_ca_pem = given.last("root-ca-file").map(read).transpose()?;
         cluster_flags::read(&given, &mut options)?;
         signing_flags::read(&given, &mut options, read)?;
@@ -214,14 +218,15 @@ impl ControllersSetup {
         if kubeconfig.is_none() && master.is_none() {
             return Err("--kubeconfig or --master must be specified".to_owned());
         }
-        let serving = HealthSettings::read(&given, called).map_err(|error| error.to_string())?;
+        let serving =
+            HealthSettings::read(&given, invoked_as).map_err(|error| error.to_string())?;
         let component = Component::read("controllers", given)?;
         Ok(ControllersSetup { options, kubeconfig, master, own_accounts, serving, component })
     }
 }
 
 async fn run_until_signal(client: Client, options: Options) -> Result<()> {
-    let mut signals = EndSignals::new().context("cannot listen for signals")?;
+    let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
     let names: Vec<_> = options.controllers.iter().copied().collect();
     tracing::info!(controllers = names.join(","), nodes = options.sim_nodes, "starting");
     tokio::spawn(notify_when_connected(client.clone()));
@@ -234,7 +239,7 @@ async fn run_until_signal(client: Client, options: Options) -> Result<()> {
     tracing::info!(signal, "stopping");
     shutdown.cancel();
     // The next instance repeats work that does not finish in time.
-    drop(tokio::time::timeout(END_WITHIN, running).await);
+    drop(tokio::time::timeout(SHUTDOWN_TIMEOUT, running).await);
     tracing::info!("stopped");
     Ok(())
 }
@@ -242,9 +247,9 @@ async fn run_until_signal(client: Client, options: Options) -> Result<()> {
 /// Notifies the service manager once the API server responds. Readiness does not wait for the
 /// leader lease, because a standby instance would never finish starting.
 async fn notify_when_connected(client: Client) {
-    let mut pulse = tokio::time::interval(RETRY_INTERVAL);
+    let mut ticker = tokio::time::interval(RETRY_INTERVAL);
     loop {
-        pulse.tick().await;
+        ticker.tick().await;
         match client.apiserver_version().await {
             Ok(_) => return crate::system::notify::ready(),
             Err(error) => tracing::warn!(%error, "waiting for the API server"),
@@ -256,17 +261,20 @@ async fn notify_when_connected(client: Client) {
 mod tests {
     use super::*;
 
-    fn read(line: &str, called: CalledAs) -> Result<ControllersSetup, String> {
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        ControllersSetup::read(&words, called)
+    fn read(line: &str, invoked_as: CalledAs) -> Result<ControllersSetup, String> {
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        ControllersSetup::read(&args, invoked_as)
     }
 
     #[test]
-    fn under_the_other_name_there_are_no_nodes_and_no_scheduler() {
+    fn invoked_as_kube_controller_manager_scheduler_and_nodes_are_off_by_default() {
         let line = "--master=http://127.0.0.1:1";
-        let ours = read(line, CalledAs::Engram).expect("valid");
-        let theirs = read(line, CalledAs::ControllerManager).expect("valid");
-        assert_eq!(ours.options.controllers.len(), theirs.options.controllers.len() + 2);
+        let as_engram = read(line, CalledAs::Engram).expect("valid");
+        let as_controller_manager = read(line, CalledAs::ControllerManager).expect("valid");
+        assert_eq!(
+            as_engram.options.controllers.len(),
+            as_controller_manager.options.controllers.len() + 2
+        );
         let line = "--master=http://127.0.0.1:1 --controllers=*,scheduler,-job-controller";
         let some = read(line, CalledAs::ControllerManager).expect("valid");
         assert!(some.options.controllers.contains("scheduler"));
@@ -274,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_flag_is_told() {
+    fn missing_or_invalid_controller_flags_are_rejected() {
         assert!(read("", CalledAs::Engram).is_err());
         assert!(read("--master=http://a:1 --controllers=nonsense", CalledAs::Engram).is_err());
         assert!(read("--master=http://a:1 --sim-nodes=x", CalledAs::Engram).is_err());

@@ -6,37 +6,52 @@ use std::time::Duration;
 use controllers::node::lifecycle::NodeLifecycleSettings;
 use go_text::duration;
 
-use crate::component::flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, supported};
 
 /// The table of flags for the node lifecycle controller.
 pub(crate) const NODE_FLAGS: &[Flag] = &[
-    works("node-monitor-period", "how often node health is checked (5s)"),
-    works("node-monitor-grace-period", "how long a node may be unresponsive before it counts as lost (50s)"),
-    works("node-startup-grace-period", "the grace period for a node that has never posted a status (1m)"),
-    works("node-eviction-rate", "the number of lost nodes per second and zone whose pods are evicted (0.1)"),
-    works("secondary-node-eviction-rate", "the eviction rate in a large unhealthy zone (0.01)"),
-    works("large-cluster-size-threshold", "a zone with more nodes than this is large (50)"),
-    works("unhealthy-zone-threshold", "the share of lost nodes that makes a zone unhealthy (0.55)"),
+    supported("node-monitor-period", "how often node health is checked (5s)"),
+    supported(
+        "node-monitor-grace-period",
+        "how long a node may be unresponsive before it counts as lost (50s)",
+    ),
+    supported(
+        "node-startup-grace-period",
+        "the grace period for a node that has never posted a status (1m)",
+    ),
+    supported(
+        "node-eviction-rate",
+        "the number of lost nodes per second and zone whose pods are evicted (0.1)",
+    ),
+    supported("secondary-node-eviction-rate", "the eviction rate in a large unhealthy zone (0.01)"),
+    supported("large-cluster-size-threshold", "a zone with more nodes than this is large (50)"),
+    supported(
+        "unhealthy-zone-threshold",
+        "the share of lost nodes that makes a zone unhealthy (0.55)",
+    ),
 ];
 
 /// Reads the node lifecycle settings from the flags. *Errors*: a message for the user.
-pub(crate) fn node_lifecycle(given: &GivenFlags) -> Result<NodeLifecycleSettings, String> {
-    let usual = NodeLifecycleSettings::default();
+pub(crate) fn read_node_lifecycle_settings(
+    given: &GivenFlags,
+) -> Result<NodeLifecycleSettings, String> {
+    let defaults = NodeLifecycleSettings::default();
     let settings = NodeLifecycleSettings {
-        monitor_period: duration(given, "node-monitor-period")?.unwrap_or(usual.monitor_period),
-        grace_period: duration(given, "node-monitor-grace-period")?.unwrap_or(usual.grace_period),
+        monitor_period: duration(given, "node-monitor-period")?.unwrap_or(defaults.monitor_period),
+        grace_period: duration(given, "node-monitor-grace-period")?
+            .unwrap_or(defaults.grace_period),
         startup_grace_period: duration(given, "node-startup-grace-period")?
-            .unwrap_or(usual.startup_grace_period),
-        eviction_rate: given.parsed("node-eviction-rate")?.unwrap_or(usual.eviction_rate),
+            .unwrap_or(defaults.startup_grace_period),
+        eviction_rate: given.parsed("node-eviction-rate")?.unwrap_or(defaults.eviction_rate),
         secondary_eviction_rate: given
             .parsed("secondary-node-eviction-rate")?
-            .unwrap_or(usual.secondary_eviction_rate),
+            .unwrap_or(defaults.secondary_eviction_rate),
         large_zone_size: given
             .parsed("large-cluster-size-threshold")?
-            .unwrap_or(usual.large_zone_size),
+            .unwrap_or(defaults.large_zone_size),
         unhealthy_zone_threshold: given
             .parsed("unhealthy-zone-threshold")?
-            .unwrap_or(usual.unhealthy_zone_threshold),
+            .unwrap_or(defaults.unhealthy_zone_threshold),
     };
     if settings.monitor_period.is_zero() {
         return Err("--node-monitor-period must be longer than 0s".to_owned());
@@ -47,7 +62,9 @@ pub(crate) fn node_lifecycle(given: &GivenFlags) -> Result<NodeLifecycleSettings
 pub(crate) fn duration(given: &GivenFlags, name: &str) -> Result<Option<Duration>, String> {
     let Some(text) = given.last(name) else { return Ok(None) };
     let duration = duration::parse_unsigned(text).ok().map(Some);
-    duration.ok_or_else(|| format!("invalid argument {text:?} for --{name}: expected a duration like 50s"))
+    duration.ok_or_else(|| {
+        format!("invalid argument {text:?} for --{name}: expected a duration like 50s")
+    })
 }
 
 #[cfg(test)]
@@ -55,12 +72,12 @@ mod tests {
     use super::*;
 
     fn read(line: &str) -> Result<NodeLifecycleSettings, String> {
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        node_lifecycle(&GivenFlags::read(&words, &[NODE_FLAGS])?)
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        read_node_lifecycle_settings(&GivenFlags::read(&args, &[NODE_FLAGS])?)
     }
 
     #[test]
-    fn the_flags_of_nodes_are_read_and_wrong_ones_told() {
+    fn node_lifecycle_flags_are_parsed_and_invalid_values_are_rejected() {
         assert_eq!(read(""), Ok(NodeLifecycleSettings::default()));
         let some =
             read("--node-monitor-grace-period=1m30s --node-eviction-rate 0.5").expect("valid");

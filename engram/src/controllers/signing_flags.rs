@@ -5,30 +5,39 @@ use controllers::access::certificates::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING,
 use credentials::{Authority, SigningKey};
 use go_text::duration;
 
-use crate::component::flags::{Flag, GivenFlags, works};
+use crate::component::flags::{Flag, GivenFlags, supported};
 
 /// The table of flags for signing tokens and certificates.
 pub(crate) const SIGNING_FLAGS: &[Flag] = &[
-    works(
+    supported(
         "service-account-private-key-file",
         "the key that signs the tokens in Secrets; without it they stay empty",
     ),
-    works("cluster-signing-cert-file", "the CA that signs approved certificates"),
-    works("cluster-signing-key-file", "the matching key"),
-    works("cluster-signing-duration", "the maximum validity of signed certificates (8760h0m0s)"),
-    works("cluster-signing-kube-apiserver-client-cert-file", "a separate CA for client certificates"),
-    works("cluster-signing-kube-apiserver-client-key-file", "the matching key"),
-    works("cluster-signing-kubelet-client-cert-file", "a separate CA for the client certificates of nodes"),
-    works("cluster-signing-kubelet-client-key-file", "the matching key"),
-    works(
+    supported("cluster-signing-cert-file", "the CA that signs approved certificates"),
+    supported("cluster-signing-key-file", "the matching key"),
+    supported(
+        "cluster-signing-duration",
+        "the maximum validity of signed certificates (8760h0m0s)",
+    ),
+    supported(
+        "cluster-signing-kube-apiserver-client-cert-file",
+        "a separate CA for client certificates",
+    ),
+    supported("cluster-signing-kube-apiserver-client-key-file", "the matching key"),
+    supported(
+        "cluster-signing-kubelet-client-cert-file",
+        "a separate CA for the client certificates of nodes",
+    ),
+    supported("cluster-signing-kubelet-client-key-file", "the matching key"),
+    supported(
         "cluster-signing-kubelet-serving-cert-file",
         "a separate CA for the serving certificates of nodes",
     ),
-    works("cluster-signing-kubelet-serving-key-file", "the matching key"),
+    supported("cluster-signing-kubelet-serving-key-file", "the matching key"),
 ];
 
 /// The signers that can have their own CA, each with the middle part of its flag names.
-const OWN: [(&str, &str); 3] = [
+const SIGNERS_WITH_OWN_CA: [(&str, &str); 3] = [
     ("kube-apiserver-client", CLIENT),
     ("kubelet-client", KUBELET_CLIENT),
     ("kubelet-serving", KUBELET_SERVING),
@@ -59,9 +68,9 @@ pub(crate) fn read(
         }
     };
     if let Some(authority) = authority("")? {
-        options.signers = Signers::of(&authority);
+        options.signers = Signers::from_authority(&authority);
     }
-    for (middle, signer) in OWN {
+    for (middle, signer) in SIGNERS_WITH_OWN_CA {
         if let Some(authority) = authority(&format!("{middle}-"))? {
             options.signers.authorities.insert(signer, authority);
         }
@@ -85,8 +94,8 @@ mod tests {
         let key = rcgen::KeyPair::generate().expect("made");
         let params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
         let certificate = params.self_signed(&key).expect("signed").pem();
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let given = GivenFlags::read(&words, &[SIGNING_FLAGS])?;
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        let given = GivenFlags::read(&args, &[SIGNING_FLAGS])?;
         let mut options = Options::default();
         read(&given, &mut options, |path| match path {
             "crt" => Ok(certificate.clone()),
@@ -97,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn one_authority_signs_for_all_or_each_for_its_own() {
+    fn signing_ca_can_be_set_for_all_signers_or_per_signer() {
         let all = "--cluster-signing-cert-file=crt --cluster-signing-key-file=key";
         assert_eq!(options(all).expect("valid").signers.authorities.len(), 3);
         let one = "--cluster-signing-kubelet-serving-cert-file=crt \
@@ -110,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_pair_and_missing_files_are_refused() {
+    fn incomplete_key_pairs_and_missing_or_invalid_files_are_rejected() {
         for line in [
             "--cluster-signing-cert-file=crt",
             "--cluster-signing-cert-file=crt --cluster-signing-key-file=none",

@@ -22,20 +22,20 @@ use super::ready_text;
 use crate::server::PARENT_VARIABLE;
 use crate::server::store_access::reserve_port;
 use crate::system::notify;
-use crate::system::signals::EndSignals;
+use crate::system::signals::ShutdownSignals;
 use crate::{help, logging};
 
 /// The timeout for all members to become healthy.
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between health checks while the members start.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout for the members to shut down gracefully.
-const END_WITHIN: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the members as child processes until a signal arrives.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(live(options))
+    runtime.block_on(run_members(options))
 }
 
 struct RunningMember {
@@ -46,9 +46,9 @@ struct RunningMember {
     _stdin: Option<ChildStdin>,
 }
 
-async fn live(options: &Options) -> Result<()> {
+async fn run_members(options: &Options) -> Result<()> {
     let began = Instant::now();
-    let mut signals = EndSignals::new().context("cannot listen for signals")?;
+    let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
     if !options.no_kubernetes {
         let log = options.kubernetes_log().display().to_string();
         logging::start("info", LogFormat::Json, &[log])?;
@@ -65,26 +65,26 @@ async fn live(options: &Options) -> Result<()> {
     }
     let mut kubernetes = None;
     let served = tokio::select! {
-        ready = all_ready(options, &mut running, &mut kubernetes, began) => ready,
-        _ = signals.next() => return end(running, kubernetes).await,
+        ready = wait_until_ready(options, &mut running, &mut kubernetes, began) => ready,
+        _ = signals.next() => return shut_down(running, kubernetes).await,
     };
     if served.is_ok() {
-        watch_over(&mut running, &mut signals).await;
+        monitor_members(&mut running, &mut signals).await;
     }
-    served.and(end(running, kubernetes).await)
+    served.and(shut_down(running, kubernetes).await)
 }
 
 /// Waits for the members to become healthy, starts Kubernetes on top of them, and reports
 /// readiness.
-async fn all_ready(
+async fn wait_until_ready(
     options: &Options,
     running: &mut [RunningMember],
     kubernetes: &mut Option<Kubernetes>,
     began: Instant,
 ) -> Result<()> {
-    all_healthy(running).await?;
+    wait_until_healthy(running).await?;
     let info = if options.no_kubernetes {
-        ready_text::Kubernetes::Unwanted
+        ready_text::Kubernetes::Disabled
     } else {
         let endpoints: Vec<String> = options.nodes().iter().map(Node::client_url).collect();
         let storage = move || -> Result<Arc<dyn Storage>> {
@@ -100,18 +100,18 @@ async fn all_ready(
         }
     };
     super::start_node(options, kubernetes.as_mut(), &info).await?;
-    help::say(&ready_text::quorum(options, &info, began.elapsed()));
+    help::print_stdout(&ready_text::quorum(options, &info, began.elapsed()));
     notify::ready();
     Ok(())
 }
 
 /// Stops Kubernetes and then the members, because Kubernetes depends on them.
-async fn end(mut running: Vec<RunningMember>, kubernetes: Option<Kubernetes>) -> Result<()> {
+async fn shut_down(mut running: Vec<RunningMember>, kubernetes: Option<Kubernetes>) -> Result<()> {
     if let Some(kubernetes) = kubernetes {
         kubernetes.stop().await;
     }
-    let ended = tokio::time::timeout(END_WITHIN, end_all(&mut running)).await;
-    ended.context("a member did not stop in time")
+    let stopped = tokio::time::timeout(SHUTDOWN_TIMEOUT, stop_members(&mut running)).await;
+    stopped.context("a member did not stop in time")
 }
 
 fn spawn(node: &Node, has_reserved_ports: bool) -> Result<Child> {
@@ -134,70 +134,73 @@ fn spawn(node: &Node, has_reserved_ports: bool) -> Result<Child> {
         .with_context(|| format!("cannot start member {}", node.name))
 }
 
-async fn all_healthy(running: &mut [RunningMember]) -> Result<()> {
-    let deadline = Instant::now() + READY_WITHIN;
+async fn wait_until_healthy(running: &mut [RunningMember]) -> Result<()> {
+    let deadline = Instant::now() + STARTUP_TIMEOUT;
     for member in running {
         while !is_healthy(member.node.client_port).await {
             if let Some(status) = member.child.try_wait()? {
-                let words = last_words(member).await;
-                bail!("member {} exited ({status}): {words}", member.node.name);
+                let output = read_stderr(member).await;
+                bail!("member {} exited ({status}): {output}", member.node.name);
             }
             if Instant::now() > deadline {
                 bail!(
                     "member {} is not healthy after {} s; its log is {}",
                     member.node.name,
-                    READY_WITHIN.as_secs(),
+                    STARTUP_TIMEOUT.as_secs(),
                     member.node.log.display()
                 );
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
 }
 
 async fn is_healthy(port: u16) -> bool {
-    let asked = async {
+    let check = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         let request = b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
         stream.write_all(request).await?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await?;
-        std::io::Result::Ok(answer.starts_with(b"HTTP/1.1 200"))
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).await?;
+        std::io::Result::Ok(response.starts_with(b"HTTP/1.1 200"))
     };
-    asked.await.unwrap_or(false)
+    check.await.unwrap_or(false)
 }
 
-async fn last_words(member: &mut RunningMember) -> String {
-    let mut words = String::new();
+async fn read_stderr(member: &mut RunningMember) -> String {
+    let mut output = String::new();
     if let Some(mut stderr) = member.child.stderr.take() {
         // A read error is ignored, because any output that was read is still worth reporting.
-        drop(stderr.read_to_string(&mut words).await);
+        drop(stderr.read_to_string(&mut output).await);
     }
-    words.trim().to_owned()
+    output.trim().to_owned()
 }
 
 /// Reports each member that exits on its own, until a signal arrives.
-async fn watch_over(running: &mut [RunningMember], signals: &mut EndSignals) {
-    let mut pulse = tokio::time::interval(Duration::from_millis(200));
+async fn monitor_members(running: &mut [RunningMember], signals: &mut ShutdownSignals) {
+    let mut ticker = tokio::time::interval(Duration::from_millis(200));
     let mut reported = vec![false; running.len()];
     loop {
         tokio::select! {
             _ = signals.next() => return,
-            _ = pulse.tick() => {}
+            _ = ticker.tick() => {}
         }
         for (member, reported) in running.iter_mut().zip(&mut reported) {
             if let Ok(Some(status)) = member.child.try_wait()
                 && !std::mem::replace(reported, true)
             {
                 let log = member.node.log.display();
-                help::complain(&format!("member {} exited ({status}); see {log}", member.node.name));
+                help::print_error(&format!(
+                    "member {} exited ({status}); see {log}",
+                    member.node.name
+                ));
             }
         }
     }
 }
 
-async fn end_all(running: &mut [RunningMember]) {
+async fn stop_members(running: &mut [RunningMember]) {
     for member in running.iter() {
         let pid = member.child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         if let Some(pid) = pid {

@@ -43,31 +43,34 @@ impl FirstStart {
     /// Derives the original flags from the data directory. Returns `None` if no member has started
     /// there yet.
     fn read(options: &Options) -> Option<Self> {
-        let identity_of = |at: usize| {
+        let identity_of = |index: usize| {
             let bytes =
-                fs::read(options.data_dir.join(format!("n{}/member/raft/identity", at + 1)));
-            Some((at, Identity::decode(&bytes.ok()?).ok()?))
+                fs::read(options.data_dir.join(format!("n{}/member/raft/identity", index + 1)));
+            Some((index, Identity::decode(&bytes.ok()?).ok()?))
         };
         let members: Vec<(usize, Identity)> = (0..NODES_MAX).filter_map(identity_of).collect();
-        let (at, identity) = *members.first()?;
+        let (index, identity) = *members.first()?;
         if cluster_id([identity.member_id]) == identity.cluster_id {
             return Some(Self { nodes: 1, client_port: None });
         }
         // A member ID is a hash that includes the member's port, so the port can only be found by
         // trying each one.
         let mut ports = std::iter::once(options.client_port).chain(1..=CLIENT_PORT_MAX);
-        let client_port = ports.find(|port| member_id(*port, at) == identity.member_id);
-        let founded = |port: u16| {
-            let id = |nodes: usize| cluster_id((0..nodes).map(|at| member_id(port, at)));
+        let client_port = ports.find(|port| member_id(*port, index) == identity.member_id);
+        let original_node_count = |port: u16| {
+            let id = |nodes: usize| cluster_id((0..nodes).map(|index| member_id(port, index)));
             [3, NODES_MAX].into_iter().find(|nodes| id(*nodes) == identity.cluster_id)
         };
         // Members restored from a snapshot have different IDs, so the fallback counts the member
         // directories.
         let present = (members.last()?.0 + 1) | 1;
-        Some(Self { nodes: client_port.and_then(founded).unwrap_or(present), client_port })
+        Some(Self {
+            nodes: client_port.and_then(original_node_count).unwrap_or(present),
+            client_port,
+        })
     }
 }
 
-fn member_id(first_client_port: u16, at: usize) -> MemberId {
-    static_member_id(&[peer_url(first_client_port, at)], CLUSTER_TOKEN)
+fn member_id(first_client_port: u16, index: usize) -> MemberId {
+    static_member_id(&[peer_url(first_client_port, index)], CLUSTER_TOKEN)
 }

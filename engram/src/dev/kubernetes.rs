@@ -14,7 +14,7 @@ use apiserver::serve::{self, Server};
 use apiserver::storage::Storage;
 use controller_runtime::connect;
 use controllers::access::certificates::Signers;
-use controllers::access::service_accounts::pods_can_be_made;
+use controllers::access::service_accounts::wait_for_default_account;
 use controllers::network::ip_range::IpRange;
 use credentials::{Authority, SigningKey};
 use tokio::runtime::Runtime;
@@ -29,12 +29,12 @@ use crate::node::{Enrolment, NodeHost, NodeTask};
 
 const THREADS: usize = 2;
 /// How long the startup banner waits for Kubernetes to become ready.
-const READY_WITHIN: Duration = Duration::from_secs(15);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The duration of the leader election lease. It is three times the usual value, so that a busy
 /// machine does not restart the controllers.
 const LEASE_DURATION: Duration = Duration::from_secs(45);
 /// The timeout for the controllers to stop.
-const END_WITHIN: Duration = Duration::from_millis(300);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The running Kubernetes control plane of `engram dev`.
 pub(crate) struct Kubernetes {
@@ -119,12 +119,12 @@ impl Kubernetes {
         if let Some(node) = &mut self.node
             && let Err(error) = node.stop().await
         {
-            help::complain(&format!("{error:#}"));
+            help::print_error(&format!("{error:#}"));
         }
         self.shutdown.cancel();
         // The controllers resume any unfinished work at the next start. The server stops without
         // waiting for them, because their watches would only delay it.
-        let controllers = tokio::time::timeout(END_WITHIN, &mut self.controllers);
+        let controllers = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut self.controllers);
         let (_, ()) = tokio::join!(controllers, self.server.stop());
     }
 }
@@ -152,16 +152,19 @@ async fn start(
         accounts_by: Some(connect::connect_anonymously(&kubeconfig, None).await?),
         root_ca_pem: Some(server.ca_certificate().to_owned()),
         token_key: Some(SigningKey::from_pem(server.token_key())?),
-        signers: Signers::of(&Authority::from_pem(server.ca_certificate(), &server.ca().key)?),
+        signers: Signers::from_authority(&Authority::from_pem(
+            server.ca_certificate(),
+            &server.ca().key,
+        )?),
         ..controllers::Options::default()
     };
     options.containers.adjust_controllers(&mut controllers);
-    let deadline = tokio::time::Instant::now() + READY_WITHIN;
+    let deadline = tokio::time::Instant::now() + STARTUP_TIMEOUT;
     let ready = tokio::time::timeout_at(deadline, server.ready()).await.is_ok();
     let shutdown = CancellationToken::new();
     let running =
         tokio::spawn(controllers::run_campaigning(client.clone(), controllers, shutdown.clone()));
-    let first_pod = tokio::time::timeout_at(deadline, pods_can_be_made(&client)).await;
+    let first_pod = tokio::time::timeout_at(deadline, wait_for_default_account(&client)).await;
     let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     if ready && matches!(first_pod, Ok(Ok(()))) {
         tracing::info!(took_ms, url = server.url(), "Kubernetes is ready");

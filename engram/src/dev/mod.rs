@@ -31,16 +31,16 @@ use kubernetes::Kubernetes;
 pub(crate) use options::Options;
 
 /// Runs `engram dev` until Ctrl-C.
-pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
+pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let name = OsString::from("engram dev");
-    let mut options = match Options::try_parse_from(std::iter::once(name).chain(words)) {
+    let mut options = match Options::try_parse_from(std::iter::once(name).chain(args)) {
         Ok(options) => options,
         Err(error) => error.exit(),
     };
     match check_and_run(&mut options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            help::complain(&format!("{error:#}"));
+            help::print_error(&format!("{error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -59,24 +59,24 @@ fn check_and_run(options: &mut Options) -> Result<()> {
         options.make_logs_private()?;
     }
     let had_data = options.nodes()[0].data_dir.exists();
-    let ended = match options.nodes {
-        1 => alone(options),
+    let result = match options.nodes {
+        1 => run_single_member(options),
         _ => children::run(options),
     };
     // A failed start, for example because a port is in use, must not remove existing data.
-    if ended.is_err() && had_data {
-        return ended;
+    if result.is_err() && had_data {
+        return result;
     }
-    ended.and(options.remove_if_ephemeral())
+    result.and(options.remove_if_ephemeral())
 }
 
-fn alone(options: &Options) -> Result<()> {
+fn run_single_member(options: &Options) -> Result<()> {
     let node = options.nodes().remove(0);
     logging::start("info", LogFormat::Json, &[node.log.display().to_string()])?;
-    let beside = DevSidecar { options: options.clone(), kubernetes: None };
-    let life = wiring::MemberProcess { has_parent: false, beside: Some(Box::new(beside)) };
-    let ended = life.run(node.config()?);
-    ended.map_err(|error| anyhow!("{error:#}; the log is {}", node.log.display()))
+    let sidecar = DevSidecar { options: options.clone(), kubernetes: None };
+    let process = wiring::MemberProcess { has_parent: false, sidecar: Some(Box::new(sidecar)) };
+    let result = process.run(node.config()?);
+    result.map_err(|error| anyhow!("{error:#}; the log is {}", node.log.display()))
 }
 
 /// With `--containers`, starts the node and waits until it is ready. A failure of Kubernetes is
@@ -87,7 +87,7 @@ async fn start_node(
     state: &ready_text::Kubernetes,
 ) -> Result<()> {
     match (&options.containers.host, kubernetes, state) {
-        (Some(_), _, ready_text::Kubernetes::Failed(why)) => bail!("{why}"),
+        (Some(_), _, ready_text::Kubernetes::Failed(reason)) => bail!("{reason}"),
         (Some(host), Some(kubernetes), _) => {
             let pod_range = options.containers.pod_range;
             kubernetes.start_node(Arc::clone(host), options.kubeconfig(), pod_range).await
@@ -106,12 +106,12 @@ struct DevSidecar {
 impl wiring::Sidecar for DevSidecar {
     async fn start(&mut self, member: &Arc<Member>, began: Instant) -> Result<()> {
         let kubernetes = match self.options.no_kubernetes {
-            true => ready_text::Kubernetes::Unwanted,
-            false => self.kubernetes(member).await,
+            true => ready_text::Kubernetes::Disabled,
+            false => self.start_kubernetes(member).await,
         };
         start_node(&self.options, self.kubernetes.as_mut(), &kubernetes).await?;
         let took = began.elapsed();
-        help::say(&ready_text::one_member(&self.options, member, &kubernetes, took));
+        help::print_stdout(&ready_text::one_member(&self.options, member, &kubernetes, took));
         Ok(())
     }
 
@@ -123,7 +123,7 @@ impl wiring::Sidecar for DevSidecar {
 }
 
 impl DevSidecar {
-    async fn kubernetes(&mut self, member: &Arc<Member>) -> ready_text::Kubernetes {
+    async fn start_kubernetes(&mut self, member: &Arc<Member>) -> ready_text::Kubernetes {
         let service = serve::in_process(server::client_service(member));
         let storage = move || -> Result<Arc<dyn Storage>> {
             Ok(Arc::new(EtcdStorage::in_process(service, EtcdOptions::default())))

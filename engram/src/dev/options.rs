@@ -23,7 +23,7 @@ pub(crate) struct Options {
     pub(crate) data_dir: PathBuf,
     /// Number of store members: 1, or 3 or 5 run as child processes; cannot change after the first
     /// start
-    #[arg(long, default_value_t = 1, value_parser = odd_members)]
+    #[arg(long, default_value_t = 1, value_parser = parse_member_count)]
     pub(crate) nodes: usize,
     /// Client port of the first member; its peer port is one higher
     #[arg(long, default_value_t = 2379, value_parser = clap::value_parser!(u16).range(1..=65_000))]
@@ -59,7 +59,7 @@ pub(crate) struct Options {
     pub(super) containers: ContainerFlags,
 }
 
-fn odd_members(text: &str) -> Result<usize, String> {
+fn parse_member_count(text: &str) -> Result<usize, String> {
     match text {
         "1" => Ok(1),
         "3" => Ok(3),
@@ -92,41 +92,41 @@ pub(super) const NODES_MAX: usize = 5;
 pub(super) const CLUSTER_TOKEN: &str = "engram-dev";
 
 /// Returns the peer URL of the member with this zero-based index.
-pub(super) fn peer_url(first_client_port: u16, at: usize) -> String {
-    format!("http://127.0.0.1:{}", first_client_port + PORT_STEP * at as u16 + 1)
+pub(super) fn peer_url(first_client_port: u16, index: usize) -> String {
+    format!("http://127.0.0.1:{}", first_client_port + PORT_STEP * index as u16 + 1)
 }
 
 impl Options {
     /// Returns the members of the dev cluster, in order.
     pub(crate) fn nodes(&self) -> Vec<Node> {
-        let client_port = |at: usize| self.client_port + PORT_STEP * at as u16;
+        let client_port = |index: usize| self.client_port + PORT_STEP * index as u16;
         let peers: Vec<String> = (0..self.nodes)
-            .map(|at| format!("n{}={}", at + 1, peer_url(self.client_port, at)))
+            .map(|index| format!("n{}={}", index + 1, peer_url(self.client_port, index)))
             .collect();
-        let node = |at: usize| {
-            let name = format!("n{}", at + 1);
+        let node = |index: usize| {
+            let name = format!("n{}", index + 1);
             Node {
-                client_port: client_port(at),
-                peer_port: client_port(at) + 1,
+                client_port: client_port(index),
+                peer_port: client_port(index) + 1,
                 data_dir: self.data_dir.join(&name),
                 log: self.data_dir.join(format!("{name}.log")),
                 initial_cluster: peers.join(","),
-                optional_flags: self.optional_flags(at),
+                optional_flags: self.optional_flags(index),
                 name,
             }
         };
         (0..self.nodes).map(node).collect()
     }
 
-    fn optional_flags(&self, at: usize) -> Vec<String> {
-        let metrics_port = self.metrics_port.map(|port| port + PORT_STEP * at as u16);
-        let rows = [
+    fn optional_flags(&self, index: usize) -> Vec<String> {
+        let metrics_port = self.metrics_port.map(|port| port + PORT_STEP * index as u16);
+        let pairs = [
             ("cors", self.cors.clone()),
             ("host-whitelist", self.host_whitelist.clone()),
             ("store-access", self.is_private().then(|| "owner".to_owned())),
             ("listen-metrics-urls", metrics_port.map(|port| format!("http://127.0.0.1:{port}"))),
         ];
-        rows.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))).collect()
+        pairs.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))).collect()
     }
 
     /// Returns whether the store is closed to other local users.
@@ -177,14 +177,14 @@ impl Options {
     /// file is dropped.
     pub(crate) fn lock_data_dir(&self) -> Result<File> {
         use std::os::unix::fs::DirBuilderExt as _;
-        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.data_dir);
-        let shown = self.data_dir.display();
-        let folder = made.and_then(|()| File::open(&self.data_dir));
-        let folder = folder.with_context(|| format!("cannot create {shown}"))?;
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.data_dir);
+        let display_path = self.data_dir.display();
+        let folder = created.and_then(|()| File::open(&self.data_dir));
+        let folder = folder.with_context(|| format!("cannot create {display_path}"))?;
         // Other errors are ignored, because NFS cannot lock a directory. Each member's own lock
         // still works there.
         if matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
-            bail!("cannot lock data directory {shown}: it is in use by another process");
+            bail!("cannot lock data directory {display_path}: it is in use by another process");
         }
         Ok(folder)
     }
@@ -232,7 +232,7 @@ impl Node {
     pub(crate) fn flags(&self) -> Vec<String> {
         let peer_url = format!("http://127.0.0.1:{}", self.peer_port);
         let client_url = self.client_url();
-        let rows = [
+        let pairs = [
             ("name", self.name.clone()),
             ("data-dir", self.data_dir.display().to_string()),
             ("listen-client-urls", client_url.clone()),
@@ -247,7 +247,7 @@ impl Node {
             // laptop.
             ("auto-compaction-retention", "1h".to_owned()),
         ];
-        let flags = rows.into_iter().map(|(name, value)| format!("--{name}={value}"));
+        let flags = pairs.into_iter().map(|(name, value)| format!("--{name}={value}"));
         flags.chain(self.optional_flags.iter().cloned()).collect()
     }
 
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn each_member_has_its_own_ports_and_folders() {
+    fn each_member_has_its_own_ports_and_directories() {
         let options = options("--nodes 3 --client-port 3000 --data-dir /tmp/d").expect("valid");
         let nodes = options.nodes();
         let ports: Vec<_> = nodes.iter().map(|node| (node.client_port, node.peer_port)).collect();
@@ -280,14 +280,14 @@ mod tests {
     }
 
     #[test]
-    fn containers_make_the_store_private_unless_the_flag_opens_it() {
+    fn containers_make_the_store_private_unless_store_access_is_everyone() {
         let is_private = |line| options(line).expect("valid").is_private();
         assert!(is_private("--containers") && is_private("--store-access=owner"));
         assert!(!is_private("") && !is_private("--containers --store-access=everyone"));
     }
 
     #[test]
-    fn an_even_number_of_members_is_refused() {
+    fn even_number_of_members_is_rejected() {
         assert!(options("--nodes 2").is_err());
         assert!(options("--nodes 0").is_err());
         assert!(options("--bogus").is_err());

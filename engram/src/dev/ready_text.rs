@@ -15,7 +15,7 @@ pub(crate) enum Kubernetes {
     /// Kubernetes is running.
     Served(ReadyInfo),
     /// Kubernetes was disabled with `--no-kubernetes`.
-    Unwanted,
+    Disabled,
     /// Kubernetes failed to start, with the error message.
     Failed(String),
 }
@@ -46,13 +46,13 @@ Try in another terminal:
         name = node.name,
         took = took.as_millis(),
         data = options.data_dir.display(),
-        kept = kept(options),
-        reach = reach(options),
-        kubernetes = rows(options, kubernetes),
+        kept = ephemeral_note(options),
+        reach = access_note(options),
+        kubernetes = kubernetes_line(options, kubernetes),
         term = leadership.term,
         revision = member.reader().revision(),
-        copy = kubectl_to_copy(options, kubernetes),
-        lines = lines_to_copy(&[node.client_port]),
+        copy = kubectl_examples(options, kubernetes),
+        lines = etcdctl_examples(&[node.client_port]),
     )
 }
 
@@ -85,21 +85,21 @@ Try in another terminal:
         took = took.as_millis(),
         members = members.join("\n"),
         data = options.data_dir.display(),
-        kept = kept(options),
+        kept = ephemeral_note(options),
         quorum = nodes.len() / 2 + 1,
         spare = nodes.len() / 2,
-        reach = reach(options),
-        kubernetes = rows(options, kubernetes),
-        copy = kubectl_to_copy(options, kubernetes),
-        lines = lines_to_copy(&ports),
+        reach = access_note(options),
+        kubernetes = kubernetes_line(options, kubernetes),
+        copy = kubectl_examples(options, kubernetes),
+        lines = etcdctl_examples(&ports),
     )
 }
 
-fn kept(options: &Options) -> &'static str {
+fn ephemeral_note(options: &Options) -> &'static str {
     if options.ephemeral { " (removed on exit)" } else { "" }
 }
 
-fn reach(options: &Options) -> &'static str {
+fn access_note(options: &Options) -> &'static str {
     match (&options.containers.host, options.is_private()) {
         (_, true) => "The store admits only you and root",
         (Some(_), false) => "Local users can become root",
@@ -107,10 +107,10 @@ fn reach(options: &Options) -> &'static str {
     }
 }
 
-fn rows(options: &Options, kubernetes: &Kubernetes) -> String {
+fn kubernetes_line(options: &Options, kubernetes: &Kubernetes) -> String {
     match kubernetes {
-        Kubernetes::Unwanted => String::new(),
-        Kubernetes::Failed(why) => format!("  Kubernetes  not served: {why}\n"),
+        Kubernetes::Disabled => String::new(),
+        Kubernetes::Failed(reason) => format!("  Kubernetes  not served: {reason}\n"),
         Kubernetes::Served(info) => {
             let note = match (&options.containers.host, info.faults.first()) {
                 (Some(host), _) => format!("node \"{}\" runs containers", host.name),
@@ -125,7 +125,7 @@ fn rows(options: &Options, kubernetes: &Kubernetes) -> String {
 }
 
 /// Returns example commands that work with any kubectl.
-fn kubectl_to_copy(options: &Options, kubernetes: &Kubernetes) -> String {
+fn kubectl_examples(options: &Options, kubernetes: &Kubernetes) -> String {
     let Kubernetes::Served(info) = kubernetes else { return String::new() };
     if let Some(host) = &options.containers.host {
         return format!(
@@ -148,7 +148,7 @@ fn kubectl_to_copy(options: &Options, kubernetes: &Kubernetes) -> String {
 }
 
 /// Returns example commands for etcdctl and, in case that is not installed, for `engram ctl`.
-fn lines_to_copy(ports: &[u16]) -> String {
+fn etcdctl_examples(ports: &[u16]) -> String {
     let endpoints: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let endpoints = endpoints.join(",");
     let first = format!("  export ETCDCTL_ENDPOINTS={endpoints}\n");

@@ -32,30 +32,30 @@ impl LogFile {
         Ok(LogFile { path: path.to_owned(), file, bytes, rotation })
     }
 
-    fn put_aside(&mut self, rotation: LogRotation) -> io::Result<()> {
-        let aside = self.aside(rotation)?;
-        fs::rename(&self.path, &aside)?;
+    fn rotate(&mut self, rotation: LogRotation) -> io::Result<()> {
+        let rotated = self.rotated_path(rotation)?;
+        fs::rename(&self.path, &rotated)?;
         *self = LogFile::open(&self.path, self.rotation)?;
         self.remove_old(rotation)?;
         if rotation.compress {
             // Compress on a separate thread, so that logging is not blocked. A file that cannot be
             // compressed stays uncompressed.
             let spawned = std::thread::Builder::new().name("log".to_owned());
-            drop(spawned.spawn(move || compress(&aside))?);
+            drop(spawned.spawn(move || compress(&rotated))?);
         }
         Ok(())
     }
 
     /// Returns the timestamped path for a file that is rotated at the current time.
-    fn aside(&self, rotation: LogRotation) -> io::Result<PathBuf> {
+    fn rotated_path(&self, rotation: LogRotation) -> io::Result<PathBuf> {
         let now = jiff::Timestamp::now();
         let zone = if rotation.local_time { local_zone() } else { TimeZone::UTC };
         let time = now.to_zoned(zone).strftime("%Y-%m-%dT%H-%M-%S%.3f").to_string();
-        let (stem, extension) = self.parts();
+        let (stem, extension) = self.stem_and_extension();
         Ok(self.path.with_file_name(format!("{stem}-{time}{extension}")))
     }
 
-    fn parts(&self) -> (String, String) {
+    fn stem_and_extension(&self) -> (String, String) {
         let text = |part: Option<&std::ffi::OsStr>| {
             part.unwrap_or_default().to_string_lossy().into_owned()
         };
@@ -67,30 +67,30 @@ impl LogFile {
     }
 
     fn remove_old(&self, rotation: LogRotation) -> io::Result<()> {
-        let (stem, extension) = self.parts();
+        let (stem, extension) = self.stem_and_extension();
         let folder = match self.path.parent() {
             Some(folder) if !folder.as_os_str().is_empty() => folder,
             _ => Path::new("."),
         };
-        let mut aside: Vec<(String, PathBuf)> = Vec::new();
+        let mut rotated: Vec<(String, PathBuf)> = Vec::new();
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            let plain = name.strip_suffix(COMPRESSED).unwrap_or(&name);
+            let plain = name.strip_suffix(COMPRESSED_SUFFIX).unwrap_or(&name);
             let time = plain.strip_prefix(&stem).and_then(|rest| rest.strip_suffix(&extension));
             if time.is_some_and(|time| time.len() == 24 && time.starts_with('-')) {
-                aside.push((name, entry.path()));
+                rotated.push((name, entry.path()));
             }
         }
         // Sort the rotated files newest first. Their names sort by time.
-        aside.sort_by(|one, other| other.0.cmp(&one.0));
-        let oldest = Duration::from_secs(rotation.age_days_max.saturating_mul(24 * 3600));
-        for (at, (_, path)) in aside.iter().enumerate() {
+        rotated.sort_by(|one, other| other.0.cmp(&one.0));
+        let max_age = Duration::from_secs(rotation.age_days_max.saturating_mul(24 * 3600));
+        for (at, (_, path)) in rotated.iter().enumerate() {
             let too_many = rotation.files_max > 0 && at >= rotation.files_max;
             // The file may have been removed in the meantime by its compression.
-            let Ok(about) = fs::metadata(path) else { continue };
-            let age = SystemTime::now().duration_since(about.modified()?);
-            let too_old = rotation.age_days_max > 0 && age.is_ok_and(|age| age > oldest);
+            let Ok(metadata) = fs::metadata(path) else { continue };
+            let age = SystemTime::now().duration_since(metadata.modified()?);
+            let too_old = rotation.age_days_max > 0 && age.is_ok_and(|age| age > max_age);
             if too_many || too_old {
                 fs::remove_file(path)?;
             }
@@ -100,7 +100,7 @@ impl LogFile {
 }
 
 /// The directories in which the system may keep its time zone files. *Source*: Go.
-const ZONES: [&str; 3] = ["/usr/share/zoneinfo", "/usr/lib/locale/TZ", "/etc/zoneinfo"];
+const ZONE_DIRECTORIES: [&str; 3] = ["/usr/share/zoneinfo", "/usr/lib/locale/TZ", "/etc/zoneinfo"];
 
 /// Returns the local time zone, from `TZ` or else from the system. As in Go, falls back to UTC if
 /// the zone cannot be read.
@@ -110,7 +110,7 @@ fn local_zone() -> TimeZone {
         None => vec![PathBuf::from("/etc/localtime")],
         Some("") => Vec::new(),
         // If the zone is an absolute path, `join` returns that path unchanged.
-        Some(zone) => ZONES.iter().map(|folder| Path::new(folder).join(zone)).collect(),
+        Some(zone) => ZONE_DIRECTORIES.iter().map(|folder| Path::new(folder).join(zone)).collect(),
     };
     let rules = files.iter().find_map(|file| fs::read(file).ok());
     let zone = rules.and_then(|rules| TimeZone::tzif("Local", &rules).ok());
@@ -118,7 +118,7 @@ fn local_zone() -> TimeZone {
 }
 
 /// The suffix that is added to the name of a compressed file.
-const COMPRESSED: &str = ".gz";
+const COMPRESSED_SUFFIX: &str = ".gz";
 
 /// Compresses a rotated file. The original is kept until the compressed file is complete.
 fn compress(path: &Path) -> io::Result<()> {
@@ -127,7 +127,7 @@ fn compress(path: &Path) -> io::Result<()> {
         name.push(suffix);
         PathBuf::from(name)
     };
-    let (part, whole) = (named(".part"), named(COMPRESSED));
+    let (part, whole) = (named(".part"), named(COMPRESSED_SUFFIX));
     let mut packed = GzEncoder::new(File::create(&part)?, Compression::default());
     io::copy(&mut File::open(path)?, &mut packed)?;
     // Order: the compressed copy is synced to disk before the original is removed.
@@ -143,7 +143,7 @@ impl Write for LogFile {
             && self.bytes.saturating_add(line.len() as u64) > rotation.bytes_max
         {
             // If rotation fails, keep writing to the current file.
-            drop(self.put_aside(rotation));
+            drop(self.rotate(rotation));
         }
         let written = self.file.write(line)?;
         self.bytes += written as u64;
@@ -178,7 +178,7 @@ mod tests {
     };
 
     #[test]
-    fn a_full_file_is_put_aside_and_only_so_many_are_kept() {
+    fn full_log_file_is_rotated_and_old_files_are_limited() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("etcd.log");
         fs::write(folder.path().join("etcd-notes.log"), "mine").expect("written");
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_aside_is_compressed_when_that_is_wanted() {
+    fn rotated_log_file_is_compressed_if_compression_is_enabled() {
         use std::io::Read as _;
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("etcd.log");
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn without_rotation_a_file_grows() {
+    fn log_file_is_appended_to_without_rotation() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("etcd.log");
         for _ in 0..2 {

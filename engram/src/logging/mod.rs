@@ -48,7 +48,7 @@ pub(crate) fn start_rotated(
         _ => "openraft=error,openraft::raft=off",
     };
     let filter = format!("{level},{openraft},h2=warn,hyper=warn,tower=warn,rustls=error");
-    let lines = LineFormatter { format, said: Mutex::default() };
+    let lines = LineFormatter { format, counts: Mutex::default() };
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
         .with_ansi(false)
@@ -85,7 +85,7 @@ fn writer(outputs: &[String], rotation: Option<LogRotation>) -> Result<BoxMakeWr
 /// same values separated by tabs.
 struct LineFormatter {
     format: LogFormat,
-    said: Mutex<HashMap<Identifier, MessageCount>>,
+    counts: Mutex<HashMap<Identifier, MessageCount>>,
 }
 
 /// The number of times that one message was logged in the current second.
@@ -97,21 +97,22 @@ struct MessageCount {
 
 /// The number of occurrences of a message that are logged each second before sampling starts.
 /// *Source*: etcd's logger.
-const SAID_FIRST: u64 = 100;
-const SAID_THEN_EACH: u64 = 100;
+const SAMPLING_INITIAL: u64 = 100;
+const SAMPLING_THEREAFTER: u64 = 100;
 
 impl LineFormatter {
     /// Counts an occurrence of a message, and returns whether sampling drops it.
-    fn is_left_out(&self, metadata: &Metadata<'_>) -> bool {
+    fn is_sampled_out(&self, metadata: &Metadata<'_>) -> bool {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let second = now.map_or(0, |now| now.as_secs());
-        let Ok(mut said) = self.said.lock() else { return false };
-        let said = said.entry(metadata.callsite()).or_default();
-        if said.second != second {
-            *said = MessageCount { second, times: 0 };
+        let Ok(mut counts) = self.counts.lock() else { return false };
+        let counts = counts.entry(metadata.callsite()).or_default();
+        if counts.second != second {
+            *counts = MessageCount { second, times: 0 };
         }
-        said.times += 1;
-        said.times > SAID_FIRST && !(said.times - SAID_FIRST).is_multiple_of(SAID_THEN_EACH)
+        counts.times += 1;
+        counts.times > SAMPLING_INITIAL
+            && !(counts.times - SAMPLING_INITIAL).is_multiple_of(SAMPLING_THEREAFTER)
     }
 }
 
@@ -127,7 +128,7 @@ where
         event: &Event<'_>,
     ) -> fmt::Result {
         let metadata = event.metadata();
-        if self.is_left_out(metadata) {
+        if self.is_sampled_out(metadata) {
             return Ok(());
         }
         let mut line = LogLine { message: String::new(), fields: Vec::new() };
@@ -262,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_for_people_are_spaced_as_zap_spaces_them() {
+    fn console_format_puts_spaces_in_json_fields_like_zap() {
         let fields =
             [("on", Value::from(true)), ("args", serde_json::json!(["a", "b"])), ("n", 1.into())];
         let fields = fields.map(|(key, value)| (key.to_owned(), value));

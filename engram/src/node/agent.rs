@@ -17,7 +17,7 @@ use super::network::PodNetwork;
 use super::routes::ClusterRanges;
 
 /// The interval at which the machine is checked for changes made by other programs.
-const CHECK_EVERY: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const CLOCK_DIFFERENCE_SECONDS_MAX: i64 = 10;
 
 /// The agent that maintains this node, as a client of the cluster's API server.
@@ -58,7 +58,7 @@ impl<'a> NodeAgent<'a> {
 
     /// Updates the pod network if the cluster's nodes have changed.
     pub(super) async fn follow_nodes(&mut self) {
-        let network = PodNetwork::of(self.host, &self.watch.nodes(), self.ranges);
+        let network = PodNetwork::from_nodes(self.host, &self.watch.nodes(), self.ranges);
         let Some(network) = network.filter(|it| self.network.as_ref() != Some(it)) else { return };
         self.network_fault = network.apply(self.host).await.err().map(|it| format!("{it:#}"));
         self.network_fault.iter().for_each(|fault| self.warn("PodNetworkFailed", fault.clone()));
@@ -83,7 +83,7 @@ impl<'a> NodeAgent<'a> {
                 }
                 () = tokio::time::sleep_until(next_check.into()) => {
                     self.check().await;
-                    next_check = Instant::now() + CHECK_EVERY;
+                    next_check = Instant::now() + CHECK_INTERVAL;
                 }
             }
             self.follow_nodes().await;
@@ -95,7 +95,7 @@ impl<'a> NodeAgent<'a> {
         if let Ok(Some(pods)) = self.api.pod_range().await {
             self.ranges.pods = Some(pods);
         }
-        if let Ok(Some(fault)) = self.api.clock_fault(CLOCK_DIFFERENCE_SECONDS_MAX).await {
+        if let Ok(Some(fault)) = self.api.check_clock_skew(CLOCK_DIFFERENCE_SECONDS_MAX).await {
             self.warn("ClockDiffers", fault);
         }
         if let Err(error) = containers::ensure_pause_image(self.host).await {
@@ -121,7 +121,7 @@ impl<'a> NodeAgent<'a> {
 
 /// Returns the time at which the node was last reported as ready, or `None` if the cluster cannot
 /// be queried.
-pub(super) async fn last_report(host: &NodeHost) -> Option<i64> {
+pub(super) async fn last_ready_time(host: &NodeHost) -> Option<i64> {
     let api = node_api(host).await.ok()?;
     api.node(&host.name).await.ok()??.ready_at
 }

@@ -15,12 +15,12 @@ use super::programs;
 
 const DOMAIN: &str = "cluster.local";
 /// The file system type that `statfs` reports for overlayfs (`OVERLAYFS_SUPER_MAGIC`).
-const OVERLAY: i128 = 0x794c_7630;
+const OVERLAYFS_MAGIC: i128 = 0x794c_7630;
 
 /// Returns the containerd snapshotter for storing image layers. Overlay mounts cannot be nested, so
 /// on overlayfs the layers are copied instead.
 pub(super) fn snapshotter(data_dir: &str) -> &'static str {
-    match rustix::fs::statfs(data_dir).is_ok_and(|it| i128::from(it.f_type) == OVERLAY) {
+    match rustix::fs::statfs(data_dir).is_ok_and(|it| i128::from(it.f_type) == OVERLAYFS_MAGIC) {
         true => "native",
         false => "overlayfs",
     }
@@ -75,7 +75,7 @@ pub(super) fn kubelet(host: &NodeHost) -> Result<Vec<String>> {
         },
         "evictionPressureTransitionPeriod": "30s",
     });
-    let mut words = vec![
+    let mut args = vec![
         "kubelet".to_owned(),
         format!("--config={}", host.write("kubelet.json", &format!("{settings:#}\n"))?),
         format!("--bootstrap-kubeconfig={}", host.path("bootstrap.kubeconfig")),
@@ -85,14 +85,14 @@ pub(super) fn kubelet(host: &NodeHost) -> Result<Vec<String>> {
         format!("--hostname-override={}", host.name),
         format!("--node-ip={}", host.address),
     ];
-    words.extend_from_slice(&host.flags.kubelet_arg);
-    Ok(words)
+    args.extend_from_slice(&host.flags.kubelet_arg);
+    Ok(args)
 }
 
 /// Returns kube-proxy's command line. It uses only flags, because with a configuration file
 /// kube-proxy would ignore the user's flags.
 pub(super) fn kube_proxy(host: &NodeHost) -> Vec<String> {
-    let mut words = vec![
+    let mut args = vec![
         "kube-proxy".to_owned(),
         format!("--kubeconfig={}", host.path(KUBECONFIG)),
         format!("--hostname-override={}", host.name),
@@ -101,8 +101,8 @@ pub(super) fn kube_proxy(host: &NodeHost) -> Vec<String> {
         // Leave the size of the conntrack table unchanged, because it is a machine-wide setting.
         "--conntrack-max-per-core=0".to_owned(),
     ];
-    words.extend_from_slice(&host.flags.kube_proxy_arg);
-    words
+    args.extend_from_slice(&host.flags.kube_proxy_arg);
+    args
 }
 
 pub(super) fn coredns(host: &NodeHost) -> Result<Vec<String>> {

@@ -22,10 +22,10 @@ pub(super) const PAUSE_IMAGE: &str = "localhost/engram-pause:1";
 /// The signals that stop containers when the node stops, each with the time to wait after it.
 const SIGNALS: [(Signal, Duration); 2] =
     [(Signal::TERM, Duration::from_secs(10)), (Signal::KILL, Duration::from_secs(30))];
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-async fn ctr(words: &[&str]) -> Result<String> {
-    programs::run(&[&["ctr", "--address", SOCKET, "--namespace", "k8s.io"], words].concat(), "")
+async fn ctr(args: &[&str]) -> Result<String> {
+    programs::run(&[&["ctr", "--address", SOCKET, "--namespace", "k8s.io"], args].concat(), "")
         .await
 }
 
@@ -40,7 +40,9 @@ pub(super) async fn load_images(archives: &[PathBuf], wanted: Option<&Path>) -> 
     }
     ensure!(rustix::process::geteuid().is_root(), "only root can load images");
     let (Ok(data_dir), true) = (fs::read_to_string(OWNER_FILE), is_listening().await) else {
-        bail!("no node is running on this machine: start `engram dev --containers` or `engram node`");
+        bail!(
+            "no node is running on this machine: start `engram dev --containers` or `engram node`"
+        );
     };
     ensure!(
         wanted.is_none_or(|it| it.canonicalize().is_ok_and(|it| it == Path::new(&data_dir))),
@@ -94,8 +96,8 @@ pub(super) async fn ensure_pause_image(host: &NodeHost) -> Result<()> {
 
 /// Stops all containers. containerd then removes their mounts and their shims.
 pub(super) async fn stop_all() -> Result<()> {
-    for (signal, patience) in SIGNALS {
-        let (deadline, mut signalled) = (Instant::now() + patience, Vec::new());
+    for (signal, grace_period) in SIGNALS {
+        let (deadline, mut signalled) = (Instant::now() + grace_period, Vec::new());
         while Instant::now() < deadline {
             let table = ctr(&["tasks", "list"]).await?;
             if table.lines().count() <= 1 {
@@ -108,7 +110,7 @@ pub(super) async fn stop_all() -> Result<()> {
                     signalled.push(pid);
                 }
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     bail!("some containers did not stop")

@@ -27,7 +27,7 @@ pub(super) const KUBECONFIG: &str = "node.kubeconfig";
 /// refers to. Compat: Java's fabric8 client cannot read a file that holds both.
 const CERTIFICATE_COPY: &str = "pki/node-client.crt";
 const KEY_COPY: &str = "pki/node-client.key";
-const OWN_TOKEN_LIFE: Duration = Duration::from_secs(900);
+const OWN_TOKEN_TTL: Duration = Duration::from_secs(900);
 
 /// The credentials with which a machine joins a cluster as a node.
 pub(crate) enum Enrolment {
@@ -68,7 +68,7 @@ impl Enrolment {
                 if let Some(range) = pod_range {
                     admin.publish_pod_range(range).await?;
                 }
-                let token = admin.create_token(OWN_TOKEN_LIFE).await?;
+                let token = admin.create_token(OWN_TOKEN_TTL).await?;
                 admin.start_approvers((&host.name, host.address), &token, shutdown).await?;
                 (admin.endpoint, Some(token))
             }
@@ -109,10 +109,10 @@ pub(super) fn copy_client_certificate(host: &NodeHost) -> Result<()> {
 fn stored_endpoint(host: &NodeHost) -> Result<ClusterEndpoint> {
     let text = std::fs::read_to_string(host.path(KUBECONFIG)).unwrap_or_default();
     ClusterEndpoint::from_kubeconfig(&text)
-        .with_context(|| format!("{} is invalid; {}", host.path(KUBECONFIG), join_again(host)))
+        .with_context(|| format!("{} is invalid; {}", host.path(KUBECONFIG), rejoin_advice(host)))
 }
 
-fn join_again(host: &NodeHost) -> String {
+fn rejoin_advice(host: &NodeHost) -> String {
     format!("to join again, remove {} and pass a new token", host.path("pki"))
 }
 
@@ -124,21 +124,21 @@ async fn check_newcomer(host: &NodeHost, kubeconfig: &str, needs_approval: bool)
     // authentication errors are retried.
     let mut node = api.node(&host.name).await;
     for _ in 0..20 {
-        let Err(JoinError::Refusal(401 | 403, _)) = node else { break };
+        let Err(JoinError::Rejected(401 | 403, _)) = node else { break };
         tokio::time::sleep(Duration::from_millis(250)).await;
         node = api.node(&host.name).await;
     }
     match node {
-        Ok(Some(node)) if node.address != Some(host.address) => refuse_name(host, &api).await,
+        Ok(Some(node)) if node.address != Some(host.address) => reject_name(host, &api).await,
         Ok(Some(_)) if needs_approval => {
-            help::complain(&format!(
+            help::print_error(&format!(
                 "the node {0:?} already exists, so this machine waits: approve its request \
                  (`kubectl get csr`, `kubectl certificate approve`), or `kubectl delete node {0}`",
                 host.name
             ));
             Ok(())
         }
-        Err(JoinError::Refusal(401, _)) => {
+        Err(JoinError::Rejected(401, _)) => {
             bail!("the token has expired, or the API server lacks --enable-bootstrap-token-auth")
         }
         other => Ok(other.map(drop)?),
@@ -146,25 +146,28 @@ async fn check_newcomer(host: &NodeHost, kubeconfig: &str, needs_approval: bool)
 }
 
 async fn check_member(host: &NodeHost, kubeconfig: &str) -> Result<()> {
-    let api = ClusterApi::new(kubeconfig).await.with_context(|| join_again(host))?;
+    let api = ClusterApi::new(kubeconfig).await.with_context(|| rejoin_advice(host))?;
     match api.node(&host.name).await {
         // A Node with another address that is not ready may be this machine, with its former
         // address.
         Ok(Some(node)) if node.address != Some(host.address) && node.ready_at.is_some() => {
-            refuse_name(host, &api).await
+            reject_name(host, &api).await
         }
-        Err(JoinError::Refusal(401, _)) => {
-            bail!("the cluster rejects the node's certificate; {}", join_again(host))
+        Err(JoinError::Rejected(401, _)) => {
+            bail!("the cluster rejects the node's certificate; {}", rejoin_advice(host))
         }
-        Err(JoinError::Unreachable(why)) if why.contains("certificate") => {
-            bail!("the clock is wrong, or this is another cluster ({why}); {}", join_again(host))
+        Err(JoinError::Unreachable(reason)) if reason.contains("certificate") => {
+            bail!(
+                "the clock is wrong, or this is another cluster ({reason}); {}",
+                rejoin_advice(host)
+            )
         }
         // Other errors are tolerated, because the API server may start later than its nodes.
         _ => Ok(()),
     }
 }
 
-async fn refuse_name(host: &NodeHost, api: &ClusterApi) -> Result<()> {
+async fn reject_name(host: &NodeHost, api: &ClusterApi) -> Result<()> {
     let NodeHost { name, address, .. } = host;
     let event = format!("the machine at {address} tried to join with this node's name");
     if let Err(error) = api.warn(name, "NodeNameTaken", &event).await {

@@ -38,22 +38,22 @@ pub(super) async fn has_services() -> bool {
 /// Removes Engram's chains, and the chains of the kubelet, kube-proxy and host ports.
 pub(super) async fn remove() -> Result<()> {
     let v4 = run_line("iptables-save").await?;
-    run(&["iptables-restore", "--wait", "--noflush"], &removal(&v4)).await?;
+    run(&["iptables-restore", "--wait", "--noflush"], &removal_script(&v4)).await?;
     // The kernel may not support IPv6, so a failure to list its rules is ignored.
     if let Ok(v6) = run_line("ip6tables-save").await {
-        run(&["ip6tables-restore", "--wait", "--noflush"], &removal(&v6)).await?;
+        run(&["ip6tables-restore", "--wait", "--noflush"], &removal_script(&v6)).await?;
     }
     Ok(())
 }
 
 /// Converts the output of `iptables-save` into an `iptables-restore` script that removes the node's
 /// chains.
-fn removal(saved: &str) -> String {
+fn removal_script(saved: &str) -> String {
     let (own_ports, other_ports): (Vec<&str>, Vec<&str>) = saved
         .lines()
         .filter(|line| line.contains("dnat name: "))
         .partition(|line| line.contains(r#"dnat name: \"engram\""#));
-    let is_ours = |chain: &str| {
+    let is_node_chain = |chain: &str| {
         chain.starts_with("ENGRAM-")
             || chain.starts_with("KUBE-")
             || own_ports.iter().any(|rule| target(rule) == chain)
@@ -67,10 +67,10 @@ fn removal(saved: &str) -> String {
         let chain = rest.split(' ').next().unwrap_or_default();
         if line.starts_with('*') || line == "COMMIT" {
             script += &format!("{}{line}\n", std::mem::take(&mut deletions));
-        } else if line.starts_with(':') && is_ours(chain) {
+        } else if line.starts_with(':') && is_node_chain(chain) {
             script += &format!("{line}\n");
             deletions += &format!("-X {chain}\n");
-        } else if line.starts_with("-A ") && !is_ours(chain) && is_ours(target(line)) {
+        } else if line.starts_with("-A ") && !is_node_chain(chain) && is_node_chain(target(line)) {
             script += &format!("-D {rest}\n");
         }
     }

@@ -17,7 +17,7 @@ pub(crate) struct NodeCommand {
     #[command(subcommand)]
     pub(super) action: Option<NodeAction>,
     /// The API server of the cluster to join
-    #[arg(long, value_name = "URL", value_parser = server_url)]
+    #[arg(long, value_name = "URL", value_parser = parse_server_url)]
     pub(super) join: Option<String>,
     /// The join token that `engram node token` printed; needed only for the first start
     #[arg(long, env = "ENGRAM_JOIN_TOKEN", hide_env_values = true)]
@@ -28,7 +28,7 @@ pub(crate) struct NodeCommand {
     pub(super) kubeconfig: Option<PathBuf>,
     /// The controllers' --cluster-cidr; addresses outside this range are never routed to another
     /// node
-    #[arg(long, value_name = "CIDR", requires = "kubeconfig", value_parser = pod_range)]
+    #[arg(long, value_name = "CIDR", requires = "kubeconfig", value_parser = parse_pod_range)]
     pub(super) pod_range: Option<IpRange>,
     /// The directory in which certificates, images and volumes are stored
     #[arg(long, default_value = "engram-node", value_name = "DIR")]
@@ -45,7 +45,7 @@ pub(super) enum NodeAction {
         #[arg(long, env = "KUBECONFIG", default_value = "engram-dev/kubeconfig")]
         kubeconfig: PathBuf,
         /// How long the token is valid
-        #[arg(long, default_value = "24h", value_parser = token_life)]
+        #[arg(long, default_value = "24h", value_parser = parse_token_ttl)]
         ttl: Duration,
     },
     /// Load images into the node that runs on this machine
@@ -64,7 +64,7 @@ pub(super) enum NodeAction {
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct HostFlags {
     /// The node's name [default: the name from its last start, or the host name]
-    #[arg(long, value_name = "NAME", value_parser = node_name)]
+    #[arg(long, value_name = "NAME", value_parser = parse_node_name)]
     pub(super) node_name: Option<String>,
     /// The IPv4 address at which other nodes reach this node [default: the address of the default
     /// route]
@@ -87,25 +87,25 @@ impl HostFlags {
     }
 }
 
-fn server_url(text: &str) -> Result<String, String> {
+fn parse_server_url(text: &str) -> Result<String, String> {
     match text.trim_end_matches('/').strip_prefix("https://") {
         Some(rest) => Ok(format!("https://{rest}")),
         None => Err("a URL such as https://192.0.2.1:6443".to_owned()),
     }
 }
 
-fn pod_range(text: &str) -> Result<IpRange, String> {
+fn parse_pod_range(text: &str) -> Result<IpRange, String> {
     let range = text.parse::<IpRange>().ok().filter(|range| !range.is_v6());
     range.ok_or_else(|| "an IPv4 range such as 10.244.0.0/16".to_owned())
 }
 
-fn token_life(text: &str) -> Result<Duration, String> {
-    let life = duration::parse_unsigned(text).ok().filter(|life| life.as_secs() >= 10);
-    life.ok_or_else(|| "a duration of at least 10s, such as 30m or 24h".to_owned())
+fn parse_token_ttl(text: &str) -> Result<Duration, String> {
+    let ttl = duration::parse_unsigned(text).ok().filter(|ttl| ttl.as_secs() >= 10);
+    ttl.ok_or_else(|| "a duration of at least 10s, such as 30m or 24h".to_owned())
 }
 
 /// Validates a node name. The name is also used as a label value, which is limited to 63 bytes.
-pub(super) fn node_name(text: &str) -> Result<String, String> {
+pub(super) fn parse_node_name(text: &str) -> Result<String, String> {
     let is_label = |label: &str| {
         !label.is_empty()
             && label.trim_matches('-') == label
@@ -113,6 +113,8 @@ pub(super) fn node_name(text: &str) -> Result<String, String> {
     };
     match text.len() <= 63 && text.split('.').all(is_label) {
         true => Ok(text.to_owned()),
-        false => Err("a node's name must be a DNS name in lower case, of at most 63 bytes".to_owned()),
+        false => {
+            Err("a node's name must be a DNS name in lower case, of at most 63 bytes".to_owned())
+        }
     }
 }

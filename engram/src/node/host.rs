@@ -39,15 +39,15 @@ impl NodeHost {
     pub(crate) fn claim(data_dir: &Path, flags: HostFlags) -> Result<Self> {
         programs::check(&flags)?;
         let lock = lock()?;
-        let address = address(flags.node_ip)?;
+        let address = resolve_address(flags.node_ip)?;
         for (port, program) in PORTS {
             TcpListener::bind((address, port))
                 .with_context(|| format!("the port {port} is not free for the {program}"))?;
         }
         let data_dir = checked_data_dir(data_dir)?;
-        let name = name(&data_dir, flags.node_name.as_deref())?;
+        let name = resolve_name(&data_dir, flags.node_name.as_deref())?;
         let host = Self { name, address, data_dir, flags, _lock: lock };
-        make_folder(Path::new(&host.path("logs")))?;
+        create_private_directory(Path::new(&host.path("logs")))?;
         Ok(host)
     }
 
@@ -66,8 +66,8 @@ impl NodeHost {
 
 fn lock() -> Result<File> {
     // Containers with user namespaces must be able to traverse the run directory.
-    let made = DirBuilder::new().recursive(true).mode(0o711).create(RUN_FOLDER);
-    let file = made.and_then(|()| File::options().create(true).append(true).open(PID_FILE));
+    let created = DirBuilder::new().recursive(true).mode(0o711).create(RUN_FOLDER);
+    let file = created.and_then(|()| File::options().create(true).append(true).open(PID_FILE));
     let mut file = file.with_context(|| format!("cannot write {PID_FILE}"))?;
     if rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_err() {
         let pid = fs::read_to_string(PID_FILE).unwrap_or_default();
@@ -78,7 +78,7 @@ fn lock() -> Result<File> {
     Ok(file)
 }
 
-fn address(wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
+fn resolve_address(wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
     let Some(IpAddr::V4(address)) = wanted.map(IpAddr::V4).or_else(machine::address) else {
         bail!("this machine has no default route for IPv4: specify its address with --node-ip");
     };
@@ -91,10 +91,10 @@ fn address(wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
 }
 
 fn checked_data_dir(path: &Path) -> Result<String> {
-    make_folder(path)?;
+    create_private_directory(path)?;
     let path = path.canonicalize()?;
     // Overlay mount options and CoreDNS' configuration cannot quote these characters.
-    let is_special = |letter: char| letter.is_control() || ",:\"\\{".contains(letter);
+    let is_special = |character: char| character.is_control() || ",:\"\\{".contains(character);
     let text =
         path.to_str().filter(|it| it.len() <= DATA_DIR_BYTES_MAX && !it.contains(is_special));
     let text = text.with_context(|| {
@@ -112,7 +112,7 @@ fn checked_data_dir(path: &Path) -> Result<String> {
     }
 }
 
-fn name(data_dir: &str, wanted: Option<&str>) -> Result<String> {
+fn resolve_name(data_dir: &str, wanted: Option<&str>) -> Result<String> {
     let stored = fs::read_to_string(format!("{data_dir}/node/name")).ok();
     match (stored.filter(|_| super::enrolment::has_joined(Path::new(data_dir))), wanted) {
         (Some(stored), Some(wanted)) if stored != wanted => {
@@ -122,14 +122,15 @@ fn name(data_dir: &str, wanted: Option<&str>) -> Result<String> {
         (None, Some(wanted)) => Ok(wanted.to_owned()),
         (None, None) => {
             let host = fs::read_to_string("/proc/sys/kernel/hostname")?.trim().to_lowercase();
-            flags::node_name(&host).map_err(|rule| anyhow!("{rule}, not {host:?}: use --node-name"))
+            flags::parse_node_name(&host)
+                .map_err(|rule| anyhow!("{rule}, not {host:?}: use --node-name"))
         }
     }
 }
 
-fn make_folder(path: &Path) -> Result<()> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.with_context(|| format!("cannot create {}", path.display()))
+fn create_private_directory(path: &Path) -> Result<()> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.with_context(|| format!("cannot create {}", path.display()))
 }
 
 /// Writes a file atomically, readable only by its owner. A file that already has this content is
@@ -138,11 +139,11 @@ pub(super) fn write_private(path: &str, text: &str) -> Result<()> {
     if fs::read_to_string(path).is_ok_and(|old| old == text) {
         return Ok(());
     }
-    let beside = PathBuf::from(format!("{path}.new"));
-    beside.parent().map(make_folder).transpose()?;
-    let file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&beside);
+    let temp_path = PathBuf::from(format!("{path}.new"));
+    temp_path.parent().map(create_private_directory).transpose()?;
+    let file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&temp_path);
     file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-        .and_then(|()| fs::rename(&beside, path))
-        .and_then(|()| File::open(beside.with_file_name("."))?.sync_all())
+        .and_then(|()| fs::rename(&temp_path, path))
+        .and_then(|()| File::open(temp_path.with_file_name("."))?.sync_all())
         .with_context(|| format!("cannot write {path}"))
 }

@@ -15,16 +15,16 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::agent::{NodeAgent, last_report};
+use super::agent::{NodeAgent, last_ready_time};
 use super::enrolment::{CLIENT_CERTIFICATE, Enrolment, SERVING_CERTIFICATE};
 use super::host::{NodeHost, OWNER_FILE, write_private};
 use super::supervisor::Supervisor;
 use super::{configuration, containers, firewall, mounts, network};
 use crate::help;
 
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which a starting node reports what it is waiting for.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
 const EXITS_MAX: usize = 16;
 
 /// A node that runs in the background.
@@ -74,7 +74,7 @@ async fn run(
     let had_containers = Path::new(OWNER_FILE).exists();
     let (sender, mut exits) = mpsc::channel(EXITS_MAX);
     let (mut runtime, mut clients) = (Supervisor::new(sender.clone()), Supervisor::new(sender));
-    let life = async {
+    let running = async {
         let agent = tokio::select! {
             agent = start(&host, &mut runtime, &mut clients) => agent?,
             Some(exit) = exits.recv() => bail!(exit),
@@ -83,7 +83,7 @@ async fn run(
         agent.run(&mut exits).await;
         anyhow::Ok(())
     };
-    let outcome = shutdown.run_until_cancelled(Box::pin(life)).await.unwrap_or(Ok(()));
+    let outcome = shutdown.run_until_cancelled(Box::pin(running)).await.unwrap_or(Ok(()));
     let has_containers = had_containers || !clients.is_empty();
     clients.stop().await;
     let mut cleared = if has_containers { containers::stop_all().await } else { Ok(()) };
@@ -107,7 +107,7 @@ async fn start<'a>(
         progress.wait_for("containerd").await;
     }
     containers::ensure_pause_image(host).await?;
-    let old_report = last_report(host).await;
+    let old_report = last_ready_time(host).await;
     clients.start(host, configuration::kubelet(host)?);
     while !Path::new(&host.path(CLIENT_CERTIFICATE)).exists() {
         progress.wait_for("its client certificate: see `kubectl get csr`").await;
@@ -170,13 +170,13 @@ struct StartProgress<'a> {
 
 impl StartProgress<'_> {
     async fn wait_for(&mut self, part: &str) {
-        if self.last_report.elapsed() > SILENCE_MAX {
-            help::complain(&format!(
+        if self.last_report.elapsed() > PROGRESS_INTERVAL {
+            help::print_error(&format!(
                 "the node is waiting for {part} (logs: {})",
                 self.host.path("logs")
             ));
             self.last_report = Instant::now();
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

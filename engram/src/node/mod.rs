@@ -31,7 +31,7 @@ use server::config::LogFormat;
 use server::version::ENGRAM_VERSION;
 
 use crate::system::notify;
-use crate::system::signals::EndSignals;
+use crate::system::signals::ShutdownSignals;
 use crate::{help, logging};
 pub(crate) use enrolment::Enrolment;
 use flags::NodeAction;
@@ -41,14 +41,14 @@ pub(crate) use lifecycle::NodeTask;
 pub(crate) use mounts::ensure_unmounted;
 
 /// Runs a node until Ctrl-C, or runs one of the subcommands.
-pub(crate) fn run(words: impl Iterator<Item = OsString>) -> ExitCode {
+pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let name = OsString::from("engram node");
-    let command = NodeCommand::parse_from(std::iter::once(name).chain(words));
+    let command = NodeCommand::parse_from(std::iter::once(name).chain(args));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime.context("cannot start").and_then(|runtime| runtime.block_on(execute(command))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            help::complain(&format!("{error:#}"));
+            help::print_error(&format!("{error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -64,7 +64,7 @@ async fn execute(command: NodeCommand) -> Result<()> {
             containers::load_images(archives, data_dir.as_deref()).await?
         }
     };
-    help::say(&output);
+    help::print_stdout(&output);
     Ok(())
 }
 
@@ -86,10 +86,10 @@ async fn serve(command: NodeCommand) -> Result<()> {
     };
     let host = Arc::new(NodeHost::claim(&command.data_dir, command.host)?);
     logging::start("info", LogFormat::Json, &[host.path("logs/engram.log")])?;
-    let mut signals = EndSignals::new().context("cannot listen for signals")?;
+    let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
     let mut node = NodeTask::start(Arc::clone(&host), enrolment);
-    if signals.or_end(node.ready()).await?.is_some() {
-        help::say(&format!(
+    if signals.run_until_signal(node.ready()).await?.is_some() {
+        help::print_stdout(&format!(
             "engram {ENGRAM_VERSION}  node \"{}\" at {}, ready in {} ms\n\n  Logs        {}\n\n\
              Ctrl-C stops it and its pods.\n",
             host.name,
@@ -102,6 +102,6 @@ async fn serve(command: NodeCommand) -> Result<()> {
     }
     tokio::select! {
         stopped = node.stop() => stopped,
-        () = signals.again() => bail!("interrupted again: stopped without waiting"),
+        () = signals.second_interrupt() => bail!("interrupted again: stopped without waiting"),
     }
 }

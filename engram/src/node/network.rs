@@ -71,7 +71,7 @@ pub(super) struct PodNetwork {
 impl PodNetwork {
     /// Computes the network configuration from the cluster's nodes. Returns `None` until this node
     /// has a pod range.
-    pub(super) fn of(
+    pub(super) fn from_nodes(
         host: &NodeHost,
         nodes: &[NodeSummary],
         cluster: ClusterRanges,

@@ -31,7 +31,7 @@ const RELEASES: [(&str, &str); 3] =
 /// everything that is missing.
 pub(super) fn check(flags: &HostFlags) -> Result<()> {
     let missing = |table: &[(&str, &'static str)]| -> Vec<&'static str> {
-        table.iter().filter(|(program, _)| find(program).is_none()).map(|row| row.1).collect()
+        table.iter().filter(|(program, _)| find(program).is_none()).map(|entry| entry.1).collect()
     };
     let (mut packages, releases) = (missing(&PACKAGES), missing(&RELEASES));
     packages.dedup();
@@ -78,11 +78,11 @@ pub(super) async fn run_line(line: &str) -> Result<String> {
 }
 
 /// Runs a program to completion, and returns its output. *Errors*: the program's own error message.
-pub(super) async fn run(words: &[&str], input: &str) -> Result<String> {
-    let mut command = Command::new(words[0]);
-    command.args(&words[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+pub(super) async fn run(args: &[&str], input: &str) -> Result<String> {
+    let mut command = Command::new(args[0]);
+    command.args(&args[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = command.process_group(0).kill_on_drop(true).spawn();
-    let mut child = child.with_context(|| format!("cannot run {}", words[0]))?;
+    let mut child = child.with_context(|| format!("cannot run {}", args[0]))?;
     if let Some(mut stdin) = child.stdin.take() {
         // A write error is ignored, because a program that does not read its input reports the
         // reason itself.
@@ -90,7 +90,7 @@ pub(super) async fn run(words: &[&str], input: &str) -> Result<String> {
     }
     let output = child.wait_with_output().await?;
     let message = String::from_utf8_lossy(&output.stderr).trim().replace('\n', " ");
-    let message = message.trim_start_matches(&format!("{}: ", words[0]));
-    ensure!(output.status.success(), "{}: {message}", words[0]);
+    let message = message.trim_start_matches(&format!("{}: ", args[0]));
+    ensure!(output.status.success(), "{}: {message}", args[0]);
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

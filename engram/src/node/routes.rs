@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_attracts_only_an_unused_part_of_the_pod_range() {
+    fn node_range_is_routed_only_if_it_is_an_unused_part_of_the_pod_range() {
         let published = Some("10.244.0.0/16");
         for (pods, claimed, fault) in [
             (published, "10.244.5.0/24", None),

@@ -21,11 +21,11 @@ use super::host::NodeHost;
 use crate::logging::file::LogFile;
 use crate::system::notify;
 
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
-const END_WITHIN: Duration = Duration::from_secs(5);
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const LINE_BYTES_MAX: u64 = 16 << 10;
-const LAST_LINE_LETTERS_MAX: usize = 500;
+const LAST_LINE_CHARS_MAX: usize = 500;
 const ROTATION: LogRotation = LogRotation {
     bytes_max: 10 << 20,
     age_days_max: 0,
@@ -48,20 +48,20 @@ impl Supervisor {
         Self { exits, shutdown: CancellationToken::new(), tasks: Vec::new() }
     }
 
-    pub(super) fn start(&mut self, host: &NodeHost, words: Vec<String>) {
-        let log = host.path(&format!("logs/{}.log", words[0]));
+    pub(super) fn start(&mut self, host: &NodeHost, args: Vec<String>) {
+        let log = host.path(&format!("logs/{}.log", args[0]));
         let (exits, shutdown) = (self.exits.clone(), self.shutdown.clone());
         self.tasks.push(tokio::spawn(async move {
-            let mut pause = PAUSE_MIN;
+            let mut backoff = BACKOFF_MIN;
             while !shutdown.is_cancelled() {
                 let began = Instant::now();
-                let Some(end) = run_once(&words, &log, &shutdown).await.transpose() else { return };
+                let Some(end) = run_once(&args, &log, &shutdown).await.transpose() else { return };
                 let end = end.unwrap_or_else(|error| error.to_string());
-                tracing::warn!(program = words[0], end, "a program of the node exited");
-                drop(exits.try_send(format!("{} exited ({end}); its log is {log}", words[0])));
-                pause = if began.elapsed() > PAUSE_MAX { PAUSE_MIN } else { pause };
-                let _ = timeout(pause, shutdown.cancelled()).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                tracing::warn!(program = args[0], end, "a program of the node exited");
+                drop(exits.try_send(format!("{} exited ({end}); its log is {log}", args[0])));
+                backoff = if began.elapsed() > BACKOFF_MAX { BACKOFF_MIN } else { backoff };
+                let _ = timeout(backoff, shutdown.cancelled()).await;
+                backoff = (backoff * 2).min(BACKOFF_MAX);
             }
         }));
     }
@@ -83,35 +83,35 @@ impl Supervisor {
 /// Runs the program once. Returns a description of how it exited, or `None` if `shutdown` stopped
 /// it.
 async fn run_once(
-    words: &[String],
+    args: &[String],
     log: &str,
     shutdown: &CancellationToken,
 ) -> Result<Option<String>> {
-    let (mut child, output) = spawn(words)?;
+    let (mut child, output) = spawn(args)?;
     let file = LogFile::open(Path::new(log), Some(ROTATION)).ok();
     let (sender, last_line) = oneshot::channel();
     let thread = std::thread::Builder::new().name("log".to_owned());
     thread.spawn(move || drop(sender.send(copy_lines(output, file))))?;
     let Some(status) = shutdown.run_until_cancelled(child.wait()).await.transpose()? else {
         child.id().into_iter().for_each(|pid| send_signal(pid, Signal::TERM));
-        if timeout(END_WITHIN, child.wait()).await.is_err() {
+        if timeout(SHUTDOWN_TIMEOUT, child.wait()).await.is_err() {
             child.kill().await?;
         }
         return Ok(None);
     };
-    Ok(Some(match timeout(PAUSE_MIN, last_line).await {
+    Ok(Some(match timeout(BACKOFF_MIN, last_line).await {
         Ok(Ok(line)) if status.code().is_some() => format!("{status}: {line}"),
         _ => status.to_string(),
     }))
 }
 
-fn spawn(words: &[String]) -> Result<(Child, PipeReader)> {
+fn spawn(args: &[String]) -> Result<(Child, PipeReader)> {
     let (reader, writer) = std::io::pipe()?;
     let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL"]).args(words);
+    command.args(["--pdeathsig", "KILL"]).args(args);
     command.env_remove(notify::SOCKET_VARIABLE).env_remove("ENGRAM_JOIN_TOKEN");
     // containerd may need a proxy to pull images. The other programs only talk to the cluster.
-    if words[0] != "containerd" {
+    if args[0] != "containerd" {
         command.env("NO_PROXY", "*");
     }
     command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
@@ -130,7 +130,7 @@ fn copy_lines(output: PipeReader, mut file: Option<LogFile>) -> String {
         }
         line.clear();
     }
-    String::from_utf8_lossy(&last).trim().chars().take(LAST_LINE_LETTERS_MAX).collect()
+    String::from_utf8_lossy(&last).trim().chars().take(LAST_LINE_CHARS_MAX).collect()
 }
 
 pub(super) fn send_signal(pid: u32, signal: Signal) {

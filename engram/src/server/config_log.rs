@@ -15,13 +15,13 @@ use crate::help;
 type Pairs = Vec<(&'static str, Value)>;
 
 /// Logs the member's configuration. Called before consensus starts.
-pub(crate) fn say(config: &ServerConfig, is_initialized: bool) {
+pub(crate) fn log_configuration(config: &ServerConfig, is_initialized: bool) {
     let parts = [
         program(),
         member(config, is_initialized),
         addresses(config),
         cluster(config, is_initialized),
-        upkeep(config),
+        maintenance(config),
         discovery(config),
         last(config),
     ];
@@ -81,9 +81,10 @@ fn addresses(config: &ServerConfig) -> Pairs {
 
 fn cluster(config: &ServerConfig, is_initialized: bool) -> Pairs {
     // A member that already has data ignores the initial cluster.
-    let founders = if is_initialized { String::new() } else { config.initial_cluster.to_string() };
+    let initial_cluster =
+        if is_initialized { String::new() } else { config.initial_cluster.to_string() };
     vec![
-        ("initial-cluster", json!(founders)),
+        ("initial-cluster", json!(initial_cluster)),
         text(config, "initial-cluster-state"),
         ("initial-cluster-token", json!(config.initial_cluster_token)),
         ("quota-backend-bytes", json!(i64::try_from(config.quota_backend_bytes).unwrap_or(-1))),
@@ -94,7 +95,7 @@ fn cluster(config: &ServerConfig, is_initialized: bool) -> Pairs {
     ]
 }
 
-fn upkeep(config: &ServerConfig) -> Pairs {
+fn maintenance(config: &ServerConfig) -> Pairs {
     let retention = match config.auto_compaction {
         AutoCompaction::Off => Duration::ZERO,
         AutoCompaction::Periodic(age) => age,

@@ -31,9 +31,10 @@ impl DataDir {
     /// Creates and locks the data directory. *Errors*: the directory cannot be created, another
     /// process has locked it, or it belongs to etcd; no data is written in these cases.
     pub(crate) fn open(path: &Path) -> Result<Self> {
-        let shown = path.display();
-        refuse_etcds(path)?;
-        make_private(path).with_context(|| format!("cannot access data directory {shown}"))?;
+        let display_path = path.display();
+        reject_etcd_directory(path)?;
+        make_private(path)
+            .with_context(|| format!("cannot access data directory {display_path}"))?;
         let lock = lock(path)?;
         let member = path.join("member");
         make_private(&member).with_context(|| format!("cannot access {}", member.display()))?;
@@ -58,7 +59,7 @@ impl DataDir {
 
     /// Saves the initial members that discovery found. *Durability*: on return the complete file
     /// survives a power failure.
-    pub(crate) fn keep_discovered(&self, members: &str) -> Result<()> {
+    pub(crate) fn save_discovered(&self, members: &str) -> Result<()> {
         let (path, new) = (self.member.join(DISCOVERED), self.member.join("discovered.new"));
         let write = || {
             let mut file = File::create(&new)?;
@@ -80,7 +81,7 @@ impl DataDir {
 
     /// Empties and returns the directory for snapshots in transit. Any existing content was left by
     /// an earlier process.
-    pub(crate) fn fresh_snapshots(&self) -> Result<PathBuf> {
+    pub(crate) fn reset_snapshots_dir(&self) -> Result<PathBuf> {
         let path = self.member.join("snapshots");
         if path.exists() {
             fs::remove_dir_all(&path)
@@ -92,23 +93,23 @@ impl DataDir {
 }
 
 /// Returns whether the directory holds the data of an Engram or etcd member.
-pub(crate) fn is_somebodys(path: &Path) -> bool {
-    path.join("member/state").exists() || is_etcds(path)
+pub(crate) fn has_member_data(path: &Path) -> bool {
+    path.join("member/state").exists() || is_etcd_directory(path)
 }
 
 /// Returns whether the directory holds etcd's data and no Engram state.
-pub(crate) fn is_etcds(path: &Path) -> bool {
+pub(crate) fn is_etcd_directory(path: &Path) -> bool {
     let member = path.join("member");
     member.join("snap/db").exists() && !member.join("state").exists()
 }
 
 /// Rejects a data directory of etcd. Otherwise, replacing only the binary would start an empty
 /// store next to etcd's data.
-fn refuse_etcds(path: &Path) -> Result<()> {
-    if is_etcds(path) {
-        let shown = path.display();
+fn reject_etcd_directory(path: &Path) -> Result<()> {
+    if is_etcd_directory(path) {
+        let display_path = path.display();
         bail!(
-            "{shown} is a data directory of etcd: take it over with `engram util import {shown} \
+            "{display_path} is a data directory of etcd: take it over with `engram util import {display_path} \
              --data-dir NEW`, and start with --data-dir NEW; or start with --import-etcd-data"
         );
     }
@@ -117,11 +118,11 @@ fn refuse_etcds(path: &Path) -> Result<()> {
 
 /// Locks a data directory against other members and tools until the returned file is dropped.
 pub(crate) fn lock(path: &Path) -> Result<File> {
-    let shown = path.display();
+    let display_path = path.display();
     // This fails if the directory is not writable.
     let lock = File::options().create(true).truncate(false).write(true).open(path.join("LOCK"));
-    let lock = lock.with_context(|| format!("cannot access data directory {shown}"))?;
-    hold(&lock).with_context(|| format!("cannot lock data directory {shown}"))?;
+    let lock = lock.with_context(|| format!("cannot access data directory {display_path}"))?;
+    acquire_lock(&lock).with_context(|| format!("cannot lock data directory {display_path}"))?;
     Ok(lock)
 }
 
@@ -138,7 +139,7 @@ fn make_private(path: &Path) -> Result<()> {
     Ok(())
 }
 
-fn hold(lock: &File) -> Result<()> {
+fn acquire_lock(lock: &File) -> Result<()> {
     match lock.try_lock() {
         Ok(()) => Ok(()),
         Err(TryLockError::WouldBlock) => bail!("it is in use by another process"),
@@ -151,32 +152,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_data_directory_is_private_and_has_one_owner() {
+    fn data_directory_has_mode_0700_and_is_locked_exclusively() {
         let parent = tempfile::tempdir().expect("a temporary directory");
         let path = parent.path().join("data");
         let first = DataDir::open(&path).expect("fresh");
         let mode = fs::metadata(&path).expect("made").permissions().mode() & 0o777;
         assert_eq!(mode, 0o700);
-        let refused = DataDir::open(&path).expect_err("it is in use");
-        assert!(format!("{refused:#}").contains("in use by another process"), "{refused:#}");
+        let error = DataDir::open(&path).expect_err("it is in use");
+        assert!(format!("{error:#}").contains("in use by another process"), "{error:#}");
         drop(first);
         DataDir::open(&path).expect("free again");
     }
 
     #[test]
-    fn a_directory_of_etcd_is_refused_and_left_as_it_is() {
+    fn etcd_data_directory_is_rejected_and_left_unchanged() {
         let parent = tempfile::tempdir().expect("a temporary directory");
         let path = parent.path().join("data");
         fs::create_dir_all(path.join("member/snap")).expect("made");
         fs::write(path.join("member/snap/db"), b"").expect("written");
-        let refused = DataDir::open(&path).expect_err("it is etcd's").to_string();
-        assert!(refused.contains("engram util import"), "{refused}");
+        let error = DataDir::open(&path).expect_err("it is etcd's").to_string();
+        assert!(error.contains("engram util import"), "{error}");
         assert!(!path.join("LOCK").exists(), "no file is created");
         assert_eq!(fs::read_dir(path.join("member")).expect("read").count(), 1);
     }
 
     #[test]
-    fn a_file_in_the_place_of_the_directory_is_refused() {
+    fn data_directory_path_that_is_a_regular_file_is_rejected() {
         let parent = tempfile::tempdir().expect("a temporary directory");
         let path = parent.path().join("data");
         fs::write(&path, b"").expect("written");

@@ -12,7 +12,7 @@ use crate::system::dns;
 /// For a new member, rejects flags with which it could neither bootstrap nor join a cluster, before
 /// any file is created. Members discovered through DNS are stored in `config`.
 pub(crate) async fn check(config: &mut ServerConfig) -> Result<()> {
-    if !data_dir::is_somebodys(&config.data_dir) {
+    if !data_dir::has_member_data(&config.data_dir) {
         server::discover_by_domain(config, dns::find_servers).await?;
         server::check_founding(config).await?;
     }
@@ -22,7 +22,10 @@ pub(crate) async fn check(config: &mut ServerConfig) -> Result<()> {
 /// Fills in the initial members in `config`, from the data directory or by discovery.
 ///
 /// *Errors*: the members cannot be discovered.
-pub(crate) async fn settle(config: &mut ServerConfig, data_dir: &DataDir) -> Result<()> {
+pub(crate) async fn resolve_initial_cluster(
+    config: &mut ServerConfig,
+    data_dir: &DataDir,
+) -> Result<()> {
     let (is_initialized, is_discovered) = (data_dir.is_initialized(), config.discovery.is_some());
     if is_initialized && is_discovered {
         tracing::warn!("discovery token is ignored since cluster already initialized");
@@ -35,7 +38,7 @@ pub(crate) async fn settle(config: &mut ServerConfig, data_dir: &DataDir) -> Res
         return Ok(());
     }
     if is_initialized {
-        forget_old_founders(config);
+        reset_stale_initial_cluster(config);
         return Ok(());
     }
     if is_discovered { discover(config, data_dir).await } else { Ok(()) }
@@ -52,14 +55,15 @@ async fn discover(config: &mut ServerConfig, data_dir: &DataDir) -> Result<()> {
         tracing::warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
         return Err(error).context("failed to join discovery cluster");
     }
-    data_dir.keep_discovered(&config.initial_cluster.to_string())
+    data_dir.save_discovered(&config.initial_cluster.to_string())
 }
 
 /// Resets the initial cluster to this member alone if the flags do not list it. An existing
 /// member's flags may list other initial members, or none.
-fn forget_old_founders(config: &mut ServerConfig) {
-    let founders = &config.initial_cluster.members;
-    if !founders.iter().any(|member| member.name == config.name) {
-        config.initial_cluster = InitialCluster::alone(&config.name, &config.advertise_peer_urls);
+fn reset_stale_initial_cluster(config: &mut ServerConfig) {
+    let initial_members = &config.initial_cluster.members;
+    if !initial_members.iter().any(|member| member.name == config.name) {
+        config.initial_cluster =
+            InitialCluster::single_member(&config.name, &config.advertise_peer_urls);
     }
 }

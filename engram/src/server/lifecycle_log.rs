@@ -12,7 +12,7 @@ fn texts(urls: &[Endpoint]) -> Vec<&str> {
 }
 
 /// Logs the listeners and the configuration, before consensus starts.
-pub(crate) fn starting(config: &ServerConfig, data_dir: &DataDir) {
+pub(crate) fn log_starting(config: &ServerConfig, data_dir: &DataDir) {
     if config.sockets.reuse_port || config.is_on("socket-reuse-address") {
         tracing::info!(
             "reuse-address" = config.is_on("socket-reuse-address"),
@@ -28,7 +28,7 @@ pub(crate) fn starting(config: &ServerConfig, data_dir: &DataDir) {
         "listen-client-urls" = ?texts(&config.listen_client_urls),
         "configuring client listeners"
     );
-    config_log::say(config, data_dir.is_initialized());
+    config_log::log_configuration(config, data_dir.is_initialized());
     if is_open_to_web_pages(config) {
         tracing::warn!(
             cors = ?config.cors,
@@ -51,7 +51,7 @@ fn is_open_to_web_pages(config: &ServerConfig) -> bool {
 }
 
 /// Logs that the member has started serving clients.
-pub(crate) fn serving(member: &Member) {
+pub(crate) fn log_serving(member: &Member) {
     let config = member.config();
     tracing::info!(
         "local-member-id" = format!("{:x}", member.ids().member_id),
@@ -66,7 +66,7 @@ pub(crate) fn serving(member: &Member) {
 }
 
 /// Logs that the member is beginning to shut down.
-pub(crate) fn closing(config: &ServerConfig) {
+pub(crate) fn log_closing(config: &ServerConfig) {
     tracing::info!(
         name = config.name,
         "data-dir" = %config.data_dir.display(),
@@ -77,7 +77,7 @@ pub(crate) fn closing(config: &ServerConfig) {
 }
 
 /// Logs that the member has stopped. This is the last line of its log.
-pub(crate) fn closed(config: &ServerConfig) {
+pub(crate) fn log_closed(config: &ServerConfig) {
     tracing::info!(
         name = config.name,
         "data-dir" = %config.data_dir.display(),

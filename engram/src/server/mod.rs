@@ -30,55 +30,55 @@ pub(crate) enum CalledAs {
 }
 
 /// The exit code for arguments that cannot be parsed, the same as in etcd.
-const UNREADABLE: u8 = 2;
+const EXIT_UNPARSABLE: u8 = 2;
 /// The exit code for a configuration that parses but cannot be used, the same as in etcd.
-const UNUSABLE: u8 = 1;
+const EXIT_UNUSABLE: u8 = 1;
 
 /// The environment variable that `engram dev` sets for its child members, which makes them exit
 /// when their standard input closes.
 pub(crate) const PARENT_VARIABLE: &str = "ENGRAM_PARENT";
 
 /// Runs a member until it is stopped.
-pub(crate) fn run(words: impl Iterator<Item = OsString>, called: CalledAs) -> ExitCode {
-    let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
-    for word in &words {
-        match word.trim_start_matches('-') {
-            "help" | "h" if word.starts_with('-') => return help::say(&flags_help()),
-            "version" if word.starts_with('-') => return help::print_etcd_version(),
+pub(crate) fn run(args: impl Iterator<Item = OsString>, invoked_as: CalledAs) -> ExitCode {
+    let args: Vec<String> = args.map(|arg| arg.to_string_lossy().into_owned()).collect();
+    for arg in &args {
+        match arg.trim_start_matches('-') {
+            "help" | "h" if arg.starts_with('-') => return help::print_stdout(&flags_help()),
+            "version" if arg.starts_with('-') => return help::print_etcd_version(),
             _ => {}
         }
     }
-    if let Some(mode @ ("gateway" | "grpc-proxy" | "proxy")) = words.first().map(String::as_str) {
-        help::complain(&format!(
+    if let Some(mode @ ("gateway" | "grpc-proxy" | "proxy")) = args.first().map(String::as_str) {
+        help::print_error(&format!(
             "`{mode}` is not supported: Engram runs as a store member, not as a proxy; point \
              clients at the members"
         ));
-        return ExitCode::from(UNREADABLE);
+        return ExitCode::from(EXIT_UNPARSABLE);
     }
     let environment: BTreeMap<String, String> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    match config::read_on(&ThisMachine, &words, &environment) {
+    match config::read_on(&ThisMachine, &args, &environment) {
         Ok(resolved) => start(resolved, environment.contains_key(PARENT_VARIABLE)),
-        Err(error) => refuse(&error, called),
+        Err(error) => report_config_error(&error, invoked_as),
     }
 }
 
 /// Reports why a configuration was rejected. Compat: the log message and the exit codes are etcd's.
-fn refuse(error: &ConfigError, called: CalledAs) -> ExitCode {
-    if error.unusable && called == CalledAs::Etcd {
+fn report_config_error(error: &ConfigError, invoked_as: CalledAs) -> ExitCode {
+    if error.unusable && invoked_as == CalledAs::Etcd {
         let outputs = ["default".to_owned()];
         // Use the default log level and output, because there is no valid configuration to take
         // them from.
         drop(logging::start("info", config::LogFormat::Json, &outputs));
         tracing::warn!(error = error.text, "failed to verify flags");
-        return ExitCode::from(UNUSABLE);
+        return ExitCode::from(EXIT_UNUSABLE);
     }
-    help::complain(&error.text);
+    help::print_error(&error.text);
     if io::stderr().is_terminal() {
-        help::complain("`engram server --help` lists the flags");
+        help::print_error("`engram server --help` lists the flags");
     }
-    ExitCode::from(if error.unusable { UNUSABLE } else { UNREADABLE })
+    ExitCode::from(if error.unusable { EXIT_UNUSABLE } else { EXIT_UNPARSABLE })
 }
 
 fn start(resolved: Resolution, has_parent: bool) -> ExitCode {
@@ -86,7 +86,7 @@ fn start(resolved: Resolution, has_parent: bool) -> ExitCode {
     let (outputs, rotation) = (&config.log_outputs, config.log_rotation);
     let logging = logging::start_rotated(&config.log_level, config.log_format, outputs, rotation);
     if let Err(error) = logging {
-        help::complain(&format!("{error:#}"));
+        help::print_error(&format!("{error:#}"));
         return ExitCode::FAILURE;
     }
     if let Some(path) = config_file {
@@ -102,14 +102,14 @@ fn start(resolved: Resolution, has_parent: bool) -> ExitCode {
     }
     let logs_to_terminal = io::stderr().is_terminal()
         && config.log_outputs.iter().all(|output| output == "default" || output == "stderr");
-    let life = wiring::MemberProcess { has_parent, beside: None };
-    match life.run(config) {
+    let process = wiring::MemberProcess { has_parent, sidecar: None };
+    match process.run(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             if !logs_to_terminal {
                 tracing::error!(error = format!("{error:#}"), "the member stopped");
             }
-            help::complain(&format!("{error:#}"));
+            help::print_error(&format!("{error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -118,11 +118,15 @@ fn start(resolved: Resolution, has_parent: bool) -> ExitCode {
 fn flags_help() -> String {
     let mut text = String::from(
         "Usage: engram server [flags]\n\n\
-         Runs one member. Each flag is also read from its ETCD_* variable; the flag takes precedence.\n\n",
+         Runs one member. Each flag is also read from its ETCD_* variable; the flag takes \
+         precedence.\n\n",
     );
     for flag in config::FLAGS {
-        if let Treatment::Honoured(what) = flag.treatment {
-            text.push_str(&format!("  --{} '{}'\n        {what}\n", flag.name, flag.default));
+        if let Treatment::Honoured(description) = flag.treatment {
+            text.push_str(&format!(
+                "  --{} '{}'\n        {description}\n",
+                flag.name, flag.default
+            ));
         }
     }
     text.push_str("\nOther flags of etcd are ignored with a warning or rejected with a reason:\n");

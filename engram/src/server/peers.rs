@@ -26,7 +26,7 @@ impl Peers {
         tls: Option<&Arc<TlsSide>>,
     ) -> Result<Self> {
         let runtime = member.consensus().runtime();
-        let _on_it = runtime.enter();
+        let _runtime_guard = runtime.enter();
         let connections = file_limit::peer_connections_max();
         let listeners = ports.into_iter().map(|port| port.listen_with(tls, connections));
         let listeners =

@@ -17,54 +17,54 @@ use cluster_tools::util::{TakeOver, take_over};
 use server::config::ServerConfig;
 
 use super::data_dir;
-use super::wiring::STATES;
+use super::wiring::STATE_OPENERS;
 
 /// Converts an etcd data directory to Engram's format if the flag allows it, or completes a
 /// conversion that an earlier start began.
 ///
 /// *Errors*: etcd is running in the directory, its files are corrupt, or its member is one of
 /// several.
-pub(crate) fn begin(config: &ServerConfig) -> Result<()> {
-    let top = config.data_dir.as_path();
-    let (member, new, aside) =
-        (top.join("member"), top.join("member.new"), top.join("member.etcd"));
-    let is_wanted = config.import_etcd_data && data_dir::is_etcds(top);
+pub(crate) fn take_over_if_needed(config: &ServerConfig) -> Result<()> {
+    let root = config.data_dir.as_path();
+    let (member, new, backup) =
+        (root.join("member"), root.join("member.new"), root.join("member.etcd"));
+    let is_wanted = config.import_etcd_data && data_dir::is_etcd_directory(root);
     // Order: an interrupted conversion is completed even without the flag. Otherwise an empty store
     // would start next to the data.
-    let is_half_done = !member.exists() && new.exists() && aside.exists();
+    let is_half_done = !member.exists() && new.exists() && backup.exists();
     if !is_wanted && !is_half_done {
         return Ok(());
     }
-    let _lock = data_dir::lock(top)?;
+    let _lock = data_dir::lock(root)?;
     if is_wanted {
-        ensure!(!aside.exists(), "{} is left from an earlier take-over", aside.display());
-        make(config, &new)?;
-        fs::rename(&member, &aside)
-            .with_context(|| format!("cannot move etcd's files to {}", aside.display()))?;
-        tracing::info!(path = %aside.display(), "etcd's own files are kept for a rollback");
+        ensure!(!backup.exists(), "{} is left from an earlier take-over", backup.display());
+        convert(config, &new)?;
+        fs::rename(&member, &backup)
+            .with_context(|| format!("cannot move etcd's files to {}", backup.display()))?;
+        tracing::info!(path = %backup.display(), "etcd's own files are kept for a rollback");
     }
     fs::rename(&new, &member).with_context(|| format!("cannot create {}", member.display()))?;
-    File::open(top)?.sync_all()?;
+    File::open(root)?.sync_all()?;
     Ok(())
 }
 
-fn make(config: &ServerConfig, new: &Path) -> Result<()> {
-    let top = config.data_dir.as_path();
-    tracing::info!(path = %top.display(), "taking over the data directory of etcd");
+fn convert(config: &ServerConfig, new: &Path) -> Result<()> {
+    let root = config.data_dir.as_path();
+    tracing::info!(path = %root.display(), "taking over the data directory of etcd");
     if new.exists() {
         fs::remove_dir_all(new).with_context(|| format!("cannot clear {}", new.display()))?;
     }
     let log = config.wal_dir.clone().unwrap_or_else(|| new.join("raft"));
-    forget_unfinished(&log);
+    remove_stale_identity(&log);
     let plan = TakeOver {
-        from: top,
+        from: root,
         from_wal_dir: config.wal_dir.as_deref(),
         state: new.join("state"),
         log,
         alone: config.force_new_cluster,
     };
-    let taken =
-        take_over(STATES, &plan).with_context(|| format!("cannot take over {}", top.display()))?;
+    let taken = take_over(STATE_OPENERS, &plan)
+        .with_context(|| format!("cannot take over {}", root.display()))?;
     for remark in taken.remarks {
         tracing::warn!("{remark}");
     }
@@ -78,7 +78,7 @@ fn make(config: &ServerConfig, new: &Path) -> Result<()> {
 
 /// Removes the identity file that an interrupted earlier attempt may have left in an external log
 /// directory.
-fn forget_unfinished(log: &PathBuf) {
+fn remove_stale_identity(log: &PathBuf) {
     let names = fs::read_dir(log).into_iter().flatten().flatten().map(|entry| entry.file_name());
     let has_log = names.into_iter().any(|name| name.to_string_lossy().ends_with(".log"));
     if !has_log {

@@ -22,7 +22,7 @@ use super::data_dir::DataDir;
 use super::peers::Peers;
 use super::store_access::OwnerFilter;
 use super::{founding, lifecycle_log, take_over};
-use crate::system::signals::EndSignals;
+use crate::system::signals::ShutdownSignals;
 use crate::system::{file_limit, notify};
 
 /// A component that runs alongside a member. It starts once the member serves clients, and stops
@@ -43,7 +43,7 @@ pub(crate) struct MemberProcess {
     /// when the pipe closes.
     pub(crate) has_parent: bool,
     /// The sidecar that runs alongside the member, if any.
-    pub(crate) beside: Option<Box<dyn Sidecar>>,
+    pub(crate) sidecar: Option<Box<dyn Sidecar>>,
 }
 
 /// The number of threads for a member's own tasks and for metrics. Clients, consensus, the log and
@@ -52,15 +52,15 @@ const MEMBER_THREADS: usize = 2;
 /// The error for a member that was removed from its cluster. Compat: this is etcd's message, which
 /// operators search for.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
-const CONSENSUS_ENDED: &str = "consensus stopped unexpectedly";
+const CONSENSUS_STOPPED: &str = "consensus stopped unexpectedly";
 const FULL_DISK_ADVICE: &str = "enlarge the volume or free 64 MiB on it, and start the member \
     again; do not delete files in the data directory";
 /// How long reads in progress in the blocking pool may delay the shutdown.
-const LAST_READS: Duration = Duration::from_millis(100);
+const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The functions with which `engram util` opens a stopped member's state.
-pub(crate) const STATES: cluster_tools::util::States =
-    cluster_tools::util::States { read: open_state, write: write_state };
+pub(crate) const STATE_OPENERS: cluster_tools::util::StateOpeners =
+    cluster_tools::util::StateOpeners { read: open_state, write: write_state };
 
 fn write_state(directory: &Path) -> Result<Arc<dyn Engine>, StorageError> {
     store_rocks::RocksEngines::new(directory, store_rocks::RocksOptions::default()).open_current()
@@ -75,55 +75,60 @@ impl MemberProcess {
     /// Runs the member until a signal arrives. *Errors*: the member could not start, or its storage
     /// failed.
     pub(crate) fn run(mut self, config: ServerConfig) -> Result<()> {
-        take_over::begin(&config)?;
+        take_over::take_over_if_needed(&config)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(MEMBER_THREADS)
             .thread_name("member")
             .enable_all()
             .build()
             .context("cannot start the member's threads")?;
-        let ended = runtime.block_on(self.live(config));
-        runtime.shutdown_timeout(LAST_READS);
-        ended.map_err(with_advice)
+        let result = runtime.block_on(self.run_until_shutdown(config));
+        runtime.shutdown_timeout(BLOCKING_SHUTDOWN_TIMEOUT);
+        result.map_err(with_advice)
     }
 
-    async fn live(&mut self, mut config: ServerConfig) -> Result<()> {
+    async fn run_until_shutdown(&mut self, mut config: ServerConfig) -> Result<()> {
         let began = Instant::now();
-        let mut signals = EndSignals::new().context("cannot listen for signals")?;
-        let Some(()) = signals.or_end(founding::check(&mut config)).await? else { return Ok(()) };
+        let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
+        let Some(()) = signals.run_until_signal(founding::check(&mut config)).await? else {
+            return Ok(());
+        };
         let data_dir = DataDir::open(&config.data_dir)?;
         let tls = load_tls(&config)?;
         let mut ports = Ports::reserve(&config, tls)?;
-        lifecycle_log::starting(&config, &data_dir);
-        let settled = signals.or_end(founding::settle(&mut config, &data_dir)).await?;
+        lifecycle_log::log_starting(&config, &data_dir);
+        let settled = signals
+            .run_until_signal(founding::resolve_initial_cluster(&mut config, &data_dir))
+            .await?;
         let Some(()) = settled else { return Ok(()) };
         let member = start(&config, &data_dir, &ports.tls).await?;
         let peer_ports = std::mem::take(&mut ports.peers);
         let peers = Peers::serve(&member, peer_ports, ports.tls.peers.as_ref())?;
         let threads = ClientThreads::start().context("cannot start the clients' threads")?;
-        let mut doors = JoinSet::new();
-        let ended = self.serve(&member, ports, &threads, &mut doors, &mut signals, began).await;
-        match &ended {
+        let mut listeners = JoinSet::new();
+        let result =
+            self.serve(&member, ports, &threads, &mut listeners, &mut signals, began).await;
+        match &result {
             Ok(reason) => {
                 tracing::info!(signal = reason, "received signal; shutting down");
-                lifecycle_log::closing(member.config());
+                lifecycle_log::log_closing(member.config());
             }
             Err(error) => tracing::error!(error = format!("{error:#}"), "stopping"),
         }
         let stop = async {
-            if let Some(beside) = &mut self.beside {
-                beside.stop().await;
+            if let Some(sidecar) = &mut self.sidecar {
+                sidecar.stop().await;
             }
             member.stop().await;
         };
         tokio::select! {
             () = stop => {}
-            () = signals.again() => bail!("interrupted again: stopped without waiting"),
+            () = signals.second_interrupt() => bail!("interrupted again: stopped without waiting"),
         }
-        while doors.join_next().await.is_some() {}
+        while listeners.join_next().await.is_some() {}
         peers.stop().await;
-        lifecycle_log::closed(member.config());
-        ended.map(drop)
+        lifecycle_log::log_closed(member.config());
+        result.map(drop)
     }
 
     /// Starts the listeners one after the other, then waits for a reason to shut down and returns
@@ -133,24 +138,24 @@ impl MemberProcess {
         member: &Arc<Member>,
         ports: Ports,
         threads: &ClientThreads,
-        doors: &mut JoinSet<std::io::Result<()>>,
-        signals: &mut EndSignals,
+        listeners: &mut JoinSet<std::io::Result<()>>,
+        signals: &mut ShutdownSignals,
         began: Instant,
     ) -> Result<&'static str> {
         let limit = file_limit::connections_max();
         let clients_tls = ports.tls.clients.clone();
-        let listen = |ports, whom| listen(ports, whom, clients_tls.as_ref(), limit);
+        let listen = |ports, purpose| listen(ports, purpose, clients_tls.as_ref(), limit);
         let metrics = listen(ports.metrics, "metrics")?;
-        doors.spawn(server::serve_metrics(Arc::clone(member), metrics));
+        listeners.spawn(server::serve_metrics(Arc::clone(member), metrics));
         tokio::select! {
             ready = member.ready() => if let Err(error) = ready {
                 // A disk failure stops consensus first, so report that root cause rather than the
                 // resulting error.
                 let failed = member.consensus().failure();
-                return Err(failed.map_or_else(|| error.into(), ended_by_itself))
+                return Err(failed.map_or_else(|| error.into(), consensus_stopped_error))
                     .context("the member did not become ready");
             },
-            end = reason_to_end(member, self.has_parent, signals) => return match end {
+            end = wait_for_shutdown_reason(member, self.has_parent, signals) => return match end {
                 Ok(REMOVED) => bail!(REMOVED),
                 end => end,
             },
@@ -158,20 +163,20 @@ impl MemberProcess {
         let clients = listen(ports.clients, "clients")?;
         let http = listen(ports.http, "clients")?;
         let clients = server::serve_clients(Arc::clone(member), clients, threads.runtimes());
-        doors.spawn(clients);
+        listeners.spawn(clients);
         if !http.is_empty() {
-            doors.spawn(server::serve_client_http(Arc::clone(member), http));
+            listeners.spawn(server::serve_client_http(Arc::clone(member), http));
         }
-        lifecycle_log::serving(member);
+        lifecycle_log::log_serving(member);
         let took = began.elapsed();
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-        let address = joined(&member.config().listen_client_urls);
+        let address = join_urls(&member.config().listen_client_urls);
         tracing::info!(took_ms, address, "ready to serve client requests");
-        let end = reason_to_end(member, self.has_parent, signals);
+        let end = wait_for_shutdown_reason(member, self.has_parent, signals);
         let mut end = std::pin::pin!(end);
-        if let Some(beside) = &mut self.beside {
+        if let Some(sidecar) = &mut self.sidecar {
             tokio::select! {
-                started = beside.start(member, began) => started?,
+                started = sidecar.start(member, began) => started?,
                 end = &mut end => return end,
             }
         }
@@ -190,10 +195,10 @@ fn load_tls(config: &ServerConfig) -> Result<Tls> {
     let tls = Tls::load(&config.tls, &config.data_dir, &clients, &config.listen_peer_urls)
         .context("cannot set up TLS")?;
     if let Some(side) = &tls.peers {
-        tracing::info!("tls-info" = side.shown(), "starting with peer TLS");
+        tracing::info!("tls-info" = side.describe(), "starting with peer TLS");
     }
     if let Some(side) = &tls.clients {
-        tracing::info!("tls-info" = side.shown(), "starting with client TLS");
+        tracing::info!("tls-info" = side.describe(), "starting with client TLS");
     }
     Ok(tls)
 }
@@ -204,11 +209,13 @@ async fn start(config: &ServerConfig, data_dir: &DataDir, tls: &Tls) -> Result<A
     let parts = MemberParts {
         engines: Arc::new(store_rocks::RocksEngines::new(data_dir.state(), options)),
         log_files: log_files(log_dir)?,
-        snapshot_dir: data_dir.fresh_snapshots()?,
-        transport: Arc::new(raft_transport::TonicTransport::with(raft_transport::PeerDialer {
-            tls: tls.peers.clone().map(|side| Arc::new(move || side.dialling()) as Arc<_>),
-            source: config.peer_local_address(),
-        })),
+        snapshot_dir: data_dir.reset_snapshots_dir()?,
+        transport: Arc::new(raft_transport::TonicTransport::with_dialer(
+            raft_transport::PeerDialer {
+                tls: tls.peers.clone().map(|side| Arc::new(move || side.dialling()) as Arc<_>),
+                source: config.peer_local_address(),
+            },
+        )),
         runtime: raft::RuntimeChoice::Dedicated,
         clock: SystemClock::shared(),
         seed: rand::random(),
@@ -246,9 +253,9 @@ fn with_advice(error: anyhow::Error) -> anyhow::Error {
 
 /// Opens the directory of the Raft log.
 fn log_files(directory: PathBuf) -> Result<Arc<dyn raft::log::LogFiles>> {
-    let shown = directory.display().to_string();
+    let display_path = directory.display().to_string();
     let files = raft::log::RealLogFiles::open(&directory);
-    Ok(Arc::new(files.with_context(|| format!("cannot open the log directory {shown}"))?))
+    Ok(Arc::new(files.with_context(|| format!("cannot open the log directory {display_path}"))?))
 }
 
 /// A member's ports, which are reserved before anything else is touched, and their TLS
@@ -294,31 +301,31 @@ fn reserve(urls: &[Endpoint], flag: &str, options: SocketOptions) -> Result<Vec<
 
 fn listen(
     ports: Vec<ReservedAddress>,
-    whom: &str,
+    purpose: &str,
     tls: Option<&Arc<TlsSide>>,
     connections_max: usize,
 ) -> Result<Vec<Listener>> {
     let listeners = ports.into_iter().map(|port| port.listen_with(tls, connections_max));
-    listeners.collect::<Result<_, _>>().with_context(|| format!("cannot listen for {whom}"))
+    listeners.collect::<Result<_, _>>().with_context(|| format!("cannot listen for {purpose}"))
 }
 
-fn joined(urls: &[Endpoint]) -> String {
+fn join_urls(urls: &[Endpoint]) -> String {
     urls.iter().map(|url| url.text.as_str()).collect::<Vec<_>>().join(",")
 }
 
 /// Waits for a reason to shut down: a signal, the parent's exit, a stop of consensus, or this
 /// member's removal.
-async fn reason_to_end(
+async fn wait_for_shutdown_reason(
     member: &Member,
     has_parent: bool,
-    signals: &mut EndSignals,
+    signals: &mut ShutdownSignals,
 ) -> Result<&'static str> {
     tokio::select! {
         signal = signals.next() => Ok(signal),
-        () = parent_ends(has_parent) => Ok("the parent ended"),
+        () = wait_for_parent_exit(has_parent) => Ok("the parent ended"),
         () = member.consensus().stopped() => {
             let failure = member.consensus().failure();
-            Err(ended_by_itself(failure.unwrap_or_else(|| "see the log".to_owned())))
+            Err(consensus_stopped_error(failure.unwrap_or_else(|| "see the log".to_owned())))
         }
         () = member.consensus().removed() => {
             tracing::warn!(error = REMOVED, "server error");
@@ -328,20 +335,20 @@ async fn reason_to_end(
     }
 }
 
-fn ended_by_itself(reason: String) -> anyhow::Error {
-    anyhow::Error::msg(reason).context(CONSENSUS_ENDED)
+fn consensus_stopped_error(reason: String) -> anyhow::Error {
+    anyhow::Error::msg(reason).context(CONSENSUS_STOPPED)
 }
 
-async fn parent_ends(has_parent: bool) {
+async fn wait_for_parent_exit(has_parent: bool) {
     if !has_parent {
         return std::future::pending().await;
     }
-    let (sender, ended) = tokio::sync::oneshot::channel::<()>();
+    let (sender, closed) = tokio::sync::oneshot::channel::<()>();
     // Read on a detached thread, because a read of standard input cannot be cancelled.
     std::thread::spawn(move || {
         drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
         drop(sender);
     });
     // The channel closes when standard input reaches its end.
-    drop(ended.await);
+    drop(closed.await);
 }

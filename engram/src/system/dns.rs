@@ -58,8 +58,8 @@ fn servers(mut records: Vec<SRV>) -> Vec<Server> {
 }
 
 fn is_host(name: &str) -> bool {
-    let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    !name.is_empty() && name.bytes().all(is_usual)
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    !name.is_empty() && name.bytes().all(is_allowed)
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_come_by_priority_and_weight_and_only_those_with_a_usual_name() {
+    fn servers_are_sorted_by_priority_and_weight_and_invalid_hosts_are_dropped() {
         let record = |priority, weight, port, labels: &[&str]| {
             let labels = labels.iter().map(|label| label.as_bytes());
             SRV::new(priority, weight, port, Name::from_labels(labels).expect("a name"))

@@ -12,7 +12,7 @@ pub(crate) struct ThisMachine;
 
 /// Target addresses for finding the default route. They are reserved for documentation, so no host
 /// has them.
-const ANYWHERE: [IpAddr; 2] = [
+const DEFAULT_ROUTE_TARGETS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
@@ -21,7 +21,7 @@ impl Machine for ThisMachine {
     /// Reads a configuration file. *Errors*: the messages match Go's.
     fn file(&self, path: &str) -> Result<Vec<u8>, ConfigError> {
         let unusable =
-            |why: &str| ConfigError { text: format!("open {path}: {why}"), unusable: true };
+            |reason: &str| ConfigError { text: format!("open {path}: {reason}"), unusable: true };
         let file = File::open(path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => unusable("no such file or directory"),
             io::ErrorKind::PermissionDenied => unusable("permission denied"),
@@ -44,7 +44,7 @@ impl Machine for ThisMachine {
 /// Returns the address at which others see this machine: the source address of its default route.
 /// IPv4 is preferred.
 pub(crate) fn address() -> Option<IpAddr> {
-    ANYWHERE.into_iter().find_map(|target| {
+    DEFAULT_ROUTE_TARGETS.into_iter().find_map(|target| {
         let any: IpAddr = match target {
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),

@@ -23,12 +23,12 @@ pub(crate) fn ready() {
 
 /// Sends a datagram to a unix socket. A name that starts with `@` is an abstract socket, not a
 /// file.
-fn send(socket: &OsStr, word: &[u8]) -> io::Result<()> {
+fn send(socket: &OsStr, message: &[u8]) -> io::Result<()> {
     let address = match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
         _ => SocketAddr::from_pathname(socket)?,
     };
-    UnixDatagram::unbound()?.send_to_addr(word, &address)?;
+    UnixDatagram::unbound()?.send_to_addr(message, &address)?;
     Ok(())
 }
 
@@ -37,20 +37,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_and_abstract_names_are_sent_to() {
+    fn notification_is_sent_to_both_file_and_abstract_sockets() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("notify");
         let name = format!("engram-notify-{}", std::process::id());
         let file = UnixDatagram::bind(&path).expect("bound");
-        let of_name = SocketAddr::from_abstract_name(&name).expect("an address");
-        let of_name = UnixDatagram::bind_addr(&of_name).expect("bound");
+        let abstract_socket = SocketAddr::from_abstract_name(&name).expect("an address");
+        let abstract_socket = UnixDatagram::bind_addr(&abstract_socket).expect("bound");
         for (socket, target) in
-            [(&file, path.into_os_string()), (&of_name, format!("@{name}").into())]
+            [(&file, path.into_os_string()), (&abstract_socket, format!("@{name}").into())]
         {
             send(&target, b"READY=1").expect("sent");
-            let mut word = [0; 16];
-            let length = socket.recv(&mut word).expect("received");
-            assert_eq!(&word[..length], b"READY=1", "{target:?}");
+            let mut message = [0; 16];
+            let length = socket.recv(&mut message).expect("received");
+            assert_eq!(&message[..length], b"READY=1", "{target:?}");
         }
         assert!(send(OsStr::new("/nowhere/notify"), b"").is_err());
     }

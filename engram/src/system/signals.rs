@@ -11,7 +11,7 @@ use rustix::process::Signal as Number;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The signals that terminate a process by default, but that Go programs ignore.
-const PASSED_OVER: [Number; 8] = [
+const IGNORED_SIGNALS: [Number; 8] = [
     Number::USR1,
     Number::USR2,
     Number::ALARM,
@@ -25,28 +25,28 @@ const PASSED_OVER: [Number; 8] = [
 /// The time within which a second signal is treated as a duplicate of the first: the terminal
 /// signals the whole group, and a shell or init also forwards the signal to its child. A later
 /// Ctrl-C is deliberate.
-const ONE_WISH: Duration = Duration::from_secs(1);
+const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// The listeners for the shutdown signals SIGINT, SIGTERM and SIGHUP.
-pub(crate) struct EndSignals {
+pub(crate) struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
     hang_up: Option<Signal>,
     first: Option<Instant>,
 }
 
-impl EndSignals {
+impl ShutdownSignals {
     /// Installs the signal handlers. Must be called on a tokio runtime.
     pub(crate) fn new() -> std::io::Result<Self> {
-        for number in PASSED_OVER {
+        for number in IGNORED_SIGNALS {
             // Once a handler is installed, the signal's default action stays disabled even after
             // the listener is dropped.
             drop(signal(SignalKind::from_raw(number.as_raw()))?);
         }
-        Ok(EndSignals {
+        Ok(ShutdownSignals {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            hang_up: match is_switched_off(Number::HUP) {
+            hang_up: match is_ignored(Number::HUP) {
                 true => None,
                 false => Some(signal(SignalKind::hangup())?),
             },
@@ -73,7 +73,7 @@ impl EndSignals {
 
     /// Runs one startup step. Returns `None` if a signal arrives first, at which point there is
     /// nothing to stop yet.
-    pub(crate) async fn or_end<T>(
+    pub(crate) async fn run_until_signal<T>(
         &mut self,
         step: impl Future<Output = Result<T>>,
     ) -> Result<Option<T>> {
@@ -87,11 +87,13 @@ impl EndSignals {
     }
 
     /// Waits for a second Ctrl-C, with which the user aborts a shutdown in progress.
-    pub(crate) async fn again(&mut self) {
+    pub(crate) async fn second_interrupt(&mut self) {
         loop {
             let began = self.first;
             let name = self.next().await;
-            if name == INTERRUPT && began.is_some_and(|began| began.elapsed() > ONE_WISH) {
+            if name == INTERRUPT
+                && began.is_some_and(|began| began.elapsed() > DUPLICATE_SIGNAL_WINDOW)
+            {
                 return;
             }
         }
@@ -101,7 +103,7 @@ impl EndSignals {
 const INTERRUPT: &str = "interrupt";
 
 /// Returns whether this process was started with the signal ignored.
-fn is_switched_off(number: Number) -> bool {
+fn is_ignored(number: Number) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());

@@ -60,13 +60,13 @@ impl AuthorizingServer {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_role_gives_its_users_what_it_names_and_no_more() {
+async fn role_binding_grants_only_the_permissions_in_its_role() {
     let api = AuthorizingServer::start("Node,RBAC").await;
     let joe = api.user("joe");
     let (code, text) = joe.run("get pods").await;
-    let refusal = "Error from server (Forbidden): pods is forbidden: User \"joe\" cannot list \
+    let denial = "Error from server (Forbidden): pods is forbidden: User \"joe\" cannot list \
                    resource \"pods\" in API group \"\" in the namespace \"default\"";
-    assert_eq!((code, text.trim()), (1, refusal));
+    assert_eq!((code, text.trim()), (1, denial));
     assert_eq!(joe.run("auth can-i list pods").await.1.trim(), "no");
     api.admin.ok("create role reader --verb=get,list --resource=pods,pods/log").await;
     api.admin.ok("create rolebinding readers --role=reader --group=staff").await;
@@ -84,7 +84,7 @@ async fn a_role_gives_its_users_what_it_names_and_no_more() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn nobody_passes_on_more_than_they_have() {
+async fn users_cannot_grant_permissions_that_they_do_not_hold() {
     let api = AuthorizingServer::start("RBAC").await;
     let ann = api.user("ann");
     let verbs = "--verb=create,get,delete";
@@ -107,7 +107,7 @@ async fn nobody_passes_on_more_than_they_have() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn acting_as_another_user_is_a_right() {
+async fn impersonation_requires_the_impersonate_permission() {
     let api = AuthorizingServer::start("RBAC").await;
     let ann = api.user("ann");
     let (_, text) = ann.run("get --raw /api --as=joe").await;
@@ -123,7 +123,7 @@ async fn acting_as_another_user_is_a_right() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_node_sees_its_own_pods_and_their_secrets() {
+async fn node_can_read_only_its_own_pods_and_their_secrets() {
     let api = AuthorizingServer::start("Node,RBAC").await;
     let node = api.user("node");
     api.admin.ok("create secret generic key --from-literal=a=b").await;
@@ -140,7 +140,7 @@ async fn a_node_sees_its_own_pods_and_their_secrets() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_node_changes_itself_and_its_own_pods_alone() {
+async fn node_can_modify_only_itself_and_its_own_pods() {
     let api = AuthorizingServer::start("Node,RBAC").await;
     let node = api.user("node");
     let file = api.folder.path().join("objects.yaml");
@@ -170,7 +170,7 @@ async fn a_node_changes_itself_and_its_own_pods_alone() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_node_gets_tokens_for_the_audiences_that_its_pods_name() {
+async fn node_gets_tokens_only_for_audiences_that_its_pods_reference() {
     let api = AuthorizingServer::start("Node,RBAC").await;
     let node = api.user("node");
     api.admin.ok("create serviceaccount ann").await;
@@ -195,18 +195,18 @@ async fn a_node_gets_tokens_for_the_audiences_that_its_pods_name() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn an_anonymous_user_has_few_rights() {
+async fn anonymous_user_can_read_healthz_but_not_metrics() {
     let api = AuthorizingServer::start("RBAC").await;
     let nobody = api.user("");
     nobody.until("get --raw /healthz", "ok").await;
     let (_, text) = nobody.run("get --raw /metrics").await;
-    let refusal = "forbidden: User \"system:anonymous\" cannot get path \"/metrics\"";
-    assert!(text.contains(refusal), "{text}");
+    let denial = "forbidden: User \"system:anonymous\" cannot get path \"/metrics\"";
+    assert!(text.contains(denial), "{text}");
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn the_administrator_is_never_locked_out() {
+async fn administrator_keeps_access_in_always_deny_mode() {
     let mut api = AuthorizingServer::start("AlwaysDeny").await;
     let (_, text) = api.user("joe").run("get --raw /version").await;
     assert!(text.contains("alwaysdeny: Everything is forbidden."), "{text}");
@@ -216,14 +216,14 @@ async fn the_administrator_is_never_locked_out() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_mode_that_is_not_there_stops_the_start() {
+async fn invalid_or_unsupported_authorization_mode_fails_startup() {
     let start = |mode: &str| format!("--authorization-mode={mode}");
     for (mode, wanted) in [
         ("rbac", "authorization-mode \"rbac\" is not a valid mode"),
         ("Webhook", "authorization-mode Webhook is not supported: use RBAC"),
     ] {
-        let words = ["apiserver", "--etcd-servers=http://127.0.0.1:1", &start(mode)];
-        let (code, _, error) = crate::support::run(&words).await;
+        let args = ["apiserver", "--etcd-servers=http://127.0.0.1:1", &start(mode)];
+        let (code, _, error) = crate::support::run(&args).await;
         assert_eq!(code, 1);
         assert!(error.contains(wanted), "{error}");
     }

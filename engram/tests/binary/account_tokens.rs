@@ -21,16 +21,16 @@ async fn whoami(dev: &Process, kubectl: &Kubectl, token: &str) -> (i32, String) 
     kubectl.as_user(dev.port + 300, "by-token", &user).run("auth whoami -o yaml").await
 }
 
-async fn is_refused(dev: &Process, kubectl: &Kubectl, token: &str) {
+async fn assert_token_rejected(dev: &Process, kubectl: &Kubectl, token: &str) {
     let (code, text) = whoami(dev, kubectl, token).await;
     assert_ne!(code, 0, "{token}: {text}");
-    let refused = text.contains("Unauthorized") || text.contains("must be logged in");
-    assert!(refused, "{token}: {text}");
+    let rejected = text.contains("Unauthorized") || text.contains("must be logged in");
+    assert!(rejected, "{token}: {text}");
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_token_counts_as_long_as_its_account_is_there() {
+async fn token_is_valid_only_while_its_service_account_exists() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, kubectl) = cluster(folder.path()).await;
     kubectl.ok("create serviceaccount app").await;
@@ -45,12 +45,17 @@ async fn a_token_counts_as_long_as_its_account_is_there() {
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
-    is_refused(&dev, &kubectl, &kubectl.ok("create token app --audience=elsewhere").await).await;
+    assert_token_rejected(
+        &dev,
+        &kubectl,
+        &kubectl.ok("create token app --audience=elsewhere").await,
+    )
+    .await;
     kubectl.ok("delete serviceaccount app").await;
-    is_refused(&dev, &kubectl, &token).await;
+    assert_token_rejected(&dev, &kubectl, &token).await;
     // A recreated account with the same name does not make the old token valid again.
     kubectl.ok("create serviceaccount app").await;
-    is_refused(&dev, &kubectl, &token).await;
+    assert_token_rejected(&dev, &kubectl, &token).await;
     let (code, text) = kubectl.run("create token app --duration=1m").await;
     assert_ne!(code, 0, "{text}");
     assert!(text.contains("may not specify a duration less than 10 minutes"), "{text}");
@@ -58,7 +63,7 @@ async fn a_token_counts_as_long_as_its_account_is_there() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_pod_has_an_account_and_its_token_ends_with_it() {
+async fn pod_gets_a_service_account_and_its_bound_token_is_revoked_on_deletion() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, kubectl) = cluster(folder.path()).await;
     kubectl.until("get configmap kube-root-ca.crt -o yaml", "BEGIN CERTIFICATE").await;
@@ -77,18 +82,18 @@ async fn a_pod_has_an_account_and_its_token_ends_with_it() {
     let (_, text) = whoami(&dev, &kubectl, &token).await;
     assert!(text.contains("authentication.kubernetes.io/pod-name"), "{text}");
     kubectl.ok("delete pod p --force --grace-period=0").await;
-    is_refused(&dev, &kubectl, &token).await;
+    assert_token_rejected(&dev, &kubectl, &token).await;
     let overrides = "{\"spec\":{\"serviceAccountName\":\"nobody\"}}";
     let (code, text) = kubectl.run(&format!("run q --image=demo --overrides={overrides}")).await;
     assert_ne!(code, 0, "{text}");
-    let why =
+    let message =
         "error looking up service account default/nobody: serviceaccount \"nobody\" not found";
-    assert!(text.contains(why), "{text}");
+    assert!(text.contains(message), "{text}");
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn forged_expired_and_foreign_tokens_are_refused() {
+async fn forged_expired_and_foreign_tokens_are_rejected() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, kubectl) = cluster(folder.path()).await;
     let pem = std::fs::read_to_string(folder.path().join("kubernetes/sa.key")).expect("the key");
@@ -115,7 +120,7 @@ async fn forged_expired_and_foreign_tokens_are_refused() {
     let (code, text) = whoami(&dev, &kubectl, &good).await;
     assert_eq!(code, 0, "{text}");
     let [_, body, signature] = good.split('.').collect::<Vec<_>>()[..] else { panic!("{good}") };
-    let refused = [
+    let rejected = [
         sign(&own, json!({"exp": 1_000_000_000})),
         sign(&own, json!({"nbf": 3_999_999_999_i64})),
         sign(&own, json!({"iss": "https://elsewhere"})),
@@ -126,14 +131,14 @@ async fn forged_expired_and_foreign_tokens_are_refused() {
         format!("eyJhbGciOiJub25lIn0.{body}.{signature}"),
         "a.b.c".to_owned(),
     ];
-    for token in refused {
-        is_refused(&dev, &kubectl, &token).await;
+    for token in rejected {
+        assert_token_rejected(&dev, &kubectl, &token).await;
     }
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_secret_is_filled_with_a_token_that_ends_with_it() {
+async fn token_secret_is_populated_and_its_token_is_revoked_on_deletion() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, kubectl) = cluster(folder.path()).await;
     let secret = |name: &str, account: &str| {
@@ -153,14 +158,14 @@ async fn a_secret_is_filled_with_a_token_that_ends_with_it() {
     let labels = kubectl.ok("get secret old --show-labels").await;
     assert!(labels.contains("kubernetes.io/legacy-token-last-used"), "{labels}");
     kubectl.ok("delete secret old").await;
-    is_refused(&dev, &kubectl, token).await;
+    assert_token_rejected(&dev, &kubectl, token).await;
     kubectl.apply(&secret("lost", "nobody")).await;
     kubectl.ok("wait --for=delete secret/lost --timeout=20s").await;
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn others_check_tokens_by_the_pages_of_the_issuer() {
+async fn oidc_discovery_jwks_and_token_review_are_served_for_token_verification() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, kubectl) = cluster(folder.path()).await;
     let page = kubectl.ok("get --raw /.well-known/openid-configuration").await;

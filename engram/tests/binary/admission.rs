@@ -5,7 +5,7 @@ use crate::support::{Process, free_ports};
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_namespace_keeps_its_pods_to_a_standard() {
+async fn pod_security_enforces_the_level_in_the_namespace_label() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
@@ -15,10 +15,11 @@ async fn a_namespace_keeps_its_pods_to_a_standard() {
     assert!(warned.contains("Warning: existing pods in namespace \"default\" violate"), "{warned}");
     assert!(warned.contains("Warning: old: privileged"), "{warned}");
     let (code, text) = kubectl.run("run new --image=x --privileged").await;
-    let refusal = "pods \"new\" is forbidden: violates PodSecurity \"baseline:latest\": privileged \
+    let rejection = "pods \"new\" is forbidden: violates PodSecurity \"baseline:latest\": \
+        privileged \
                    (container \"new\" must not set securityContext.privileged=true)";
     assert_eq!(code, 1);
-    assert!(text.contains(refusal), "{text}");
+    assert!(text.contains(rejection), "{text}");
     kubectl.ok("run new --image=x").await;
     kubectl.ok(&format!("{label}=restricted --overwrite")).await;
     let warned = kubectl.ok("create deployment web --image=x").await;
@@ -31,7 +32,7 @@ async fn a_namespace_keeps_its_pods_to_a_standard() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn objects_get_the_default_class_and_pods_the_zone_of_their_node() {
+async fn claims_get_the_default_storage_class_and_pods_get_their_nodes_zone_label() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));

@@ -19,20 +19,25 @@ struct LoggingMember {
 }
 
 /// Starts Engram and etcd, in this order.
-async fn both(folder: &Path, more: &str) -> [LoggingMember; 2] {
+async fn start_engram_and_etcd(folder: &Path, more: &str) -> [LoggingMember; 2] {
     let etcd = programs::peers_with(&["etcd"]).join("etcd");
     [
-        logged(engram(), "server", folder.join("engram"), more).await,
-        logged(&etcd, "", folder.join("etcd"), more).await,
+        start_with_log_file(engram(), "server", folder.join("engram"), more).await,
+        start_with_log_file(&etcd, "", folder.join("etcd"), more).await,
     ]
 }
 
-async fn logged(program: &Path, first: &str, data_dir: PathBuf, more: &str) -> LoggingMember {
+async fn start_with_log_file(
+    program: &Path,
+    first: &str,
+    data_dir: PathBuf,
+    more: &str,
+) -> LoggingMember {
     let (port, log) = (free_ports(), data_dir.with_extension("log"));
     let more = format!("--log-outputs stderr,{} {more}", log.display());
     let first = Some(first.to_owned()).filter(|word| !word.is_empty());
-    let words = first.into_iter().chain(flags(&data_dir, "http", port, &more)).collect();
-    LoggingMember { process: started(program, words, port).await, log }
+    let args = first.into_iter().chain(flags(&data_dir, "http", port, &more)).collect();
+    LoggingMember { process: started(program, args, port).await, log }
 }
 
 async fn delete(process: &Process, key: &str) {
@@ -49,9 +54,9 @@ async fn compact(process: &Process, revision: i64, physical: bool) {
 /// revision.
 async fn hash(process: &Process, revision: i64) -> (u32, i64, i64) {
     let mut client = MaintenanceClient::new(process.channel().await);
-    let answer = client.hash_kv(pb::HashKvRequest { revision }).await;
-    let answer = answer.expect("answered").into_inner();
-    (answer.hash, answer.compact_revision, answer.hash_revision)
+    let response = client.hash_kv(pb::HashKvRequest { revision }).await;
+    let response = response.expect("answered").into_inner();
+    (response.hash, response.compact_revision, response.hash_revision)
 }
 
 /// The revisions to compact at, and whether each compaction is physical.
@@ -84,7 +89,7 @@ async fn the_hash_of_a_revision_is_the_same_before_and_after_a_compaction_at_it(
 async fn hashes_of_a_compacted_history_equal_etcds() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut hashes = Vec::new();
-    for LoggingMember { process, .. } in &both(folder.path(), "").await {
+    for LoggingMember { process, .. } in &start_engram_and_etcd(folder.path(), "").await {
         write_history(process).await;
         let mut all = Vec::new();
         for (revision, physical) in COMPACTIONS {
@@ -114,16 +119,16 @@ fn keys(log: &Path, message: &str) -> Vec<String> {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn the_start_old_flags_and_compactions_are_logged_in_etcds_words_and_order() {
+async fn startup_deprecation_and_compaction_logs_match_etcd_messages_and_key_order() {
     let folder = tempfile::tempdir().expect("a folder");
     let more = "--max-snapshots 4 --v2-deprecation write-only";
-    let mut members = both(folder.path(), more).await;
+    let mut members = start_engram_and_etcd(folder.path(), more).await;
     for LoggingMember { process, .. } in &mut members {
         for value in ["1", "2", "3"] {
             process.put("a", value).await;
         }
         compact(process, 3, true).await;
-        process.end(Signal::TERM).await;
+        process.stop(Signal::TERM).await;
     }
     for message in [
         "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
@@ -149,23 +154,26 @@ fn series(page: &str) -> Vec<&str> {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn every_series_of_etcd_is_told_or_a_row_says_why_not() {
+async fn every_etcd_metric_is_exported_or_documented_as_missing() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut pages = Vec::new();
-    for LoggingMember { process, .. } in &both(folder.path(), "").await {
+    for LoggingMember { process, .. } in &start_engram_and_etcd(folder.path(), "").await {
         process.put("a", "1").await;
         pages.push(plain_http(process.port, "/metrics").await);
     }
-    let (ours, theirs) = (&pages[0], &pages[1]);
+    let (engram, etcd) = (&pages[0], &pages[1]);
     let documented = include_str!("../../../docs/compatibility/etcd.md");
     let rows = documented.lines().filter(|line| line.contains("| missing |"));
     let rows: Vec<&str> = rows.flat_map(|line| line.split('`').skip(1).step_by(2)).collect();
-    let ours = series(ours);
-    for name in series(theirs) {
+    let engram = series(engram);
+    for name in series(etcd) {
         let has_row = rows.iter().any(|row| match row.strip_suffix('*') {
             Some(begin) => name.starts_with(begin),
             None => *row == name,
         });
-        assert!(ours.contains(&name) != has_row, "{name}: must be either exported or listed as missing");
+        assert!(
+            engram.contains(&name) != has_row,
+            "{name}: must be either exported or listed as missing"
+        );
     }
 }

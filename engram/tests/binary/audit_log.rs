@@ -18,7 +18,7 @@ rules:
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn who_did_what_is_recorded_and_secrets_are_not() {
+async fn audit_log_records_users_and_actions_but_not_secret_data() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let (_dev, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
@@ -54,10 +54,10 @@ async fn who_did_what_is_recorded_and_secrets_are_not() {
     assert_eq!(config["requestObject"]["data"]["colour"], "blue");
     assert_eq!(config["responseObject"]["data"]["colour"], "blue");
     assert_eq!(config["annotations"]["authorization.k8s.io/decision"], "allow");
-    let refused = events.iter().find(|event| event["responseStatus"]["code"] == 401);
-    let refused = refused.unwrap_or_else(|| panic!("no 401 was recorded: {text}"));
+    let rejected = events.iter().find(|event| event["responseStatus"]["code"] == 401);
+    let rejected = rejected.unwrap_or_else(|| panic!("no 401 was recorded: {text}"));
     assert_eq!(
-        (&refused["stage"], &refused["user"]),
+        (&rejected["stage"], &rejected["user"]),
         (&"ResponseStarted".into(), &Value::Object(Default::default()))
     );
     assert!(!events.iter().any(|event| event["stage"] == "RequestReceived"), "{text}");

@@ -70,17 +70,17 @@ impl Ca {
     }
 
     /// Issues a certificate and key into files with this base name, replacing existing files.
-    pub(crate) fn sign(&self, name: &str, says: &CertificateSpec) -> Files {
-        let hosts: Vec<String> = says.hosts.iter().map(|host| (*host).to_owned()).collect();
+    pub(crate) fn sign(&self, name: &str, spec: &CertificateSpec) -> Files {
+        let hosts: Vec<String> = spec.hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect("names");
         params.distinguished_name = rcgen::DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, says.common_name);
-        params.serial_number = Some(SerialNumber::from(says.serial));
+        params.distinguished_name.push(DnType::CommonName, spec.common_name);
+        params.serial_number = Some(SerialNumber::from(spec.serial));
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let now = SystemTime::now();
-        let begin = if says.early { now + DAY } else { now - 2 * DAY };
-        let end = if says.expired { now - DAY } else { now + 30 * DAY };
+        let begin = if spec.early { now + DAY } else { now - 2 * DAY };
+        let end = if spec.expired { now - DAY } else { now + 30 * DAY };
         (params.not_before, params.not_after) = (begin.into(), end.into());
         let key = KeyPair::generate().expect("a key");
         let cert = params.signed_by(&key, &self.issuer).expect("signed");

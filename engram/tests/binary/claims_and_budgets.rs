@@ -21,7 +21,7 @@ async fn apply(kubectl: &Kubectl, folder: &Path, objects: &str) {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_deleted_claim_goes_and_so_does_a_namespace_with_claims() {
+async fn deleting_a_claim_or_a_namespace_with_claims_completes() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, kubectl) = cluster(folder.path()).await;
     kubectl.ok("create namespace team").await;
@@ -39,7 +39,7 @@ async fn a_deleted_claim_goes_and_so_does_a_namespace_with_claims() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn only_the_first_empty_update_of_a_claim_gets_a_new_version() {
+async fn only_the_first_empty_patch_of_a_claim_changes_its_resource_version() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, kubectl) = cluster(folder.path()).await;
     // No controller writes to a claim whose class is missing.
@@ -58,12 +58,12 @@ async fn only_the_first_empty_update_of_a_claim_gets_a_new_version() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_node_is_drained_as_its_budget_allows() {
+async fn node_drain_respects_the_pod_disruption_budget() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, kubectl) = cluster(folder.path()).await;
     // Wait for all three nodes, so that each of them gets pods.
     let is_ready = |text: &str| text.matches(" Ready ").count() == 3;
-    kubectl.until_it("get nodes", "three that are ready", is_ready).await;
+    kubectl.until_matches("get nodes", "three that are ready", is_ready).await;
     kubectl.ok("create deployment web --image=demo --replicas=6").await;
     kubectl.ok("rollout status deployment/web --timeout=20s").await;
     kubectl.ok("create poddisruptionbudget web --selector=app=web --min-available=100%").await;
@@ -81,18 +81,18 @@ async fn a_node_is_drained_as_its_budget_allows() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn of_many_finished_pods_the_youngest_are_kept() {
+async fn pod_gc_keeps_only_the_newest_finished_pods() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, kubectl) = cluster(folder.path()).await;
     let kubeconfig = format!("--kubeconfig={}", folder.path().join("kubeconfig").display());
-    let words = [
+    let args = [
         "controllers",
         &kubeconfig,
         "--leader-elect=false",
         "--controllers=pod-garbage-collector-controller",
         "--terminated-pod-gc-threshold=1",
     ];
-    let collector = command(engram(), &words).spawn().expect("it starts");
+    let collector = command(engram(), &args).spawn().expect("it starts");
     let _collector = Process { child: collector, port: dev.port };
     for name in ["a", "b", "c"] {
         let run = format!("run {name} --image=demo --restart=Never --command -- sh -c true");

@@ -16,16 +16,16 @@ fn etcd(folder: &Path) -> std::path::PathBuf {
     etcd
 }
 
-async fn ready(program: &Path, words: &[String], port: u16) -> Process {
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let child = command(program, &words).spawn().expect("it starts");
+async fn ready(program: &Path, args: &[String], port: u16) -> Process {
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let child = command(program, &args).spawn().expect("it starts");
     Process::once_logged(child, port, "ready to serve client requests").await
 }
 
 /// Uses kubeadm's flags for a first control plane node (cmd/kubeadm/app/phases/etcd/local.go), in
 /// kubeadm's order, with the test's own addresses, ports and folders.
 #[tokio::test]
-async fn kubeadms_static_pod_starts_unchanged() {
+async fn server_starts_with_the_flags_of_kubeadms_static_pod() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let (server, peer) = (
@@ -57,23 +57,23 @@ async fn kubeadms_static_pod_starts_unchanged() {
         ("trusted-ca-file", text(&ca.file())),
         ("watch-progress-notify-interval", "5s".to_owned()),
     ];
-    let words: Vec<String> =
+    let args: Vec<String> =
         rows.into_iter().map(|(name, value)| format!("--{name}={value}")).collect();
-    let _process = ready(&etcd(folder.path()), &words, port).await;
+    let _process = ready(&etcd(folder.path()), &args, port).await;
     for probe in ["/livez", "/readyz"] {
-        let answer = plain_http(metrics, probe).await;
-        assert!(answer.starts_with("HTTP/1.0 200"), "{probe}: {answer}");
+        let response = plain_http(metrics, probe).await;
+        assert!(response.starts_with("HTTP/1.0 200"), "{probe}: {response}");
     }
 }
 
 /// Uses kwokctl's etcd flags (pkg/kwokctl/components/etcd.go).
 #[tokio::test]
-async fn kwokctls_arguments_start_unchanged() {
+async fn server_starts_with_the_etcd_flags_of_kwokctl() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let (client, peer) =
         (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
-    let words = [
+    let args = [
         "--name=node0".to_owned(),
         format!("--initial-advertise-peer-urls={peer}"),
         format!("--listen-peer-urls={peer}"),
@@ -84,7 +84,7 @@ async fn kwokctls_arguments_start_unchanged() {
         "--quota-backend-bytes=8589934592".to_owned(),
         format!("--data-dir={}", folder.path().join("data").display()),
     ];
-    let process = ready(&etcd(folder.path()), &words, port).await;
+    let process = ready(&etcd(folder.path()), &args, port).await;
     process.put("a", "1").await;
 }
 
@@ -94,13 +94,13 @@ pub(crate) async fn plain_http(port: u16, path: &str) -> String {
     let mut stream = stream.expect("open");
     let request = format!("GET {path} HTTP/1.0\r\nHost: a\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("text");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("text");
+    response
 }
 
 #[tokio::test]
-async fn a_configuration_file_stands_alone_and_http_has_a_port_of_its_own() {
+async fn config_file_overrides_flags_and_can_serve_http_on_a_separate_port() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let file = folder.path().join("etcd.yaml");
@@ -120,16 +120,16 @@ async fn a_configuration_file_stands_alone_and_http_has_a_port_of_its_own() {
     );
     std::fs::write(&file, text).expect("written");
     let config = format!("--config-file={}", file.display());
-    let words = ["server", "--name=from-flag", config.as_str()].map(str::to_owned);
-    let process = ready(engram(), &words, port).await;
+    let args = ["server", "--name=from-flag", config.as_str()].map(str::to_owned);
+    let process = ready(engram(), &args, port).await;
     process.put("a", "1").await;
     assert!(plain_http(port + 100, "/health").await.contains(r#""health":"true""#));
-    let grpc_port = tokio::time::timeout(Duration::from_secs(5), refused(port)).await;
+    let grpc_port = tokio::time::timeout(Duration::from_secs(5), rejects_http1(port)).await;
     assert!(grpc_port.expect("it responds or disconnects"), "gRPC's port serves no pages");
 }
 
 /// Returns whether an HTTP/1 request for `/health` fails on this port.
-async fn refused(port: u16) -> bool {
+async fn rejects_http1(port: u16) -> bool {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await;
     let mut stream = stream.expect("open");
@@ -137,13 +137,13 @@ async fn refused(port: u16) -> bool {
         .write_all(b"GET /health HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
         .await
         .expect("sent");
-    let mut answer = Vec::new();
-    drop(stream.read_to_end(&mut answer).await);
-    !answer.starts_with(b"HTTP/1.1 200")
+    let mut response = Vec::new();
+    drop(stream.read_to_end(&mut response).await);
+    !response.starts_with(b"HTTP/1.1 200")
 }
 
 #[tokio::test]
-async fn files_that_cannot_be_read_stop_the_start_with_a_reason() {
+async fn missing_or_invalid_config_file_fails_startup_with_a_reason() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("etcd.yaml");
     let config = format!("--config-file={}", path.display());
@@ -169,7 +169,7 @@ async fn files_that_cannot_be_read_stop_the_start_with_a_reason() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_done_ends_as_etcd_ends() {
+async fn invalid_arguments_exit_with_etcds_codes_and_messages() {
     let folder = tempfile::tempdir().expect("a folder");
     let etcd = etcd(folder.path());
     let rows: [(&[&str], i32, &str); 5] = [
@@ -179,16 +179,16 @@ async fn what_cannot_be_done_ends_as_etcd_ends() {
         (&["extra"], 1, r#""error":"\"extra\" is not a valid flag""#),
         (&["grpc-proxy", "start"], 2, "`grpc-proxy` is not supported"),
     ];
-    for (words, code, wanted) in rows {
-        let output = command(&etcd, words).output().await.expect("it runs");
+    for (args, code, wanted) in rows {
+        let output = command(&etcd, args).output().await.expect("it runs");
         let error = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "{words:?}: {error}");
-        assert!(error.contains(wanted), "{words:?}: {error}");
+        assert_eq!(output.status.code(), Some(code), "{args:?}: {error}");
+        assert!(error.contains(wanted), "{args:?}: {error}");
     }
 }
 
 #[tokio::test]
-async fn what_can_be_read_and_not_be_done_ends_with_code_1() {
+async fn flags_that_parse_but_fail_validation_exit_with_code_1() {
     let rows: [(&[&str], &str); 3] = [
         (&["server", "--cert-file=x"], "KeyFile and CertFile must both be present[key: , cert: x]"),
         (&["server", "extra"], "\"extra\" is not a valid flag"),
@@ -198,10 +198,10 @@ async fn what_can_be_read_and_not_be_done_ends_with_code_1() {
              positive)",
         ),
     ];
-    for (words, reason) in rows {
-        let (code, out, error) = run(words).await;
-        assert_eq!((code, out.as_str()), (1, ""), "{words:?}");
-        assert!(error.contains(reason), "{words:?}: {error}");
+    for (args, reason) in rows {
+        let (code, out, error) = run(args).await;
+        assert_eq!((code, out.as_str()), (1, ""), "{args:?}");
+        assert!(error.contains(reason), "{args:?}: {error}");
     }
 }
 
@@ -212,7 +212,7 @@ async fn a_healthy_run_logs_etcds_lines_and_no_error() {
     let port = free_ports();
     let log = folder.path().join("log");
     let peer = format!("http://127.0.0.1:{}", port + 1);
-    let words = [
+    let args = [
         "server".to_owned(),
         "--name=a".to_owned(),
         format!("--data-dir={}", folder.path().join("data").display()),
@@ -224,9 +224,9 @@ async fn a_healthy_run_logs_etcds_lines_and_no_error() {
         "--log-level=debug".to_owned(),
         format!("--log-outputs=stderr,{}", log.display()),
     ];
-    let mut process = ready(engram(), &words, port).await;
+    let mut process = ready(engram(), &args, port).await;
     process.put("a", "1").await;
-    let (status, _) = process.end(Signal::TERM).await;
+    let (status, _) = process.stop(Signal::TERM).await;
     assert!(status.success(), "{status}");
     let text = std::fs::read_to_string(&log).expect("a log");
     for line in text.lines() {
@@ -257,7 +257,7 @@ async fn a_healthy_run_logs_etcds_lines_and_no_error() {
 }
 
 #[tokio::test]
-async fn lines_for_people_are_parted_by_tabs() {
+async fn console_log_format_separates_fields_with_tabs() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let log = folder.path().join("log");
@@ -266,7 +266,7 @@ async fn lines_for_people_are_parted_by_tabs() {
     let mut process = Process::server(engram(), &first, &folder.path().join("data"), port).await;
     // The log outputs are written one after another, so the file is complete only after the process
     // has exited.
-    process.end(Signal::TERM).await;
+    process.stop(Signal::TERM).await;
     let text = std::fs::read_to_string(&log).expect("a log");
     let line = text.lines().find(|line| line.contains("ready to serve")).expect("a line");
     let parts: Vec<_> = line.split('\t').collect();

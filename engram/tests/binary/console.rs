@@ -9,8 +9,8 @@ use tokio::net::TcpStream;
 use crate::support::{Process, engram, free_ports, run};
 
 async fn member(folder: &Path, flags: &[&str]) -> Process {
-    let (port, words) = (free_ports(), [&["server"], flags].concat());
-    Process::server(engram(), &words, &folder.join(port.to_string()), port).await
+    let (port, args) = (free_ports(), [&["server"], flags].concat());
+    Process::server(engram(), &args, &folder.join(port.to_string()), port).await
 }
 
 /// Sends a request, asserts its status code, and returns the whole response.
@@ -25,7 +25,7 @@ async fn response(member: &Process, request: &str, host: &str, status: u16) -> S
 }
 
 #[tokio::test]
-async fn every_file_is_served_as_written_under_a_strict_policy() {
+async fn console_files_are_served_unchanged_with_a_strict_content_security_policy() {
     let folder = tempfile::tempdir().expect("a folder");
     let member = member(folder.path(), &[]).await;
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/console");
@@ -48,7 +48,7 @@ async fn every_file_is_served_as_written_under_a_strict_policy() {
 }
 
 #[tokio::test]
-async fn other_host_names_are_served_only_when_asked_for() {
+async fn console_is_served_to_non_loopback_host_names_only_when_enabled() {
     let folder = tempfile::tempdir().expect("a folder");
     let rows: [(&[&str], &str, u16, &str); 5] = [
         (&[], "store.example", 403, "--console=everywhere"),
@@ -65,7 +65,7 @@ async fn other_host_names_are_served_only_when_asked_for() {
 }
 
 #[tokio::test]
-async fn an_invalid_value_of_the_flag_names_the_valid_ones() {
+async fn invalid_console_flag_value_lists_the_valid_values() {
     let (code, _, error) = run(&["server", "--console=yes"]).await;
     assert_eq!(code, 2, "{error}");
     assert!(error.contains("loopback, everywhere or off"), "{error}");

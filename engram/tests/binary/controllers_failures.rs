@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use crate::controllers_isolation::workload;
 use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 
 const LEASE: &str = "lease/kube-controller-manager -n kube-system";
 
@@ -68,8 +68,8 @@ impl Proxied {
     /// Starts the controllers, and waits until they log the given text.
     async fn start_controllers_until(&self, flags: &[&str], logged: &str) -> Process {
         let (master, port) = (format!("--master={}", self.url), self.port + 200);
-        let words = ["controllers", &master, &format!("--secure-port={port}")];
-        let child = command(engram(), &[&words, flags].concat()).spawn().expect("it starts");
+        let args = ["controllers", &master, &format!("--secure-port={port}")];
+        let child = command(engram(), &[&args, flags].concat()).spawn().expect("it starts");
         Process::once_logged(child, port, logged).await
     }
 
@@ -148,7 +148,7 @@ async fn controllers_that_lose_their_lease_exit_without_finishing_their_requests
     assert!(holder.starts_with(&format!("{}_", host.trim())), "{holder} names its machine");
     let taken = json!({"spec": {"holderIdentity": "other", "leaseDurationSeconds": 600}});
     cluster.kubectl.ok(&format!("patch lease/engram-controllers -n kube-system -p {taken}")).await;
-    let ended = tokio::time::timeout(PATIENCE, controllers.child.wait()).await;
+    let ended = tokio::time::timeout(TIMEOUT, controllers.child.wait()).await;
     assert_eq!(ended.expect("it exits").expect("a status").code(), Some(1));
     let status = cluster.kubectl.ok("get replicaset web -o jsonpath={.status.conditions}").await;
     assert_eq!(status, "", "the failed creation is not reported after the loss");
@@ -156,7 +156,7 @@ async fn controllers_that_lose_their_lease_exit_without_finishing_their_requests
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn dev_stays_ready_without_its_lease_and_works_again_when_it_has_it_back() {
+async fn dev_stays_ready_without_the_controller_lease_and_resumes_on_regaining_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
@@ -204,7 +204,7 @@ async fn an_unreadable_pod_is_logged_is_not_replaced_and_does_not_stop_other_rep
     cluster.kubectl.until("get replicaset odd -o jsonpath={.status.replicas}", "1").await;
     cluster.kubectl.ok("set image pods -l app=odd c=odd").await;
     // After a restart the cache has no earlier, readable version of the pod.
-    controllers.end(rustix::process::Signal::TERM).await;
+    controllers.stop(rustix::process::Signal::TERM).await;
     let _controllers = cluster.start_controllers_until(&flags, "default/odd-").await;
     cluster.create(&workload("ReplicaSet", "other")).await;
     cluster.kubectl.until("get replicaset other -o jsonpath={.status.replicas}", "1").await;
@@ -218,9 +218,9 @@ async fn probes_need_no_token_and_metrics_need_an_authorized_one() {
     let (_dev, _) = Process::dev(folder.path(), port, &["--sim-nodes", "0"]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let kubeconfig = format!("--kubeconfig={}", folder.path().join("kubeconfig").display());
-    let words =
+    let args =
         ["controllers", &kubeconfig, "--controllers=ttl", &format!("--secure-port={}", port + 200)];
-    let child = command(engram(), &words).spawn().expect("it starts");
+    let child = command(engram(), &args).spawn().expect("it starts");
     let _controllers = Process::once_logged(child, port, "leading").await;
     let nobody = kubectl.as_user(port + 200, "nobody", "{username: nobody, password: x}");
     nobody.until("get --raw /healthz?verbose", "[+]ttl-controller ok\n[+]watches ok").await;

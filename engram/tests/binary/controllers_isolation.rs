@@ -67,7 +67,7 @@ pub(crate) fn workload(kind: &str, name: &str) -> Value {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn workloads_with_the_first_and_last_dates_get_pods_and_keep_their_dates() {
+async fn workloads_with_extreme_timestamps_get_pods_and_keep_their_timestamps() {
     let cluster = Cluster::start().await;
     for (name, time) in [("last", NEVER), ("first", "0000-01-01T00:00:00Z")] {
         for kind in ["Deployment", "StatefulSet"] {
@@ -89,7 +89,7 @@ async fn workloads_with_the_first_and_last_dates_get_pods_and_keep_their_dates()
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_controller_that_rewrites_taints_keeps_their_far_dates() {
+async fn controller_preserves_far_future_timestamps_when_it_rewrites_taints() {
     let cluster = Cluster::start().await;
     let taint = json!({"key": "later", "effect": "NoSchedule", "timeAdded": NEVER});
     let spec = json!({"unschedulable": true, "taints": [taint]});
@@ -123,7 +123,7 @@ async fn the_largest_deadlines_and_counts_cause_no_panic() {
         set["spec"]["template"]["spec"]["hostname"] = json!(name);
         cluster.create(&set).await;
         let replicas = format!("get replicaset/{name} -o jsonpath={{.spec.replicas}}");
-        cluster.kubectl.until_it(&replicas, "0", |text| text == "0").await;
+        cluster.kubectl.until_matches(&replicas, "0", |text| text == "0").await;
     }
     cluster.assert_no_panics().await;
 }
@@ -131,7 +131,7 @@ async fn the_largest_deadlines_and_counts_cause_no_panic() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_large_template_is_not_copied_for_pods_that_are_never_sent() {
+async fn large_pod_template_is_not_copied_for_pods_that_are_never_created() {
     let cluster = Cluster::start().await;
     cluster.kubectl.ok("create quota none --hard=pods=0").await;
     cluster.wait_for("quota/none", ".status.used.pods", "0").await;
@@ -154,7 +154,7 @@ async fn a_large_template_is_not_copied_for_pods_that_are_never_sent() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn names_of_owners_do_not_keep_the_garbage_collector_in_watches() {
+async fn owner_names_with_url_syntax_do_not_stall_the_garbage_collector() {
     let cluster = Cluster::start().await;
     let owned = |name: &str, kind: &str, owner: &str| {
         let owner = json!({"apiVersion": "v1", "kind": kind, "name": owner, "uid": name});
@@ -170,7 +170,7 @@ async fn names_of_owners_do_not_keep_the_garbage_collector_in_watches() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_bootstrap_token_may_expire_on_the_last_date() {
+async fn bootstrap_token_that_expires_in_year_9999_stays_valid() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;

@@ -58,7 +58,7 @@ spec:
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn controllers_do_their_work_by_accounts_with_no_more_rights_than_they_need() {
+async fn controllers_work_with_least_privilege_service_accounts() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
@@ -72,11 +72,11 @@ async fn controllers_do_their_work_by_accounts_with_no_more_rights_than_they_nee
     let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
     let kubectl = Kubectl::find(&api.kubeconfig);
     let _controllers = controllers(&folder.path().join("api"), port).await;
-    work(&kubectl).await;
+    exercise_controllers(&kubectl).await;
     let events = std::fs::read_to_string(&log).expect("a log");
     let events: Vec<Value> =
         events.lines().map(|line| serde_json::from_str(line).expect("an event")).collect();
-    assert_eq!(refused(&events), BTreeSet::new());
+    assert_eq!(denied_requests(&events), BTreeSet::new());
     let by = |user: &str, verb: &str, resource: &str| {
         events.iter().any(|event| {
             let what = (&event["verb"], &event["objectRef"]["resource"]);
@@ -104,13 +104,13 @@ async fn controllers(certificates: &Path, port: u16) -> Process {
         file("cluster-signing-cert-file", "ca.crt"),
         file("cluster-signing-key-file", "ca.key"),
     ];
-    let words: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let child = command(engram(), &words).spawn().expect("it starts");
+    let args: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let child = command(engram(), &args).spawn().expect("it starts");
     Process::once_logged(child, port, "leading").await
 }
 
 /// Gives nearly every controller work to do, and waits until that work is done.
-async fn work(kubectl: &Kubectl) {
+async fn exercise_controllers(kubectl: &Kubectl) {
     kubectl.ok("create namespace team").await;
     kubectl.ok("create quota all -n team --hard=pods=9,count/jobs.batch=9").await;
     kubectl.until("get serviceaccounts -n team", "default").await;
@@ -133,7 +133,7 @@ async fn work(kubectl: &Kubectl) {
 }
 
 /// Returns the verb, user and resource of every request that the authorizer rejected.
-fn refused(events: &[Value]) -> BTreeSet<String> {
+fn denied_requests(events: &[Value]) -> BTreeSet<String> {
     let what = |event: &Value| {
         let object = &event["objectRef"];
         format!("{} {} {}", event["user"]["username"], object["resource"], object["subresource"])

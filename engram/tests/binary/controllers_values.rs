@@ -4,7 +4,7 @@ use controllers::joining::ClusterAdmin;
 use serde_json::{Value, json};
 
 use crate::controllers_isolation::workload;
-use crate::support::{PATIENCE, Process, free_ports};
+use crate::support::{Process, TIMEOUT, free_ports};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const APPS: &str = "/apis/apps/v1/namespaces/default";
@@ -47,7 +47,7 @@ impl Cluster {
 
     /// Waits until the response for `path` contains `text` at least `count` times.
     async fn wait_for(&self, path: &str, text: &str, count: usize) {
-        let found = programs::pause::until(path, 2 * PATIENCE, async || {
+        let found = programs::pause::until(path, 2 * TIMEOUT, async || {
             let found = self.count(path, text).await;
             (found >= count).then_some(()).ok_or_else(|| format!("{found} times {text}"))
         });
@@ -89,7 +89,7 @@ fn with_raw_json(object: &Value, depth: usize) -> String {
 }
 
 #[tokio::test]
-async fn embedded_json_may_be_deeply_nested_and_hold_odd_numbers() {
+async fn controllers_read_embedded_json_with_deep_nesting_and_extreme_numbers() {
     let cluster = Cluster::start().await;
     let owner = json!({"manager": "m", "operation": "Update", "apiVersion": "apps/v1",
         "fieldsType": "FieldsV1", "fieldsV1": "FIELDS"});
@@ -116,7 +116,7 @@ async fn embedded_json_may_be_deeply_nested_and_hold_odd_numbers() {
 }
 
 #[tokio::test]
-async fn workloads_with_the_most_replicas_get_pods_slowly_and_delay_no_other_namespace() {
+async fn max_replica_workloads_are_rate_limited_and_do_not_delay_other_namespaces() {
     let cluster = Cluster::start().await;
     cluster.create("/api/v1/namespaces", &json!({"metadata": {"name": "other"}})).await;
     let (before_mib, began) = (cluster.peak_memory_mib(), std::time::Instant::now());
@@ -148,7 +148,7 @@ async fn workloads_with_the_most_replicas_get_pods_slowly_and_delay_no_other_nam
 }
 
 #[tokio::test]
-async fn variables_do_not_multiply_an_annotation() {
+async fn many_env_vars_referencing_a_large_annotation_use_bounded_memory() {
     let cluster = Cluster::start().await;
     let before_mib = cluster.peak_memory_mib();
     let source = json!({"fieldRef": {"fieldPath": "metadata.annotations['a']"}});
@@ -164,7 +164,7 @@ async fn variables_do_not_multiply_an_annotation() {
 }
 
 #[tokio::test]
-async fn a_script_is_ignored_if_it_is_too_long_for_so_many_containers() {
+async fn simulated_script_is_ignored_if_too_long_for_the_number_of_containers() {
     let cluster = Cluster::start().await;
     for (name, count, phase) in [("few", 4, "Succeeded"), ("many", 5, "Running")] {
         let containers = (0..count).map(|at| json!({"name": format!("c{at}"), "image": "i"}));

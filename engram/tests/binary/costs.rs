@@ -30,7 +30,7 @@ fn memory_bytes(server: &Process) -> u64 {
 }
 
 #[tokio::test]
-async fn a_write_leaves_its_bytes_in_memory_and_not_the_buffer_that_it_came_in() {
+async fn put_retains_only_its_own_bytes_and_not_the_receive_buffer() {
     const PUTS: u64 = 3000;
     let folder = tempfile::tempdir().expect("a folder");
     let server = Process::server(engram(), &["server"], folder.path(), free_ports()).await;
@@ -51,7 +51,7 @@ fn writes(server: &Process) -> u64 {
 }
 
 #[tokio::test]
-async fn an_answer_and_its_end_leave_in_one_system_call() {
+async fn response_and_its_trailers_are_sent_in_one_system_call() {
     const GETS: u64 = 500;
     let folder = tempfile::tempdir().expect("a folder");
     let server = Process::server(engram(), &["server"], folder.path(), free_ports()).await;
@@ -68,7 +68,7 @@ async fn an_answer_and_its_end_leave_in_one_system_call() {
 }
 
 #[tokio::test]
-async fn who_writes_long_answers_gives_way_to_who_writes_short_ones() {
+async fn threads_for_large_responses_have_lower_priority_than_client_threads() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Process::server(engram(), &["server"], folder.path(), free_ports()).await;
     let pid = server.child.id().expect("it runs");

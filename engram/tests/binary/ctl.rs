@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 /// Starts a server and returns it with its `--endpoints` flag.
@@ -15,14 +15,14 @@ pub(crate) async fn server(folder: &Path) -> (Process, String) {
 
 /// Runs `engram ctl`, asserts that it succeeds, and returns its standard output.
 pub(crate) async fn ctl(endpoints: &str, line: &str) -> String {
-    let words: Vec<&str> = ["ctl", endpoints].into_iter().chain(line.split(' ')).collect();
-    let (code, out, error) = run(&words).await;
+    let args: Vec<&str> = ["ctl", endpoints].into_iter().chain(line.split(' ')).collect();
+    let (code, out, error) = run(&args).await;
     assert_eq!(code, 0, "{line}: {error}");
     out
 }
 
 #[tokio::test]
-async fn what_is_put_is_shown_in_every_format() {
+async fn put_and_get_print_their_result_in_every_output_format() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_server, at) = server(folder.path()).await;
     assert_eq!(ctl(&at, "put greeting hello").await, "OK, revision 2\n");
@@ -55,7 +55,7 @@ async fn control_bytes_of_data_are_escaped_in_a_table_and_raw_in_a_pipe() {
 }
 
 #[tokio::test]
-async fn what_asks_for_a_lease_that_is_gone_ends_with_an_error() {
+async fn lease_commands_exit_with_an_error_for_an_expired_lease() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_server, at) = server(folder.path()).await;
     for (verb, expected_out) in [
@@ -73,8 +73,8 @@ async fn what_asks_for_a_lease_that_is_gone_ends_with_an_error() {
 async fn a_transaction_and_a_value_are_read_from_standard_input() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_server, at) = server(folder.path()).await;
-    let typed = async |words: &[&str], text: &str| {
-        let mut child = command(engram(), words).stdin(Stdio::piped()).spawn().expect("it starts");
+    let typed = async |args: &[&str], text: &str| {
+        let mut child = command(engram(), args).stdin(Stdio::piped()).spawn().expect("it starts");
         let mut input = child.stdin.take().expect("piped");
         input.write_all(text.as_bytes()).await.expect("read");
         drop(input);
@@ -92,7 +92,7 @@ async fn a_transaction_and_a_value_are_read_from_standard_input() {
 }
 
 #[tokio::test]
-async fn segments_are_listed_with_their_counts() {
+async fn ls_lists_key_path_segments_with_their_key_counts() {
     let folder = tempfile::tempdir().expect("a folder");
     let (server, at) = server(folder.path()).await;
     for number in 0..1200 {
@@ -116,17 +116,17 @@ async fn segments_are_listed_with_their_counts() {
 }
 
 #[tokio::test]
-async fn a_watch_prints_changes_and_ends_when_its_start_is_compacted() {
+async fn watch_prints_changes_and_fails_if_its_start_revision_is_compacted() {
     let folder = tempfile::tempdir().expect("a folder");
     let (server, at) = server(folder.path()).await;
     server.put("k", "1").await;
     server.put("k", "2").await;
-    let words = ["ctl", &at, "watch", "k", "--rev", "2", "--prev-kv"];
-    let mut child = command(engram(), &words).spawn().expect("it starts");
+    let args = ["ctl", &at, "watch", "k", "--rev", "2", "--prev-kv"];
+    let mut child = command(engram(), &args).spawn().expect("it starts");
     let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
     let mut seen = Vec::new();
     for _ in 0..2 {
-        let line = tokio::time::timeout(PATIENCE, lines.next_line()).await.expect("in time");
+        let line = tokio::time::timeout(TIMEOUT, lines.next_line()).await.expect("in time");
         seen.push(line.expect("text").expect("a line"));
     }
     assert_eq!(seen, ["PUT            2  k = 1", "PUT            3  k = 2  (was 1)"]);
@@ -138,12 +138,12 @@ async fn a_watch_prints_changes_and_ends_when_its_start_is_compacted() {
 }
 
 #[tokio::test]
-async fn a_lock_runs_its_command_and_passes_its_code_on() {
+async fn lock_runs_its_command_and_returns_the_commands_exit_code() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_server, at) = server(folder.path()).await;
-    let words =
+    let args =
         ["ctl", &at, "lock", "name", "/bin/sh", "-c", "echo $ETCD_LOCK_KEY $ETCD_LOCK_REV; exit 7"];
-    let (code, out, error) = run(&words).await;
+    let (code, out, error) = run(&args).await;
     assert_eq!(code, 7, "{error}");
     assert!(out.starts_with("name/") && out.trim_end().ends_with(" 2"), "{out}");
     assert_eq!(ctl(&at, "get --prefix name/ --count-only").await, "0\n", "it is unlocked");
@@ -159,29 +159,29 @@ async fn errors_carry_an_id_the_cause_and_the_next_step() {
         (&["get", "k", "--context", "none"], 128, "E-CTL-004"),
         (&["get", "k", "--cacert", "/nonexistent"], 128, "E-CTL-012"),
     ];
-    for (words, expected, id) in rows {
-        let words: Vec<_> = ["ctl"].into_iter().chain(words.iter().copied()).collect();
-        let output = command(engram(), &words)
+    for (args, expected, id) in rows {
+        let args: Vec<_> = ["ctl"].into_iter().chain(args.iter().copied()).collect();
+        let output = command(engram(), &args)
             .env("ENGRAM_CONTEXTS", "/nonexistent/contexts.json")
             .output()
             .await
             .expect("it runs");
         let error = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(expected), "{words:?}: {error}");
+        assert_eq!(output.status.code(), Some(expected), "{args:?}: {error}");
         assert!(error.starts_with("Error: "), "{error}");
         for part in [id, "\n  cause  ", "\n  next   "] {
-            assert!(error.contains(part), "{words:?}: {error}");
+            assert!(error.contains(part), "{args:?}: {error}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_password_is_in_no_error_and_in_no_help() {
-    for words in [
+async fn password_never_appears_in_errors_or_help_output() {
+    for args in [
         ["ctl", "get", "k", "--user", "root:hunter2", "--endpoints", "127.0.0.1:1"],
         ["ctl", "get", "k", "--user", "root:hunter2", "--endpoints", "nowhere"],
     ] {
-        let (code, out, error) = run(&words).await;
+        let (code, out, error) = run(&args).await;
         assert_ne!(code, 0);
         assert!(!format!("{out}{error}").contains("hunter2"), "{error}");
     }
@@ -194,15 +194,15 @@ async fn a_password_is_in_no_error_and_in_no_help() {
 }
 
 #[tokio::test]
-async fn a_context_names_the_endpoints_until_a_flag_does() {
+async fn context_provides_the_endpoints_unless_a_flag_overrides_them() {
     let folder = tempfile::tempdir().expect("a folder");
     let (server, at) = server(folder.path()).await;
     server.put("k", "v").await;
     let file = folder.path().join("config/contexts.json");
     let with = async |line: &str| {
-        let words: Vec<_> = ["ctl"].into_iter().chain(line.split(' ')).collect();
+        let args: Vec<_> = ["ctl"].into_iter().chain(line.split(' ')).collect();
         let output =
-            command(engram(), &words).env("ENGRAM_CONTEXTS", &file).output().await.expect("runs");
+            command(engram(), &args).env("ENGRAM_CONTEXTS", &file).output().await.expect("runs");
         (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
     };
     assert_eq!(with(&format!("context set here {at}")).await.0, Some(0));
@@ -240,7 +240,7 @@ async fn a_wrong_port_or_scheme_is_explained() {
 }
 
 #[tokio::test]
-async fn completions_and_man_pages_are_made_of_all_commands() {
+async fn shell_completions_and_man_pages_cover_all_commands() {
     for shell in ["bash", "zsh", "fish"] {
         let (code, script, error) = run(&["completions", shell]).await;
         assert_eq!(code, 0, "{error}");
@@ -261,7 +261,7 @@ async fn completions_and_man_pages_are_made_of_all_commands() {
 }
 
 #[tokio::test]
-async fn a_command_of_ctl_without_ctl_is_pointed_to_it() {
+async fn ctl_subcommand_used_without_ctl_suggests_engram_ctl() {
     let (code, _, error) = run(&["get", "key"]).await;
     assert!(code == 2 && error.contains("did you mean `engram ctl get`?"), "{error}");
 }

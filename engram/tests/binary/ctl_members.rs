@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use crate::ctl::server;
 use crate::members::join;
 use crate::quorum::quorum;
-use crate::support::{PATIENCE, Process, command, engram, run};
+use crate::support::{Process, TIMEOUT, command, engram, run};
 
 /// Starts a cluster of three members, and returns them with the flag that lists all their
 /// endpoints.
@@ -20,19 +20,19 @@ pub(crate) async fn three(folder: &std::path::Path) -> (Vec<Process>, String) {
 
 /// Repeats a `ctl` command until its output satisfies `wanted`, because elections take time.
 pub(crate) async fn until(endpoints: &str, line: &str, wanted: impl Fn(&str) -> bool) -> String {
-    let words: Vec<&str> = ["ctl", endpoints].into_iter().chain(line.split(' ')).collect();
+    let args: Vec<&str> = ["ctl", endpoints].into_iter().chain(line.split(' ')).collect();
     let began = Instant::now();
     loop {
-        let (_, out, error) = run(&words).await;
+        let (_, out, error) = run(&args).await;
         if wanted(&out) {
             return out;
         }
-        assert!(began.elapsed() < PATIENCE, "{line}: {out}{error}");
+        assert!(began.elapsed() < TIMEOUT, "{line}: {out}{error}");
     }
 }
 
 #[tokio::test]
-async fn top_and_doctor_show_a_member_that_is_down_beside_those_that_are_not() {
+async fn top_and_doctor_report_a_down_member_alongside_the_healthy_members() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut members, at) = three(folder.path()).await;
     members[0].put("k", "v").await;
@@ -47,8 +47,8 @@ async fn top_and_doctor_show_a_member_that_is_down_beside_those_that_are_not() {
     let json = until(&at, "top --once --interval 100ms -o json", |out| out.contains("down")).await;
     let json: serde_json::Value = serde_json::from_str(&json).expect("a document");
     assert_eq!(json["members"].as_array().expect("a list").len(), 3);
-    let judged = "2 of 3 voting members are healthy, 2 are needed: none may be lost";
-    let out = until(&at, "doctor -o json", |out| out.contains(judged)).await;
+    let verdict = "2 of 3 voting members are healthy, 2 are needed: none may be lost";
+    let out = until(&at, "doctor -o json", |out| out.contains(verdict)).await;
     let findings: serde_json::Value = serde_json::from_str(&out).expect("a document");
     let of = |check: &str| {
         let all = findings["findings"].as_array().expect("a list");
@@ -60,36 +60,36 @@ async fn top_and_doctor_show_a_member_that_is_down_beside_those_that_are_not() {
 }
 
 #[tokio::test]
-async fn a_replacement_without_a_quorum_is_refused() {
+async fn member_replace_is_rejected_without_a_quorum() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut members, at) = three(folder.path()).await;
     members[1].kill().await;
     members[2].kill().await;
-    let words = ["ctl", &at, "member", "replace", "n2"];
+    let args = ["ctl", &at, "member", "replace", "n2"];
     let more = ["--name", "n3", "--peer-urls", "http://127.0.0.1:1"];
-    let words: Vec<_> = words.into_iter().chain(more).collect();
-    let (code, out, error) = run(&words).await;
+    let args: Vec<_> = args.into_iter().chain(more).collect();
+    let (code, out, error) = run(&args).await;
     assert_eq!((code, out.as_str()), (1, ""), "{error}");
     assert!(error.contains("E-CTL-044") && error.contains("of 3 voting members"), "{error}");
 }
 
 #[tokio::test]
-async fn a_dead_member_is_replaced_at_its_own_address_and_a_running_one_is_not() {
+async fn member_replace_rejects_a_running_member_and_replaces_a_dead_one_in_place() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut members, at) = three(folder.path()).await;
     let (port, timeouts) = (members[2].port, "--command-timeout=30s --dial-timeout=30s");
     let peer_url = format!("http://127.0.0.1:{}", port + 1);
     let line = format!("ctl {at} {timeouts} member replace n2 --name n2 --peer-urls {peer_url}");
     let line = format!("{line} --timeout=60s");
-    let words: Vec<_> = line.split(' ').collect();
-    let (code, _, error) = run(&words).await;
+    let args: Vec<_> = line.split(' ').collect();
+    let (code, _, error) = run(&args).await;
     assert!(code != 0 && error.contains("still running"), "{error}");
 
     members[2].kill().await;
     let (began, mut new) = (Instant::now(), None);
     // The command exits while there is no leader, and the next run resumes its work.
     loop {
-        let mut replace = command(engram(), &words).spawn().expect("it starts");
+        let mut replace = command(engram(), &args).spawn().expect("it starts");
         let mut notices = BufReader::new(replace.stderr.take().expect("piped")).lines();
         let mut text = String::new();
         while let Some(line) = notices.next_line().await.expect("text") {
@@ -110,18 +110,18 @@ async fn a_dead_member_is_replaced_at_its_own_address_and_a_running_one_is_not()
         if new.is_some() && (text.contains("promoted") || text.contains("still running")) {
             break;
         }
-        assert!(began.elapsed() < 2 * PATIENCE, "{text}");
+        assert!(began.elapsed() < 2 * TIMEOUT, "{text}");
     }
     until(&at, "doctor", |out| out.contains("3 of 3 voting members are healthy")).await;
 }
 
 #[tokio::test]
-async fn a_member_that_is_unknown_is_not_replaced() {
+async fn member_replace_rejects_an_unknown_member() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_server, at) = server(folder.path()).await;
-    let words = ["ctl", &at, "member", "replace", "nobody", "--name", "n", "--peer-urls"];
-    let words: Vec<_> = words.into_iter().chain(["http://127.0.0.1:1"]).collect();
-    let (code, _, error) = run(&words).await;
+    let args = ["ctl", &at, "member", "replace", "nobody", "--name", "n", "--peer-urls"];
+    let args: Vec<_> = args.into_iter().chain(["http://127.0.0.1:1"]).collect();
+    let (code, _, error) = run(&args).await;
     assert_eq!(code, 1);
     assert!(error.contains("E-CTL-040"), "{error}");
 }

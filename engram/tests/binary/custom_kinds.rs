@@ -7,7 +7,7 @@ use crate::support::{Process, free_ports};
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_namespace_takes_along_a_kind_that_the_preferred_version_of_its_group_lacks() {
+async fn namespace_deletion_removes_kinds_absent_from_the_preferred_group_version() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
@@ -24,9 +24,9 @@ async fn a_namespace_takes_along_a_kind_that_the_preferred_version_of_its_group_
     kubectl.ok("create namespace shop").await;
     let cap = json!({"apiVersion": "shop.test/v1alpha1", "kind": "Cap",
         "metadata": {"name": "red", "namespace": "shop"}});
-    let (_, said) = kubectl.apply(&cap.to_string()).await;
+    let (_, output) = kubectl.apply(&cap.to_string()).await;
     let key = "/registry/shop.test/caps/shop/red";
-    assert!(dev.get(key).await.is_some(), "{said}");
+    assert!(dev.get(key).await.is_some(), "{output}");
 
     kubectl.ok("delete namespace shop --wait=false").await;
     kubectl.until("get namespace shop", "NotFound").await;

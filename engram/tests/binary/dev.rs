@@ -8,7 +8,7 @@ use rustix::process::Signal;
 const END_WITHIN: Duration = Duration::from_millis(1500);
 
 /// Asserts the properties that the startup message of `engram dev` must always have.
-fn is_short_and_honest(text: &str, data_dir: &str) {
+fn assert_ready_text(text: &str, data_dir: &str) {
     assert!(text.lines().count() <= 22, "{text}");
     assert!(text.contains(data_dir), "it says where the data is:\n{text}");
     assert!(text.contains("not for production"), "{text}");
@@ -19,14 +19,14 @@ fn is_short_and_honest(text: &str, data_dir: &str) {
 }
 
 #[tokio::test]
-async fn one_member_is_ready_says_so_and_ends_at_once() {
+async fn single_member_prints_the_ready_message_and_stops_promptly() {
     let folder = tempfile::tempdir().expect("a folder");
     let data_dir = folder.path().join("data");
     let (mut dev, text) = Process::dev(&data_dir, free_ports(), &[]).await;
-    is_short_and_honest(&text, &data_dir.display().to_string());
+    assert_ready_text(&text, &data_dir.display().to_string());
     dev.put("greeting", "hello").await;
     assert_eq!(dev.get("greeting").await.as_deref(), Some("hello"));
-    let (status, took) = dev.end(Signal::INT).await;
+    let (status, took) = dev.stop(Signal::INT).await;
     assert!(status.success(), "{status}");
     assert!(took < END_WITHIN, "{took:?}");
     let log = std::fs::read_to_string(data_dir.join("n1.log")).expect("a log file");
@@ -35,29 +35,29 @@ async fn one_member_is_ready_says_so_and_ends_at_once() {
 }
 
 #[tokio::test]
-async fn the_lines_to_copy_work() {
+async fn example_command_in_the_ready_message_works() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, text) = Process::dev(folder.path(), free_ports(), &[]).await;
     dev.put("greeting", "hello").await;
     let line = text.lines().last().expect("a line").trim();
-    let words: Vec<&str> = line.split(' ').skip(1).collect();
-    let (code, out, error) = run(&words).await;
+    let args: Vec<&str> = line.split(' ').skip(1).collect();
+    let (code, out, error) = run(&args).await;
     assert_eq!(code, 0, "{line}: {error}");
     assert!(out.contains("hello"), "{out}");
 }
 
 #[tokio::test]
-async fn a_quorum_runs_as_children_and_ends_with_its_parent() {
+async fn three_members_run_as_child_processes_and_stop_with_their_parent() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut dev, text) = Process::dev(folder.path(), free_ports(), &["--nodes", "3"]).await;
-    is_short_and_honest(&text, &folder.path().display().to_string());
+    assert_ready_text(&text, &folder.path().display().to_string());
     dev.put("a", "1").await;
     let first = dev.port;
     for port in [first + 100, first + 200] {
         dev.port = port;
         assert_eq!(dev.get("a").await.as_deref(), Some("1"), "member at {port}");
     }
-    let (status, _) = dev.end(Signal::TERM).await;
+    let (status, _) = dev.stop(Signal::TERM).await;
     assert!(status.success(), "{status}");
     for port in [first, first + 100, first + 200] {
         assert!(std::net::TcpStream::connect(("127.0.0.1", port)).is_err(), "{port} is closed");
@@ -65,7 +65,7 @@ async fn a_quorum_runs_as_children_and_ends_with_its_parent() {
 }
 
 #[tokio::test]
-async fn children_end_when_their_parent_is_killed() {
+async fn child_members_exit_when_their_parent_is_killed() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut dev, _) = Process::dev(folder.path(), free_ports(), &["--nodes", "3"]).await;
     dev.kill().await;
@@ -75,22 +75,22 @@ async fn children_end_when_their_parent_is_killed() {
             pause.tick().await;
         }
     };
-    tokio::time::timeout(crate::support::PATIENCE, all_closed).await.expect("the member ends");
+    tokio::time::timeout(crate::support::TIMEOUT, all_closed).await.expect("the member ends");
 }
 
 #[tokio::test]
-async fn ephemeral_data_is_gone_at_the_end() {
+async fn ephemeral_data_directory_is_removed_on_exit() {
     let folder = tempfile::tempdir().expect("a folder");
     let data_dir = folder.path().join("data");
     let (mut dev, text) = Process::dev(&data_dir, free_ports(), &["--ephemeral"]).await;
     assert!(text.contains("removed on exit"), "{text}");
-    let (status, _) = dev.end(Signal::INT).await;
+    let (status, _) = dev.stop(Signal::INT).await;
     assert!(status.success(), "{status}");
     assert!(!data_dir.exists());
 }
 
 #[tokio::test]
-async fn a_taken_port_or_folder_is_named() {
+async fn port_or_data_directory_in_use_is_reported_in_the_error() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
     let (port, other) = (dev.port.to_string(), free_ports().to_string());

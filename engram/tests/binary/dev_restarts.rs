@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use rustix::process::Signal;
 
-use crate::support::{PATIENCE, Process, free_ports, run};
+use crate::support::{Process, TIMEOUT, free_ports, run};
 
 /// Returns every file and folder under `path` with its modification time.
 fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
@@ -22,19 +22,19 @@ async fn start(folder: &Path, port: u16, nodes: &str) -> Process {
 async fn first_start(folder: &Path, port: u16, nodes: &str) {
     let mut dev = start(folder, port, nodes).await;
     dev.put("key", "kept").await;
-    dev.end(Signal::TERM).await;
+    dev.stop(Signal::TERM).await;
 }
 
 async fn assert_fails(folder: &Path, port: u16, flags: &str, message: &str) {
     let folder = folder.display();
     let line = format!("dev --no-kubernetes --data-dir {folder} --client-port {port} {flags}");
-    let words: Vec<&str> = line.split(' ').collect();
-    let (code, _, error) = tokio::time::timeout(PATIENCE, run(&words)).await.expect("it exits");
+    let args: Vec<&str> = line.split(' ').collect();
+    let (code, _, error) = tokio::time::timeout(TIMEOUT, run(&args)).await.expect("it exits");
     assert!(code == 1 && error.contains(message), "{line}: {error}");
 }
 
 #[tokio::test]
-async fn another_number_of_members_is_rejected_and_changes_nothing() {
+async fn restart_with_a_different_member_count_is_rejected_and_changes_no_files() {
     for (first, others) in [("1", ["3", "5"]), ("3", ["1", "5"])] {
         let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
         first_start(folder.path(), port, first).await;
@@ -51,7 +51,7 @@ async fn another_number_of_members_is_rejected_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_quorum_keeps_its_ports_and_its_size_when_a_folder_is_lost() {
+async fn restart_requires_the_original_ports_and_size_even_if_member_data_is_lost() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     first_start(folder.path(), port, "3").await;
     let message = format!("needs --client-port {port}");
@@ -63,12 +63,12 @@ async fn a_quorum_keeps_its_ports_and_its_size_when_a_folder_is_lost() {
 }
 
 #[tokio::test]
-async fn a_start_that_fails_removes_no_data_and_one_member_may_change_its_port() {
+async fn failed_start_removes_no_data_and_a_single_member_may_change_its_port() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let mut dev = start(folder.path(), port, "1").await;
     dev.put("key", "kept").await;
     assert_fails(folder.path(), free_ports(), "--ephemeral", "in use by another process").await;
-    dev.end(Signal::TERM).await;
+    dev.stop(Signal::TERM).await;
     let _taken = std::net::TcpListener::bind(("127.0.0.1", port)).expect("free");
     assert_fails(folder.path(), port, "--ephemeral", "address already in use").await;
     let dev = start(folder.path(), free_ports(), "1").await;

@@ -6,11 +6,17 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 use crate::tls::{etcdctl, flags, started};
 
 /// Returns the command-line arguments of a member that uses discovery.
-fn words(first: Option<&str>, folder: &Path, name: &str, port: u16, more: &str) -> Vec<String> {
+fn member_args(
+    first: Option<&str>,
+    folder: &Path,
+    name: &str,
+    port: u16,
+    more: &str,
+) -> Vec<String> {
     let (client, peer) =
         (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
     let line = format!(
@@ -30,11 +36,11 @@ fn log_of(folder: &Path, name: &str) -> PathBuf {
 /// Starts a discovery store, and registers the cluster size for each token.
 async fn store(peers: &Path, program: &Path, folder: &Path, sizes: &[(&str, &str)]) -> Process {
     let port = free_ports();
-    let mut words = flags(&folder.join("registry"), "http", port, "");
+    let mut args = flags(&folder.join("registry"), "http", port, "");
     if program == engram() {
-        words.insert(0, "server".to_owned());
+        args.insert(0, "server".to_owned());
     }
-    let process = started(program, words, port).await;
+    let process = started(program, args, port).await;
     for (token, size) in sizes {
         let line = format!(
             "--endpoints http://127.0.0.1:{port} put /_etcd/registry/{token}/_config/size {size}"
@@ -44,31 +50,31 @@ async fn store(peers: &Path, program: &Path, folder: &Path, sizes: &[(&str, &str
     process
 }
 
-fn through(store: &Process, token: &str) -> String {
+fn discovery_flags(store: &Process, token: &str) -> String {
     format!("--discovery-endpoints 127.0.0.1:{} --discovery-token {token}", store.port)
 }
 
 /// Runs a member that is expected to fail at startup, and returns its exit code and standard error.
-async fn refused(program: &Path, words: &[String]) -> (Option<i32>, String) {
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let output = command(program, &words).output();
-    let output = tokio::time::timeout(PATIENCE, output).await.expect("it ends").expect("it runs");
+async fn run_until_failure(program: &Path, args: &[String]) -> (Option<i32>, String) {
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let output = command(program, &args).output();
+    let output = tokio::time::timeout(TIMEOUT, output).await.expect("it ends").expect("it runs");
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn three_members_find_each_other_through_etcd_and_a_fourth_is_told_that_they_are_three() {
+async fn three_members_discover_each_other_through_etcd_and_a_fourth_is_rejected() {
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let etcd = peers.join("etcd");
     let sizes = [("three", "3"), ("bad", "many")];
     let mut registry = store(&peers, &etcd, folder.path(), &sizes).await;
-    let more = through(&registry, "three");
+    let more = discovery_flags(&registry, "three");
     let ports = [free_ports(), free_ports(), free_ports()];
     let start = |at: usize| {
-        let words = words(Some("server"), folder.path(), &format!("n{at}"), ports[at], &more);
-        started(engram(), words, ports[at])
+        let args = member_args(Some("server"), folder.path(), &format!("n{at}"), ports[at], &more);
+        started(engram(), args, ports[at])
     };
     let (a, b, c) = tokio::join!(start(0), start(1), start(2));
     a.put("k", "1").await;
@@ -83,16 +89,17 @@ async fn three_members_find_each_other_through_etcd_and_a_fourth_is_told_that_th
         ("none", "discovery: size key not found"),
     ] {
         for (program, first) in [(engram(), Some("server")), (etcd.as_path(), None)] {
-            let (name, more) = (format!("{token}{}", first.is_some()), through(&registry, token));
-            let words = words(first, folder.path(), &name, free_ports(), &more);
-            let (code, said) = refused(program, &words).await;
-            assert_eq!(code, Some(1), "{token}: {said}");
-            assert!(said.contains(wanted), "{program:?} {token}: {said}");
+            let (name, more) =
+                (format!("{token}{}", first.is_some()), discovery_flags(&registry, token));
+            let args = member_args(first, folder.path(), &name, free_ports(), &more);
+            let (code, output) = run_until_failure(program, &args).await;
+            assert_eq!(code, Some(1), "{token}: {output}");
+            assert!(output.contains(wanted), "{program:?} {token}: {output}");
         }
     }
 
     // After bootstrap, the discovery store is not needed for restarts.
-    registry.end(Signal::TERM).await;
+    registry.stop(Signal::TERM).await;
     let mut members = [a, b, c];
     members[0].kill().await;
     let back = start(0).await;
@@ -100,13 +107,13 @@ async fn three_members_find_each_other_through_etcd_and_a_fourth_is_told_that_th
 }
 
 /// Waits for the log to report a successful discovery, and returns the discovered members.
-async fn found(log: &Path) -> String {
-    let deadline = Instant::now() + PATIENCE;
+async fn discovered_cluster(log: &Path) -> String {
+    let deadline = Instant::now() + TIMEOUT;
     let mut pause = tokio::time::interval(Duration::from_millis(20));
     loop {
         let text = std::fs::read_to_string(log).unwrap_or_default();
-        let said = "discovery joined cluster successfully";
-        if let Some(line) = text.lines().find(|line| line.contains(said)) {
+        let message = "discovery joined cluster successfully";
+        if let Some(line) = text.lines().find(|line| line.contains(message)) {
             let line: serde_json::Value = serde_json::from_str(line).expect("JSON");
             return line["cluster"].as_str().expect("a text").to_owned();
         }
@@ -117,7 +124,7 @@ async fn found(log: &Path) -> String {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn members_of_both_programs_find_the_same_cluster_through_either() {
+async fn engram_and_etcd_members_discover_the_same_cluster_through_either_store() {
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let etcd = peers.join("etcd");
     for registry in [etcd.as_path(), engram()] {
@@ -128,26 +135,26 @@ async fn members_of_both_programs_find_the_same_cluster_through_either() {
         for (name, program, first) in
             [("own", engram(), Some("server")), ("theirs", etcd.as_path(), None)]
         {
-            let more = through(&registry, "two");
-            let words = words(first, folder.path(), name, free_ports(), &more);
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            running.push(command(program, &words).spawn().expect("it starts"));
+            let more = discovery_flags(&registry, "two");
+            let args = member_args(first, folder.path(), name, free_ports(), &more);
+            let args: Vec<&str> = args.iter().map(String::as_str).collect();
+            running.push(command(program, &args).spawn().expect("it starts"));
         }
         let (own, theirs) = (log_of(folder.path(), "own"), log_of(folder.path(), "theirs"));
-        let (own, theirs) = (found(&own).await, found(&theirs).await);
+        let (own, theirs) = (discovered_cluster(&own).await, discovered_cluster(&theirs).await);
         assert_eq!(own, theirs);
         assert_eq!(own.matches("=http://127.0.0.1:").count(), 2, "{own}");
 
         // Both programs use the same registry keys, so Engram recognizes a registration that etcd
         // wrote as its own.
         let port = free_ports();
-        let more = through(&registry, "one");
-        let of_etcd = words(None, folder.path(), "same", port, &more);
+        let more = discovery_flags(&registry, "one");
+        let of_etcd = member_args(None, folder.path(), "same", port, &more);
         let mut alone = started(&etcd, of_etcd, port).await;
         alone.put("k", "1").await;
-        alone.end(Signal::TERM).await;
+        alone.stop(Signal::TERM).await;
         let folder = tempfile::tempdir().expect("a folder");
-        let of_engram = words(Some("server"), folder.path(), "same", port, &more);
+        let of_engram = member_args(Some("server"), folder.path(), "same", port, &more);
         let again = started(engram(), of_engram, port).await;
         again.put("k", "2").await;
     }

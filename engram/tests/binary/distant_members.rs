@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 
 use crate::line::{LineSpeed, MemberProxy};
 use crate::quorum::leader;
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 
 const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -43,11 +43,11 @@ impl Distant {
         self.folder.path().join(format!("n{at}"))
     }
 
-    fn words(&self, at: usize) -> Vec<String> {
+    fn server_args(&self, at: usize) -> Vec<String> {
         let peer_url = |at: usize| format!("http://127.0.0.1:{}", self.lines[at].port);
         let cluster: Vec<_> = (0..3).map(|at| format!("n{at}={}", peer_url(at))).collect();
         let (port, data_dir) = (self.ports[at], self.data_dir(at).display().to_string());
-        let mut words = vec![
+        let mut args = vec![
             "server".to_owned(),
             format!("--name=n{at}"),
             format!("--data-dir={data_dir}"),
@@ -58,14 +58,14 @@ impl Distant {
             format!("--initial-advertise-peer-urls={}", peer_url(at)),
             format!("--initial-cluster={}", cluster.join(",")),
         ];
-        words.extend_from_slice(&self.flags);
-        words
+        args.extend_from_slice(&self.flags);
+        args
     }
 
     async fn start(&self, at: usize) -> Process {
-        let words = self.words(at);
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        Process::ready(engram(), &words, self.ports[at]).await
+        let args = self.server_args(at);
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        Process::ready(engram(), &args, self.ports[at]).await
     }
 
     async fn start_all(&self) -> Vec<Process> {
@@ -82,11 +82,11 @@ impl Distant {
     }
 }
 
-async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
+async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
     let mut pause = tokio::time::interval(ms(20));
-    while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+    while !condition() {
+        assert!(began.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
         pause.tick().await;
     }
 }
@@ -116,7 +116,7 @@ async fn keep_one_leader(speed: LineSpeed, flags: &[&str]) {
         if reports[0].0 != 0 && reports.iter().all(|report| *report == reports[0]) {
             break reports;
         }
-        assert!(began.elapsed() < PATIENCE, "no agreement: {reports:?}");
+        assert!(began.elapsed() < TIMEOUT, "no agreement: {reports:?}");
     };
     let mut pause = tokio::time::interval(ms(50));
     for _ in 0..80 {
@@ -135,7 +135,7 @@ async fn members_60_ms_apart_keep_one_leader_with_the_default_timers() {
 }
 
 #[tokio::test]
-async fn members_keep_one_leader_with_timers_set_to_their_uneven_round_trip() {
+async fn members_keep_one_leader_with_timers_tuned_for_a_jittery_round_trip() {
     let speed = LineSpeed { delay: ms(55), jitter: ms(40), ..LineSpeed::LOCAL };
     keep_one_leader(speed, &["--heartbeat-interval=150", "--election-timeout=1500"]).await;
 }
@@ -156,11 +156,11 @@ async fn all_leases_of_a_client_are_renewed_within_a_few_round_trips() {
         let ids: Vec<i64> = ids.map(|grant| grant.expect("granted").into_inner().id).collect();
         let requests = ids.clone().into_iter().map(|id| pb::LeaseKeepAliveRequest { id });
         let began = Instant::now();
-        let answers = client.lease_keep_alive(futures::stream::iter(requests)).await;
-        let answers: Vec<_> = answers.expect("taken").into_inner().collect().await;
+        let responses = client.lease_keep_alive(futures::stream::iter(requests)).await;
+        let responses: Vec<_> = responses.expect("taken").into_inner().collect().await;
         let took = began.elapsed();
-        let renewed = answers.into_iter().map(|answer| answer.expect("renewed"));
-        assert!(renewed.map(|answer| answer.id).eq(ids), "in the order of the requests");
+        let renewed = responses.into_iter().map(|response| response.expect("renewed"));
+        assert!(renewed.map(|response| response.id).eq(ids), "in the order of the requests");
         // Sequential renewals would take at least six seconds.
         assert!(took < ms(2000), "{took:?}");
     }
@@ -176,7 +176,7 @@ async fn put_noise(member: &Process, key: &str, bytes: usize) {
 }
 
 #[tokio::test]
-async fn a_dead_member_costs_no_snapshot_and_comes_back_over_a_line_that_is_narrow_and_breaks() {
+async fn dead_member_triggers_no_snapshot_and_recovers_over_a_slow_flaky_link() {
     const LARGE: u64 = 500_000;
     let distant = Distant::new(LineSpeed::LOCAL, &["--snapshot-count=2"]).await;
     let mut members = distant.start_all().await;
@@ -190,7 +190,7 @@ async fn a_dead_member_costs_no_snapshot_and_comes_back_over_a_line_that_is_narr
     }
     // Stopping flushes the state, and the log is truncated up to the flushed index.
     for at in [0, 1] {
-        assert!(members[at].end(Signal::TERM).await.0.success());
+        assert!(members[at].stop(Signal::TERM).await.0.success());
     }
     let (first, second) = tokio::join!(distant.start(0), distant.start(1));
     let running = [first, second];
@@ -201,14 +201,18 @@ async fn a_dead_member_costs_no_snapshot_and_comes_back_over_a_line_that_is_narr
     let (began, mut ticks) = (Instant::now(), tokio::time::interval(ms(100)));
     while began.elapsed() < ms(3000) {
         ticks.tick().await;
-        assert_eq!(distant.count(leads, "saved snapshot to disk"), 0, "no member could receive a snapshot");
+        assert_eq!(
+            distant.count(leads, "saved snapshot to disk"),
+            0,
+            "no member could receive a snapshot"
+        );
     }
     let warnings = distant.count(leads, "peer does not respond");
     assert!(warnings <= 2, "{warnings} lines, one for each start at most");
 
     distant.lines[2].set_speed(LineSpeed { bytes_per_s: 2 * LARGE, ..LineSpeed::LOCAL });
-    let before = distant.lines[2].brought_bytes();
-    let brought = || distant.lines[2].brought_bytes() - before;
+    let before = distant.lines[2].delivered_bytes();
+    let brought = || distant.lines[2].delivered_bytes() - before;
     let breaks = async {
         eventually("half of the snapshot", || brought() > 4 * LARGE).await;
         distant.lines[2].cut();
@@ -234,33 +238,33 @@ fn copy_folder(from: &Path, to: &Path) {
 }
 
 #[tokio::test]
-async fn a_member_whose_disk_was_put_back_says_so_and_what_to_do_here_and_on_the_leader() {
+async fn rolled_back_data_directory_is_reported_with_advice_by_member_and_leader() {
     let distant = Distant::new(LineSpeed::LOCAL, &[]).await;
     let mut members = distant.start_all().await;
     let leads = leader(&members).await;
     let set_back = (leads + 1) % 3;
-    assert!(members[set_back].end(Signal::TERM).await.0.success());
+    assert!(members[set_back].stop(Signal::TERM).await.0.success());
     let (data_dir, old) = (distant.data_dir(set_back), distant.folder.path().join("yesterday"));
     copy_folder(&data_dir, &old);
     members[set_back] = distant.start(set_back).await;
     // With the third member stopped, a write commits only if this member acknowledges it.
     let third = 3 - leads - set_back;
-    assert!(members[third].end(Signal::TERM).await.0.success());
+    assert!(members[third].stop(Signal::TERM).await.0.success());
     members[leads].put("key", "today").await;
     members[third] = distant.start(third).await;
     members[set_back].kill().await;
     std::fs::remove_dir_all(&data_dir).expect("removed");
     std::fs::rename(&old, &data_dir).expect("put back");
 
-    let words = distant.words(set_back);
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let ended = tokio::time::timeout(PATIENCE, command(engram(), &words).output()).await;
+    let args = distant.server_args(set_back);
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let ended = tokio::time::timeout(TIMEOUT, command(engram(), &args).output()).await;
     let ended = ended.expect("it ends by itself").expect("it runs");
     assert!(!ended.status.success(), "{}", ended.status);
-    let said = String::from_utf8_lossy(&ended.stderr);
-    for words in ["put back to an older state", "Remove the member from the cluster"] {
-        assert!(said.contains(words), "no {words:?} in:\n{said}");
-        eventually("the leader logs it", || distant.log(leads).contains(words)).await;
+    let stderr = String::from_utf8_lossy(&ended.stderr);
+    for args in ["put back to an older state", "Remove the member from the cluster"] {
+        assert!(stderr.contains(args), "no {args:?} in:\n{stderr}");
+        eventually("the leader logs it", || distant.log(leads).contains(args)).await;
     }
     members[leads].put("key", "tomorrow").await;
 }

@@ -27,7 +27,7 @@ async fn until_reported(at: &str, wanted: &[(&str, &str)]) -> String {
 }
 
 #[tokio::test]
-async fn a_healthy_cluster_passes_and_a_closed_peer_port_is_found() {
+async fn doctor_passes_a_healthy_cluster_and_detects_a_closed_peer_port() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_members, at) = three(folder.path()).await;
     // The disk of the machine that runs the test may really be slow or full.
@@ -42,7 +42,7 @@ async fn a_healthy_cluster_passes_and_a_closed_peer_port_is_found() {
 }
 
 #[tokio::test]
-async fn a_frozen_member_is_named_even_if_it_is_the_first_endpoint() {
+async fn doctor_reports_a_frozen_member_even_if_it_is_the_first_endpoint() {
     let folder = tempfile::tempdir().expect("a folder");
     let (members, at) = three(folder.path()).await;
     members[0].signal(Signal::STOP);
@@ -51,7 +51,7 @@ async fn a_frozen_member_is_named_even_if_it_is_the_first_endpoint() {
 }
 
 #[tokio::test]
-async fn without_a_quorum_the_survivor_is_named_and_a_put_says_why_it_fails() {
+async fn without_a_quorum_doctor_names_the_survivor_and_put_reports_no_leader() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut members, at) = three(folder.path()).await;
     members[0].kill().await;
@@ -64,12 +64,12 @@ async fn without_a_quorum_the_survivor_is_named_and_a_put_says_why_it_fails() {
         if error.contains("no leader") && error.contains("E-CTL-014") {
             break;
         }
-        assert!(began.elapsed() < crate::support::PATIENCE, "{error}");
+        assert!(began.elapsed() < crate::support::TIMEOUT, "{error}");
     }
 }
 
 #[tokio::test]
-async fn no_check_is_ok_if_nobody_responds() {
+async fn doctor_passes_no_check_if_no_endpoint_responds() {
     let at = format!("--endpoints=127.0.0.1:{}", free_ports());
     let (code, out, _) = run(&["ctl", &at, "doctor"]).await;
     assert!(code == 2 && !out.lines().any(|line| line.starts_with("OK")), "{code} {out}");
@@ -112,10 +112,10 @@ async fn an_alarm_is_reported_with_the_name_of_its_member() {
 async fn a_member_behind_a_port_mapping_is_examined_at_the_given_endpoint() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let advertised = format!("--advertise-client-urls http://127.0.0.1:{}", free_ports());
-    let mut words = flags(&folder.path().join("data"), "http", port, "");
-    let at = words.iter().position(|word| word == "--advertise-client-urls").expect("the flag");
-    words.splice(at..at + 2, advertised.split(' ').map(str::to_owned));
-    let _member = engram_server(words, port).await;
+    let mut args = flags(&folder.path().join("data"), "http", port, "");
+    let at = args.iter().position(|word| word == "--advertise-client-urls").expect("the flag");
+    args.splice(at..at + 2, advertised.split(' ').map(str::to_owned));
+    let _member = engram_server(args, port).await;
     let wanted = [("ok\tmembers", "not at its client URL"), ("ok\tquorum", ""), ("ok\treads", "")];
     until_reported(&format!("--endpoints=127.0.0.1:{port}"), &wanted).await;
 }
@@ -140,9 +140,9 @@ async fn a_damaged_member_is_unhealthy_and_reads_go_to_another_endpoint() {
 
     let read = "get key --prefix --print-value-only";
     let began = std::time::Instant::now();
-    let words: Vec<_> = ["ctl", &at].into_iter().chain(read.split(' ')).collect();
-    while !run(&words).await.2.contains("damaged storage") {
-        assert!(began.elapsed() < crate::support::PATIENCE, "no read meets the damage");
+    let args: Vec<_> = ["ctl", &at].into_iter().chain(read.split(' ')).collect();
+    while !run(&args).await.2.contains("damaged storage") {
+        assert!(began.elapsed() < crate::support::TIMEOUT, "no read meets the damage");
     }
     until(&at, "endpoint health", |out| out.contains("storage: damaged")).await;
     until_reported(&at, &[("bad\tstorage", "keep n running")]).await;

@@ -29,8 +29,8 @@ impl NameServer {
         tokio::spawn(async move {
             let mut question = [0; 512];
             while let Ok((length, from)) = socket.recv_from(&mut question).await {
-                let answer = answer(&question[..length], &records);
-                socket.send_to(&answer, from).await.expect("sent");
+                let response = dns_response(&question[..length], &records);
+                socket.send_to(&response, from).await.expect("sent");
             }
         });
         it
@@ -42,49 +42,52 @@ impl NameServer {
         let script = r#"mount --bind "$0" /etc/resolv.conf && exec "$@""#;
         let before = ["--mount", "--propagation", "private", "sh", "-c", script, &resolv_conf];
         let program = program.display().to_string();
-        let words: Vec<&str> =
+        let args: Vec<&str> =
             before.into_iter().chain([program.as_str()]).chain(line.split_whitespace()).collect();
-        command(Path::new("/usr/bin/unshare"), &words)
+        command(Path::new("/usr/bin/unshare"), &args)
     }
 
-    async fn said(&self, line: &str) -> (bool, String) {
+    async fn run_engram(&self, line: &str) -> (bool, String) {
         let output = self.command(engram(), line).output().await.expect("it runs");
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+        let text = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8_lossy(&text).into_owned())
     }
 }
 
 /// Builds a DNS response that repeats the question and has one SRV record for each port of the
 /// requested service.
-fn answer(question: &[u8], records: &[(&str, u16)]) -> Vec<u8> {
-    let is_asked = |service: &str| {
+fn dns_response(question: &[u8], records: &[(&str, u16)]) -> Vec<u8> {
+    let is_requested = |service: &str| {
         let labels = [service, "_tcp"].into_iter().chain(DOMAIN.split('.'));
         let name: Vec<u8> =
             labels.flat_map(|label| [&[label.len() as u8], label.as_bytes()].concat()).collect();
         question[12..].starts_with(&name)
     };
-    let ports: Vec<u16> =
-        records.iter().filter(|(service, _)| is_asked(service)).map(|(_, port)| *port).collect();
+    let ports: Vec<u16> = records
+        .iter()
+        .filter(|(service, _)| is_requested(service))
+        .map(|(_, port)| *port)
+        .collect();
     // Copy the header and the question's name, type and class. Any further records belong only to
     // the query.
     let name_bytes = question[12..].iter().position(|byte| *byte == 0).expect("a name has an end");
-    let mut answer = question[..12 + name_bytes + 5].to_vec();
-    answer[2] |= 0x80;
-    answer[11] = 0;
-    answer[7] = ports.len() as u8;
+    let mut response = question[..12 + name_bytes + 5].to_vec();
+    response[2] |= 0x80;
+    response[11] = 0;
+    response[7] = ports.len() as u8;
     for port in ports {
         // The record's fields: a pointer to the question's name, type, class, TTL, length, priority
         // and weight.
-        answer.extend([0xc0, 12, 0, 33, 0, 1, 0, 0, 0, 9, 0, 17, 0, 0, 0, 0]);
-        answer.extend(port.to_be_bytes());
-        answer.extend(b"\x09localhost\x00");
+        response.extend([0xc0, 12, 0, 33, 0, 1, 0, 0, 0, 9, 0, 17, 0, 0, 0, 0]);
+        response.extend(port.to_be_bytes());
+        response.extend(b"\x09localhost\x00");
     }
-    answer
+    response
 }
 
 #[tokio::test]
 #[ignore = "needs root, mount-namespaces"]
-async fn three_members_and_their_clients_find_each_other_by_the_records_of_a_domain() {
+async fn members_and_clients_discover_the_cluster_through_dns_srv_records() {
     let folder = tempfile::tempdir().expect("a folder");
     let ports = [free_ports(), free_ports(), free_ports()];
     let records = ports.iter().flat_map(|port| {
@@ -113,16 +116,18 @@ async fn three_members_and_their_clients_find_each_other_by_the_records_of_a_dom
     assert_eq!(a.ids().await.0, b.ids().await.0, "one cluster");
 
     let ctl = format!("ctl -o simple -d {DOMAIN} --discovery-srv-name one get k");
-    assert_eq!(names.said(&ctl).await, (true, "k\nkept\n".to_owned()));
-    let (_, said) =
-        names.said(&format!("{ctl} --insecure-discovery=false --endpoints 127.0.0.1:1")).await;
-    assert!(said.contains("ignoring discovered insecure endpoint"), "{said}");
+    assert_eq!(names.run_engram(&ctl).await, (true, "k\nkept\n".to_owned()));
+    let (_, text) = names
+        .run_engram(&format!("{ctl} --insecure-discovery=false --endpoints 127.0.0.1:1"))
+        .await;
+    assert!(text.contains("ignoring discovered insecure endpoint"), "{text}");
 
-    let (works, said) = names.said(&line("d", free_ports())).await;
+    let (works, text) = names.run_engram(&line("d", free_ports())).await;
     let wanted = "cannot find local etcd member \"d\" in SRV records";
-    assert!(!works && said.contains(wanted), "{said}");
-    let (works, said) = names.said(&line("d", free_ports()).replace(DOMAIN, "none.test")).await;
+    assert!(!works && text.contains(wanted), "{text}");
+    let (works, text) =
+        names.run_engram(&line("d", free_ports()).replace(DOMAIN, "none.test")).await;
     let wanted =
         "error querying DNS SRV records for _etcd-server lookup _etcd-server._tcp.none.test";
-    assert!(!works && said.contains(wanted), "{said}");
+    assert!(!works && text.contains(wanted), "{text}");
 }

@@ -20,7 +20,7 @@ fn configuration(keys: &[&str]) -> String {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn secrets_are_sealed_and_sealed_anew_when_the_key_changes() {
+async fn secrets_are_encrypted_and_reencrypted_after_a_key_rotation() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;

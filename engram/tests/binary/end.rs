@@ -9,18 +9,18 @@ use std::process::Stdio;
 use proto::etcdserverpb as pb;
 use rustix::process::Signal;
 
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 use crate::tls::{engram_server, flags, started};
 
 /// Starts a member with SIGHUP at its default, as under a terminal, or ignored, as under `nohup`.
 async fn with_hang_up(option: &str, data_dir: &Path, port: u16) -> Process {
-    let mut words = vec![option.to_owned(), engram().display().to_string(), "server".to_owned()];
-    words.extend(flags(data_dir, "http", port, ""));
-    started(Path::new("/usr/bin/env"), words, port).await
+    let mut args = vec![option.to_owned(), engram().display().to_string(), "server".to_owned()];
+    args.extend(flags(data_dir, "http", port, ""));
+    started(Path::new("/usr/bin/env"), args, port).await
 }
 
 #[tokio::test]
-async fn signals_that_end_no_go_program_end_no_member() {
+async fn member_survives_the_signals_that_go_programs_ignore() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let mut process = with_hang_up("--default-signal=HUP", folder.path(), port).await;
@@ -28,25 +28,25 @@ async fn signals_that_end_no_go_program_end_no_member() {
         process.signal(signal);
         process.put("a", "1").await;
     }
-    let (status, _) = process.end(Signal::HUP).await;
+    let (status, _) = process.stop(Signal::HUP).await;
     assert!(status.success(), "a hang-up ends it cleanly: {status}");
     let mut process = with_hang_up("--ignore-signal=HUP", folder.path(), port).await;
     process.signal(Signal::HUP);
     assert_eq!(process.get("a").await.as_deref(), Some("1"), "nohup keeps it alive");
     process.signal(Signal::TERM);
-    let (status, _) = process.end(Signal::TERM).await;
+    let (status, _) = process.stop(Signal::TERM).await;
     assert!(status.success(), "two simultaneous signals count as one: {status}");
 }
 
 /// Starts a member whose log goes to `stderr`, and waits until it accepts connections.
 async fn with_log_to(stderr: Stdio, data_dir: &Path) -> Process {
     let port = free_ports();
-    let mut words = flags(data_dir, "http", port, "");
-    words.insert(0, "server".to_owned());
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let child = command(engram(), &words).stderr(stderr).spawn().expect("it starts");
+    let mut args = flags(data_dir, "http", port, "");
+    args.insert(0, "server".to_owned());
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let child = command(engram(), &args).stderr(stderr).spawn().expect("it starts");
     let mut process = Process { child, port };
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + TIMEOUT;
     let mut pause = tokio::time::interval(std::time::Duration::from_millis(20));
     while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {
         let ended = process.child.try_wait().expect("its status is readable");
@@ -58,7 +58,7 @@ async fn with_log_to(stderr: Stdio, data_dir: &Path) -> Process {
 }
 
 /// Makes a member write log lines, and checks that it keeps serving and then stops cleanly.
-async fn talks_and_lives(process: &mut Process) {
+async fn assert_survives_logging(process: &mut Process) {
     let mut maintenance =
         services::etcdserverpb::maintenance_client::MaintenanceClient::new(process.channel().await);
     for _ in 0..3 {
@@ -66,32 +66,32 @@ async fn talks_and_lives(process: &mut Process) {
         maintenance.defragment(pb::DefragmentRequest {}).await.expect("done");
     }
     assert_eq!(process.get("a").await.as_deref(), Some("1"));
-    let (status, _) = process.end(Signal::TERM).await;
+    let (status, _) = process.stop(Signal::TERM).await;
     assert!(status.success(), "{status}");
 }
 
 #[tokio::test]
-async fn a_member_goes_on_without_its_log() {
+async fn member_keeps_serving_when_its_log_cannot_be_written() {
     let folder = tempfile::tempdir().expect("a folder");
     let full = File::options().write(true).open("/dev/full").expect("Linux has it");
     let mut process = with_log_to(full.into(), &folder.path().join("full")).await;
-    talks_and_lives(&mut process).await;
+    assert_survives_logging(&mut process).await;
 
     let (mut reader, writer) = std::io::pipe().expect("a pipe");
     let mut process = with_log_to(writer.into(), &folder.path().join("gone")).await;
     reader.read_exact(&mut [0; 16]).expect("it writes a log line");
     drop(reader);
-    talks_and_lives(&mut process).await;
+    assert_survives_logging(&mut process).await;
 }
 
 async fn time_left(process: &Process, id: i64) -> i64 {
     let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-    let answer = process.lease().await.lease_time_to_live(request).await;
-    answer.expect("answered").into_inner().ttl
+    let response = process.lease().await.lease_time_to_live(request).await;
+    response.expect("answered").into_inner().ttl
 }
 
 #[tokio::test]
-async fn a_lease_goes_on_with_the_time_that_was_left_after_a_restart() {
+async fn lease_keeps_its_remaining_ttl_after_a_restart() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let mut process = engram_server(flags(folder.path(), "http", port, ""), port).await;
@@ -101,7 +101,7 @@ async fn a_lease_goes_on_with_the_time_that_was_left_after_a_restart() {
     while time_left(&process, 7).await > 25 {
         pause.tick().await;
     }
-    process.end(Signal::TERM).await;
+    process.stop(Signal::TERM).await;
     let process = engram_server(flags(folder.path(), "http", port, ""), port).await;
     // A second is added for the time in which no client could renew the lease.
     let left = time_left(&process, 7).await;

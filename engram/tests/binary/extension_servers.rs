@@ -13,7 +13,7 @@ const TREES: &str = "{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceD
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn kubectl_reaches_an_extension_server_as_its_user_and_outlives_it() {
+async fn extension_server_is_proxied_with_the_users_identity_and_may_go_down() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let (_dev, _) = Process::dev(folder.path(), port, &[]).await;

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::ctl::ctl;
 use crate::members::join;
-use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
 use crate::tls::flags;
 
 const FORCE: &str = "--force-new-cluster";
@@ -65,14 +65,14 @@ impl Survivor {
             if code == 0 {
                 return out.lines().count();
             }
-            assert!(began.elapsed() < PATIENCE, "{error}");
+            assert!(began.elapsed() < TIMEOUT, "{error}");
             pause.tick().await;
         }
     }
 
     /// Forces a new cluster, then adds a second member. Returns both members.
     async fn force_and_repair(&self) -> (Process, Process) {
-        self.start("", "ready to serve").await.end(Signal::TERM).await;
+        self.start("", "ready to serve").await.stop(Signal::TERM).await;
         let forced = self.start(FORCE, "forcing a new cluster").await;
         assert_eq!(self.cluster_size().await, 1);
         (forced, self.add_member().await)
@@ -80,7 +80,7 @@ impl Survivor {
 }
 
 #[tokio::test]
-async fn a_forgotten_flag_does_not_force_again() {
+async fn leftover_force_new_cluster_flag_is_ignored_on_restart() {
     let survivor = Survivor::new();
     let (mut forced, mut other) = survivor.force_and_repair().await;
     forced.kill().await;
@@ -100,7 +100,7 @@ async fn a_forgotten_flag_does_not_force_again() {
 
 /// Earlier releases kept no record of the flag.
 #[tokio::test]
-async fn a_member_that_an_earlier_release_forced_is_not_forced_again() {
+async fn force_new_cluster_is_not_repeated_if_an_earlier_release_applied_it() {
     let survivor = Survivor::new();
     let (mut forced, mut other) = survivor.force_and_repair().await;
     other.kill().await;
@@ -111,7 +111,7 @@ async fn a_member_that_an_earlier_release_forced_is_not_forced_again() {
 }
 
 #[tokio::test]
-async fn a_forgotten_flag_does_not_split_a_restored_cluster() {
+async fn leftover_force_new_cluster_flag_does_not_split_a_restored_cluster() {
     let survivor = Survivor::new();
     let mut member = survivor.start("", "ready to serve").await;
     let snapshot = survivor.folder.path().join("backup.db").display().to_string();

@@ -90,7 +90,7 @@ async fn dev_serves_the_origins_and_hosts_that_its_flags_allow() {
 }
 
 #[tokio::test]
-async fn a_protected_member_serves_its_advertised_names_on_every_port() {
+async fn member_rejecting_foreign_requests_accepts_advertised_hosts_on_every_port() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let more = format!(
         "--reject-foreign-requests --advertise-client-urls http://store.example:{port} \
@@ -113,7 +113,7 @@ async fn a_protected_member_serves_its_advertised_names_on_every_port() {
 }
 
 #[tokio::test]
-async fn the_peer_port_serves_no_web_page() {
+async fn peer_port_rejects_requests_from_web_pages() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let _member = engram_server(flags(folder.path(), "http", port, ""), port).await;
     let channel = Channel::from_shared(format!("http://127.0.0.1:{}", port + 1)).expect("a URL");
@@ -125,7 +125,7 @@ async fn the_peer_port_serves_no_web_page() {
 }
 
 #[tokio::test]
-async fn a_server_keeps_etcds_defaults_and_warns_about_them() {
+async fn server_allows_any_origin_by_default_like_etcd_and_logs_a_warning() {
     let protected = "--reject-foreign-requests";
     for (flag, is_open) in
         [("", true), (protected, false), (&format!("{protected} --cors=*"), true)]
@@ -136,7 +136,7 @@ async fn a_server_keeps_etcds_defaults_and_warns_about_them() {
         let flags = flags(&folder.path().join("data"), "http", port, &more);
         let mut member = engram_server(flags, port).await;
         let status = status(port, PUT, "localhost", Some("https://page.example")).await;
-        member.end(Signal::TERM).await;
+        member.stop(Signal::TERM).await;
         let warns = std::fs::read_to_string(log).expect("a log").contains("any web page");
         assert_eq!((status == 200, warns), (is_open, is_open), "{flag}");
     }

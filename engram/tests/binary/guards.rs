@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::kubernetes::ApiServer;
-use crate::support::{PATIENCE, Process, free_ports};
+use crate::support::{Process, TIMEOUT, free_ports};
 
 /// An API server with RBAC, the Node authorizer and NodeRestriction, and without controllers.
 pub(crate) struct GuardedServer {
@@ -45,7 +45,7 @@ impl GuardedServer {
             panic!("not USER METHOD PATH: {request}");
         };
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let response = programs::pause::until(request, PATIENCE, async || {
+        let response = programs::pause::until(request, TIMEOUT, async || {
             match guards::send(&self.admin, user, method, path, &body).await.expect("a response") {
                 (got, message) if got == code && message.contains(text) => Ok(message),
                 (got, message) => Err(format!("{got} {message:.600}")),
@@ -64,7 +64,7 @@ async fn restricted_users_get_the_responses_of_kube_apiserver() {
 }
 
 #[tokio::test]
-async fn the_escalation_check_does_not_multiply_a_role_out() {
+async fn escalation_check_does_not_expand_a_huge_role_into_all_combinations() {
     const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default";
     let server = GuardedServer::start().await;
     let role = |name: &str, groups: &[&str], count: usize| {

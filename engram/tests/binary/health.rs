@@ -11,7 +11,7 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::certificates::{Ca, CertificateSpec};
-use crate::support::{PATIENCE, Process, free_ports, run};
+use crate::support::{Process, TIMEOUT, free_ports, run};
 use crate::tls::{engram_server, flags};
 
 /// Starts a member whose data and log file are in `folder`.
@@ -38,7 +38,7 @@ async fn send(member: &Process, request: &str) -> String {
 
 /// Waits for a line of the log that contains all these texts, and returns it.
 async fn logged(folder: &Path, texts: &[&str]) -> String {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut pause = tokio::time::interval(Duration::from_millis(20));
     loop {
         let log = std::fs::read_to_string(folder.join("log")).expect("a log");
@@ -67,7 +67,7 @@ pub(crate) fn largest_table(data_dir: &Path) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_member_with_a_damaged_table_is_not_ready_and_names_the_next_step() {
+async fn member_with_a_damaged_table_file_is_unready_and_advises_replacement() {
     let folder = tempfile::tempdir().expect("a folder");
     let (folder, data_dir) = (folder.path(), folder.path().join("data"));
     let mut member = start(folder, "").await;
@@ -89,8 +89,8 @@ async fn a_member_with_a_damaged_table_is_not_ready_and_names_the_next_step() {
 
     member.kill().await;
     let flags = flags(&data_dir, "http", member.port, "");
-    let words: Vec<&str> = ["server"].into_iter().chain(flags.iter().map(String::as_str)).collect();
-    let (code, _, error) = tokio::time::timeout(PATIENCE, run(&words)).await.expect("it exits");
+    let args: Vec<&str> = ["server"].into_iter().chain(flags.iter().map(String::as_str)).collect();
+    let (code, _, error) = tokio::time::timeout(TIMEOUT, run(&args)).await.expect("it exits");
     assert!(code == 1 && error.contains("Next step: replace this member"), "{error}");
 }
 
@@ -109,7 +109,7 @@ async fn compacted_revisions_do_not_count_towards_the_quota() {
 }
 
 #[tokio::test]
-async fn the_log_names_slow_requests_failed_logins_and_new_users_without_secrets() {
+async fn log_records_slow_requests_failed_logins_and_new_users_without_secrets() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();
     let mut member = start(folder, "--warning-unary-request-duration 1ns --bcrypt-cost 4").await;
@@ -140,7 +140,7 @@ async fn the_log_names_slow_requests_failed_logins_and_new_users_without_secrets
     logged(folder, &["invalid authentication was requested", "browser", remote]).await;
     let line = logged(folder, &["request stats", "KV/Put", user, remote, r"/shop\\nkkk"]).await;
     assert!(line.len() < 1000, "{line}");
-    member.end(Signal::TERM).await;
+    member.stop(Signal::TERM).await;
     let log = std::fs::read_to_string(folder.join("log")).expect("a log");
     assert!(!log.contains("secret-") && !log.contains(&token), "{log}");
 }

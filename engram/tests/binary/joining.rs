@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::guards::GuardedServer;
-use crate::support::PATIENCE;
+use crate::support::TIMEOUT;
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const TOKEN_LIFE: Duration = Duration::from_secs(600);
@@ -23,14 +23,14 @@ async fn request(admin: &ClusterAdmin, token: &JoinToken, name: &str, node: &str
         "usages": ["digital signature", "client auth"],
         "request": signing_request(node).expect("a request"),
     }});
-    let created = programs::pause::until("the request is created", PATIENCE, async || {
+    let created = programs::pause::until("the request is created", TIMEOUT, async || {
         api.create(REQUESTS, &object).await.map_err(|error| error.to_string())
     });
     created.await.expect("the token may request certificates");
 }
 
 #[tokio::test]
-async fn a_join_token_gets_only_a_name_that_no_node_has() {
+async fn join_token_is_approved_only_for_a_node_name_that_is_not_in_use() {
     let server = GuardedServer::start().await;
     let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
     admin.prepare().await.expect("the roles");
@@ -70,7 +70,7 @@ async fn a_join_token_gets_only_a_name_that_no_node_has() {
 }
 
 #[tokio::test]
-async fn tokens_of_an_earlier_release_lose_the_permission_to_take_any_name() {
+async fn upgrade_revokes_the_join_token_permission_to_claim_any_node_name() {
     const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
     let server = GuardedServer::start().await;
     let role = json!({"metadata": {"name": "engram:node-joining"}, "rules": [
@@ -106,7 +106,7 @@ async fn nodes_can_read_the_published_pod_range_but_not_change_it() {
 /// The kubelet's credential file is split because Java's fabric8 client cannot read a file with
 /// both a certificate and a key.
 #[test]
-fn the_kubelets_file_is_split_into_a_chain_and_a_key() {
+fn kubelet_credential_file_is_split_into_a_certificate_chain_and_a_key() {
     let [leaf, issuer] = [(); 2].map(|()| rcgen::generate_simple_self_signed([]).expect("a pair"));
     let chain = leaf.cert.pem() + &issuer.cert.pem();
     let key = credentials::pem::encode_private_key(&leaf.signing_key.into());

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use tokio::process::Command;
 
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 
 const END_WITHIN: Duration = Duration::from_millis(1500);
 
@@ -45,20 +45,20 @@ impl Kubectl {
 
     /// Runs a kubectl command line, and returns its exit code and combined output.
     pub(crate) async fn run(&self, line: &str) -> (i32, String) {
-        self.words(&line.split_whitespace().collect::<Vec<_>>()).await
+        self.run_args(&line.split_whitespace().collect::<Vec<_>>()).await
     }
 
-    async fn words(&self, words: &[&str]) -> (i32, String) {
+    async fn run_args(&self, args: &[&str]) -> (i32, String) {
         let home = self.kubeconfig.parent().expect("in a folder");
         let output = Command::new(&self.program)
-            .args(words)
+            .args(args)
             .env_clear()
             .env("KUBECONFIG", &self.kubeconfig)
             .env("HOME", home)
             .kill_on_drop(true)
             .output();
-        let output = tokio::time::timeout(PATIENCE, output).await;
-        let output = output.unwrap_or_else(|_| panic!("kubectl {words:?} hangs")).expect("it runs");
+        let output = tokio::time::timeout(TIMEOUT, output).await;
+        let output = output.unwrap_or_else(|_| panic!("kubectl {args:?} hangs")).expect("it runs");
         let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
         text.push_str(&String::from_utf8_lossy(&output.stderr));
         (output.status.code().unwrap_or(-1), text)
@@ -73,16 +73,21 @@ impl Kubectl {
 
     /// Repeats a kubectl command line until its output contains `wanted`.
     pub(crate) async fn until(&self, line: &str, wanted: &str) {
-        self.until_it(line, wanted, |text| text.contains(wanted)).await;
+        self.until_matches(line, wanted, |text| text.contains(wanted)).await;
     }
 
     /// Repeats a kubectl command line until its output satisfies a predicate.
-    pub(crate) async fn until_it(&self, line: &str, wanted: &str, is_so: impl Fn(&str) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) async fn until_matches(
+        &self,
+        line: &str,
+        wanted: &str,
+        predicate: impl Fn(&str) -> bool,
+    ) {
+        let deadline = Instant::now() + TIMEOUT;
         let mut pulse = tokio::time::interval(Duration::from_millis(100));
         loop {
             let (_, text) = self.run(line).await;
-            if is_so(&text) {
+            if predicate(&text) {
                 return;
             }
             assert!(Instant::now() < deadline, "kubectl {line} has no {wanted:?}:\n{text}");
@@ -93,7 +98,7 @@ impl Kubectl {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_deployment_is_made_scaled_healed_and_gone() {
+async fn deployment_is_created_scaled_recovers_deleted_pods_and_is_deleted() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut dev, text) = Process::dev(folder.path(), free_ports(), &[]).await;
     assert!(text.contains("3 simulated nodes"), "{text}");
@@ -107,7 +112,7 @@ async fn a_deployment_is_made_scaled_healed_and_gone() {
     kubectl.ok("rollout status deployment/web --timeout=20s").await;
     kubectl.ok("delete deployment web --cascade=foreground --timeout=20s").await;
     kubectl.until("get pods", "No resources found").await;
-    let (status, took) = dev.end(Signal::INT).await;
+    let (status, took) = dev.stop(Signal::INT).await;
     assert!(status.success(), "{status}");
     assert!(took < END_WITHIN, "{took:?}");
 }
@@ -141,7 +146,7 @@ async fn kubectl_explains_applies_describes_and_watches() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn what_kubectl_asks_wrongly_is_refused_in_its_words() {
+async fn invalid_kubectl_requests_fail_with_the_kubernetes_error_messages() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
@@ -209,8 +214,8 @@ impl ApiServer {
             format!("--secure-port={port}"),
             format!("--cert-dir={}", cert_dir.display()),
         ];
-        let words: Vec<&str> = flags.iter().chain(more).map(String::as_str).collect();
-        let child = command(engram(), &words).spawn().expect("it starts");
+        let args: Vec<&str> = flags.iter().chain(more).map(String::as_str).collect();
+        let child = command(engram(), &args).spawn().expect("it starts");
         let process = Process::once_logged(child, port, "ready to serve").await;
         ApiServer { process, kubeconfig: cert_dir.join("admin.kubeconfig") }
     }
@@ -218,7 +223,7 @@ impl ApiServer {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn an_anonymous_user_gets_health_and_version_alone() {
+async fn anonymous_user_can_read_only_health_and_version() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
@@ -226,11 +231,11 @@ async fn an_anonymous_user_gets_health_and_version_alone() {
     // kubectl prompts for a user name if it has no credential, so give it a password, which the
     // server ignores.
     let nobody = kubectl.as_user(port, "nobody", "{username: nobody, password: x}");
-    let ask = async |path: &str| nobody.words(&["get", "--raw", path]).await;
-    assert_eq!(ask("/healthz").await, (0, "ok".to_owned()));
-    assert_eq!(ask("/version").await.0, 0);
+    let get_raw = async |path: &str| nobody.run_args(&["get", "--raw", path]).await;
+    assert_eq!(get_raw("/healthz").await, (0, "ok".to_owned()));
+    assert_eq!(get_raw("/version").await.0, 0);
     for path in ["/api", "/api/v1/pods", "/metrics", "/openapi/v3", "/nope"] {
-        let (code, text) = ask(path).await;
+        let (code, text) = get_raw(path).await;
         assert_eq!(code, 1, "{path}: {text}");
         assert!(text.contains("User \"system:anonymous\" cannot"), "{text}");
     }
@@ -240,11 +245,11 @@ async fn an_anonymous_user_gets_health_and_version_alone() {
 }
 
 #[tokio::test]
-async fn a_taken_port_of_kubernetes_leaves_the_store_alone() {
+async fn store_keeps_serving_when_the_kubernetes_port_is_in_use() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let taken = std::net::TcpListener::bind(("127.0.0.1", port + 300)).expect("free");
-    let (dev, text) = Process::part_of_dev(folder.path(), port, &[]).await;
+    let (dev, text) = Process::dev_allowing_failures(folder.path(), port, &[]).await;
     assert!(text.contains("Kubernetes  not served: cannot listen on 127.0.0.1"), "{text}");
     dev.put("greeting", "hello").await;
     drop(taken);
@@ -252,28 +257,28 @@ async fn a_taken_port_of_kubernetes_leaves_the_store_alone() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_quorum_serves_kubernetes_too_and_ends_cleanly() {
+async fn three_member_dev_cluster_serves_kubernetes_and_stops_cleanly() {
     let folder = tempfile::tempdir().expect("a folder");
     let (mut dev, text) = Process::dev(folder.path(), free_ports(), &["--nodes", "3"]).await;
     assert!(text.lines().count() <= 22, "{text}");
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     kubectl.ok("create deployment web --image=demo --replicas=2").await;
     kubectl.ok("rollout status deployment/web --timeout=20s").await;
-    let (status, _) = dev.end(Signal::TERM).await;
+    let (status, _) = dev.stop(Signal::TERM).await;
     assert!(status.success(), "{status}");
 }
 
 #[tokio::test]
-async fn flags_that_cannot_be_are_told() {
+async fn missing_or_invalid_flags_are_reported() {
     let table: [(&[&str], &str); 4] = [
         (&["apiserver"], "--etcd-servers must be specified"),
         (&["apiserver", "--etcd-server=x"], "did you mean --etcd-servers?"),
         (&["apiserver", "--etcd-servers=a", "--oidc-issuer-url=x"], "cannot be used"),
         (&["controllers"], "--kubeconfig or --master must be specified"),
     ];
-    for (words, wanted) in table {
-        let (code, _, error) = crate::support::run(words).await;
-        assert_eq!(code, 1, "{words:?}");
-        assert!(error.contains(wanted), "{words:?}: {error}");
+    for (args, wanted) in table {
+        let (code, _, error) = crate::support::run(args).await;
+        assert_eq!(code, 1, "{args:?}");
+        assert!(error.contains(wanted), "{args:?}: {error}");
     }
 }

@@ -8,43 +8,44 @@ const LIMITS: &str = "apiVersion: v1\nkind: LimitRange\nmetadata: {name: limits}
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_namespace_holds_what_is_made_in_it_to_its_limits_and_its_quota() {
+async fn namespace_enforces_its_limit_range_and_resource_quota() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
-    containers_have_defaults_and_limits(&kubectl).await;
-    a_quota_counts_what_is_made_and_frees_what_goes(&kubectl).await;
+    check_limit_range(&kubectl).await;
+    check_resource_quota(&kubectl).await;
 }
 
-async fn refuses(kubectl: &Kubectl, line: &str, words: &str) {
+async fn assert_rejected(kubectl: &Kubectl, line: &str, message: &str) {
     let (code, text) = kubectl.run(line).await;
     assert_ne!(code, 0, "{text}");
-    assert!(text.contains(words), "{text}");
+    assert!(text.contains(message), "{text}");
 }
 
-async fn containers_have_defaults_and_limits(kubectl: &Kubectl) {
+async fn check_limit_range(kubectl: &Kubectl) {
     let (code, text) = kubectl.apply(LIMITS).await;
     assert_eq!(code, 0, "{text}");
     kubectl.ok("run plain --image=x").await;
     let limits = "get pod plain -o jsonpath={.spec.containers[0].resources.limits}";
     assert_eq!(kubectl.ok(limits).await, r#"{"cpu":"500m","memory":"1Gi"}"#);
-    let asks = r#"{"name":"big","image":"x","resources":{"limits":{"cpu":"2"}}}"#;
-    let line = format!(r#"run big --image=x --overrides={{"spec":{{"containers":[{asks}]}}}}"#);
-    refuses(kubectl, &line, "maximum cpu usage per Container is 1, but limit is 2").await;
+    let container = r#"{"name":"big","image":"x","resources":{"limits":{"cpu":"2"}}}"#;
+    let line =
+        format!(r#"run big --image=x --overrides={{"spec":{{"containers":[{container}]}}}}"#);
+    assert_rejected(kubectl, &line, "maximum cpu usage per Container is 1, but limit is 2").await;
 }
 
-async fn a_quota_counts_what_is_made_and_frees_what_goes(kubectl: &Kubectl) {
+async fn check_resource_quota(kubectl: &Kubectl) {
     let used = "get quota all -n team -o jsonpath={.status.used}";
     kubectl.ok("create namespace team").await;
     kubectl.ok("create deployment web -n team --image=x").await;
     kubectl.ok("create quota all -n team --hard=pods=2,count/deployments.apps=1").await;
     kubectl.until(used, r#"{"count/deployments.apps":"1","pods":"1"}"#).await;
-    let words = "exceeded quota: all, requested: count/deployments.apps=1, used: \
+    let message = "exceeded quota: all, requested: count/deployments.apps=1, used: \
                  count/deployments.apps=1, limited: count/deployments.apps=1";
-    refuses(kubectl, "create deployment more -n team --image=x", words).await;
+    assert_rejected(kubectl, "create deployment more -n team --image=x", message).await;
     kubectl.ok("run one -n team --image=x").await;
-    let words = "exceeded quota: all, requested: pods=1, used: pods=2, limited: pods=2";
-    refuses(kubectl, "run two -n team --image=x", words).await;
+    let message = "exceeded quota: all, requested: pods=1, used: pods=2, limited: pods=2";
+    assert_rejected(kubectl, "run two -n team --image=x", message).await;
     kubectl.ok("delete pod one -n team").await;
     kubectl.until(used, r#""pods":"1""#).await;
     kubectl.ok("run two -n team --image=x").await;

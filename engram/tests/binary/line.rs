@@ -36,7 +36,7 @@ pub(crate) struct MemberProxy {
     pub(crate) port: u16,
     speed: watch::Sender<LineSpeed>,
     cuts: watch::Sender<u64>,
-    brought: Arc<AtomicU64>,
+    delivered: Arc<AtomicU64>,
     accepts: tokio::task::JoinHandle<()>,
 }
 
@@ -46,12 +46,12 @@ impl MemberProxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         let (speed, cuts) = (watch::Sender::new(speed), watch::Sender::new(0));
-        let brought = Arc::new(AtomicU64::new(0));
-        let (all_speed, all_cuts, all_brought) = (speed.clone(), cuts.clone(), brought.clone());
+        let delivered = Arc::new(AtomicU64::new(0));
+        let (all_speed, all_cuts, all_delivered) = (speed.clone(), cuts.clone(), delivered.clone());
         let accepts = tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
                 let (speed, mut cuts) = (all_speed.subscribe(), all_cuts.subscribe());
-                let brought = Arc::clone(&all_brought);
+                let delivered = Arc::clone(&all_delivered);
                 tokio::spawn(async move {
                     let to = SocketAddr::from(([127, 0, 0, 1], to));
                     let Ok(far) = TcpStream::connect(to).await else { return };
@@ -59,14 +59,14 @@ impl MemberProxy {
                     let (far_in, far_out) = far.into_split();
                     let back = AtomicU64::new(0);
                     tokio::select! {
-                        () = bring(near_in, far_out, speed.clone(), &brought) => {}
-                        () = bring(far_in, near_out, speed, &back) => {}
+                        () = relay(near_in, far_out, speed.clone(), &delivered) => {}
+                        () = relay(far_in, near_out, speed, &back) => {}
                         _ = cuts.changed() => {}
                     }
                 });
             }
         });
-        Self { port, speed, cuts, brought, accepts }
+        Self { port, speed, cuts, delivered, accepts }
     }
 
     /// Sets the speed of the link for all further data.
@@ -80,8 +80,8 @@ impl MemberProxy {
     }
 
     /// Returns the number of bytes that were delivered to the member.
-    pub(crate) fn brought_bytes(&self) -> u64 {
-        self.brought.load(Ordering::Relaxed)
+    pub(crate) fn delivered_bytes(&self) -> u64 {
+        self.delivered.load(Ordering::Relaxed)
     }
 }
 
@@ -91,11 +91,11 @@ impl Drop for MemberProxy {
     }
 }
 
-async fn bring(
+async fn relay(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     speed: watch::Receiver<LineSpeed>,
-    brought: &AtomicU64,
+    delivered: &AtomicU64,
 ) {
     let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES_MAX);
     let take = async {
@@ -122,7 +122,7 @@ async fn bring(
             if to.write_all(&piece).await.is_err() {
                 return;
             }
-            brought.fetch_add(bytes, Ordering::Relaxed);
+            delivered.fetch_add(bytes, Ordering::Relaxed);
         }
     };
     tokio::join!(take, give);

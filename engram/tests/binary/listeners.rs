@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 use crate::tls::{etcdctl, flags, started};
 
 /// Starts a member whose peer URL is `peers[at]`.
@@ -27,7 +27,7 @@ async fn member(folder: &Path, at: usize, peers: &[String], more: &str) -> Proce
     started(engram(), line.split_whitespace().map(str::to_owned).collect(), port).await
 }
 
-async fn a_quorum_over(scheme: &str, more: &str) {
+async fn check_cluster_over(scheme: &str, more: &str) {
     let folder = tempfile::tempdir().expect("a folder");
     let socket = |at: usize| folder.path().join(format!("{at}.sock"));
     let peers: Vec<String> =
@@ -49,25 +49,25 @@ async fn a_quorum_over(scheme: &str, more: &str) {
     others[0].put("a", "2").await;
     let mut back = member(folder.path(), at, &peers, more).await;
     assert_eq!(back.get("a").await.as_deref(), Some("2"));
-    let (status, _) = back.end(Signal::TERM).await;
+    let (status, _) = back.stop(Signal::TERM).await;
     assert!(status.success() && !socket(at).exists(), "{status}: a clean stop removes the socket");
 }
 
 #[tokio::test]
-async fn peers_meet_over_unix_sockets() {
-    a_quorum_over("unix", "").await;
+async fn peers_form_a_cluster_over_unix_sockets() {
+    check_cluster_over("unix", "").await;
 }
 
 #[tokio::test]
-async fn peers_meet_over_unix_sockets_with_tls() {
-    a_quorum_over("unixs", "--peer-auto-tls").await;
+async fn peers_form_a_cluster_over_unix_sockets_with_tls() {
+    check_cluster_over("unixs", "--peer-auto-tls").await;
 }
 
 /// Compat: the URL's host and path together form the socket's file name, relative to the working
 /// directory.
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn a_socket_without_a_path_is_a_file_where_the_program_stands_as_with_etcd() {
+async fn unix_socket_url_without_a_path_is_created_in_the_working_directory() {
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let etcd = peers.join("etcd");
     for (program, first) in [(engram(), Some("server")), (etcd.as_path(), None)] {
@@ -76,8 +76,8 @@ async fn a_socket_without_a_path_is_a_file_where_the_program_stands_as_with_etcd
                     --advertise-client-urls unix://localhost:1 --listen-peer-urls \
                     unix://localhost:2 --initial-advertise-peer-urls unix://localhost:2 \
                     --initial-cluster n=unix://localhost:2";
-        let words: Vec<&str> = first.into_iter().chain(line.split_whitespace()).collect();
-        let mut command = command(program, &words);
+        let args: Vec<&str> = first.into_iter().chain(line.split_whitespace()).collect();
+        let mut command = command(program, &args);
         let child = command.current_dir(folder.path()).spawn().expect("it starts");
         let mut process = Process::once_logged(child, 0, "ready to serve client requests").await;
         let socket = |name: &str| folder.path().join(name);
@@ -87,49 +87,49 @@ async fn a_socket_without_a_path_is_a_file_where_the_program_stands_as_with_etcd
         assert_eq!(put, (0, "OK\n".to_owned()), "{program:?}");
         let list = etcdctl(&peers, &format!("{endpoint} member list")).await.1;
         assert!(list.contains("unix://localhost:2, unix://localhost:1"), "{program:?}: {list}");
-        process.end(Signal::TERM).await;
+        process.stop(Signal::TERM).await;
     }
 }
 
 /// Runs a member whose port is in use, and returns its exit status and standard error.
-async fn refused(program: &Path, words: &[String]) -> (ExitStatus, String) {
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let output = command(program, &words).output();
-    let output = tokio::time::timeout(PATIENCE, output).await.expect("it ends").expect("it runs");
+async fn run_until_failure(program: &Path, args: &[String]) -> (ExitStatus, String) {
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let output = command(program, &args).output();
+    let output = tokio::time::timeout(TIMEOUT, output).await.expect("it ends").expect("it runs");
     (output.status, String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn a_port_is_shared_only_by_those_that_both_want_it_as_with_etcd() {
+async fn port_is_shared_only_if_both_members_enable_reuse_port_as_in_etcd() {
     let peers = programs::peers_with(&["etcd"]);
     let etcd = peers.join("etcd");
     for (program, first) in [(engram(), Some("server")), (etcd.as_path(), None)] {
         let folder = tempfile::tempdir().expect("a folder");
         let (port, other) = (free_ports(), free_ports());
-        let words = |name: &str, peer: u16, more: &str| {
-            let mut words: Vec<String> = first.map(str::to_owned).into_iter().collect();
-            words.extend(flags(&folder.path().join(name), "http", port, more));
+        let args = |name: &str, peer: u16, more: &str| {
+            let mut args: Vec<String> = first.map(str::to_owned).into_iter().collect();
+            args.extend(flags(&folder.path().join(name), "http", port, more));
             // Use a different peer port, so that only the client port is shared.
             let peer = format!("http://127.0.0.1:{peer}");
             for flag in ["listen-peer-urls", "initial-advertise-peer-urls"] {
-                words.push(format!("--{flag}={peer}"));
+                args.push(format!("--{flag}={peer}"));
             }
-            words.push(format!("--initial-cluster=n={peer}"));
-            words
+            args.push(format!("--initial-cluster=n={peer}"));
+            args
         };
         let share = "--socket-reuse-port --socket-reuse-address";
-        let mut one = started(program, words("one", port + 1, share), port).await;
-        let (status, said) = refused(program, &words("two", other + 1, "")).await;
-        assert_eq!(status.code(), Some(1), "{program:?}: {said}");
-        assert!(said.contains("address already in use"), "{program:?}: {said}");
-        assert!(said.contains(&port.to_string()), "{program:?}: the port is named: {said}");
-        let mut two = started(program, words("two", other + 1, share), port).await;
-        one.end(Signal::TERM).await;
+        let mut one = started(program, args("one", port + 1, share), port).await;
+        let (status, text) = run_until_failure(program, &args("two", other + 1, "")).await;
+        assert_eq!(status.code(), Some(1), "{program:?}: {text}");
+        assert!(text.contains("address already in use"), "{program:?}: {text}");
+        assert!(text.contains(&port.to_string()), "{program:?}: the port is named: {text}");
+        let mut two = started(program, args("two", other + 1, share), port).await;
+        one.stop(Signal::TERM).await;
         // After the first member has stopped, the second serves the port alone.
         two.put("a", "1").await;
         assert_eq!(two.get("a").await.as_deref(), Some("1"), "{program:?}");
-        two.end(Signal::TERM).await;
+        two.stop(Signal::TERM).await;
     }
 }
 
@@ -137,22 +137,22 @@ async fn page(port: u16, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
     let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut answer = Vec::new();
-    drop(stream.read_to_end(&mut answer).await);
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
-    (status.unwrap_or_else(|| panic!("no status: {answer}")), body.to_owned())
+    let mut response = Vec::new();
+    drop(stream.read_to_end(&mut response).await);
+    let response = String::from_utf8_lossy(&response).into_owned();
+    let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
+    let body = response.split_once("\r\n\r\n").map_or("", |(_, body)| body);
+    (status.unwrap_or_else(|| panic!("no status: {response}")), body.to_owned())
 }
 
 #[tokio::test]
-async fn the_profilers_pages_are_there_when_asked_for_and_say_what_they_cannot() {
+async fn pprof_pages_exist_only_when_enabled_and_report_unsupported_profiles() {
     let folder = tempfile::tempdir().expect("a folder");
     let start = |name: &'static str, more: &'static str| {
         let port = free_ports();
-        let mut words = flags(&folder.path().join(name), "http", port, more);
-        words.insert(0, "server".to_owned());
-        started(engram(), words, port)
+        let mut args = flags(&folder.path().join(name), "http", port, more);
+        args.insert(0, "server".to_owned());
+        started(engram(), args, port)
     };
     let (on, off) = tokio::join!(start("on", "--enable-pprof"), start("off", ""));
     let (status, line) = page(on.port, "/debug/pprof/cmdline").await;
@@ -160,8 +160,8 @@ async fn the_profilers_pages_are_there_when_asked_for_and_say_what_they_cannot()
     assert!(line.contains("--enable-pprof"), "{line}");
     let (status, index) = page(on.port, "/debug/pprof/").await;
     assert!(status == 200 && index.contains("use perf"), "{index}");
-    let (status, said) = page(on.port, "/debug/pprof/heap").await;
-    assert!(status == 501 && said.contains("no Go runtime"), "{said}");
+    let (status, text) = page(on.port, "/debug/pprof/heap").await;
+    assert!(status == 501 && text.contains("no Go runtime"), "{text}");
     assert_eq!(page(on.port, "/debug/pprof/nothing").await.0, 404);
     for path in ["/debug/pprof/", "/debug/pprof/cmdline", "/debug/pprof/heap"] {
         assert_eq!(page(off.port, path).await.0, 404, "{path}");

@@ -65,7 +65,7 @@ spec: {selector: {app: web}, ports: [{port: 80}]}
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn the_pods_of_a_silent_node_are_replaced_and_it_may_come_back() {
+async fn pods_of_an_unresponsive_node_are_replaced_and_the_node_can_recover() {
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = ImpatientCluster::start(folder.path()).await;
     let kubectl = Kubectl::find(&cluster.api.kubeconfig);
@@ -75,30 +75,30 @@ async fn the_pods_of_a_silent_node_are_replaced_and_it_may_come_back() {
     kubectl.ok("rollout status deployment/web --timeout=30s").await;
     let served = "get endpointslices -l kubernetes.io/service-name=web -o \
         jsonpath={.items[*].endpoints[?(@.conditions.ready==true)].nodeName}";
-    kubectl.until_it(served, "two endpoints", |text| text.split(' ').count() == 2).await;
+    kubectl.until_matches(served, "two endpoints", |text| text.split(' ').count() == 2).await;
     let node = kubectl.ok("get pods -o jsonpath={.items[0].spec.nodeName}").await;
 
     kubectl.ok(&format!("annotate node {node} engram.dev/kubelet=stopped")).await;
     kubectl.until(&format!("get node {node}"), "NotReady").await;
     let elsewhere = |text: &str| text.split(' ').count() == 2 && !text.contains(&node);
-    kubectl.until_it(served, "two endpoints elsewhere", elsewhere).await;
+    kubectl.until_matches(served, "two endpoints elsewhere", elsewhere).await;
     let events = kubectl.ok("get events").await;
     assert!(events.contains("Marking for deletion Pod default/web-"), "{events}");
     // The pods stay in deletion, because the lost node does not report that they have stopped.
     let leaving = "get pods -o jsonpath={.items[*].metadata.deletionTimestamp}";
     assert_ne!(kubectl.ok(leaving).await, "");
-    let why = "get pods -o jsonpath={.items[*].status.conditions[?(@.type==\"DisruptionTarget\")].reason}";
-    assert!(kubectl.ok(why).await.contains("DeletionByTaintManager"));
+    let reasons = "get pods -o jsonpath={.items[*].status.conditions[?(@.type==\"DisruptionTarget\")].reason}";
+    assert!(kubectl.ok(reasons).await.contains("DeletionByTaintManager"));
 
     kubectl.ok(&format!("annotate node {node} engram.dev/kubelet-")).await;
     let taints = format!("get node {node} -o jsonpath={{.spec.taints}}");
-    kubectl.until_it(&taints, "no taints", str::is_empty).await;
-    kubectl.until_it(leaving, "no pod that leaves", str::is_empty).await;
+    kubectl.until_matches(&taints, "no taints", str::is_empty).await;
+    kubectl.until_matches(leaving, "no pod that leaves", str::is_empty).await;
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn an_absent_api_server_condemns_no_node() {
+async fn api_server_outage_does_not_mark_nodes_as_not_ready() {
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = ImpatientCluster::start(folder.path()).await;
     let kubectl = Kubectl::find(&cluster.api.kubeconfig);

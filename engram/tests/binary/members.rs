@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::ctl::ctl;
-use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
 
 /// The time within which a membership change must return, whether or not the new member is running.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+const RESPONSE_WITHIN: Duration = Duration::from_secs(2);
 /// The time within which a removed member must exit.
-const ENDED_WITHIN: Duration = Duration::from_secs(1);
+const EXIT_WITHIN: Duration = Duration::from_secs(1);
 
 fn endpoint(port: u16) -> String {
     format!("--endpoints=127.0.0.1:{port}")
@@ -22,7 +22,7 @@ pub(crate) async fn add(at: &str, name: &str, port: u16) -> Vec<(String, String)
     let line = format!("member add {name} --peer-urls=http://127.0.0.1:{} -o simple", port + 1);
     let began = Instant::now();
     let out = ctl(at, &line).await;
-    assert!(began.elapsed() < ANSWERED_WITHIN, "{line} took {:?}", began.elapsed());
+    assert!(began.elapsed() < RESPONSE_WITHIN, "{line} took {:?}", began.elapsed());
     let lines = out.lines().filter(|line| line.starts_with("ETCD_"));
     let pair = |line: &str| {
         let (name, value) = line.split_once('=').expect("a variable");
@@ -35,35 +35,35 @@ pub(crate) async fn add(at: &str, name: &str, port: u16) -> Vec<(String, String)
 pub(crate) async fn join(folder: &Path, port: u16, variables: Vec<(String, String)>) -> Process {
     let data_dir = folder.join(format!("joined{port}"));
     let client = format!("http://127.0.0.1:{port}");
-    let words = [
+    let args = [
         "server".to_owned(),
         format!("--data-dir={}", data_dir.display()),
         format!("--listen-client-urls={client}"),
         format!("--advertise-client-urls={client}"),
         format!("--listen-peer-urls=http://127.0.0.1:{}", port + 1),
     ];
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let child = command(engram(), &words).envs(variables).spawn().expect("it starts");
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let child = command(engram(), &args).envs(variables).spawn().expect("it starts");
     Process::once_logged(child, port, "ready to serve client requests").await
 }
 
 /// Retries a `ctl` command while it fails with "unhealthy cluster", as it does shortly after each
 /// start.
 async fn once_settled(at: &str, line: &str) -> String {
-    let words: Vec<&str> = ["ctl", at].into_iter().chain(line.split(' ')).collect();
+    let args: Vec<&str> = ["ctl", at].into_iter().chain(line.split(' ')).collect();
     let began = Instant::now();
     loop {
-        let (code, out, error) = run(&words).await;
+        let (code, out, error) = run(&args).await;
         if code == 0 {
             return out;
         }
         assert!(error.contains("unhealthy cluster"), "{line}: {error}");
-        assert!(began.elapsed() < PATIENCE, "{line}: {error}");
+        assert!(began.elapsed() < TIMEOUT, "{line}: {error}");
     }
 }
 
 #[tokio::test]
-async fn one_member_grows_to_two_and_three_and_serves_meanwhile() {
+async fn cluster_grows_from_one_to_three_members_and_keeps_serving() {
     let folder = tempfile::tempdir().expect("a folder");
     let (first, second, third) = (free_ports(), free_ports(), free_ports());
     let data_dir = folder.path().join("first");
@@ -76,10 +76,10 @@ async fn one_member_grows_to_two_and_three_and_serves_meanwhile() {
     one.put("a", "before the second runs").await;
 
     let again = format!("member add other --peer-urls=http://127.0.0.1:{}", third + 1);
-    let words: Vec<&str> = ["ctl", &at].into_iter().chain(again.split(' ')).collect();
-    let (began, (code, _, error)) = (Instant::now(), run(&words).await);
+    let args: Vec<&str> = ["ctl", &at].into_iter().chain(again.split(' ')).collect();
+    let (began, (code, _, error)) = (Instant::now(), run(&args).await);
     assert!(code != 0 && error.contains("not enough started members"), "{error}");
-    assert!(began.elapsed() < ANSWERED_WITHIN, "the rejection took {:?}", began.elapsed());
+    assert!(began.elapsed() < RESPONSE_WITHIN, "the rejection took {:?}", began.elapsed());
 
     one.kill().await;
     one = Process::server(engram(), &["server"], &data_dir, first).await;
@@ -103,7 +103,7 @@ async fn one_member_grows_to_two_and_three_and_serves_meanwhile() {
 }
 
 #[tokio::test]
-async fn a_voter_that_never_started_is_taken_back() {
+async fn voting_member_that_never_started_can_be_removed() {
     let folder = tempfile::tempdir().expect("a folder");
     let (first, second) = (free_ports(), free_ports());
     let one = Process::server(engram(), &["server"], &folder.path().join("first"), first).await;
@@ -119,7 +119,7 @@ async fn a_voter_that_never_started_is_taken_back() {
 }
 
 #[tokio::test]
-async fn a_member_joins_through_a_follower_with_authentication_and_ends_when_it_is_removed() {
+async fn member_joins_through_a_follower_with_auth_and_exits_when_removed() {
     let folder = tempfile::tempdir().expect("a folder");
     let members = crate::quorum::quorum(folder.path(), 3).await;
     let follower = (crate::quorum::leader(&members).await + 1) % 3;
@@ -139,8 +139,8 @@ async fn a_member_joins_through_a_follower_with_authentication_and_ends_when_it_
     let id = line.split(',').next().expect("an id");
     once_settled(&at, &format!("--user=root:secret member remove {id}")).await;
     let removed = Instant::now();
-    let ended = tokio::time::timeout(PATIENCE, joined.child.wait()).await.expect("it ends");
-    assert!(removed.elapsed() < ENDED_WITHIN, "it took {:?} to end", removed.elapsed());
+    let ended = tokio::time::timeout(TIMEOUT, joined.child.wait()).await.expect("it ends");
+    assert!(removed.elapsed() < EXIT_WITHIN, "it took {:?} to end", removed.elapsed());
     let status = ended.expect("it can be waited for");
     assert!(status.success(), "{status}");
 }

@@ -50,7 +50,7 @@ spec: {policyName: frozen, validationActions: [Deny]}
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn an_old_version_is_forgotten_only_when_all_objects_have_left_it() {
+async fn old_stored_version_is_dropped_only_after_all_objects_are_migrated() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));

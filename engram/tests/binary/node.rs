@@ -8,38 +8,38 @@ use controllers::joining::ClusterAdmin;
 use credentials::digest::{detached_signature, sha256_hex};
 use serde_json::json;
 
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 
 const MISSING: &str = "this machine cannot run containers yet";
 
 /// Runs a command line that must fail with the given text, and returns its whole error message.
-async fn refuses(folder: &Path, line: &str, words: &str) -> String {
+async fn assert_fails_with(folder: &Path, line: &str, expected: &str) -> String {
     let mut command = command(engram(), &line.split(' ').collect::<Vec<_>>());
     let output = command.env("PATH", folder).current_dir(folder).output();
-    let output = tokio::time::timeout(PATIENCE, output).await.expect("it ends").expect("it runs");
+    let output = tokio::time::timeout(TIMEOUT, output).await.expect("it ends").expect("it runs");
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success() && message.contains(words), "{line}: {message}");
+    assert!(!output.status.success() && message.contains(expected), "{line}: {message}");
     message
 }
 
 #[tokio::test]
-async fn one_line_says_what_is_missing_and_how_to_get_it() {
+async fn missing_prerequisites_are_reported_in_one_line_with_install_advice() {
     let folder = tempfile::tempdir().expect("a folder");
     for line in ["dev --containers", "node --kubeconfig admin"] {
-        let message = refuses(folder.path(), line, MISSING).await;
+        let message = assert_fails_with(folder.path(), line, MISSING).await;
         assert_eq!(message.lines().count(), 1, "{message}");
         assert!(message.contains("apt-get install containerd runc iptables"), "{message}");
         assert!(message.contains("kubelet 1.37, kube-proxy 1.37, coredns"), "{message}");
     }
-    refuses(folder.path(), "dev --containers --proxy-mode ipvs", " ipset`").await;
+    assert_fails_with(folder.path(), "dev --containers --proxy-mode ipvs", " ipset`").await;
     assert_eq!(folder.path().read_dir().expect("readable").count(), 0, "nothing was written");
 }
 
 #[tokio::test]
-async fn wrong_flags_of_a_node_are_named() {
+async fn invalid_node_flags_are_reported() {
     let folder = tempfile::tempdir().expect("a folder");
     std::fs::create_dir_all(folder.path().join("old/kubernetes")).expect("made");
-    for (line, words) in [
+    for (line, expected) in [
         ("node", "give --join URL and --token TOKEN"),
         ("node --join http://127.0.0.1:1", "a URL such as https://"),
         ("node --join https://127.0.0.1:1 --token abc", "the token is invalid"),
@@ -55,20 +55,21 @@ async fn wrong_flags_of_a_node_are_named() {
         ("dev --containers --service-range fd00::/112", "not IPv4"),
         ("dev --containers --data-dir old", "has simulated nodes"),
     ] {
-        refuses(folder.path(), line, words).await;
+        assert_fails_with(folder.path(), line, expected).await;
     }
 }
 
 #[tokio::test]
-async fn a_machine_joins_only_the_cluster_that_its_token_names() {
+async fn node_joins_only_the_cluster_that_matches_its_token() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();
     let (mut dev, _) = Process::dev(folder, free_ports(), &["--sim-nodes", "0"]).await;
     let admin = ClusterAdmin::open(&folder.join("kubeconfig")).await.expect("a kubeconfig");
     let token = admin.create_token(Duration::from_secs(600)).await.expect("a token").to_string();
     let join = |token: &str| format!("node --join {} --token {token}", admin.endpoint.server);
-    refuses(folder, &join(&token), "start its first node with").await;
-    refuses(folder, "node token --kubeconfig kubeconfig", "start its first node with").await;
+    assert_fails_with(folder, &join(&token), "start its first node with").await;
+    assert_fails_with(folder, "node token --kubeconfig kubeconfig", "start its first node with")
+        .await;
 
     // Sign `cluster-info` here, because no controller signs it without `--containers`.
     let (id, secret) = token.split_once('.').expect("two parts");
@@ -77,19 +78,19 @@ async fn a_machine_joins_only_the_cluster_that_its_token_names() {
     info["data"][format!("jws-kubeconfig-{id}")] = json!(detached_signature(&content, id, secret));
     admin.api.create("/api/v1/namespaces/kube-public/configmaps", &info).await.expect("created");
     admin.prepare().await.expect("the rights");
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    while !refuses(folder, &join(&token), "").await.contains(MISSING) {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    while !assert_fails_with(folder, &join(&token), "").await.contains(MISSING) {
         assert!(tokio::time::Instant::now() < deadline, "a valid token is rejected");
     }
-    for (token, words) in [
+    for (token, expected) in [
         (format!("{token}.{}", sha256_hex(admin.endpoint.ca_data.as_bytes())), MISSING),
         (format!("{token}.{}", sha256_hex(b"another")), "a cluster with another CA"),
         (format!("{id}.0123456789abcdef"), "has another secret"),
         (format!("000000.{secret}"), "has expired"),
     ] {
-        let message = refuses(folder, &join(&token), words).await;
+        let message = assert_fails_with(folder, &join(&token), expected).await;
         assert!(!message.contains(secret), "{message}");
     }
     dev.kill().await;
-    refuses(folder, &join(&token), "cannot reach the API server").await;
+    assert_fails_with(folder, &join(&token), "cannot reach the API server").await;
 }

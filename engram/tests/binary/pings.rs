@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::certificates::{Ca, CertificateSpec};
-use crate::support::{PATIENCE, Process, engram, free_ports};
+use crate::support::{Process, TIMEOUT, engram, free_ports};
 use crate::tls::{dial, flags, server_flags, started};
 
 const DATA: u8 = 0;
@@ -66,7 +66,7 @@ impl BareClient {
             self.0.read_exact(&mut payload).await.ok()?;
             Some(Frame { kind, flags, stream: u32::from_be_bytes(stream), payload })
         };
-        tokio::time::timeout(PATIENCE, read).await.expect("a frame or an end in time")
+        tokio::time::timeout(TIMEOUT, read).await.expect("a frame or an end in time")
     }
 
     /// Returns the next frame that matches `wanted`, skipping others such as SETTINGS and
@@ -86,20 +86,20 @@ impl BareClient {
     async fn ping(&mut self, times: u64, pause: Duration) -> (u64, Option<Vec<u8>>) {
         let mut clock = tokio::time::interval(pause.max(Duration::from_nanos(1)));
         clock.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        for answered in 0..times {
+        for acknowledged in 0..times {
             if !pause.is_zero() {
                 clock.tick().await;
             }
-            self.send(PING, 0, 0, &answered.to_be_bytes()).await;
-            let is_answer = |frame: &Frame| {
+            self.send(PING, 0, 0, &acknowledged.to_be_bytes()).await;
+            let is_reply = |frame: &Frame| {
                 frame.kind == GOAWAY || frame.kind == PING && frame.flags & ACK != 0
             };
-            match self.until(is_answer).await {
+            match self.until(is_reply).await {
                 Some(frame) if frame.kind == PING => {
-                    assert_eq!(frame.payload, answered.to_be_bytes());
+                    assert_eq!(frame.payload, acknowledged.to_be_bytes());
                 }
-                Some(frame) => return (answered, Some(frame.payload)),
-                None => return (answered, None),
+                Some(frame) => return (acknowledged, Some(frame.payload)),
+                None => return (acknowledged, None),
             }
         }
         (times, None)
@@ -136,7 +136,11 @@ const RANGE_K: &[u8] = &[0x0a, 1, b'k'];
 const NO_PAUSE: Duration = Duration::ZERO;
 
 /// Starts Engram and etcd with these flags, and returns their ports and processes, in that order.
-async fn both(folder: &Path, scheme: &str, more: &str) -> ([u16; 2], [Process; 2]) {
+async fn start_engram_and_etcd(
+    folder: &Path,
+    scheme: &str,
+    more: &str,
+) -> ([u16; 2], [Process; 2]) {
     let peers = programs::peers_with(&["etcd"]);
     let (own, theirs) = (free_ports(), free_ports());
     let mut own_flags = flags(&folder.join("own"), scheme, own, more);
@@ -150,43 +154,51 @@ async fn both(folder: &Path, scheme: &str, more: &str) -> ([u16; 2], [Process; 2
 
 /// Builds the expected GOAWAY payload: the last stream ID, ENHANCE_YOUR_CALM, and the debug text
 /// that clients look for.
-fn farewell(last_stream: u32) -> Vec<u8> {
+fn goaway_payload(last_stream: u32) -> Vec<u8> {
     [&last_stream.to_be_bytes()[..], &[0, 0, 0, 11], b"too_many_pings"].concat()
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn who_pings_too_often_is_shown_out_as_by_etcd() {
+async fn client_that_pings_too_often_gets_goaway_as_in_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (ports, _processes) = both(folder.path(), "http", "").await;
+    let (ports, _processes) = start_engram_and_etcd(folder.path(), "http", "").await;
     for port in ports {
         let mut idle = BareClient::open(port).await;
-        let (answered, goaway) = idle.ping(10, NO_PAUSE).await;
-        assert_eq!((answered, goaway), (4, Some(farewell(0))), "{port}: without a stream");
+        let (acknowledged, goaway) = idle.ping(10, NO_PAUSE).await;
+        assert_eq!(
+            (acknowledged, goaway),
+            (4, Some(goaway_payload(0))),
+            "{port}: without a stream"
+        );
         assert_eq!(idle.next().await, None, "{port}: and closed");
 
         let mut watching = BareClient::open(port).await;
         watching.call(1, "/etcdserverpb.Watch/Watch", WATCH_K, false).await;
         watching.until(|frame| frame.kind == DATA).await.expect("created");
-        let (answered, goaway) = watching.ping(10, NO_PAUSE).await;
-        assert_eq!((answered, goaway), (4, Some(farewell(1))), "{port}: with a stream");
+        let (acknowledged, goaway) = watching.ping(10, NO_PAUSE).await;
+        assert_eq!((acknowledged, goaway), (4, Some(goaway_payload(1))), "{port}: with a stream");
 
-        let mut asking = BareClient::open(port).await;
+        let mut requesting = BareClient::open(port).await;
         for stream in (1..40).step_by(2) {
-            asking.call(stream, "/etcdserverpb.KV/Range", RANGE_K, true).await;
+            requesting.call(stream, "/etcdserverpb.KV/Range", RANGE_K, true).await;
             let ended = |frame: &Frame| frame.kind == HEADERS && frame.flags & END_STREAM != 0;
-            asking.until(ended).await.expect("answered");
-            assert_eq!(asking.ping(2, NO_PAUSE).await, (2, None), "{port}: responses reset the ping count");
+            requesting.until(ended).await.expect("answered");
+            assert_eq!(
+                requesting.ping(2, NO_PAUSE).await,
+                (2, None),
+                "{port}: responses reset the ping count"
+            );
         }
     }
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn the_time_between_pings_counts_while_a_call_is_open() {
+async fn keepalive_min_time_permits_pings_only_while_a_call_is_open() {
     let folder = tempfile::tempdir().expect("a folder");
     let more = "--grpc-keepalive-min-time=20ms";
-    let (ports, _processes) = both(folder.path(), "http", more).await;
+    let (ports, _processes) = start_engram_and_etcd(folder.path(), "http", more).await;
     for port in ports {
         let mut watching = BareClient::open(port).await;
         watching.call(1, "/etcdserverpb.Watch/Watch", WATCH_K, false).await;
@@ -194,18 +206,18 @@ async fn the_time_between_pings_counts_while_a_call_is_open() {
         let pause = Duration::from_millis(25);
         assert_eq!(watching.ping(12, pause).await, (12, None), "{port}");
         let mut idle = BareClient::open(port).await;
-        assert_eq!(idle.ping(12, pause).await, (4, Some(farewell(0))), "{port}");
+        assert_eq!(idle.ping(12, pause).await, (4, Some(goaway_payload(0))), "{port}");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn over_tls_with_http_beside_it_pings_are_free_as_with_etcd() {
+async fn pings_are_unlimited_on_a_tls_port_shared_with_http_as_in_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let more = server_flags(&server);
-    let (ports, _processes) = both(folder.path(), "https", &more).await;
+    let (ports, _processes) = start_engram_and_etcd(folder.path(), "https", &more).await;
     for port in ports {
         let mut idle = BareClient::over(dial(port, &ca, None, b"h2").await.expect("let in")).await;
         assert_eq!(idle.ping(12, NO_PAUSE).await, (12, None), "{port}");
@@ -214,10 +226,10 @@ async fn over_tls_with_http_beside_it_pings_are_free_as_with_etcd() {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn a_client_that_answers_no_ping_is_left() {
+async fn client_that_ignores_keepalive_pings_is_disconnected() {
     let folder = tempfile::tempdir().expect("a folder");
     let more = "--grpc-keepalive-interval=1s --grpc-keepalive-timeout=1s";
-    let (ports, _processes) = both(folder.path(), "http", more).await;
+    let (ports, _processes) = start_engram_and_etcd(folder.path(), "http", more).await;
     for port in ports {
         let (began, mut silent) = (Instant::now(), BareClient::open(port).await);
         silent.until(|frame| frame.kind == PING).await.expect("a keepalive ping");
@@ -228,8 +240,8 @@ async fn a_client_that_answers_no_ping_is_left() {
 
         let mut alive = BareClient::open(port).await;
         for _ in 0..3 {
-            let asked = alive.until(|f| f.kind == PING && f.flags & ACK == 0).await;
-            alive.send(PING, ACK, 0, &asked.expect("asked").payload).await;
+            let ping = alive.until(|f| f.kind == PING && f.flags & ACK == 0).await;
+            alive.send(PING, ACK, 0, &ping.expect("asked").payload).await;
         }
     }
 }

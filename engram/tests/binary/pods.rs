@@ -5,7 +5,7 @@ use crate::support::{Process, free_ports};
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn pods_are_debugged_replaced_and_ranked() {
+async fn kubectl_can_debug_replace_and_prioritize_pods() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
@@ -19,8 +19,8 @@ async fn pods_are_debugged_replaced_and_ranked() {
     kubectl.until("get pod web -o jsonpath={.status.ephemeralContainerStatuses}", "running").await;
 
     let manifest = folder.path().join("web.yaml");
-    let shown = kubectl.ok("get pod web -o yaml").await;
-    std::fs::write(&manifest, shown.replace("nginx:1.26", "nginx:1.27")).expect("written");
+    let yaml = kubectl.ok("get pod web -o yaml").await;
+    std::fs::write(&manifest, yaml.replace("nginx:1.26", "nginx:1.27")).expect("written");
     kubectl.ok(&format!("replace -f {}", manifest.display())).await;
     assert_eq!(
         kubectl.ok("get pod web -o jsonpath={.spec.containers[0].image}").await,
@@ -39,15 +39,15 @@ async fn pods_are_debugged_replaced_and_ranked() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_pod_that_asks_for_more_than_any_node_has_waits_and_says_why() {
+async fn a_pod_too_large_for_every_node_stays_pending_and_reports_the_reason() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
-    let asks = r#"{"name":"big","image":"x","resources":{"requests":{"cpu":"1e99"}}}"#;
-    let overrides = format!(r#"{{"spec":{{"containers":[{asks}]}}}}"#);
+    let container = r#"{"name":"big","image":"x","resources":{"requests":{"cpu":"1e99"}}}"#;
+    let overrides = format!(r#"{{"spec":{{"containers":[{container}]}}}}"#);
     kubectl.ok(&format!("run big --image=x --overrides={overrides}")).await;
-    let why = "get pod big -o jsonpath={.status.conditions[*].message}";
-    kubectl.until(why, "0/1 nodes are available: 1 Insufficient cpu.").await;
+    let get_reason = "get pod big -o jsonpath={.status.conditions[*].message}";
+    kubectl.until(get_reason, "0/1 nodes are available: 1 Insufficient cpu.").await;
 }
 
 #[tokio::test]
@@ -58,7 +58,7 @@ async fn projected_certificates_and_trust_bundles_are_validated() {
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let certificate =
         |rest: &str| format!("podCertificate: {{signerName: a.test/b, keyType: ED25519, {rest}}}");
-    for (source, answer) in [
+    for (source, expected) in [
         (certificate("keyPath: k, maxExpirationSeconds: 3599"), "must be >= 3600"),
         (certificate("keyPath: k, maxExpirationSeconds: 7862401"), "must be <= 7862400"),
         (certificate("keyPath: k, certificateChainPath: k"), "conflicting duplicate paths"),
@@ -72,6 +72,6 @@ async fn projected_certificates_and_trust_bundles_are_validated() {
              volumes: [{{name: a, projected: {{sources: [{{{source}}}]}}}}]}}"
         );
         let (_, text) = kubectl.apply(&pod).await;
-        assert!(text.contains(answer), "{source}: {text}");
+        assert!(text.contains(expected), "{source}: {text}");
     }
 }

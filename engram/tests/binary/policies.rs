@@ -25,7 +25,7 @@ spec: {policyName: small, validationActions: [Deny]}
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_policy_is_enforced_counted_and_warned_of_its_types() {
+async fn a_policy_is_enforced_counted_in_metrics_and_type_checked() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
@@ -46,8 +46,8 @@ async fn a_policy_is_enforced_counted_and_warned_of_its_types() {
     assert!(warnings.starts_with(first) && warnings.contains("'(int, string)'"), "{warnings}");
 
     kubectl.apply(&POLICY.replace("colour", "data.colour").replace("'many'", "9")).await;
-    let mended = r#"{"observedGeneration":2,"typeChecking":{}}"#;
-    kubectl.until(&format!("{get}{{.status}}"), mended).await;
+    let fixed = r#"{"observedGeneration":2,"typeChecking":{}}"#;
+    kubectl.until(&format!("{get}{{.status}}"), fixed).await;
 }
 
 const RETIRED_VERSION: &str = r#"

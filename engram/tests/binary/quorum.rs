@@ -9,13 +9,13 @@ use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::Channel;
 
-use crate::support::{PATIENCE, Process, free_ports};
+use crate::support::{Process, TIMEOUT, free_ports};
 
 /// The time within which a stopped leader must exit.
-const END_WITHIN: Duration = Duration::from_millis(1500);
+const EXIT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The time within which a leadership transfer must produce a new leader.
-const FOLLOWED_WITHIN: Duration = Duration::from_millis(500);
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) async fn quorum(folder: &Path, size: usize) -> Vec<Process> {
     let ports: Vec<u16> = (0..size).map(|_| free_ports()).collect();
@@ -32,7 +32,7 @@ pub(crate) async fn quorum(folder: &Path, size: usize) -> Vec<Process> {
     let began = Instant::now();
     for member in &members {
         while member_list(member).await.iter().any(|known| known.client_urls.is_empty()) {
-            assert!(began.elapsed() < PATIENCE, "a member's client URLs stay unknown");
+            assert!(began.elapsed() < TIMEOUT, "a member's client URLs stay unknown");
         }
     }
     members
@@ -44,7 +44,7 @@ async fn member_list(member: &Process) -> Vec<pb::Member> {
 }
 
 #[tokio::test]
-async fn a_founder_that_never_started_is_listed_by_name() {
+async fn an_initial_member_that_never_started_is_listed_by_name() {
     let folder = tempfile::tempdir().expect("a folder");
     let ports = [free_ports(), free_ports(), free_ports()];
     let cluster = [0, 1, 2].map(|at| format!("n{at}=http://127.0.0.1:{}", ports[at] + 1)).join(",");
@@ -61,7 +61,7 @@ async fn a_founder_that_never_started_is_listed_by_name() {
 pub(crate) async fn leader(members: &[Process]) -> usize {
     let began = Instant::now();
     let mut pause = tokio::time::interval(Duration::from_millis(20));
-    while began.elapsed() < PATIENCE {
+    while began.elapsed() < TIMEOUT {
         for (at, member) in members.iter().enumerate() {
             let mut client = MaintenanceClient::new(member.channel().await);
             let status = client.status(pb::StatusRequest {}).await.expect("told").into_inner();
@@ -72,21 +72,21 @@ pub(crate) async fn leader(members: &[Process]) -> usize {
         }
         pause.tick().await;
     }
-    panic!("no leader within {PATIENCE:?}");
+    panic!("no leader within {TIMEOUT:?}");
 }
 
 #[tokio::test]
-async fn a_leader_of_three_hands_over_and_ends_in_time() {
+async fn a_stopped_leader_transfers_leadership_and_exits_in_time() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut members = quorum(folder.path(), 3).await;
     members[0].put("a", "1").await;
     let mut old = members.remove(leader(&members).await);
-    let (status, took) = old.end(Signal::TERM).await;
+    let (status, took) = old.stop(Signal::TERM).await;
     assert!(status.success(), "{status}");
-    assert!(took < END_WITHIN, "the leader took {took:?} to end");
+    assert!(took < EXIT_TIMEOUT, "the leader took {took:?} to end");
     let began = Instant::now();
     members[0].put("a", "2").await;
-    assert!(began.elapsed() < END_WITHIN, "no leader for {:?}", began.elapsed());
+    assert!(began.elapsed() < EXIT_TIMEOUT, "no leader for {:?}", began.elapsed());
     assert_eq!(members[1].get("a").await.as_deref(), Some("2"));
 }
 
@@ -105,7 +105,7 @@ async fn three_healthy_members_log_no_error() {
     members.swap(led, 2);
     // The leader stops last: it looks for a successor and finds none.
     for member in &mut members {
-        let (status, _) = member.end(Signal::TERM).await;
+        let (status, _) = member.stop(Signal::TERM).await;
         assert!(status.success(), "{status}");
     }
     for at in 0..3 {
@@ -125,10 +125,10 @@ async fn status(client: &mut MaintenanceClient<Channel>) -> (u64, u64) {
 }
 
 #[tokio::test]
-async fn a_stopped_leader_is_followed_within_half_a_second_at_the_next_term() {
+async fn a_stopped_leader_is_replaced_within_half_a_second_in_the_next_term() {
     let mut took = Vec::new();
     // Allow three attempts, because other load on the machine may delay one or two.
-    while took.iter().all(|took| *took >= FOLLOWED_WITHIN) {
+    while took.iter().all(|took| *took >= TRANSFER_TIMEOUT) {
         assert!(took.len() < 3, "the next leaders took {took:?}");
         took.push(handover().await);
     }
@@ -149,18 +149,18 @@ async fn handover() -> Duration {
         if now != before && now != 0 {
             break (began.elapsed(), term);
         }
-        assert!(began.elapsed() < PATIENCE, "no new leader");
+        assert!(began.elapsed() < TIMEOUT, "no new leader");
         pause.tick().await;
     };
     assert_eq!(next_term, term + 1);
-    let ended = tokio::time::timeout(PATIENCE, old.child.wait()).await;
+    let ended = tokio::time::timeout(TIMEOUT, old.child.wait()).await;
     let status = ended.expect("it ends").expect("it can be waited for");
     assert!(status.success(), "{status}");
     took
 }
 
 #[tokio::test]
-async fn five_members_go_on_without_two() {
+async fn a_five_member_cluster_survives_the_loss_of_two_members() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut members = quorum(folder.path(), 5).await;
     members[4].put("a", "1").await;

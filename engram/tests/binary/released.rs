@@ -9,7 +9,7 @@ mod store;
 
 use std::path::{Path, PathBuf};
 
-use crate::support::{PATIENCE, command};
+use crate::support::{TIMEOUT, command};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 /// The only release whose folder holds just its public names and the data of a single member.
@@ -73,8 +73,8 @@ impl Release {
                        --numeric-owner --mtime=@0 --exclude=LOG --exclude=LOG.* --exclude=n?.log \
                        --exclude=kubernetes.log --exclude=*.crt --exclude=*kubeconfig -czf";
         let path = self.path(archive);
-        let words = options.split(' ').chain([path.as_str()]).chain(directories.iter().copied());
-        run_in(folder, Path::new("tar"), &words.collect::<Vec<_>>()).await;
+        let args = options.split(' ').chain([path.as_str()]).chain(directories.iter().copied());
+        run_in(folder, Path::new("tar"), &args.collect::<Vec<_>>()).await;
     }
 }
 
@@ -83,16 +83,16 @@ fn temporary_folder() -> tempfile::TempDir {
 }
 
 /// Runs a program in a folder, expects success, and returns its standard output.
-async fn run_in(folder: &Path, program: &Path, words: &[&str]) -> String {
-    let output = command(program, words).current_dir(folder).output().await.expect("it runs");
+async fn run_in(folder: &Path, program: &Path, args: &[&str]) -> String {
+    let output = command(program, args).current_dir(folder).output().await.expect("it runs");
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{} {words:?}: {error}", program.display());
+    assert!(output.status.success(), "{} {args:?}: {error}", program.display());
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// Repeats an attempt until it succeeds. Panics with its last error after the timeout.
 async fn eventually<T>(claim: &str, mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> T {
     let attempt = async || attempt().await.map_err(|error| format!("{error:#}"));
-    let result = programs::pause::until(claim, PATIENCE, attempt).await;
+    let result = programs::pause::until(claim, TIMEOUT, attempt).await;
     result.unwrap_or_else(|error| panic!("{error}"))
 }

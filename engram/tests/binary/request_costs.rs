@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use self::shapes::{CONFIG_MAPS, JSON, PODS, Request, YAML, create, list, pod};
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 
 /// An API server with two worker threads, and the users `ann` and `joe`.
 struct MeasuredServer {
@@ -51,7 +51,7 @@ impl MeasuredServer {
         let allowed = status_field("self", "Cpus_allowed_list");
         let processor = allowed.split([',', '-']).next().expect("one processor");
         let port = store_port + 100;
-        let words = [
+        let args = [
             "--cpu-list",
             processor,
             engram().to_str().expect("text"),
@@ -63,7 +63,7 @@ impl MeasuredServer {
             &format!("--cert-dir={}", path.join("certs").display()),
             &format!("--token-auth-file={}", path.join("tokens").display()),
         ];
-        let child = command(Path::new("taskset"), &words).spawn().expect("taskset runs");
+        let child = command(Path::new("taskset"), &args).spawn().expect("taskset runs");
         let api = Process::once_logged(child, port, "ready to serve").await;
         let mut roots = RootCertStore::empty();
         let authority = CertificateDer::from_pem_file(path.join("certs/ca.crt"));
@@ -132,7 +132,7 @@ impl MeasuredServer {
             assert!([200, 201, 409].contains(&code), "{name}: {code} {text:.500}");
         }
         let before_ms = self.cpu_ms();
-        let response = tokio::time::timeout(2 * PATIENCE, self.send("ann", &last)).await;
+        let response = tokio::time::timeout(2 * TIMEOUT, self.send("ann", &last)).await;
         let HttpReply { code, warning_bytes, text } = response.expect(name);
         assert!(shape.codes.contains(&code), "{name}: {code} {text:.500}");
         assert!(warning_bytes < 6000, "{name}: {warning_bytes} bytes of warnings");
@@ -153,7 +153,7 @@ async fn cpu_time_grows_linearly_with_the_size_of_a_request() {
     server.send("ann", &shapes::definition()).await;
     let widgets = Request::get(shapes::WIDGETS);
     let served = async { while server.send("ann", &widgets).await.code != 200 {} };
-    tokio::time::timeout(PATIENCE, served).await.expect("the definition is served");
+    tokio::time::timeout(TIMEOUT, served).await.expect("the definition is served");
     let mut superlinear = Vec::new();
     let groups =
         [shapes::of_pods, shapes::of_other_kinds, shapes::of_definitions, shapes::of_changes];
@@ -247,18 +247,18 @@ async fn a_webhook_can_make_a_large_request_as_the_user_that_waits_for_it() {
         let reply = server.send("ann", &Request::new("POST", path, JSON, object.to_string())).await;
         assert_eq!(reply.code, 201, "{:.500}", reply.text);
     }
-    webhook.answers("/w", Reply::CallBack(server.api.port, format!("{CONFIG_MAPS}/large")));
+    webhook.set_reply("/w", Reply::CallBack(server.api.port, format!("{CONFIG_MAPS}/large")));
     // A JSON patch with `copy` takes its user's whole budget for expensive requests.
     let copy = r#"[{"op": "copy", "from": "/metadata/labels", "path": "/data"}]"#;
     let path = format!("{CONFIG_MAPS}/small?dryRun=All");
     let patch = Request::new("PATCH", &path, "application/json-patch+json", copy);
     let called = async {
-        while webhook.questions().is_empty() {
+        while webhook.take_requests().is_empty() {
             let reply = server.send("ann", &patch).await;
             assert_eq!(reply.code, 200, "{}", reply.text);
         }
     };
-    tokio::time::timeout(2 * PATIENCE, called).await.expect("the webhook is called");
+    tokio::time::timeout(2 * TIMEOUT, called).await.expect("the webhook is called");
 }
 
 #[tokio::test]

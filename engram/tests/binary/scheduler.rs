@@ -44,7 +44,7 @@ const TAINT: &str = "{apiVersion: resource.k8s.io/v1, kind: DeviceTaintRule, met
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn the_scheduler_asks_extenders_preempts_and_reserves_under_its_own_account() {
+async fn the_scheduler_calls_extenders_preempts_and_reserves_under_its_own_account() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
@@ -55,13 +55,13 @@ async fn the_scheduler_asks_extenders_preempts_and_reserves_under_its_own_accoun
     let config = CONFIG.replace("URL", &format!("{url:?}"));
     std::fs::write(folder.path().join("config"), config).expect("written");
     let file = |flag: &str, name: &str| format!("--{flag}={}", folder.path().join(name).display());
-    let words = [
+    let args = [
         "controllers",
         "--use-service-account-credentials",
         &file("kubeconfig", "api/controllers.kubeconfig"),
         &file("scheduler-config", "config"),
     ];
-    let child = command(engram(), &words).spawn().expect("it starts");
+    let child = command(engram(), &args).spawn().expect("it starts");
     let _controllers = Process::once_logged(child, port, "leading").await;
     kubectl.until("get serviceaccounts", "default").await;
     apply(&kubectl, OBJECTS).await;
@@ -95,7 +95,7 @@ async fn the_scheduler_asks_extenders_preempts_and_reserves_under_its_own_accoun
 }
 
 #[tokio::test]
-async fn an_invalid_scheduler_configuration_stops_the_start() {
+async fn an_invalid_scheduler_configuration_fails_at_startup() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, CONFIG).expect("written");
     let flag = format!("--scheduler-config={}", file.path().display());
@@ -123,36 +123,39 @@ async fn extender() -> (String, Arc<Mutex<Vec<Value>>>) {
     let log = bindings.clone();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(answer(BufReader::new(stream), log.clone()));
+            tokio::spawn(handle_extender_request(BufReader::new(stream), log.clone()));
         }
     });
     (url, bindings)
 }
 
-async fn answer(mut stream: BufReader<TcpStream>, bindings: Arc<Mutex<Vec<Value>>>) -> Option<()> {
+async fn handle_extender_request(
+    mut stream: BufReader<TcpStream>,
+    bindings: Arc<Mutex<Vec<Value>>>,
+) -> Option<()> {
     let mut head = String::new();
     while stream.read_line(&mut head).await.ok()? > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "))?;
     let mut body = vec![0; length.parse().ok()?];
     stream.read_exact(&mut body).await.ok()?;
-    let mut question: Value = serde_json::from_slice(&body).ok()?;
-    let answer = match head.split(' ').nth(1)? {
+    let mut request: Value = serde_json::from_slice(&body).ok()?;
+    let reply = match head.split(' ').nth(1)? {
         "/x/filter" => {
-            question["NodeNames"].as_array_mut()?.retain(|name| name != "node-1");
-            let refused = json!({ "node-1": "no licence" });
-            json!({ "nodenames": question["NodeNames"], "failedAndUnresolvableNodes": refused })
+            request["NodeNames"].as_array_mut()?.retain(|name| name != "node-1");
+            let rejected = json!({ "node-1": "no licence" });
+            json!({ "nodenames": request["NodeNames"], "failedAndUnresolvableNodes": rejected })
         }
         "/x/score" => json!([{ "Host": "node-3", "Score": 10 }]),
         "/x/preempt" => {
-            question["NodeNameToMetaVictims"].as_object_mut()?.retain(|name, _| name == "node-3");
-            question
+            request["NodeNameToMetaVictims"].as_object_mut()?.retain(|name, _| name == "node-3");
+            request
         }
         "/x/bind" => {
-            bindings.lock().ok()?.push(question);
+            bindings.lock().ok()?.push(request);
             json!({ "Error": "the binder is closed" })
         }
         _ => return None,
     };
-    let response = format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{answer}");
+    let response = format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{reply}");
     stream.write_all(response.as_bytes()).await.ok()
 }

@@ -11,10 +11,10 @@ use proto::etcdserverpb as pb;
 use rustix::process::Signal;
 use tokio::sync::Mutex;
 
-const END_WITHIN: Duration = Duration::from_millis(1500);
+const EXIT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 #[tokio::test]
-async fn everything_acknowledged_is_there_after_a_kill() {
+async fn acknowledged_writes_survive_a_kill() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let mut server = Process::server(engram(), &["server"], folder.path(), port).await;
@@ -36,9 +36,9 @@ async fn everything_acknowledged_is_there_after_a_kill() {
         )),
     };
     let requests = stream::once(ready(watched)).chain(stream::pending());
-    let mut answers = server.watch().await.watch(requests).await.expect("opened").into_inner();
-    assert!(answers.message().await.expect("no error").expect("an answer").created);
-    let events = answers.message().await.expect("no error").expect("an answer").events;
+    let mut responses = server.watch().await.watch(requests).await.expect("opened").into_inner();
+    assert!(responses.message().await.expect("no error").expect("an answer").created);
+    let events = responses.message().await.expect("no error").expect("an answer").events;
     assert_eq!(events[0].kv.as_ref().expect("a value").mod_revision, 2, "the history is kept");
 }
 
@@ -70,9 +70,9 @@ async fn a_stop_under_load_loses_nothing_and_is_quick() {
     while acknowledged.lock().await.len() < 8 {
         pause.tick().await;
     }
-    let (status, took) = server.end(Signal::TERM).await;
+    let (status, took) = server.stop(Signal::TERM).await;
     assert!(status.success(), "{status}");
-    assert!(took < END_WITHIN, "{took:?}");
+    assert!(took < EXIT_TIMEOUT, "{took:?}");
     for writer in writers {
         writer.await.expect("it ends with the server");
     }
@@ -84,7 +84,7 @@ async fn a_stop_under_load_loses_nothing_and_is_quick() {
 }
 
 #[tokio::test]
-async fn called_etcd_it_behaves_as_etcd() {
+async fn the_binary_behaves_as_etcd_when_invoked_as_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let etcd = folder.path().join("etcd");
     std::os::unix::fs::symlink(engram(), &etcd).expect("a link");
@@ -99,8 +99,8 @@ async fn called_etcd_it_behaves_as_etcd() {
 }
 
 #[tokio::test]
-async fn wrong_lines_end_with_code_2_and_a_reason() {
-    let rows: [(&[&str], &str); 3] = [
+async fn invalid_command_lines_exit_with_code_2_and_a_reason() {
+    let cases: [(&[&str], &str); 3] = [
         (
             &["server", "--data-dri", "x"],
             "flag provided but not defined: -data-dri; did you mean --data-dir?",
@@ -108,27 +108,27 @@ async fn wrong_lines_end_with_code_2_and_a_reason() {
         (&["server", "gateway", "start"], "`gateway` is not supported"),
         (&["sever"], "`sever` is not a command; did you mean `engram server`?"),
     ];
-    for (words, reason) in rows {
-        let (code, out, error) = run(words).await;
-        assert_eq!((code, out.as_str()), (2, ""), "{words:?}");
-        assert!(error.contains(reason), "{words:?}: {error}");
+    for (args, reason) in cases {
+        let (code, out, error) = run(args).await;
+        assert_eq!((code, out.as_str()), (2, ""), "{args:?}");
+        assert!(error.contains(reason), "{args:?}: {error}");
     }
 }
 
 #[tokio::test]
-async fn the_versions_and_the_help_are_told() {
+async fn version_and_help_are_printed() {
     let (code, out, _) = run(&["version"]).await;
     let version = concat!("engram ", env!("CARGO_PKG_VERSION"), " (etcd API 3.7.3)\n");
     assert_eq!((code, out.as_str()), (0, version));
-    for words in [&["help"][..], &["--help"], &[], &["server", "--help"], &["dev", "--help"]] {
-        let (code, out, _) = run(words).await;
-        assert_eq!(code, 0, "{words:?}");
-        assert!(out.contains("Usage"), "{words:?}: {out}");
+    for args in [&["help"][..], &["--help"], &[], &["server", "--help"], &["dev", "--help"]] {
+        let (code, out, _) = run(args).await;
+        assert_eq!(code, 0, "{args:?}");
+        assert!(out.contains("Usage"), "{args:?}: {out}");
     }
 }
 
 #[tokio::test]
-async fn a_restarted_member_keeps_its_identity_and_data_whatever_the_founding_flags_say() {
+async fn a_restarted_member_ignores_bootstrap_flags_and_keeps_its_identity_and_data() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let mut server = Process::server(engram(), &["server"], folder.path(), port).await;
@@ -136,7 +136,7 @@ async fn a_restarted_member_keeps_its_identity_and_data_whatever_the_founding_fl
     let before = server.ids().await;
     let (client, peer) =
         (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
-    for founding in [
+    for bootstrap_flags in [
         &[][..],
         &["--name=new"],
         &["--initial-cluster=old=http://127.0.0.1:1", "--initial-advertise-peer-urls=http://a:1"],
@@ -145,7 +145,7 @@ async fn a_restarted_member_keeps_its_identity_and_data_whatever_the_founding_fl
         &["--initial-cluster-state=existing", "--initial-cluster-token=new"],
         &["--discovery-srv=example.com"],
     ] {
-        server.end(Signal::TERM).await;
+        server.stop(Signal::TERM).await;
         let usual = [
             format!("--data-dir={}", folder.path().display()),
             format!("--listen-client-urls={client}"),
@@ -153,11 +153,11 @@ async fn a_restarted_member_keeps_its_identity_and_data_whatever_the_founding_fl
             format!("--listen-peer-urls={peer}"),
         ];
         let usual = usual.iter().map(String::as_str);
-        let words: Vec<&str> =
-            ["server"].into_iter().chain(usual).chain(founding.to_vec()).collect();
-        let child = command(engram(), &words).spawn().expect("it starts");
+        let args: Vec<&str> =
+            ["server"].into_iter().chain(usual).chain(bootstrap_flags.to_vec()).collect();
+        let child = command(engram(), &args).spawn().expect("it starts");
         server = Process::once_logged(child, port, "ready to serve client requests").await;
-        assert_eq!(server.ids().await, before, "{founding:?}");
-        assert_eq!(server.get("a").await.as_deref(), Some("1"), "{founding:?}");
+        assert_eq!(server.ids().await, before, "{bootstrap_flags:?}");
+        assert_eq!(server.get("a").await.as_deref(), Some("1"), "{bootstrap_flags:?}");
     }
 }

@@ -9,7 +9,7 @@ use crate::support::{Process, free_ports};
 
 /// Creates a CertificateSigningRequest, and returns kubectl's exit code and output. The private key
 /// is left in the folder.
-async fn ask(
+async fn request_certificate(
     kubectl: &Kubectl,
     folder: &Path,
     object: &str,
@@ -40,12 +40,12 @@ async fn ask(
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn an_approved_request_makes_a_client() {
+async fn an_approved_signing_request_yields_a_working_client_certificate() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let joe = ["dev", "joe", "kube-apiserver-client"];
-    let (code, text) = ask(&kubectl, folder.path(), "joe", joe).await;
+    let (code, text) = request_certificate(&kubectl, folder.path(), "joe", joe).await;
     assert_eq!(code, 0, "{text}");
     assert!(kubectl.ok("get csr joe").await.contains("Pending"));
     kubectl.ok("certificate approve joe").await;
@@ -66,21 +66,21 @@ async fn an_approved_request_makes_a_client() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn nobody_becomes_an_administrator_by_a_request() {
+async fn a_signing_request_cannot_obtain_the_system_masters_group() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     let root = ["system:masters", "joe", "kube-apiserver-client"];
-    let (code, text) = ask(&kubectl, folder.path(), "root", root).await;
+    let (code, text) = request_certificate(&kubectl, folder.path(), "root", root).await;
     assert_ne!(code, 0, "{text}");
     assert!(text.contains("signer with system:masters group is not allowed"), "{text}");
     let signer = "kube-apiserver-client-kubelet";
     let odd = ["system:nodes", "joe", signer];
-    ask(&kubectl, folder.path(), "odd", odd).await;
+    request_certificate(&kubectl, folder.path(), "odd", odd).await;
     kubectl.ok("certificate approve odd").await;
     kubectl.until("get csr odd", "Approved,Failed").await;
     // A node's request is approved automatically.
     let node = ["system:nodes", "system:node:n1", signer];
-    ask(&kubectl, folder.path(), "node", node).await;
+    request_certificate(&kubectl, folder.path(), "node", node).await;
     kubectl.until("get csr node", "Approved,Issued").await;
 }

@@ -17,12 +17,14 @@ async fn start() -> (Kubectl, (Process, tempfile::TempDir)) {
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
     assert_eq!(kubectl.apply(SMALL_NODE).await.0, 0);
     kubectl.until("get node small", " Ready").await;
-    kubectl.until_it("get node small -o jsonpath={.spec.taints}", "no taint", str::is_empty).await;
+    kubectl
+        .until_matches("get node small -o jsonpath={.spec.taints}", "no taint", str::is_empty)
+        .await;
     (kubectl, (dev, folder))
 }
 
 /// Returns a partial pod that requests this much CPU.
-fn asking(cpu: &str) -> serde_json::Value {
+fn with_cpu_request(cpu: &str) -> serde_json::Value {
     serde_json::json!({"spec": {"containers": [
         {"name": "c", "image": "web", "resources": {"requests": {"cpu": cpu}}},
     ]}})
@@ -30,7 +32,7 @@ fn asking(cpu: &str) -> serde_json::Value {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_pod_that_cannot_run_says_why_and_can_be_debugged_and_mended() {
+async fn a_pod_that_cannot_run_reports_the_reason_and_can_be_debugged_and_fixed() {
     let (kubectl, _dev) = start().await;
     let init = r#"{"spec":{"initContainers":[{"name":"i","image":"x","command":["false"]}]}}"#;
     kubectl.ok(&format!("run held --image=web --overrides={init}")).await;
@@ -48,11 +50,13 @@ async fn a_pod_that_cannot_run_says_why_and_can_be_debugged_and_mended() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_resize_waits_for_room_and_top_shows_what_the_annotations_say() {
+async fn a_resize_waits_for_capacity_and_top_shows_the_annotated_usage() {
     let (kubectl, _dev) = start().await;
     for (name, usage) in [("a", "90%"), ("b", "nonsense")] {
-        let flags =
-            format!("--annotations=engram.dev/cpu-usage={usage} --overrides={}", asking("1"));
+        let flags = format!(
+            "--annotations=engram.dev/cpu-usage={usage} --overrides={}",
+            with_cpu_request("1")
+        );
         kubectl.ok(&format!("run {name} --image=web {flags}")).await;
     }
     kubectl.until("top node small", "901m").await;
@@ -61,7 +65,7 @@ async fn a_resize_waits_for_room_and_top_shows_what_the_annotations_say() {
     kubectl.until("top pod absent", "NotFound").await;
     kubectl.until("top pod a --as=nobody", "Forbidden").await;
 
-    kubectl.ok(&format!("patch pod a --subresource=resize -p {}", asking("1500m"))).await;
+    kubectl.ok(&format!("patch pod a --subresource=resize -p {}", with_cpu_request("1500m"))).await;
     let full = "enough resource: cpu, requested: 1500, used: 1000, capacity: 2000";
     kubectl.until("get pod a -o jsonpath={.status.conditions}", full).await;
     let granted = "get pod a -o jsonpath={.status.containerStatuses[0].resources.requests.cpu}";
@@ -73,16 +77,18 @@ async fn a_resize_waits_for_room_and_top_shows_what_the_annotations_say() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_group_grows_for_pods_that_fit_up_to_its_limit_and_shrinks_when_idle() {
+async fn a_node_group_scales_up_to_its_limit_for_pending_pods_and_down_when_idle() {
     let (kubectl, _dev) = start().await;
     for (name, cpu) in [("huge", "3"), ("a", "2"), ("b", "2"), ("c", "2"), ("d", "2")] {
-        kubectl.ok(&format!("run {name} --image=web --overrides={}", asking(cpu))).await;
+        kubectl.ok(&format!("run {name} --image=web --overrides={}", with_cpu_request(cpu))).await;
     }
     kubectl.ok("annotate node small engram.dev/max-copies=2").await;
-    kubectl.until_it("get pods", "three that run", |it| it.matches("Running").count() == 3).await;
+    kubectl
+        .until_matches("get pods", "three that run", |it| it.matches("Running").count() == 3)
+        .await;
     let nodes = "get nodes -o jsonpath={.items[*].metadata.name}";
     assert_eq!(kubectl.ok(nodes).await, "small small-1 small-2");
     kubectl.ok("delete pod d c b a").await;
     kubectl.ok("annotate node small engram.dev/idle-seconds=0").await;
-    kubectl.until_it(nodes, "the model alone", |it| it == "small").await;
+    kubectl.until_matches(nodes, "the model alone", |it| it == "small").await;
 }

@@ -16,7 +16,7 @@ use tonic::{Request, Response};
 use tonic_prost::ProstCodec;
 use wire::{AttributeValue, ExportRequest, ExportResponse, KeyValue, Span};
 
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 use crate::tls::{etcdctl, flags};
 
 /// The message definitions with which Engram encodes spans. etcd's spans are decoded with them too,
@@ -73,11 +73,11 @@ impl tonic::codegen::Service<http::Request<Body>> for Collector {
 }
 
 fn texts(attributes: &[KeyValue]) -> BTreeMap<String, String> {
-    let text = |row: &KeyValue| match row.value.clone().and_then(|value| value.value) {
+    let text = |attribute: &KeyValue| match attribute.value.clone().and_then(|value| value.value) {
         Some(AttributeValue::Text(text)) => text,
         other => format!("{other:?}"),
     };
-    attributes.iter().map(|row| (row.key.clone(), text(row))).collect()
+    attributes.iter().map(|attribute| (attribute.key.clone(), text(attribute))).collect()
 }
 
 /// Starts a collector; returns its port and the spans that it receives.
@@ -99,9 +99,9 @@ async fn traced(
     more: &str,
 ) -> Process {
     let more = format!("--enable-distributed-tracing {more}");
-    let words = flags(folder, "http", port, &more);
-    let words: Vec<&str> = first.into_iter().chain(words.iter().map(String::as_str)).collect();
-    let mut command = command(program, &words);
+    let args = flags(folder, "http", port, &more);
+    let args: Vec<&str> = first.into_iter().chain(args.iter().map(String::as_str)).collect();
+    let mut command = command(program, &args);
     let child = command.env("OTEL_BSP_SCHEDULE_DELAY", "100").spawn().expect("it starts");
     Process::once_logged(child, port, "ready to serve client requests").await
 }
@@ -126,7 +126,7 @@ const CALLERS_TRACE: [u8; 16] = [
 const OTELGRPC: &str =
     "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
 
-fn says(span: Span, port: u16) -> SpanSummary {
+fn summarize(span: Span, port: u16) -> SpanSummary {
     let mut attributes = texts(&span.attributes);
     let address = attributes.insert("server.port".to_owned(), "masked".to_owned());
     assert_eq!(address, Some(format!("{:?}", Some(AttributeValue::Number(i64::from(port))))));
@@ -162,7 +162,7 @@ async fn spans_from_both(
 ) -> [Vec<SpanSummary>; 2] {
     let mut spans = [Vec::new(), Vec::new()];
     while spans.iter().any(|spans| spans.len() < wanted) {
-        let next = tokio::time::timeout(PATIENCE, received.recv()).await;
+        let next = tokio::time::timeout(TIMEOUT, received.recv()).await;
         let (resource, scope, span) = next
             .unwrap_or_else(|_| panic!("no more spans after {spans:#?}"))
             .expect("the collector lives");
@@ -173,7 +173,7 @@ async fn spans_from_both(
         // etcd also sends spans for the steps within a call, under its own scope, and for streams,
         // whose end the test does not control.
         if scope == OTELGRPC && !span.name.ends_with("/Watch") {
-            spans[at].push(says(span, instances[at].1));
+            spans[at].push(summarize(span, instances[at].1));
         }
     }
     spans.map(|mut spans| {
@@ -184,7 +184,7 @@ async fn spans_from_both(
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn a_collector_is_told_of_calls_as_by_etcd() {
+async fn a_collector_receives_the_same_call_spans_as_from_etcd() {
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (port, mut received) = collector().await;
@@ -220,20 +220,20 @@ async fn a_collector_is_told_of_calls_as_by_etcd() {
         put_within(process, "c", CALLER).await;
     }
     let instances = [("own", own), ("theirs", theirs)];
-    let [ours, etcds] = spans_from_both(&mut received, instances, 8).await;
-    assert_eq!(ours, etcds);
-    let names: BTreeSet<_> = ours.iter().map(|span| span.name.as_str()).collect();
+    let [engram_spans, etcd_spans] = spans_from_both(&mut received, instances, 8).await;
+    assert_eq!(engram_spans, etcd_spans);
+    let names: BTreeSet<_> = engram_spans.iter().map(|span| span.name.as_str()).collect();
     assert!(names.contains("etcdserverpb.KV/Put"), "{names:?}");
-    let with_parent: Vec<_> = ours.iter().filter(|span| !span.parent.is_empty()).collect();
-    assert_eq!(with_parent.len(), 1, "{ours:#?}");
+    let with_parent: Vec<_> = engram_spans.iter().filter(|span| !span.parent.is_empty()).collect();
+    assert_eq!(with_parent.len(), 1, "{engram_spans:#?}");
     assert!(with_parent[0].in_trace_of_caller, "{with_parent:#?}");
-    assert!(ours.iter().any(|span| {
+    assert!(engram_spans.iter().any(|span| {
         span.attributes["rpc.response.status_code"] == "NOT_FOUND" && span.status.0 == 0
     }));
 }
 
 #[tokio::test]
-async fn without_a_rate_only_callers_decide_what_is_told() {
+async fn without_a_sampling_rate_only_calls_sampled_by_the_caller_are_exported() {
     let folder = tempfile::tempdir().expect("a folder");
     let (port, mut received) = collector().await;
     let more = format!("--distributed-tracing-address 127.0.0.1:{port}");
@@ -245,14 +245,14 @@ async fn without_a_rate_only_callers_decide_what_is_told() {
     put_within(&process, "b", UNWANTED).await;
     put_within(&process, "c", CALLER).await;
     let (resource, _, span) =
-        tokio::time::timeout(PATIENCE, received.recv()).await.expect("in time").expect("told");
+        tokio::time::timeout(TIMEOUT, received.recv()).await.expect("in time").expect("told");
     assert_eq!(resource, BTreeMap::from([("service.name".to_owned(), "etcd".to_owned())]));
     assert_eq!(span.trace_id, CALLERS_TRACE);
     assert!(received.try_recv().is_err(), "no other span is sent");
 }
 
 /// Checks that requests stay fast and that the member stops in time with this collector.
-async fn undisturbed(folder: &Path, collector: &str) {
+async fn assert_unaffected_by_collector(folder: &Path, collector: &str) {
     std::fs::create_dir_all(folder).expect("a folder");
     let more = format!(
         "--distributed-tracing-sampling-rate 1000000 --distributed-tracing-address {collector}"
@@ -272,15 +272,15 @@ async fn undisturbed(folder: &Path, collector: &str) {
         slowest = slowest.max(began.elapsed());
     }
     assert!(slowest < Duration::from_secs(5), "{slowest:?}: a collector's deadline is 10 s");
-    let (status, took) = process.end(Signal::TERM).await;
+    let (status, took) = process.stop(Signal::TERM).await;
     assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}");
-    let said = std::fs::read_to_string(&log).expect("a log");
-    let complaints = said.matches("spans cannot be sent to the collector").count();
+    let log_text = std::fs::read_to_string(&log).expect("a log");
+    let complaints = log_text.matches("spans cannot be sent to the collector").count();
     assert!(complaints <= 1, "logged once, not {complaints} times");
 }
 
 #[tokio::test]
-async fn a_collector_that_is_away_or_silent_disturbs_nobody() {
+async fn an_unreachable_or_silent_collector_delays_neither_requests_nor_shutdown() {
     let folder = tempfile::tempdir().expect("a folder");
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let away = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -288,6 +288,6 @@ async fn a_collector_that_is_away_or_silent_disturbs_nobody() {
         |listener: &tokio::net::TcpListener| listener.local_addr().expect("bound").to_string();
     let (silent_at, away_at) = (text(&silent), text(&away));
     drop(away);
-    undisturbed(&folder.path().join("silent"), &silent_at).await;
-    undisturbed(&folder.path().join("away"), &away_at).await;
+    assert_unaffected_by_collector(&folder.path().join("silent"), &silent_at).await;
+    assert_unaffected_by_collector(&folder.path().join("away"), &away_at).await;
 }

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use services::etcdserverpb::cluster_client::ClusterClient;
 use tokio::net::TcpStream;
 
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 use crate::tls::{engram_server, etcdctl, flags};
 
 async fn from_file(folder: &Path, text: impl AsRef<[u8]>, port: u16) -> Process {
@@ -46,13 +46,13 @@ fn sample(folder: &Path, port: u16) -> String {
 }
 
 #[tokio::test]
-async fn etcds_own_sample_file_starts_also_as_editors_of_windows_save_it() {
+async fn the_etcd_sample_config_works_in_utf8_and_utf16() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let text = sample(folder.path(), port);
     let mut process = from_file(folder.path(), &text, port).await;
     process.put("a", "1").await;
-    process.end(Signal::TERM).await;
+    process.stop(Signal::TERM).await;
     let units = std::iter::once(0xfeff).chain(text.encode_utf16());
     let wide: Vec<u8> = units.flat_map(u16::to_le_bytes).collect();
     let process = from_file(folder.path(), wide, port).await;
@@ -67,7 +67,7 @@ async fn quota(process: &Process) -> i64 {
 }
 
 #[tokio::test]
-async fn numbers_count_as_people_and_helm_write_them() {
+async fn numbers_are_accepted_in_scientific_hex_and_underscore_notation() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let file = |name: &str, number: &str| {
@@ -81,15 +81,15 @@ async fn numbers_count_as_people_and_helm_write_them() {
     ] {
         let mut process = from_file(folder.path(), file(name, number), port).await;
         assert_eq!(quota(&process).await, bytes, "{number} in a file");
-        process.end(Signal::TERM).await;
+        process.stop(Signal::TERM).await;
     }
     for (number, bytes) in [("0x80000000", 0x8000_0000), ("3_000_000_000", 3_000_000_000)] {
         let more = format!("--quota-backend-bytes={number} --log-level=WARNING");
         let data_dir = folder.path().join(number);
-        let words = flags(&data_dir, "http", port, &more.replace("WARNING", "INFO"));
-        let mut process = engram_server(words, port).await;
+        let args = flags(&data_dir, "http", port, &more.replace("WARNING", "INFO"));
+        let mut process = engram_server(args, port).await;
         assert_eq!(quota(&process).await, bytes, "{number} as a flag");
-        process.end(Signal::TERM).await;
+        process.stop(Signal::TERM).await;
     }
 }
 
@@ -104,14 +104,14 @@ async fn a_member_whose_peer_url_was_moved_starts_with_its_old_flags() {
     let mut members = ClusterClient::new(process.channel().await);
     let request = pb::MemberUpdateRequest { id, peer_urls: vec![moved.clone()] };
     members.member_update(request).await.expect("updated");
-    process.end(Signal::TERM).await;
+    process.stop(Signal::TERM).await;
     // Follow the documented procedure: change the peer URL flags, and leave all other flags as they
     // were.
-    let mut words = flags(folder.path(), "http", port, "");
+    let mut args = flags(folder.path(), "http", port, "");
     for word in ["--listen-peer-urls", "--initial-advertise-peer-urls"] {
-        words.extend([word.to_owned(), moved.clone()]);
+        args.extend([word.to_owned(), moved.clone()]);
     }
-    let process = engram_server(words, port).await;
+    let process = engram_server(args, port).await;
     assert_eq!(process.get("a").await.as_deref(), Some("1"));
     let mut members = ClusterClient::new(process.channel().await);
     let list = members.member_list(pb::MemberListRequest { linearizable: true }).await;
@@ -121,14 +121,14 @@ async fn a_member_whose_peer_url_was_moved_starts_with_its_old_flags() {
 
 async fn start_on_all_addresses(folder: &Path) -> Process {
     let port = free_ports();
-    let words = [
+    let args = [
         "--name=n".to_owned(),
         format!("--data-dir={}", folder.display()),
         format!("--listen-client-urls=http://0.0.0.0:{port}"),
         format!("--advertise-client-urls=http://127.0.0.1:{port}"),
         format!("--listen-peer-urls=http://0.0.0.0:{}", port + 1),
     ];
-    engram_server(words.to_vec(), port).await
+    engram_server(args.to_vec(), port).await
 }
 
 #[tokio::test]
@@ -153,7 +153,7 @@ async fn a_member_on_all_addresses_advertises_one_that_can_be_dialled() {
 }
 
 /// Returns whether TCP keepalive is active on a connection of this local port.
-fn is_probed(port: u16) -> bool {
+fn has_keepalive(port: u16) -> bool {
     let sockets = std::fs::read_to_string("/proc/net/tcp").expect("Linux tells");
     let local = format!(":{port:04X}");
     let mut sockets = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
@@ -164,32 +164,32 @@ fn is_probed(port: u16) -> bool {
 }
 
 #[tokio::test]
-async fn idle_clients_are_probed_by_tcp_as_with_etcd() {
+async fn idle_client_connections_use_tcp_keepalive_like_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let process = engram_server(flags(folder.path(), "http", port, ""), port).await;
     process.put("a", "1").await;
     let _idle = process.channel().await;
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + TIMEOUT;
     let mut pause = tokio::time::interval(std::time::Duration::from_millis(20));
     // Retry, because a different timer runs while sent bytes are unacknowledged.
-    while !is_probed(port) {
+    while !has_keepalive(port) {
         assert!(std::time::Instant::now() < deadline, "no probes");
         pause.tick().await;
     }
 }
 
 #[tokio::test]
-async fn systemd_is_told_that_the_member_serves() {
+async fn systemd_is_notified_when_the_member_is_ready() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("bound");
-    socket.set_read_timeout(Some(PATIENCE)).expect("set");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("set");
     let port = free_ports();
-    let mut words = flags(&folder.path().join("data"), "http", port, "");
-    words.insert(0, "server".to_owned());
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let mut command = command(engram(), &words);
+    let mut args = flags(&folder.path().join("data"), "http", port, "");
+    args.insert(0, "server".to_owned());
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let mut command = command(engram(), &args);
     let child = command.env("NOTIFY_SOCKET", &path).spawn().expect("it starts");
     let process = Process::once_logged(child, port, "successfully notified init daemon").await;
     let mut word = [0; 64];
@@ -201,7 +201,7 @@ async fn systemd_is_told_that_the_member_serves() {
 /// Container probes call etcdctl and scripts parse its output, so the output must match.
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn called_etcdctl_or_etcdutl_it_answers_as_those_do() {
+async fn invoked_as_etcdctl_or_etcdutl_the_binary_prints_the_same_output() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let process = engram_server(flags(&folder.path().join("data"), "http", port, ""), port).await;
@@ -215,7 +215,7 @@ async fn called_etcdctl_or_etcdutl_it_answers_as_those_do() {
     let (code, health) = etcdctl(&own, &format!("{endpoint} endpoint health")).await;
     assert_eq!(code, 0, "{health}");
     assert!(health.contains("is healthy: successfully committed proposal"), "{health}");
-    let real = programs::peers_with(&["etcdctl"]);
+    let upstream = programs::peers_with(&["etcdctl"]);
     for line in [
         "get a",
         "put a 2",
@@ -226,9 +226,9 @@ async fn called_etcdctl_or_etcdutl_it_answers_as_those_do() {
         "version",
     ] {
         let line = format!("{endpoint} {line}");
-        let ours = etcdctl(&own, &line).await;
-        assert_eq!(ours.0, 0, "{line}: {}", ours.1);
-        assert_eq!(ours, etcdctl(&real, &line).await, "{line}");
+        let actual = etcdctl(&own, &line).await;
+        assert_eq!(actual.0, 0, "{line}: {}", actual.1);
+        assert_eq!(actual, etcdctl(&upstream, &line).await, "{line}");
     }
     let output = command(&own.join("etcdutl"), &["version"]).output().await.expect("it runs");
     assert_eq!(output.stdout, b"etcdutl version: 3.7.3\nAPI version: 3.7\n");

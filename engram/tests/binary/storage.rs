@@ -11,7 +11,7 @@ use apiserver::storage::{
 };
 
 use crate::quorum::{leader, quorum};
-use crate::support::{PATIENCE, Process, engram, free_ports};
+use crate::support::{Process, TIMEOUT, engram, free_ports};
 
 fn storage(ports: &[u16]) -> Arc<EtcdStorage> {
     let endpoints: Vec<String> =
@@ -27,7 +27,7 @@ fn cache(storage: &Arc<EtcdStorage>) -> Arc<Cache> {
 }
 
 #[tokio::test]
-async fn the_store_behaves_as_a_storage_must() {
+async fn the_store_passes_the_storage_suite() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Process::server(engram(), &["server"], folder.path(), free_ports()).await;
     suite::run(storage(&[server.port])).await;
@@ -37,7 +37,7 @@ async fn the_store_behaves_as_a_storage_must() {
 async fn create(storage: &EtcdStorage, key: &str) -> Revision {
     let name = key.rsplit('/').next().unwrap_or(key);
     let value = format!(r#"{{"kind":"Thing","metadata":{{"name":"{name}"}}}}"#);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         match storage.create(key, value.clone().into(), None).await {
             Ok(WriteOutcome::Done { revision }) => return revision,
@@ -53,7 +53,7 @@ async fn create(storage: &EtcdStorage, key: &str) -> Revision {
 }
 
 async fn added(watcher: &mut Watcher) -> (String, Revision) {
-    match tokio::time::timeout(PATIENCE, watcher.next()).await.expect("an event in time") {
+    match tokio::time::timeout(TIMEOUT, watcher.next()).await.expect("an event in time") {
         Some(WatchEvent::Added(created)) => {
             (created.object().name().to_owned(), created.object().revision())
         }
@@ -62,7 +62,7 @@ async fn added(watcher: &mut Watcher) -> (String, Revision) {
 }
 
 #[tokio::test]
-async fn three_caches_over_three_members_are_as_one_while_their_leader_dies() {
+async fn caches_on_three_members_stay_consistent_when_the_leader_is_killed() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut members = quorum(folder.path(), 3).await;
     let ports: Vec<u16> = members.iter().map(|member| member.port).collect();
@@ -85,7 +85,7 @@ async fn three_caches_over_three_members_are_as_one_while_their_leader_dies() {
         let revision = create(&storages[number % 3], &format!("/things/a/{name}")).await;
         written.push((name, revision));
         let reader = &caches[(number + 1) % 3];
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let listed = loop {
             match reader.list(ListQuery::default()).await {
                 Ok(listed) => break listed,
@@ -102,7 +102,7 @@ async fn three_caches_over_three_members_are_as_one_while_their_leader_dies() {
 }
 
 #[tokio::test]
-async fn a_cache_goes_on_where_it_was_when_the_store_was_away() {
+async fn a_cache_resumes_its_watch_after_the_store_restarts() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let start =
@@ -121,7 +121,7 @@ async fn a_cache_goes_on_where_it_was_when_the_store_was_away() {
     let _server = start(folder.path()).await;
     let second = create(&storage, "/things/a/y").await;
     assert_eq!(added(&mut watcher).await, ("y".to_owned(), second));
-    cache.wait_passed(second).await.expect("passed");
+    cache.wait_for_revision(second).await.expect("passed");
     let quiet = tokio::time::timeout(Duration::from_millis(50), watcher.next()).await;
     assert!(quiet.is_err(), "no event is repeated: {quiet:?}");
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
 
 const NOBODY: u32 = 65_534;
 const OWNER: &str = "--store-access=owner";
@@ -18,7 +18,7 @@ async fn run_as(uid: u32, script: &str) -> String {
     assert!(rustix::process::geteuid().is_root(), "the test needs root, to act as a second user");
     let mut bash = command(Path::new("/bin/bash"), &["-c", script]);
     let output = bash.uid(uid).gid(uid).current_dir("/").env("PATH", "/usr/bin:/bin").output();
-    let output = tokio::time::timeout(PATIENCE, output).await.expect("it ends").expect("it runs");
+    let output = tokio::time::timeout(TIMEOUT, output).await.expect("it ends").expect("it runs");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -33,14 +33,14 @@ async fn eventually(claim: &str, holds: impl Fn() -> bool) {
     let began = Instant::now();
     let mut pause = tokio::time::interval(Duration::from_millis(20));
     while !holds() {
-        assert!(began.elapsed() < PATIENCE, "{claim}");
+        assert!(began.elapsed() < TIMEOUT, "{claim}");
         pause.tick().await;
     }
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn another_user_reaches_no_port_and_no_file() {
+async fn another_local_user_cannot_access_any_port_or_file() {
     for nodes in [1, 3] {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::set_permissions(&folder, Permissions::from_mode(0o755)).expect("changed");
@@ -57,7 +57,7 @@ async fn another_user_reaches_no_port_and_no_file() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn every_user_is_served_by_default_and_the_user_of_sudo_always() {
+async fn all_users_are_served_by_default_and_the_sudo_user_is_always_served() {
     for (flag, serves_others) in [("--ephemeral", true), (OWNER, false)] {
         let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
         let mut dev = command(engram(), &["dev", "--no-kubernetes", flag]);
@@ -73,7 +73,7 @@ async fn every_user_is_served_by_default_and_the_user_of_sudo_always() {
 /// The kernel reports a closed socket as owned by root, which must not grant access.
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_user_who_hangs_up_at_once_is_not_taken_for_root() {
+async fn a_user_who_disconnects_immediately_is_not_mistaken_for_root() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = Process::dev(folder.path(), free_ports(), &[OWNER, "--no-kubernetes"]).await;
     let put = r#"POST /v3/kv/put HTTP/1.0\r\nContent-Length: 14\r\n\r\n{"key":"YQ=="}"#;
@@ -86,7 +86,7 @@ async fn a_user_who_hangs_up_at_once_is_not_taken_for_root() {
 }
 
 #[tokio::test]
-async fn the_ports_of_a_killed_member_stay_taken() {
+async fn the_ports_of_a_killed_member_stay_reserved() {
     let folder = tempfile::tempdir().expect("a folder");
     let flags = [OWNER, "--no-kubernetes", "--nodes=3"];
     let (dev, _) = Process::dev(folder.path(), free_ports(), &flags).await;
@@ -130,7 +130,7 @@ async fn a_data_directory_that_others_can_write_to_is_rejected() {
         format!("--data-dir={}", folder.path().display()),
         format!("--client-port={}", free_ports()),
     ];
-    let words = ["dev", "--no-kubernetes", OWNER, &flags[0], &flags[1]];
-    let (code, _, error) = tokio::time::timeout(PATIENCE, run(&words)).await.expect("it exits");
+    let args = ["dev", "--no-kubernetes", OWNER, &flags[0], &flags[1]];
+    let (code, _, error) = tokio::time::timeout(TIMEOUT, run(&args)).await.expect("it exits");
     assert!(code == 1 && error.contains("other users can write to"), "{error}");
 }

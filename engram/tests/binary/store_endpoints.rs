@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::ctl::{ctl, server};
 use crate::ctl_members::until;
 use crate::members::join;
-use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
 
 /// The part of a key by which the proxies recognise a request.
 const MARK: &str = "marked";
@@ -114,12 +114,12 @@ fn flag(addresses: &[String]) -> String {
 }
 
 fn storage(addresses: &[String]) -> EtcdStorage {
-    let options = EtcdOptions { deadline: PATIENCE, ..EtcdOptions::default() };
+    let options = EtcdOptions { deadline: TIMEOUT, ..EtcdOptions::default() };
     EtcdStorage::remote(addresses, options).expect("valid endpoints")
 }
 
 #[tokio::test]
-async fn a_read_of_ctl_moves_on_when_its_endpoint_fails_and_later_writes_skip_it() {
+async fn ctl_reads_fail_over_and_later_writes_skip_the_failed_endpoint() {
     let folder = tempfile::tempdir().expect("a folder");
     let (member, _) = server(folder.path()).await;
     member.put(MARK, "v").await;
@@ -149,17 +149,17 @@ async fn a_write_whose_outcome_is_unknown_is_sent_once() {
 }
 
 #[tokio::test]
-async fn a_watch_of_ctl_leaves_a_silent_endpoint_and_misses_nothing() {
+async fn ctl_watch_fails_over_from_a_silent_endpoint_without_missing_events() {
     let folder = tempfile::tempdir().expect("a folder");
     let (member, _) = server(folder.path()).await;
     let (proxies, addresses) = Proxies::start(&member, Trap::Nothing).await;
     let line = format!("ctl {} {LONG_TIMEOUT} watch {MARK} --rev=1", flag(&addresses));
-    let words: Vec<_> = line.split(' ').collect();
-    let mut watch = command(engram(), &words).spawn().expect("it starts");
+    let args: Vec<_> = line.split(' ').collect();
+    let mut watch = command(engram(), &args).spawn().expect("it starts");
     let mut events = BufReader::new(watch.stdout.take().expect("piped")).lines();
     for value in ["before", "after"] {
         member.put(MARK, value).await;
-        let event = tokio::time::timeout(PATIENCE, events.next_line()).await.expect("in time");
+        let event = tokio::time::timeout(TIMEOUT, events.next_line()).await.expect("in time");
         assert!(event.expect("text").expect("a line").ends_with(value));
         proxies.freeze();
     }
@@ -176,7 +176,7 @@ async fn frozen_in_watch(member: &Process, line: &str) -> tokio::process::Child 
     let child = command(engram(), &line.split(' ').collect::<Vec<_>>()).spawn().expect("it starts");
     let (began, mut pause) = (Instant::now(), tokio::time::interval(Duration::from_millis(20)));
     while proxies.frozen.lock().expect("no panic").is_none() {
-        assert!(began.elapsed() < PATIENCE, "{line} does not watch");
+        assert!(began.elapsed() < TIMEOUT, "{line} does not watch");
         pause.tick().await;
     }
     child
@@ -186,7 +186,7 @@ async fn wait_for_line(child: &mut tokio::process::Child, text: &str) {
     let mut lines = BufReader::new(child.stdout.as_mut().expect("piped")).lines();
     let found =
         async { while !lines.next_line().await.expect("text").expect("it runs").contains(text) {} };
-    tokio::time::timeout(PATIENCE, found).await.expect("in time");
+    tokio::time::timeout(TIMEOUT, found).await.expect("in time");
 }
 
 #[tokio::test]
@@ -202,7 +202,7 @@ async fn lock_and_elect_keep_waiting_at_another_endpoint_when_their_own_falls_si
 }
 
 #[tokio::test]
-async fn a_mirror_leaves_a_silent_endpoint_and_misses_nothing() {
+async fn make_mirror_fails_over_from_a_silent_endpoint_without_missing_events() {
     let folder = tempfile::tempdir().expect("a folder");
     let (member, at) = server(folder.path()).await;
     let line = format!("make-mirror --prefix={MARK} --dest-prefix=copy 127.0.0.1:{}", member.port);
@@ -235,7 +235,7 @@ async fn the_api_server_moves_its_watch_and_its_calls_off_a_silent_endpoint() {
     watch.next().await.expect("open").expect("the first event");
     proxies.freeze();
     let error = loop {
-        let batch = tokio::time::timeout(PATIENCE, watch.next()).await.expect("in time");
+        let batch = tokio::time::timeout(TIMEOUT, watch.next()).await.expect("in time");
         if let Err(error) = batch.expect("an error comes before the end") {
             break error;
         }
@@ -272,7 +272,7 @@ async fn a_learner_is_skipped_and_members_are_changed_by_name() {
         if run(&["ctl", &both, "member", "list"]).await.1.matches("voter").count() == 2 {
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "db is not promoted");
+        assert!(began.elapsed() < TIMEOUT, "db is not promoted");
     }
     until(&both, "move-leader db", |out| out.contains("Leadership transferred")).await;
 }

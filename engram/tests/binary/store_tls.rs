@@ -53,14 +53,14 @@ impl StoreCertificates {
     /// Starts an API server and waits until it has logged this text.
     async fn apiserver(&self, more: &str, logs: &str) -> Process {
         let line = self.apiserver_line(more);
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let child = command(engram(), &words).spawn().expect("it starts");
+        let args: Vec<&str> = line.split_whitespace().collect();
+        let child = command(engram(), &args).spawn().expect("it starts");
         Process::once_logged(child, self.port + 300, logs).await
     }
 
     async fn assert_objects_are_stored(&self) {
         let kubectl = Kubectl::find(&self.path("api/admin.kubeconfig"));
-        kubectl.until_it("get --raw /readyz", "ok", |text| text == "ok").await;
+        kubectl.until_matches("get --raw /readyz", "ok", |text| text == "ok").await;
         kubectl.ok("create configmap greeting --from-literal=word=hello").await;
         kubectl.until("get configmaps -o yaml", "word: hello").await;
     }
@@ -72,7 +72,7 @@ fn flag(name: &str, file: &Path) -> String {
 
 #[tokio::test]
 #[ignore = "needs etcd, kubectl"]
-async fn objects_are_stored_in_the_real_etcd_over_tls() {
+async fn objects_are_stored_in_etcd_over_tls() {
     let peers = programs::peers_with(&["etcd"]);
     let it = StoreCertificates::new();
     let _store = started(&peers.join("etcd"), it.store_flags(&["127.0.0.1"]), it.port).await;
@@ -92,7 +92,7 @@ async fn an_expired_client_certificate_is_replaced_without_a_restart() {
 }
 
 #[tokio::test]
-async fn a_store_with_another_name_or_ca_is_rejected_and_the_log_says_why() {
+async fn a_store_with_the_wrong_name_or_ca_is_rejected_and_the_reason_is_logged() {
     let it = StoreCertificates::new();
     let _store = engram_server(it.store_flags(&["other.example"]), it.port).await;
     it.apiserver("", "not valid for name").await.kill().await;
@@ -101,18 +101,21 @@ async fn a_store_with_another_name_or_ca_is_rejected_and_the_log_says_why() {
 }
 
 #[tokio::test]
-async fn invalid_files_end_the_start_with_their_names() {
+async fn invalid_tls_files_fail_startup_with_an_error_that_names_them() {
     let it = StoreCertificates::new();
     std::fs::write(it.path("empty"), "").expect("written");
     let other = it.ca.sign("other", &CertificateSpec::local("other", 3));
-    let rows = [
+    let cases = [
         (flag("cafile", &it.path("missing")), "missing: No such file"),
         (flag("cafile", &it.path("empty")), "empty holds no PEM certificate"),
         (flag("keyfile", &it.path("empty")), "empty holds no PEM private key"),
         (flag("keyfile", &other.key), "other-key.pem as the key of"),
-        ("--etcd-keyfile=".to_owned(), "--etcd-certfile and --etcd-keyfile must be specified together"),
+        (
+            "--etcd-keyfile=".to_owned(),
+            "--etcd-certfile and --etcd-keyfile must be specified together",
+        ),
     ];
-    for (more, wanted) in rows {
+    for (more, wanted) in cases {
         let line = it.apiserver_line(&more);
         let (code, _, error) = run(&line.split_whitespace().collect::<Vec<_>>()).await;
         assert!(code == 1 && error.contains(wanted), "{more}: {code} {error}");

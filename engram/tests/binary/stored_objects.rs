@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
 use crate::tls::{engram_server, flags, started};
 
 async fn api_server(folder: &Path, store: u16) -> ApiServer {
@@ -19,14 +19,14 @@ async fn api_server(folder: &Path, store: u16) -> ApiServer {
 
 fn controllers(api: &ApiServer) -> Process {
     let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
-    let words = ["controllers", &kubeconfig, "--leader-elect=false"];
-    let child = command(engram(), &words).stderr(Stdio::null()).spawn().expect("it starts");
+    let args = ["controllers", &kubeconfig, "--leader-elect=false"];
+    let child = command(engram(), &args).stderr(Stdio::null()).spawn().expect("it starts");
     Process { child, port: api.process.port }
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_label_keeps_the_spec_of_an_object_whose_definition_kube_apiserver_stored() {
+async fn labeling_a_custom_object_keeps_its_spec_if_kube_apiserver_stored_the_crd() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
     let size = json!({"type": "object", "properties": {"size": {"type": "integer"}}});
@@ -58,20 +58,20 @@ async fn the_log_names_an_unreadable_object() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
     store.put("/registry/namespaces/bad", "garbage").await;
-    let words = [
+    let args = [
         "apiserver",
         "--bind-address=127.0.0.1",
         &format!("--etcd-servers=http://127.0.0.1:{port}"),
         &format!("--secure-port={}", port + 100),
         &format!("--cert-dir={}", folder.path().join("api").display()),
     ];
-    let child = command(engram(), &words).spawn().expect("it starts");
+    let child = command(engram(), &args).spawn().expect("it starts");
     Process::once_logged(child, port + 100, "/namespaces/bad").await;
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn an_unreadable_object_holds_its_namespace_until_it_is_deleted() {
+async fn an_unreadable_object_blocks_namespace_deletion_until_it_is_deleted() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
     let api = api_server(folder.path(), port).await;
@@ -127,8 +127,8 @@ async fn an_unreadable_pod_keeps_protecting_the_claims_of_its_namespace() {
     assert_eq!(kubectl.apply(&claim.to_string()).await.0, 0);
     kubectl.ok("delete pvc data --wait=false").await;
     let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
-    let words = ["controllers", &kubeconfig, "--leader-elect=false", "--secure-port=0"];
-    let child = command(engram(), &words).spawn().expect("it starts");
+    let args = ["controllers", &kubeconfig, "--leader-elect=false", "--secure-port=0"];
+    let child = command(engram(), &args).spawn().expect("it starts");
     let _controllers = Process::once_logged(child, port, "the pod bad cannot be read").await;
     kubectl.ok("get pvc data").await;
     kubectl.ok("delete pod bad").await;
@@ -164,22 +164,22 @@ async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
 
     let program = programs::kubectl();
     let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
-    let words = [&kubeconfig, "get", "--raw", "/api/v1/namespaces?watch=true"];
-    let mut watch = command(&program, &words).stdout(Stdio::piped()).spawn().expect("it starts");
+    let args = [&kubeconfig, "get", "--raw", "/api/v1/namespaces?watch=true"];
+    let mut watch = command(&program, &args).stdout(Stdio::piped()).spawn().expect("it starts");
     let mut events = BufReader::new(watch.stdout.take().expect("piped")).lines();
     events.next_line().await.expect("read").expect("the watch is open");
 
-    store.end(Signal::KILL).await;
+    store.stop(Signal::KILL).await;
     let line = format!(
         "util snapshot restore {snapshot} --data-dir {} --name n --initial-cluster n={peer} \
          --initial-advertise-peer-urls {peer}",
         folder.path().join("restored").display(),
         peer = format_args!("http://127.0.0.1:{}", port + 1),
     );
-    let words: Vec<&str> = line.split_whitespace().collect();
+    let args: Vec<&str> = line.split_whitespace().collect();
     let mut restore = match etcd {
-        Some(etcd) => command(&etcd.join("etcdutl"), &words[1..]),
-        None => command(engram(), &words),
+        Some(etcd) => command(&etcd.join("etcdutl"), &args[1..]),
+        None => command(engram(), &args),
     };
     assert!(restore.output().await.expect("it runs").status.success());
     api.process.signal(Signal::STOP);
@@ -193,15 +193,17 @@ async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
         while !events.next_line().await.expect("read").expect("an event").contains("\"code\":410") {
         }
     };
-    tokio::time::timeout(PATIENCE, expired).await.expect("the watch gets 410");
-    kubectl.until_it("auth can-i get secrets --as=eve", "no", |text| text.trim() == "no").await;
+    tokio::time::timeout(TIMEOUT, expired).await.expect("the watch gets 410");
+    kubectl
+        .until_matches("auth can-i get secrets --as=eve", "no", |text| text.trim() == "no")
+        .await;
     kubectl.until("scale deployment web --replicas=3", "scaled").await;
     kubectl.until("get deployment web -o jsonpath={.status.replicas}", "3").await;
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_restored_store_takes_back_rights_and_controllers_go_on() {
+async fn restoring_the_store_reverts_permissions_and_controllers_keep_working() {
     restore_under_api_server(None, 0).await;
 }
 

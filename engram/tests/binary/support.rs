@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 
 /// The timeout for test steps. It is long enough for a loaded machine; a passing test never waits
 /// this long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns a free client port for which the ports at +1, +100, +101, +200 and +201 are free too,
 /// and +300 for the Kubernetes API.
@@ -42,10 +42,10 @@ pub(crate) struct Process {
     pub(crate) port: u16,
 }
 
-pub(crate) fn command(program: &Path, words: &[&str]) -> Command {
+pub(crate) fn command(program: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(program);
     command
-        .args(words)
+        .args(args)
         .env_clear()
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -59,8 +59,8 @@ pub(crate) fn engram() -> &'static Path {
 }
 
 /// Runs `engram` to completion, and returns its exit code, standard output and standard error.
-pub(crate) async fn run(words: &[&str]) -> (i32, String, String) {
-    let output = command(engram(), words).output().await.expect("it runs");
+pub(crate) async fn run(args: &[&str]) -> (i32, String, String) {
+    let output = command(engram(), args).output().await.expect("it runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
 }
@@ -69,20 +69,24 @@ impl Process {
     /// Starts `engram dev`, and returns it with its ready message after checking that all
     /// components are running.
     pub(crate) async fn dev(data_dir: &Path, port: u16, more: &[&str]) -> (Self, String) {
-        let (dev, text) = Self::part_of_dev(data_dir, port, more).await;
+        let (dev, text) = Self::dev_allowing_failures(data_dir, port, more).await;
         assert!(!text.contains("not served"), "{text}");
         (dev, text)
     }
 
     /// Starts `engram dev` and returns it with its ready message, even if some components failed to
     /// start.
-    pub(crate) async fn part_of_dev(data_dir: &Path, port: u16, more: &[&str]) -> (Self, String) {
+    pub(crate) async fn dev_allowing_failures(
+        data_dir: &Path,
+        port: u16,
+        more: &[&str],
+    ) -> (Self, String) {
         let (data_dir, client_port) = (data_dir.display().to_string(), port.to_string());
         let kube_port = (port + 300).to_string();
-        let mut words = vec!["dev", "--data-dir", &data_dir, "--client-port", &client_port];
-        words.extend(["--kube-port", &kube_port]);
-        words.extend_from_slice(more);
-        let mut child = command(engram(), &words).spawn().expect("it starts");
+        let mut args = vec!["dev", "--data-dir", &data_dir, "--client-port", &client_port];
+        args.extend(["--kube-port", &kube_port]);
+        args.extend_from_slice(more);
+        let mut child = command(engram(), &args).spawn().expect("it starts");
         let stdout = child.stdout.take().expect("piped");
         let text = until(stdout, "  engram ctl").await;
         (Process { child, port }, text)
@@ -103,12 +107,12 @@ impl Process {
         let log = format!("--log-outputs=stderr,{}.log", data_dir.display());
         let flags = flags(data_dir, port, cluster);
         let flags = flags.iter().map(String::as_str);
-        let words: Vec<&str> = ["server", "--name", name, &log].into_iter().chain(flags).collect();
-        Self::ready(engram(), &words, port).await
+        let args: Vec<&str> = ["server", "--name", name, &log].into_iter().chain(flags).collect();
+        Self::ready(engram(), &args, port).await
     }
 
-    pub(crate) async fn ready(program: &Path, words: &[&str], port: u16) -> Self {
-        let mut child = command(program, words).spawn().expect("it starts");
+    pub(crate) async fn ready(program: &Path, args: &[&str], port: u16) -> Self {
+        let mut child = command(program, args).spawn().expect("it starts");
         let stderr = child.stderr.take().expect("piped");
         until(stderr, "ready to serve client requests").await;
         Process { child, port }
@@ -146,16 +150,16 @@ impl Process {
 
     pub(crate) async fn get(&self, key: &str) -> Option<String> {
         let request = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
-        let answer = self.kv().await.range(request).await.expect("answered").into_inner();
-        let kv = answer.kvs.into_iter().next()?;
+        let response = self.kv().await.range(request).await.expect("answered").into_inner();
+        let kv = response.kvs.into_iter().next()?;
         Some(String::from_utf8_lossy(&kv.value).into_owned())
     }
 
     /// Returns the cluster ID and the member ID.
     pub(crate) async fn ids(&self) -> (u64, u64) {
         let request = pb::RangeRequest { key: "a".into(), ..Default::default() };
-        let answer = self.kv().await.range(request).await.expect("answered").into_inner();
-        let header = answer.header.expect("a header");
+        let response = self.kv().await.range(request).await.expect("answered").into_inner();
+        let header = response.header.expect("a header");
         (header.cluster_id, header.member_id)
     }
 
@@ -167,10 +171,10 @@ impl Process {
 
     /// Sends a signal and waits for the process to exit. Returns the exit status and the time that
     /// it took.
-    pub(crate) async fn end(&mut self, signal: Signal) -> (ExitStatus, Duration) {
+    pub(crate) async fn stop(&mut self, signal: Signal) -> (ExitStatus, Duration) {
         let began = Instant::now();
         self.signal(signal);
-        let ended = tokio::time::timeout(PATIENCE, self.child.wait()).await;
+        let ended = tokio::time::timeout(TIMEOUT, self.child.wait()).await;
         (ended.expect("it ends").expect("it can be waited for"), began.elapsed())
     }
 
@@ -195,7 +199,7 @@ async fn until(stream: impl tokio::io::AsyncRead + Unpin + Send + 'static, wante
         }
         panic!("it ended without {wanted:?}:\n{text}");
     };
-    tokio::time::timeout(PATIENCE, read).await.unwrap_or_else(|_| panic!("no {wanted:?} in time"));
+    tokio::time::timeout(TIMEOUT, read).await.unwrap_or_else(|_| panic!("no {wanted:?} in time"));
     let mut rest = lines.into_inner();
     tokio::spawn(async move {
         let mut sink = Vec::new();

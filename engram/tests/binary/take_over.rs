@@ -4,24 +4,24 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 use crate::tls::{engram_server, etcdctl, flags, started};
 
 /// Runs a tool to completion, expects success, and returns its standard error.
 async fn run(program: &Path, line: &str) -> String {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let output = command(program, &words).output().await.expect("it runs");
+    let args: Vec<&str> = line.split_whitespace().collect();
+    let output = command(program, &args).output().await.expect("it runs");
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.success(), "{line}: {text}");
     text
 }
 
 /// Starts a member that must fail to start, and returns the last line of its standard error.
-async fn refused(data_dir: &Path, port: u16, more: &str) -> String {
-    let mut words = flags(data_dir, "http", port, more);
-    words.insert(0, "server".to_owned());
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let output = tokio::time::timeout(PATIENCE, command(engram(), &words).output()).await;
+async fn start_error(data_dir: &Path, port: u16, more: &str) -> String {
+    let mut args = flags(data_dir, "http", port, more);
+    args.insert(0, "server".to_owned());
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let output = tokio::time::timeout(TIMEOUT, command(engram(), &args).output()).await;
     let output = output.expect("it ends").expect("it runs");
     assert_eq!(output.status.code(), Some(1));
     String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or_default().to_owned()
@@ -29,7 +29,7 @@ async fn refused(data_dir: &Path, port: u16, more: &str) -> String {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn a_stopped_etcds_directory_is_taken_over_by_the_start_when_that_is_allowed() {
+async fn an_etcd_data_directory_is_imported_at_startup_only_with_the_import_flag() {
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
@@ -40,8 +40,8 @@ async fn a_stopped_etcds_directory_is_taken_over_by_the_start_when_that_is_allow
     let before = etcd.ids().await;
     // Crash etcd, to check that data that is only in its WAL is imported too.
     etcd.kill().await;
-    let refusal = refused(folder.path(), port, "").await;
-    assert!(refusal.contains("engram util import"), "{refusal}");
+    let error = start_error(folder.path(), port, "").await;
+    assert!(error.contains("engram util import"), "{error}");
     assert!(folder.path().join("member/snap/db").exists(), "nothing was touched");
 
     let start = || engram_server(flags(folder.path(), "http", port, "--import-etcd-data"), port);
@@ -50,10 +50,10 @@ async fn a_stopped_etcds_directory_is_taken_over_by_the_start_when_that_is_allow
     assert_eq!(process.ids().await, before, "cluster and member are the same");
     assert!(folder.path().join("member.etcd/snap/db").exists(), "the way back is kept");
     process.put("a", "3").await;
-    process.end(Signal::TERM).await;
+    process.stop(Signal::TERM).await;
     let mut process = start().await;
     assert_eq!(process.get("a").await.as_deref(), Some("3"), "it is taken over once");
-    process.end(Signal::TERM).await;
+    process.stop(Signal::TERM).await;
     // Simulate a crash between the import's two renames, followed by a start without the import
     // flag.
     let member = folder.path().join("member");
@@ -64,28 +64,28 @@ async fn a_stopped_etcds_directory_is_taken_over_by_the_start_when_that_is_allow
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn a_log_in_a_directory_of_its_own_is_taken_over_with_the_data() {
+async fn a_separate_wal_directory_is_imported_with_the_data() {
     let peers = programs::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let data_dir = folder.path().join("data");
     let more = format!("--wal-dir {}", folder.path().join("log").display());
-    let words = flags(&data_dir, "http", port, &more);
-    let mut etcd = started(&peers.join("etcd"), words.clone(), port).await;
+    let args = flags(&data_dir, "http", port, &more);
+    let mut etcd = started(&peers.join("etcd"), args.clone(), port).await;
     etcd.put("a", "1").await;
     etcd.kill().await;
-    let import = words.iter().cloned().chain(["--import-etcd-data".to_owned()]).collect();
+    let import = args.iter().cloned().chain(["--import-etcd-data".to_owned()]).collect();
     let mut process = engram_server(import, port).await;
     assert_eq!(process.get("a").await.as_deref(), Some("1"), "only the log had it");
     process.put("a", "2").await;
-    process.end(Signal::TERM).await;
-    let process = engram_server(words, port).await;
+    process.stop(Signal::TERM).await;
+    let process = engram_server(args, port).await;
     assert_eq!(process.get("a").await.as_deref(), Some("2"));
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn what_etcdutl_restored_for_several_members_starts_as_one_cluster() {
+async fn members_restored_by_etcdutl_start_as_one_cluster() {
     let peers = programs::peers_with(&["etcd", "etcdctl", "etcdutl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
@@ -95,7 +95,7 @@ async fn what_etcdutl_restored_for_several_members_starts_as_one_cluster() {
     let file = folder.path().join("snapshot.db");
     let save = format!("--endpoints http://127.0.0.1:{port} snapshot save {}", file.display());
     assert_eq!(etcdctl(&peers, &save).await.0, 0);
-    etcd.end(Signal::TERM).await;
+    etcd.stop(Signal::TERM).await;
 
     let ports = [free_ports(), free_ports(), free_ports()];
     let cluster: Vec<String> = ports
@@ -133,7 +133,7 @@ async fn what_etcdutl_restored_for_several_members_starts_as_one_cluster() {
 /// Members may have different ends of the history, so the operator must choose the one that counts.
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn one_of_several_members_is_taken_over_alone_or_not_at_all() {
+async fn importing_one_of_several_etcd_members_needs_force_new_cluster() {
     let peers = programs::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ports = [free_ports(), free_ports()];
@@ -142,19 +142,19 @@ async fn one_of_several_members_is_taken_over_alone_or_not_at_all() {
         ports[0] + 1,
         ports[1] + 1
     );
-    let words = |at: usize| {
+    let args = |at: usize| {
         let more = format!("{cluster} --name {}", ["n", "m"][at]);
         flags(&folder.path().join(at.to_string()), "http", ports[at], &more)
     };
     let etcd = peers.join("etcd");
     let (mut one, mut other) =
-        tokio::join!(started(&etcd, words(0), ports[0]), started(&etcd, words(1), ports[1]));
+        tokio::join!(started(&etcd, args(0), ports[0]), started(&etcd, args(1), ports[1]));
     one.put("a", "1").await;
-    one.end(Signal::TERM).await;
-    other.end(Signal::TERM).await;
+    one.stop(Signal::TERM).await;
+    other.stop(Signal::TERM).await;
     let data_dir = folder.path().join("0");
-    let refusal = refused(&data_dir, ports[0], "--import-etcd-data").await;
-    assert!(refusal.contains("one of 2 members"), "{refusal}");
+    let error = start_error(&data_dir, ports[0], "--import-etcd-data").await;
+    assert!(error.contains("one of 2 members"), "{error}");
     let more = "--import-etcd-data --force-new-cluster";
     let process = engram_server(flags(&data_dir, "http", ports[0], more), ports[0]).await;
     assert_eq!(process.get("a").await.as_deref(), Some("1"));

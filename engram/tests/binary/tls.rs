@@ -13,13 +13,13 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::certificates::{Ca, CertificateSpec, Files};
-use crate::support::{PATIENCE, Process, command, engram, free_ports, run};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
 
 /// Runs one etcdctl command line, and returns its exit code and all its output.
 pub(crate) async fn etcdctl(peers: &Path, line: &str) -> (i32, String) {
     let mut etcdctl = Command::new(peers.join("etcdctl"));
     etcdctl.args(line.split_whitespace()).env_clear().kill_on_drop(true);
-    let output = tokio::time::timeout(PATIENCE, etcdctl.output()).await;
+    let output = tokio::time::timeout(TIMEOUT, etcdctl.output()).await;
     let output = output.unwrap_or_else(|_| panic!("{line} hangs")).expect("it runs");
     let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
     text.push_str(&String::from_utf8_lossy(&output.stderr));
@@ -28,15 +28,15 @@ pub(crate) async fn etcdctl(peers: &Path, line: &str) -> (i32, String) {
 
 /// Runs etcdctl, retrying until a failure includes its TLS reason. At its deadline, etcdctl may not
 /// know the reason yet.
-pub(crate) async fn etcdctl_why(peers: &Path, line: String) -> (i32, String) {
-    let mut answer = etcdctl(peers, &line).await;
+pub(crate) async fn etcdctl_with_reason(peers: &Path, line: String) -> (i32, String) {
+    let mut response = etcdctl(peers, &line).await;
     for _ in 0..15 {
-        if answer.0 == 0 || reason(&answer.1).contains("tls: ") {
+        if response.0 == 0 || reason(&response.1).contains("tls: ") {
             break;
         }
-        answer = etcdctl(peers, &line).await;
+        response = etcdctl(peers, &line).await;
     }
-    answer
+    response
 }
 
 pub(crate) fn flags(folder: &Path, scheme: &str, port: u16, more: &str) -> Vec<String> {
@@ -51,14 +51,14 @@ pub(crate) fn flags(folder: &Path, scheme: &str, port: u16, more: &str) -> Vec<S
     line.split_whitespace().map(str::to_owned).collect()
 }
 
-pub(crate) async fn started(program: &Path, words: Vec<String>, port: u16) -> Process {
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let child = command(program, &words).spawn().expect("it starts");
+pub(crate) async fn started(program: &Path, args: Vec<String>, port: u16) -> Process {
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let child = command(program, &args).spawn().expect("it starts");
     Process::once_logged(child, port, "ready to serve client requests").await
 }
 
-pub(crate) async fn engram_server(words: Vec<String>, port: u16) -> Process {
-    started(engram(), std::iter::once("server".to_owned()).chain(words).collect(), port).await
+pub(crate) async fn engram_server(args: Vec<String>, port: u16) -> Process {
+    started(engram(), std::iter::once("server".to_owned()).chain(args).collect(), port).await
 }
 
 pub(crate) fn server_flags(server: &Files) -> String {
@@ -80,14 +80,14 @@ pub(crate) fn reason(text: &str) -> String {
         text.find("authentication handshake failed: ").or_else(|| text.find("error reading"));
     let Some(start) = start else { return text.lines().last().unwrap_or_default().to_owned() };
     let end = text[start..].find(['\\', '"', '\n']).map_or(text.len(), |end| start + end);
-    let words = text[start..end].split(' ').filter(|word| !word.contains("127.0.0.1:"));
+    let parts = text[start..end].split(' ').filter(|word| !word.contains("127.0.0.1:"));
     let no_time = |word: &&str| !word.contains("2026") && !word.contains("20");
-    words.filter(no_time).collect::<Vec<_>>().join(" ")
+    parts.filter(no_time).collect::<Vec<_>>().join(" ")
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn who_is_let_in_and_what_the_others_hear_is_as_with_etcd() {
+async fn client_certificates_are_accepted_and_rejected_like_etcd() {
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
@@ -111,7 +111,7 @@ async fn who_is_let_in_and_what_the_others_hear_is_as_with_etcd() {
         ca.sign("expired", &CertificateSpec { expired: true, ..CertificateSpec::local("bob", 3) });
     let gone = ca.sign("gone", &CertificateSpec::local("eve", 66));
     let strange = other.sign("strange", &CertificateSpec::local("mallory", 5));
-    let rows: [(&str, &Path, Option<&Files>, i32); 6] = [
+    let cases: [(&str, &Path, Option<&Files>, i32); 6] = [
         ("let in", &ca.file(), Some(&good), 0),
         ("no certificate", &ca.file(), None, 1),
         ("expired", &ca.file(), Some(&expired), 1),
@@ -119,30 +119,39 @@ async fn who_is_let_in_and_what_the_others_hear_is_as_with_etcd() {
         ("revoked", &ca.file(), Some(&gone), 1),
         ("the server's CA is unknown", &other.file(), Some(&good), 1),
     ];
-    let asks = rows.map(|(what, cacert, client, code)| {
+    let checks = cases.map(|(what, cacert, client, code)| {
         let (line, peers) = (client_flags(cacert, client), &peers);
         async move {
-            let ask = |port: u16| {
+            let put_line = |port: u16| {
                 format!("--endpoints https://127.0.0.1:{port} {line} --command-timeout 3s put a b")
             };
             let of_etcd = async {
                 match what {
-                    "revoked" => etcdctl(peers, &ask(theirs)).await,
-                    _ => etcdctl_why(peers, ask(theirs)).await,
+                    "revoked" => etcdctl(peers, &put_line(theirs)).await,
+                    _ => etcdctl_with_reason(peers, put_line(theirs)).await,
                 }
             };
-            let (ours, etcds) = tokio::join!(etcdctl_why(peers, ask(own)), of_etcd);
-            assert_eq!((ours.0, etcds.0), (code, code), "{what}: {ours:?} {etcds:?}");
+            let (engram_output, etcd_output) =
+                tokio::join!(etcdctl_with_reason(peers, put_line(own)), of_etcd);
+            assert_eq!(
+                (engram_output.0, etcd_output.0),
+                (code, code),
+                "{what}: {engram_output:?} {etcd_output:?}"
+            );
             // For a revoked certificate, etcd closes the connection after the handshake without a
             // reason, while Engram reports the reason.
             if what == "revoked" {
-                assert!(ours.1.contains("revoked certificate"), "{ours:?}");
+                assert!(engram_output.1.contains("revoked certificate"), "{engram_output:?}");
             } else {
-                assert_eq!(reason(&ours.1), reason(&etcds.1), "{what}: {ours:?} {etcds:?}");
+                assert_eq!(
+                    reason(&engram_output.1),
+                    reason(&etcd_output.1),
+                    "{what}: {engram_output:?} {etcd_output:?}"
+                );
             }
         }
     });
-    futures::future::join_all(asks).await;
+    futures::future::join_all(checks).await;
 }
 
 /// Opens a TLS connection that trusts this CA and negotiates this ALPN protocol.
@@ -177,17 +186,17 @@ pub(crate) async fn dial(
 /// Sends one HTTPS request, and returns the whole response and the server's certificate.
 async fn https(port: u16, ca: &Ca, client: Option<&Files>, path: &str) -> (String, Vec<u8>) {
     let mut stream = dial(port, ca, client, b"http/1.1").await.expect("a handshake");
-    let shown = stream.get_ref().1.peer_certificates().expect("shown")[0].to_vec();
+    let presented = stream.get_ref().1.peer_certificates().expect("shown")[0].to_vec();
     let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // Accept an end of stream without a TLS close_notify alert.
-    drop(stream.read_to_end(&mut answer).await);
-    (String::from_utf8_lossy(&answer).into_owned(), shown)
+    drop(stream.read_to_end(&mut response).await);
+    (String::from_utf8_lossy(&response).into_owned(), presented)
 }
 
 #[tokio::test]
-async fn who_writes_before_reading_why_it_is_refused_still_reads_it() {
+async fn a_rejected_client_that_writes_first_can_still_read_the_tls_alert() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
@@ -206,13 +215,13 @@ async fn who_writes_before_reading_why_it_is_refused_still_reads_it() {
             let sent = sent.and(stream.flush().await);
             sent.expect("the socket is not reset while the alert is unread");
         }
-        let refused = stream.read(&mut [0]).await.expect_err("refused");
-        assert!(refused.to_string().contains("CertificateRequired"), "{refused}");
+        let rejection = stream.read(&mut [0]).await.expect_err("refused");
+        assert!(rejection.to_string().contains("CertificateRequired"), "{rejection}");
     }
 }
 
 #[tokio::test]
-async fn http_is_served_over_tls_and_a_new_certificate_without_a_restart() {
+async fn http_is_served_over_tls_and_certificates_reload_without_a_restart() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("first", 1));
@@ -220,12 +229,12 @@ async fn http_is_served_over_tls_and_a_new_certificate_without_a_restart() {
     let metrics = port + 100;
     let more =
         format!("{} --listen-metrics-urls https://127.0.0.1:{metrics}", server_flags(&server));
-    let words = flags(&folder.path().join("data"), "https", port, &more);
-    let _server = engram_server(words, port).await;
-    let (answer, first) = https(port, &ca, None, "/health").await;
-    assert!(answer.contains(r#"{"health":"true","reason":""}"#), "{answer}");
-    let (answer, _) = https(metrics, &ca, None, "/metrics").await;
-    assert!(answer.contains("etcd_server_has_leader"), "{answer}");
+    let args = flags(&folder.path().join("data"), "https", port, &more);
+    let _server = engram_server(args, port).await;
+    let (response, first) = https(port, &ca, None, "/health").await;
+    assert!(response.contains(r#"{"health":"true","reason":""}"#), "{response}");
+    let (response, _) = https(metrics, &ca, None, "/metrics").await;
+    assert!(response.contains("etcd_server_has_leader"), "{response}");
 
     // Simulate an incomplete rotation: the new certificate does not match the old key.
     let kept = std::fs::read(&server.key).expect("read");
@@ -235,24 +244,24 @@ async fn http_is_served_over_tls_and_a_new_certificate_without_a_restart() {
     let (_, meanwhile) = https(port, &ca, None, "/health").await;
     assert_eq!(first, meanwhile, "the old certificate is kept");
     std::fs::write(&server.key, fitting).expect("written");
-    let (answer, second) = https(port, &ca, None, "/health").await;
-    assert!(answer.contains("true"), "{answer}");
+    let (response, second) = https(port, &ca, None, "/health").await;
+    assert!(response.contains("true"), "{response}");
     assert_ne!(first, second, "the new certificate is shown");
 }
 
 #[tokio::test]
-async fn in_the_clear_and_with_tls_on_one_port() {
+async fn one_port_serves_both_plaintext_and_tls() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let port = free_ports();
-    let mut words = flags(&folder.path().join("data"), "http", port, &server_flags(&server));
+    let mut args = flags(&folder.path().join("data"), "http", port, &server_flags(&server));
     let both = format!("http://127.0.0.1:{port},https://127.0.0.1:{port}");
-    words.extend(["--listen-client-urls".to_owned(), both]);
-    let process = engram_server(words, port).await;
+    args.extend(["--listen-client-urls".to_owned(), both]);
+    let process = engram_server(args, port).await;
     process.put("a", "1").await;
-    let (answer, _) = https(port, &ca, None, "/health").await;
-    assert!(answer.contains("true"), "{answer}");
+    let (response, _) = https(port, &ca, None, "/health").await;
+    assert!(response.contains("true"), "{response}");
 }
 
 /// Starts a TCP proxy, so that a member's advertised URL differs from its listen address.
@@ -294,8 +303,8 @@ async fn quorum(folder: &Path, more: &[String; 3]) -> Vec<Process> {
             cluster.join(","),
             more[at]
         );
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        async move { started(engram(), words, ports[at]).await }
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        async move { started(engram(), args, ports[at]).await }
     });
     futures::future::join_all(starts).await
 }
@@ -328,7 +337,7 @@ async fn peers_speak_tls_through_a_proxy_and_survive_a_kill() {
 }
 
 #[tokio::test]
-async fn peers_with_certificates_of_their_own_making_find_each_other() {
+async fn peers_with_auto_tls_form_a_cluster() {
     let folder = tempfile::tempdir().expect("a folder");
     let members = quorum(folder.path(), &["--peer-auto-tls"; 3].map(str::to_owned)).await;
     members[0].put("a", "1").await;
@@ -337,7 +346,7 @@ async fn peers_with_certificates_of_their_own_making_find_each_other() {
 }
 
 #[tokio::test]
-async fn a_stranger_among_peers_is_rejected_with_etcds_line() {
+async fn an_untrusted_peer_is_rejected_with_the_same_log_line_as_in_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
     let own = ca.sign("own", &CertificateSpec::local("peer", 1));
@@ -353,8 +362,8 @@ async fn a_stranger_among_peers_is_rejected_with_etcds_line() {
         peer_flags(&ca, &own),
         peer = port + 1,
     );
-    let words = line.split_whitespace().map(str::to_owned).collect();
-    let process = started(engram(), words, port).await;
+    let args = line.split_whitespace().map(str::to_owned).collect();
+    let process = started(engram(), args, port).await;
     let strange = other.sign("strange", &CertificateSpec::local("peer", 2));
     let elsewhere = ca.sign(
         "elsewhere",
@@ -370,7 +379,7 @@ async fn a_stranger_among_peers_is_rejected_with_etcds_line() {
         "x509: certificate signed by unknown authority",
         "x509: certificate is valid for 10.1.2.3, not 127.0.0.1",
     ] {
-        let line = in_the_log(&log, wanted).await;
+        let line = wait_for_log_line(&log, wanted).await;
         assert!(line.contains(r#""level":"warn""#), "{line}");
         assert!(line.contains(r#""msg":"rejected connection on peer endpoint""#), "{line}");
         assert!(line.contains(r#""remote-addr":"127.0.0.1:"#), "{line}");
@@ -385,8 +394,8 @@ async fn handshake(port: u16, ca: &Ca, files: &Files) -> std::io::Result<usize> 
 }
 
 /// Waits for a log line that contains this text, and returns it.
-pub(crate) async fn in_the_log(log: &Path, wanted: &str) -> String {
-    let deadline = Instant::now() + PATIENCE;
+pub(crate) async fn wait_for_log_line(log: &Path, wanted: &str) -> String {
+    let deadline = Instant::now() + TIMEOUT;
     let mut pause = tokio::time::interval(Duration::from_millis(20));
     loop {
         let text = std::fs::read_to_string(log).unwrap_or_default();
@@ -400,21 +409,21 @@ pub(crate) async fn in_the_log(log: &Path, wanted: &str) -> String {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn clients_come_over_unix_sockets_and_auto_tls() {
+async fn clients_connect_over_unix_sockets_and_auto_tls() {
     let peers = programs::peers_with(&["etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let socket = folder.path().join("client.sock");
     let secure = folder.path().join("secure.sock");
     let port = free_ports();
     let more = "--auto-tls --self-signed-cert-validity 2";
-    let mut words = flags(&folder.path().join("data"), "https", port, more);
+    let mut args = flags(&folder.path().join("data"), "https", port, more);
     let urls = format!(
         "https://127.0.0.1:{port},unix://{},unixs://{}",
         socket.display(),
         secure.display()
     );
-    words.extend(["--listen-client-urls".to_owned(), urls]);
-    let mut process = engram_server(words, port).await;
+    args.extend(["--listen-client-urls".to_owned(), urls]);
+    let mut process = engram_server(args, port).await;
     let line = format!("--endpoints unix://{} put a 1", socket.display());
     assert_eq!(etcdctl(&peers, &line).await.0, 0, "{line}");
     let skip = "--insecure-transport=false --insecure-skip-tls-verify";
@@ -425,13 +434,13 @@ async fn clients_come_over_unix_sockets_and_auto_tls() {
     assert_eq!(etcdctl(&peers, &line).await.0, 0, "{line}");
     let (code, _, error) = run(&format!("ctl {line}").split(' ').collect::<Vec<_>>()).await;
     assert_eq!(code, 0, "engram ctl trusts it too: {error}");
-    let (status, _) = process.end(rustix::process::Signal::TERM).await;
+    let (status, _) = process.stop(rustix::process::Signal::TERM).await;
     assert!(status.success(), "{status}");
     assert!(!socket.exists() && !secure.exists(), "the sockets' files are gone");
 }
 
 #[tokio::test]
-async fn tls_that_cannot_work_stops_the_start_with_a_reason() {
+async fn invalid_tls_files_fail_startup_with_a_reason() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let one = ca.sign("one", &CertificateSpec::local("one", 1));
@@ -441,7 +450,7 @@ async fn tls_that_cannot_work_stops_the_start_with_a_reason() {
     let pair = |cert: &Path, key: &Path| {
         format!("--cert-file {} --key-file {}", cert.display(), key.display())
     };
-    let rows = [
+    let cases = [
         (pair(&one.cert, &two.key), "tls: private key does not match public key".to_owned()),
         (
             pair(&missing, &one.key),
@@ -461,11 +470,11 @@ async fn tls_that_cannot_work_stops_the_start_with_a_reason() {
             "it is not a certificate revocation list".to_owned(),
         ),
     ];
-    for (more, wanted) in rows {
-        let words = flags(&folder.path().join("data"), "https", port, &more);
-        let words: Vec<&str> =
-            std::iter::once("server").chain(words.iter().map(String::as_str)).collect();
-        let (code, _, error) = crate::support::run(&words).await;
+    for (more, wanted) in cases {
+        let args = flags(&folder.path().join("data"), "https", port, &more);
+        let args: Vec<&str> =
+            std::iter::once("server").chain(args.iter().map(String::as_str)).collect();
+        let (code, _, error) = crate::support::run(&args).await;
         assert_eq!(code, 1, "{more}: {error}");
         assert!(error.contains(&wanted), "{more}: {error}");
     }
@@ -475,10 +484,10 @@ async fn tls_that_cannot_work_stops_the_start_with_a_reason() {
 /// text.
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn versions_and_suites_are_refused_in_etcds_words() {
+async fn invalid_tls_versions_and_cipher_suites_are_rejected_like_etcd() {
     let peers = programs::peers_with(&["etcd"]);
     let etcd = peers.join("etcd");
-    let rows = [
+    let cases = [
         ("--tls-min-version=TLS1.1", "unexpected TLS version \"TLS1.1\""),
         ("--tls-max-version=SSL3", "unexpected TLS version \"SSL3\""),
         ("--tls-min-version=1.2", "unexpected TLS version \"1.2\""),
@@ -493,16 +502,16 @@ async fn versions_and_suites_are_refused_in_etcds_words() {
         ("--cipher-suites=TLS_NONE", "unexpected TLS cipher suite \"TLS_NONE\""),
         ("--cipher-suites=tls_aes_128_gcm_sha256", "unexpected TLS cipher suite"),
     ];
-    for (line, wanted) in rows {
+    for (line, wanted) in cases {
         let folder = tempfile::tempdir().expect("a folder");
         for (program, first) in [(engram(), Some("server")), (etcd.as_path(), None)] {
             let data_dir = format!("--data-dir={}", folder.path().join("data").display());
-            let words: Vec<&str> =
+            let args: Vec<&str> =
                 first.into_iter().chain(line.split_whitespace()).chain([&*data_dir]).collect();
-            let output = command(program, &words).output().await.expect("it runs");
-            let said = String::from_utf8_lossy(&output.stderr).replace("\\\"", "\"");
-            assert_eq!(output.status.code(), Some(1), "{line}: {said}");
-            assert!(said.contains(wanted), "{program:?} {line}: {said}");
+            let output = command(program, &args).output().await.expect("it runs");
+            let stderr = String::from_utf8_lossy(&output.stderr).replace("\\\"", "\"");
+            assert_eq!(output.status.code(), Some(1), "{line}: {stderr}");
+            assert!(stderr.contains(wanted), "{program:?} {line}: {stderr}");
         }
     }
 }
@@ -531,7 +540,7 @@ async fn dial_with(
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn only_the_versions_and_suites_that_were_asked_for_are_spoken() {
+async fn only_the_configured_tls_versions_and_cipher_suites_are_accepted() {
     use rustls::crypto::aws_lc_rs::cipher_suite as suites;
     use rustls::version::{TLS12, TLS13};
     let peers = programs::peers_with(&["etcd"]);
@@ -544,13 +553,13 @@ async fn only_the_versions_and_suites_that_were_asked_for_are_spoken() {
         suites::TLS13_AES_128_GCM_SHA256,
     );
     let chosen = "--cipher-suites TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
-    let rows = [
+    let cases = [
         ("", [true, true, true]),
         ("--tls-min-version TLS1.3", [false, false, true]),
         ("--tls-max-version TLS1.2", [true, true, false]),
         (chosen, [true, false, true]),
     ];
-    for (index, (more, expected)) in rows.into_iter().enumerate() {
+    for (index, (more, expected)) in cases.into_iter().enumerate() {
         let more = format!("{} {more}", server_flags(&server));
         let (own, theirs) = (free_ports(), free_ports());
         let folder_of = |name: &str| folder.path().join(format!("{name}{index}"));

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 
 use crate::certificates::{Ca, CertificateSpec, Files};
 use crate::support::{Process, engram, free_ports};
-use crate::tls::{client_flags, etcdctl_why, flags, in_the_log, reason, server_flags, started};
+use crate::tls::{
+    client_flags, etcdctl_with_reason, flags, reason, server_flags, started, wait_for_log_line,
+};
 
 /// An Engram server and an etcd server with the same flags and files.
 struct MisfitServers {
@@ -20,47 +22,55 @@ impl MisfitServers {
     async fn start(folder: &Path, name: &str, peers: &Path, more: &str) -> Self {
         let ports = [free_ports(), free_ports()];
         let log = folder.join(format!("{name}.log"));
-        let words = |at: usize, whose: &str, more: &str| {
+        let args = |at: usize, whose: &str, more: &str| {
             flags(&folder.join(format!("{name}-{whose}")), "https", ports[at], more)
         };
         let own = format!("{more} --log-outputs stderr,{}", log.display());
-        let mut own = words(0, "own", &own);
+        let mut own = args(0, "own", &own);
         own.insert(0, "server".to_owned());
         let etcd = peers.join("etcd");
         let (a, b) = tokio::join!(
             started(engram(), own, ports[0]),
-            started(&etcd, words(1, "theirs", more), ports[1])
+            started(&etcd, args(1, "theirs", more), ports[1])
         );
         MisfitServers { peers: peers.to_owned(), ports, log, _processes: [a, b] }
     }
 
     /// Runs a put with etcdctl against one server, and returns the exit code and output.
-    async fn ask(&self, port: u16, ca: &Path, client: Option<&Files>) -> (i32, String) {
+    async fn put_to(&self, port: u16, ca: &Path, client: Option<&Files>) -> (i32, String) {
         let line = client_flags(ca, client);
         let line =
             format!("--endpoints https://127.0.0.1:{port} {line} --command-timeout 3s put a b");
-        etcdctl_why(&self.peers, line).await
+        etcdctl_with_reason(&self.peers, line).await
     }
 
     /// Runs a put against both servers, asserts the same exit code and reason, and returns the
     /// output for Engram.
     async fn put(&self, what: &str, ca: &Path, client: Option<&Files>, code: i32) -> String {
-        let [ours, theirs] = self.ports.map(|port| self.ask(port, ca, client));
-        let (ours, theirs) = tokio::join!(ours, theirs);
-        assert_eq!((ours.0, theirs.0), (code, code), "{what}: {ours:?} {theirs:?}");
-        assert_eq!(reason(&ours.1), reason(&theirs.1), "{what}: {ours:?} {theirs:?}");
-        ours.1
+        let [engram_output, theirs] = self.ports.map(|port| self.put_to(port, ca, client));
+        let (engram_output, theirs) = tokio::join!(engram_output, theirs);
+        assert_eq!(
+            (engram_output.0, theirs.0),
+            (code, code),
+            "{what}: {engram_output:?} {theirs:?}"
+        );
+        assert_eq!(
+            reason(&engram_output.1),
+            reason(&theirs.1),
+            "{what}: {engram_output:?} {theirs:?}"
+        );
+        engram_output.1
     }
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn members_with_certificates_that_do_not_fit_start_and_are_refused_as_etcd_is() {
+async fn members_with_unsuitable_certificates_start_but_clients_reject_them_like_etcd() {
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let usual = CertificateSpec::local("server", 1);
-    let rows = [
+    let cases = [
         (
             "expired",
             CertificateSpec { expired: true, ..usual.clone() },
@@ -82,8 +92,8 @@ async fn members_with_certificates_that_do_not_fit_start_and_are_refused_as_etcd
             "is valid for 10.1.2.3, not",
         ),
     ];
-    let asks = rows.map(|(name, says, expected)| {
-        let (server, folder, ca, peers) = (ca.sign(name, &says), folder.path(), &ca, &peers);
+    let checks = cases.map(|(name, spec, expected)| {
+        let (server, folder, ca, peers) = (ca.sign(name, &spec), folder.path(), &ca, &peers);
         async move {
             let both = MisfitServers::start(folder, name, peers, &server_flags(&server)).await;
             let text = both.put(name, &ca.file(), None, 1).await;
@@ -94,15 +104,15 @@ async fn members_with_certificates_that_do_not_fit_start_and_are_refused_as_etcd
                 // This test's key file is world-readable.
                 _ => "everybody on this machine may read this key",
             };
-            in_the_log(&both.log, warned).await;
+            wait_for_log_line(&both.log, warned).await;
         }
     });
-    futures::future::join_all(asks).await;
+    futures::future::join_all(checks).await;
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn clients_with_certificates_that_do_not_fit_are_met_as_by_etcd() {
+async fn unsuitable_client_certificates_are_handled_like_etcd() {
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
@@ -125,7 +135,7 @@ async fn clients_with_certificates_that_do_not_fit_are_met_as_by_etcd() {
         trusted.display()
     );
     let both = MisfitServers::start(folder.path(), "clients", &peers, &more).await;
-    let rows = [
+    let cases = [
         ("not yet valid", &early, 1),
         ("trusted itself, and not yet valid", &itself, 1),
         ("trusted itself, and expired", &gone, 1),
@@ -134,8 +144,8 @@ async fn clients_with_certificates_that_do_not_fit_are_met_as_by_etcd() {
         ("for another host", &elsewhere, 0),
     ];
     let (cacert, strange) = (ca.file(), other.sign("strange", &usual));
-    let rows = rows.into_iter().chain([("of a CA to come", &strange, 1)]);
-    let puts = rows.map(|(what, client, code)| both.put(what, &cacert, Some(client), code));
+    let cases = cases.into_iter().chain([("of a CA to come", &strange, 1)]);
+    let puts = cases.map(|(what, client, code)| both.put(what, &cacert, Some(client), code));
     futures::future::join_all(puts).await;
     // A half-written CA file changes nothing on either server.
     let good = ca.sign("good", &usual);
@@ -144,20 +154,20 @@ async fn clients_with_certificates_that_do_not_fit_are_met_as_by_etcd() {
     // Compat: etcd reads its CAs only once. Engram reloads them, so it rejects the clients of the
     // old CA.
     std::fs::copy(other.file(), &trusted).expect("copied");
-    let asks = [(&strange, [0, 1]), (&good, [1, 0])].map(|(client, codes)| {
-        let asked = both.ports.map(|port| both.ask(port, &cacert, Some(client)));
+    let checks = [(&strange, [0, 1]), (&good, [1, 0])].map(|(client, codes)| {
+        let pending = both.ports.map(|port| both.put_to(port, &cacert, Some(client)));
         async move {
-            let answers = futures::future::join_all(asked).await;
-            let found = [answers[0].0, answers[1].0];
-            assert_eq!(found, codes, "{:?}: {answers:?}", client.cert);
+            let outputs = futures::future::join_all(pending).await;
+            let found = [outputs[0].0, outputs[1].0];
+            assert_eq!(found, codes, "{:?}: {outputs:?}", client.cert);
         }
     });
-    futures::future::join_all(asks).await;
+    futures::future::join_all(checks).await;
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn keys_that_everybody_may_read_are_warned_about_and_taken_as_by_etcd() {
+async fn world_readable_keys_are_accepted_like_etcd_with_a_warning() {
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
@@ -166,7 +176,7 @@ async fn keys_that_everybody_may_read_are_warned_about_and_taken_as_by_etcd() {
     mode(0o644).expect("set");
     let both = MisfitServers::start(folder.path(), "open", &peers, &server_flags(&server)).await;
     both.put("an open key", &ca.file(), None, 0).await;
-    let line = in_the_log(&both.log, "everybody on this machine may read this key").await;
+    let line = wait_for_log_line(&both.log, "everybody on this machine may read this key").await;
     assert!(line.contains(r#""mode":"644""#), "{line}");
     mode(0o600).expect("set");
     let both = MisfitServers::start(folder.path(), "closed", &peers, &server_flags(&server)).await;

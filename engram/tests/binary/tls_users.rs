@@ -6,8 +6,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::process::Command;
 
 use crate::certificates::{Ca, CertificateSpec, Files};
-use crate::support::{PATIENCE, Process, engram, free_ports};
-use crate::tls::{client_flags, dial, etcdctl, flags, in_the_log, server_flags, started};
+use crate::support::{Process, TIMEOUT, engram, free_ports};
+use crate::tls::{client_flags, dial, etcdctl, flags, server_flags, started, wait_for_log_line};
 
 /// An Engram server and an etcd server with the same flags, each with its own log file.
 struct TlsServers {
@@ -22,24 +22,24 @@ impl TlsServers {
         let peers = programs::peers_with(&["etcd", "etcdctl"]);
         let ports = [free_ports(), free_ports()];
         let logs = ["own.log", "theirs.log"].map(|name| folder.join(name));
-        let words = |at: usize, name: &str| {
+        let args = |at: usize, name: &str| {
             let more = format!("{more} --log-outputs stderr,{}", logs[at].display());
             flags(&folder.join(name), "https", ports[at], &more)
         };
-        let mut own = words(0, "own");
+        let mut own = args(0, "own");
         own.insert(0, "server".to_owned());
         let etcd = peers.join("etcd");
         let (a, b) = tokio::join!(
             started(engram(), own, ports[0]),
-            started(&etcd, words(1, "theirs"), ports[1])
+            started(&etcd, args(1, "theirs"), ports[1])
         );
         TlsServers { peers, ports, logs, _processes: [a, b] }
     }
 
     /// Runs one etcdctl command against both servers, and returns each exit code and last line of
     /// output.
-    async fn ask(&self, who: &str, line: &str) -> [(i32, String); 2] {
-        let ask = |port: u16| {
+    async fn run_on_both(&self, who: &str, line: &str) -> [(i32, String); 2] {
+        let run_on = |port: u16| {
             let line = format!(
                 "--endpoints https://127.0.0.1:{port} {who} --dial-timeout 2s --command-timeout \
                  3s {line}"
@@ -50,13 +50,13 @@ impl TlsServers {
             }
         };
         let [own, theirs] = self.ports;
-        tokio::join!(ask(own), ask(theirs)).into()
+        tokio::join!(run_on(own), run_on(theirs)).into()
     }
 
     /// Runs one etcdctl command against both servers, asserts that the results are equal, and
     /// returns the result.
-    async fn equal(&self, who: &str, line: &str) -> (i32, String) {
-        let [own, theirs] = self.ask(who, line).await;
+    async fn run_expecting_same(&self, who: &str, line: &str) -> (i32, String) {
+        let [own, theirs] = self.run_on_both(who, line).await;
         assert_eq!(own, theirs, "{line}");
         own
     }
@@ -91,9 +91,9 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
         "put other 1",
         "auth enable",
     ] {
-        assert_eq!(both.equal(&alice, line).await.0, 0, "{line}");
+        assert_eq!(both.run_expecting_same(&alice, line).await.0, 0, "{line}");
     }
-    let rows: [(&str, &str, i32, &str); 19] = [
+    let cases: [(&str, &str, i32, &str); 19] = [
         (&alice, "put allowed/a 1", 0, "OK"),
         (&alice, "get allowed/a --print-value-only", 0, "1"),
         (&alice, "put other 2", 1, "permission denied"),
@@ -114,9 +114,9 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
         (&nameless, "lease timetolive 123", 0, "already expired"),
         (&nameless, "--user root:secret get other --print-value-only", 0, "1"),
     ];
-    for (who, line, code, holds) in rows {
-        let said = both.equal(who, line).await;
-        assert!(said.0 == code && said.1.contains(holds), "{line}: {said:?}");
+    for (who, line, code, holds) in cases {
+        let output = both.run_expecting_same(who, line).await;
+        assert!(output.0 == code && output.1.contains(holds), "{line}: {output:?}");
     }
     for port in both.ports {
         assert_eq!(watched(&both, port, &alice).await, ["PUT", "allowed/w", "1"]);
@@ -129,7 +129,7 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
 
 /// Puts a key as the given user, and returns the lines that the same user's watch prints.
 async fn watched(both: &TlsServers, port: u16, who: &str) -> Vec<String> {
-    both.equal(who, "put allowed/w 1").await;
+    both.run_expecting_same(who, "put allowed/w 1").await;
     let line =
         format!("--endpoints https://127.0.0.1:{port} {who} watch allowed/w --prefix --rev 2");
     let mut watch = Command::new(both.peers.join("etcdctl"));
@@ -138,7 +138,7 @@ async fn watched(both: &TlsServers, port: u16, who: &str) -> Vec<String> {
     let mut lines = BufReader::new(watch.stdout.take().expect("piped")).lines();
     let mut seen = Vec::new();
     while seen.len() < 3 {
-        let line = tokio::time::timeout(PATIENCE, lines.next_line()).await.expect("in time");
+        let line = tokio::time::timeout(TIMEOUT, lines.next_line()).await.expect("in time");
         seen.push(line.expect("text").expect("it goes on"));
     }
     watch.kill().await.expect("it can be killed");
@@ -156,17 +156,17 @@ async fn range_by_json(port: u16, ca: &Ca, files: &Files) -> (String, String) {
         body.len()
     );
     stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // Accept an end of stream without a TLS close_notify alert.
-    drop(stream.read_to_end(&mut answer).await);
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+    drop(stream.read_to_end(&mut response).await);
+    let response = String::from_utf8_lossy(&response).into_owned();
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
     (head.lines().next().unwrap_or_default().to_owned(), body.to_owned())
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn without_a_list_of_the_revoked_nobody_is_let_in_as_with_etcd() {
+async fn a_missing_revocation_list_rejects_all_clients_like_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
@@ -182,7 +182,7 @@ async fn without_a_list_of_the_revoked_nobody_is_let_in_as_with_etcd() {
     let put = |code: i32, what: &'static str| {
         let (both, good) = (&both, &good);
         async move {
-            let [own, theirs] = both.ask(good, "put a b").await;
+            let [own, theirs] = both.run_on_both(good, "put a b").await;
             assert_eq!((own.0, theirs.0), (code, code), "{what}: {own:?} {theirs:?}");
         }
     };
@@ -192,7 +192,7 @@ async fn without_a_list_of_the_revoked_nobody_is_let_in_as_with_etcd() {
     put(1, "the list is gone").await;
     let reason = format!("open {}: no such file or directory", list.display());
     for log in &both.logs {
-        let line = in_the_log(log, &reason).await;
+        let line = wait_for_log_line(log, &reason).await;
         assert!(line.contains(r#""msg":"rejected connection on client endpoint""#), "{line}");
         assert!(line.contains(r#""level":"warn""#), "{line}");
         assert!(line.contains(&format!(r#""error":"{reason}""#)), "{line}");
@@ -208,7 +208,7 @@ async fn without_a_list_of_the_revoked_nobody_is_let_in_as_with_etcd() {
     put(1, "the list names this one").await;
     ca.sign("server", &CertificateSpec::local("server", 7));
     std::fs::write(&server.key, key).expect("written");
-    let [own, _] = both.ask(&good, "put a b").await;
+    let [own, _] = both.run_on_both(&good, "put a b").await;
     assert_eq!(own.0, 1, "revoked while a certificate is being exchanged: {own:?}");
     ca.sign("server", &CertificateSpec::local("server", 8));
     ca.revoke(&[]);

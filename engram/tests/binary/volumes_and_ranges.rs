@@ -39,7 +39,7 @@ impl BareControlPlane {
 
     fn controllers(&self) -> Process {
         let files = self.folder.path().join("api");
-        let words = [
+        let args = [
             "controllers",
             &format!("--kubeconfig={}/controllers.kubeconfig", files.display()),
             &format!("--root-ca-file={}/ca.crt", files.display()),
@@ -52,7 +52,7 @@ impl BareControlPlane {
             "--load-balancer-range=192.0.2.0/30",
             "--legacy-service-account-token-clean-up-period=1ms",
         ];
-        Process { child: command(engram(), &words).spawn().expect("it starts"), port: self.port }
+        Process { child: command(engram(), &args).spawn().expect("it starts"), port: self.port }
     }
 
     /// Applies objects of the core group, each given as its kind and the rest of its fields.
@@ -97,7 +97,7 @@ fn pod_on(node: &str, source: &str) -> String {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_mounted_disk_goes_to_no_second_node_even_after_a_restart() {
+async fn a_mounted_disk_is_not_attached_to_a_second_node_even_after_a_restart() {
     let it = BareControlPlane::start().await;
     let mut controllers = it.controllers();
     it.kubectl.until("get serviceaccounts -o name", "/default").await;
@@ -273,7 +273,9 @@ async fn a_claim_gets_a_folder_on_its_node_which_is_reclaimed_by_the_policy() {
     std::fs::remove_file(&root).expect("it is there");
     it.apply(&[&claim("plain", "Once")]).await;
     it.until_field("pvc kept plain", "..phase", "Bound Bound").await;
-    it.kubectl.until_it("get pv -o yaml", "folders", |text| !text.contains("folder-pending")).await;
+    it.kubectl
+        .until_matches("get pv -o yaml", "folders", |text| !text.contains("folder-pending"))
+        .await;
     let folders = || std::fs::read_dir(&root).expect("the root").count();
     assert_eq!(folders(), 2);
 
@@ -284,7 +286,7 @@ async fn a_claim_gets_a_folder_on_its_node_which_is_reclaimed_by_the_policy() {
     it.kubectl.ok("delete pv,pvc --all --wait=false").await;
     it.until_field("pv", ".items[*].metadata.name", "").await;
     assert_eq!((folders(), root.join(kept.trim()).is_dir()), (1, true));
-    it.kubectl.until_it("get node a -o yaml", "no task", |text| !text.contains("pvc-")).await;
+    it.kubectl.until_matches("get node a -o yaml", "no task", |text| !text.contains("pvc-")).await;
 }
 
 #[tokio::test]
@@ -326,7 +328,7 @@ async fn controllers_finish_the_deletions_that_a_failure_interrupted() {
 async fn the_api_server_warns_that_it_ignores_a_second_service_range() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let _store = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-    let words = [
+    let args = [
         "apiserver",
         &format!("--etcd-servers=http://127.0.0.1:{port}"),
         "--bind-address=127.0.0.1",
@@ -334,7 +336,7 @@ async fn the_api_server_warns_that_it_ignores_a_second_service_range() {
         &format!("--cert-dir={}", folder.path().join("api").display()),
         "--service-cluster-ip-range=10.0.0.0/24,fd00::/108",
     ];
-    let child = command(engram(), &words).spawn().expect("it starts");
+    let child = command(engram(), &args).spawn().expect("it starts");
     let warning = "fd00::/108 is ignored: Services get IPv4 addresses from 10.0.0.0/24 only";
     Process::once_logged(child, port + 100, warning).await;
 }

@@ -27,7 +27,7 @@ async fn create(kubectl: &Kubectl, kind: &str, name: &str, more: &str) {
 }
 
 async fn create_sets(kubectl: &Kubectl) {
-    kubectl.until_it("get nodes", "three", |text| text.matches(" Ready ").count() == 3).await;
+    kubectl.until_matches("get nodes", "three", |text| text.matches(" Ready ").count() == 3).await;
     create(kubectl, "StatefulSet", "db", "replicas: 2").await;
     create(kubectl, "DaemonSet", "agent", "").await;
     kubectl.until("get daemonset agent -o jsonpath={.status.numberReady}", "3").await;
@@ -61,7 +61,7 @@ async fn kubectl_undoes_the_update_of_a_stateful_set_and_of_a_daemon_set() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn claims_and_finished_jobs_are_deleted_when_their_owners_ask_for_it() {
+async fn retention_policy_deletes_claims_and_ttl_deletes_finished_jobs() {
     let (kubectl, _dev) = start().await;
     kubectl.ok("create job once --image=a -- true").await;
     kubectl.ok(r#"patch job once -p {"spec":{"ttlSecondsAfterFinished":0}}"#).await;
@@ -81,21 +81,21 @@ async fn claims_and_finished_jobs_are_deleted_when_their_owners_ask_for_it() {
 
 #[tokio::test]
 #[ignore = "needs kubectl, kubernetes"]
-async fn a_take_over_to_or_from_the_real_controllers_restarts_no_pod() {
+async fn switching_to_or_from_kube_controller_manager_restarts_no_pod() {
     let peers = programs::peers_with(&["kube-controller-manager"]);
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
     let api = ApiServer::start(folder.path(), "api", port, port + 100).await;
     let kubectl = Kubectl::find(&api.kubeconfig);
-    let start = |name: &str, program: &Path, words: [&str; 2]| {
+    let start = |name: &str, program: &Path, arguments: [&str; 2]| {
         let mut command = programs::with_this_thread(program);
-        command.args(words).args(["--leader-elect=false", "--kubeconfig"]).arg(&api.kubeconfig);
+        command.args(arguments).args(["--leader-elect=false", "--kubeconfig"]).arg(&api.kubeconfig);
         programs::Process::start(name, command, &folder.path().join(name)).expect("it starts")
     };
     let these = "--controllers=statefulset-controller,daemonset-controller";
     let others = "--controllers=*,-statefulset-controller,-daemonset-controller";
     let _others = start("others", engram(), ["controllers", others]);
-    let ours = start("ours", engram(), ["controllers", these]);
+    let engram_controllers = start("ours", engram(), ["controllers", these]);
     create_sets(&kubectl).await;
     let identities = "get pods,controllerrevisions -o jsonpath={.items[*].metadata.uid}";
     // Patch the spec to create a new generation, which shows when the new controller has observed
@@ -103,26 +103,27 @@ async fn a_take_over_to_or_from_the_real_controllers_restarts_no_pod() {
     let touch =
         |limit: u8| format!(r#"patch SET -p {{"spec":{{"revisionHistoryLimit":{limit}}}}}"#);
 
-    drop(ours);
+    drop(engram_controllers);
     let before = kubectl.ok(identities).await;
-    let real = start("real", &peers.join("kube-controller-manager"), ["--secure-port=0", these]);
+    let kube_controllers =
+        start("real", &peers.join("kube-controller-manager"), ["--secure-port=0", these]);
     change_sets(&kubectl, &touch(8)).await;
     assert_eq!(kubectl.ok(identities).await, before);
     change_sets(&kubectl, "set image SET c=a:2").await;
     let are_settled =
         |text: &str| text.lines().count() == 5 && text.matches("Running").count() == 5;
-    kubectl.until_it("get pods --no-headers", "five running pods", are_settled).await;
+    kubectl.until_matches("get pods --no-headers", "five running pods", are_settled).await;
 
-    drop(real);
+    drop(kube_controllers);
     let before = kubectl.ok(identities).await;
-    let _ours = start("ours", engram(), ["controllers", these]);
+    let _engram_controllers = start("ours", engram(), ["controllers", these]);
     change_sets(&kubectl, &touch(9)).await;
     assert_eq!(kubectl.ok(identities).await, before);
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_deployment_whose_controller_died_after_creating_a_set_reports_that_set() {
+async fn stale_progressing_condition_is_updated_to_name_the_current_replica_set() {
     let (kubectl, _dev) = start().await;
     kubectl.ok("create deployment web --image=web").await;
     kubectl.ok("rollout status deployment/web").await;
@@ -136,31 +137,31 @@ async fn a_deployment_whose_controller_died_after_creating_a_set_reports_that_se
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_refusal_shows_empty_labels_as_they_were_sent() {
+async fn validation_error_shows_empty_labels_as_they_were_sent() {
     let (kubectl, _cluster) = start().await;
-    for (labels, shown) in [("{}", "{}"), ("null", "null")] {
+    for (labels, printed) in [("{}", "{}"), ("null", "null")] {
         let template = POD.replace("{app: NAME}", labels);
         let manifest = format!(
             "{{apiVersion: apps/v1, kind: DaemonSet, metadata: {{name: a}}, spec: {{selector: \
              {{matchLabels: {{app: a}}}}, template: {template}}}}}"
         );
         let (_, text) = kubectl.apply(&manifest).await;
-        assert!(text.contains(&format!("labels: Invalid value: {shown}: `selector`")), "{text}");
+        assert!(text.contains(&format!("labels: Invalid value: {printed}: `selector`")), "{text}");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn an_autoscaler_with_an_empty_list_of_policies_is_refused() {
+async fn autoscaler_with_an_empty_policy_list_is_rejected() {
     let (kubectl, _cluster) = start().await;
-    let refusal = "scaleDown.policies: Required value: must specify at least one Policy";
-    for (policies, answer) in [("[]", refusal), ("null", "created")] {
+    let rejection = "scaleDown.policies: Required value: must specify at least one Policy";
+    for (policies, expected) in [("[]", rejection), ("null", "created")] {
         let manifest = format!(
             "{{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {{name: a}}, \
              spec: {{maxReplicas: 2, behavior: {{scaleDown: {{policies: {policies}}}}}, \
              scaleTargetRef: {{apiVersion: apps/v1, kind: Deployment, name: a}}}}}}"
         );
         let (_, text) = kubectl.apply(&manifest).await;
-        assert!(text.contains(answer), "{text}");
+        assert!(text.contains(expected), "{text}");
     }
 }

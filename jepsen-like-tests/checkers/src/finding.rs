@@ -15,7 +15,7 @@ pub enum Promise {
     /// The store's revision never decreases.
     RevisionRises,
     /// Each response shows the store as it was at the response's revision.
-    AnswersFit,
+    ResponsesMatchRevision,
     /// A watch begins at its requested start revision.
     WatchBegins,
     /// A watch delivers every change, or reports that its revision was compacted.
@@ -46,7 +46,7 @@ impl Promise {
         Self::OneOrder,
         Self::StrictlySerializable,
         Self::RevisionRises,
-        Self::AnswersFit,
+        Self::ResponsesMatchRevision,
         Self::WatchBegins,
         Self::WatchComplete,
         Self::WatchInOrder,
@@ -62,7 +62,7 @@ impl Promise {
 
     /// Returns the guarantee as a sentence without a full stop.
     #[must_use]
-    pub fn says(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::OneOrder => {
                 "Reads and writes take effect in one order, each between its request and response"
@@ -71,7 +71,9 @@ impl Promise {
                 "Transactions over several keys are strictly serializable"
             }
             Self::RevisionRises => "The revision never falls",
-            Self::AnswersFit => "A response shows the store as of the response's revision",
+            Self::ResponsesMatchRevision => {
+                "A response shows the store as of the response's revision"
+            }
             Self::WatchBegins => "A watch begins at the revision that it was opened at",
             Self::WatchComplete => "A watch delivers every change, or reports a compaction",
             Self::WatchInOrder => "A watch delivers each change once, in order and unaltered",
@@ -95,12 +97,12 @@ pub struct Finding {
     /// A description of the violation, in two or three sentences.
     pub text: String,
     /// The operations and events that demonstrate the violation, one per line, in time order.
-    pub shown_by: Vec<String>,
+    pub evidence: Vec<String>,
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} [{}]", self.text, self.shown_by.join("; "))
+        write!(out, "{} [{}]", self.text, self.evidence.join("; "))
     }
 }
 

@@ -66,7 +66,7 @@ pub enum SwapOutcome {
     /// The key had the expected value and was written.
     Done,
     /// The key did not have the expected value. This holds its actual value.
-    Refused(Option<ReadValue>),
+    Mismatch(Option<ReadValue>),
 }
 
 /// A value that was read.
@@ -96,7 +96,7 @@ impl ClientAction {
         match self {
             Self::Read { .. } => false,
             Self::Write { .. } | Self::Delete { .. } => true,
-            Self::Swap { outcome, .. } => !matches!(outcome, Some(SwapOutcome::Refused(_))),
+            Self::Swap { outcome, .. } => !matches!(outcome, Some(SwapOutcome::Mismatch(_))),
         }
     }
 }
@@ -125,14 +125,13 @@ impl fmt::Display for Operation {
         write!(out, "; {} response at revision {revision}", Seconds(*returned_ns))?;
         match action {
             ClientAction::Read { found }
-            | ClientAction::Swap { outcome: Some(SwapOutcome::Refused(found)), .. } => {
-                match found {
-                    Some(ReadValue { value, mod_revision }) => {
-                        write!(out, ": it is {}, of revision {mod_revision}", QuotedValue(value))
-                    }
-                    None => out.write_str(": it is not there"),
+            | ClientAction::Swap { outcome: Some(SwapOutcome::Mismatch(found)), .. } => match found
+            {
+                Some(ReadValue { value, mod_revision }) => {
+                    write!(out, ": it is {}, of revision {mod_revision}", QuotedValue(value))
                 }
-            }
+                None => out.write_str(": it is not there"),
+            },
             ClientAction::Delete { existed: Some(false) } => out.write_str(": it was not there"),
             _ => Ok(()),
         }
@@ -168,7 +167,7 @@ mod tests {
     use super::{ClientAction, Operation, ReadValue, StoreChange, SwapOutcome};
 
     #[test]
-    fn operations_and_changes_read_as_sentences() {
+    fn operations_and_changes_are_displayed_as_readable_text() {
         let operation = |returned_ns, action| Operation {
             client: 3,
             key: "k".into(),
@@ -177,19 +176,19 @@ mod tests {
             revision: 7,
             action,
         };
-        let answered = Some(2_000_000_000);
+        let returned_at = Some(2_000_000_000);
         let write = ClientAction::Write { value: "v".into() };
         let found = Some(ReadValue { value: "w".into(), mod_revision: 5 });
-        let refused = Some(SwapOutcome::Refused(found));
-        let swap = ClientAction::Swap { expected: None, value: "v".into(), outcome: refused };
+        let mismatch = Some(SwapOutcome::Mismatch(found));
+        let swap = ClientAction::Swap { expected: None, value: "v".into(), outcome: mismatch };
         let rows = [
             (operation(None, write), "1.500 s client 3: put \"k\" = \"v\"; no response"),
             (
-                operation(answered, ClientAction::Read { found: None }),
+                operation(returned_at, ClientAction::Read { found: None }),
                 "1.500 s client 3: get \"k\"; 2.000 s response at revision 7: it is not there",
             ),
             (
-                operation(answered, swap),
+                operation(returned_at, swap),
                 "1.500 s client 3: put \"k\" = \"v\" if it is not there; 2.000 s response at \
                  revision 7: it is \"w\", of revision 5",
             ),

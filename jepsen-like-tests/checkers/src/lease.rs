@@ -56,7 +56,7 @@ pub fn check(lease: &LeaseRecord, gone: Option<(u64, i64)>) -> Option<Finding> {
     let LeaseRecord { id, key, renewals, revoked_ns } = lease;
     let ended =
         format!("{} a watch reports: delete {key:?} at revision {revision}", Seconds(gone_ns));
-    let shown = |renewal: &LeaseRenewal| {
+    let describe = |renewal: &LeaseRenewal| {
         let LeaseRenewal { sent_ns, returned_ns, ttl_s } = renewal;
         let (sent, returned) = (Seconds(*sent_ns), Seconds(*returned_ns));
         format!("{sent} renew lease {id:x}; {returned} response: TTL {ttl_s} s")
@@ -65,14 +65,14 @@ pub fn check(lease: &LeaseRecord, gone: Option<(u64, i64)>) -> Option<Finding> {
         return Some(Finding {
             promise: Promise::LeaseEnds,
             text: format!("The key of lease {id:x} was deleted; after that the lease was renewed."),
-            shown_by: vec![ended, shown(late)],
+            evidence: vec![ended, describe(late)],
         });
     }
     if revoked_ns.is_some_and(|revoked_ns| revoked_ns < gone_ns) {
         return None;
     }
-    let answered = renewals.iter().filter(|renewal| renewal.returned_ns < gone_ns);
-    let last = answered.max_by_key(|renewal| renewal.alive_until_ns())?;
+    let acknowledged = renewals.iter().filter(|renewal| renewal.returned_ns < gone_ns);
+    let last = acknowledged.max_by_key(|renewal| renewal.alive_until_ns())?;
     let until_ns = last.alive_until_ns();
     (gone_ns + CLOCK_SLACK_NS < until_ns).then(|| Finding {
         promise: Promise::LeaseLives,
@@ -82,7 +82,7 @@ pub fn check(lease: &LeaseRecord, gone: Option<(u64, i64)>) -> Option<Finding> {
             Seconds(until_ns),
             Seconds(gone_ns)
         ),
-        shown_by: vec![shown(last), ended],
+        evidence: vec![describe(last), ended],
     })
 }
 
@@ -104,25 +104,25 @@ mod tests {
         }
     }
 
-    fn broken(lease: &LeaseRecord, gone_ns: u64) -> Option<Promise> {
+    fn violated_promise(lease: &LeaseRecord, gone_ns: u64) -> Option<Promise> {
         check(lease, Some((gone_ns, 9))).map(|finding| finding.promise)
     }
 
     #[test]
-    fn a_lease_may_end_once_its_last_renewal_has_run_out() {
-        assert_eq!(broken(&lease(), 5 * SECOND), None);
+    fn lease_may_expire_after_the_ttl_of_its_last_renewal() {
+        assert_eq!(violated_promise(&lease(), 5 * SECOND), None);
         assert!(check(&lease(), None).is_none());
     }
 
     #[test]
-    fn a_lease_that_ends_in_spite_of_its_renewal_is_refused() {
-        assert_eq!(broken(&lease(), 4 * SECOND), Some(Promise::LeaseLives));
+    fn lease_that_expires_despite_a_timely_renewal_is_a_violation() {
+        assert_eq!(violated_promise(&lease(), 4 * SECOND), Some(Promise::LeaseLives));
         let revoked = LeaseRecord { revoked_ns: Some(3 * SECOND), ..lease() };
-        assert_eq!(broken(&revoked, 4 * SECOND), None);
+        assert_eq!(violated_promise(&revoked, 4 * SECOND), None);
     }
 
     #[test]
-    fn a_renewal_after_the_end_is_refused() {
-        assert_eq!(broken(&lease(), SECOND), Some(Promise::LeaseEnds));
+    fn successful_renewal_after_lease_expiry_is_a_violation() {
+        assert_eq!(violated_promise(&lease(), SECOND), Some(Promise::LeaseEnds));
     }
 }

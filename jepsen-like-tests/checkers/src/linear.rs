@@ -18,7 +18,7 @@ const STEPS_MAX: u64 = 20_000_000;
 
 /// The reason why a history was not accepted as linearizable.
 #[derive(Debug, PartialEq, Eq)]
-pub enum HistoryRefusal {
+pub enum LinearizabilityError {
     /// No order of the operations explains the history.
     Illegal {
         /// The number of operations in the longest prefix that could be linearized.
@@ -43,7 +43,7 @@ struct Moment {
 type RegisterState = usize;
 
 /// Checks the operations of one key, which starts out absent.
-pub fn check(operations: &[Operation]) -> Result<(), HistoryRefusal> {
+pub fn check(operations: &[Operation]) -> Result<(), LinearizabilityError> {
     let mut search = OrderSearch::new(operations);
     search.run()
 }
@@ -55,7 +55,7 @@ struct OrderSearch<'a> {
     done: Vec<u64>,
     seen: HashSet<(Vec<u64>, RegisterState)>,
     /// The number of completed operations that are not linearized yet.
-    owed: usize,
+    remaining: usize,
 }
 
 const HEAD: usize = 0;
@@ -82,25 +82,26 @@ impl<'a> OrderSearch<'a> {
         if let Some(last) = moments.last_mut() {
             last.next = HEAD;
         }
-        let owed = operations.iter().filter(|operation| operation.returned_ns.is_some()).count();
+        let remaining =
+            operations.iter().filter(|operation| operation.returned_ns.is_some()).count();
         Self {
             operations,
             values,
             moments,
             done: vec![0; operations.len().div_ceil(64)],
             seen: HashSet::new(),
-            owed,
+            remaining,
         }
     }
 
-    fn run(&mut self) -> Result<(), HistoryRefusal> {
+    fn run(&mut self) -> Result<(), LinearizabilityError> {
         let returns = self.return_of_each();
         let mut state: RegisterState = 0;
         let mut taken: Vec<(usize, RegisterState)> = Vec::new();
         let mut at = self.moments[HEAD].next;
         let (mut longest, mut stuck_at) = (0, String::new());
         for _ in 0..STEPS_MAX {
-            if self.owed == 0 {
+            if self.remaining == 0 {
                 return Ok(());
             }
             let moment = self.moments[at];
@@ -124,15 +125,15 @@ impl<'a> OrderSearch<'a> {
                 stuck_at = self.operations[moment.operation].to_string();
             }
             let Some((back, before)) = taken.pop() else {
-                return Err(HistoryRefusal::Illegal { explained: longest, stuck_at });
+                return Err(LinearizabilityError::Illegal { explained: longest, stuck_at });
             };
             state = before;
             let operation = self.moments[back].operation;
-            self.drop_back(back, returns[operation]);
+            self.unlift(back, returns[operation]);
             self.mark(operation, false);
             at = self.moments[back].next;
         }
-        Err(HistoryRefusal::Undecided)
+        Err(LinearizabilityError::Undecided)
     }
 
     fn return_of_each(&self) -> Vec<usize> {
@@ -153,11 +154,11 @@ impl<'a> OrderSearch<'a> {
             Some(value) => self.values.binary_search(&value).ok().map(|index| index + 1),
         };
         let operation = &self.operations[operation];
-        let answered = operation.returned_ns.is_some();
+        let has_returned = operation.returned_ns.is_some();
         match &operation.action {
             ClientAction::Read { found: read } => {
                 let value = read.as_ref().map(|found| found.value.as_str());
-                (!answered || found(value)? == state).then_some(state)
+                (!has_returned || found(value)? == state).then_some(state)
             }
             ClientAction::Write { value } => found(Some(value)),
             ClientAction::Delete { existed } => {
@@ -167,7 +168,7 @@ impl<'a> OrderSearch<'a> {
                 let matches = found(expected.as_deref()) == Some(state);
                 match outcome {
                     Some(SwapOutcome::Done) => matches.then(|| found(Some(value)))?,
-                    Some(SwapOutcome::Refused(seen)) => {
+                    Some(SwapOutcome::Mismatch(seen)) => {
                         let seen = found(seen.as_ref().map(|found| found.value.as_str()))?;
                         (!matches && seen == state).then_some(state)
                     }
@@ -190,29 +191,29 @@ impl<'a> OrderSearch<'a> {
     }
 
     /// Removes an operation's call and return from the list.
-    fn lift(&mut self, call: usize, answer: usize) {
-        for at in [call, answer] {
+    fn lift(&mut self, call: usize, return_node: usize) {
+        for at in [call, return_node] {
             let Moment { next, previous, operation, .. } = self.moments[at];
             self.moments[previous].next = next;
             if next != HEAD {
                 self.moments[next].previous = previous;
             }
-            if at == answer && self.operations[operation].returned_ns.is_some() {
-                self.owed -= 1;
+            if at == return_node && self.operations[operation].returned_ns.is_some() {
+                self.remaining -= 1;
             }
         }
     }
 
     /// Reinserts an operation's call and return, undoing [`Self::lift`] in reverse order.
-    fn drop_back(&mut self, call: usize, answer: usize) {
-        for at in [answer, call] {
+    fn unlift(&mut self, call: usize, return_node: usize) {
+        for at in [return_node, call] {
             let Moment { next, previous, operation, .. } = self.moments[at];
             self.moments[previous].next = at;
             if next != HEAD {
                 self.moments[next].previous = at;
             }
-            if at == answer && self.operations[operation].returned_ns.is_some() {
-                self.owed += 1;
+            if at == return_node && self.operations[operation].returned_ns.is_some() {
+                self.remaining += 1;
             }
         }
     }
@@ -227,7 +228,7 @@ fn written(action: &ClientAction) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::{HistoryRefusal, check};
+    use super::{LinearizabilityError, check};
     use crate::history::{ClientAction, Operation, ReadValue, SwapOutcome};
 
     fn operation(invoked_ns: u64, returned_ns: Option<u64>, action: ClientAction) -> Operation {
@@ -244,8 +245,8 @@ mod tests {
     }
 
     fn swap(from: u64, to: u64, expected: &str, value: &str, done: bool) -> Operation {
-        let refused = SwapOutcome::Refused(None);
-        let outcome = Some(if done { SwapOutcome::Done } else { refused });
+        let mismatch = SwapOutcome::Mismatch(None);
+        let outcome = Some(if done { SwapOutcome::Done } else { mismatch });
         let (expected, value) = (Some(expected.to_owned()), value.to_owned());
         operation(from, Some(to), ClientAction::Swap { expected, value, outcome })
     }
@@ -262,15 +263,15 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_read_is_refused() {
+    fn stale_read_is_not_linearizable() {
         let history = [write(0, Some(1), "a"), write(2, Some(3), "b"), read(4, 5, Some("a"))];
-        assert!(matches!(check(&history), Err(HistoryRefusal::Illegal { .. })));
+        assert!(matches!(check(&history), Err(LinearizabilityError::Illegal { .. })));
     }
 
     #[test]
-    fn a_lost_write_is_refused() {
+    fn lost_write_is_not_linearizable() {
         let history = [write(0, Some(1), "a"), read(2, 3, None)];
-        assert!(matches!(check(&history), Err(HistoryRefusal::Illegal { .. })));
+        assert!(matches!(check(&history), Err(LinearizabilityError::Illegal { .. })));
     }
 
     #[test]
@@ -287,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_an_answer_may_show_late_or_never() {
+    fn write_without_a_response_may_take_effect_late_or_never() {
         let late = [write(0, None, "a"), read(5, 6, None), read(7, 8, Some("a"))];
         assert_eq!(check(&late), Ok(()));
         let never = [write(0, None, "a"), read(5, 6, None), read(7, 8, None)];

@@ -32,16 +32,16 @@ pub struct RevisionGap {
 impl Order {
     /// Indexes the changes. They must be in order, with no revision missing after the first.
     pub fn new(changes: &[StoreChange]) -> Result<Self, RevisionGap> {
-        Self::of(changes, 1)
+        Self::build(changes, 1)
     }
 
     /// Indexes the changes of a subset of the keys. Revisions that changed other keys may be
     /// missing.
     pub fn of_some_keys(changes: &[StoreChange]) -> Result<Self, RevisionGap> {
-        Self::of(changes, i64::MAX)
+        Self::build(changes, i64::MAX)
     }
 
-    fn of(changes: &[StoreChange], step_max: i64) -> Result<Self, RevisionGap> {
+    fn build(changes: &[StoreChange], step_max: i64) -> Result<Self, RevisionGap> {
         let mut order =
             Self { by_revision: BTreeMap::new(), by_key: HashMap::new(), by_value: HashMap::new() };
         let mut last: Option<i64> = None;
@@ -97,15 +97,15 @@ pub fn check(order: &Order, operations: &[Operation]) -> Vec<String> {
 /// Returns each contradiction of the order, with the operations that demonstrate it.
 #[must_use]
 pub fn findings(order: &Order, operations: &[Operation]) -> Vec<Finding> {
-    let answered = operations.iter().filter(|operation| operation.returned_ns.is_some());
-    let mut findings: Vec<Finding> = answered
+    let completed = operations.iter().filter(|operation| operation.returned_ns.is_some());
+    let mut findings: Vec<Finding> = completed
         .filter_map(|operation| {
             let text = disagreement(order, operation)?;
-            let shown_by = vec![operation.to_string()];
-            Some(Finding { promise: Promise::AnswersFit, text, shown_by })
+            let evidence = vec![operation.to_string()];
+            Some(Finding { promise: Promise::ResponsesMatchRevision, text, evidence })
         })
         .collect();
-    findings.extend(real_time(operations));
+    findings.extend(check_real_time(operations));
     findings
 }
 
@@ -116,11 +116,11 @@ fn disagreement(order: &Order, operation: &Operation) -> Option<String> {
         ClientAction::Read { found } => differs(order, key, *revision, found.as_ref()),
         ClientAction::Write { value } => match change() {
             Some(change) if change.value.as_ref() == Some(value) => None,
-            found => Some(not_there("write", *revision, found)),
+            found => Some(lost_change_message("write", *revision, found)),
         },
         ClientAction::Delete { existed: Some(true) } => match change() {
             Some(change) if change.value.is_none() => None,
-            found => Some(not_there("delete", *revision, found)),
+            found => Some(lost_change_message("delete", *revision, found)),
         },
         ClientAction::Delete { .. } => differs(order, key, *revision, None),
         ClientAction::Swap { expected, value, outcome: Some(SwapOutcome::Done) } => {
@@ -133,7 +133,7 @@ fn disagreement(order: &Order, operation: &Operation) -> Option<String> {
                 )
             })
         }
-        ClientAction::Swap { outcome: Some(SwapOutcome::Refused(found)), .. } => {
+        ClientAction::Swap { outcome: Some(SwapOutcome::Mismatch(found)), .. } => {
             differs(order, key, *revision, found.as_ref())
         }
         ClientAction::Swap { outcome: None, .. } => None,
@@ -150,14 +150,14 @@ fn differs(order: &Order, key: &str, revision: i64, found: Option<&ReadValue>) -
     })
 }
 
-fn not_there(what: &str, revision: i64, found: Option<&StoreChange>) -> String {
+fn lost_change_message(what: &str, revision: i64, found: Option<&StoreChange>) -> String {
     let found = found.map_or_else(|| "no change of this key".to_owned(), StoreChange::to_string);
     format!("An acknowledged {what} is lost: revision {revision} holds {found}.")
 }
 
 /// Finds responses whose revision is lower than one that was returned before their request was
 /// sent.
-fn real_time(operations: &[Operation]) -> Vec<Finding> {
+fn check_real_time(operations: &[Operation]) -> Vec<Finding> {
     let mut returned: Vec<(u64, &Operation)> =
         operations.iter().filter_map(|op| op.returned_ns.map(|at| (at, op))).collect();
     returned.sort_unstable_by_key(|(at, _)| *at);
@@ -169,8 +169,8 @@ fn real_time(operations: &[Operation]) -> Vec<Finding> {
         }
         *operation = newest.unwrap_or(*operation);
     }
-    let answered = operations.iter().filter(|operation| operation.returned_ns.is_some());
-    answered
+    let completed = operations.iter().filter(|operation| operation.returned_ns.is_some());
+    completed
         .filter_map(|operation| {
             let earlier = returned.partition_point(|(at, _)| *at < operation.invoked_ns);
             let (_, known) = returned.get(earlier.checked_sub(1)?)?;
@@ -181,7 +181,7 @@ fn real_time(operations: &[Operation]) -> Vec<Finding> {
                      before this request was sent.",
                     operation.revision, known.revision
                 ),
-                shown_by: vec![known.to_string(), operation.to_string()],
+                evidence: vec![known.to_string(), operation.to_string()],
             })
         })
         .collect()
@@ -214,39 +214,39 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_fit_the_order_are_accepted() {
+    fn responses_consistent_with_the_order_are_accepted() {
         let write = operation(0, 1, 2, ClientAction::Write { value: "a".into() });
         let history = [write, read(2, 3, 3, Some(("b", 3))), read(4, 5, 4, None)];
         assert_eq!(check(&order(), &history), Vec::<String>::new());
     }
 
     #[test]
-    fn an_acknowledged_write_that_is_not_there_is_named() {
+    fn lost_acknowledged_write_is_reported() {
         let lost = operation(0, 1, 2, ClientAction::Write { value: "z".into() });
         assert_eq!(check(&order(), &[lost]).len(), 1);
     }
 
     #[test]
-    fn a_read_of_another_time_is_named() {
+    fn read_with_a_value_from_another_revision_is_reported() {
         assert_eq!(check(&order(), &[read(0, 1, 3, Some(("a", 2)))]).len(), 1);
     }
 
     #[test]
-    fn an_answer_older_than_an_earlier_one_is_named() {
+    fn response_with_a_lower_revision_than_an_earlier_one_is_reported() {
         let history = [read(0, 1, 3, Some(("b", 3))), read(2, 3, 2, Some(("a", 2)))];
         assert_eq!(check(&order(), &history).len(), 1);
     }
 
     #[test]
-    fn a_finding_shows_both_answers() {
+    fn revision_regression_finding_includes_both_responses() {
         let history = [read(0, 1, 3, Some(("b", 3))), read(2, 3, 2, Some(("a", 2)))];
         let found = findings(&order(), &history);
         assert_eq!(found[0].promise, Promise::RevisionRises);
-        assert_eq!(found[0].shown_by, history.each_ref().map(ToString::to_string));
+        assert_eq!(found[0].evidence, history.each_ref().map(ToString::to_string));
     }
 
     #[test]
-    fn a_missing_revision_is_named() {
+    fn gap_in_the_revisions_is_reported() {
         let change = |revision| StoreChange { revision, key: "k".into(), value: None };
         assert!(Order::new(&[change(2), change(4)]).is_err());
         assert!(Order::of_some_keys(&[change(2), change(4)]).is_ok());

@@ -44,14 +44,14 @@ mod tests {
     }
 
     #[test]
-    fn the_order_itself_is_accepted_also_from_its_middle() {
+    fn correct_watch_is_accepted_from_any_start_revision() {
         let order = changes(&[2, 3, 4]);
         assert_eq!(check(&order, &order, 1, 4), None);
         assert_eq!(check(&order, &order[1..], 3, 4), None);
     }
 
     #[test]
-    fn a_gap_a_repeat_and_a_swap_are_refused() {
+    fn missing_duplicate_and_reordered_events_are_violations() {
         let order = changes(&[2, 3, 4]);
         for wrong in [changes(&[2, 4]), changes(&[2, 2, 3, 4]), changes(&[3, 2, 4])] {
             assert!(check(&order, &wrong, 1, 4).is_some());
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_watch_is_refused_up_to_where_it_must_be_complete() {
+    fn watch_that_ends_before_the_required_revision_is_a_violation() {
         let order = changes(&[2, 3, 4]);
         assert!(check(&order, &order[..2], 1, 4).is_some());
         assert_eq!(check(&order, &order[..2], 1, 3), None);

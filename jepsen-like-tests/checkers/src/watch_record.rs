@@ -33,7 +33,7 @@ pub struct KeyRange {
 impl KeyRange {
     /// Returns whether the range contains the key.
     #[must_use]
-    pub fn holds(&self, key: &str) -> bool {
+    pub fn contains(&self, key: &str) -> bool {
         *key >= *self.from && self.to.as_deref().is_none_or(|to| key < to)
     }
 }
@@ -95,44 +95,43 @@ impl WatchRecord {
 /// order.
 #[must_use]
 pub fn check(order: &[StoreChange], watch: &WatchRecord) -> Option<Finding> {
-    let mut reading = WatchCursor {
+    let mut cursor = WatchCursor {
         watch,
-        owed: order
+        expected: order
             .iter()
             .filter(|change| change.revision >= watch.start_revision)
-            .filter(|change| watch.keys.holds(&change.key))
+            .filter(|change| watch.keys.contains(&change.key))
             .collect(),
         delivered: 0,
         covered: 0,
     };
     for (at, response) in watch.responses.iter().enumerate() {
-        let wrong = match &response.kind {
+        let violation = match &response.kind {
             ResponseKind::Created => None,
-            ResponseKind::Changes(changes) => reading.changes(changes),
-            ResponseKind::Progress => reading.progress(response.revision),
+            ResponseKind::Changes(changes) => cursor.changes(changes),
+            ResponseKind::Progress => cursor.progress(response.revision),
             ResponseKind::Compacted(revision) => {
-                return reading.compacted(*revision).map(|wrong| reading.finding(wrong, at));
+                return cursor.compacted(*revision).map(|violation| cursor.finding(violation, at));
             }
         };
-        if let Some(wrong) = wrong {
-            return Some(reading.finding(wrong, at));
+        if let Some(violation) = violation {
+            return Some(cursor.finding(violation, at));
         }
     }
-    let missing = reading.next().filter(|missing| missing.revision <= watch.complete_to)?;
-    let text =
-        format!("It received or waited for later changes, but never received: {missing}.");
+    let missing = cursor.next().filter(|missing| missing.revision <= watch.complete_to)?;
+    let text = format!("It received or waited for later changes, but never received: {missing}.");
     let last = watch.responses.len().saturating_sub(1);
-    Some(reading.finding((Promise::WatchComplete, text), last))
+    Some(cursor.finding((Promise::WatchComplete, text), last))
 }
 
 /// A violated guarantee and a description of the violation.
-type Wrong = (Promise, String);
+type WatchViolation = (Promise, String);
 
 /// A watch's position in the changes that it must receive.
 struct WatchCursor<'a> {
     watch: &'a WatchRecord,
     /// All changes that the watch must receive.
-    owed: Vec<&'a StoreChange>,
+    expected: Vec<&'a StoreChange>,
     /// The number of expected changes that the watch has received.
     delivered: usize,
     /// The newest revision that a progress notification covered.
@@ -141,13 +140,13 @@ struct WatchCursor<'a> {
 
 impl<'a> WatchCursor<'a> {
     fn next(&self) -> Option<&'a StoreChange> {
-        self.owed.get(self.delivered).copied()
+        self.expected.get(self.delivered).copied()
     }
 
-    fn changes(&mut self, changes: &[StoreChange]) -> Option<Wrong> {
+    fn changes(&mut self, changes: &[StoreChange]) -> Option<WatchViolation> {
         for change in changes {
-            if let Some(wrong) = self.misplaced(change) {
-                return Some(wrong);
+            if let Some(violation) = self.check_change(change) {
+                return Some(violation);
             }
             self.delivered += 1;
         }
@@ -158,7 +157,7 @@ impl<'a> WatchCursor<'a> {
     }
 
     /// Checks the next received change and returns the violation, if any.
-    fn misplaced(&self, change: &StoreChange) -> Option<Wrong> {
+    fn check_change(&self, change: &StoreChange) -> Option<WatchViolation> {
         if change.revision < self.watch.start_revision {
             let text = format!("It received a change from before that: {change}.");
             return Some((Promise::WatchBegins, text));
@@ -179,8 +178,8 @@ impl<'a> WatchCursor<'a> {
             return None;
         }
         if next.revision < change.revision {
-            let skipped = self.owed[self.delivered..].iter();
-            let skipped = skipped.filter(|owed| owed.revision < change.revision).count();
+            let skipped = self.expected[self.delivered..].iter();
+            let skipped = skipped.filter(|expected| expected.revision < change.revision).count();
             let more = match skipped {
                 1 => String::new(),
                 _ => format!(" and {} more changes", skipped - 1),
@@ -196,20 +195,20 @@ impl<'a> WatchCursor<'a> {
         Some((Promise::WatchInOrder, text))
     }
 
-    fn progress(&mut self, revision: i64) -> Option<Wrong> {
+    fn progress(&mut self, revision: i64) -> Option<WatchViolation> {
         self.covered = self.covered.max(revision);
         let missing = self.next().filter(|next| next.revision <= revision)?;
         let text = format!(
             "A progress notification reported all changes up to revision {revision} as delivered, \
-             although this was not: {missing}."
+             although this one was missing: {missing}."
         );
         Some((Promise::ProgressCovers, text))
     }
 
     /// Checks a cancellation due to compaction. It is valid only if the watch may still have needed
     /// a compacted revision.
-    fn compacted(&self, revision: i64) -> Option<Wrong> {
-        let last = self.delivered.checked_sub(1).map_or(0, |last| self.owed[last].revision);
+    fn compacted(&self, revision: i64) -> Option<WatchViolation> {
+        let last = self.delivered.checked_sub(1).map_or(0, |last| self.expected[last].revision);
         let needs = self.watch.start_revision.max(last + 1);
         if revision <= needs {
             let text = format!(
@@ -229,14 +228,14 @@ impl<'a> WatchCursor<'a> {
         })
     }
 
-    fn finding(&self, (promise, text): Wrong, at: usize) -> Finding {
+    fn finding(&self, (promise, text): WatchViolation, at: usize) -> Finding {
         let WatchRecord { member, start_revision, responses, .. } = self.watch;
-        let shown = responses.iter().take(at + 1).skip(at.saturating_sub(SHOWN_BEFORE));
+        let displayed = responses.iter().take(at + 1).skip(at.saturating_sub(SHOWN_BEFORE));
         let opened = format!("watch on {member} from revision {start_revision}");
         Finding {
             promise,
             text: format!("A watch on {member} was opened at revision {start_revision}. {text}"),
-            shown_by: shown.map(|response| format!("{opened}: {response}")).collect(),
+            evidence: displayed.map(|response| format!("{opened}: {response}")).collect(),
         }
     }
 }
@@ -249,9 +248,9 @@ impl fmt::Display for ResponseRecord {
             ResponseKind::Progress => write!(out, "progress up to revision {}", self.revision),
             ResponseKind::Compacted(at) => write!(out, "cancelled, compacted at revision {at}"),
             ResponseKind::Changes(changes) => {
-                let shown: Vec<_> =
+                let displayed: Vec<_> =
                     changes.iter().take(SHOWN_CHANGES).map(StoreChange::to_string).collect();
-                out.write_str(&shown.join("; "))?;
+                out.write_str(&displayed.join("; "))?;
                 match changes.len().saturating_sub(SHOWN_CHANGES) {
                     0 => Ok(()),
                     more => write!(out, "; and {more} more"),
@@ -291,66 +290,69 @@ mod tests {
         }
     }
 
-    fn broken(start_revision: i64, kinds: &[ResponseKind]) -> Option<Promise> {
+    fn violated_promise(start_revision: i64, kinds: &[ResponseKind]) -> Option<Promise> {
         check(&order(), &watch(start_revision, kinds, 5)).map(|finding| finding.promise)
     }
 
     #[test]
-    fn a_watch_that_was_told_everything_is_accepted() {
+    fn watch_that_received_every_change_is_accepted() {
         let kinds = [
             ResponseKind::Created,
             response_of(&[(3, "b"), (4, "a"), (4, "b")]),
             ResponseKind::Progress,
             response_of(&[(5, "a")]),
         ];
-        assert_eq!(broken(3, &kinds), None);
+        assert_eq!(violated_promise(3, &kinds), None);
         let mut of_one_key = watch(2, &[response_of(&[(3, "b")]), response_of(&[(4, "b")])], 5);
         of_one_key.keys.from = "b".into();
         assert_eq!(check(&order(), &of_one_key), None);
     }
 
     #[test]
-    fn an_event_from_before_the_start_is_refused() {
+    fn event_before_the_start_revision_is_a_violation() {
         let kinds = [response_of(&[(3, "b")]), response_of(&[(4, "a"), (4, "b")])];
-        assert_eq!(broken(4, &kinds), Some(Promise::WatchBegins));
+        assert_eq!(violated_promise(4, &kinds), Some(Promise::WatchBegins));
     }
 
     #[test]
-    fn a_skipped_event_is_refused() {
-        assert_eq!(broken(2, &[response_of(&[(3, "b")])]), Some(Promise::WatchComplete));
+    fn skipped_event_is_a_violation() {
+        assert_eq!(violated_promise(2, &[response_of(&[(3, "b")])]), Some(Promise::WatchComplete));
         // The delete at the end is missing.
         let short = [response_of(&[(4, "a"), (4, "b")])];
-        assert_eq!(broken(4, &short), Some(Promise::WatchComplete));
+        assert_eq!(violated_promise(4, &short), Some(Promise::WatchComplete));
         assert_eq!(check(&order(), &watch(4, &short, 4)), None);
     }
 
     #[test]
-    fn repeated_swapped_and_invented_events_are_refused() {
+    fn duplicate_reordered_and_invented_events_are_violations() {
         let twice = [response_of(&[(2, "a")]), response_of(&[(2, "a")])];
         let swapped = [response_of(&[(4, "b"), (4, "a")])];
         let invented = [response_of(&[(5, "a")]), response_of(&[(6, "a")])];
         for (start, kinds) in [(2, &twice[..]), (4, &swapped[..]), (5, &invented[..])] {
-            assert_eq!(broken(start, kinds), Some(Promise::WatchInOrder), "{kinds:?}");
+            assert_eq!(violated_promise(start, kinds), Some(Promise::WatchInOrder), "{kinds:?}");
         }
     }
 
     #[test]
-    fn a_revision_that_comes_in_two_parts_is_refused() {
+    fn revision_split_across_two_responses_is_a_violation() {
         let kinds = [response_of(&[(4, "a")]), response_of(&[(4, "b")])];
-        assert_eq!(broken(4, &kinds), Some(Promise::WatchWhole));
+        assert_eq!(violated_promise(4, &kinds), Some(Promise::WatchWhole));
     }
 
     #[test]
-    fn progress_ahead_of_events_is_refused() {
+    fn progress_notification_ahead_of_its_events_is_a_violation() {
         let early = [response_of(&[(3, "b")]), ResponseKind::Progress];
-        assert_eq!(broken(3, &early), Some(Promise::ProgressCovers));
+        assert_eq!(violated_promise(3, &early), Some(Promise::ProgressCovers));
     }
 
     #[test]
     fn only_a_watch_that_is_behind_a_compaction_may_be_cancelled_for_it() {
-        assert_eq!(broken(2, &[response_of(&[(2, "a")]), ResponseKind::Compacted(5)]), None);
+        assert_eq!(
+            violated_promise(2, &[response_of(&[(2, "a")]), ResponseKind::Compacted(5)]),
+            None
+        );
         let ahead = [response_of(&[(4, "a"), (4, "b")]), ResponseKind::Compacted(5)];
-        assert_eq!(broken(4, &ahead), Some(Promise::WatchComplete));
+        assert_eq!(violated_promise(4, &ahead), Some(Promise::WatchComplete));
         // A progress notification covered revision 4, so a compaction at that revision must not
         // cancel the watch.
         let of_no_key = KeyRange { from: "c".into(), to: None };
@@ -361,12 +363,12 @@ mod tests {
     }
 
     #[test]
-    fn a_finding_tells_what_happened_and_shows_it() {
+    fn finding_describes_the_violation_and_lists_the_responses() {
         let kinds = [ResponseKind::Created, response_of(&[(3, "b")])];
         let finding = check(&order(), &watch(4, &kinds, 0)).expect("it is wrong");
         let text = "A watch on m1 was opened at revision 4. It received a change from before that: \
                     put \"b\" = \"b3\" at revision 3.";
         assert_eq!(finding.text, text);
-        assert_eq!(finding.shown_by.len(), 2);
+        assert_eq!(finding.evidence.len(), 2);
     }
 }

@@ -22,29 +22,29 @@ pub struct FailingInput {
     /// The bytes of the input.
     pub input: Vec<u8>,
     /// The panic message.
-    pub said: String,
+    pub message: String,
 }
 
 /// Feeds mutated inputs to a target for the given time. Returns the number of inputs.
 ///
-/// # Errors Returns the first input that made the target panic.
+/// *Errors*: returns the first input that made the target panic.
 pub fn drive(target: &FuzzTarget, seed: u64, time: Duration) -> Result<u64, FailingInput> {
-    let mut dice = ChaCha8Rng::seed_from_u64(seed);
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut corpus = (target.seeds)();
     let end = Instant::now() + time;
     let mut count = 0;
     while Instant::now() < end {
-        let at = dice.random_range(0..corpus.len());
+        let at = rng.random_range(0..corpus.len());
         let mut input = corpus[at].clone();
-        for _ in 0..dice.random_range(1..6) {
-            let other = dice.random_range(0..corpus.len());
-            change(&mut input, &corpus[other].clone(), &mut dice);
+        for _ in 0..rng.random_range(1..6) {
+            let other = rng.random_range(0..corpus.len());
+            mutate(&mut input, &corpus[other].clone(), &mut rng);
         }
         input.truncate(BYTES_MAX);
         read(target, &input)?;
         count += 1;
         // Keep some mutated inputs in the corpus, so that mutations accumulate.
-        if dice.random_range(0..50) == 0 {
+        if rng.random_range(0..50) == 0 {
             match corpus.len() < 500 {
                 true => corpus.push(input),
                 false => corpus[at] = input,
@@ -56,32 +56,33 @@ pub fn drive(target: &FuzzTarget, seed: u64, time: Duration) -> Result<u64, Fail
 
 fn read(target: &FuzzTarget, input: &[u8]) -> Result<(), FailingInput> {
     panic::catch_unwind(AssertUnwindSafe(|| (target.read)(input))).map_err(|payload| {
-        let said = payload.downcast_ref::<String>().cloned();
-        let said = said.or_else(|| payload.downcast_ref::<&str>().map(|&text| text.to_owned()));
-        FailingInput { input: input.to_vec(), said: said.unwrap_or_default() }
+        let message = payload.downcast_ref::<String>().cloned();
+        let message =
+            message.or_else(|| payload.downcast_ref::<&str>().map(|&text| text.to_owned()));
+        FailingInput { input: input.to_vec(), message: message.unwrap_or_default() }
     })
 }
 
 /// Applies one random mutation to the input.
-fn change(input: &mut Vec<u8>, other: &[u8], dice: &mut ChaCha8Rng) {
-    let at = dice.random_range(0..=input.len());
+fn mutate(input: &mut Vec<u8>, other: &[u8], rng: &mut ChaCha8Rng) {
+    let at = rng.random_range(0..=input.len());
     let rest = input.len() - at;
-    match dice.random_range(0..7) {
-        0 if rest > 0 => input[at] ^= 1 << dice.random_range(0..8),
-        1 if rest > 0 => input[at] = dice.random(),
+    match rng.random_range(0..7) {
+        0 if rest > 0 => input[at] ^= 1 << rng.random_range(0..8),
+        1 if rest > 0 => input[at] = rng.random(),
         2 => input.truncate(at),
         3 => {
-            let length = dice.random_range(0..=rest.min(64));
+            let length = rng.random_range(0..=rest.min(64));
             input.drain(at..at + length);
         }
         4 => {
-            let from = dice.random_range(0..=other.len());
-            let to = dice.random_range(from..=other.len().min(from + 512));
+            let from = rng.random_range(0..=other.len());
+            let to = rng.random_range(from..=other.len().min(from + 512));
             input.splice(at..at, other[from..to].iter().copied());
         }
         _ => {
-            let edge = EDGES[dice.random_range(0..EDGES.len())].to_le_bytes();
-            let width = [1, 2, 4, 8][dice.random_range(0..4)].min(rest);
+            let edge = EDGES[rng.random_range(0..EDGES.len())].to_le_bytes();
+            let width = [1, 2, 4, 8][rng.random_range(0..4)].min(rest);
             input[at..at + width].copy_from_slice(&edge[..width]);
         }
     }
@@ -92,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_that_breaks_is_found_with_its_input() {
+    fn fuzzer_finds_a_panic_and_returns_the_failing_input() {
         fn fragile(data: &[u8]) {
             assert!(data.first() != Some(&0xff), "the first byte is {}", data[0]);
         }
@@ -102,6 +103,6 @@ mod tests {
             seeds: || vec![b"a sound input".to_vec()],
         };
         let broken = drive(&target, 1, Duration::from_secs(60)).expect_err("found");
-        assert_eq!((broken.input[0], broken.said.as_str()), (0xff, "the first byte is 255"));
+        assert_eq!((broken.input[0], broken.message.as_str()), (0xff, "the first byte is 255"));
     }
 }

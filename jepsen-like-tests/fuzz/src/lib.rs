@@ -76,7 +76,7 @@ mod tests {
     use super::TARGETS;
 
     #[test]
-    fn sound_inputs_and_no_input_are_read() {
+    fn every_target_accepts_its_seeds_and_an_empty_input() {
         for target in TARGETS {
             (target.read)(&[]);
             let seeds = (target.seeds)();

@@ -61,7 +61,7 @@ fn run(arguments: &FuzzArguments) -> Result<()> {
             Err(broken) => {
                 let path = format!("{}.input", target.name);
                 std::fs::write(&path, &broken.input)?;
-                println!("{}: {}; the input is kept in {path}", target.name, broken.said);
+                println!("{}: {}; the input is kept in {path}", target.name, broken.message);
                 println!("  again:  engram-fuzz --only {} --input {path}", target.name);
                 failed += 1;
             }

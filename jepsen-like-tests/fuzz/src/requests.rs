@@ -20,7 +20,7 @@ use proto::etcdserverpb::{
 use proto::log::command::Request;
 use proto::log::{Batch, Command, CommandHeader};
 use store::engine::Memory;
-use store::{AnswerMode, LogId, MemberId, Revision, Store, StoreOptions, validate};
+use store::{LogId, MemberId, ResponseMode, Revision, Store, StoreOptions, validate};
 
 /// The maximum number of operations in a transaction, which is etcd's default.
 const OPERATIONS_MAX: usize = 128;
@@ -33,23 +33,23 @@ const COMPACTED_ROWS: usize = 3;
 /// each can be reopened.
 pub(crate) fn read(data: &[u8]) {
     let requests = requests(data);
-    let states =
-        [AnswerMode::Materialise, AnswerMode::Skip].map(|answers| apply(&requests, answers));
+    let states = [ResponseMode::Materialise, ResponseMode::Skip]
+        .map(|response_mode| apply(&requests, response_mode));
     assert_eq!(states[0], states[1], "the response mode changed the state");
 }
 
-fn apply(requests: &[FuzzRequest], answers: AnswerMode) -> StoreSummary {
+fn apply(requests: &[FuzzRequest], response_mode: ResponseMode) -> StoreSummary {
     let engine = Arc::new(Memory::new());
     let open = || Store::open(engine.clone(), StoreOptions::default());
     let mut store = open().expect("an empty engine opens");
     let mut header = CommandHeader::default();
     let mut index = 0;
-    for asked in requests {
+    for fuzz_request in requests {
         let mut next = || {
             index += 1;
             LogId { term: 1, index }
         };
-        match asked {
+        match fuzz_request {
             FuzzRequest::Range(range) => drop(store.reader().range(range)),
             FuzzRequest::Hash(revision) => drop(store.reader().hash_kv(Revision(*revision))),
             FuzzRequest::As(username) => {
@@ -66,7 +66,7 @@ fn apply(requests: &[FuzzRequest], answers: AnswerMode) -> StoreSummary {
                 let header = Some(header.clone());
                 let command = Command { header, request: Some(request.clone()) };
                 let batch = Batch { state_machine_version: 1, commands: vec![command] };
-                let applied = store.apply(next(), &batch, answers);
+                let applied = store.apply(next(), &batch, response_mode);
                 applied.expect("an engine in memory does not fail");
             }
         }
@@ -222,7 +222,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         (13, vec![1, 2, 3]),
         (6, LeaseRevokeRequest { id: 7 }.encode_to_vec()),
     ];
-    messages.extend(guarded());
+    messages.extend(auth_requests());
     messages.extend([(1, put("a", 0).encode_to_vec()), (8, alarm.encode_to_vec())]);
     let framed = |(kind, message): &(u8, Vec<u8>)| {
         let length = u16::try_from(message.len()).expect("short messages").to_le_bytes();
@@ -235,7 +235,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 
 /// Returns requests that create a user and a role, enable authentication, and then switch to that
 /// user.
-fn guarded() -> Vec<(u8, Vec<u8>)> {
+fn auth_requests() -> Vec<(u8, Vec<u8>)> {
     let role = || "root".to_owned();
     let user = AuthUserAddRequest {
         name: "root".to_owned(),

@@ -30,7 +30,7 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 const HTTPS_PORT: u16 = 443;
 
 /// A gRPC channel that adds the auth token, if there is one, to every request.
-pub type ClientLine = InterceptedService<Channel, ClientToken>;
+pub type ClientChannel = InterceptedService<Channel, ClientToken>;
 
 /// An interceptor that adds a user's auth token to requests.
 #[derive(Debug, Clone, Default)]
@@ -90,27 +90,27 @@ impl ClientAccess {
 
     /// Returns a channel that connects on its first request and reconnects whenever the connection
     /// breaks.
-    pub fn line_when_asked(&self) -> Result<ClientLine> {
+    pub fn connect_lazily(&self) -> Result<ClientChannel> {
         let endpoint = self.endpoint()?;
-        Ok(self.line(match &self.tls {
+        Ok(self.with_token(match &self.tls {
             Some(tls) => endpoint.connect_with_connector_lazy(TlsConnector(Arc::clone(tls))),
             None => endpoint.connect_lazy(),
         }))
     }
 
     /// Connects to the endpoint and returns the open channel.
-    pub async fn dial(&self) -> Result<ClientLine> {
+    pub async fn dial(&self) -> Result<ClientChannel> {
         self.connect(&self.endpoint()?).await
     }
 
     /// Opens a connection on which each stream accepts at most `stream_bytes` of unread data.
-    pub async fn dial_narrow(&self, stream_bytes: u32) -> Result<ClientLine> {
+    pub async fn dial_narrow(&self, stream_bytes: u32) -> Result<ClientChannel> {
         self.connect(&self.endpoint()?.initial_stream_window_size(stream_bytes)).await
     }
 
     /// Connects with a timeout, so that a server that accepts the connection but does not speak
     /// HTTP/2 cannot block the caller.
-    async fn connect(&self, endpoint: &Endpoint) -> Result<ClientLine> {
+    async fn connect(&self, endpoint: &Endpoint) -> Result<ClientChannel> {
         let connecting = async {
             match &self.tls {
                 Some(tls) => endpoint.connect_with_connector(TlsConnector(Arc::clone(tls))).await,
@@ -118,10 +118,10 @@ impl ClientAccess {
             }
         };
         let channel = tokio::time::timeout(CONNECT_DEADLINE * 2, connecting).await;
-        Ok(self.line(channel.context("no gRPC is spoken there")??))
+        Ok(self.with_token(channel.context("no gRPC is spoken there")??))
     }
 
-    fn line(&self, channel: Channel) -> ClientLine {
+    fn with_token(&self, channel: Channel) -> ClientChannel {
         InterceptedService::new(channel, self.token.clone())
     }
 

@@ -18,7 +18,7 @@ use futures::StreamExt;
 use crate::process::{self, Member, Programs, ServerKind};
 
 /// How long a program may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The number of libraries tested concurrently. Their programs mostly wait rather than compute.
 const AT_ONCE: usize = 4;
@@ -117,7 +117,7 @@ pub struct Choice {
 }
 
 impl Choice {
-    fn holds(&self, name: &str) -> bool {
+    fn includes(&self, name: &str) -> bool {
         self.only.as_ref().is_none_or(|only| name.contains(only))
             && !self.except.as_ref().is_some_and(|except| name.contains(except))
     }
@@ -128,8 +128,8 @@ impl Choice {
 /// *Errors*: a server did not start.
 pub async fn run(programs: &Programs, folder: &Path, choice: &Choice) -> Result<ClientsOutcome> {
     let cache = programs::cache()?.join("clients");
-    let chosen = LIBRARIES.iter().filter(|library| choice.holds(library.name));
-    let driven = chosen.map(|library| on_both(programs, folder, &cache, library));
+    let chosen = LIBRARIES.iter().filter(|library| choice.includes(library.name));
+    let driven = chosen.map(|library| run_against_both(programs, folder, &cache, library));
     let mut driven = futures::stream::iter(driven).buffered(AT_ONCE);
     let mut outcome = ClientsOutcome::default();
     while let Some(one) = driven.next().await {
@@ -137,14 +137,14 @@ pub async fn run(programs: &Programs, folder: &Path, choice: &Choice) -> Result<
         outcome.passed += one.passed;
         outcome.failed.extend(one.failed);
     }
-    for scenario in cluster::SCENARIOS.iter().filter(|scenario| choice.holds(scenario.name)) {
+    for scenario in cluster::SCENARIOS.iter().filter(|scenario| choice.includes(scenario.name)) {
         scenario.run(programs, &cache, &mut outcome).await?;
     }
     Ok(outcome)
 }
 
 /// Runs a library's program against both servers.
-async fn on_both(
+async fn run_against_both(
     programs: &Programs,
     folder: &Path,
     cache: &Path,
@@ -158,8 +158,8 @@ async fn on_both(
     }
     let own = folder.join(library.name.replace([' ', '\''], "-"));
     let (etcd, engram) = tokio::try_join!(
-        on(programs, ServerKind::Etcd, own.join("etcd"), library, &home),
-        on(programs, ServerKind::Engram, own.join("engram"), library, &home),
+        run_against(programs, ServerKind::Etcd, own.join("etcd"), library, &home),
+        run_against(programs, ServerKind::Engram, own.join("engram"), library, &home),
     )?;
     compare(library.name, &etcd, &engram, &mut outcome);
     println!("{}: {} steps the same on both", library.name, outcome.passed);
@@ -171,7 +171,7 @@ fn not_fetched(Library { name, language, needs, .. }: &Library) -> String {
 }
 
 /// Runs a library's program against one fresh server, and returns its output lines.
-async fn on(
+async fn run_against(
     programs: &Programs,
     kind: ServerKind,
     folder: PathBuf,
@@ -204,16 +204,16 @@ async fn drive(
         .current_dir(home)
         .stdin(std::process::Stdio::null())
         .kill_on_drop(true);
-    let ended = tokio::time::timeout(PATIENCE, command.output());
+    let ended = tokio::time::timeout(PROGRAM_TIMEOUT, command.output());
     let Ok(output) = ended.await else {
-        return Ok(vec![format!("FAIL no end within {} s", PATIENCE.as_secs())]);
+        return Ok(vec![format!("FAIL no end within {} s", PROGRAM_TIMEOUT.as_secs())]);
     };
     let Ok(output) = output else { return Ok(vec![format!("FAIL {}", not_fetched(library))]) };
     let mut lines: Vec<_> =
         String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect();
     if !output.status.success() || lines.is_empty() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let last = said.lines().last().unwrap_or_default();
+        let message = String::from_utf8_lossy(&output.stderr);
+        let last = message.lines().last().unwrap_or_default();
         lines.push(format!("FAIL program ended with {}; {last}", output.status));
     }
     Ok(lines)
@@ -222,11 +222,11 @@ async fn drive(
 fn compare(name: &str, etcd: &[String], engram: &[String], outcome: &mut ClientsOutcome) {
     for number in 0..etcd.len().max(engram.len()) {
         let line = |lines: &[String]| lines.get(number).cloned().unwrap_or_default();
-        let (theirs, ours) = (line(etcd), line(engram));
-        if theirs == ours && ours.starts_with("ok ") {
+        let (etcd_line, engram_line) = (line(etcd), line(engram));
+        if etcd_line == engram_line && engram_line.starts_with("ok ") {
             outcome.passed += 1;
         } else {
-            outcome.failed.push(format!("{name}:\n  etcd:   {theirs}\n  engram: {ours}"));
+            outcome.failed.push(format!("{name}:\n  etcd:   {etcd_line}\n  engram: {engram_line}"));
         }
     }
 }
@@ -236,15 +236,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_not_fetched_fails_and_says_what_to_install() {
+    fn missing_library_error_explains_what_to_install() {
         let java = LIBRARIES.iter().find(|it| it.language == "java").expect("it is listed");
-        let said = not_fetched(java);
-        assert!(said.contains("needs a JDK 17"), "{said}");
-        assert!(said.contains("`make fetch WHAT=clients-java`"), "{said}");
+        let message = not_fetched(java);
+        assert!(message.contains("needs a JDK 17"), "{message}");
+        assert!(message.contains("`make fetch WHAT=clients-java`"), "{message}");
     }
 
     #[test]
-    fn each_folder_of_programs_is_fetched_and_driven() {
+    fn every_client_folder_has_a_fetch_entry_and_a_library_entry() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let table = include_str!("../../../build/fetch/table");
         let folders = std::fs::read_dir(root.join("clients")).expect("it is there");
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_passes_when_it_is_well_and_the_same_on_both() {
+    fn step_passes_only_if_it_is_ok_and_identical_on_both_servers() {
         let lines = |lines: &[&str]| lines.iter().map(|&line| line.to_owned()).collect::<Vec<_>>();
         let mut outcome = ClientsOutcome::default();
         let etcd = lines(&["ok a 1", "ok b 1", "FAIL c", "ok d"]);

@@ -21,8 +21,8 @@ struct StatePage {
 
 /// Waits until all members have the same applied index, and returns a description if their digests
 /// differ there.
-pub async fn disagreement(urls: &[String], patience: Duration) -> Result<Option<String>> {
-    let deadline = Instant::now() + patience;
+pub async fn disagreement(urls: &[String], timeout: Duration) -> Result<Option<String>> {
+    let deadline = Instant::now() + timeout;
     loop {
         let mut states = Vec::new();
         for url in urls {
@@ -50,9 +50,9 @@ pub async fn get(url: &str, path: &str) -> Result<String> {
     let mut socket = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("an HTTP response")?;
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await?;
+    let (head, body) = response.split_once("\r\n\r\n").context("an HTTP response")?;
     if !head.starts_with("HTTP/1.1 200") {
         bail!("{url}{path}: {}", head.lines().next().unwrap_or_default());
     }

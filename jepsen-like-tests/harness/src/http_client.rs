@@ -14,14 +14,14 @@ const DEADLINE: Duration = Duration::from_secs(20);
 
 /// A parsed HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct GatewayAnswer {
+pub(crate) struct GatewayResponse {
     pub(crate) code: u16,
     /// The response headers, with names in lower case.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: String,
 }
 
-impl GatewayAnswer {
+impl GatewayResponse {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
@@ -35,14 +35,14 @@ pub(crate) fn address(url: &str) -> &str {
 /// Sends one request and reads the whole response.
 ///
 /// *Errors*: no response arrives in time, or the response is not valid HTTP.
-pub(crate) async fn ask(
+pub(crate) async fn send_request(
     url: &str,
     method: &str,
     path: &str,
     headers: &str,
     body: &[u8],
-) -> Result<GatewayAnswer> {
-    let asked = async {
+) -> Result<GatewayResponse> {
+    let exchange = async {
         let mut stream = TcpStream::connect(address(url)).await?;
         let host = if headers.contains("Host:") {
             String::new()
@@ -60,20 +60,20 @@ pub(crate) async fn ask(
         request.extend_from_slice(body);
         // A server may respond and close the connection before it has read the whole request.
         let sent = stream.write_all(&request).await;
-        let mut answer = Vec::new();
-        let read = stream.read_to_end(&mut answer).await;
-        if answer.is_empty() {
+        let mut response = Vec::new();
+        let read = stream.read_to_end(&mut response).await;
+        if response.is_empty() {
             sent?;
             read?;
         }
-        parse(&answer)
+        parse(&response)
     };
-    let answer = tokio::time::timeout(DEADLINE, asked).await;
-    answer.map_err(|_| anyhow!("{method} {path}: no response"))?.context(path.to_owned())
+    let response = tokio::time::timeout(DEADLINE, exchange).await;
+    response.map_err(|_| anyhow!("{method} {path}: no response"))?.context(path.to_owned())
 }
 
-fn parse(answer: &[u8]) -> Result<GatewayAnswer> {
-    let text = String::from_utf8_lossy(answer);
+fn parse(response: &[u8]) -> Result<GatewayResponse> {
+    let text = String::from_utf8_lossy(response);
     let (head, body) = text.split_once("\r\n\r\n").context("no head")?;
     let mut lines = head.lines();
     let code = lines.next().and_then(|line| line.split_whitespace().nth(1));
@@ -82,15 +82,15 @@ fn parse(answer: &[u8]) -> Result<GatewayAnswer> {
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
-    let mut answer = GatewayAnswer { code, headers, body: body.to_owned() };
-    if answer.header("transfer-encoding") == Some("chunked") {
-        answer.body = joined(body)?;
+    let mut response = GatewayResponse { code, headers, body: body.to_owned() };
+    if response.header("transfer-encoding") == Some("chunked") {
+        response.body = decode_chunked(body)?;
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Decodes a chunked body into one string.
-fn joined(mut chunks: &str) -> Result<String> {
+fn decode_chunked(mut chunks: &str) -> Result<String> {
     let mut body = String::new();
     while let Some((size, rest)) = chunks.split_once("\r\n") {
         let size = usize::from_str_radix(size.trim(), 16)?;
@@ -148,11 +148,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_taken_apart() {
+    fn chunked_http_response_is_parsed() {
         let raw = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nA: b\r\n\r\n3\r\nabc\r\n1\r\nd\r\n0\r\n\r\n";
-        let answer = parse(raw).expect("it is HTTP");
-        assert_eq!((answer.code, answer.body.as_str()), (200, "abcd"));
-        assert_eq!(answer.header("a"), Some("b"));
-        assert!(joined("5\r\nabc").is_err());
+        let response = parse(raw).expect("it is HTTP");
+        assert_eq!((response.code, response.body.as_str()), (200, "abcd"));
+        assert_eq!(response.header("a"), Some("b"));
+        assert!(decode_chunked("5\r\nabc").is_err());
     }
 }

@@ -272,23 +272,23 @@ async fn run(suite: Suite) -> Result<()> {
             finish("diff", passed, failed, "engram-harness diff")
         }
         Suite::Clients { only, except } => {
-            drive_clients(&programs, clients::Choice { only, except }).await
+            run_clients(&programs, clients::Choice { only, except }).await
         }
-        Suite::Auth { seed, requests } => authenticate(&programs, seed, requests).await,
+        Suite::Auth { seed, requests } => run_auth(&programs, seed, requests).await,
         Suite::BadInput { page: true, .. } => {
             print!("{}", bad_input::page());
             Ok(())
         }
         Suite::BadInput { scale, only, .. } => {
-            refuse(&programs, &bad_input::BadInputPlan { scale: scale.max(1), only }).await
+            run_bad_input(&programs, &bad_input::BadInputPlan { scale: scale.max(1), only }).await
         }
         Suite::Snapshots { seed, keys } => {
-            carry(&programs, snapshots::SnapshotsPlan { keys, seed }).await
+            run_snapshots(&programs, snapshots::SnapshotsPlan { keys, seed }).await
         }
-        Suite::KnownFaults { short } => know_faults(&programs, short).await,
+        Suite::KnownFaults { short } => run_known_faults(&programs, short).await,
         Suite::Histories { seed, rounds } => check::histories::run(&programs, seed, rounds).await,
         Suite::Ctl => compare_ctl(&programs).await,
-        Suite::Gateway { seed, requests } => over_http(&programs, seed, requests).await,
+        Suite::Gateway { seed, requests } => run_gateway(&programs, seed, requests).await,
         Suite::Metrics { prometheus } => {
             let folder = tempfile::tempdir()?;
             let outcome = metrics::run(&programs, folder.path(), prometheus).await?;
@@ -298,18 +298,18 @@ async fn run(suite: Suite) -> Result<()> {
             let failed = outcome.findings.len() as u64;
             finish("metrics", outcome.passed, failed, "engram-harness metrics")
         }
-        Suite::Etcdctl { only } => transcribe(&programs, only.as_deref()).await,
+        Suite::Etcdctl { only } => run_etcdctl(&programs, only.as_deref()).await,
         Suite::Silent { connections } => {
             let folder = tempfile::tempdir()?;
             let outcome = silent::run(&programs, folder.path(), connections).await?;
             for finding in &outcome.findings {
                 println!("  {finding}");
             }
-            let again = format!("engram-harness silent --connections {connections}");
-            finish("silent", outcome.passed, outcome.findings.len() as u64, &again)
+            let repeat_command = format!("engram-harness silent --connections {connections}");
+            finish("silent", outcome.passed, outcome.findings.len() as u64, &repeat_command)
         }
-        Suite::Rounds { seed, rounds } => break_cluster(&programs, seed, rounds).await,
-        Suite::Drills(suite) => drill_members(&programs, suite).await,
+        Suite::Rounds { seed, rounds } => run_rounds(&programs, seed, rounds).await,
+        Suite::Drills(suite) => run_drill_suite(&programs, suite).await,
         Suite::Bench {
             row,
             seconds,
@@ -321,14 +321,14 @@ async fn run(suite: Suite) -> Result<()> {
         } => {
             let plan = bench::BenchPlan { seconds, rounds, keys, rest_seconds, rows: row };
             let wanted = [("put, 64 clients", put_ratio_min), ("page of 500", page_ratio_min)];
-            measure(&programs, &plan, &wanted).await
+            run_bench(&programs, &plan, &wanted).await
         }
     }
 }
 
 /// Runs the benchmarks. `wanted` maps a benchmark's name prefix to the minimum speedup over etcd
 /// that it must reach.
-async fn measure(
+async fn run_bench(
     programs: &Programs,
     plan: &bench::BenchPlan,
     wanted: &[(&str, Option<f64>)],
@@ -343,14 +343,14 @@ async fn measure(
     finish("bench", (table.len() - failed) as u64, failed as u64, "engram-harness bench")
 }
 
-async fn break_cluster(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
+async fn run_rounds(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let summary = rounds::run(programs, folder.path(), seed, rounds).await;
-    tell(summary, folder, ("rounds", &format!("--rounds {rounds}")), seed)
+    report_summary(summary, folder, ("rounds", &format!("--rounds {rounds}")), seed)
 }
 
 /// Prints the summary of a suite that ran under load. Keeps the members' files if the suite failed.
-fn tell(
+fn report_summary(
     summary: Result<rounds::Summary>,
     folder: tempfile::TempDir,
     (suite, flags): (&str, &str),
@@ -363,16 +363,16 @@ fn tell(
     println!(
         "{suite} seed {seed}: {} operations answered, {} unknown, {} events checked, longest time \
          without an acknowledged write {} ms",
-        summary.answered, summary.unknown, summary.events, summary.longest_gap_ms
+        summary.completed, summary.unknown, summary.events, summary.longest_gap_ms
     );
     if summary.transactions > 0 {
         println!("{suite} seed {seed}: {} transactions checked", summary.transactions);
     }
-    let again = format!("engram-harness {suite} --seed {seed} {flags}");
-    finish(suite, summary.passed, summary.failed, &again)
+    let repeat_command = format!("engram-harness {suite} --seed {seed} {flags}");
+    finish(suite, summary.passed, summary.failed, &repeat_command)
 }
 
-async fn know_faults(programs: &Programs, short: bool) -> Result<()> {
+async fn run_known_faults(programs: &Programs, short: bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let outcome = check::known_faults::run(programs, folder.path(), short).await;
     if outcome.as_ref().map_or(true, |outcome| !outcome.failed.is_empty()) {
@@ -382,11 +382,11 @@ async fn know_faults(programs: &Programs, short: bool) -> Result<()> {
     for failed in &outcome.failed {
         println!("  {failed}");
     }
-    let again = "engram-harness known-faults";
-    finish("known-faults", outcome.passed, outcome.failed.len() as u64, again)
+    let repeat_command = "engram-harness known-faults";
+    finish("known-faults", outcome.passed, outcome.failed.len() as u64, repeat_command)
 }
 
-async fn drive_clients(programs: &Programs, choice: clients::Choice) -> Result<()> {
+async fn run_clients(programs: &Programs, choice: clients::Choice) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let outcome = clients::run(programs, folder.path(), &choice).await?;
     for line in &outcome.failed {
@@ -395,19 +395,20 @@ async fn drive_clients(programs: &Programs, choice: clients::Choice) -> Result<(
     finish("clients", outcome.passed, outcome.failed.len() as u64, "engram-harness clients")
 }
 
-async fn carry(programs: &Programs, plan: snapshots::SnapshotsPlan) -> Result<()> {
+async fn run_snapshots(programs: &Programs, plan: snapshots::SnapshotsPlan) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let outcome = snapshots::run(programs, folder.path(), plan).await?;
     for failed in &outcome.failed {
         println!("  {failed}");
     }
-    let again = format!("engram-harness snapshots --seed {} --keys {}", plan.seed, plan.keys);
-    finish("snapshots", outcome.passed, outcome.failed.len() as u64, &again)
+    let repeat_command =
+        format!("engram-harness snapshots --seed {} --keys {}", plan.seed, plan.keys);
+    finish("snapshots", outcome.passed, outcome.failed.len() as u64, &repeat_command)
 }
 
 /// Runs the `auth` suite: one request sequence per token type, one with three members, and the JWT
 /// signing methods.
-async fn authenticate(programs: &Programs, seed: u64, requests: u64) -> Result<()> {
+async fn run_auth(programs: &Programs, seed: u64, requests: u64) -> Result<()> {
     let plans = [(1, auth::Tokens::Simple), (1, auth::Tokens::Jwt), (3, auth::Tokens::Simple)];
     let mut failed = 0;
     for plan in plans {
@@ -427,32 +428,42 @@ async fn authenticate(programs: &Programs, seed: u64, requests: u64) -> Result<(
     println!("auth: {compared} tokens shown to both");
     findings.iter().for_each(|finding| println!("  {finding}"));
     let wrong = findings.len() as u64;
-    let again = format!("engram-harness auth --seed {seed} --requests {requests}");
-    finish("auth", conversations + compared.saturating_sub(wrong), failed + wrong, &again)
+    let repeat_command = format!("engram-harness auth --seed {seed} --requests {requests}");
+    finish("auth", conversations + compared.saturating_sub(wrong), failed + wrong, &repeat_command)
 }
 
-async fn drill_members(programs: &Programs, suite: DrillSuite) -> Result<()> {
+async fn run_drill_suite(programs: &Programs, suite: DrillSuite) -> Result<()> {
     let folder = tempfile::tempdir()?;
     match suite {
         DrillSuite::Drills { seed, drills } => {
             let summary = drills::run(programs, folder.path(), seed, drills).await;
-            tell(summary, folder, ("drills", &format!("--drills {drills}")), seed)
+            report_summary(summary, folder, ("drills", &format!("--drills {drills}")), seed)
         }
         DrillSuite::Transfers { seed, transfers } => {
             let summary = drills::transfers::run(programs, folder.path(), seed, transfers).await;
-            tell(summary, folder, ("transfers", &format!("--transfers {transfers}")), seed)
+            report_summary(
+                summary,
+                folder,
+                ("transfers", &format!("--transfers {transfers}")),
+                seed,
+            )
         }
         DrillSuite::Partitions { seed, partitions } => {
             let summary = drills::partitions::run(programs, folder.path(), seed, partitions).await;
-            tell(summary, folder, ("partitions", &format!("--partitions {partitions}")), seed)
+            report_summary(
+                summary,
+                folder,
+                ("partitions", &format!("--partitions {partitions}")),
+                seed,
+            )
         }
         DrillSuite::PowerLoss(arguments) => {
             let summary = drills::power_loss::run(programs, folder.path(), &arguments).await;
-            tell(summary, folder, ("power-loss", &arguments.flags()), arguments.seed)
+            report_summary(summary, folder, ("power-loss", &arguments.flags()), arguments.seed)
         }
         DrillSuite::MachineFaults { seed, rounds } => {
             let summary = drills::machine_faults::run(programs, folder.path(), seed, rounds).await;
-            tell(summary, folder, ("machine-faults", &format!("--rounds {rounds}")), seed)
+            report_summary(summary, folder, ("machine-faults", &format!("--rounds {rounds}")), seed)
         }
         DrillSuite::Upgrade { seed, from } => {
             let from = match from {
@@ -460,12 +471,17 @@ async fn drill_members(programs: &Programs, suite: DrillSuite) -> Result<()> {
                 None => programs::cache()?.join("last-release/engram"),
             };
             let summary = drills::upgrade::run(programs, folder.path(), seed, &from).await;
-            tell(summary, folder, ("upgrade", &format!("--from {}", from.display())), seed)
+            report_summary(
+                summary,
+                folder,
+                ("upgrade", &format!("--from {}", from.display())),
+                seed,
+            )
         }
     }
 }
 
-async fn refuse(programs: &Programs, plan: &bad_input::BadInputPlan) -> Result<()> {
+async fn run_bad_input(programs: &Programs, plan: &bad_input::BadInputPlan) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let outcome = bad_input::run(programs, folder.path(), plan).await;
     if outcome.as_ref().map_or(true, |outcome| !outcome.findings.is_empty()) {
@@ -497,9 +513,9 @@ async fn compare_ctl(programs: &Programs) -> Result<()> {
             member.ready().await?;
             members.push(member);
         }
-        let theirs = (etcdctl.as_path(), members[0].client_url());
-        let ours = (programs.engram.as_path(), members[1].client_url());
-        let (alike, findings) = ctl::run(theirs, ours, format, &mut unused).await?;
+        let etcdctl_side = (etcdctl.as_path(), members[0].client_url());
+        let engram_side = (programs.engram.as_path(), members[1].client_url());
+        let (alike, findings) = ctl::run(etcdctl_side, engram_side, format, &mut unused).await?;
         findings.iter().for_each(|finding| println!("  {finding}"));
         passed += alike as u64;
         failed += findings.len() as u64;
@@ -534,10 +550,10 @@ async fn compare_ctl(programs: &Programs) -> Result<()> {
     finish("ctl", passed, failed, "engram-harness ctl")
 }
 
-async fn over_http(programs: &Programs, seed: u64, requests: u64) -> Result<()> {
+async fn run_gateway(programs: &Programs, seed: u64, requests: u64) -> Result<()> {
     let (plain, guarded) = (tempfile::tempdir()?, tempfile::tempdir()?);
-    let plain = pair(programs, plain.path()).await?;
-    let guarded = pair_with(programs, guarded.path(), gateway::GUARDED).await?;
+    let plain = start_pair(programs, plain.path()).await?;
+    let guarded = start_pair_with(programs, guarded.path(), gateway::GUARDED).await?;
     fn urls(pair: &[Member; 2]) -> gateway::UrlPair<'_> {
         [pair[0].client_url(), pair[1].client_url()]
     }
@@ -545,13 +561,13 @@ async fn over_http(programs: &Programs, seed: u64, requests: u64) -> Result<()> 
     for finding in &outcome.findings {
         println!("  {finding}");
     }
-    let again = format!("engram-harness gateway --seed {seed} --requests {requests}");
-    finish("gateway", outcome.passed, outcome.findings.len() as u64, &again)
+    let repeat_command = format!("engram-harness gateway --seed {seed} --requests {requests}");
+    finish("gateway", outcome.passed, outcome.findings.len() as u64, &repeat_command)
 }
 
-async fn transcribe(programs: &Programs, only: Option<&str>) -> Result<()> {
+async fn run_etcdctl(programs: &Programs, only: Option<&str>) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let [etcd, engram] = pair(programs, folder.path()).await?;
+    let [etcd, engram] = start_pair(programs, folder.path()).await?;
     let etcdctl = programs.peer("etcdctl");
     let outcome =
         etcdctl::run(&etcdctl, &folder.path().join("lines"), [&etcd, &engram], only).await?;
@@ -560,20 +576,26 @@ async fn transcribe(programs: &Programs, only: Option<&str>) -> Result<()> {
 }
 
 /// Starts a fresh etcd member and a fresh Engram member, and waits until both are ready.
-async fn pair(programs: &Programs, folder: &Path) -> Result<[Member; 2]> {
+async fn start_pair(programs: &Programs, folder: &Path) -> Result<[Member; 2]> {
     // At the default cost, hashing a password on a busy machine can outlast etcdctl's deadline.
-    pair_with(programs, folder, &["--bcrypt-cost=4"]).await
+    start_pair_with(programs, folder, &["--bcrypt-cost=4"]).await
 }
 
 /// Starts a fresh etcd member and a fresh Engram member with extra flags, and waits until both are
 /// ready.
-async fn pair_with(programs: &Programs, folder: &Path, flags: &[&str]) -> Result<[Member; 2]> {
-    let (theirs, ours) = (folder.join("etcd"), folder.join("engram"));
-    std::fs::create_dir_all(&theirs)?;
-    std::fs::create_dir_all(&ours)?;
+async fn start_pair_with(
+    programs: &Programs,
+    folder: &Path,
+    flags: &[&str],
+) -> Result<[Member; 2]> {
+    let (etcd_folder, engram_folder) = (folder.join("etcd"), folder.join("engram"));
+    std::fs::create_dir_all(&etcd_folder)?;
+    std::fs::create_dir_all(&engram_folder)?;
     let unsynced = [&["--unsafe-no-fsync"], flags].concat();
-    let mut etcd = process::cluster(programs, ServerKind::Etcd, &theirs, 1, &unsynced)?.remove(0);
-    let mut engram = process::cluster(programs, ServerKind::Engram, &ours, 1, flags)?.remove(0);
+    let mut etcd =
+        process::cluster(programs, ServerKind::Etcd, &etcd_folder, 1, &unsynced)?.remove(0);
+    let mut engram =
+        process::cluster(programs, ServerKind::Engram, &engram_folder, 1, flags)?.remove(0);
     for member in [&mut etcd, &mut engram] {
         member.start()?;
         member.ready().await?;

@@ -58,7 +58,7 @@ pub struct SilenceOutcome {
 /// Runs the suite with `connections` silent connections on the plaintext port and as many on a TLS
 /// port.
 pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Result<SilenceOutcome> {
-    let connections = allowed(connections);
+    let connections = cap_to_file_limit(connections);
     let tls_port = free_ports(1)?[0];
     let mut member = start(programs, folder, tls_port).await?;
     let clear_port = port_of(member.client_url())?;
@@ -75,7 +75,7 @@ pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Resu
             tokio::task::yield_now().await;
         }
     }
-    let (slowest, peak) = puts_meanwhile(&member, opening + Duration::from_secs(6)).await?;
+    let (slowest, peak) = measure_puts(&member, opening + Duration::from_secs(6)).await?;
     let mut held = ConnectionTally::default();
     while let Some(ended) = open.join_next().await {
         held.add(ended?);
@@ -111,7 +111,7 @@ pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Resu
 }
 
 /// Caps the number of connections per port to fit this process's open file limit.
-fn allowed(wanted: usize) -> usize {
+fn cap_to_file_limit(wanted: usize) -> usize {
     let files = programs::raise_file_limit();
     let each = usize::try_from(files.saturating_sub(FILES_RESERVED) / 2).unwrap_or(usize::MAX);
     if each < wanted {
@@ -193,7 +193,7 @@ async fn put(url: &str) -> Result<Duration> {
 
 /// Sends sequential puts on separate connections until the deadline. Returns the slowest put's
 /// latency and the member's peak memory.
-async fn puts_meanwhile(member: &Member, until: Instant) -> Result<(Duration, u64)> {
+async fn measure_puts(member: &Member, until: Instant) -> Result<(Duration, u64)> {
     let mut slowest = Duration::ZERO;
     let mut peak = 0;
     while Instant::now() < until {

@@ -39,7 +39,7 @@ impl Trust {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let trust = match self.skip_verify {
             true => ServerTrust::anyone(Arc::clone(&provider)),
-            false => self.of_cas(Arc::clone(&provider))?,
+            false => self.trust_from_cas(Arc::clone(&provider))?,
         };
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
@@ -58,13 +58,13 @@ impl Trust {
         Ok(Arc::new(config))
     }
 
-    fn of_cas(&self, provider: Arc<CryptoProvider>) -> Result<ServerTrust> {
+    fn trust_from_cas(&self, provider: Arc<CryptoProvider>) -> Result<ServerTrust> {
         let system = || SYSTEM_CAS.iter().map(PathBuf::from).find(|path| path.is_file());
         let path = self.cacert.clone().or_else(system);
         let path = path.context("this machine has no file of trusted CAs: give --cacert")?;
         let cas = TrustedCertificates::new(&certificates(&path)?);
         ensure!(!cas.is_empty(), "{}: none of its certificates can be used", path.display());
-        Ok(ServerTrust::of_cas(provider, cas))
+        Ok(ServerTrust::from_cas(provider, cas))
     }
 }
 

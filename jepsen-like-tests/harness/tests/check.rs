@@ -3,14 +3,14 @@
 use std::process::Command;
 
 /// Runs `engram-harness check` and returns its exit status and standard error.
-fn check(words: &[&str]) -> (Option<i32>, String) {
+fn check(args: &[&str]) -> (Option<i32>, String) {
     let program = env!("CARGO_BIN_EXE_engram-harness");
-    let output = Command::new(program).arg("check").args(words).output().expect("it runs");
+    let output = Command::new(program).arg("check").args(args).output().expect("it runs");
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 #[test]
-fn what_cannot_be_checked_is_told_with_status_2() {
+fn invalid_arguments_print_an_error_and_exit_with_status_2() {
     // No server listens on port 1. On an ephemeral port, a client could connect to itself.
     let closed = "127.0.0.1:1";
     let rows = [
@@ -31,9 +31,9 @@ fn what_cannot_be_checked_is_told_with_status_2() {
         (&["--endpoints", closed, "--members", "5"], "cannot be used with"),
         (&[], "required arguments were not provided"),
     ];
-    for (words, text) in rows {
-        let (status, said) = check(words);
-        assert_eq!(status, Some(2), "{words:?}: {said}");
-        assert!(said.contains(text), "{words:?}: {said}");
+    for (args, text) in rows {
+        let (status, stderr) = check(args);
+        assert_eq!(status, Some(2), "{args:?}: {stderr}");
+        assert!(stderr.contains(text), "{args:?}: {stderr}");
     }
 }

@@ -20,7 +20,7 @@ use crate::client::Client;
 use crate::pause;
 use crate::process::Programs;
 use crate::sides::{Api, Side, Store, WORKER_TOKEN};
-use crate::swap::{ControllerChoice, start_keepers};
+use crate::swap::{ControllerChoice, start_controllers};
 use crate::webhook_server::{WebhookIdentity, WebhookServer};
 use crate::workload::Deployment;
 
@@ -85,13 +85,18 @@ pub async fn run(
             figures.extend(large.await.context(name)?);
         }
     }
-    let [real, ours] = figures;
+    let [upstream, engram] = figures;
     println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "real", "engram", "ratio");
-    let rows = real.iter().zip(&ours).map(|(real, ours)| {
-        let ratio = ours.value / real.value;
+    let rows = upstream.iter().zip(&engram).map(|(upstream, engram)| {
+        let ratio = engram.value / upstream.value;
         let cell = |figure: &Figure| format!("{:.1} {}", figure.value, figure.unit);
-        println!("| {:<44} | {:>12} | {:>12} | {ratio:>6.2} |", real.name, cell(real), cell(ours));
-        ApiBenchRow { name: real.name.clone(), ratio }
+        println!(
+            "| {:<44} | {:>12} | {:>12} | {ratio:>6.2} |",
+            upstream.name,
+            cell(upstream),
+            cell(engram)
+        );
+        ApiBenchRow { name: upstream.name.clone(), ratio }
     });
     Ok(rows.collect())
 }
@@ -122,11 +127,11 @@ async fn measure(
     api: Api,
     plan: ApiBenchPlan,
 ) -> Result<Vec<Figure>> {
-    side.client = worker(&side.client).await?;
+    side.client = worker_client(&side.client).await?;
     let mut figures = Vec::new();
     let mut add = |name: String, value: f64, unit| figures.push(Figure { name, value, unit });
     add("API server ready".to_owned(), millis(side.ready_after), "ms");
-    add("RSS idle, API server and store".to_owned(), resident(&side), "MiB");
+    add("RSS idle, API server and store".to_owned(), resident_mib(&side), "MiB");
 
     let clients = (0..plan.clients).map(|_| side.client.another()).collect();
     let (took, p99) = create_with(clients, "made", plan.created).await?;
@@ -136,7 +141,7 @@ async fn measure(
     let (took, _) = fill(&side.client, "more", plan.created, plan.clients).await?;
     add("  the same with open connections".to_owned(), millis(took), "ms");
 
-    let _webhook = guard(&side.client).await?;
+    let _webhook = register_webhook(&side.client).await?;
     let (took, p99) = fill(&side.client, GUARDED, plan.created, plan.clients).await?;
     add("  the same through a webhook".to_owned(), millis(took), "ms");
     add("  of these, p99".to_owned(), millis(p99), "ms");
@@ -151,21 +156,21 @@ async fn measure(
 
     let took = watchers(&side.client, plan.watchers).await?;
     add(format!("{WRITES} writes seen by {} watchers", plan.watchers), millis(took), "ms");
-    add("RSS then, API server and store".to_owned(), resident(&side), "MiB");
+    add("RSS then, API server and store".to_owned(), resident_mib(&side), "MiB");
 
     if plan.replicas > 0 {
-        let keepers =
+        let controllers =
             if api == Api::Real { ControllerChoice::Real } else { ControllerChoice::Ours };
-        let took = deployment(programs, &mut side, keepers, plan.replicas).await?;
+        let took = deployment(programs, &mut side, controllers, plan.replicas).await?;
         add(format!("Deployment of {} replicas to Ready", plan.replicas), millis(took), "ms");
-        add("RSS then, API server and store".to_owned(), resident(&side), "MiB");
+        add("RSS then, API server and store".to_owned(), resident_mib(&side), "MiB");
     }
     Ok(figures)
 }
 
 /// Binds a role to the worker user, waits until the binding takes effect, and returns a client for
 /// that user.
-async fn worker(admin: &Client) -> Result<Client> {
+async fn worker_client(admin: &Client) -> Result<Client> {
     let group = "rbac.authorization.k8s.io";
     let binding = json!({
         "apiVersion": format!("{group}/v1"),
@@ -188,7 +193,7 @@ async fn worker(admin: &Client) -> Result<Client> {
 const GUARDED: &str = "guarded";
 
 /// Registers a local webhook that validates one set of ConfigMaps, and waits until it is called.
-async fn guard(client: &Client) -> Result<WebhookServer> {
+async fn register_webhook(client: &Client) -> Result<WebhookServer> {
     let identity = WebhookIdentity::new()?;
     let server = WebhookServer::start(&identity).await?;
     let group = "admissionregistration.k8s.io";
@@ -209,9 +214,9 @@ async fn guard(client: &Client) -> Result<WebhookServer> {
     let mut probe = 0;
     pause::until("the webhook is asked", Duration::from_secs(10), async || {
         probe += 1;
-        let made = create(client, GUARDED, 900_000 + probe).await;
-        made.map_err(|error| error.to_string())?;
-        if server.questions().is_empty() { Err("not yet".to_owned()) } else { Ok(()) }
+        let created = create(client, GUARDED, 900_000 + probe).await;
+        created.map_err(|error| error.to_string())?;
+        if server.take_requests().is_empty() { Err("not yet".to_owned()) } else { Ok(()) }
     })
     .await?;
     Ok(server)
@@ -226,7 +231,7 @@ fn millis(duration: Duration) -> f64 {
 }
 
 /// Returns the resident memory of the store and the API server, in MiB.
-fn resident(side: &Side) -> f64 {
+fn resident_mib(side: &Side) -> f64 {
     let bytes: u64 = side.processes.iter().take(2).map(|process| process.resident_bytes()).sum();
     bytes as f64 / 1_048_576.0
 }
@@ -283,9 +288,9 @@ async fn create(client: &Client, set: &str, item: usize) -> Result<()> {
 
 async fn post(client: &Client, path: &str, body: &Value) -> Result<()> {
     let headers = [("Content-Type", "application/json"), ("Accept", "application/json")];
-    let answer = client.ask("POST", path, &headers, Bytes::from(body.to_string())).await?;
-    if answer.status != 201 {
-        bail!("{}: {}", answer.status, String::from_utf8_lossy(&answer.body));
+    let response = client.send("POST", path, &headers, Bytes::from(body.to_string())).await?;
+    if response.status != 201 {
+        bail!("{}: {}", response.status, String::from_utf8_lossy(&response.body));
     }
     Ok(())
 }
@@ -293,11 +298,12 @@ async fn post(client: &Client, path: &str, body: &Value) -> Result<()> {
 /// Returns the number of objects in a list. It avoids parsing the JSON, to keep the client's CPU
 /// use low.
 async fn count(client: &Client, path: &str) -> Result<usize> {
-    let answer = client.ask("GET", path, &[("Accept", "application/json")], Bytes::new()).await?;
-    if answer.status != 200 {
-        bail!("{}: {}", answer.status, String::from_utf8_lossy(&answer.body));
+    let response =
+        client.send("GET", path, &[("Accept", "application/json")], Bytes::new()).await?;
+    if response.status != 200 {
+        bail!("{}: {}", response.status, String::from_utf8_lossy(&response.body));
     }
-    let text = std::str::from_utf8(&answer.body)?;
+    let text = std::str::from_utf8(&response.body)?;
     Ok(text.matches("\"creationTimestamp\"").count())
 }
 
@@ -364,17 +370,17 @@ const PODS_PER_NODE: usize = 100;
 async fn deployment(
     programs: &Programs,
     side: &mut Side,
-    keepers: ControllerChoice,
+    controllers: ControllerChoice,
     replicas: usize,
 ) -> Result<Duration> {
-    start_keepers(side, programs, keepers, replicas / PODS_PER_NODE + 1)?;
-    let patience = Duration::from_secs(300);
+    start_controllers(side, programs, controllers, replicas / PODS_PER_NODE + 1)?;
+    let timeout = Duration::from_secs(300);
     // Create a small Deployment first, so that the caches are warm and the nodes exist.
-    let warm = Deployment::new(&side.client, "warm", patience);
+    let warm = Deployment::new(&side.client, "warm", timeout);
     warm.create(1, "demo").await?;
     warm.settled(1).await?;
     let began = Instant::now();
-    let web = Deployment::new(&side.client, "web", patience);
+    let web = Deployment::new(&side.client, "web", timeout);
     web.create(replicas, "demo").await?;
     web.settled(replicas).await.with_context(|| side.logs())?;
     Ok(began.elapsed())

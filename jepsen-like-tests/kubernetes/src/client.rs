@@ -27,11 +27,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 /// The timeout for a response.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A complete HTTP response.
 #[derive(Debug, Clone)]
-pub struct ApiAnswer {
+pub struct ApiHttpResponse {
     /// The status code.
     pub status: StatusCode,
     /// The headers.
@@ -45,15 +45,15 @@ pub struct ApiAnswer {
 pub struct Client {
     port: u16,
     token: String,
-    tls: TlsConnector0,
-    kept: tokio::sync::Mutex<Option<SendRequest<Full<Bytes>>>>,
+    tls: DebugTlsConnector,
+    idle_connection: tokio::sync::Mutex<Option<SendRequest<Full<Bytes>>>>,
 }
 
 /// A wrapper that gives the TLS connector a `Debug` implementation.
 #[derive(Clone)]
-struct TlsConnector0(TlsConnector);
+struct DebugTlsConnector(TlsConnector);
 
-impl std::fmt::Debug for TlsConnector0 {
+impl std::fmt::Debug for DebugTlsConnector {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("TLS")
     }
@@ -73,8 +73,8 @@ impl Client {
     }
 
     fn with_tls(port: u16, token: &str, tls: ClientConfig) -> Self {
-        let tls = TlsConnector0(TlsConnector::from(Arc::new(tls)));
-        Self { port, token: token.to_owned(), tls, kept: tokio::sync::Mutex::new(None) }
+        let tls = DebugTlsConnector(TlsConnector::from(Arc::new(tls)));
+        Self { port, token: token.to_owned(), tls, idle_connection: tokio::sync::Mutex::new(None) }
     }
 
     /// Returns the server's port.
@@ -86,46 +86,49 @@ impl Client {
     /// Returns another client for the same server, with its own connection.
     #[must_use]
     pub fn another(&self) -> Self {
-        let kept = tokio::sync::Mutex::new(None);
-        Self { port: self.port, token: self.token.clone(), tls: self.tls.clone(), kept }
+        let idle_connection = tokio::sync::Mutex::new(None);
+        Self { port: self.port, token: self.token.clone(), tls: self.tls.clone(), idle_connection }
     }
 
     /// Sends a request and reads the whole response.
     ///
     /// *Errors*: the connection failed, or the response was truncated or timed out. If the server
     /// had closed the persistent connection, it is reopened once.
-    pub async fn ask(
+    pub async fn send(
         &self,
         method: &str,
         target: &str,
         headers: &[(&str, &str)],
         body: Bytes,
-    ) -> Result<ApiAnswer> {
-        let mut kept = self.kept.lock().await;
+    ) -> Result<ApiHttpResponse> {
+        let mut idle_connection = self.idle_connection.lock().await;
         for fresh in [false, true] {
-            let mut sender = match kept.take().filter(|sender| !fresh && !sender.is_closed()) {
-                Some(sender) => sender,
-                None => self.connect().await?,
-            };
+            let mut sender =
+                match idle_connection.take().filter(|sender| !fresh && !sender.is_closed()) {
+                    Some(sender) => sender,
+                    None => self.connect().await?,
+                };
             let request = self.request(method, target, headers, body.clone())?;
-            let answer = tokio::time::timeout(ANSWER_DEADLINE, async {
-                let answer = sender.send_request(request).await?;
-                let (head, body) = answer.into_parts();
+            let response = tokio::time::timeout(RESPONSE_TIMEOUT, async {
+                let response = sender.send_request(request).await?;
+                let (head, body) = response.into_parts();
                 let body = body.collect().await?.to_bytes();
-                Ok::<_, hyper::Error>(ApiAnswer {
+                Ok::<_, hyper::Error>(ApiHttpResponse {
                     status: head.status,
                     headers: head.headers,
                     body,
                 })
             });
-            match answer.await {
-                Ok(Ok(answer)) => {
-                    *kept = Some(sender);
-                    return Ok(answer);
+            match response.await {
+                Ok(Ok(response)) => {
+                    *idle_connection = Some(sender);
+                    return Ok(response);
                 }
                 Ok(Err(error)) if fresh => return Err(error).context("sending the request"),
                 Ok(Err(_)) => {}
-                Err(_) => bail!("{method} {target}: no response in {} s", ANSWER_DEADLINE.as_secs()),
+                Err(_) => {
+                    bail!("{method} {target}: no response in {} s", RESPONSE_TIMEOUT.as_secs())
+                }
             }
         }
         bail!("{method} {target}: no response")
@@ -133,8 +136,8 @@ impl Client {
 
     /// Passes each chunk of a successful response to `read`, without buffering the response.
     pub async fn download(&self, target: &str, mut read: impl FnMut(&[u8])) -> Result<()> {
-        let mut kept = self.kept.lock().await;
-        let mut sender = match kept.take().filter(|sender| !sender.is_closed()) {
+        let mut idle_connection = self.idle_connection.lock().await;
+        let mut sender = match idle_connection.take().filter(|sender| !sender.is_closed()) {
             Some(sender) => sender,
             None => self.connect().await?,
         };
@@ -148,12 +151,12 @@ impl Client {
             }
             Ok::<_, hyper::Error>(head.status)
         };
-        let status = tokio::time::timeout(ANSWER_DEADLINE, whole).await;
+        let status = tokio::time::timeout(RESPONSE_TIMEOUT, whole).await;
         let status = status.with_context(|| format!("no response to {target}"))??;
         if status != StatusCode::OK {
             bail!("GET {target}: {status}");
         }
-        *kept = Some(sender);
+        *idle_connection = Some(sender);
         Ok(())
     }
 
@@ -161,10 +164,10 @@ impl Client {
     pub async fn watch(&self, target: &str, headers: &[(&str, &str)]) -> Result<WatchStream> {
         let mut sender = self.connect().await?;
         let request = self.request("GET", target, headers, Bytes::new())?;
-        let answer = tokio::time::timeout(ANSWER_DEADLINE, sender.send_request(request))
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, sender.send_request(request))
             .await
             .with_context(|| format!("no response to {target}"))??;
-        let (head, body) = answer.into_parts();
+        let (head, body) = response.into_parts();
         let lines = Arc::new(Mutex::new(StreamLines::default()));
         let media = head.headers.get("content-type").and_then(|media| media.to_str().ok());
         let is_binary = media.is_some_and(|media| media.contains("protobuf"));

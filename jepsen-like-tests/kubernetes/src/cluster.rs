@@ -88,7 +88,7 @@ pub(crate) async fn etcdctl(programs: &Programs, arguments: &[&str]) -> Result<S
     let mut command = tokio::process::Command::new(programs.peer("etcdctl"));
     command.args(arguments).kill_on_drop(true);
     let output = command.output().await.context("starting etcdctl")?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "etcdctl {}: {said}", arguments.join(" "));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "etcdctl {}: {stderr}", arguments.join(" "));
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -21,7 +21,7 @@ use crate::cluster::{ApiCluster, MEMBERS};
 use crate::pause;
 use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
-use crate::swap::{ControllerChoice, start_keepers};
+use crate::swap::{ControllerChoice, start_controllers};
 use crate::walk::{WalkOutcome, note};
 use crate::workload::{Deployment, get};
 use steps::Maps;
@@ -37,7 +37,7 @@ pub struct ControlPlanePlan {
     pub flags: Vec<String>,
 }
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of pods per simulated node. A node's limit is 110.
 const PODS_PER_NODE: usize = 100;
 /// The number of objects per list page.
@@ -51,31 +51,31 @@ pub async fn run(
     folder: &Path,
     plan: &ControlPlanePlan,
 ) -> Result<WalkOutcome> {
-    let mut walked = WalkOutcome::default();
+    let mut outcome = WalkOutcome::default();
     let mut known = error_lines::ErrorLines::default();
     for (name, store) in [("etcd", Store::Etcd), ("engram", Store::Engram)] {
         let began = Instant::now();
         let own = folder.join(name);
         std::fs::create_dir_all(&own)?;
-        let steps = on_a_store(programs, &own, store, plan).await.context(name)?;
+        let steps = run_on_store(programs, &own, store, plan).await.context(name)?;
         let named = |list: Vec<String>| list.into_iter().map(move |it| format!("{name}: {it}"));
-        walked.passed.extend(named(steps.passed));
-        walked.failed.extend(named(steps.failed));
+        outcome.passed.extend(named(steps.passed));
+        outcome.failed.extend(named(steps.failed));
         let seen = error_lines::read(&own)?;
         let (seconds, kinds) = (began.elapsed().as_secs(), seen.lines.len());
         println!("{name}: {seconds} s, {kinds} kinds of error lines, by chance: {:?}", seen.chance);
         match store {
             Store::Etcd => known = seen,
-            Store::Engram => judge_errors(&known, &seen, &mut walked),
+            Store::Engram => check_error_lines(&known, &seen, &mut outcome),
         }
     }
-    Ok(walked)
+    Ok(outcome)
 }
 
-fn judge_errors(
+fn check_error_lines(
     known: &error_lines::ErrorLines,
     seen: &error_lines::ErrorLines,
-    walked: &mut WalkOutcome,
+    outcome: &mut WalkOutcome,
 ) {
     let new: Vec<_> =
         seen.lines.iter().filter(|(line, _)| !known.lines.contains_key(*line)).collect();
@@ -83,10 +83,10 @@ fn judge_errors(
         println!("not on the real etcd: {line}\n    {example}");
     }
     let text = format!("{} kinds of error lines that the real etcd does not cause", new.len());
-    note(walked, new.is_empty(), &text);
+    note(outcome, new.is_empty(), &text);
 }
 
-async fn on_a_store(
+async fn run_on_store(
     programs: &Programs,
     folder: &Path,
     store: Store,
@@ -97,9 +97,9 @@ async fn on_a_store(
     flags.extend(plan.flags.iter().map(String::as_str));
     let mut cluster = ApiCluster::start(programs, folder, Api::Real, store, 1, &flags).await?;
     let nodes = plan.replicas / PODS_PER_NODE + 2;
-    start_keepers(&mut cluster.sides[0], programs, ControllerChoice::Real, nodes)?;
-    let walked = walk(&mut cluster, programs, plan).await;
-    walked.with_context(|| cluster.sides.iter().map(Side::logs).collect::<Vec<_>>().join("\n"))
+    start_controllers(&mut cluster.sides[0], programs, ControllerChoice::Real, nodes)?;
+    let outcome = walk(&mut cluster, programs, plan).await;
+    outcome.with_context(|| cluster.sides.iter().map(Side::logs).collect::<Vec<_>>().join("\n"))
 }
 
 async fn walk(
@@ -107,30 +107,30 @@ async fn walk(
     programs: &Programs,
     plan: &ControlPlanePlan,
 ) -> Result<WalkOutcome> {
-    let mut walked = WalkOutcome::default();
+    let mut outcome = WalkOutcome::default();
     let client = cluster.sides[0].client.another();
-    steps::bootstrap(&client, &mut walked).await?;
-    let web = Deployment::new(&client, "web", PATIENCE);
+    steps::bootstrap(&client, &mut outcome).await?;
+    let web = Deployment::new(&client, "web", WAIT_TIMEOUT);
     web.create(plan.replicas, "demo:1").await?;
-    let killed = fill_and_kill(cluster, programs, plan, &mut walked).await?;
+    let killed = fill_and_kill(cluster, programs, plan, &mut outcome).await?;
     web.settled(plan.replicas).await.context("the Deployment's pods")?;
-    steps::bound(&client, plan.replicas, &mut walked).await?;
-    steps::all_there(&client, plan.maps, &mut walked).await?;
+    steps::check_pods_bound(&client, plan.replicas, &mut outcome).await?;
+    steps::check_no_data_loss(&client, plan.maps, &mut outcome).await?;
     cluster.restart(programs, killed)?;
-    steps::pages(&client, programs, cluster, plan.maps, &mut walked).await?;
-    steps::progress(&client, &mut walked).await?;
-    steps::members_agree(programs, cluster, &mut walked).await?;
+    steps::pages(&client, programs, cluster, plan.maps, &mut outcome).await?;
+    steps::progress(&client, &mut outcome).await?;
+    steps::check_member_hashes(programs, cluster, &mut outcome).await?;
     web.scale(plan.replicas + 1).await?;
     web.settled(plan.replicas + 1).await.context("scaled after the member came back")?;
     web.delete().await?;
     web.gone().await.context("the Deployment's end")?;
-    walked.passed.push("nothing is left of the deleted Deployment".to_owned());
-    steps::streamed(cluster, &mut walked).await?;
+    outcome.passed.push("nothing is left of the deleted Deployment".to_owned());
+    steps::check_range_stream_used(cluster, &mut outcome).await?;
     for process in cluster.members.iter_mut().chain(&mut cluster.sides[0].processes) {
         let ended = process.ended();
-        note(&mut walked, ended.is_none(), &ended.unwrap_or(format!("{} runs", process.name())));
+        note(&mut outcome, ended.is_none(), &ended.unwrap_or(format!("{} runs", process.name())));
     }
-    Ok(walked)
+    Ok(outcome)
 }
 
 /// Creates the ConfigMaps and kills the leader halfway through. Returns the killed member's index.
@@ -138,14 +138,14 @@ async fn fill_and_kill(
     cluster: &mut ApiCluster,
     programs: &Programs,
     plan: &ControlPlanePlan,
-    walked: &mut WalkOutcome,
+    outcome: &mut WalkOutcome,
 ) -> Result<usize> {
     let leader = cluster.leader(programs).await?;
-    let made = Arc::new(AtomicUsize::new(0));
-    let maps = Maps::fill(&cluster.sides[0].client, plan.maps, &made);
+    let created = Arc::new(AtomicUsize::new(0));
+    let maps = Maps::fill(&cluster.sides[0].client, plan.maps, &created);
     let half = plan.maps / 2;
-    pause::until("half of the ConfigMaps are there", PATIENCE, async || {
-        match made.load(Ordering::Relaxed) {
+    pause::until("half of the ConfigMaps are there", WAIT_TIMEOUT, async || {
+        match created.load(Ordering::Relaxed) {
             count if count >= half => Ok(()),
             count => Err(format!("{count} are")),
         }
@@ -160,8 +160,8 @@ async fn fill_and_kill(
          {took_ms} ms later",
         plan.maps
     );
-    walked.passed.push(text);
+    outcome.passed.push(text);
     let version = get(&cluster.sides[0].client, "/version").await?;
-    note(walked, version["minor"] == "37", &format!("kube-apiserver {}", version["gitVersion"]));
+    note(outcome, version["minor"] == "37", &format!("kube-apiserver {}", version["gitVersion"]));
     Ok(leader)
 }

@@ -13,7 +13,7 @@ use crate::process::{Process, Programs, free_ports};
 use crate::sides::{Api, Side, Store};
 
 /// The timeout for one script.
-const PATIENCE: Duration = Duration::from_secs(900);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(900);
 /// The API server flags of a production-like cluster: authorization, webhooks and admission
 /// policies are enabled.
 const FLAGS: &[&str] =
@@ -64,7 +64,7 @@ async fn run_script(programs: &Programs, api: Api, script: &Path) -> Result<Stri
         .env("ECOSYSTEM", programs::cache()?.join("ecosystem"))
         .env("WEBHOOK_PORT", free_ports(1)?[0].to_string());
     let mut process = Process::start("script", command, &folder.path().join("script.out"))?;
-    let ended = pause::until("the script ends", PATIENCE, async || {
+    let ended = pause::until("the script ends", SCRIPT_TIMEOUT, async || {
         let status = process.status().map_err(|error| error.to_string())?;
         status.ok_or_else(|| "it runs".to_owned())
     });

@@ -45,8 +45,8 @@ pub async fn run(programs: &Programs, folder: &Path, provider: &str) -> Result<S
         let secret = json!({"metadata": {"name": side.name}, "stringData": {"password": "open"}});
         let headers = [("Content-Type", "application/json")];
         let body = Bytes::from(secret.to_string());
-        let answer = side.client.ask("POST", SECRETS, &headers, body).await?;
-        ensure!(answer.status == 201, "{}: {answer:?}", side.name);
+        let response = side.client.send("POST", SECRETS, &headers, body).await?;
+        ensure!(response.status == 201, "{}: {response:?}", side.name);
         let path = format!("/registry/secrets/default/{}", side.name);
         let get = ["get", &path, "--print-value-only", "--endpoints", &endpoint];
         let stored = etcdctl(programs, &get).await?;
@@ -55,8 +55,8 @@ pub async fn run(programs: &Programs, folder: &Path, provider: &str) -> Result<S
     }
     for (side, other) in [(&sides[0], &sides[1]), (&sides[1], &sides[0])] {
         let path = format!("{SECRETS}/{}", other.name);
-        let answer = side.client.ask("GET", &path, &[], Bytes::new()).await?;
-        let secret: Value = serde_json::from_slice(&answer.body).context("a Secret")?;
+        let response = side.client.send("GET", &path, &[], Bytes::new()).await?;
+        let secret: Value = serde_json::from_slice(&response.body).context("a Secret")?;
         ensure!(secret["data"]["password"] == "b3Blbg==", "{}: {secret}", side.name);
     }
     Ok("each reads what the other sealed".to_owned())

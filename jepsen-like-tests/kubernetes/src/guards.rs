@@ -80,7 +80,7 @@ pub async fn send(
         .extend(user.starts_with("system:node:").then_some(("Impersonate-Group", "system:nodes")));
     let node_header = "Impersonate-Extra-authentication.kubernetes.io%2fnode-name";
     headers.extend(node.map(|node| (node_header, node)));
-    let response = admin.ask(method, path, &headers, body.to_owned().into()).await?;
+    let response = admin.send(method, path, &headers, body.to_owned().into()).await?;
     let mut object: Value = serde_json::from_slice(&response.body)?;
     object.sort_all_objects();
     let text = object["message"].as_str().map_or_else(|| object.to_string(), str::to_owned);

@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 use crate::pause;
 use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
-use crate::swap::{ControllerChoice, start_keepers};
+use crate::swap::{ControllerChoice, start_controllers};
 use crate::workload::{NAMESPACE, get, pods};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const NODES: usize = 3;
 
 /// The controllers that run before and after a handover.
@@ -52,11 +52,11 @@ pub const HANDOVERS: &[JobHandover] = &[
 pub async fn run(programs: &Programs, folder: &Path, handover: &JobHandover) -> Result<String> {
     let mut side = Side::start(programs, folder, "handover", Api::Ours, Store::Engram, &[]).await?;
     let servers = side.processes.len();
-    start_keepers(&mut side, programs, handover.first, NODES)?;
+    start_controllers(&mut side, programs, handover.first, NODES)?;
     begin(&side).await.with_context(|| side.logs())?;
     // Kill the controllers in the middle of their work.
     side.processes.truncate(servers);
-    start_keepers(&mut side, programs, handover.second, NODES)?;
+    start_controllers(&mut side, programs, handover.second, NODES)?;
     end(&side).await.with_context(|| side.logs())
 }
 
@@ -70,7 +70,7 @@ async fn begin(side: &Side) -> Result<()> {
     create(side, "failing", "sleep 1; exit 1", &json!({"backoffLimit": 1})).await?;
     create(side, "endless", "sleep infinity", &json!({"parallelism": 2})).await?;
     let at_work = |job: &'static str, counter: &'static str, least: u64| {
-        until(side, job, format!("{counter} is {least} or more"), move |status| {
+        wait_for_status(side, job, format!("{counter} is {least} or more"), move |status| {
             status[counter].as_u64() >= Some(least)
         })
     };
@@ -92,7 +92,7 @@ async fn end(side: &Side) -> Result<String> {
             let conditions = status["conditions"].as_array();
             conditions.into_iter().flatten().any(|c| c["type"] == end && c["status"] == "True")
         };
-        let status = until(side, job, format!("it is {end}"), has_ended).await?;
+        let status = wait_for_status(side, job, format!("it is {end}"), has_ended).await?;
         let count = |name: &str| status[name].as_u64().unwrap_or_default();
         let seen = (count("succeeded"), count("failed"));
         let pods = pods_of(side, job).await?;
@@ -103,11 +103,11 @@ async fn end(side: &Side) -> Result<String> {
     }
     let options = Bytes::from(json!({"propagationPolicy": "Foreground"}).to_string());
     let json = [("Content-Type", "application/json")];
-    let answer = side.client.ask("DELETE", &path("endless"), &json, options).await?;
-    ensure!(answer.status.is_success(), "the deletion was rejected: {}", answer.status);
-    pause::until("the deleted Job and its pods are gone", PATIENCE, async || {
+    let response = side.client.send("DELETE", &path("endless"), &json, options).await?;
+    ensure!(response.status.is_success(), "the deletion was rejected: {}", response.status);
+    pause::until("the deleted Job and its pods are gone", TIMEOUT, async || {
         let left = pods_of(side, "endless").await.map_err(|error| format!("{error:#}"))?;
-        let job = side.client.ask("GET", &path("endless"), &[], Bytes::new()).await;
+        let job = side.client.send("GET", &path("endless"), &[], Bytes::new()).await;
         let job = job.map_err(|error| format!("{error:#}"))?.status;
         if left.is_empty() && job == 404 { Ok(()) } else { Err(format!("{job}, {left:?}")) }
     })
@@ -126,20 +126,20 @@ async fn create(side: &Side, name: &str, script: &str, own: &Value) -> Result<()
     let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name},
         "spec": spec});
     let json = [("Content-Type", "application/json")];
-    let answer = side.client.ask("POST", &path(""), &json, Bytes::from(job.to_string())).await?;
-    let said = String::from_utf8_lossy(&answer.body);
-    ensure!(answer.status.is_success(), "{name} was rejected: {said}");
+    let response = side.client.send("POST", &path(""), &json, Bytes::from(job.to_string())).await?;
+    let message = String::from_utf8_lossy(&response.body);
+    ensure!(response.status.is_success(), "{name} was rejected: {message}");
     Ok(())
 }
 
 /// Waits until a Job's status satisfies `holds`, and returns the status.
-async fn until(
+async fn wait_for_status(
     side: &Side,
     job: &str,
     what: String,
     holds: impl Fn(&Value) -> bool,
 ) -> Result<Value> {
-    pause::until(&format!("of the Job {job}, {what}"), PATIENCE, async || {
+    pause::until(&format!("of the Job {job}, {what}"), TIMEOUT, async || {
         let object = get(&side.client, &path(job)).await.map_err(|error| format!("{error:#}"))?;
         let status = &object["status"];
         if holds(status) { Ok(status.clone()) } else { Err(status.to_string()) }

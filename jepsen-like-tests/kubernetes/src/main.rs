@@ -17,7 +17,7 @@ use engram_kubernetes_harness::process::{self, Programs};
 use engram_kubernetes_harness::sides::{Api, Side, Store, WITH_WEBHOOKS};
 use engram_kubernetes_harness::{
     bench, control_plane, cost, ecosystem, encrypted, extremes, front_end, job_handover, kubectl,
-    page, record, swap, walk,
+    page, record, swap, take_over, walk,
 };
 use programs::finish;
 
@@ -102,7 +102,7 @@ enum Suite {
         against: ServerChoice,
         /// The store that the API servers use.
         #[arg(long, value_enum, default_value = "engram")]
-        store: Under,
+        store: StoreChoice,
     },
     /// Run the upstream control plane on a three-member etcd cluster, then on Engram.
     ControlPlane {
@@ -193,7 +193,7 @@ struct Against {
     against: ServerChoice,
     /// The store that the compared API server uses.
     #[arg(long, value_enum, default_value = "etcd")]
-    store: Under,
+    store: StoreChoice,
     /// The number of groups of differences to print.
     #[arg(long, default_value_t = 25)]
     groups: usize,
@@ -212,7 +212,7 @@ enum ServerChoice {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Under {
+enum StoreChoice {
     Etcd,
     Engram,
 }
@@ -230,11 +230,11 @@ impl ServerChoice {
     }
 }
 
-impl Under {
+impl StoreChoice {
     fn store(self) -> Store {
         match self {
-            Under::Etcd => Store::Etcd,
-            Under::Engram => Store::Engram,
+            StoreChoice::Etcd => Store::Etcd,
+            StoreChoice::Engram => Store::Engram,
         }
     }
 }
@@ -258,12 +258,11 @@ fn main() -> ExitCode {
 }
 
 async fn run(suite: Suite) -> Result<()> {
-    if let Suite::Page { comparisons } = suite {
-        print!("{}", if comparisons { page::comparisons()? } else { page::differences() });
-        return Ok(());
-    }
-    let is_compared = !matches!(suite, Suite::Extremes(_));
-    let programs = if is_compared { process::find()? } else { Programs::with_peers(&[])? };
+    let programs = match suite {
+        Suite::Page { comparisons } => return print_page(comparisons),
+        Suite::Extremes(_) => Programs::with_peers(&[])?,
+        _ => process::find()?,
+    };
     match suite {
         Suite::Page { .. } => Ok(()),
         Suite::Extremes(flags) => extremes::run(&programs, &flags).await,
@@ -271,7 +270,7 @@ async fn run(suite: Suite) -> Result<()> {
         Suite::Diff { seed, random, manifests, protobuf, only, against } => {
             let (mut scenarios, mut again) = match &manifests {
                 Some(file) => {
-                    (diff::manifests::of_file(file)?, format!("--manifests {}", file.display()))
+                    (diff::manifests::from_file(file)?, format!("--manifests {}", file.display()))
                 }
                 None => {
                     (diff::scenarios(seed, random)?, format!("--seed {seed} --random {random}"))
@@ -279,14 +278,15 @@ async fn run(suite: Suite) -> Result<()> {
             };
             scenarios.retain(|it| only.as_ref().is_none_or(|only| it.name.contains(only)));
             if protobuf {
-                scenarios.iter_mut().for_each(diff::protobuf::ask_for_it);
+                scenarios.iter_mut().for_each(diff::protobuf::request_protobuf);
                 again += " --protobuf";
             }
             let is_whole = only.is_none() && manifests.is_none() && !protobuf;
             let folder = tempfile::tempdir()?;
-            let (theirs, ours) = pair(&programs, folder.path(), &against, &[]).await?;
-            let held = Conversation::with_webhooks(&theirs.client, &ours.client).await?;
-            converse(held, &ours, &scenarios, &format!("diff {again}"), is_whole, &against).await
+            let (upstream, engram) =
+                start_both_sides(&programs, folder.path(), &against, &[]).await?;
+            let held = Conversation::with_webhooks(&upstream.client, &engram.client).await?;
+            converse(held, &engram, &scenarios, &format!("diff {again}"), is_whole, &against).await
         }
         Suite::Door { seed } => front_end::run(&programs, seed).await,
         Suite::Kubectl { only, controllers, against } => {
@@ -296,15 +296,13 @@ async fn run(suite: Suite) -> Result<()> {
         Suite::BenchControllers(sizes) => controllers::bench::run(&programs, &sizes).await,
         Suite::Ecosystem { against, only } => ecosystem::run(&programs, against.api(), &only).await,
         Suite::Swap { only } => swap_cells(&programs, only.as_deref()).await,
-        Suite::TakeOver { against } => {
-            engram_kubernetes_harness::take_over::run(&programs, against.api()).await
-        }
+        Suite::TakeOver { against } => take_over::run(&programs, against.api()).await,
         Suite::Walk { against, store } => walk_through(&programs, against, store).await,
         Suite::ControlPlane { maps, replicas, flag } => {
             let folder = tempfile::tempdir()?;
             let plan = control_plane::ControlPlanePlan { maps, replicas, flags: flag };
             let walked = control_plane::run(&programs, folder.path(), &plan).await?;
-            judge("control plane", &walked, "engram-kubernetes control-plane")
+            report_checks("control plane", &walked, "engram-kubernetes control-plane")
         }
         Suite::Bench { rounds, created, clients, listed, watchers, replicas, large_percent } => {
             let plan = bench::ApiBenchPlan {
@@ -320,16 +318,24 @@ async fn run(suite: Suite) -> Result<()> {
             let rows = bench::run(&programs, folder.path(), plan).await?;
             finish("Kubernetes bench", rows.len() as u64, 0, "engram-kubernetes bench")
         }
-        Suite::Record { folder, check } => record_answers(&programs, &folder, check).await,
+        Suite::Record { folder, check } => record_responses(&programs, &folder, check).await,
         Suite::Webhooks { seed, random, only, against } => {
-            admit(&programs, seed, random, only.as_deref(), &against).await
+            run_webhooks(&programs, seed, random, only.as_deref(), &against).await
         }
-        Suite::BadInput { only, against } => refuse(&programs, only.as_deref(), &against).await,
+        Suite::BadInput { only, against } => {
+            run_bad_input(&programs, only.as_deref(), &against).await
+        }
     }
 }
 
+/// Prints the page of differences, or the page that describes the comparisons.
+fn print_page(comparisons: bool) -> Result<()> {
+    print!("{}", if comparisons { page::comparisons()? } else { page::differences() });
+    Ok(())
+}
+
 /// Starts kube-apiserver and the API server that is compared with it.
-async fn pair(
+async fn start_both_sides(
     programs: &Programs,
     folder: &std::path::Path,
     against: &Against,
@@ -345,7 +351,7 @@ async fn pair(
 
 async fn converse(
     mut held: Conversation<'_>,
-    ours: &Side,
+    engram: &Side,
     scenarios: &[Scenario],
     again: &str,
     is_whole: bool,
@@ -356,8 +362,8 @@ async fn converse(
     let (mut passed, mut failed) = (0_u64, 0_u64);
     for scenario in scenarios {
         let before = held.report.unaccepted();
-        if let Err(error) = held.hold(scenario).await {
-            bail!("{}: {error:#}\n{}", scenario.name, ours.logs());
+        if let Err(error) = held.run(scenario).await {
+            bail!("{}: {error:#}\n{}", scenario.name, engram.logs());
         }
         let agree = held.report.unaccepted() == before;
         passed += u64::from(agree);
@@ -370,18 +376,18 @@ async fn converse(
     finish("Kubernetes conversations", passed, failed, &again)
 }
 
-async fn refuse(programs: &Programs, only: Option<&str>, against: &Against) -> Result<()> {
+async fn run_bad_input(programs: &Programs, only: Option<&str>, against: &Against) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (theirs, ours) = pair(programs, folder.path(), against, &[]).await?;
-    let mut held = Conversation::new(&theirs.client, &ours.client);
+    let (upstream, engram) = start_both_sides(programs, folder.path(), against, &[]).await?;
+    let mut held = Conversation::new(&upstream.client, &engram.client);
     held.report.shows_accepted = against.accepted;
     held.begin().await?;
-    held.hold(&bad_input::preparation()).await?;
+    held.run(&bad_input::preparation()).await?;
     let (mut passed, mut failed) = (0, u64::from(held.report.unaccepted() > 0));
     let wanted = |name: &str| only.is_none_or(|only| name.contains(only));
     for case in bad_input::cases()?.iter().filter(|it| wanted(&it.name)) {
         let before = held.report.unaccepted();
-        if let Err(error) = held.hold(case).await {
+        if let Err(error) = held.run(case).await {
             println!("{}: {error:#}", case.name);
             failed += 1;
             continue;
@@ -395,7 +401,7 @@ async fn refuse(programs: &Programs, only: Option<&str>, against: &Against) -> R
     finish("Kubernetes bad input", passed, failed, "engram-kubernetes bad-input")
 }
 
-async fn record_answers(programs: &Programs, golden: &Path, check: bool) -> Result<()> {
+async fn record_responses(programs: &Programs, golden: &Path, check: bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let side = Side::start(programs, folder.path(), "real", Api::Real, Store::Etcd, &[]).await?;
     let mut files: Vec<PathBuf> = std::fs::read_dir(golden)
@@ -433,10 +439,12 @@ async fn transcribe(
     against: &Against,
 ) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (mut theirs, mut ours) = pair(programs, folder.path(), against, &[]).await?;
+    let (mut upstream, mut engram) =
+        start_both_sides(programs, folder.path(), against, &[]).await?;
     let wanted = |name: &str| only.is_none_or(|only| name.contains(only));
     let removed = Arc::default();
-    let mut transcript = kubectl::transcript(&programs.peer("kubectl"), &theirs, &ours, &removed);
+    let mut transcript =
+        kubectl::transcript(&programs.peer("kubectl"), &upstream, &engram, &removed);
     let sections = kubectl::script()?;
     let (with, without): (Vec<_>, Vec<_>) = sections
         .iter()
@@ -446,7 +454,7 @@ async fn transcribe(
         transcript.run(section).await?;
     }
     if controllers == Controllers::Ours && !with.is_empty() {
-        for side in [&mut theirs, &mut ours] {
+        for side in [&mut upstream, &mut engram] {
             side.start_our_controllers(programs, &[])?;
         }
         for section in with {
@@ -474,18 +482,18 @@ async fn swap_cells(programs: &Programs, only: Option<&str>) -> Result<()> {
             failed += 1;
         }
     };
-    let is_asked = |name: &str| only.is_none_or(|only| name.contains(only));
-    for cell in swap::CELLS.iter().filter(|cell| is_asked(cell.name)) {
+    let is_selected = |name: &str| only.is_none_or(|only| name.contains(only));
+    for cell in swap::CELLS.iter().filter(|cell| is_selected(cell.name)) {
         let folder = tempfile::tempdir()?;
         judge(cell.name, swap::run(programs, folder.path(), cell).await);
     }
-    for handover in job_handover::HANDOVERS.iter().filter(|handover| is_asked(handover.name)) {
+    for handover in job_handover::HANDOVERS.iter().filter(|handover| is_selected(handover.name)) {
         let folder = tempfile::tempdir()?;
         judge(handover.name, job_handover::run(programs, folder.path(), handover).await);
     }
     for provider in encrypted::PROVIDERS {
         let name = format!("Secrets under {provider}, ours and the real kube-apiserver");
-        if is_asked(&name) {
+        if is_selected(&name) {
             let folder = tempfile::tempdir()?;
             judge(&name, encrypted::run(programs, folder.path(), provider).await);
         }
@@ -493,15 +501,19 @@ async fn swap_cells(programs: &Programs, only: Option<&str>) -> Result<()> {
     finish("swap cells", passed, failed, "engram-kubernetes swap")
 }
 
-async fn walk_through(programs: &Programs, against: ServerChoice, store: Under) -> Result<()> {
+async fn walk_through(
+    programs: &Programs,
+    against: ServerChoice,
+    store: StoreChoice,
+) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let api = against.api();
     let walked = walk::run(programs, folder.path(), api, store.store()).await?;
-    judge("walk", &walked, "engram-kubernetes walk")
+    report_checks("walk", &walked, "engram-kubernetes walk")
 }
 
 /// Prints the passed and failed checks, and the suite summary.
-fn judge(suite: &str, walked: &walk::WalkOutcome, again: &str) -> Result<()> {
+fn report_checks(suite: &str, walked: &walk::WalkOutcome, again: &str) -> Result<()> {
     for line in &walked.passed {
         println!("held: {line}");
     }
@@ -538,7 +550,7 @@ fn count_unused(unused: &[String], is_whole: bool, against: &Against) -> u64 {
 }
 
 /// Runs the webhook and policy scenarios, then compares the audit logs.
-async fn admit(
+async fn run_webhooks(
     programs: &Programs,
     seed: u64,
     random: usize,
@@ -550,9 +562,9 @@ async fn admit(
     let folder = tempfile::tempdir()?;
     let audit = diff::policies::audit::policy_flag(folder.path())?;
     let flags = [WITH_WEBHOOKS, "--authorization-mode=RBAC", "--audit-log-path=-", &audit];
-    let (theirs, ours) = pair(programs, folder.path(), against, &flags).await?;
-    let held = Conversation::with_webhooks(&theirs.client, &ours.client).await?;
+    let (upstream, engram) = start_both_sides(programs, folder.path(), against, &flags).await?;
+    let held = Conversation::with_webhooks(&upstream.client, &engram.client).await?;
     let again = format!("webhooks --seed {seed} --random {random}");
-    converse(held, &ours, &scenarios, &again, false, against).await?;
-    diff::policies::audit::compare(&theirs, &ours, only.is_none())
+    converse(held, &engram, &scenarios, &again, false, against).await?;
+    diff::policies::audit::compare(&upstream, &engram, only.is_none())
 }

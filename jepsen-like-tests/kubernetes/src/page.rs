@@ -5,7 +5,7 @@ use anyhow::Result;
 
 use crate::control_plane::error_lines::CHANCE;
 use crate::diff::accepted::{ACCEPTED, Occurrence};
-use crate::diff::conversation::{HEADERS, PRESENT};
+use crate::diff::conversation::{HEADERS, PRESENCE_ONLY_HEADERS};
 use crate::diff::mask::MASKS;
 use crate::{controllers, kubectl, served};
 
@@ -63,10 +63,11 @@ pub fn differences() -> String {
 ///
 /// *Errors*: a file of this crate does not parse.
 pub fn comparisons() -> Result<String> {
-    let mut page =
-        COMPARISON.replace("{equal}", &quote(HEADERS)).replace("{present}", &quote(PRESENT));
+    let mut page = COMPARISON
+        .replace("{equal}", &quote(HEADERS))
+        .replace("{present}", &quote(PRESENCE_ONLY_HEADERS));
     for row in ACCEPTED {
-        let mut request = quote(&[if row.asked == "GET " { "GET /" } else { row.asked }]);
+        let mut request = quote(&[if row.operation == "GET " { "GET /" } else { row.operation }]);
         if !row.request.is_empty() {
             request += &format!(" with `{}`", row.request);
         }
@@ -80,16 +81,16 @@ pub fn comparisons() -> Result<String> {
     }
     page += "\nThe following are masked, because chance, time or the setup decides them.\n\n";
     page += "| masked | reason |\n|---|---|\n";
-    for (what, why) in MASKS {
-        page += &format!("| {what} | {why} |\n");
+    for (what, reason) in MASKS {
+        page += &format!("| {what} | {reason} |\n");
     }
     page += KUBECTL;
-    for (command, lines, why) in kubectl::accepted::ACCEPTED {
-        page += &format!("| `{command}` | {} | {why} |\n", quote(lines));
+    for (command, lines, reason) in kubectl::accepted::ACCEPTED {
+        page += &format!("| `{command}` | {} | {reason} |\n", quote(lines));
     }
     page += &format!("\n{}{CONTROL_PLANE}", controllers::accepted::section()?);
-    for (text, why) in CHANCE {
-        page += &format!("| `{text}` | {why} |\n");
+    for (text, reason) in CHANCE {
+        page += &format!("| `{text}` | {reason} |\n");
     }
     Ok(page + &served::coverage()?)
 }
@@ -101,7 +102,7 @@ fn quote(words: &[&str]) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_page_of_differences_is_what_the_tables_say() {
+    fn compatibility_page_is_up_to_date() {
         let page = include_str!("../../../docs/compatibility/kubernetes.md");
         let again = "run `engram-kubernetes page > docs/compatibility/kubernetes.md`";
         assert!(page == super::differences(), "the page is out of date: {again}");

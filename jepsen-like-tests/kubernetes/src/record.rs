@@ -18,7 +18,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 use serde_json::{Value, json};
 
-use crate::client::{ApiAnswer, Client};
+use crate::client::{ApiHttpResponse, Client};
 
 /// The placeholder that replaces every UID.
 const UID: &str = "uid-0";
@@ -70,19 +70,19 @@ pub async fn record(client: &Client, text: &str) -> Result<RecordedFile> {
             }
             verb => {
                 let base = base.as_mut().with_context(|| format!("no base before {line:?}"))?;
-                let mut answer =
-                    base.ask(client, verb, rest).await.with_context(|| line.to_owned())?;
+                let mut response =
+                    base.run_case(client, verb, rest).await.with_context(|| line.to_owned())?;
                 let mut had = Vec::new();
                 while let Some(line) = lines.next_if(|line| line.starts_with("  ")) {
                     had.push(line.trim_start().to_owned());
                 }
                 recorded.cases += 1;
-                if is_reordered(&had, &answer) {
-                    answer = had;
-                } else if had != answer {
+                if is_reordered(&had, &response) {
+                    response = had;
+                } else if had != response {
                     recorded.changed.push(format!("{} {line}", base.kind));
                 }
-                for line in answer {
+                for line in response {
                     writeln!(recorded.text, "  {line}")?;
                 }
             }
@@ -96,13 +96,13 @@ pub async fn record(client: &Client, text: &str) -> Result<RecordedFile> {
 
 /// Returns whether the lines differ only in order. kube-apiserver returns some lines in map order,
 /// which varies between runs.
-fn is_reordered(had: &[String], answer: &[String]) -> bool {
+fn is_reordered(had: &[String], response: &[String]) -> bool {
     let sorted = |lines: &[String]| {
         let mut lines = lines.to_vec();
         lines.sort_unstable();
         lines
     };
-    had != answer && sorted(had) == sorted(answer)
+    had != response && sorted(had) == sorted(response)
 }
 
 /// The base object that cases modify, and its API path.
@@ -141,8 +141,8 @@ impl Base {
     async fn stored(&mut self, client: &Client) -> Result<&Value> {
         if self.stored.is_none() {
             let made = ask(client, "POST", &self.folder, Some(&self.object)).await?;
-            let said = String::from_utf8_lossy(&made.body);
-            ensure!(made.status.is_success(), "{} is not made: {said}", self.kind);
+            let reply = String::from_utf8_lossy(&made.body);
+            ensure!(made.status.is_success(), "{} is not made: {reply}", self.kind);
             self.stored = Some(body(&made)?);
         }
         self.stored.as_ref().context("it was made just now")
@@ -153,16 +153,21 @@ impl Base {
         for part in ["", "/status"] {
             let path = format!("{}/{}{part}", self.folder, self.name);
             let wanted = changed(self.stored(client).await?, changes)?;
-            let answer = ask(client, "PUT", &path, Some(&wanted)).await?;
-            let said = String::from_utf8_lossy(&answer.body);
-            ensure!(answer.status.is_success(), "given {changes}: {said}");
-            self.stored = Some(body(&answer)?);
+            let response = ask(client, "PUT", &path, Some(&wanted)).await?;
+            let reply = String::from_utf8_lossy(&response.body);
+            ensure!(response.status.is_success(), "given {changes}: {reply}");
+            self.stored = Some(body(&response)?);
         }
         Ok(())
     }
 
     /// Sends a case and returns the lines of its response.
-    async fn ask(&mut self, client: &Client, verb: &str, changes: &str) -> Result<Vec<String>> {
+    async fn run_case(
+        &mut self,
+        client: &Client,
+        verb: &str,
+        changes: &str,
+    ) -> Result<Vec<String>> {
         let (folder, own) = (self.folder.clone(), format!("{}/{}", self.folder, self.name));
         let (method, path, object) = match verb {
             "create" | "show" => ("POST", folder, &self.object),
@@ -171,20 +176,20 @@ impl Base {
             other => bail!("{other:?} is no verb"),
         };
         let object = changed(object, changes)?;
-        let answer = ask(client, method, &format!("{path}?dryRun=All"), Some(&object)).await?;
-        let said = body(&answer)?;
-        if !answer.status.is_success() {
-            let causes = said["details"]["causes"].as_array();
-            return causes.with_context(|| said.to_string())?.iter().map(cause).collect();
+        let response = ask(client, method, &format!("{path}?dryRun=All"), Some(&object)).await?;
+        let reply = body(&response)?;
+        if !response.status.is_success() {
+            let causes = reply["details"]["causes"].as_array();
+            return causes.with_context(|| reply.to_string())?.iter().map(cause).collect();
         }
         let mut lines = match verb {
-            "show" => vec![shown(said)],
+            "show" => vec![format_object(reply)],
             _ => vec!["ok".to_owned()],
         };
         if matches!(verb, "create" | "show") {
             let of_version = format!("{} {} is deprecated", self.version, self.kind);
-            let said = warnings(&answer.headers).filter(|text| !text.starts_with(&of_version));
-            lines.extend(said.map(|text| format!("warning {text}")));
+            let reply = warnings(&response.headers).filter(|text| !text.starts_with(&of_version));
+            lines.extend(reply.map(|text| format!("warning {text}")));
         }
         Ok(lines)
     }
@@ -215,15 +220,15 @@ async fn ask(
     method: &str,
     path: &str,
     object: Option<&Value>,
-) -> Result<ApiAnswer> {
+) -> Result<ApiHttpResponse> {
     let text = object.map(Value::to_string).unwrap_or_default();
     let json = [("Content-Type", "application/json"), ("Accept", "application/json")];
-    client.ask(method, path, &json, Bytes::from(text)).await
+    client.send(method, path, &json, Bytes::from(text)).await
 }
 
-fn body(answer: &ApiAnswer) -> Result<Value> {
-    serde_json::from_slice(&answer.body)
-        .with_context(|| String::from_utf8_lossy(&answer.body).into_owned())
+fn body(response: &ApiHttpResponse) -> Result<Value> {
+    serde_json::from_slice(&response.body)
+        .with_context(|| String::from_utf8_lossy(&response.body).into_owned())
 }
 
 /// Formats a status cause as one line.
@@ -264,7 +269,7 @@ fn is_uid(word: &str) -> bool {
 }
 
 /// Formats an object as one line, without server-set metadata and with the current time normalized.
-fn shown(mut object: Value) -> String {
+fn format_object(mut object: Value) -> String {
     let created = object["metadata"]["creationTimestamp"].as_str().unwrap_or_default().to_owned();
     if let Some(metadata) = object["metadata"].as_object_mut() {
         metadata.retain(|name, _| !GIVEN.contains(&name.as_str()));
@@ -380,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_from_run_to_run_is_written_in_one_way() {
+    fn values_that_vary_between_runs_are_normalized() {
         let uid = "0b5c1a2e-1234-4abc-9def-0123456789ab";
         let long = "é".repeat(100);
         let reported = json!({
@@ -400,11 +405,11 @@ mod tests {
         let wanted = json!({
             "metadata": {"name": "a"}, "status": {"now": NOW, "then": "2031-05-07T00:00:00Z"},
         });
-        assert_eq!(shown(object), wanted.to_string());
+        assert_eq!(format_object(object), wanted.to_string());
     }
 
     #[test]
-    fn another_order_of_the_same_lines_is_the_same_answer() {
+    fn reordered_lines_count_as_the_same_response() {
         let lines = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         assert!(is_reordered(&lines("ok b a"), &lines("ok a b")));
         assert!(!is_reordered(&lines("ok a"), &lines("ok a b")));

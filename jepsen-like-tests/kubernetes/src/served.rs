@@ -56,17 +56,17 @@ pub fn coverage() -> Result<String> {
 
 fn row(facts: &ResourceFacts) -> String {
     let sub = |name: &str| {
-        facts.subresource(name).map_or_else(|| "–".to_owned(), |sub| shown(&sub.verbs))
+        facts.subresource(name).map_or_else(|| "–".to_owned(), |sub| format_verbs(&sub.verbs))
     };
     let others = facts.subresources.iter().filter(|sub| !["status", "scale"].contains(&&*sub.name));
     let others: Vec<String> =
-        others.map(|sub| format!("{} ({})", sub.name, shown(&sub.verbs))).collect();
+        others.map(|sub| format!("{} ({})", sub.name, format_verbs(&sub.verbs))).collect();
     let others = if others.is_empty() { "–".to_owned() } else { others.join("; ") };
     format!(
         "| `{}` {} | {} | {} | {} | {others} |\n",
         facts.api_version(),
         facts.plural,
-        shown(&facts.verbs),
+        format_verbs(&facts.verbs),
         sub("status"),
         sub("scale"),
     )
@@ -76,7 +76,7 @@ fn row(facts: &ResourceFacts) -> String {
 const ALL: [&str; 8] =
     ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 
-fn shown(verbs: &[Name]) -> String {
+fn format_verbs(verbs: &[Name]) -> String {
     if verbs == ALL { "all".to_owned() } else { verbs.join(", ") }
 }
 
@@ -92,7 +92,8 @@ impl Suites {
     fn read() -> Result<Self> {
         let mut bad = bad_input::cases()?;
         bad.push(bad_input::preparation());
-        let lives: Vec<Scenario> = kinds::all()?.iter().map(crate::diff::lifecycle::of).collect();
+        let lives: Vec<Scenario> =
+            kinds::all()?.iter().map(crate::diff::lifecycle::scenario_for).collect();
         let sections = kubectl::script()?;
         let lines = sections.iter().flat_map(|section| section.lines());
         let mut words: Vec<String> = lines.flat_map(|line| named(&line.words)).collect();
@@ -100,12 +101,14 @@ impl Suites {
         words.extend(files.flat_map(|(_, text)| kinds_in(text)));
         Ok(Self {
             conversations: [
-                ("life and random", asked(&lives)),
-                ("topics", asked(&topics::all()?)),
-                ("bad input", asked(&bad)),
+                ("life and random", requested_paths(&lives)),
+                ("topics", requested_paths(&topics::all()?)),
+                ("bad input", requested_paths(&bad)),
                 (
                     "webhooks",
-                    asked(&[webhooks::all()?, crate::diff::policies::all(0, 0)?].concat()),
+                    requested_paths(
+                        &[webhooks::all()?, crate::diff::policies::all(0, 0)?].concat(),
+                    ),
                 ),
             ],
             words,
@@ -115,8 +118,8 @@ impl Suites {
     /// Returns the suites that use a resource. Discovery is compared for every resource.
     fn of(&self, facts: &ResourceFacts) -> Vec<&'static str> {
         let mut found = vec!["discovery"];
-        for (suite, asked) in &self.conversations {
-            if asked.iter().any(|path| is_at(path, facts)) {
+        for (suite, paths) in &self.conversations {
+            if paths.iter().any(|path| is_at(path, facts)) {
                 found.push(suite);
             }
         }
@@ -132,11 +135,11 @@ impl Suites {
 }
 
 /// Returns the paths that the scenarios request.
-fn asked(scenarios: &[Scenario]) -> Vec<String> {
+fn requested_paths(scenarios: &[Scenario]) -> Vec<String> {
     let path = |target: &str| target.split('?').next().unwrap_or_default().to_owned();
     let acts = scenarios.iter().flat_map(|scenario| &scenario.acts);
     acts.filter_map(|act| match act {
-        Act::Ask(request) => Some(path(&request.target)),
+        Act::SendRequest(request) => Some(path(&request.target)),
         Act::Open { target, .. } => Some(path(target)),
         Act::Webhook(WebhookAct::Configure(resource, ..)) => Some(webhooks::path_of(resource)),
         Act::Wait { .. } | Act::Settle { .. } | Act::Close | Act::Webhook(_) => None,
@@ -179,7 +182,7 @@ mod tests {
     use super::{Suites, is_at, row};
 
     #[test]
-    fn a_resource_is_told_from_its_path() {
+    fn resource_is_identified_from_its_request_path() {
         let resources = Schema::builtin().resources();
         let of = |path: &str| {
             let found: Vec<_> = resources.iter().filter(|it| is_at(path, it)).collect();

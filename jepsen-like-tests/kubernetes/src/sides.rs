@@ -153,9 +153,9 @@ impl Side {
                 return Ok(Err(ended));
             }
             for path in ["/readyz"].into_iter().chain(MADE_LAST) {
-                match client.ask("GET", path, &[], Bytes::new()).await {
-                    Ok(answer) if answer.status == 200 => {}
-                    Ok(answer) => return Err(format!("{path}: {}", answer.status)),
+                match client.send("GET", path, &[], Bytes::new()).await {
+                    Ok(response) if response.status == 200 => {}
+                    Ok(response) => return Err(format!("{path}: {}", response.status)),
                     Err(error) => return Err(format!("{error:#}")),
                 }
             }

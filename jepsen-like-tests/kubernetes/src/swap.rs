@@ -16,7 +16,7 @@ use crate::sides::{Accounts, Api, Side, Store};
 use crate::workload::Deployment;
 
 /// The timeout for each step of the Deployment's lifecycle.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The controllers and scheduler to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct Cell {
     /// The store behind the API server.
     pub store: Store,
     /// The controllers and scheduler.
-    pub keepers: ControllerChoice,
+    pub controllers: ControllerChoice,
 }
 
 /// All combinations to test.
@@ -48,52 +48,52 @@ pub const CELLS: &[Cell] = &[
         name: "ours on our store, our controllers",
         api: Api::Ours,
         store: Store::Engram,
-        keepers: ControllerChoice::Ours,
+        controllers: ControllerChoice::Ours,
     },
     Cell {
         name: "ours on the real etcd, our controllers",
         api: Api::Ours,
         store: Store::Etcd,
-        keepers: ControllerChoice::Ours,
+        controllers: ControllerChoice::Ours,
     },
     Cell {
         name: "the real kube-apiserver on the real etcd, our controllers",
         api: Api::Real,
         store: Store::Etcd,
-        keepers: ControllerChoice::Ours,
+        controllers: ControllerChoice::Ours,
     },
     Cell {
         name: "ours on our store, the real kube-controller-manager and kube-scheduler",
         api: Api::Ours,
         store: Store::Engram,
-        keepers: ControllerChoice::Real,
+        controllers: ControllerChoice::Real,
     },
     Cell {
         name: "ours with Node,RBAC, the real ones with accounts of their own",
         api: Api::Ours,
         store: Store::Engram,
-        keepers: ControllerChoice::Restricted,
+        controllers: ControllerChoice::Restricted,
     },
     Cell {
         name: "the real kube-apiserver on our store, our controllers",
         api: Api::Real,
         store: Store::Engram,
-        keepers: ControllerChoice::Ours,
+        controllers: ControllerChoice::Ours,
     },
 ];
 
 /// Starts the chosen controllers on a side, with `nodes` simulated nodes.
-pub fn start_keepers(
+pub fn start_controllers(
     side: &mut Side,
     programs: &Programs,
-    keepers: ControllerChoice,
+    controllers: ControllerChoice,
     nodes: usize,
 ) -> Result<()> {
     let nodes = format!("--sim-nodes={nodes}");
-    match keepers {
+    match controllers {
         ControllerChoice::Ours => side.start_our_controllers(programs, &[&nodes]),
         ControllerChoice::Real | ControllerChoice::Restricted => {
-            let accounts = match keepers {
+            let accounts = match controllers {
                 ControllerChoice::Restricted => Accounts::Own,
                 _ => Accounts::Admin,
             };
@@ -108,12 +108,12 @@ const NODES: usize = 3;
 
 /// Runs one cell and returns the duration of each step.
 pub async fn run(programs: &Programs, folder: &Path, cell: &Cell) -> Result<String> {
-    let flags: &[&str] = match cell.keepers {
+    let flags: &[&str] = match cell.controllers {
         ControllerChoice::Restricted => &["--authorization-mode=Node,RBAC"],
         _ => &[],
     };
     let mut side = Side::start(programs, folder, "cell", cell.api, cell.store, flags).await?;
-    start_keepers(&mut side, programs, cell.keepers, NODES)?;
+    start_controllers(&mut side, programs, cell.controllers, NODES)?;
     let walked = walk(programs, &side).await.with_context(|| side.logs())?;
     expect_rights(&side)?;
     Ok(walked)
@@ -132,7 +132,7 @@ fn expect_rights(side: &Side) -> Result<()> {
 }
 
 async fn walk(programs: &Programs, side: &Side) -> Result<String> {
-    let web = Deployment::new(&side.client, "web", PATIENCE);
+    let web = Deployment::new(&side.client, "web", STEP_TIMEOUT);
     let mut steps = Vec::new();
     let mut began = Instant::now();
     let mut done = |name: &str| {
@@ -178,8 +178,8 @@ pub async fn kubectl(programs: &Programs, side: &Side, arguments: &[&str]) -> Re
     command.args(arguments).env("KUBECONFIG", &side.kubeconfig).env("HOME", &side.folder);
     let output = command.kill_on_drop(true).output().await.context("starting kubectl")?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        bail!("kubectl {}: {said}", arguments.join(" "));
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        bail!("kubectl {}: {stderr}", arguments.join(" "));
     }
     Ok(())
 }

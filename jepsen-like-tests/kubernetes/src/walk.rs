@@ -24,7 +24,7 @@ use crate::workload::{Deployment, get, is_available, pods};
 /// The number of API servers, one per store member.
 const SERVERS: usize = 3;
 const REPLICAS: usize = 6;
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The results of a scenario's checks.
 #[derive(Debug, Default)]
@@ -60,18 +60,18 @@ async fn walk(cluster: &mut ApiCluster, programs: &Programs) -> Result<WalkOutco
     let [first, second, third] = [0, 1, 2].map(|side| cluster.sides[side].client.another());
     let watched = format!("{}?watch=true&labelSelector=app%3Dweb", pods());
     let watch = third.watch(&watched, &[("Accept", "application/json")]).await?;
-    let web = Deployment::new(&first, "web", PATIENCE);
+    let web = Deployment::new(&first, "web", TIMEOUT);
     // Set `minReadySeconds` to 1, so that the rollout lasts long enough to be interrupted.
     web.create_slow(REPLICAS, "demo:1", 1).await?;
     web.settled(REPLICAS).await.context("create")?;
     let full_at = watch.count().0;
     // A write on one server is read on another.
-    Deployment::new(&second, "web", PATIENCE).settled(REPLICAS).await.context("read elsewhere")?;
+    Deployment::new(&second, "web", TIMEOUT).settled(REPLICAS).await.context("read elsewhere")?;
     walked.passed.push("a Deployment declared on one server is ready on another".to_owned());
 
     let leader = cluster.leader(programs).await?;
-    Deployment::new(&second, "web", PATIENCE).set_image("demo:2").await?;
-    rolling(&first).await?;
+    Deployment::new(&second, "web", TIMEOUT).set_image("demo:2").await?;
+    wait_for_rollout_start(&first).await?;
     cluster.members[leader].kill()?;
     let killed = Instant::now();
     web.settled(REPLICAS).await.context("the rollout with the leader killed")?;
@@ -80,16 +80,16 @@ async fn walk(cluster: &mut ApiCluster, programs: &Programs) -> Result<WalkOutco
         killed.elapsed().as_millis()
     ));
     let pods_then = web.pods().await?;
-    judge_pods(&pods_then, &mut walked);
+    check_pods(&pods_then, &mut walked);
     let served = [&first, &second, &third];
     for (number, client) in served.into_iter().enumerate() {
-        let seen = Deployment::new(client, "web", PATIENCE).pods().await?.len();
+        let seen = Deployment::new(client, "web", TIMEOUT).pods().await?.len();
         note(&mut walked, seen == REPLICAS, &format!("server {number} lists {seen} pods"));
     }
     let settled_at = watch.count().0;
     cluster.sides[0].processes[0].kill()?;
     walked.passed.push(without_the_first(&second, &third).await?);
-    let web = Deployment::new(&second, "web", PATIENCE);
+    let web = Deployment::new(&second, "web", TIMEOUT);
     web.delete().await?;
     web.gone().await.context("delete")?;
     walked.passed.push("nothing is left after the delete".to_owned());
@@ -97,8 +97,8 @@ async fn walk(cluster: &mut ApiCluster, programs: &Programs) -> Result<WalkOutco
         true => Ok(()),
         false => Err("the watch has not seen the end of every pod".to_owned()),
     };
-    pause::until("the watch sees every pod's end", PATIENCE, all_seen).await?;
-    judge_watch(&watch, full_at, settled_at, &mut walked);
+    pause::until("the watch sees every pod's end", TIMEOUT, all_seen).await?;
+    check_watch(&watch, full_at, settled_at, &mut walked);
     Ok(walked)
 }
 
@@ -106,16 +106,16 @@ async fn walk(cluster: &mut ApiCluster, programs: &Programs) -> Result<WalkOutco
 /// controllers.
 async fn without_the_first(second: &Client, third: &Client) -> Result<String> {
     let killed = Instant::now();
-    Deployment::new(second, "web", PATIENCE).scale(REPLICAS + 1).await?;
-    let settled = Deployment::new(third, "web", PATIENCE).settled(REPLICAS + 1).await;
+    Deployment::new(second, "web", TIMEOUT).scale(REPLICAS + 1).await?;
+    let settled = Deployment::new(third, "web", TIMEOUT).settled(REPLICAS + 1).await;
     settled.context("a write after an API server was killed")?;
     let took_ms = killed.elapsed().as_millis();
     Ok(format!("an API server was killed; a write on another came true {took_ms} ms later"))
 }
 
 /// Waits until the rollout is in its middle: some pods are new, some are not.
-async fn rolling(client: &Client) -> Result<()> {
-    pause::until("the rollout is under way", PATIENCE, async || {
+async fn wait_for_rollout_start(client: &Client) -> Result<()> {
+    pause::until("the rollout is under way", TIMEOUT, async || {
         let path = "/apis/apps/v1/namespaces/default/deployments/web";
         let object = get(client, path).await.map_err(|error| format!("{error:#}"))?;
         match object["status"]["updatedReplicas"].as_u64() {
@@ -132,7 +132,7 @@ pub(crate) fn note(walked: &mut WalkOutcome, holds: bool, what: &str) {
     list.push(what.to_owned());
 }
 
-fn judge_pods(pods: &[Value], walked: &mut WalkOutcome) {
+fn check_pods(pods: &[Value], walked: &mut WalkOutcome) {
     let of = |path: &str| -> Vec<String> {
         let values = pods.iter().filter_map(|pod| pod.pointer(path)?.as_str());
         values.map(str::to_owned).collect()
@@ -168,7 +168,7 @@ fn deleted(watch: &WatchStream) -> bool {
 
 /// Replays the watch and checks its events. Pod counts are checked between the events `full_at` and
 /// `settled_at`.
-fn judge_watch(watch: &WatchStream, full_at: usize, settled_at: usize, walked: &mut WalkOutcome) {
+fn check_watch(watch: &WatchStream, full_at: usize, settled_at: usize, walked: &mut WalkOutcome) {
     let mut pods: BTreeMap<String, Value> = BTreeMap::new();
     let mut nodes: BTreeMap<String, String> = BTreeMap::new();
     let (mut added, mut moved, mut wrong) = (BTreeSet::new(), 0, 0);

@@ -44,12 +44,12 @@ pub enum Reply {
 }
 
 /// One request received by the webhook: the path with its query, and the body.
-pub type Question = (String, Value);
+pub type WebhookRequest = (String, Value);
 
 #[derive(Debug, Default)]
 struct WebhookState {
     replies: HashMap<String, Reply>,
-    questions: Vec<Question>,
+    requests: Vec<WebhookRequest>,
 }
 
 /// A certificate for a server on this machine, and its key.
@@ -114,14 +114,14 @@ impl WebhookServer {
     }
 
     /// Sets the reply for later requests to `path`.
-    pub fn answers(&self, path: &str, reply: Reply) {
+    pub fn set_reply(&self, path: &str, reply: Reply) {
         self.state().replies.insert(path.to_owned(), reply);
     }
 
     /// Returns the requests received since the last call.
     #[must_use]
-    pub fn questions(&self) -> Vec<Question> {
-        std::mem::take(&mut self.state().questions)
+    pub fn take_requests(&self) -> Vec<WebhookRequest> {
+        std::mem::take(&mut self.state().requests)
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, WebhookState> {
@@ -153,7 +153,7 @@ async fn answer(
     let review: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     let reply = {
         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.questions.push((target, review.clone()));
+        state.requests.push((target, review.clone()));
         state.replies.get(&path).cloned()
     };
     let converted =
@@ -183,11 +183,11 @@ async fn answer(
     Ok(answer.unwrap_or_else(|_| Response::new(Full::default())))
 }
 
-fn reviewed(question: &Value, mut response: Value) -> String {
+fn reviewed(review: &Value, mut response: Value) -> String {
     if response.get("uid").is_none() {
-        response["uid"] = question["request"]["uid"].clone();
+        response["uid"] = review["request"]["uid"].clone();
     }
-    let (kind, api_version) = (&question["kind"], &question["apiVersion"]);
+    let (kind, api_version) = (&review["kind"], &review["apiVersion"]);
     json!({"kind": kind, "apiVersion": api_version, "response": response}).to_string()
 }
 
@@ -196,7 +196,7 @@ async fn call_back(port: u16, object: &str) -> Result<bool> {
     let client = crate::client::Client::new(port, crate::sides::TOKEN)?;
     let patch = Bytes::from(json!({"metadata": {"labels": {"seen": "yes"}}}).to_string());
     let headers = [("Content-Type", "application/merge-patch+json")];
-    let answer =
-        client.ask("PATCH", &format!("{object}?fieldManager=hook"), &headers, patch).await?;
-    Ok(answer.status.is_success())
+    let response =
+        client.send("PATCH", &format!("{object}?fieldManager=hook"), &headers, patch).await?;
+    Ok(response.status.is_success())
 }

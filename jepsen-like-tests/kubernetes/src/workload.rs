@@ -21,14 +21,14 @@ pub const NAMESPACE: &str = "default";
 pub struct Deployment<'a> {
     client: &'a Client,
     name: &'a str,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl<'a> Deployment<'a> {
     /// Creates a handle. The Deployment need not exist yet.
     #[must_use]
-    pub fn new(client: &'a Client, name: &'a str, patience: Duration) -> Self {
-        Self { client, name, patience }
+    pub fn new(client: &'a Client, name: &'a str, timeout: Duration) -> Self {
+        Self { client, name, timeout }
     }
 
     /// Creates the Deployment.
@@ -75,7 +75,7 @@ impl<'a> Deployment<'a> {
     pub async fn settled(&self, replicas: usize) -> Result<()> {
         let what = format!("{} has {replicas} replicas, all new and available", self.name);
         let one = format!("{}/{}", deployments(), self.name);
-        pause::until(&what, self.patience, async || {
+        pause::until(&what, self.timeout, async || {
             let object = get(self.client, &one).await.map_err(|error| format!("{error:#}"))?;
             let count = |name: &str| object["status"][name].as_u64().unwrap_or(0);
             let counts =
@@ -92,7 +92,7 @@ impl<'a> Deployment<'a> {
     /// Waits until all of the Deployment's ReplicaSets and pods are gone.
     pub async fn gone(&self) -> Result<()> {
         let what = format!("nothing of {} is left", self.name);
-        pause::until(&what, self.patience, async || {
+        pause::until(&what, self.timeout, async || {
             for list in [replica_sets(), pods()] {
                 let path = format!("{list}?labelSelector=app%3D{}", self.name);
                 let found = get(self.client, &path).await.map_err(|error| format!("{error:#}"))?;
@@ -128,22 +128,22 @@ impl<'a> Deployment<'a> {
         let headers = [("Accept", "application/json"), ("Content-Type", kind)];
         let mut tries = 0;
         let what = format!("{method} {path}");
-        let answer = pause::until(&what, self.patience, async || {
+        let response = pause::until(&what, self.timeout, async || {
             tries += 1;
             let body = Bytes::from(body.to_string());
-            let answer = self.client.ask(method, path, &headers, body).await;
-            let answer = answer.map_err(|error| format!("{error:#}"))?;
-            let lost = tries > 1 && matches!(answer.status.as_u16(), 404 | 409);
-            match answer.status.as_u16() {
-                200..300 => Ok(Ok(answer)),
-                429 | 500.. => Err(format!("{}", answer.status)),
-                _ if lost => Ok(Ok(answer)),
-                _ => Ok(Err(String::from_utf8_lossy(&answer.body).into_owned())),
+            let response = self.client.send(method, path, &headers, body).await;
+            let response = response.map_err(|error| format!("{error:#}"))?;
+            let lost = tries > 1 && matches!(response.status.as_u16(), 404 | 409);
+            match response.status.as_u16() {
+                200..300 => Ok(Ok(response)),
+                429 | 500.. => Err(format!("{}", response.status)),
+                _ if lost => Ok(Ok(response)),
+                _ => Ok(Err(String::from_utf8_lossy(&response.body).into_owned())),
             }
         });
-        match answer.await? {
-            Ok(answer) => Ok(serde_json::from_slice(&answer.body)?),
-            Err(refusal) => bail!("{what}: {refusal}"),
+        match response.await? {
+            Ok(response) => Ok(serde_json::from_slice(&response.body)?),
+            Err(rejection) => bail!("{what}: {rejection}"),
         }
     }
 }
@@ -166,11 +166,12 @@ pub fn pods() -> String {
 ///
 /// *Errors*: there is no response, or its status is not a success.
 pub async fn get(client: &Client, path: &str) -> Result<Value> {
-    let answer = client.ask("GET", path, &[("Accept", "application/json")], Bytes::new()).await?;
-    if !answer.status.is_success() {
-        bail!("GET {path}: {} {}", answer.status, String::from_utf8_lossy(&answer.body));
+    let response =
+        client.send("GET", path, &[("Accept", "application/json")], Bytes::new()).await?;
+    if !response.status.is_success() {
+        bail!("GET {path}: {} {}", response.status, String::from_utf8_lossy(&response.body));
     }
-    serde_json::from_slice(&answer.body).with_context(|| format!("GET {path}: no JSON"))
+    serde_json::from_slice(&response.body).with_context(|| format!("GET {path}: no JSON"))
 }
 
 /// Returns whether a pod is available: ready and not terminating.

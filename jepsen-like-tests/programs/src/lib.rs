@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_real_programs_are_where_the_environment_says() {
+    fn third_party_program_directory_follows_the_environment() {
         type Case = (&'static [(&'static str, &'static str)], &'static str);
         let table: [Case; 3] = [
             (&[("HOME", "/h")], "/h/.cache/engram/peers/bin"),
@@ -252,14 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn a_suite_fails_with_what_failed_in_it() {
+    fn failed_suite_reports_its_failure_count_and_rerun_command() {
         finish("short", 3, 0, "x").expect("nothing failed");
         let failed = finish("short", 3, 2, "engram-harness x --seed 1").expect_err("two failed");
         assert_eq!(failed.to_string(), "2 of 5 failed; again: engram-harness x --seed 1");
     }
 
     #[test]
-    fn a_star_stands_for_anything() {
+    fn glob_star_matches_any_text() {
         assert!(glob("*", "") && glob("a*c", "abc") && glob("*.spec*", "$.spec.x"));
         assert!(glob("abc", "abc") && !glob("abc", "abcd") && !glob("a*c", "abd"));
     }

@@ -11,16 +11,16 @@ use anyhow::{Result, bail};
 /// The interval between polls of a condition.
 pub const POLL: Duration = Duration::from_millis(50);
 
-/// Returns after `between_looks`.
+/// Returns after `interval`.
 ///
 /// *Cancellation*: dropping the future ends the wait.
-pub async fn pause(between_looks: Duration) {
-    tokio::time::sleep(between_looks).await;
+pub async fn pause(interval: Duration) {
+    tokio::time::sleep(interval).await;
 }
 
 /// Sleeps on a thread that has no async runtime.
-pub fn pause_here(between_looks: Duration) {
-    std::thread::sleep(between_looks);
+pub fn pause_here(interval: Duration) {
+    std::thread::sleep(interval);
 }
 
 /// Polls a condition until it returns a value.
@@ -28,17 +28,17 @@ pub fn pause_here(between_looks: Duration) {
 /// *Errors*: the timeout passed; the message names the condition and the last observed state.
 pub async fn until<T>(
     what: &str,
-    patience: Duration,
-    mut look: impl AsyncFnMut() -> Result<T, String>,
+    timeout: Duration,
+    mut poll: impl AsyncFnMut() -> Result<T, String>,
 ) -> Result<T> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     loop {
-        let seen = match look().await {
+        let seen = match poll().await {
             Ok(value) => return Ok(value),
             Err(seen) => seen,
         };
         if Instant::now() > deadline {
-            bail!("{what}: not within {} s; last seen: {seen}", patience.as_secs());
+            bail!("{what}: not within {} s; last seen: {seen}", timeout.as_secs());
         }
         pause(POLL).await;
     }

@@ -46,8 +46,8 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
 /// *Errors*: no such port is free.
 pub fn free_port_with(higher: &[u16]) -> Result<u16> {
     let mut draws = DRAWS.lock().unwrap_or_else(PoisonError::into_inner);
-    let draws =
-        draws.get_or_insert_with(|| Draws { drawn: [CONTROLLERS_PORT].into(), next: anywhere() });
+    let draws = draws
+        .get_or_insert_with(|| Draws { drawn: [CONTROLLERS_PORT].into(), next: random_offset() });
     let (first, count) = match std::env::var(LANE_VARIABLE).as_deref() {
         Ok("0") => (FIRST, COUNT / 2 - GAP),
         Ok("1") => (FIRST + COUNT / 2, COUNT / 2),
@@ -57,7 +57,7 @@ pub fn free_port_with(higher: &[u16]) -> Result<u16> {
         let port = first + draws.next % count;
         draws.next = (draws.next + 1) % count;
         let all: Vec<u16> = [0].iter().chain(higher).map(|more| port + more).collect();
-        let is_free = |port: &u16| !draws.drawn.contains(port) && nobody_listens_on(*port);
+        let is_free = |port: &u16| !draws.drawn.contains(port) && is_port_free(*port);
         if all.iter().all(is_free) {
             draws.drawn.extend(all);
             return Ok(port);
@@ -68,7 +68,7 @@ pub fn free_port_with(higher: &[u16]) -> Result<u16> {
 
 /// Returns whether a port is free. The probe binds with `SO_REUSEADDR` and does not listen, so it
 /// never blocks a server.
-fn nobody_listens_on(port: u16) -> bool {
+fn is_port_free(port: u16) -> bool {
     let bind = || {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
@@ -78,7 +78,7 @@ fn nobody_listens_on(port: u16) -> bool {
 }
 
 /// Returns a pseudo-random starting offset, so that concurrent processes are unlikely to collide.
-fn anywhere() -> u16 {
+fn random_offset() -> u16 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mixed = u64::from(now.subsec_nanos()) ^ (u64::from(std::process::id()) << 20);
     // The remainder is below `COUNT`, so it fits a `u16`.
@@ -105,14 +105,14 @@ mod tests {
     #[test]
     fn a_port_that_a_server_listens_on_is_not_free() {
         let port = free_port_with(&[]).expect("drawn");
-        assert!(nobody_listens_on(port));
+        assert!(is_port_free(port));
         let server = TcpListener::bind(("127.0.0.1", port)).expect("free");
-        assert!(!nobody_listens_on(port));
+        assert!(!is_port_free(port));
         drop(server);
     }
 
     #[test]
-    fn a_port_drawn_with_others_keeps_them_from_the_next() {
+    fn ports_reserved_at_an_offset_are_not_allocated_again() {
         let first = free_port_with(&[1, 100]).expect("drawn");
         let more = free_ports(200).expect("drawn");
         assert!(!more.contains(&(first + 1)) && !more.contains(&(first + 100)));

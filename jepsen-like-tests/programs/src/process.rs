@@ -115,8 +115,10 @@ const COUNTS_WITHIN: Duration = Duration::from_secs(10);
 impl Drop for Process {
     fn drop(&mut self) {
         if std::env::var_os(COUNTS).is_some() && self.signal(Signal::TERM).is_ok() {
-            let asked = Instant::now();
-            while matches!(self.child.try_wait(), Ok(None)) && asked.elapsed() < COUNTS_WITHIN {
+            let signalled_at = Instant::now();
+            while matches!(self.child.try_wait(), Ok(None))
+                && signalled_at.elapsed() < COUNTS_WITHIN
+            {
                 pause_here(POLL);
             }
         }
@@ -150,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_ends_with_its_value() {
+    fn dropping_the_handle_kills_the_process() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut process = sleeper(folder.path());
         let pid = process.pid();
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn how_a_process_ended_is_told_with_its_last_lines() {
+    fn exit_message_includes_the_status_and_last_log_lines() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut command = Command::new("sh");
         command.args(["-c", "echo why >&2; exit 3"]);

@@ -22,7 +22,7 @@ use tonic::{Response, Status};
 
 use crate::clock;
 use crate::cluster::{ROOT, SimCluster, WORKER};
-use crate::operator_client::{AGAIN, DeskWork, OperatorClient, Pause};
+use crate::operator_client::{OperatorClient, OperatorTask, Pause, RETRY_INTERVAL};
 use crate::plan::SimPlan;
 use crate::prohibitions::STRANGERS_KEY;
 use crate::requests;
@@ -33,9 +33,9 @@ use crate::requests;
 struct OnSince(Arc<AtomicU64>);
 
 /// Starts the administrator and the unauthenticated client, if the plan includes authentication.
-pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<Administrator> {
+pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> OperatorTask<Administrator> {
     let cluster = Arc::clone(cluster);
-    DeskWork::start(plan.between_switches_ms.map(|between_ms| {
+    OperatorTask::start(plan.between_switches_ms.map(|between_ms| {
         move |pause: Pause| {
             let on_since = OnSince::default();
             let stranger = OperatorClient::new(&cluster, "stranger");
@@ -47,8 +47,8 @@ pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> DeskWork<Admin
 }
 
 /// Stops the administrator and disables authentication. Requires a healed cluster.
-pub(crate) async fn finish(work: DeskWork<Administrator>) {
-    if let Some(mut administrator) = work.end().await {
+pub(crate) async fn finish(work: OperatorTask<Administrator>) {
+    if let Some(mut administrator) = work.join().await {
         administrator.switch_off().await;
     }
 }
@@ -69,11 +69,11 @@ impl Administrator {
             if pause.is_on() {
                 return self;
             }
-            let asked = self.desk.ask("switch authentication on", |process| {
+            let response = self.desk.call("switch authentication on", |process| {
                 let mut client = process.auth();
                 async move { client.auth_enable(pb::AuthEnableRequest {}).await }
             });
-            if let Some(Ok(_)) = asked.await {
+            if let Some(Ok(_)) = response.await {
                 let now = self.desk.cluster.world.moment() + 1;
                 self.on_since.0.store(now, Ordering::Relaxed);
             }
@@ -99,25 +99,25 @@ async fn intrude(mut desk: OperatorClient, pause: Pause, on_since: OnSince) {
         clock::pass(desk.dice.millis(20, 600)).await;
         let before = on_since.0.load(Ordering::Relaxed);
         if desk.dice.chance(500) {
-            let asked = desk.ask("read of a stranger", |process| {
+            let response = desk.call("read of a stranger", |process| {
                 let mut client = process.kv_of_stranger();
                 async move { client.range(requests::range(STRANGERS_KEY)).await }
             });
-            let is_answered = matches!(asked.await, Some(Ok(_)));
+            let is_answered = matches!(response.await, Some(Ok(_)));
             if is_answered && before != 0 && before == on_since.0.load(Ordering::Relaxed) {
                 desk.cluster
                     .world
-                    .found(format_args!("a stranger read while authentication was on"));
+                    .report(format_args!("a stranger read while authentication was on"));
             }
             continue;
         }
         written += 1;
         let put = requests::put(STRANGERS_KEY, &format!("stranger-{written}"), 0);
-        let asked = desk.ask("put of a stranger", |process| {
+        let response = desk.call("put of a stranger", |process| {
             let mut client = process.kv_of_stranger();
             async move { client.put(put).await }
         });
-        drop(asked.await);
+        drop(response.await);
     }
 }
 
@@ -164,10 +164,10 @@ impl OperatorClient {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         loop {
-            match self.ask(what, |process| call(process.auth())).await {
+            match self.call(what, |process| call(process.auth())).await {
                 Some(Ok(_)) => return,
                 Some(Err(status)) if status.message().ends_with("already exists") => return,
-                _ => clock::pass(AGAIN).await,
+                _ => clock::pass(RETRY_INTERVAL).await,
             }
         }
     }

@@ -21,7 +21,7 @@ use crate::clock;
 use crate::cluster::{SimCluster, SimProcess};
 use crate::plan::SimPlan;
 use crate::random::Dice;
-use crate::requests::{self, AnswerContent, ErrorClass, SimAnswer};
+use crate::requests::{self, ErrorClass, ResponsePayload, SimResponse};
 use crate::world::SimWorld;
 
 /// The state shared by the clients of a run.
@@ -94,7 +94,7 @@ struct SimClient {
 
 /// The outcome of a request.
 enum RequestOutcome {
-    Answer(SimAnswer),
+    Answer(SimResponse),
     /// The request may have taken effect, or may still do so.
     Unknown,
     /// The request definitely had no effect.
@@ -139,9 +139,9 @@ impl SimClient {
     /// out.
     async fn propose(&mut self, process: &SimProcess, request: Request) -> RequestOutcome {
         let name = name_of(&request);
-        let answer = requests::send(process, request);
-        let answer = self.in_life_of(process, answer).await;
-        let (result, text) = match answer {
+        let reply = requests::send(process, request);
+        let reply = self.await_response(process, reply).await;
+        let (result, text) = match reply {
             None => (RequestOutcome::Unknown, "unknown".to_owned()),
             Some(Ok(answered)) => {
                 self.check_published(process, answered.0);
@@ -149,13 +149,13 @@ impl SimClient {
                 (RequestOutcome::Answer(answered), text)
             }
             Some(Err(status)) => {
-                let refusal = requests::refusal(&status);
-                let result = if refusal == ErrorClass::Unknown {
+                let error_class = requests::classify_error(&status);
+                let result = if error_class == ErrorClass::Unknown {
                     RequestOutcome::Unknown
                 } else {
                     RequestOutcome::Refused
                 };
-                (result, format!("{refusal:?}: {}", status.message()))
+                (result, format!("{error_class:?}: {}", status.message()))
             }
         };
         let (number, process) = (self.number, process.observer.process);
@@ -163,12 +163,12 @@ impl SimClient {
         result
     }
 
-    async fn in_life_of<T>(
+    async fn await_response<T>(
         &mut self,
         process: &SimProcess,
-        answer: impl Future<Output = T>,
+        reply: impl Future<Output = T>,
     ) -> Option<T> {
-        process.answered(self.dice.millis(200, 9_000), answer).await
+        process.await_response(self.dice.millis(200, 9_000), reply).await
     }
 
     /// Checks that a revision was published to watchers before a response reported it.
@@ -176,7 +176,7 @@ impl SimClient {
         let published = process.observer.published();
         if published < revision {
             let process = process.observer.process;
-            self.world().found(format_args!(
+            self.world().report(format_args!(
                 "{process} answered with revision {revision}, but has published {published}"
             ));
         }
@@ -200,17 +200,17 @@ impl SimClient {
 
     async fn read(&mut self, process: &SimProcess, key: String) {
         let invoked = self.world().moment();
-        let serializable = self.world().plants(Canary::StaleRead);
+        let serializable = self.world().is_planted(Canary::StaleRead);
         let request = RangeRequest { serializable, ..requests::range(&key) };
         let mut kv = process.kv();
-        let answer = self.in_life_of(process, kv.range(request)).await;
-        let response = match answer {
+        let reply = self.await_response(process, kv.range(request)).await;
+        let response = match reply {
             Some(Ok(response)) => response.into_inner(),
-            Some(Err(status)) => return process.observer.look_at_error(&status),
+            Some(Err(status)) => return process.observer.check_error(&status),
             None => return,
         };
         let revision = response.header.map_or(0, |header| header.revision);
-        let found = requests::found(&response);
+        let found = requests::first_value(&response);
         let (number, name) = (self.number, process.observer.process);
         self.world().note(format_args!("c{number} {name} read {key} {revision} {found:?}"));
         self.check_published(process, revision);
@@ -241,15 +241,15 @@ impl SimClient {
         let invoked = self.world().moment();
         let result = self.propose(process, requests::swap(&key, expected.as_deref(), &value)).await;
         let (revision, outcome) = match result {
-            RequestOutcome::Answer((revision, answer)) => {
-                (Some(revision), Some(self.swapped(answer)))
+            RequestOutcome::Answer((revision, reply)) => {
+                (Some(revision), Some(self.swapped(reply)))
             }
             RequestOutcome::Unknown => (None, None),
             RequestOutcome::Refused => return self.load.refused.lock().push(value),
         };
         match &outcome {
             Some(SwapOutcome::Done) => self.saw(&key, Some(value.clone())),
-            Some(SwapOutcome::Refused(found)) => {
+            Some(SwapOutcome::Mismatch(found)) => {
                 self.saw(&key, found.as_ref().map(|found: &ReadValue| found.value.clone()));
             }
             None => {}
@@ -257,15 +257,15 @@ impl SimClient {
         self.note(key, invoked, revision, ClientAction::Swap { expected, value, outcome });
     }
 
-    fn swapped(&self, answer: AnswerContent) -> SwapOutcome {
-        match answer {
-            AnswerContent::Txn(response) if response.succeeded => SwapOutcome::Done,
-            AnswerContent::Txn(response) => {
-                SwapOutcome::Refused(requests::found_instead(&response))
+    fn swapped(&self, reply: ResponsePayload) -> SwapOutcome {
+        match reply {
+            ResponsePayload::Txn(response) if response.succeeded => SwapOutcome::Done,
+            ResponsePayload::Txn(response) => {
+                SwapOutcome::Mismatch(requests::failed_swap_value(&response))
             }
             other => {
-                self.world().found(format_args!("a swap was answered with {other:?}"));
-                SwapOutcome::Refused(None)
+                self.world().report(format_args!("a swap was answered with {other:?}"));
+                SwapOutcome::Mismatch(None)
             }
         }
     }
@@ -274,11 +274,11 @@ impl SimClient {
         let invoked = self.world().moment();
         let result = self.propose(process, requests::delete(&key)).await;
         let (revision, existed) = match result {
-            RequestOutcome::Answer((revision, AnswerContent::Deleted(deleted))) => {
+            RequestOutcome::Answer((revision, ResponsePayload::Deleted(deleted))) => {
                 (Some(revision), Some(deleted > 0))
             }
             RequestOutcome::Answer(other) => {
-                return self.world().found(format_args!("a delete was answered {other:?}"));
+                return self.world().report(format_args!("a delete was answered {other:?}"));
             }
             RequestOutcome::Unknown => (None, None),
             RequestOutcome::Refused => return,

@@ -33,7 +33,7 @@ use crate::network::Network;
 use crate::observer::{Observer, ProcessName};
 use crate::plan::SimPlan;
 use crate::random::Dice;
-use crate::state::{ObservedEngines, OwnFlushes, RowLoss};
+use crate::state::{ObservedEngines, RowLoss, SpontaneousFlushes};
 use crate::world::SimWorld;
 
 /// The user that administers the cluster when authentication is enabled.
@@ -53,16 +53,16 @@ pub(crate) struct SimProcess {
 
 impl SimProcess {
     /// Awaits a response. Returns `None` if the process dies or the timeout passes first.
-    pub(crate) async fn answered<T>(
+    pub(crate) async fn await_response<T>(
         &self,
-        patience: Duration,
-        answer: impl Future<Output = T>,
+        timeout: Duration,
+        response: impl Future<Output = T>,
     ) -> Option<T> {
         tokio::select! {
             biased;
             () = self.observer.died() => None,
-            answer = answer => Some(answer),
-            () = clock::pass(patience) => None,
+            response = response => Some(response),
+            () = clock::pass(timeout) => None,
         }
     }
 
@@ -280,7 +280,7 @@ impl SimCluster {
         let starts = members.iter().map(|member| self.start_one(*member));
         for (outcome, member) in futures::future::join_all(starts).await.into_iter().zip(&members) {
             if let Err(error) = outcome {
-                self.world.found(format_args!("m{member} does not start: {error}"));
+                self.world.report(format_args!("m{member} does not start: {error}"));
             }
         }
     }
@@ -301,10 +301,10 @@ impl SimCluster {
             let outcome = readying.ready().await;
             world.note(format_args!("{process} is ready: {outcome:?}"));
         });
-        let nobody = server::client_service(&member);
-        let (worker, root) = (nobody.of_user(WORKER), nobody.of_user(ROOT));
-        let is_open = self.world.plants(Canary::OpenDoor);
-        let stranger = if is_open { worker.clone() } else { nobody };
+        let anonymous = server::client_service(&member);
+        let (worker, root) = (anonymous.as_user(WORKER), anonymous.as_user(ROOT));
+        let is_open = self.world.is_planted(Canary::OpenDoor);
+        let stranger = if is_open { worker.clone() } else { anonymous };
         let running = Arc::new(SimProcess { member, stranger, worker, root, observer });
         *slot.process.lock() = Some(Arc::clone(&running));
         tokio::spawn(Arc::clone(self).leave_when_removed(running));
@@ -331,7 +331,7 @@ impl SimCluster {
         let files = disk.files.lock().clone();
         let sync_takes = *self.seeds.lock().pick(&[1, 1, 1, 5, 30, 200]);
         disk.set_usual(Duration::from_millis(sync_takes));
-        let flushes = OwnFlushes::new(
+        let flushes = SpontaneousFlushes::new(
             self.plan.engine_flushes_per_mille,
             self.world.dice(&format!("flushes of {}", observer.process)),
         );
@@ -346,15 +346,15 @@ impl SimCluster {
         });
         let origin = self.seeds.lock().millis(0, 1_000_000_000);
         let clock_faults = ClockFaults {
-            run_fast: self.world.plants(Canary::FastClock),
+            run_fast: self.world.is_planted(Canary::FastClock),
             stand_still: self.plan.clocks_stand_still,
-            leap: self.world.plants(Canary::LeapingClock),
+            leap: self.world.is_planted(Canary::LeapingClock),
         };
         let mut clock_dice = self.world.dice(&format!("clock of {}", observer.process));
         let wrapper = Arc::clone(observer);
         MemberParts {
             engines: Arc::new(ObservedEngines::new(disk.engines.clone(), observer, flushes, loss)),
-            log_files: disk::seen(files, self.world.plants(Canary::LostSync)),
+            log_files: disk::log_files(files, self.world.is_planted(Canary::LostSync)),
             transport: self.network.transport(observer),
             snapshot_dir: PathBuf::new(),
             runtime: RuntimeChoice::Caller { sync_takes: disk.sync_takes.clone() },
@@ -366,7 +366,7 @@ impl SimCluster {
                 watch_limits: self.plan.watch_limits.clone(),
                 lease_checkpoint_interval: self.plan.lease_checkpoint_interval,
             },
-            publisher_wrapper: Some(Box::new(move |inner| wrapper.stand_before(inner))),
+            publisher_wrapper: Some(Box::new(move |inner| wrapper.wrap_publisher(inner))),
         }
     }
 
@@ -424,9 +424,9 @@ impl SimCluster {
         tokio::time::timeout(within, process.consensus().stopped()).await.is_ok()
     }
 
-    fn take(&self, member: usize, why: &str) -> Option<Arc<SimProcess>> {
+    fn take(&self, member: usize, reason: &str) -> Option<Arc<SimProcess>> {
         let process = self.slots[member].process.lock().take()?;
-        self.world.note(format_args!("{} {why}", process.observer.process));
+        self.world.note(format_args!("{} {reason}", process.observer.process));
         self.network.detach(member);
         Some(process)
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use raft::log::{LogFile, LogFiles, MemoryLogFiles};
 
 /// Returns the log files for a process, with syncs disabled if `lies` is set.
-pub(crate) fn seen(files: MemoryLogFiles, lies: bool) -> Arc<dyn LogFiles> {
+pub(crate) fn log_files(files: MemoryLogFiles, lies: bool) -> Arc<dyn LogFiles> {
     if lies { Arc::new(LyingDisk(files)) } else { Arc::new(files) }
 }
 

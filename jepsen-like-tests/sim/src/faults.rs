@@ -36,8 +36,8 @@ impl Nemesis {
     }
 
     /// Injects faults until the chaos period ends.
-    pub(crate) async fn rage(&mut self) {
-        self.cluster.network.set_weather(self.plan.weather);
+    pub(crate) async fn inject_faults(&mut self) {
+        self.cluster.network.set_weather(self.plan.link_conditions);
         let end = Instant::now() + self.plan.chaos;
         let (low, high) = self.plan.between_faults_ms;
         while Instant::now() < end {
@@ -45,7 +45,7 @@ impl Nemesis {
             self.notice_the_dead();
             if !self.plan.faults.is_empty() {
                 let fault = *self.dice.pick(&self.plan.faults);
-                self.make(fault).await;
+                self.inject(fault).await;
             }
         }
     }
@@ -58,7 +58,7 @@ impl Nemesis {
             drop(back.await);
         }
         self.cluster.network.set_weather(LinkConditions::CALM);
-        self.cluster.network.mend_all();
+        self.cluster.network.restore_all_links();
         self.notice_the_dead();
         let down = self.cluster.down();
         self.cluster.start(&down).await;
@@ -68,12 +68,12 @@ impl Nemesis {
         for member in self.cluster.running() {
             let process = self.cluster.process(member);
             if process.is_some_and(|process| !process.consensus().metrics().is_running) {
-                self.cluster.world.found(format_args!("m{member} stopped by itself"));
+                self.cluster.world.report(format_args!("m{member} stopped by itself"));
             }
         }
     }
 
-    async fn make(&mut self, fault: Fault) {
+    async fn inject(&mut self, fault: Fault) {
         match fault {
             Fault::OneWay => {
                 let (one, other) = self.two();
@@ -184,7 +184,7 @@ impl Nemesis {
             reset: self.dice.between(0, 50) as u32,
         };
         self.cluster.network.set_weather(weather);
-        let (span, usual) = (self.dice.millis(200, 4_000), self.plan.weather);
+        let (span, usual) = (self.dice.millis(200, 4_000), self.plan.link_conditions);
         let network = self.cluster.network.clone();
         self.under_way.push(tokio::spawn(async move {
             clock::pass(span).await;

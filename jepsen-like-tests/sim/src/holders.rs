@@ -114,15 +114,15 @@ impl Holder {
         }
     }
 
-    async fn in_life_of<T>(
+    async fn await_response<T>(
         &mut self,
         process: &SimProcess,
-        answer: impl Future<Output = T>,
+        response: impl Future<Output = T>,
     ) -> Option<T> {
-        process.answered(self.dice.millis(200, 9_000), answer).await
+        process.await_response(self.dice.millis(200, 9_000), response).await
     }
 
-    fn say(&self, process: &SimProcess, what: std::fmt::Arguments<'_>) {
+    fn trace(&self, process: &SimProcess, what: std::fmt::Arguments<'_>) {
         self.world().note(format_args!("h{} {} {what}", self.number, process.observer.process));
     }
 
@@ -136,27 +136,27 @@ impl Holder {
         let ttl_s = self.dice.between(2, 9);
         let held = HeldLease { id, ttl: Duration::from_secs(ttl_s) };
         let process = self.member().await;
-        self.world().leases.lock().asked(id, held.ttl);
+        self.world().leases.lock().record_grant_request(id, held.ttl);
         let grant = requests::send(&process, requests::grant(id, ttl_s as i64));
-        let answer = self.in_life_of(&process, grant).await;
-        self.say(&process, format_args!("grant {id} for {ttl_s} s: {}", text(&answer)));
-        matches!(answer, Some(Ok(_))).then_some(held)
+        let response = self.await_response(&process, grant).await;
+        self.trace(&process, format_args!("grant {id} for {ttl_s} s: {}", text(&response)));
+        matches!(response, Some(Ok(_))).then_some(held)
     }
 
     async fn attach(&mut self, held: HeldLease, key: usize) {
         let process = self.member().await;
         let put = requests::put(&format!("held/{}/{key}", held.id), "held", held.id);
         let put = requests::send(&process, Request::Put(put));
-        let answer = self.in_life_of(&process, put).await;
-        self.say(&process, format_args!("attach {key} to {}: {}", held.id, text(&answer)));
+        let response = self.await_response(&process, put).await;
+        self.trace(&process, format_args!("attach {key} to {}: {}", held.id, text(&response)));
     }
 
     async fn give_up(&mut self, held: HeldLease) {
         let process = self.member().await;
-        self.world().leases.lock().end_asked(held.id);
+        self.world().leases.lock().record_revoke_request(held.id);
         let revoke = requests::send(&process, requests::revoke(held.id));
-        let answer = self.in_life_of(&process, revoke).await;
-        self.say(&process, format_args!("revoke {}: {}", held.id, text(&answer)));
+        let response = self.await_response(&process, revoke).await;
+        self.trace(&process, format_args!("revoke {}: {}", held.id, text(&response)));
     }
 
     /// Renews the lease over one stream, until the stream fails or the holder decides to stop.
@@ -167,12 +167,12 @@ impl Holder {
             requests.recv().await.map(|request| (request, requests))
         });
         let mut leases = process.leases();
-        let opened = self.in_life_of(&process, leases.lease_keep_alive(requests)).await;
-        let Some(Ok(answers)) = opened else {
+        let opened = self.await_response(&process, leases.lease_keep_alive(requests)).await;
+        let Some(Ok(responses)) = opened else {
             clock::pass(self.dice.millis(1, 100)).await;
             return After::Renew;
         };
-        let mut answers = answers.into_inner();
+        let mut responses = responses.into_inner();
         while self.goes_on() {
             // Renew mostly in time, but sometimes so late that the lease may have expired.
             let part = *self.dice.pick(&[10, 30, 50, 90, 99, 110]);
@@ -182,24 +182,24 @@ impl Holder {
             if sender.send(LeaseKeepAliveRequest { id: held.id }).is_err() {
                 return After::Renew;
             }
-            let answer = self.in_life_of(&process, answers.message()).await;
-            let Some(Ok(Some(answer))) = answer else {
-                self.say(&process, format_args!("renewal of {} has no answer", held.id));
+            let response = self.await_response(&process, responses.message()).await;
+            let Some(Ok(Some(response))) = response else {
+                self.trace(&process, format_args!("renewal of {} has no answer", held.id));
                 return After::Renew;
             };
-            self.say(&process, format_args!("renewed {} for {} s", held.id, answer.ttl));
-            if answer.ttl <= 0 {
+            self.trace(&process, format_args!("renewed {} for {} s", held.id, response.ttl));
+            if response.ttl <= 0 {
                 let checked = self.world().leases.lock().reported_gone(held.id);
                 self.check(&process, checked);
                 return After::LetGo;
             }
-            let ttl = Duration::from_secs(answer.ttl.unsigned_abs());
+            let ttl = Duration::from_secs(response.ttl.unsigned_abs());
             let noted = self.world().leases.lock().renewed(held.id, sent, ttl);
             self.check(&process, noted);
             match self.dice.below(10) {
                 0 => return After::LetGo,
                 1 | 2 => return After::Renew,
-                3 => self.ask_for_the_rest(held).await,
+                3 => self.check_remaining_ttl(held).await,
                 _ => {}
             }
         }
@@ -208,16 +208,17 @@ impl Holder {
 
     /// Queries the lease's remaining TTL, and checks that it does not exceed the granted TTL plus a
     /// new leader's extension.
-    async fn ask_for_the_rest(&mut self, held: HeldLease) {
+    async fn check_remaining_ttl(&mut self, held: HeldLease) {
         let process = self.member().await;
         let request = LeaseTimeToLiveRequest { id: held.id, keys: true };
         let mut leases = process.leases();
-        let answer = self.in_life_of(&process, leases.lease_time_to_live(request)).await;
-        let Some(Ok(answer)) = answer.map(|answer| answer.map(tonic::Response::into_inner)) else {
+        let response = self.await_response(&process, leases.lease_time_to_live(request)).await;
+        let Some(Ok(response)) = response.map(|response| response.map(tonic::Response::into_inner))
+        else {
             return;
         };
-        let (rest, keys) = (answer.ttl, answer.keys.len());
-        self.say(&process, format_args!("{} has {rest} s and {keys} keys", held.id));
+        let (rest, keys) = (response.ttl, response.keys.len());
+        self.trace(&process, format_args!("{} has {rest} s and {keys} keys", held.id));
         if rest < 0 {
             let checked = self.world().leases.lock().reported_gone(held.id);
             return self.check(&process, checked);
@@ -233,8 +234,8 @@ impl Holder {
 /// The time that a new leader adds, because clients could not renew while there was no leader.
 const EXTENSION_MAX: Duration = Duration::from_secs(1);
 
-fn text(answer: &Option<Result<requests::SimAnswer, tonic::Status>>) -> String {
-    match answer {
+fn text(response: &Option<Result<requests::SimResponse, tonic::Status>>) -> String {
+    match response {
         None => "no answer".to_owned(),
         Some(Ok((revision, _))) => format!("ok at {revision}"),
         Some(Err(status)) => status.message().to_owned(),

@@ -36,23 +36,23 @@ struct LeaseNote {
     seen: bool,
     ended: Option<Instant>,
     /// Whether a client requested to revoke the lease.
-    end_asked: bool,
+    revoke_requested: bool,
     /// The revisions that removed keys from the lease, and whether each changed nothing else.
     freed: BTreeMap<i64, bool>,
 }
 
 impl LeaseBook {
     /// Records a grant request for a new, unique lease ID.
-    pub(crate) fn asked(&mut self, id: i64, ttl: Duration) {
+    pub(crate) fn record_grant_request(&mut self, id: i64, ttl: Duration) {
         let promised = Instant::now() + ttl;
-        let (seen, ended, end_asked, freed) = (false, None, false, BTreeMap::new());
-        self.leases.insert(id, LeaseNote { ttl, promised, seen, ended, end_asked, freed });
+        let (seen, ended, revoke_requested, freed) = (false, None, false, BTreeMap::new());
+        self.leases.insert(id, LeaseNote { ttl, promised, seen, ended, revoke_requested, freed });
     }
 
     /// Records that a client asked to end a lease.
-    pub(crate) fn end_asked(&mut self, id: i64) {
+    pub(crate) fn record_revoke_request(&mut self, id: i64) {
         if let Some(noted) = self.leases.get_mut(&id) {
-            noted.end_asked = true;
+            noted.revoke_requested = true;
         }
     }
 
@@ -68,7 +68,7 @@ impl LeaseBook {
                 let late = sent - ended;
                 return Err(format!("lease {id} was renewed {late:?} after its end"));
             }
-            if !noted.end_asked && ended < promised {
+            if !noted.revoke_requested && ended < promised {
                 let early = promised - ended;
                 return Err(format!("lease {id} was renewed, and ended {early:?} early"));
             }
@@ -147,7 +147,7 @@ impl LeaseBook {
                     "the keys of lease {id} did not go alone and at once: {freed:?}"
                 ));
             }
-            if !noted.end_asked && now < noted.promised {
+            if !noted.revoke_requested && now < noted.promised {
                 let early = noted.promised - now;
                 return Err(format!("lease {id} of {:?} ended {early:?} early", noted.ttl));
             }
@@ -158,7 +158,7 @@ impl LeaseBook {
     /// How many leases there were, and how many of them expired without a request to end them.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let seen = self.leases.values().filter(|noted| noted.seen);
-        let expired = seen.clone().filter(|noted| noted.ended.is_some() && !noted.end_asked);
+        let expired = seen.clone().filter(|noted| noted.ended.is_some() && !noted.revoke_requested);
         (seen.count(), expired.count())
     }
 
@@ -189,7 +189,7 @@ mod tests {
 
     fn granted(id: i64) -> LeaseBook {
         let mut book = LeaseBook::default();
-        book.asked(id, TTL);
+        book.record_grant_request(id, TTL);
         book.state(1, &BTreeSet::from([id])).expect("granted");
         book
     }
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_renewal_moves_the_promise_and_comes_before_the_end() {
+    async fn renewal_extends_the_lease_and_is_invalid_after_expiry() {
         let mut book = granted(7);
         tokio::time::advance(TTL / 2).await;
         assert_eq!(book.renewed(7, Instant::now(), TTL), Ok(()));
@@ -232,19 +232,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_end_that_was_asked_for_may_come_at_once() {
+    async fn revoked_lease_may_end_before_its_ttl() {
         let mut book = granted(7);
-        book.end_asked(7);
+        book.record_revoke_request(7);
         assert_eq!(book.state(2, &BTreeSet::new()), Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_keys_of_a_lease_go_in_one_revision() {
+    async fn keys_of_a_lease_must_be_deleted_in_one_revision() {
         let put = |key| event(EventKind::Put, key, 7);
         let delete = |key| event(EventKind::Delete, key, 0);
         let ends_with = |events: &[RevisionEvents]| {
             let mut book = granted(7);
-            book.end_asked(7);
+            book.record_revoke_request(7);
             let puts =
                 [revision(2, &[put("a")]), revision(3, &[put("b")]), revision(4, &[put("a")])];
             book.follow(&puts).expect("attached");

@@ -122,7 +122,9 @@ fn print(arguments: &SimArguments, outcome: &RunOutcome) {
     }
     let seed = outcome.seed;
     if arguments.verbose || !outcome.findings.is_empty() {
-        let RunOutcome { operations, answered, entries, revisions, terms, leases, .. } = outcome;
+        let RunOutcome {
+            operations, completed: answered, entries, revisions, terms, leases, ..
+        } = outcome;
         let (hash, count) = (outcome.trace.hash(), outcome.trace.count());
         println!(
             "seed {seed}: {answered} of {operations} operations answered, {entries} entries, \

@@ -101,7 +101,7 @@ pub(crate) struct MessageOutcome {
     pub(crate) is_repeated: bool,
     pub(crate) is_reset: bool,
     /// How long the caller waits on a silent connection before giving up.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl Network {
@@ -163,7 +163,7 @@ impl Network {
     }
 
     /// Restores every link.
-    pub(crate) fn mend_all(&self) {
+    pub(crate) fn restore_all_links(&self) {
         self.shared.world.note(format_args!("all links mended"));
         self.change(|state| {
             state.cut.clear();
@@ -214,7 +214,7 @@ impl SharedNetwork {
             is_lost: dice.chance(lost),
             is_repeated: dice.chance(repeated),
             is_reset: dice.chance(reset),
-            patience: dice.millis(300, 3000),
+            timeout: dice.millis(300, 3000),
         }
     }
 
@@ -240,7 +240,7 @@ impl SharedNetwork {
     }
 
     /// Waits until `holds` returns false.
-    pub(crate) async fn while_so(&self, mut holds: impl FnMut() -> bool) {
+    pub(crate) async fn wait_while(&self, mut holds: impl FnMut() -> bool) {
         loop {
             let changed = self.changed.notified();
             let mut changed = std::pin::pin!(changed);
@@ -268,7 +268,7 @@ impl SharedNetwork {
         &self,
         request: &peer::AskLeaderRequest,
     ) -> Option<peer::AskLeaderResponse> {
-        if !self.world.plants(Canary::RememberedRenewal) {
+        if !self.world.is_planted(Canary::RememberedRenewal) {
             return None;
         }
         let Some(Question::LeaseKeepAlive(renewal)) = &request.request else { return None };
@@ -276,11 +276,11 @@ impl SharedNetwork {
     }
 
     /// Caches the response to a renewal, if the `RememberedRenewal` canary is planted.
-    pub(crate) fn remember(&self, answer: &peer::AskLeaderResponse) {
-        if self.world.plants(Canary::RememberedRenewal)
-            && let Some(Answered::LeaseKeepAlive(renewal)) = &answer.response
+    pub(crate) fn remember(&self, response: &peer::AskLeaderResponse) {
+        if self.world.is_planted(Canary::RememberedRenewal)
+            && let Some(Answered::LeaseKeepAlive(renewal)) = &response.response
         {
-            self.state.lock().renewals.insert(renewal.id, answer.clone());
+            self.state.lock().renewals.insert(renewal.id, response.clone());
         }
     }
 
@@ -294,7 +294,10 @@ impl SharedNetwork {
             }
             self.world.check("network", noted.map(drop));
         }
-        if self.world.plants(Canary::AlteredEntry) && to == 2 && self.state.lock().dice.chance(20) {
+        if self.world.is_planted(Canary::AlteredEntry)
+            && to == 2
+            && self.state.lock().dice.chance(20)
+        {
             for entry in &mut request.entries {
                 alter(entry);
             }
@@ -360,8 +363,8 @@ impl Link {
         }
         if self.observer.is_dead() || there.is_lost || self.shared.is_cut(from, to) {
             self.shared.world.note(format_args!("n{number} m{from}>m{to} {name} lost"));
-            clock::pass(there.patience).await;
-            return Err(PeerError::NoAnswer("the request was lost".to_owned()));
+            clock::pass(there.timeout).await;
+            return Err(PeerError::NoResponse("the request was lost".to_owned()));
         }
         self.shared.note(number, from, to, name, &request.encode_to_vec());
         let Some(listening) = self.shared.process(to) else {
@@ -373,12 +376,12 @@ impl Link {
             self.repeat(number, name, &listening, &call);
         }
         let answering = tokio::spawn(call(listening.clone()));
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             () = listening.observer.died() => None,
-            answer = answering => answer.ok(),
+            response = answering => response.ok(),
         };
-        self.bring_back(number, name, answer).await
+        self.bring_back(number, name, response).await
     }
 
     fn repeat<T: Message + 'static>(
@@ -404,25 +407,25 @@ impl Link {
         &self,
         number: u64,
         name: &str,
-        answer: Option<Result<T, PeerError>>,
+        response: Option<Result<T, PeerError>>,
     ) -> Result<T, PeerError> {
         let (from, to) = (self.observer.process.member, self.to);
         let back = self.shared.fate(to, from);
         clock::pass(back.latency).await;
-        let Some(answer) = answer else {
-            return Err(PeerError::NoAnswer(format!("m{to} died")));
+        let Some(response) = response else {
+            return Err(PeerError::NoResponse(format!("m{to} died")));
         };
         if self.observer.is_dead() || back.is_lost || self.shared.is_cut(to, from) {
             self.shared.world.note(format_args!("n{number} m{to}>m{from} {name} answer lost"));
-            clock::pass(back.patience).await;
-            return Err(PeerError::NoAnswer("the answer was lost".to_owned()));
+            clock::pass(back.timeout).await;
+            return Err(PeerError::NoResponse("the answer was lost".to_owned()));
         }
-        match &answer {
+        match &response {
             Ok(message) => self.shared.note(number, to, from, name, &message.encode_to_vec()),
             Err(error) => {
                 self.shared.world.note(format_args!("n{number} m{to}>m{from} {name} {error}"));
             }
         }
-        answer
+        response
     }
 }

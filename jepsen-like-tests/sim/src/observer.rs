@@ -98,12 +98,12 @@ impl Observer {
         self.member.get_or_init(|| Arc::downgrade(member));
         assert!(self.reader.set(reader.clone()).is_ok(), "a process is opened once");
         self.published.store(reader.revision().0, Ordering::Relaxed);
-        self.look();
-        self.look_at_leases();
+        self.check_state();
+        self.check_leases();
     }
 
     /// Wraps `inner`, which notifies the member's watchers, to observe what consensus publishes.
-    pub(crate) fn stand_before(self: Arc<Self>, inner: Arc<dyn Publisher>) -> Arc<dyn Publisher> {
+    pub(crate) fn wrap_publisher(self: Arc<Self>, inner: Arc<dyn Publisher>) -> Arc<dyn Publisher> {
         Arc::new(ObservingPublisher { observer: self, inner })
     }
 
@@ -135,15 +135,15 @@ impl Observer {
 
     /// Checks an error that the member returned: after an internal failure a member must stop, and
     /// report only that to its clients.
-    pub(crate) fn look_at_error(&self, error: &Status) {
+    pub(crate) fn check_error(&self, error: &Status) {
         if error.code() == Code::Internal && !self.is_disregarded() {
             self.found(format_args!("answered with a failure within: {}", error.message()));
         }
     }
 
     /// Checks a vote response: a granted vote must already be durable.
-    pub(crate) fn look_at_vote(&self, answer: &VoteResponse) {
-        let vote = answer.vote.as_ref().filter(|_| answer.vote_granted && !self.is_dead());
+    pub(crate) fn check_vote(&self, response: &VoteResponse) {
+        let vote = response.vote.as_ref().filter(|_| response.vote_granted && !self.is_dead());
         if let Some(vote) = vote {
             self.world.check(self.process, self.disks.check_vote(self.process.member, vote.term));
         }
@@ -156,7 +156,7 @@ impl Observer {
 
     /// Checks the member's applied state against the ledger. Called before each engine write, when
     /// the previous entry is visible.
-    pub(crate) fn look(&self) {
+    pub(crate) fn check_state(&self) {
         let Some(reader) = self.reader.get().filter(|_| !self.is_disregarded()) else { return };
         let (log_id, digest) = reader.digest_at_applied();
         let (compacted, current) = (reader.compacted_revision(), reader.revision());
@@ -169,7 +169,7 @@ impl Observer {
         let mut seen = self.seen.lock();
         let jumped = std::mem::take(&mut seen.jumped);
         let before = seen.applied.replace(log_id.index);
-        seen.forbidden = Prohibitions::of(reader);
+        seen.forbidden = Prohibitions::from_state(reader);
         drop(seen);
         let follows = before.is_none_or(|before| {
             (before..=before + 1).contains(&log_id.index) || (jumped && before < log_id.index)
@@ -200,7 +200,7 @@ impl Observer {
         members.iter().filter(|member| !member.is_learner && !member.is_pending).count()
     }
 
-    fn look_at_leases(&self) {
+    fn check_leases(&self) {
         let Some(reader) = self.reader.get() else { return };
         let living = lease_book::ids(reader.leases());
         let noted = self.world.leases.lock().state(reader.applied().index, &living);
@@ -208,7 +208,7 @@ impl Observer {
     }
 
     fn found(&self, what: fmt::Arguments<'_>) {
-        self.world.found(format_args!("{}: {what}", self.process));
+        self.world.report(format_args!("{}: {what}", self.process));
     }
 
     /// Checks revisions against the ledger, and that they follow the previous revision without a
@@ -227,7 +227,7 @@ impl Observer {
 
     /// Forwards the batch to the watchers, unaltered unless a bug is planted.
     fn forward(&self, inner: &dyn Publisher, batch: &AppliedBatch) {
-        let planted = self.world.plants(Canary::LostEvent) && self.process.member == 1;
+        let planted = self.world.is_planted(Canary::LostEvent) && self.process.member == 1;
         match batch.events.split_last() {
             Some((last, earlier)) if planted && self.dice.lock().chance(50) => {
                 let mut events = earlier.to_vec();
@@ -258,17 +258,18 @@ impl Publisher for ObservingPublisher {
             return inner.publish(batch);
         }
         let forbidden_before = observer.seen.lock().forbidden;
-        observer.look();
-        let forbidden = observer.seen.lock().forbidden.and(forbidden_before);
+        observer.check_state();
+        let forbidden = observer.seen.lock().forbidden.intersect(forbidden_before);
         observer.world.check(observer.process, forbidden.check(&batch.events));
         observer.compare(&batch.events);
         let followed = observer.world.leases.lock().follow(&batch.events);
         observer.world.check(observer.process, followed);
-        observer.look_at_leases();
-        if let Some(shown) = observer.reader.get().map(Reader::revision)
-            && shown < batch.revision
+        observer.check_leases();
+        if let Some(visible) = observer.reader.get().map(Reader::revision)
+            && visible < batch.revision
         {
-            observer.found(format_args!("revision {} is published, {shown} shown", batch.revision));
+            observer
+                .found(format_args!("revision {} is published, {visible} shown", batch.revision));
         }
         observer.forward(&**inner, batch);
     }
@@ -287,6 +288,6 @@ impl Publisher for ObservingPublisher {
         drop(seen);
         inner.installed(revision);
         observer.published.store(revision.0, Ordering::Relaxed);
-        observer.look();
+        observer.check_state();
     }
 }

@@ -15,9 +15,9 @@ use crate::cluster::{SimCluster, SimProcess};
 use crate::random::Dice;
 
 /// The time that an operator waits before a retry.
-pub(crate) const AGAIN: Duration = Duration::from_millis(300);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 /// The time that an operator waits for a response.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client that sends each request to a randomly chosen running member.
 pub(crate) struct OperatorClient {
@@ -33,9 +33,9 @@ impl OperatorClient {
     }
 
     /// Sends a request to a randomly chosen running member. Returns `None` if no response arrives.
-    pub(crate) async fn ask<T, F>(
+    pub(crate) async fn call<T, F>(
         &mut self,
-        what: &str,
+        description: &str,
         call: impl FnOnce(&SimProcess) -> F,
     ) -> Option<Result<T, Status>>
     where
@@ -43,24 +43,24 @@ impl OperatorClient {
     {
         let process = loop {
             let running = self.cluster.running();
-            let asked = (!running.is_empty()).then(|| *self.dice.pick(&running));
-            if let Some(process) = asked.and_then(|member| self.cluster.process(member)) {
+            let target = (!running.is_empty()).then(|| *self.dice.pick(&running));
+            if let Some(process) = target.and_then(|member| self.cluster.process(member)) {
                 break process;
             }
-            clock::pass(AGAIN).await;
+            clock::pass(RETRY_INTERVAL).await;
         };
-        let answer = process.answered(PATIENCE, call(&process)).await;
-        let text = match &answer {
+        let response = process.await_response(REQUEST_TIMEOUT, call(&process)).await;
+        let text = match &response {
             None => "no response",
             Some(Ok(_)) => "ok",
             Some(Err(status)) => status.message(),
         };
         let name = process.observer.process;
-        self.cluster.world.note(format_args!("operator {name} {what}: {text}"));
-        if let Some(Err(status)) = &answer {
-            process.observer.look_at_error(status);
+        self.cluster.world.note(format_args!("operator {name} {description}: {text}"));
+        if let Some(Err(status)) = &response {
+            process.observer.check_error(status);
         }
-        answer.map(|answer| answer.map(Response::into_inner))
+        response.map(|response| response.map(Response::into_inner))
     }
 }
 
@@ -76,12 +76,12 @@ impl Pause {
 }
 
 /// The background task of an operator, which runs until it is paused.
-pub(crate) struct DeskWork<T> {
+pub(crate) struct OperatorTask<T> {
     pause: Pause,
     task: Option<JoinHandle<T>>,
 }
 
-impl<T: Send + 'static> DeskWork<T> {
+impl<T: Send + 'static> OperatorTask<T> {
     /// Spawns the task if the plan has work for this operator. After the pause, the task finishes
     /// and returns the state that still needs cleanup.
     pub(crate) fn start<F>(work: Option<impl FnOnce(Pause) -> F>) -> Self
@@ -99,7 +99,7 @@ impl<T: Send + 'static> DeskWork<T> {
     }
 
     /// Waits for the task to finish and returns its result, or `None` if no task was started.
-    pub(crate) async fn end(self) -> Option<T> {
+    pub(crate) async fn join(self) -> Option<T> {
         // If the operator panicked, the panic hook has already recorded the panic.
         self.task?.await.ok()
     }

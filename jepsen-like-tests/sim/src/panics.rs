@@ -15,14 +15,14 @@ thread_local! {
 pub(crate) fn listen() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
-        let usual = std::panic::take_hook();
+        let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            if !heard(info) {
-                usual(info);
+            if !record_panic(info) {
+                default_hook(info);
             }
         }));
     });
-    HEARD.with_borrow_mut(|heard| *heard = Some(Vec::new()));
+    HEARD.with_borrow_mut(|captured| *captured = Some(Vec::new()));
 }
 
 /// Stops recording and returns the panic messages recorded since [`listen`].
@@ -30,17 +30,17 @@ pub(crate) fn take() -> Vec<String> {
     HEARD.with_borrow_mut(Option::take).unwrap_or_default()
 }
 
-fn heard(info: &PanicHookInfo<'_>) -> bool {
+fn record_panic(info: &PanicHookInfo<'_>) -> bool {
     let payload = info.payload();
     let text = payload
         .downcast_ref::<&str>()
         .map(|text| (*text).to_owned())
         .or_else(|| payload.downcast_ref::<String>().cloned());
     let text = text.unwrap_or_else(|| "a panic without a message".to_owned());
-    let place = info.location().map_or_else(String::new, |place| format!(" at {place}"));
-    HEARD.with_borrow_mut(|heard| match heard {
-        Some(heard) => {
-            heard.push(format!("panic: {text}{place}"));
+    let location = info.location().map_or_else(String::new, |location| format!(" at {location}"));
+    HEARD.with_borrow_mut(|captured| match captured {
+        Some(captured) => {
+            captured.push(format!("panic: {text}{location}"));
             true
         }
         None => false,

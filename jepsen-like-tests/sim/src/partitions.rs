@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::clock;
 use crate::cluster::SimCluster;
 use crate::requests;
-use crate::verdict::{LIVE_WITHIN, are_alike, eventually};
+use crate::verdict::{LIVENESS_TIMEOUT, eventually, members_converged};
 
 /// The time within which the majority must serve writes again: five election timeouts, plus a
 /// margin for split votes among distant members.
@@ -80,7 +80,7 @@ impl Partition {
 
 /// Installs `partition` in a cluster of at least three voters, checks that the majority serves, and
 /// ends the partition.
-pub(crate) async fn majority_serves(cluster: &SimCluster, partition: Partition) {
+pub(crate) async fn check_majority_serves(cluster: &SimCluster, partition: Partition) {
     let Some(leader) = cluster.leader() else { return };
     let Some(process) = cluster.process(leader) else { return };
     let members = process.consensus().members();
@@ -92,12 +92,12 @@ pub(crate) async fn majority_serves(cluster: &SimCluster, partition: Partition) 
     let deadline = Instant::now() + SERVES_WITHIN;
     for member in voters.iter().filter(|member| **member != excluded) {
         if tokio::time::timeout_at(deadline, write(cluster, *member)).await.is_err() {
-            return cluster.world.found(format_args!("m{member} does not serve: {partition:?}"));
+            return cluster.world.report(format_args!("m{member} does not serve: {partition:?}"));
         }
     }
-    cluster.network.mend_all();
-    let deadline = Instant::now() + LIVE_WITHIN;
-    let is_settled = || are_alike(cluster) && cluster.leader().is_some();
+    cluster.network.restore_all_links();
+    let deadline = Instant::now() + LIVENESS_TIMEOUT;
+    let is_settled = || members_converged(cluster) && cluster.leader().is_some();
     eventually(cluster, deadline, "members did not converge after a partition", is_settled).await;
 }
 

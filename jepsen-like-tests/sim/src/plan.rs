@@ -25,7 +25,7 @@ pub(crate) struct SimPlan {
     pub(crate) pause_max_ms: u64,
     /// The shortest and longest time between two faults, in milliseconds.
     pub(crate) between_faults_ms: (u64, u64),
-    pub(crate) weather: LinkConditions,
+    pub(crate) link_conditions: LinkConditions,
     pub(crate) faults: Vec<Fault>,
     pub(crate) retention: Retention,
     pub(crate) log_limits: LogLimits,
@@ -64,7 +64,7 @@ pub(crate) struct SimPlan {
 
 impl SimPlan {
     /// Generates a plan from the run's random stream.
-    pub(crate) fn draw(dice: &mut Dice) -> Self {
+    pub(crate) fn generate(dice: &mut Dice) -> Self {
         let faults: Vec<Fault> = Fault::USUAL.into_iter().filter(|_| dice.chance(600)).collect();
         Self {
             members: 3,
@@ -73,7 +73,7 @@ impl SimPlan {
             chaos: dice.millis(8_000, 25_000),
             pause_max_ms: *dice.pick(&[5, 30, 100]),
             between_faults_ms: *dice.pick(&[(50, 2_000), (500, 4_000), (2_000, 8_000)]),
-            weather: weather(dice),
+            link_conditions: random_link_conditions(dice),
             faults,
             retention: Retention {
                 flush_bytes: *dice.pick(&[2_000, 64 << 20]),
@@ -86,7 +86,7 @@ impl SimPlan {
                 cached_bytes_max: *dice.pick(&[0, 4_000, 1 << 20]),
                 ..LogLimits::default()
             },
-            watch_limits: watch_limits(dice),
+            watch_limits: random_watch_limits(dice),
             holders: dice.between(1, 3) as usize,
             lease_checkpoint_interval: *dice.pick(&[
                 Duration::from_secs(1),
@@ -132,8 +132,8 @@ impl SimPlan {
 
     /// Enables occasional NOSPACE alarms in a quarter of the runs.
     fn with_alarms(self, dice: &mut Dice) -> Self {
-        let between = dice.chance(250).then(|| *dice.pick(&[(100, 2_000), (2_000, 8_000)]));
-        Self { between_alarms_ms: between, ..self }
+        let interval_ms = dice.chance(250).then(|| *dice.pick(&[(100, 2_000), (2_000, 8_000)]));
+        Self { between_alarms_ms: interval_ms, ..self }
     }
 
     /// Adds wide-area latency between the members in some runs.
@@ -146,8 +146,8 @@ impl SimPlan {
     }
 
     fn with_authentication(self, dice: &mut Dice) -> Self {
-        let between = dice.chance(300).then(|| *dice.pick(&[(100, 2_000), (1_000, 6_000)]));
-        Self { between_switches_ms: between, ..self }
+        let interval_ms = dice.chance(300).then(|| *dice.pick(&[(100, 2_000), (1_000, 6_000)]));
+        Self { between_switches_ms: interval_ms, ..self }
     }
 
     /// Enables slow disks in half of the runs. In some of these runs the limit on unsynced bytes is
@@ -235,7 +235,7 @@ pub(crate) enum Trial {
     CorruptMember,
 }
 
-fn weather(dice: &mut Dice) -> LinkConditions {
+fn random_link_conditions(dice: &mut Dice) -> LinkConditions {
     let high = *dice.pick(&[1, 10, 60]);
     LinkConditions {
         latency_ms: (0, high),
@@ -245,7 +245,7 @@ fn weather(dice: &mut Dice) -> LinkConditions {
     }
 }
 
-fn watch_limits(dice: &mut Dice) -> Limits {
+fn random_watch_limits(dice: &mut Dice) -> Limits {
     if dice.chance(300) {
         return Limits::default();
     }

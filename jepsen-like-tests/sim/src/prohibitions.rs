@@ -19,7 +19,7 @@ pub(crate) const STRANGERS_KEY: &str = "stranger";
 
 impl Prohibitions {
     /// Returns the prohibitions that are in force in the state of `reader`.
-    pub(crate) fn of(reader: &Reader) -> Self {
+    pub(crate) fn from_state(reader: &Reader) -> Self {
         let is_for_space = |alarm: i32| alarm == i32::from(AlarmType::Nospace);
         Self {
             adding: reader.alarms().iter().any(|alarm| is_for_space(alarm.alarm)),
@@ -30,18 +30,20 @@ impl Prohibitions {
     /// Returns the prohibitions common to both sets. An entry may lift a prohibition and take
     /// advantage of that immediately, so only the prohibitions in force both before and after the
     /// entry apply to it.
-    pub(crate) fn and(self, other: Self) -> Self {
+    pub(crate) fn intersect(self, other: Self) -> Self {
         Self { adding: self.adding && other.adding, strangers: self.strangers && other.strangers }
     }
 
     /// Checks that none of the events violates these prohibitions.
     pub(crate) fn check(self, events: &[RevisionEvents]) -> Result<(), String> {
-        for made in events {
-            let revision = made.revision;
-            if self.adding && made.events.iter().any(|event| event.kind == EventKind::Put) {
-                return Err(format!("revision {revision} sets a key, but the NOSPACE alarm is active"));
+        for batch in events {
+            let revision = batch.revision;
+            if self.adding && batch.events.iter().any(|event| event.kind == EventKind::Put) {
+                return Err(format!(
+                    "revision {revision} sets a key, but the NOSPACE alarm is active"
+                ));
             }
-            if self.strangers && made.events.iter().any(|event| event.key == STRANGERS_KEY) {
+            if self.strangers && batch.events.iter().any(|event| event.key == STRANGERS_KEY) {
                 return Err(format!("revision {revision} was made by a stranger"));
             }
         }

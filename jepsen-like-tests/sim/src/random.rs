@@ -41,8 +41,8 @@ impl Dice {
     }
 
     /// Returns a random element of the slice.
-    pub(crate) fn pick<'a, T>(&mut self, things: &'a [T]) -> &'a T {
-        &things[self.below(things.len())]
+    pub(crate) fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.below(items.len())]
     }
 
     /// Returns an arbitrary number for seeding another generator.

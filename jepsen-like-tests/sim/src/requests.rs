@@ -25,7 +25,7 @@ fn text(text: &str) -> Bytes {
 
 /// The payload of a successful response.
 #[derive(Debug)]
-pub(crate) enum AnswerContent {
+pub(crate) enum ResponsePayload {
     Put,
     /// The number of deleted keys.
     Deleted(i64),
@@ -35,39 +35,39 @@ pub(crate) enum AnswerContent {
 }
 
 /// The revision in a response's header, and the response's payload.
-pub(crate) type SimAnswer = (i64, AnswerContent);
+pub(crate) type SimResponse = (i64, ResponsePayload);
 
 /// Sends a request to a member, and passes any error to the process's observer for checking.
-pub(crate) async fn send(process: &SimProcess, request: Request) -> Result<SimAnswer, Status> {
-    let answer = ask(process, request).await;
-    answer.inspect_err(|status| process.observer.look_at_error(status))
+pub(crate) async fn send(process: &SimProcess, request: Request) -> Result<SimResponse, Status> {
+    let reply = dispatch(process, request).await;
+    reply.inspect_err(|status| process.observer.check_error(status))
 }
 
-async fn ask(process: &SimProcess, request: Request) -> Result<SimAnswer, Status> {
+async fn dispatch(process: &SimProcess, request: Request) -> Result<SimResponse, Status> {
     match request {
         Request::Put(request) => {
-            let answer = process.kv().put(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), AnswerContent::Put))
+            let reply = process.kv().put(request).await.map(Response::into_inner)?;
+            Ok((revision(reply.header.as_ref()), ResponsePayload::Put))
         }
         Request::DeleteRange(request) => {
-            let answer = process.kv().delete_range(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), AnswerContent::Deleted(answer.deleted)))
+            let reply = process.kv().delete_range(request).await.map(Response::into_inner)?;
+            Ok((revision(reply.header.as_ref()), ResponsePayload::Deleted(reply.deleted)))
         }
         Request::Txn(request) => {
-            let answer = process.kv().txn(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), AnswerContent::Txn(answer)))
+            let reply = process.kv().txn(request).await.map(Response::into_inner)?;
+            Ok((revision(reply.header.as_ref()), ResponsePayload::Txn(reply)))
         }
         Request::Compaction(request) => {
-            let answer = process.kv().compact(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), AnswerContent::Done))
+            let reply = process.kv().compact(request).await.map(Response::into_inner)?;
+            Ok((revision(reply.header.as_ref()), ResponsePayload::Done))
         }
         Request::LeaseGrant(request) => {
-            let answer = process.leases().lease_grant(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), AnswerContent::Done))
+            let reply = process.leases().lease_grant(request).await.map(Response::into_inner)?;
+            Ok((revision(reply.header.as_ref()), ResponsePayload::Done))
         }
         Request::LeaseRevoke(request) => {
-            let answer = process.leases().lease_revoke(request).await.map(Response::into_inner)?;
-            Ok((revision(answer.header.as_ref()), AnswerContent::Done))
+            let reply = process.leases().lease_revoke(request).await.map(Response::into_inner)?;
+            Ok((revision(reply.header.as_ref()), ResponsePayload::Done))
         }
         other => Err(Status::internal(format!("no client of the simulation sends {other:?}"))),
     }
@@ -83,20 +83,20 @@ pub(crate) enum ErrorClass {
     /// The request may have taken effect, or may still take effect.
     Unknown,
     /// The request was rejected before it reached the state machine.
-    Refused,
+    Rejected,
     /// The request reached the state machine and was rejected there.
-    RefusedByTheState,
+    RejectedByStateMachine,
 }
 
 /// Classifies an error by whether its request may have taken effect.
-pub(crate) fn refusal(status: &Status) -> ErrorClass {
+pub(crate) fn classify_error(status: &Status) -> ErrorClass {
     match status.code() {
         Code::Unavailable if status.message() == EtcdError::NoLeader.message() => {
-            ErrorClass::Refused
+            ErrorClass::Rejected
         }
-        Code::ResourceExhausted => ErrorClass::Refused,
+        Code::ResourceExhausted => ErrorClass::Rejected,
         Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition | Code::OutOfRange => {
-            ErrorClass::RefusedByTheState
+            ErrorClass::RejectedByStateMachine
         }
         _ => ErrorClass::Unknown,
     }
@@ -162,26 +162,29 @@ pub(crate) fn revoke(id: i64) -> Request {
 }
 
 /// Returns the first key-value pair of a range response.
-pub(crate) fn found(response: &RangeResponse) -> Option<ReadValue> {
-    response.kvs.first().map(found_as)
+pub(crate) fn first_value(response: &RangeResponse) -> Option<ReadValue> {
+    response.kvs.first().map(to_read_value)
 }
 
-fn found_as(kv: &KeyValue) -> ReadValue {
+fn to_read_value(kv: &KeyValue) -> ReadValue {
     let value = String::from_utf8_lossy(&kv.value).into_owned();
     ReadValue { value, mod_revision: kv.mod_revision }
 }
 
 /// Returns the value that a failed compare-and-swap read in its failure branch.
-pub(crate) fn found_instead(response: &TxnResponse) -> Option<ReadValue> {
+pub(crate) fn failed_swap_value(response: &TxnResponse) -> Option<ReadValue> {
     match response.responses.first()?.response.as_ref()? {
-        response_op::Response::ResponseRange(response) => found(response),
+        response_op::Response::ResponseRange(response) => first_value(response),
         _ => None,
     }
 }
 
 /// Reads a key directly from a member's state.
-pub(crate) fn found_in(reader: &store::Reader, key: &str) -> Result<Option<ReadValue>, String> {
+pub(crate) fn read_from_state(
+    reader: &store::Reader,
+    key: &str,
+) -> Result<Option<ReadValue>, String> {
     let response = reader.range(&range(key)).map_err(|error| error.to_string())?;
     let first = response.kvs.first().map(|kv| kv.decode()).transpose();
-    Ok(first.map_err(|error| error.to_string())?.as_ref().map(found_as))
+    Ok(first.map_err(|error| error.to_string())?.as_ref().map(to_read_value))
 }

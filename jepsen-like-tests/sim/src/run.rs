@@ -41,7 +41,7 @@ pub struct RunOutcome {
     /// The number of client operations recorded in the history.
     pub operations: usize,
     /// The number of recorded operations that received a response.
-    pub answered: usize,
+    pub completed: usize,
     /// The number of log entries that were applied.
     pub entries: usize,
     /// The number of revisions that were created.
@@ -62,11 +62,11 @@ pub fn first_difference(one: &RunOutcome, other: &RunOutcome) -> Option<String> 
         return None;
     }
     let (first, second) = (one.trace.lines(), other.trace.lines());
-    let place = first.iter().zip(&second).position(|(one, other)| one != other);
-    let place = place.unwrap_or_else(|| first.len().min(second.len()));
-    let line = |lines: &[String]| lines.get(place).cloned().unwrap_or_else(|| "nothing".to_owned());
+    let index = first.iter().zip(&second).position(|(one, other)| one != other);
+    let index = index.unwrap_or_else(|| first.len().min(second.len()));
+    let line = |lines: &[String]| lines.get(index).cloned().unwrap_or_else(|| "nothing".to_owned());
     Some(format!(
-        "two runs of seed {} differ at line {place}:\n    {}\n    {}",
+        "two runs of seed {} differ at line {index}:\n    {}\n    {}",
         one.seed,
         line(&first),
         line(&second)
@@ -74,14 +74,14 @@ pub fn first_difference(one: &RunOutcome, other: &RunOutcome) -> Option<String> 
 }
 
 /// The virtual time after which a run is considered to hang.
-const HANGS_AFTER: Duration = Duration::from_secs(600);
+const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Runs the simulation for one seed. Blocks the calling thread until the run is complete.
 #[must_use]
 pub fn run(settings: Settings) -> RunOutcome {
     let trace = Trace::new(settings.keep_trace);
     let world = Arc::new(SimWorld::new(settings.seed, settings.canary, trace));
-    let plan = SimPlan::draw(&mut world.dice("plan"));
+    let plan = SimPlan::generate(&mut world.dice("plan"));
     panics::listen();
     let runtime = Builder::new_current_thread()
         .enable_time()
@@ -89,7 +89,7 @@ pub fn run(settings: Settings) -> RunOutcome {
         .rng_seed(RngSeed::from_bytes(&settings.seed.to_le_bytes()))
         .build()
         .expect("a runtime without I/O needs no system resources");
-    let load = runtime.block_on(live(&world, &plan));
+    let load = runtime.block_on(simulate(&world, &plan));
     drop(runtime);
     for panic in panics::take() {
         world.findings.add(format_args!("{panic}"));
@@ -103,7 +103,7 @@ pub fn run(settings: Settings) -> RunOutcome {
         seed: settings.seed,
         findings: world.findings.all(),
         trace: world.trace.clone(),
-        answered: operations.iter().filter(|operation| operation.returned_ns.is_some()).count(),
+        completed: operations.iter().filter(|operation| operation.returned_ns.is_some()).count(),
         operations: operations.len(),
         entries: ledger.entries(),
         revisions: ledger.newest(),
@@ -114,24 +114,24 @@ pub fn run(settings: Settings) -> RunOutcome {
 }
 
 /// Runs the cluster through all phases, stopping early at the first finding.
-async fn live(world: &Arc<SimWorld>, plan: &SimPlan) -> Option<Arc<SimLoad>> {
+async fn simulate(world: &Arc<SimWorld>, plan: &SimPlan) -> Option<Arc<SimLoad>> {
     world.note(format_args!("seed {} {plan:?}", world.seed));
     let cluster = Arc::new(SimCluster::new(world, plan));
     let load = SimLoad::new(&cluster);
-    let phases = phases(&cluster, plan, &load);
+    let phases = run_phases(&cluster, plan, &load);
     tokio::select! {
         biased;
         () = world.findings.any() => {}
-        ended = tokio::time::timeout(HANGS_AFTER, phases) => {
+        ended = tokio::time::timeout(HANG_TIMEOUT, phases) => {
             if ended.is_err() {
-                world.found(format_args!("the run hangs: {:?}", verdict::describe(&cluster)));
+                world.report(format_args!("the run hangs: {:?}", verdict::describe(&cluster)));
             }
         }
     }
     Some(load)
 }
 
-async fn phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) {
+async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) {
     cluster.start(&cluster.members()).await;
     let watchers = Watchers::start(cluster);
     let clients = tokio::spawn(Arc::clone(load).run(plan.clone()));
@@ -140,7 +140,7 @@ async fn phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) 
     let alarms = space_alarms::start(cluster, plan);
     let switches = administrator::start(cluster, plan);
     let mut nemesis = Nemesis::new(cluster, plan);
-    nemesis.rage().await;
+    nemesis.inject_faults().await;
     changes.pause();
     alarms.pause();
     switches.pause();
@@ -154,12 +154,12 @@ async fn phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) 
     // If a client panicked, the panic hook has already recorded the panic.
     drop(clients.await);
     verdict::settle(cluster, &watchers).await;
-    trial::keeps_its_leader(cluster, plan.trial).await;
-    partitions::majority_serves(cluster, plan.partition).await;
+    trial::check_leader_is_stable(cluster, plan.trial).await;
+    partitions::check_majority_serves(cluster, plan.partition).await;
     if !cluster.world.findings.is_any() {
-        verdict::judge(cluster, &load.operations(), &load.refused());
+        verdict::check_history(cluster, &load.operations(), &load.refused());
     }
     if plan.trial == Trial::CorruptMember && !cluster.world.findings.is_any() {
-        trial::finds_the_corrupt(cluster).await;
+        trial::check_corruption_is_detected(cluster).await;
     }
 }

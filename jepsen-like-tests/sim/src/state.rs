@@ -21,19 +21,19 @@ pub(crate) struct ObservedEngines {
     inner: MemoryEngines,
     observer: Arc<Observer>,
     /// The schedule of spontaneous flushes.
-    flushes: Arc<OwnFlushes>,
+    flushes: Arc<SpontaneousFlushes>,
     /// If set, the engine occasionally loses rows.
     loss: Option<Arc<RowLoss>>,
 }
 
 /// The settings for flushes that an engine performs without a request.
-pub(crate) struct OwnFlushes {
+pub(crate) struct SpontaneousFlushes {
     /// The probability of a flush before each write, in thousandths.
     per_mille: u32,
     dice: Mutex<Dice>,
 }
 
-impl OwnFlushes {
+impl SpontaneousFlushes {
     pub(crate) fn new(per_mille: u32, dice: Dice) -> Self {
         Self { per_mille, dice: Mutex::new(dice) }
     }
@@ -57,14 +57,14 @@ impl ObservedEngines {
     pub(crate) fn new(
         inner: MemoryEngines,
         observer: &Arc<Observer>,
-        flushes: OwnFlushes,
+        flushes: SpontaneousFlushes,
         loss: Option<RowLoss>,
     ) -> Self {
         let (observer, flushes) = (Arc::clone(observer), Arc::new(flushes));
         Self { inner, observer, flushes, loss: loss.map(Arc::new) }
     }
 
-    fn observed(&self, engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
+    fn wrap_engine(&self, engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
         let hooks = WriteObserver {
             observer: Arc::downgrade(&self.observer),
             engine: Arc::clone(&engine),
@@ -77,7 +77,7 @@ impl ObservedEngines {
 
 impl Engines for ObservedEngines {
     fn open_current(&self) -> Result<Arc<dyn Engine>, StorageError> {
-        Ok(self.observed(self.inner.open_current()?))
+        Ok(self.wrap_engine(self.inner.open_current()?))
     }
 
     fn receive(&self) -> Result<Box<dyn CheckpointSink>, StorageError> {
@@ -112,7 +112,7 @@ impl CheckpointSink for ObservedSink {
         if self.engines.observer.is_dead() {
             return Err(StorageError::Injected("the process is gone"));
         }
-        Ok(self.engines.observed(self.sink.finish(expected)?))
+        Ok(self.engines.wrap_engine(self.sink.finish(expected)?))
     }
 }
 
@@ -121,28 +121,28 @@ struct WriteObserver {
     /// The reference is weak to avoid a cycle: the observer's reader holds the engine.
     observer: Weak<Observer>,
     engine: Arc<dyn Engine>,
-    flushes: Arc<OwnFlushes>,
+    flushes: Arc<SpontaneousFlushes>,
     loss: Option<Arc<RowLoss>>,
 }
 
 impl EngineHooks for WriteObserver {
     fn before_write(&self, batch: WriteBatch) -> WriteBatch {
         if let Some(observer) = self.observer.upgrade() {
-            observer.look();
+            observer.check_state();
         }
         if self.flushes.dice.lock().chance(self.flushes.per_mille) {
             // A failed flush can be ignored, because the next flush retries it.
             drop(self.engine.flush());
         }
         match &self.loss {
-            Some(loss) => with_a_loss(batch, loss),
+            Some(loss) => maybe_drop_row(batch, loss),
             None => batch,
         }
     }
 }
 
 /// Returns the batch, occasionally with its last put in the configured space removed.
-fn with_a_loss(batch: WriteBatch, loss: &RowLoss) -> WriteBatch {
+fn maybe_drop_row(batch: WriteBatch, loss: &RowLoss) -> WriteBatch {
     let is_row = |operation: &Operation| match operation {
         Operation::Put { space, .. } => *space == loss.space,
         _ => false,
@@ -151,14 +151,14 @@ fn with_a_loss(batch: WriteBatch, loss: &RowLoss) -> WriteBatch {
     if !loss.dice.lock().chance(loss.per_mille) {
         return batch;
     }
-    let mut left = WriteBatch::new();
-    for (place, operation) in batch.operations().iter().cloned().enumerate() {
+    let mut remaining = WriteBatch::new();
+    for (index, operation) in batch.operations().iter().cloned().enumerate() {
         match operation {
-            _ if place == lost => {}
-            Operation::Put { space, key, value } => left.put(space, key, value),
-            Operation::Delete { space, key } => left.delete(space, key),
-            Operation::DeleteRange { space, from, to } => left.delete_range(space, from, to),
+            _ if index == lost => {}
+            Operation::Put { space, key, value } => remaining.put(space, key, value),
+            Operation::Delete { space, key } => remaining.delete(space, key),
+            Operation::DeleteRange { space, from, to } => remaining.delete_range(space, from, to),
         }
     }
-    left
+    remaining
 }

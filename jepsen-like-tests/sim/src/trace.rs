@@ -18,7 +18,7 @@ pub struct Trace {
 }
 
 struct TraceState {
-    began: Option<Instant>,
+    started_at: Option<Instant>,
     hash: u64,
     count: u64,
     line: String,
@@ -28,19 +28,24 @@ struct TraceState {
 impl Trace {
     /// Creates an empty trace. If `keep` is set, the lines are stored and can be read later.
     pub(crate) fn new(keep: bool) -> Self {
-        let inner =
-            TraceState { began: None, hash: 0, count: 0, line: String::new(), kept: Vec::new() };
+        let inner = TraceState {
+            started_at: None,
+            hash: 0,
+            count: 0,
+            line: String::new(),
+            kept: Vec::new(),
+        };
         Self { inner: Arc::new(Mutex::new(inner)), keep }
     }
 
     /// Appends a line, prefixed with the virtual time.
-    pub(crate) fn note(&self, what: fmt::Arguments<'_>) {
+    pub(crate) fn note(&self, message: fmt::Arguments<'_>) {
         let mut inner = self.inner.lock();
         let now = Instant::now();
-        let at = now - *inner.began.get_or_insert(now);
+        let at = now - *inner.started_at.get_or_insert(now);
         let mut line = std::mem::take(&mut inner.line);
         line.clear();
-        let written = write!(line, "{:>9.3} {what}", at.as_secs_f64());
+        let written = write!(line, "{:>9.3} {message}", at.as_secs_f64());
         written.expect("writing to a String cannot fail");
         inner.hash = fnv(inner.hash, line.as_bytes());
         inner.count += 1;

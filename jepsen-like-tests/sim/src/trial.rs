@@ -19,26 +19,28 @@ use tokio::time::Instant;
 
 use crate::cluster::SimCluster;
 use crate::plan::Trial;
-use crate::verdict::{LIVE_WITHIN, are_alike, eventually, write_through};
+use crate::verdict::{LIVENESS_TIMEOUT, eventually, members_converged, write_through};
 use crate::{clock, requests};
 
 /// The time for which the healed cluster is observed.
-const CALM: Duration = Duration::from_secs(8);
+const OBSERVATION_PERIOD: Duration = Duration::from_secs(8);
 
 /// Runs the trial on a healed cluster and checks that the leader does not change.
-pub(crate) async fn keeps_its_leader(cluster: &SimCluster, trial: Trial) {
+pub(crate) async fn check_leader_is_stable(cluster: &SimCluster, trial: Trial) {
     let terms = || cluster.world.ledger.lock().terms();
     let before = terms();
     let followers = followers(cluster);
     match (trial, &followers[..]) {
         // The other members still form a quorum without this follower.
         (Trial::FollowerReturns, [one, _, ..]) => cut_off(cluster, *one).await,
-        (Trial::SlowFollowers, [_, ..]) => write_with_slow(cluster, &followers).await,
-        _ => clock::pass(CALM).await,
+        (Trial::SlowFollowers, [_, ..]) => write_with_slow_followers(cluster, &followers).await,
+        _ => clock::pass(OBSERVATION_PERIOD).await,
     }
-    let more = terms() - before;
-    if more > 0 {
-        cluster.world.found(format_args!("{more} leader changes in a healthy cluster: {trial:?}"));
+    let elections = terms() - before;
+    if elections > 0 {
+        cluster
+            .world
+            .report(format_args!("{elections} leader changes in a healthy cluster: {trial:?}"));
     }
 }
 
@@ -53,43 +55,43 @@ async fn cut_off(cluster: &SimCluster, member: usize) {
     let links: Vec<_> = others.flat_map(|other| [(member, other), (other, member)]).collect();
     for is_cut in [true, false] {
         links.iter().for_each(|(from, to)| cluster.network.set_cut(*from, *to, is_cut));
-        clock::pass(CALM / 2).await;
+        clock::pass(OBSERVATION_PERIOD / 2).await;
     }
 }
 
-async fn write_with_slow(cluster: &SimCluster, followers: &[usize]) {
+async fn write_with_slow_followers(cluster: &SimCluster, followers: &[usize]) {
     let mut dice = cluster.world.dice("slow followers");
     for follower in followers {
         cluster.slow_disk(*follower, dice.millis(300, 1_200));
     }
-    let (leader, end) = (cluster.leader(), Instant::now() + CALM);
+    let (leader, end) = (cluster.leader(), Instant::now() + OBSERVATION_PERIOD);
     while Instant::now() < end {
         clock::pass(dice.millis(10, 500)).await;
         let Some(process) = leader.and_then(|leader| cluster.process(leader)) else { return };
         if cluster.leader() != leader {
             let now = process.member.leadership();
             let world = &cluster.world;
-            return world.found(format_args!("slow followers caused a leader change: {now:?}"));
+            return world.report(format_args!("slow followers caused a leader change: {now:?}"));
         }
         let put = Request::Put(requests::put("slowly", "written", 0));
         // The write may time out; only the stability of the leader is checked here.
         drop(requests::send(&process, put).await);
     }
     followers.iter().for_each(|follower| cluster.recover_disk(*follower));
-    let deadline = Instant::now() + LIVE_WITHIN;
-    eventually(cluster, deadline, "members differ after slow syncs", || are_alike(cluster))
+    let deadline = Instant::now() + LIVENESS_TIMEOUT;
+    eventually(cluster, deadline, "members differ after slow syncs", || members_converged(cluster))
         .await;
 }
 
 /// Corrupts the state of a follower and checks that the cluster detects the corruption. Must be the
 /// last step of a run.
-pub(crate) async fn finds_the_corrupt(cluster: &SimCluster) {
+pub(crate) async fn check_corruption_is_detected(cluster: &SimCluster) {
     let followers = followers(cluster);
     let (Some(leader), [corrupt, others @ ..]) = (cluster.leader(), &followers[..]) else { return };
     let Some(process) = cluster.process(*corrupt) else { return };
     process.observer.expect_corruption();
     cluster.network.corrupt(*corrupt);
-    let deadline = Instant::now() + LIVE_WITHIN;
+    let deadline = Instant::now() + LIVENESS_TIMEOUT;
     if !write_through(cluster, leader, deadline).await {
         return;
     }
@@ -107,14 +109,14 @@ pub(crate) async fn finds_the_corrupt(cluster: &SimCluster) {
     }
     let Some(process) = cluster.process(leader) else { return };
     let put = Request::Put(requests::put("corrupt", "written", 0));
-    let refused = requests::send(&process, put).await.err();
-    if refused.as_ref().map(tonic::Status::message) != Some(EtcdError::Corrupt.message()) {
+    let rejection = requests::send(&process, put).await.err();
+    if rejection.as_ref().map(tonic::Status::message) != Some(EtcdError::Corrupt.message()) {
         let world = &cluster.world;
-        return world.found(format_args!("a write to a corrupt cluster returned {refused:?}"));
+        return world.report(format_args!("a write to a corrupt cluster returned {rejection:?}"));
     }
     let disarm = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
     let disarmed = process.maintenance().alarm(disarm).await;
     cluster.world.note(format_args!("disarmed: {}", disarmed.is_ok()));
-    let what = "the CORRUPT alarm was not raised again";
-    eventually(cluster, Instant::now() + LIVE_WITHIN, what, || is_named(leader)).await;
+    let failure = "the CORRUPT alarm was not raised again";
+    eventually(cluster, Instant::now() + LIVENESS_TIMEOUT, failure, || is_named(leader)).await;
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::history::{ClientAction, Operation, StoreChange};
-use checkers::linear::{self, HistoryRefusal};
+use checkers::linear::{self, LinearizabilityError};
 use checkers::revision;
 use proto::log::command::Request;
 use store::Revision;
@@ -20,20 +20,21 @@ use crate::requests;
 use crate::watchers::Watchers;
 
 /// The time that a healed cluster has to elect a leader, accept writes and converge.
-pub(crate) const LIVE_WITHIN: Duration = Duration::from_secs(30);
+pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which a condition is polled.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Waits until a healed cluster serves requests and its members have converged. Reports a finding
 /// for any step that times out.
 pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
-    let deadline = Instant::now() + LIVE_WITHIN;
-    let led = eventually(cluster, deadline, "there is no leader", || cluster.leader().is_some());
-    if !led.await {
+    let deadline = Instant::now() + LIVENESS_TIMEOUT;
+    let has_leader =
+        eventually(cluster, deadline, "there is no leader", || cluster.leader().is_some());
+    if !has_leader.await {
         return;
     }
-    let what = "the running members are not the voters of the cluster";
-    if !eventually(cluster, deadline, what, || runs_as_listed(cluster)).await {
+    let failure = "the running members are not the voters of the cluster";
+    if !eventually(cluster, deadline, failure, || running_members_are_voters(cluster)).await {
         return;
     }
     for member in cluster.running() {
@@ -47,15 +48,17 @@ pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
     if !eventually(cluster, deadline, "a lease did not expire", ended).await {
         return;
     }
-    if !eventually(cluster, deadline, "members did not agree", || are_alike(cluster)).await {
+    if !eventually(cluster, deadline, "members did not agree", || members_converged(cluster)).await
+    {
         return;
     }
     let newest = cluster.world.ledger.lock().newest();
-    let what = "watchers did not receive all events";
-    if !eventually(cluster, deadline, what, || watchers.have_all(newest, &cluster.running())).await
+    let failure = "watchers did not receive all events";
+    if !eventually(cluster, deadline, failure, || watchers.have_all(newest, &cluster.running()))
+        .await
     {
         let reached = watchers.reached();
-        cluster.world.found(format_args!("watchers reached {reached:?} of {newest}"));
+        cluster.world.report(format_args!("watchers reached {reached:?} of {newest}"));
     }
     let compacted = || {
         cluster.running().into_iter().all(|member| {
@@ -69,7 +72,7 @@ pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
 }
 
 /// Returns whether all running members have applied the same entries and have the same state.
-pub(crate) fn are_alike(cluster: &SimCluster) -> bool {
+pub(crate) fn members_converged(cluster: &SimCluster) -> bool {
     let states = cluster
         .running()
         .into_iter()
@@ -81,7 +84,7 @@ pub(crate) fn are_alike(cluster: &SimCluster) -> bool {
 /// Returns whether the running members are exactly the voters. A removed member must have stopped,
 /// a started member must be a voter, and a member that was added but never started must not be a
 /// voter.
-fn runs_as_listed(cluster: &SimCluster) -> bool {
+fn running_members_are_voters(cluster: &SimCluster) -> bool {
     let Some(leader) = cluster.leader().and_then(|leader| cluster.process(leader)) else {
         return false;
     };
@@ -99,7 +102,7 @@ pub(crate) async fn write_through(cluster: &SimCluster, member: usize, deadline:
     let key = format!("settled{member}");
     loop {
         let Some(process) = cluster.process(member) else {
-            cluster.world.found(format_args!("m{member} is not running after healing"));
+            cluster.world.report(format_args!("m{member} is not running after healing"));
             return false;
         };
         let put = Request::Put(requests::put(&key, "settled", 0));
@@ -108,15 +111,15 @@ pub(crate) async fn write_through(cluster: &SimCluster, member: usize, deadline:
             Ok(Ok(_)) => return true,
             Err(_) => {
                 let leadership = process.member.leadership();
-                cluster.world.found(format_args!(
-                    "no write through m{member} within {LIVE_WITHIN:?}: {leadership:?}"
+                cluster.world.report(format_args!(
+                    "no write through m{member} within {LIVENESS_TIMEOUT:?}: {leadership:?}"
                 ));
                 return false;
             }
             Ok(Err(status)) => {
                 let text = status.message();
                 cluster.world.note(format_args!("m{member} settles: {text}"));
-                clock::pass(LOOK).await;
+                clock::pass(POLL_INTERVAL).await;
             }
         }
     }
@@ -126,47 +129,47 @@ pub(crate) async fn write_through(cluster: &SimCluster, member: usize, deadline:
 pub(crate) async fn eventually(
     cluster: &SimCluster,
     deadline: Instant,
-    otherwise: &str,
+    failure_message: &str,
     mut holds: impl FnMut() -> bool,
 ) -> bool {
     while !holds() {
         if Instant::now() >= deadline {
-            cluster.world.found(format_args!("{otherwise} within {LIVE_WITHIN:?}"));
+            cluster.world.report(format_args!("{failure_message} within {LIVENESS_TIMEOUT:?}"));
             return false;
         }
-        clock::pass(LOOK).await;
+        clock::pass(POLL_INTERVAL).await;
     }
     true
 }
 
 /// Checks all client operations and member states against the authoritative history.
-pub(crate) fn judge(cluster: &SimCluster, operations: &[Operation], refused: &[String]) {
+pub(crate) fn check_history(cluster: &SimCluster, operations: &[Operation], rejected: &[String]) {
     let world = &cluster.world;
     let changes = world.ledger.lock().changes();
     let order = match revision::Order::new(&changes) {
         Ok(order) => order,
-        Err(gap) => return world.found(format_args!("the history has a gap: {gap}")),
+        Err(gap) => return world.report(format_args!("the history has a gap: {gap}")),
     };
-    for what in revision::check(&order, operations) {
-        world.found(format_args!("{what}"));
+    for failure in revision::check(&order, operations) {
+        world.report(format_args!("{failure}"));
     }
-    if let Some((value, first, second)) = written_twice(&changes) {
-        world.found(format_args!("{value:?} was written at {first} and once more at {second}"));
+    if let Some((value, first, second)) = find_duplicate_write(&changes) {
+        world.report(format_args!("{value:?} was written at {first} and once more at {second}"));
     }
-    for value in refused {
+    for value in rejected {
         if let Some(revision) = order.wrote(value) {
-            world.found(format_args!("{value:?} was rejected, but revision {revision} wrote it"));
+            world.report(format_args!("{value:?} was rejected, but revision {revision} wrote it"));
         }
     }
-    for what in unlinearizable(&order, operations) {
-        world.found(format_args!("{what}"));
+    for failure in check_linearizability(&order, operations) {
+        world.report(format_args!("{failure}"));
     }
-    states(cluster);
+    check_member_states(cluster);
 }
 
 /// Finds a value that was written at two revisions, which means that a command was applied twice.
 /// Clients never write the same value twice: each of their values ends with a number.
-fn written_twice(changes: &[StoreChange]) -> Option<(&str, i64, i64)> {
+fn find_duplicate_write(changes: &[StoreChange]) -> Option<(&str, i64, i64)> {
     let mut written: BTreeMap<&str, i64> = BTreeMap::new();
     changes.iter().find_map(|change| {
         let value = change.value.as_deref().filter(|value| value.contains('-'))?;
@@ -176,37 +179,37 @@ fn written_twice(changes: &[StoreChange]) -> Option<(&str, i64, i64)> {
 }
 
 /// Compares each member's state with the other members' states and with the history.
-fn states(cluster: &SimCluster) {
+fn check_member_states(cluster: &SimCluster) {
     let world = &cluster.world;
     let mut hashes = Vec::new();
     for member in cluster.running() {
         let Some(process) = cluster.process(member) else { continue };
         match process.reader().hash_kv(Revision(0)) {
             Ok(hash) => hashes.push(hash),
-            Err(error) => world.found(format_args!("m{member} has no HashKV: {error}")),
+            Err(error) => world.report(format_args!("m{member} has no HashKV: {error}")),
         }
         let mismatches = process.consensus().metrics().digest_mismatches;
         if mismatches > 0 {
-            world.found(format_args!("m{member} counted {mismatches} digest mismatches"));
+            world.report(format_args!("m{member} counted {mismatches} digest mismatches"));
         }
         let ledger = world.ledger.lock();
         let newest = ledger.newest();
         for key in ledger.changes().into_iter().map(|change| change.key) {
-            let read = requests::found_in(process.reader(), &key).ok().flatten();
+            let read = requests::read_from_state(process.reader(), &key).ok().flatten();
             let read = read.as_ref().map(|found| (found.mod_revision, found.value.as_str()));
             if read != ledger.value(&key, newest) {
                 drop(ledger);
-                return world.found(format_args!("m{member} ends with {key} = {read:?}"));
+                return world.report(format_args!("m{member} ends with {key} = {read:?}"));
             }
         }
     }
     if hashes.windows(2).any(|pair| pair[0] != pair[1]) {
-        world.found(format_args!("HashKV differs: {hashes:?}"));
+        world.report(format_args!("HashKV differs: {hashes:?}"));
     }
 }
 
 /// Returns a message for each key whose history could not be shown to be linearizable.
-fn unlinearizable(order: &revision::Order, operations: &[Operation]) -> Vec<String> {
+fn check_linearizability(order: &revision::Order, operations: &[Operation]) -> Vec<String> {
     let mut by_key: BTreeMap<&str, Vec<Operation>> = BTreeMap::new();
     for operation in operations {
         // A write that got no response and whose value never appeared did not take effect. Omitting
@@ -221,15 +224,17 @@ fn unlinearizable(order: &revision::Order, operations: &[Operation]) -> Vec<Stri
             by_key.entry(&operation.key).or_default().push(operation.clone());
         }
     }
-    let refusals = by_key.iter().filter_map(|(key, operations)| match linear::check(operations) {
+    let violations = by_key.iter().filter_map(|(key, operations)| match linear::check(operations) {
         Ok(()) => None,
-        Err(HistoryRefusal::Undecided) => Some(format!("{key}: the search ran out of its budget")),
-        Err(HistoryRefusal::Illegal { explained, stuck_at }) => Some(format!(
+        Err(LinearizabilityError::Undecided) => {
+            Some(format!("{key}: the search ran out of its budget"))
+        }
+        Err(LinearizabilityError::Illegal { explained, stuck_at }) => Some(format!(
             "{key} is not linearizable: {explained} of {} operations explained, then {stuck_at}",
             operations.len()
         )),
     });
-    refusals.collect()
+    violations.collect()
 }
 
 /// Describes the state of each member's process, to help diagnose a run that hangs.

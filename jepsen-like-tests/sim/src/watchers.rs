@@ -45,19 +45,19 @@ impl Watchers {
             let watcher = SimWatcher {
                 cluster: Arc::clone(cluster),
                 number,
-                home: (number < cluster.size()).then_some(number),
+                pinned_to: (number < cluster.size()).then_some(number),
                 // Pinned watchers start at the first revision. The roaming watcher starts at the
                 // revision that is current when it connects.
                 next: if number < cluster.size() { Some(1) } else { None },
                 is_slow: dice.chance(500),
                 fragment: dice.chance(500),
                 prev_kv: dice.chance(500),
-                pieces: Vec::new(),
+                fragments: Vec::new(),
                 reached: Arc::clone(&reached),
                 hurry: Arc::clone(&hurry),
                 dice,
             };
-            tokio::spawn(watcher.work());
+            tokio::spawn(watcher.run());
             reached
         });
         Self { reached: reached.collect(), hurry }
@@ -71,9 +71,10 @@ impl Watchers {
     /// Returns whether every watcher whose member is running has received all changes up to
     /// `revision`.
     pub(crate) fn have_all(&self, revision: i64, running: &[usize]) -> bool {
-        let roams = self.reached.len() - 1;
-        let hears = |number: &usize| *number == roams || running.contains(number);
-        let mut reached = (0..self.reached.len()).filter(hears).map(|number| &self.reached[number]);
+        let roaming = self.reached.len() - 1;
+        let is_active = |number: &usize| *number == roaming || running.contains(number);
+        let mut reached =
+            (0..self.reached.len()).filter(is_active).map(|number| &self.reached[number]);
         reached.all(|reached| reached.load(Ordering::Relaxed) >= revision)
     }
 
@@ -87,7 +88,7 @@ struct SimWatcher {
     cluster: Arc<SimCluster>,
     number: usize,
     /// The member that this watcher is pinned to, or `None` if it may use any member.
-    home: Option<usize>,
+    pinned_to: Option<usize>,
     /// The revision that the watcher must receive next. `None` if that revision is unknown until
     /// the first response.
     next: Option<i64>,
@@ -95,20 +96,20 @@ struct SimWatcher {
     fragment: bool,
     prev_kv: bool,
     /// The events of a fragmented response that is not complete yet.
-    pieces: Vec<Event>,
+    fragments: Vec<Event>,
     reached: Arc<AtomicI64>,
     hurry: Arc<AtomicBool>,
     dice: Dice,
 }
 
 impl SimWatcher {
-    async fn work(mut self) {
+    async fn run(mut self) {
         loop {
-            let member = self.home.unwrap_or_else(|| self.dice.below(self.cluster.size()));
+            let member = self.pinned_to.unwrap_or_else(|| self.dice.below(self.cluster.size()));
             match self.cluster.process(member) {
                 Some(process) => match self.watch(&process).await {
                     Ok(()) => {}
-                    Err(what) => return self.found(&process, &what),
+                    Err(problem) => return self.report(&process, &problem),
                 },
                 None => clock::pass(self.dice.millis(1, 100)).await,
             }
@@ -133,36 +134,36 @@ impl SimWatcher {
         };
         let mut output = match opened {
             Ok(opened) => opened.into_inner(),
-            Err(status) => return self.ended(&status).await,
+            Err(status) => return self.handle_stream_error(&status).await,
         };
-        self.pieces.clear();
-        let enough = clock::pass(self.dice.millis(1_000, 10_000));
-        let mut enough = std::pin::pin!(enough);
+        self.fragments.clear();
+        let reconnect = clock::pass(self.dice.millis(1_000, 10_000));
+        let mut reconnect = std::pin::pin!(reconnect);
         loop {
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 () = process.observer.died() => return Ok(()),
-                answer = output.message() => answer,
-                () = &mut enough => return Ok(()),
+                response = output.message() => response,
+                () = &mut reconnect => return Ok(()),
             };
-            match answer {
-                Ok(Some(answer)) => {
-                    if !self.hear(process, answer)? {
+            match response {
+                Ok(Some(response)) => {
+                    if !self.handle_response(process, response)? {
                         return Ok(());
                     }
                 }
                 Ok(None) => return Err("a watch ended without a status".to_owned()),
-                Err(status) => return self.ended(&status).await,
+                Err(status) => return self.handle_stream_error(&status).await,
             }
-            self.dawdle(&control).await;
+            self.pause_between_reads(&control).await;
         }
     }
 
     /// Handles a stream that ended with an error. The error is expected only if the member is
     /// stopping or is still a learner.
-    async fn ended(&mut self, status: &tonic::Status) -> Result<(), String> {
-        let passing = [EtcdError::Stopped, EtcdError::NotSupportedForLearner];
-        if passing.iter().all(|error| status.message() != error.message()) {
+    async fn handle_stream_error(&mut self, status: &tonic::Status) -> Result<(), String> {
+        let transient = [EtcdError::Stopped, EtcdError::NotSupportedForLearner];
+        if transient.iter().all(|error| status.message() != error.message()) {
             return Err(format!("a watch failed: {status}"));
         }
         clock::pass(self.dice.millis(1, 100)).await;
@@ -183,50 +184,56 @@ impl SimWatcher {
         WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
     }
 
-    async fn dawdle(&mut self, control: &mpsc::UnboundedSender<WatchRequest>) {
+    async fn pause_between_reads(&mut self, control: &mpsc::UnboundedSender<WatchRequest>) {
         if self.dice.chance(100) {
-            let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
+            let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
             // Sending fails if the stream has ended, which is harmless.
-            drop(control.send(WatchRequest { request_union: Some(ask) }));
+            drop(control.send(WatchRequest { request_union: Some(progress) }));
         }
         if self.is_slow && !self.hurry.load(Ordering::Relaxed) {
             clock::pass(self.dice.millis(0, 100)).await;
         }
     }
 
-    fn found(&self, process: &SimProcess, what: &str) {
+    fn report(&self, process: &SimProcess, problem: &str) {
         let observer = &process.observer;
         if !observer.is_disregarded() {
             let process = observer.process;
-            self.cluster.world.found(format_args!("watcher {} on {process}: {what}", self.number));
+            self.cluster
+                .world
+                .report(format_args!("watcher {} on {process}: {problem}", self.number));
         }
     }
 
     /// Checks a watch response. Returns false if the stream has ended.
-    fn hear(&mut self, process: &SimProcess, answer: WatchResponse) -> Result<bool, String> {
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-        if answer.canceled {
-            return self.hear_canceled(&answer);
+    fn handle_response(
+        &mut self,
+        process: &SimProcess,
+        response: WatchResponse,
+    ) -> Result<bool, String> {
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        if response.canceled {
+            return self.handle_canceled(&response);
         }
-        if answer.created {
+        if response.created {
             let next = *self.next.get_or_insert(revision + 1);
             self.reached.fetch_max(next - 1, Ordering::Relaxed);
             return Ok(true);
         }
-        let events = answer.events;
-        if events.is_empty() && !answer.fragment && self.pieces.is_empty() {
-            return self.hear_progress(revision);
+        let events = response.events;
+        if events.is_empty() && !response.fragment && self.fragments.is_empty() {
+            return self.handle_progress(revision);
         }
-        self.pieces.extend(events);
-        if !answer.fragment {
-            let events = std::mem::take(&mut self.pieces);
-            self.hear_events(process, &events)?;
+        self.fragments.extend(events);
+        if !response.fragment {
+            let events = std::mem::take(&mut self.fragments);
+            self.handle_events(process, &events)?;
         }
         Ok(true)
     }
 
-    fn hear_canceled(&mut self, answer: &WatchResponse) -> Result<bool, String> {
-        let compacted = answer.compact_revision;
+    fn handle_canceled(&mut self, response: &WatchResponse) -> Result<bool, String> {
+        let compacted = response.compact_revision;
         match self.next {
             Some(next) if compacted > next => {
                 self.next = Some(compacted);
@@ -235,23 +242,21 @@ impl SimWatcher {
             }
             next => Err(format!(
                 "canceled at {next:?}: compacted {compacted}, reason {:?}",
-                answer.cancel_reason
+                response.cancel_reason
             )),
         }
     }
 
-    fn hear_progress(&self, revision: i64) -> Result<bool, String> {
+    fn handle_progress(&self, revision: i64) -> Result<bool, String> {
         match self.next {
             Some(next) if revision < next => Ok(true),
             // A new store has no event at its first revision.
             Some(1) if revision == 1 => Ok(true),
-            next => {
-                Err(format!("progress {revision}, but the next expected revision is {next:?}"))
-            }
+            next => Err(format!("progress {revision}, but the next expected revision is {next:?}")),
         }
     }
 
-    fn hear_events(&mut self, process: &SimProcess, events: &[Event]) -> Result<(), String> {
+    fn handle_events(&mut self, process: &SimProcess, events: &[Event]) -> Result<(), String> {
         let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         for events in events.chunk_by(|one, other| revision_of(one) == revision_of(other)) {
             let revision = revision_of(&events[0]);
@@ -275,17 +280,19 @@ impl SimWatcher {
         let actual =
             events.iter().filter_map(|event| Some(change(event.kv.as_ref()?, is_delete(event))));
         let actual: Vec<_> = actual.collect();
-        let right = ledger.at(revision).map(|written| &written.changes);
-        if right != Some(&actual) {
-            return Err(format!("revision {revision} arrived as {actual:?}, expected {right:?}"));
+        let expected = ledger.at(revision).map(|written| &written.changes);
+        if expected != Some(&actual) {
+            return Err(format!(
+                "revision {revision} arrived as {actual:?}, expected {expected:?}"
+            ));
         }
         let compacted = process.reader().compacted_revision().0;
         for (event, change) in events.iter().zip(&actual).filter(|_| self.prev_kv) {
             let before = ledger.value(&change.key, revision - 1);
             let previous = event.prev_kv.as_ref().map(|kv| (kv.mod_revision, kv.value.as_ref()));
-            let right = before.map(|(at, value)| (at, value.as_bytes()));
+            let expected = before.map(|(at, value)| (at, value.as_bytes()));
             // The previous value may have been removed by a compaction.
-            if previous != right && !(previous.is_none() && compacted >= revision) {
+            if previous != expected && !(previous.is_none() && compacted >= revision) {
                 return Err(format!("previous value of {change:?} arrived as {previous:?}"));
             }
         }

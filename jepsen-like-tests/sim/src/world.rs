@@ -45,7 +45,7 @@ impl SimWorld {
     }
 
     /// Returns whether the given bug is injected in this run.
-    pub(crate) fn plants(&self, canary: Canary) -> bool {
+    pub(crate) fn is_planted(&self, canary: Canary) -> bool {
         self.canary == Some(canary)
     }
 
@@ -56,20 +56,20 @@ impl SimWorld {
     }
 
     /// Adds a line to the trace.
-    pub(crate) fn note(&self, what: fmt::Arguments<'_>) {
-        self.trace.note(what);
+    pub(crate) fn note(&self, message: fmt::Arguments<'_>) {
+        self.trace.note(message);
     }
 
     /// Records a finding and adds it to the trace.
-    pub(crate) fn found(&self, what: fmt::Arguments<'_>) {
-        self.trace.note(format_args!("FOUND {what}"));
-        self.findings.add(what);
+    pub(crate) fn report(&self, message: fmt::Arguments<'_>) {
+        self.trace.note(format_args!("FOUND {message}"));
+        self.findings.add(message);
     }
 
     /// Records a finding if `outcome` is an error.
-    pub(crate) fn check(&self, who: impl fmt::Display, outcome: Result<(), String>) {
-        if let Err(what) = outcome {
-            self.found(format_args!("{who}: {what}"));
+    pub(crate) fn check(&self, source: impl fmt::Display, outcome: Result<(), String>) {
+        if let Err(message) = outcome {
+            self.report(format_args!("{source}: {message}"));
         }
     }
 }

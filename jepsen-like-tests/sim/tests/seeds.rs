@@ -7,50 +7,50 @@ fn settings(seed: u64) -> Settings {
 }
 
 #[test]
-fn a_seed_has_one_trace() {
+fn same_seed_produces_the_same_trace() {
     for seed in 101..106 {
         let (first, second) = (run(settings(seed)), run(settings(seed)));
         assert_eq!(first.findings, Vec::<String>::new(), "seed {seed}: {}", first.plan);
         assert_eq!(first_difference(&first, &second), None);
         assert!(first.trace.count() > 100, "seed {seed} did something");
-        assert!(first.answered > 0, "clients of seed {seed} got responses");
+        assert!(first.completed > 0, "clients of seed {seed} got responses");
         assert!(first.leases.0 > 0, "a client held a lease in seed {seed}");
     }
 }
 
 #[test]
-fn another_seed_has_another_trace() {
+fn different_seeds_produce_different_traces() {
     let (first, second) = (run(settings(107)), run(settings(108)));
     assert!(first_difference(&first, &second).is_some());
 }
 
 /// Runs seeds until a run detects the injected bug, and returns that run's first finding.
-fn caught(canary: Canary, seeds_max: u64) -> String {
+fn first_finding(canary: Canary, seeds_max: u64) -> String {
     let planted = |seed| Settings { seed, canary: Some(canary), keep_trace: false };
     let found = (1..=seeds_max).find_map(|seed| run(planted(seed)).findings.into_iter().next());
     found.unwrap_or_else(|| panic!("{canary} was not caught in {seeds_max} seeds"))
 }
 
 #[test]
-fn a_disk_that_lies_about_syncs_is_caught() {
-    let found = caught(Canary::LostSync, 3);
+fn detects_a_disk_that_ignores_syncs() {
+    let found = first_finding(Canary::LostSync, 3);
     assert!(found.contains("durable on") || found.contains("power cut"), "{found}");
 }
 
 #[test]
-fn an_entry_that_differs_between_members_is_caught() {
-    let found = caught(Canary::AlteredEntry, 10);
+fn detects_an_entry_that_differs_between_members() {
+    let found = first_finding(Canary::AlteredEntry, 10);
     assert!(found.contains("digest"), "{found}");
 }
 
 #[test]
-fn an_engine_that_loses_a_row_is_caught() {
-    caught(Canary::LostRow, 10);
+fn detects_a_storage_engine_that_loses_a_row() {
+    first_finding(Canary::LostRow, 10);
 }
 
 #[test]
-fn reads_without_a_read_index_are_caught() {
-    let found = caught(Canary::StaleRead, 10);
+fn detects_stale_reads_that_skip_the_read_index() {
+    let found = first_finding(Canary::StaleRead, 10);
     assert!(
         found.contains("before this request was sent") || found.contains("linearizable"),
         "{found}"
@@ -58,47 +58,47 @@ fn reads_without_a_read_index_are_caught() {
 }
 
 #[test]
-fn an_event_that_watchers_are_not_told_is_caught() {
-    let found = caught(Canary::LostEvent, 5);
+fn detects_a_dropped_watch_event() {
+    let found = first_finding(Canary::LostEvent, 5);
     assert!(found.contains("watcher"), "{found}");
 }
 
 #[test]
-fn a_clock_that_ends_leases_early_is_caught() {
-    let found = caught(Canary::FastClock, 10);
+fn detects_a_fast_clock_that_expires_leases_early() {
+    let found = first_finding(Canary::FastClock, 10);
     assert!(found.contains("early"), "{found}");
 }
 
 #[test]
-fn a_renewal_that_nobody_made_is_caught() {
-    let found = caught(Canary::RememberedRenewal, 10);
+fn detects_a_lease_renewal_acknowledged_but_never_performed() {
+    let found = first_finding(Canary::RememberedRenewal, 10);
     assert!(found.contains("lease"), "{found}");
 }
 
 #[test]
-fn a_removed_member_that_goes_on_is_caught() {
-    let found = caught(Canary::SilentRemoval, 20);
+fn detects_a_removed_member_that_keeps_running() {
+    let found = first_finding(Canary::SilentRemoval, 20);
     assert!(found.contains("not the voters"), "{found}");
 }
 
 #[test]
-fn an_alarm_that_a_member_forgets_is_caught() {
-    caught(Canary::LostAlarm, 40);
+fn detects_a_member_that_loses_an_alarm() {
+    first_finding(Canary::LostAlarm, 40);
 }
 
 #[test]
-fn a_leader_that_does_not_wait_for_far_members_is_caught() {
-    caught(Canary::HastyHeartbeat, 10);
+fn detects_a_heartbeat_timeout_too_short_for_distant_members() {
+    first_finding(Canary::HastyHeartbeat, 10);
 }
 
 #[test]
-fn a_clock_that_jumps_ahead_of_the_time_is_caught() {
-    let found = caught(Canary::LeapingClock, 20);
+fn detects_a_clock_jump_that_expires_leases_early() {
+    let found = first_finding(Canary::LeapingClock, 20);
     assert!(found.contains("early"), "{found}");
 }
 
 #[test]
-fn a_stranger_who_is_let_in_is_caught() {
-    let found = caught(Canary::OpenDoor, 20);
+fn detects_an_unauthenticated_client_that_is_granted_access() {
+    let found = first_finding(Canary::OpenDoor, 20);
     assert!(found.contains("stranger"), "{found}");
 }

@@ -31,7 +31,7 @@ fn key(number: usize) -> String {
     format!("/configmaps/default/m{number:05}")
 }
 
-fn done(written: WriteOutcome) -> Revision {
+fn written_revision(written: WriteOutcome) -> Revision {
     match written {
         WriteOutcome::Done { revision } => revision,
         WriteOutcome::Changed { .. } => panic!("there is no other writer"),
@@ -44,21 +44,21 @@ async fn main() {
     let mut revisions = Vec::with_capacity(OBJECTS);
     for number in 0..OBJECTS {
         let written = storage.create(&key(number), value(number, "first").into(), None).await;
-        revisions.push(done(written.expect("memory does not fail")));
+        revisions.push(written_revision(written.expect("memory does not fail")));
     }
     let shape =
         ObjectShape { prefix: "/configmaps/".into(), namespaced: true, fields: None, reader: None };
-    let began = Instant::now();
+    let start = Instant::now();
     let cache = Cache::start(Arc::clone(&storage) as Arc<dyn Storage>, shape);
     cache.ready().await.expect("filled");
-    println!("filling the cache with {OBJECTS} objects: {:?}", began.elapsed());
-    lists(&cache).await;
-    watchers(&storage, &cache, &mut revisions).await;
+    println!("filling the cache with {OBJECTS} objects: {:?}", start.elapsed());
+    measure_lists(&cache).await;
+    measure_watchers(&storage, &cache, &mut revisions).await;
 }
 
-async fn lists(cache: &Cache) {
+async fn measure_lists(cache: &Cache) {
     let stale = Some("0".to_owned());
-    let rows = [
+    let cases = [
         ("consistent", ListQuery::default()),
         ("any revision", ListQuery { resource_version: stale.clone(), ..Default::default() }),
         (
@@ -72,26 +72,26 @@ async fn lists(cache: &Cache) {
             },
         ),
     ];
-    for (name, query) in rows {
+    for (name, query) in cases {
         let (mut took, mut wrote, mut bytes) = (Duration::ZERO, Duration::ZERO, 0);
         for _ in 0..ROUNDS {
-            let began = Instant::now();
+            let start = Instant::now();
             let listed = cache.list(query.clone()).await.expect("listed");
-            took += began.elapsed();
-            let began = Instant::now();
+            took += start.elapsed();
+            let start = Instant::now();
             bytes = ListJson::new(&listed, "ConfigMapList", "v1", None).map(|it| it.len()).sum();
-            wrote += began.elapsed();
+            wrote += start.elapsed();
         }
         let (took, wrote) = (took / ROUNDS, wrote / ROUNDS);
         println!("list, {name}: {took:?} to find, {wrote:?} to write {bytes} bytes");
     }
 }
 
-async fn watchers(storage: &MemoryStorage, cache: &Arc<Cache>, revisions: &mut [Revision]) {
+async fn measure_watchers(storage: &MemoryStorage, cache: &Arc<Cache>, revisions: &mut [Revision]) {
     let mut tasks = Vec::new();
     for _ in 0..WATCHERS {
         let query = WatchQuery {
-            resource_version: Some(cache.passed().to_string()),
+            resource_version: Some(cache.synced_revision().to_string()),
             ..WatchQuery::default()
         };
         let mut watcher = cache.watch(query).await.expect("opened");
@@ -108,23 +108,23 @@ async fn watchers(storage: &MemoryStorage, cache: &Arc<Cache>, revisions: &mut [
             bytes
         }));
     }
-    let began = Instant::now();
+    let start = Instant::now();
     for change in 0..CHANGES {
         let number = change % OBJECTS;
         let value = value(number, "second").into();
         let written = storage.replace(&key(number), revisions[number], value, None).await;
-        revisions[number] = done(written.expect("memory does not fail"));
+        revisions[number] = written_revision(written.expect("memory does not fail"));
         // Yield regularly, because writes from a replicated log arrive in small batches.
         if change % 10 == 9 {
             tokio::task::yield_now().await;
         }
     }
-    let wrote = began.elapsed();
+    let wrote = start.elapsed();
     let mut bytes = 0;
     for task in tasks {
         bytes += task.await.expect("no panic");
     }
-    let took = began.elapsed();
+    let took = start.elapsed();
     let events = (WATCHERS * CHANGES) as f64;
     println!(
         "{WATCHERS} watchers × {CHANGES} changes: {took:?} (writing alone {wrote:?}), \

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use engram_apiserver::selector::{
-    FieldLabels, FieldSelector, LabelSelector, Selector, UnknownFieldWords,
+    FieldLabels, FieldSelector, LabelSelector, Selector, UnknownFieldMessage,
 };
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ const POD: FieldLabels = FieldLabels {
         "status.podIPs",
     ],
     renamed: &[("spec.host", "spec.nodeName")],
-    words: UnknownFieldWords::NotSupported,
+    message_style: UnknownFieldMessage::NotSupported,
 };
 
 /// Returns the selectors of one list in the golden file, each with its observed error message.
@@ -66,29 +66,29 @@ fn assert_observed<T: std::fmt::Display + PartialEq + std::fmt::Debug, E: std::f
 }
 
 #[test]
-fn label_selectors_are_read_and_refused_as_observed() {
+fn label_selector_parsing_matches_kube_apiserver() {
     assert_observed("labels", LabelSelector::parse);
 }
 
 #[test]
-fn field_selectors_are_read_and_refused_as_observed() {
+fn field_selector_parsing_matches_kube_apiserver() {
     assert_observed("fields", |text| FieldSelector::parse(text, &POD));
 }
 
 #[test]
-fn unsupported_fields_are_refused_in_the_words_of_their_kind() {
+fn unsupported_selector_fields_get_the_kind_specific_error_message() {
     let file: Value = serde_json::from_str(OBSERVED).expect("the golden file is JSON");
     let words = |kind: &str| match kind {
-        "Job" => UnknownFieldWords::NotSupportedForKind("Job"),
-        "ConfigMap" => UnknownFieldWords::OnlyMetadata,
+        "Job" => UnknownFieldMessage::NotSupportedForKind("Job"),
+        "ConfigMap" => UnknownFieldMessage::OnlyMetadata,
         "ResourceSlice" => {
-            UnknownFieldWords::NotSupportedFor("resource.k8s.io/v1, Kind=ResourceSlice")
+            UnknownFieldMessage::NotSupportedFor("resource.k8s.io/v1, Kind=ResourceSlice")
         }
-        _ => UnknownFieldWords::NotSupported,
+        _ => UnknownFieldMessage::NotSupported,
     };
     for row in file["unknown"].as_array().into_iter().flatten() {
         let [kind, text, message] = [0, 1, 2].map(|i| row[i].as_str().unwrap_or_default());
-        let by = FieldLabels { supported: &[], renamed: &[], words: words(kind) };
+        let by = FieldLabels { supported: &[], renamed: &[], message_style: words(kind) };
         let error = FieldSelector::parse(text, &by).expect_err("the field is not supported");
         assert_eq!(error.to_string(), message, "{kind}");
     }
@@ -147,7 +147,7 @@ fn an_absent_label_selector_selects_nothing_and_an_empty_one_everything() {
 }
 
 #[test]
-fn an_absent_field_equals_the_empty_text() {
+fn field_selectors_treat_an_absent_field_as_the_empty_string() {
     let fields = [("spec.nodeName", "n"), ("status.phase", "")];
     let matches =
         |text: &str| FieldSelector::parse(text, &POD).expect("a selector").matches(&fields);
@@ -159,7 +159,7 @@ fn an_absent_field_equals_the_empty_text() {
 }
 
 #[test]
-fn the_one_value_that_a_field_must_have_is_told() {
+fn field_selector_reports_the_exact_value_that_it_requires() {
     let required = |text: &str| {
         let selector = FieldSelector::parse(text, &POD).expect("a selector");
         selector.required("metadata.name").map(str::to_owned)
@@ -170,7 +170,7 @@ fn the_one_value_that_a_field_must_have_is_told() {
 }
 
 #[test]
-fn a_selector_needs_labels_and_fields_to_match() {
+fn a_selector_matches_only_if_both_labels_and_fields_match() {
     let selector = Selector::parse("a=1", "metadata.name=x", &POD).expect("a selector");
     let labels = json!({ "a": "1" });
     assert!(selector.matches(&labels, &[("metadata.name", "x")]));

@@ -25,7 +25,7 @@ fn printer_of(kind: &Value) -> &'static Printer {
     printer(text(kind, "group"), text(kind, "kind"))
 }
 
-fn shown(kind: &Value) -> Value {
+fn render_table(kind: &Value) -> Value {
     let now: Timestamp = text(kind, "now").parse().expect("a time");
     let objects: Vec<_> = rows(kind).iter().map(|row| &row["object"]).collect();
     let list = json!({ "resourceVersion": "7", "continue": "c", "remainingItemCount": 3 });
@@ -37,11 +37,11 @@ fn rows(kind: &Value) -> &[Value] {
 }
 
 #[test]
-fn columns_of_every_kind_are_those_observed() {
+fn columns_of_every_kind_match_kube_apiserver() {
     let kinds = observed();
     assert!(kinds.len() >= 60);
     for kind in &kinds {
-        let table = shown(kind);
+        let table = render_table(kind);
         let columns = table["columnDefinitions"].as_array().expect("columns are shown").iter();
         let columns: Vec<Value> = columns
             .map(|column| {
@@ -53,24 +53,24 @@ fn columns_of_every_kind_are_those_observed() {
 }
 
 #[test]
-fn cells_of_every_row_are_those_observed() {
+fn cells_of_every_row_match_kube_apiserver() {
     let mut differences = Vec::new();
     let mut compared = 0;
     for kind in &observed() {
-        let table = shown(kind);
-        for (ours, theirs) in rows(&table).iter().zip(rows(kind)) {
+        let table = render_table(kind);
+        for (actual, expected) in rows(&table).iter().zip(rows(kind)) {
             // `autoscaling/v1` hides most metrics in an annotation. Tables are made from the
             // stored form, which is v2.
-            if !theirs["object"]["metadata"]["annotations"][HIDDEN_METRICS].is_null() {
+            if !expected["object"]["metadata"]["annotations"][HIDDEN_METRICS].is_null() {
                 continue;
             }
             compared += 1;
-            if ours["cells"] != theirs["cells"]
-                || ours.get("conditions") != theirs.get("conditions")
+            if actual["cells"] != expected["cells"]
+                || actual.get("conditions") != expected.get("conditions")
             {
-                let (ours, theirs) = (&ours["cells"], &theirs["cells"]);
+                let (actual, expected) = (&actual["cells"], &expected["cells"]);
                 differences
-                    .push(format!("{}\n  Engram   {ours}\n  observed {theirs}", kind["kind"]));
+                    .push(format!("{}\n  Engram   {actual}\n  observed {expected}", kind["kind"]));
             }
         }
     }
@@ -79,7 +79,7 @@ fn cells_of_every_row_are_those_observed() {
 }
 
 #[test]
-fn an_object_that_says_nothing_has_a_cell_in_every_column() {
+fn an_empty_object_has_a_cell_in_every_column() {
     let now = Timestamp::UNIX_EPOCH;
     for kind in &observed() {
         let printer = printer_of(kind);
@@ -93,7 +93,7 @@ fn an_object_that_says_nothing_has_a_cell_in_every_column() {
 }
 
 #[test]
-fn rows_carry_what_is_asked_for_of_their_objects() {
+fn include_object_controls_how_much_of_the_object_a_row_has() {
     let pod = json!({ "kind": "Pod", "metadata": { "name": "a" }, "spec": { "nodeName": "n" } });
     let row = |include| {
         let now = Timestamp::UNIX_EPOCH;
@@ -113,9 +113,9 @@ fn rows_carry_what_is_asked_for_of_their_objects() {
 }
 
 #[test]
-fn a_table_keeps_of_the_metadata_what_pages_need() {
+fn a_table_keeps_only_the_metadata_needed_for_pagination() {
     let kind = &observed()[0];
-    let metadata = &shown(kind)["metadata"];
+    let metadata = &render_table(kind)["metadata"];
     let expected = json!({ "resourceVersion": "7", "continue": "c", "remainingItemCount": 3 });
     assert_eq!(metadata, &expected);
     let single = json!({ "name": "a", "labels": {}, "resourceVersion": "9" });
@@ -142,7 +142,7 @@ fn only_a_list_marks_the_default_storage_class() {
 }
 
 #[test]
-fn a_scale_is_shown_by_what_is_wanted_and_what_there_is() {
+fn a_scale_table_shows_desired_and_current_replicas() {
     let scale = json!({
         "kind": "Scale",
         "metadata": { "name": "web" },

@@ -13,7 +13,7 @@ use crate::syntax::source::Problem;
 use crate::syntax::tree::{
     CallExpr, Comprehension, Element, Expr, ExprKind, Id, Literal, MapEntry, Select, Struct,
 };
-use crate::types::{Type, shown_signature};
+use crate::types::{Type, format_signature};
 use functions::{Function, Overload};
 use unify::{Substitutions, most_general};
 
@@ -178,7 +178,7 @@ impl Checker<'_> {
     fn field(&mut self, id: Id, operand: &mut Expr, field: &str, optional: bool) -> Type {
         let of = self.check(operand);
         let of = self.open.apply(&of, false);
-        let (target, was_optional) = unwrapped(&of);
+        let (target, was_optional) = unwrap_optional(&of);
         let found = match &target {
             Type::Map(entry) => entry.1.clone(),
             Type::Object(name) => self.object_field(id, name, field),
@@ -282,7 +282,7 @@ impl Checker<'_> {
         }
         let Some(result) = result else {
             let args: Vec<Type> = args.iter().map(|arg| self.open.apply(arg, true)).collect();
-            let signature = shown_signature(&args, method);
+            let signature = format_signature(&args, method);
             let name = function.name;
             let message =
                 format!("found no matching overload for '{name}' applied to '{signature}'");
@@ -321,7 +321,7 @@ impl Checker<'_> {
         if !optional {
             return of_type;
         }
-        let (inner, is_optional) = unwrapped(&of_type);
+        let (inner, is_optional) = unwrap_optional(&of_type);
         if !is_optional && inner != Type::Dyn {
             let wanted = Type::optional(inner.clone());
             self.mismatch(value.id, &wanted, &inner);
@@ -415,7 +415,7 @@ impl Checker<'_> {
     }
 }
 
-fn unwrapped(of: &Type) -> (Type, bool) {
+fn unwrap_optional(of: &Type) -> (Type, bool) {
     match of {
         Type::Optional(inner) => ((**inner).clone(), true),
         other => (other.clone(), false),

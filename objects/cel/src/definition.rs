@@ -146,7 +146,7 @@ impl CompiledRule {
             name,
             message,
             message_program,
-            reason: FaultReason::named(text(rule, "reason")),
+            reason: FaultReason::from_name(text(rule, "reason")),
             field_path: field_path::normalized(schema, text(rule, "fieldPath")).unwrap_or_default(),
             optional_old: has_optional_old(rule),
         })

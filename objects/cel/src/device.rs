@@ -67,6 +67,6 @@ pub fn version(text: &str) -> Option<Value<'static>> {
 
 fn map(fields: DeviceFields<'_>, fallback: Option<Value<'static>>) -> Value<'static> {
     let pairs = fields.into_iter().map(|(name, value)| (Value::text(name), value));
-    let entries = pairs.filter_map(|pair| Some((Key::of(&pair.0)?, pair))).collect();
+    let entries = pairs.filter_map(|pair| Some((Key::from_value(&pair.0)?, pair))).collect();
     Value::Map(Map::Made(Arc::new(Entries { entries, fallback, ..Entries::default() })))
 }

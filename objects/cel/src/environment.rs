@@ -89,12 +89,12 @@ impl Environment {
     }
 
     fn variable_of_type(mut self, name: &str, of_type: Type, shape: &Arc<Shape>) -> Environment {
-        self.know_objects(shape);
+        self.register_objects(shape);
         self.variables.insert(name.to_owned(), of_type);
         self
     }
 
-    fn know_objects(&mut self, root: &Arc<Shape>) {
+    fn register_objects(&mut self, root: &Arc<Shape>) {
         let mut shapes = vec![root];
         while let Some(shape) = shapes.pop() {
             if let ShapeKind::Object(object) = &shape.kind {

@@ -184,7 +184,7 @@ impl<'s> Estimator<'s> {
         })
     }
 
-    fn name_value(&mut self, name: &'s str, value: &'s Expr) {
+    fn bind_local(&mut self, name: &'s str, value: &'s Expr) {
         let (place, entry) = (self.place(value), self.entry(value));
         let size = self.size(value);
         self.locals.push(Local { name, place, size, entry });
@@ -192,7 +192,7 @@ impl<'s> Estimator<'s> {
 
     fn binding(&mut self, expr: &'s Expr, fold: &'s Comprehension) -> Range {
         let cost = self.cost(&fold.range) + self.cost(&fold.initial);
-        self.name_value(&fold.accumulator, &fold.initial);
+        self.bind_local(&fold.accumulator, &fold.initial);
         let cost = cost + self.cost(&fold.result);
         self.locals.pop();
         self.copy_sizes(expr, &fold.result);
@@ -209,8 +209,8 @@ impl<'s> Estimator<'s> {
     fn comprehension(&mut self, expr: &'s Expr, fold: &'s Comprehension) -> Range {
         let cost = self.cost(&fold.range) + self.cost(&fold.initial);
         let outside = self.locals.len();
-        self.name_value(&fold.accumulator, &fold.initial);
-        self.name_elements(fold);
+        self.bind_local(&fold.accumulator, &fold.initial);
+        self.bind_loop_variables(fold);
         let round = self.cost(&fold.condition) + self.cost(&fold.step);
         self.locals.truncate(outside + 1);
         let cost = cost + self.cost(&fold.result);
@@ -230,7 +230,7 @@ impl<'s> Estimator<'s> {
     }
 
     /// Declares the variables of a loop: the element or the key, or both.
-    fn name_elements(&mut self, fold: &'s Comprehension) {
+    fn bind_loop_variables(&mut self, fold: &'s Comprehension) {
         let (place, entry) = (self.place(&fold.range), self.entry(&fold.range));
         let in_list = match entry {
             Some(entry) => entry.in_list,

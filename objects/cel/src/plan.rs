@@ -13,7 +13,7 @@ use crate::check::{CheckedTree, Reference};
 use crate::library::{self, Function};
 use crate::syntax::tree::{ACCUMULATOR, CallExpr, Comprehension, Expr, ExprKind, Id, Literal};
 use crate::value::build::{element_value, insert_entry};
-use crate::value::{Entries, Key, Map, Value, explained};
+use crate::value::{Entries, Key, Map, Value, add_overload_detail};
 
 /// A node of the evaluation plan.
 #[derive(Debug)]
@@ -130,14 +130,14 @@ impl Planner<'_> {
                 for element in elements {
                     nodes.push((self.node(&element.value)?, element.optional));
                 }
-                folded(PlanNode::List(nodes))
+                fold_constants(PlanNode::List(nodes))
             }
             ExprKind::Map(entries) => {
                 let mut nodes = Vec::with_capacity(entries.len());
                 for entry in entries {
                     nodes.push((self.node(&entry.key)?, self.node(&entry.value)?, entry.optional));
                 }
-                folded(PlanNode::Map(nodes))
+                fold_constants(PlanNode::Map(nodes))
             }
             ExprKind::Struct(object) => {
                 let mut fields = Vec::with_capacity(object.fields.len());
@@ -205,8 +205,8 @@ impl Planner<'_> {
             "_?_:_" => return choice(args),
             "or" if args.len() == 2 => return Ok(PlanNode::OrElse(two(args)?, true)),
             "orValue" if args.len() == 2 => return Ok(PlanNode::OrElse(two(args)?, false)),
-            "_[_]" => return taken(args, false),
-            "_[?_]" | "_?._" => return taken(args, true),
+            "_[_]" => return plan_access(args, false),
+            "_[?_]" | "_?._" => return plan_access(args, true),
             _ => {}
         }
         let overloads = self.checked.overloads(expr);
@@ -228,7 +228,7 @@ impl Planner<'_> {
             let values = [value.clone()];
             let arguments = library::Arguments::from(values.as_slice());
             return function(&arguments).map(PlanNode::Constant).map_err(|failure| PlanError {
-                message: explained(failure, name, &values).to_string(),
+                message: add_overload_detail(failure, name, &values).to_string(),
             });
         }
         Ok(PlanNode::Call(Box::new(node)))
@@ -255,7 +255,7 @@ fn choice(args: Vec<PlanNode>) -> PlanResult<PlanNode> {
 }
 
 /// Plans `operand[index]`, `operand[?index]` and `operand.?field`.
-fn taken(args: Vec<PlanNode>, optional: bool) -> PlanResult<PlanNode> {
+fn plan_access(args: Vec<PlanNode>, optional: bool) -> PlanResult<PlanNode> {
     let [operand, index] = *two(args)?;
     let mut attribute = into_attribute(operand);
     let key = match index {
@@ -279,7 +279,7 @@ fn constant(literal: &Literal) -> Value<'static> {
 }
 
 /// Folds a list or map literal into a constant if all its elements are constants.
-fn folded(node: PlanNode) -> PlanNode {
+fn fold_constants(node: PlanNode) -> PlanNode {
     let is_constant = |node: &PlanNode| matches!(node, PlanNode::Constant(_));
     let constant = match &node {
         PlanNode::List(elements) => elements.iter().all(|(element, _)| is_constant(element)),
@@ -294,7 +294,7 @@ fn folded(node: PlanNode) -> PlanNode {
 fn member_of_constants(args: &mut Vec<PlanNode>) -> Option<PlanNode> {
     let [_, PlanNode::Constant(Value::List(list))] = args.as_slice() else { return None };
     let set: Option<BTreeSet<Key<'static>>> =
-        list.iter().map(|element| Key::of(&element)).collect();
+        list.iter().map(|element| Key::from_value(&element)).collect();
     let set = set?;
     Some(PlanNode::Member(Box::new(args.remove(0)), set))
 }
@@ -311,14 +311,14 @@ fn constant_value(node: &PlanNode) -> Option<Value<'static>> {
             values.map(|values| Value::list(values.into_iter().flatten().collect()))
         }
         PlanNode::Map(entries) => {
-            let mut made = Entries::default();
+            let mut built = Entries::default();
             for (key, value, optional) in entries {
                 let (PlanNode::Constant(key), PlanNode::Constant(value)) = (key, value) else {
                     return None;
                 };
-                insert_entry(&mut made, key.clone(), value.clone(), *optional).ok()?;
+                insert_entry(&mut built, key.clone(), value.clone(), *optional).ok()?;
             }
-            Some(Value::Map(Map::Made(Arc::new(made))))
+            Some(Value::Map(Map::Made(Arc::new(built))))
         }
         _ => None,
     }

@@ -38,7 +38,7 @@ impl Program {
         let parsed = parse(text, environment.binds)?;
         let checked =
             check(&parsed, environment).map_err(|problems| parsed.source.error(problems))?;
-        let plan = plan(&checked).map_err(|error| CompileError::of_constant(error.message))?;
+        let plan = plan(&checked).map_err(|error| CompileError::from_constant(error.message))?;
         let result = checked.type_of(&checked.root).clone();
         let cost = estimate(&checked, environment);
         Ok(Program { plan, result, cost, variables: variables(&checked) })

@@ -11,7 +11,9 @@ use crate::bindings::Bindings;
 use crate::library::Arguments;
 use crate::plan::{CallNode, Fold, PlanNode};
 use crate::value::build::{element_value, insert_entry, with_entries};
-use crate::value::{Entries, EvalResult, Failure, Key, Map, Text, Value, equal, explained};
+use crate::value::{
+    Entries, EvalResult, Failure, Key, Map, Text, Value, add_overload_detail, equal,
+};
 
 /// A callback that returns an admission policy's variables as a map: only the named variable, or
 /// all of them.
@@ -63,7 +65,7 @@ impl<'a> Run<'a, '_> {
             PlanNode::Call(call) => self.call(call),
             PlanNode::Member(value, set) => {
                 let value = self.node(value)?;
-                Ok(Value::Bool(Key::of(&value).is_some_and(|key| set.contains(&key))))
+                Ok(Value::Bool(Key::from_value(&value).is_some_and(|key| set.contains(&key))))
             }
             PlanNode::List(elements) => self.list(elements),
             PlanNode::Map(entries) => self.map(entries),
@@ -138,19 +140,19 @@ impl<'a> Run<'a, '_> {
         let cost = cost::of_call(call, &values);
         self.charge(cost.unwrap_or(0) * u64::from(is_whole))?;
         if call.name == "@not_strictly_false" {
-            let goes_on = failure.is_some() || values[0].as_bool() != Some(false);
-            return Ok(Value::Bool(goes_on));
+            let continues = failure.is_some() || values[0].as_bool() != Some(false);
+            return Ok(Value::Bool(continues));
         }
         if let Some(error) = failure {
             return Err(error);
         }
         let outcome = if call.grows {
-            self.grown(call, values)
+            self.grow_accumulator(call, values)
         } else {
             let (pattern, overload) = (call.pattern.as_ref(), call.overload);
             let arguments = Arguments { values: &values, pattern, overload };
             let outcome = (call.function)(&arguments);
-            outcome.map_err(|error| explained(error, call.name, &values))
+            outcome.map_err(|error| add_overload_detail(error, call.name, &values))
         };
         if cost.is_none() {
             self.charge(cost::of_result(call, &outcome))?;
@@ -160,7 +162,7 @@ impl<'a> Run<'a, '_> {
 
     /// Evaluates a call on a loop's accumulator. The loop releases its own reference, so that the
     /// accumulator grows in place instead of being copied for each element.
-    fn grown(&mut self, call: &CallNode, mut values: Vec<Value<'a>>) -> EvalResult<'a> {
+    fn grow_accumulator(&mut self, call: &CallNode, mut values: Vec<Value<'a>>) -> EvalResult<'a> {
         let has_parts =
             |local: &Local<'a>| matches!(local, Local::Known(Ok(Value::List(_) | Value::Map(_))));
         let place = match call.args.first() {
@@ -176,7 +178,7 @@ impl<'a> Run<'a, '_> {
         self.locals[place] = Local::Known(Ok(Value::Null));
         let first = values.remove(0);
         match (first, values.as_slice()) {
-            (Value::List(list), [Value::List(other)]) => Ok(list.joined(other)),
+            (Value::List(list), [Value::List(other)]) => Ok(list.concat(other)),
             (Value::Map(map), entries) => with_entries(map, entries),
             _ => Err(Failure::no_overload()),
         }
@@ -200,23 +202,23 @@ impl<'a> Run<'a, '_> {
     }
 
     fn map(&mut self, entries: &'a [(PlanNode, PlanNode, bool)]) -> EvalResult<'a> {
-        let mut made = Entries::default();
-        let outcome = self.entries(&mut made, entries);
+        let mut built = Entries::default();
+        let outcome = self.entries(&mut built, entries);
         if outcome != Err(Failure::TooExpensive) {
             self.charge(cost::MAP)?;
         }
-        outcome.map(|()| Value::Map(Map::Made(Arc::new(made))))
+        outcome.map(|()| Value::Map(Map::Made(Arc::new(built))))
     }
 
     fn entries(
         &mut self,
-        made: &mut Entries<'a>,
+        built: &mut Entries<'a>,
         entries: &'a [(PlanNode, PlanNode, bool)],
     ) -> Result<(), Failure> {
         for (key, value, optional) in entries {
             let key = self.node(key)?;
             let value = self.node(value)?;
-            insert_entry(made, key, value, *optional)?;
+            insert_entry(built, key, value, *optional)?;
         }
         Ok(())
     }
@@ -226,14 +228,14 @@ impl<'a> Run<'a, '_> {
         name: &Arc<str>,
         fields: &'a [(String, PlanNode, bool)],
     ) -> EvalResult<'a> {
-        let mut made = Entries { object_name: Some(name.clone()), ..Entries::default() };
+        let mut built = Entries { object_name: Some(name.clone()), ..Entries::default() };
         for (field, node, optional) in fields {
             let value = self.node(node)?;
             let key = Value::String(Text::Borrowed(field));
-            insert_entry(&mut made, key, value, *optional)?;
+            insert_entry(&mut built, key, value, *optional)?;
         }
         self.charge(cost::OBJECT)?;
-        Ok(Value::Map(Map::Made(Arc::new(made))))
+        Ok(Value::Map(Map::Made(Arc::new(built))))
     }
 
     fn fold(&mut self, fold: &'a Fold) -> EvalResult<'a> {

@@ -8,7 +8,7 @@ use crate::syntax::{parse, print};
 use crate::{Bindings, Environment, Failure, Program, Shape, limits};
 
 /// Valid and broken fragments from which random expressions are built.
-const WORDS: [&str; 60] = [
+const FRAGMENTS: [&str; 60] = [
     "self",
     "x",
     "y",
@@ -72,8 +72,8 @@ const WORDS: [&str; 60] = [
 ];
 
 fn text() -> impl Strategy<Value = String> {
-    prop::collection::vec(prop::sample::select(WORDS.to_vec()), 0..24)
-        .prop_map(|words| words.join(" "))
+    prop::collection::vec(prop::sample::select(FRAGMENTS.to_vec()), 0..24)
+        .prop_map(|fragments| fragments.join(" "))
 }
 
 /// Generates syntactically valid expressions without macros.
@@ -110,7 +110,7 @@ fn valid() -> impl Strategy<Value = String> {
 }
 
 /// Returns the tree with all node IDs set to zero.
-fn anonymous(mut root: Expr) -> Expr {
+fn without_ids(mut root: Expr) -> Expr {
     let mut nodes = vec![&mut root];
     while let Some(node) = nodes.pop() {
         node.id = 0;
@@ -135,7 +135,7 @@ proptest! {
         let tree = parse(&text, false).expect("the text is valid").root;
         let printed = print::print(&tree).expect("there are no macros");
         let again = parse(&printed, false).map_err(|error| TestCaseError::fail(error.to_string()))?;
-        prop_assert_eq!(anonymous(tree), anonymous(again.root), "{}", printed);
+        prop_assert_eq!(without_ids(tree), without_ids(again.root), "{}", printed);
     }
 
     #[test]
@@ -189,17 +189,20 @@ fn the_deepest_expressions_fit_the_stack_of_a_thread() {
 }
 
 #[test]
-fn expressions_that_are_too_deep_or_too_long_are_refused() {
-    let refusal = |text: String| {
+fn expressions_that_are_too_deep_or_too_long_are_rejected() {
+    let compile_error = |text: String| {
         let error =
             Program::compile(&text, &Environment::new()).expect_err("it is beyond the limits");
         error.to_string()
     };
     let deep = "(".repeat(100_000);
-    assert_eq!(refusal(deep), "ERROR: <input>:-1:0: expression recursion limit exceeded: 250");
+    assert_eq!(
+        compile_error(deep),
+        "ERROR: <input>:-1:0: expression recursion limit exceeded: 250"
+    );
     let chain = format!("1{}", "+1".repeat(2000));
-    assert_eq!(refusal(chain), "ERROR: <input>:-1:0: max recursion depth exceeded");
+    assert_eq!(compile_error(chain), "ERROR: <input>:-1:0: max recursion depth exceeded");
     let long = format!("'{}'", "a".repeat(limits::EXPRESSION_LENGTH_MAX));
     let message = "expression code point size exceeds limit: size: 100002, limit 100000";
-    assert_eq!(refusal(long), format!("ERROR: <input>:-1:0: {message}"));
+    assert_eq!(compile_error(long), format!("ERROR: <input>:-1:0: {message}"));
 }

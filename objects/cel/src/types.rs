@@ -152,7 +152,7 @@ impl fmt::Display for Type {
 }
 
 /// Formats the argument types of a call for an error message: `list(int).(int, string)`.
-pub(crate) fn shown_signature(args: &[Type], is_method: bool) -> String {
+pub(crate) fn format_signature(args: &[Type], is_method: bool) -> String {
     let (target, args) = args.split_at(usize::from(is_method));
     let args: Vec<String> = args.iter().map(ToString::to_string).collect();
     let target = target.first().map(|target| format!("{target}.")).unwrap_or_default();

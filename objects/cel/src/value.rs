@@ -18,11 +18,11 @@ use crate::types::Type;
 pub(crate) use equality::{compare, equal};
 use extension::ExtensionValue;
 pub use failure::Failure;
-pub(crate) use failure::{EvalResult, explained};
+pub(crate) use failure::{EvalResult, add_overload_detail};
 pub use list::List;
 pub use map::Map;
 pub(crate) use map::{Entries, Key};
-pub(crate) use read::{misfit, read};
+pub(crate) use read::{read, schema_mismatch};
 pub use time::Moment;
 
 /// A CEL value. It may borrow JSON that lives for `'a`.

@@ -3,13 +3,15 @@
 
 use std::sync::{Arc, Mutex};
 
-use engram_cel::authorizer::{Asker, Authorizer, Decision, Question, authorizer_value};
+use engram_cel::authorizer::{
+    AuthorizationCheck, Authorizer, CheckPrincipal, Decision, authorizer_value,
+};
 use engram_cel::{Bindings, Environment, Failure, Program, Type, limits};
 
 const HOLDS: &str = include_str!("functions.txt");
 
 #[test]
-fn functions_do_what_expressions_say() {
+fn library_functions_return_the_expected_values_and_errors() {
     let rows = HOLDS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     for row in rows {
         let (expression, error) = row.split_once(" !! ").unwrap_or((row, ""));
@@ -24,10 +26,10 @@ fn functions_do_what_expressions_say() {
 
 /// An authorizer that allows only `get`, and records every check.
 #[derive(Default)]
-struct Readers(Mutex<Vec<Question>>);
+struct Readers(Mutex<Vec<AuthorizationCheck>>);
 
 impl Authorizer for Readers {
-    fn decide(&self, question: &Question) -> Decision {
+    fn decide(&self, question: &AuthorizationCheck) -> Decision {
         self.0.lock().expect("nobody panics").push(question.clone());
         let allowed = question.verb == "get";
         Decision { allowed, reason: "readers read".to_owned(), error: None }
@@ -35,7 +37,7 @@ impl Authorizer for Readers {
 }
 
 #[test]
-fn the_authorizer_is_asked_what_the_expression_says() {
+fn the_authorizer_receives_the_attributes_that_the_expression_sets() {
     let readers = Arc::new(Readers::default());
     let of_type = Type::object("kubernetes.authorization.Authorizer");
     let environment = Environment::new().value_variable("authorizer", of_type);
@@ -47,20 +49,23 @@ fn the_authorizer_is_asked_what_the_expression_says() {
     let bindings = Bindings::new().value("authorizer", value);
     let evaluation = program.evaluate(&bindings, limits::CALL_COST_MAX);
     assert_eq!(evaluation.outcome.expect("it has a value").as_bool(), Some(true));
-    let of_robot = Question {
-        asker: Asker::ServiceAccount { namespace: "inner".to_owned(), name: "robot".to_owned() },
+    let of_robot = AuthorizationCheck {
+        principal: CheckPrincipal::ServiceAccount {
+            namespace: "inner".to_owned(),
+            name: "robot".to_owned(),
+        },
         verb: "get".to_owned(),
         group: "apps".to_owned(),
         resource: "deployments".to_owned(),
         subresource: "scale".to_owned(),
         namespace: "inner".to_owned(),
         name: "web".to_owned(),
-        ..Question::default()
+        ..AuthorizationCheck::default()
     };
-    let of_path = Question {
+    let of_path = AuthorizationCheck {
         verb: "post".to_owned(),
         path: Some("/metrics".to_owned()),
-        ..Question::default()
+        ..AuthorizationCheck::default()
     };
     assert_eq!(*readers.0.lock().expect("nobody panics"), [of_robot, of_path]);
 }

@@ -5,10 +5,10 @@
 use engram_cel::definition::{FaultReason, FaultValue, RuleFault, SchemaRules, check_rules};
 use serde_json::{Value as Json, json};
 
-const ANSWERS: &str = include_str!("definition_answers.jsonl");
+const RECORDED_RESPONSES: &str = include_str!("definition_answers.jsonl");
 
 /// Formats an error as `field|Invalid value: 1: detail`.
-fn shown(fault: &RuleFault) -> String {
+fn format_fault(fault: &RuleFault) -> String {
     let reason = match fault.reason {
         FaultReason::Invalid => "Invalid value",
         FaultReason::Forbidden => "Forbidden",
@@ -25,33 +25,33 @@ fn shown(fault: &RuleFault) -> String {
 }
 
 #[test]
-fn definitions_and_objects_have_the_faults_that_kubernetes_finds() {
-    for line in ANSWERS.lines() {
-        let row: Json = serde_json::from_str(line).expect("a line is an object");
-        let faults = match row.get("object") {
-            None => check_rules(&row["schema"], "spec.validation.openAPIV3Schema"),
+fn rule_errors_in_crds_and_objects_match_kube_apiserver() {
+    for line in RECORDED_RESPONSES.lines() {
+        let case: Json = serde_json::from_str(line).expect("a line is an object");
+        let faults = match case.get("object") {
+            None => check_rules(&case["schema"], "spec.validation.openAPIV3Schema"),
             Some(object) => {
-                let rules = SchemaRules::compile(&row["schema"]).expect("the schema has rules");
-                rules.evaluate(object, row.get("old"))
+                let rules = SchemaRules::compile(&case["schema"]).expect("the schema has rules");
+                rules.evaluate(object, case.get("old"))
             }
         };
         // An error in a field that the write did not change is only a warning.
-        let (mut warnings, mut refusing) = (Vec::new(), Vec::new());
+        let (mut warnings, mut errors) = (Vec::new(), Vec::new());
         for fault in &faults {
-            let list = if fault.is_unchanged { &mut warnings } else { &mut refusing };
-            list.push(shown(fault));
+            let list = if fault.is_unchanged { &mut warnings } else { &mut errors };
+            list.push(format_fault(fault));
         }
         warnings.sort();
-        refusing.sort();
-        assert_eq!(json!(refusing), row["faults"], "{line}");
-        if let Some(expected) = row.get("warnings") {
+        errors.sort();
+        assert_eq!(json!(errors), case["faults"], "{line}");
+        if let Some(expected) = case.get("warnings") {
             assert_eq!(json!(warnings), *expected, "{line}");
         }
     }
 }
 
 #[test]
-fn a_stored_rule_that_does_not_compile_rejects_changes_to_its_part() {
+fn a_stored_rule_that_does_not_compile_rejects_changes_to_its_field() {
     let spec = json!({"type": "string", "x-kubernetes-validations": [{"rule": "self.unknown()"}]});
     let schema = json!({"type": "object", "properties": {"spec": spec}});
     let rules = SchemaRules::compile(&schema).expect("the schema has rules");
@@ -59,7 +59,10 @@ fn a_stored_rule_that_does_not_compile_rejects_changes_to_its_part() {
     for (new, old) in [(&old, None), (&json!({"spec": "b"}), Some(&old))] {
         let faults = rules.evaluate(new, old);
         let expected = r#"spec|Invalid value: "string": rule compile error: compilation failed"#;
-        assert!(shown(&faults[0]).starts_with(expected) && !faults[0].is_unchanged, "{faults:?}");
+        assert!(
+            format_fault(&faults[0]).starts_with(expected) && !faults[0].is_unchanged,
+            "{faults:?}"
+        );
     }
     assert!(rules.evaluate(&json!({"spec": "a", "status": 1}), Some(&old)).is_empty());
 }

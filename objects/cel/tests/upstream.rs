@@ -29,7 +29,7 @@ impl Tally {
     fn note(&mut self, row: &str, result: Result<(), String>) {
         match result {
             Ok(()) => self.agree += 1,
-            Err(why) => self.differ.push(format!("{row}\n    {why}")),
+            Err(reason) => self.differ.push(format!("{row}\n    {reason}")),
         }
     }
 
@@ -82,7 +82,7 @@ impl RuleCase {
 
 #[test]
 #[ignore = "needs cel-tests"]
-fn rules_of_custom_resources_hold_and_fail_as_upstream() {
+fn custom_resource_rules_pass_and_fail_as_in_upstream_tests() {
     let folder = programs::go_module(DEFINITIONS);
     let source = std::fs::read_to_string(folder.join("validation_test.go")).expect("it is there");
     let mut tally = Tally::default();
@@ -129,7 +129,7 @@ fn rules_of_custom_resources_hold_and_fail_as_upstream() {
 
 #[test]
 #[ignore = "needs cel-tests"]
-fn rules_cost_what_they_cost_upstream() {
+fn rule_costs_match_upstream_tests() {
     let folder = programs::go_module(DEFINITIONS);
     let mut tally = Tally::default();
     for (file, start, is_estimate) in [
@@ -168,7 +168,7 @@ fn rules_cost_what_they_cost_upstream() {
 
 #[test]
 #[ignore = "needs cel-tests"]
-fn expressions_have_the_values_of_the_conformance_tests() {
+fn expressions_pass_the_cel_conformance_tests() {
     let folder = programs::go_module(CONFORMANCE);
     let mut tally = Tally::default();
     for file in [
@@ -198,7 +198,7 @@ fn expressions_have_the_values_of_the_conformance_tests() {
             };
             match conforms(&expression, expected) {
                 // CEL allows lists and maps of mixed types, but Kubernetes rejects them.
-                Err(why) if why.contains("expected type") => tally.unread += 1,
+                Err(reason) if reason.contains("expected type") => tally.unread += 1,
                 result => tally.note(&expression, result),
             }
         }

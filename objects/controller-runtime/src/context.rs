@@ -76,7 +76,8 @@ impl Context {
         let informers =
             Informers::new(client.clone(), shutdown.clone(), tasks.clone(), health.clone());
         let events = EventSink::start(client.clone(), shutdown.clone(), &tasks);
-        let accounts = accounts_by.map(|way| Accounts::new(client.clone(), way));
+        let accounts =
+            accounts_by.map(|anonymous_client| Accounts::new(client.clone(), anonymous_client));
         let identity = identity.into();
         Self {
             client,
@@ -100,7 +101,7 @@ impl Context {
     }
 
     /// Returns a copy of the context whose client authenticates as this ServiceAccount.
-    pub fn by_account(self, name: &'static str) -> Self {
+    pub fn with_account(self, name: &'static str) -> Self {
         Self { client: self.client_of(name), ..self }
     }
 

@@ -113,7 +113,7 @@ pub fn is_namespace_terminating(error: &kube::Error) -> bool {
 
 /// Converts a NotFound error into `Ok(None)`, for requests where a missing object is acceptable.
 ///
-/// # Errors Returns every other error unchanged.
+/// *Errors*: returns every other error unchanged.
 pub fn ignore_not_found<T>(result: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
     match result {
         Ok(value) => Ok(Some(value)),

@@ -26,10 +26,10 @@ impl ObjectKey {
     /// Returns the key of an object. A missing name, which a server never sends, becomes the empty
     /// string.
     pub fn of<K: Resource>(object: &K) -> Self {
-        Self::of_meta(object.meta())
+        Self::from_meta(object.meta())
     }
 
-    pub(crate) fn of_meta(meta: &ObjectMeta) -> Self {
+    pub(crate) fn from_meta(meta: &ObjectMeta) -> Self {
         Self {
             namespace: meta.namespace.clone().unwrap_or_default(),
             name: meta.name.clone().unwrap_or_default(),

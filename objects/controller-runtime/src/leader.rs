@@ -50,7 +50,7 @@ impl Election {
     }
 
     /// Returns the interval between attempts to acquire or renew the Lease.
-    fn period(&self) -> Duration {
+    fn retry_period(&self) -> Duration {
         self.duration * 2 / 15
     }
 }
@@ -113,7 +113,7 @@ where
     };
     let has_finished = tokio::select! {
         biased;
-        () = candidate.keep(&term) => false,
+        () = candidate.keep_renewing(&term) => false,
         () = work(term.clone()) => true,
     };
     // Order: no request of this term is sent after another process can get the Lease.
@@ -143,16 +143,16 @@ impl Candidate {
                 Ok(Err(error)) => tracing::warn!(%error, "the lease was not acquired"),
                 Ok(Ok(false)) | Err(_) => {}
             }
-            tokio::time::sleep(self.election.period()).await;
+            tokio::time::sleep(self.election.retry_period()).await;
         }
     }
 
     /// Keeps renewing the Lease, and returns when it is lost.
-    async fn keep(&mut self, term: &Term) {
+    async fn keep_renewing(&mut self, term: &Term) {
         loop {
             let deadline = *term.deadline.lock();
             let renewal = async {
-                tokio::time::sleep(self.election.period()).await;
+                tokio::time::sleep(self.election.retry_period()).await;
                 (Instant::now(), self.try_hold().await)
             };
             let outcome = tokio::time::timeout_at(deadline, renewal).await.ok();
@@ -178,18 +178,18 @@ impl Candidate {
         };
         let spec = lease.spec.clone().unwrap_or_default();
         let holder = spec.holder_identity.clone().unwrap_or_default();
-        let mine = holder == self.election.identity;
-        if !mine && !holder.is_empty() && !self.ran_out(&lease, &spec) {
+        let is_holder = holder == self.election.identity;
+        if !is_holder && !holder.is_empty() && !self.has_expired(&lease, &spec) {
             return Ok(false);
         }
         let mut wanted = lease;
-        wanted.spec = Some(self.held(&spec, mine));
+        wanted.spec = Some(self.acquired_spec(&spec, is_holder));
         // Treat a conflict as an ordinary error rather than as a lost Lease, because an earlier
         // renewal may have arrived late.
         self.api.replace(&self.election.lease, &PostParams::default(), &wanted).await.map(|_| true)
     }
 
-    fn ran_out(&mut self, lease: &Lease, spec: &LeaseSpec) -> bool {
+    fn has_expired(&mut self, lease: &Lease, spec: &LeaseSpec) -> bool {
         let version = lease.meta().resource_version.clone().unwrap_or_default();
         let since = match &self.seen {
             Some((seen, since)) if *seen == version => *since,
@@ -208,7 +208,7 @@ impl Candidate {
                 name: Some(self.election.lease.clone()),
                 ..ObjectMeta::default()
             },
-            spec: Some(self.held(&LeaseSpec::default(), false)),
+            spec: Some(self.acquired_spec(&LeaseSpec::default(), false)),
         };
         match self.api.create(&PostParams::default(), &lease).await {
             Ok(_) => Ok(true),
@@ -217,16 +217,16 @@ impl Candidate {
         }
     }
 
-    fn held(&self, before: &LeaseSpec, mine: bool) -> LeaseSpec {
+    fn acquired_spec(&self, before: &LeaseSpec, is_holder: bool) -> LeaseSpec {
         let now = MicroTime(Clock::SYSTEM.now());
         let transitions = before.lease_transitions.unwrap_or_default();
         let first = before.holder_identity.is_none();
         LeaseSpec {
             holder_identity: Some(self.election.identity.clone()),
             lease_duration_seconds: i32::try_from(self.election.duration.as_secs()).ok(),
-            acquire_time: if mine { before.acquire_time.clone() } else { Some(now.clone()) },
+            acquire_time: if is_holder { before.acquire_time.clone() } else { Some(now.clone()) },
             renew_time: Some(now),
-            lease_transitions: Some(transitions.saturating_add((!mine && !first).into())),
+            lease_transitions: Some(transitions.saturating_add((!is_holder && !first).into())),
             ..before.clone()
         }
     }

@@ -32,10 +32,10 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 /// The maximum number of events remembered for deduplication. At the limit, all are forgotten and
 /// their counts restart.
 const REMEMBERED_MAX: usize = 4096;
-/// The number of similar events within [`ALIKE_WINDOW`] from which they are combined into one.
-/// Compat: the same as in Kubernetes' event correlator.
-const ALIKE_MAX: usize = 10;
-const ALIKE_WINDOW: Duration = Duration::from_secs(600);
+/// The number of similar events within [`SIMILAR_EVENTS_WINDOW`] from which they are combined into
+/// one. Compat: the same as in Kubernetes' event correlator.
+const SIMILAR_EVENTS_MAX: usize = 10;
+const SIMILAR_EVENTS_WINDOW: Duration = Duration::from_secs(600);
 /// The number of events that a component may record for one object in a burst. After that it gets
 /// one event per [`REFILL`].
 const BURST: f64 = 25.0;
@@ -51,7 +51,7 @@ pub enum Severity {
 }
 
 impl Severity {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Normal => "Normal",
             Self::Warning => "Warning",
@@ -99,7 +99,7 @@ impl Recorder {
         if message.len() > MESSAGE_BYTES_MAX {
             message = format!("{} ...", &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]);
         }
-        let news = EventReport {
+        let report = EventReport {
             component: self.component,
             about,
             severity,
@@ -108,7 +108,7 @@ impl Recorder {
         };
         // Drop the event if the channel is full, because recording events must not slow down the
         // controller.
-        let _ = self.sink.to.try_send(news);
+        let _ = self.sink.to.try_send(report);
     }
 }
 
@@ -139,12 +139,12 @@ impl EventSink {
         let mut correlator = Correlator::default();
         tasks.spawn(supervise::current().supervise(async move {
             loop {
-                let news = tokio::select! {
+                let report = tokio::select! {
                     () = shutdown.cancelled() => return,
-                    news = from.recv() => news,
+                    report = from.recv() => report,
                 };
-                let Some(news) = news else { return };
-                if let Some(write) = correlator.correlate(news, Instant::now())
+                let Some(report) = report else { return };
+                if let Some(write) = correlator.correlate(report, Instant::now())
                     && let Some(name) = send(&client, &write).await
                 {
                     correlator.sent(write.key, name, write.count, write.first);
@@ -181,7 +181,7 @@ struct EventKey {
 #[derive(Debug)]
 struct Write {
     key: EventKey,
-    news: EventReport,
+    report: EventReport,
     count: i32,
     first: Timestamp,
     /// The name of the existing event whose count to increment, or `None` to create a new event.
@@ -191,7 +191,7 @@ struct Write {
 #[derive(Debug, Default)]
 struct Correlator {
     sent: HashMap<EventKey, (String, i32, Timestamp)>,
-    alike: HashMap<EventKey, (Instant, Vec<String>)>,
+    similar: HashMap<EventKey, (Instant, Vec<String>)>,
     budgets: HashMap<BudgetKey, (Instant, f64)>,
 }
 
@@ -202,24 +202,25 @@ type BudgetKey = (&'static str, [String; 4], Severity);
 impl Correlator {
     /// Deduplicates, combines and rate limits an event. Returns the write to perform, or `None` to
     /// drop the event.
-    fn correlate(&mut self, mut news: EventReport, now: Instant) -> Option<Write> {
-        self.bound();
-        let object = [&news.about.kind, &news.about.namespace, &news.about.name, &news.about.uid]
-            .map(|part| part.clone().unwrap_or_default());
+    fn correlate(&mut self, mut report: EventReport, now: Instant) -> Option<Write> {
+        self.limit_memory();
+        let object =
+            [&report.about.kind, &report.about.namespace, &report.about.name, &report.about.uid]
+                .map(|part| part.clone().unwrap_or_default());
         let mut key = EventKey {
-            component: news.component,
+            component: report.component,
             object: object.clone(),
-            field_path: news.about.field_path.clone(),
-            severity: news.severity,
-            reason: news.reason.clone(),
+            field_path: report.about.field_path.clone(),
+            severity: report.severity,
+            reason: report.reason.clone(),
             message: String::new(),
         };
-        if self.one_of_many(&key, &news.message, now) {
-            news.message = format!("(combined from similar events): {}", news.message);
+        if self.should_combine(&key, &report.message, now) {
+            report.message = format!("(combined from similar events): {}", report.message);
         } else {
-            key.message.clone_from(&news.message);
+            key.message.clone_from(&report.message);
         }
-        if !self.within_budget((news.component, object, news.severity), now) {
+        if !self.within_budget((report.component, object, report.severity), now) {
             return None;
         }
         let known = self.sent.get(&key);
@@ -228,7 +229,7 @@ impl Correlator {
             first: known.map_or_else(|| Clock::SYSTEM.now(), |(_, _, first)| *first),
             existing: known.map(|(name, ..)| name.clone()),
             key,
-            news,
+            report,
         })
     }
 
@@ -236,19 +237,19 @@ impl Correlator {
         self.sent.insert(key, (name, count, first));
     }
 
-    fn one_of_many(&mut self, key: &EventKey, message: &str, now: Instant) -> bool {
-        let (last, messages) = self.alike.entry(key.clone()).or_insert_with(|| (now, Vec::new()));
-        if now.duration_since(*last) > ALIKE_WINDOW {
+    fn should_combine(&mut self, key: &EventKey, message: &str, now: Instant) -> bool {
+        let (last, messages) = self.similar.entry(key.clone()).or_insert_with(|| (now, Vec::new()));
+        if now.duration_since(*last) > SIMILAR_EVENTS_WINDOW {
             messages.clear();
         }
         *last = now;
         if messages.iter().any(|m| m == message) {
-            return messages.len() >= ALIKE_MAX;
+            return messages.len() >= SIMILAR_EVENTS_MAX;
         }
-        if messages.len() < ALIKE_MAX {
+        if messages.len() < SIMILAR_EVENTS_MAX {
             messages.push(message.to_owned());
         }
-        messages.len() >= ALIKE_MAX
+        messages.len() >= SIMILAR_EVENTS_MAX
     }
 
     fn within_budget(&mut self, key: BudgetKey, now: Instant) -> bool {
@@ -263,12 +264,12 @@ impl Correlator {
         true
     }
 
-    fn bound(&mut self) {
+    fn limit_memory(&mut self) {
         if self.sent.len() > REMEMBERED_MAX {
             self.sent.clear();
         }
-        if self.alike.len() > REMEMBERED_MAX {
-            self.alike.clear();
+        if self.similar.len() > REMEMBERED_MAX {
+            self.similar.clear();
         }
         if self.budgets.len() > REMEMBERED_MAX {
             self.budgets.clear();
@@ -278,13 +279,13 @@ impl Correlator {
 
 /// Writes the event and returns its name on success. A failure is logged and not retried.
 async fn send(client: &Client, write: &Write) -> Option<String> {
-    let namespace = write.news.about.namespace.clone().unwrap_or_else(|| "default".to_owned());
+    let namespace = write.report.about.namespace.clone().unwrap_or_else(|| "default".to_owned());
     let api = Api::<Event>::namespaced(client.clone(), &namespace);
     if let Some(name) = &write.existing {
         let patch = json!({
             "count": write.count,
             "lastTimestamp": Time(Clock::SYSTEM.now()),
-            "message": write.news.message,
+            "message": write.report.message,
         });
         match api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
             Ok(_) => return Some(name.clone()),
@@ -308,7 +309,7 @@ async fn send(client: &Client, write: &Write) -> Option<String> {
 
 fn event_of(write: &Write, namespace: String) -> Event {
     let now = Clock::SYSTEM.now();
-    let about = write.news.about.name.as_deref().unwrap_or("unknown");
+    let about = write.report.about.name.as_deref().unwrap_or("unknown");
     Event {
         metadata: ObjectMeta {
             // Compat: an event's name is the object's name plus the time in nanoseconds, in
@@ -317,15 +318,18 @@ fn event_of(write: &Write, namespace: String) -> Event {
             namespace: Some(namespace),
             ..ObjectMeta::default()
         },
-        involved_object: write.news.about.clone(),
-        type_: Some(write.news.severity.word().to_owned()),
-        reason: Some(write.news.reason.clone()),
-        message: Some(write.news.message.clone()),
+        involved_object: write.report.about.clone(),
+        type_: Some(write.report.severity.as_str().to_owned()),
+        reason: Some(write.report.reason.clone()),
+        message: Some(write.report.message.clone()),
         count: Some(write.count),
         first_timestamp: Some(Time(write.first)),
         last_timestamp: Some(Time(now)),
-        source: Some(EventSource { component: Some(write.news.component.to_owned()), host: None }),
-        reporting_component: Some(write.news.component.to_owned()),
+        source: Some(EventSource {
+            component: Some(write.report.component.to_owned()),
+            host: None,
+        }),
+        reporting_component: Some(write.report.component.to_owned()),
         ..Event::default()
     }
 }
@@ -334,7 +338,7 @@ fn event_of(write: &Write, namespace: String) -> Event {
 mod tests {
     use super::*;
 
-    fn news(message: &str) -> EventReport {
+    fn event_report(message: &str) -> EventReport {
         EventReport {
             component: "test",
             about: ObjectReference { name: Some("a".into()), ..ObjectReference::default() },
@@ -345,10 +349,10 @@ mod tests {
     }
 
     fn write(correlator: &mut Correlator, message: &str, at: Instant) -> Option<(i32, String)> {
-        let write = correlator.correlate(news(message), at)?;
+        let write = correlator.correlate(event_report(message), at)?;
         let name = write.existing.clone().unwrap_or_else(|| message.to_owned());
         correlator.sent(write.key, name, write.count, write.first);
-        Some((write.count, write.news.message))
+        Some((write.count, write.report.message))
     }
 
     #[test]
@@ -362,13 +366,13 @@ mod tests {
     #[test]
     fn repeated_warnings_do_not_use_up_the_budget_of_normal_events() {
         let (mut correlator, now) = (Correlator::default(), Instant::now());
-        let warning = || EventReport { severity: Severity::Warning, ..news("refused") };
+        let warning = || EventReport { severity: Severity::Warning, ..event_report("refused") };
         assert_eq!((0..40).filter_map(|_| correlator.correlate(warning(), now)).count(), 25);
         assert!(write(&mut correlator, "created", now).is_some());
     }
 
     #[test]
-    fn many_alike_become_one_and_then_a_trickle() {
+    fn similar_events_are_combined_and_then_rate_limited() {
         let (mut correlator, now) = (Correlator::default(), Instant::now());
         for i in 0..9 {
             assert_eq!(write(&mut correlator, &format!("m{i}"), now).expect("sent").0, 1);

@@ -32,7 +32,7 @@ const EXPIRED: &str = concat!(
 );
 
 /// Reads the head of an HTTP request and returns its first line.
-async fn head(stream: &mut TcpStream) -> Option<String> {
+async fn read_request_line(stream: &mut TcpStream) -> Option<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.ok()?);
@@ -40,18 +40,18 @@ async fn head(stream: &mut TcpStream) -> Option<String> {
     Some(String::from_utf8_lossy(&head).lines().next()?.to_owned())
 }
 
-/// Starts a server that responds to each request with the result of `answer` for the request line,
+/// Starts a server that responds to each request with the result of `respond` for the request line,
 /// then closes the connection. Returns a client and a counter of the requests.
-async fn server(answer: fn(&str) -> String) -> (Client, Arc<AtomicUsize>) {
+async fn server(respond: fn(&str) -> String) -> (Client, Arc<AtomicUsize>) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
     let count = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&count);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let Some(line) = head(&mut stream).await else { continue };
+            let Some(line) = read_request_line(&mut stream).await else { continue };
             counter.fetch_add(1, Ordering::Relaxed);
-            let body = answer(&line);
+            let body = respond(&line);
             let text = format!(
                 "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconnection: close\r\n\
                  content-length: {}\r\n\r\n{body}",
@@ -64,8 +64,8 @@ async fn server(answer: fn(&str) -> String) -> (Client, Arc<AtomicUsize>) {
 }
 
 /// Watches ConfigMaps for a while. Returns the numbers of requests sent and of full lists received.
-async fn followed(answer: fn(&str) -> String, seconds: u64) -> (usize, usize) {
-    let (client, count) = server(answer).await;
+async fn watch_for(respond: fn(&str) -> String, seconds: u64) -> (usize, usize) {
+    let (client, count) = server(respond).await;
     let (stop, states) = (CancellationToken::new(), Arc::new(AtomicUsize::new(0)));
     let restarts = Arc::clone(&states);
     let following = follow(
@@ -88,19 +88,19 @@ async fn followed(answer: fn(&str) -> String, seconds: u64) -> (usize, usize) {
 const SECONDS: u64 = 5;
 
 #[tokio::test]
-async fn a_server_that_closes_watches_at_once_is_asked_less_and_less() {
+async fn watch_backs_off_when_the_server_closes_it_immediately() {
     let state_once = |line: &str| match line.contains("sendInitialEvents=true") {
         true => STATE.to_owned(),
         false => String::new(),
     };
-    let (requests, states) = followed(state_once, SECONDS).await;
+    let (requests, states) = watch_for(state_once, SECONDS).await;
     assert!((2..=4).contains(&requests), "{requests} requests");
     assert_eq!(states, 1, "the watch goes on from where it was");
 }
 
 #[tokio::test]
-async fn a_server_that_forgets_every_version_is_asked_less_and_less_for_all_objects() {
-    let (requests, states) = followed(|_| format!("{STATE}{EXPIRED}"), SECONDS).await;
+async fn relist_backs_off_when_every_resource_version_is_expired() {
+    let (requests, states) = watch_for(|_| format!("{STATE}{EXPIRED}"), SECONDS).await;
     assert!((2..=4).contains(&requests), "{requests} requests");
     assert_eq!(requests, states, "each request relists");
 }
@@ -110,24 +110,24 @@ async fn a_server_that_forgets_every_version_is_asked_less_and_less_for_all_obje
 async fn silent_server() -> (Client, tokio::sync::oneshot::Receiver<TcpStream>) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
-    let (asked, was_asked) = tokio::sync::oneshot::channel();
+    let (requested, was_requested) = tokio::sync::oneshot::channel();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.expect("a client");
-        head(&mut stream).await.expect("a request");
-        asked.send(stream).expect("the test waits");
+        read_request_line(&mut stream).await.expect("a request");
+        requested.send(stream).expect("the test waits");
     });
-    (connect_plainly(&address).expect("a client"), was_asked)
+    (connect_plainly(&address).expect("a client"), was_requested)
 }
 
 /// Returns how long a call waits for a server that keeps the connection open and never responds.
-async fn waits<T>(
+async fn time_until_failure<T>(
     call: impl Future<Output = Result<T, kube::Error>>,
-    asked: impl Future,
+    requested: impl Future,
 ) -> Duration {
     let mut call = std::pin::pin!(call);
     let _connection = tokio::select! {
         _ = &mut call => panic!("the call ended before reaching the server"),
-        connection = asked => connection,
+        connection = requested => connection,
     };
     // No more I/O will happen, so the clock can be paused and advanced automatically.
     tokio::time::pause();
@@ -137,19 +137,25 @@ async fn waits<T>(
 }
 
 #[tokio::test]
-async fn a_call_to_a_server_that_says_nothing_fails_within_a_minute() {
+async fn request_to_an_unresponsive_server_fails_within_a_minute() {
     let minute = Duration::from_secs(60);
-    let (client, asked) = silent_server().await;
+    let (client, requested) = silent_server().await;
     let maps = Api::<ConfigMap>::namespaced(client, "n");
-    assert!(waits(maps.get("one"), asked).await < minute, "a read");
+    assert!(time_until_failure(maps.get("one"), requested).await < minute, "a read");
     tokio::time::resume();
-    let (client, asked) = silent_server().await;
+    let (client, requested) = silent_server().await;
     let maps = Api::<ConfigMap>::namespaced(client, "n");
     let (params, patch) = (PatchParams::default(), Patch::Merge(json!({ "data": {} })));
-    assert!(waits(maps.patch("one", &params, &patch), asked).await < minute, "a write");
+    assert!(
+        time_until_failure(maps.patch("one", &params, &patch), requested).await < minute,
+        "a write"
+    );
     tokio::time::resume();
-    let (client, asked) = silent_server().await;
+    let (client, requested) = silent_server().await;
     let maps = Api::<ConfigMap>::namespaced(client, "n");
     let params = WatchParams::default();
-    assert!(waits(maps.watch(&params, "0"), asked).await < minute, "the opening of a watch");
+    assert!(
+        time_until_failure(maps.watch(&params, "0"), requested).await < minute,
+        "the opening of a watch"
+    );
 }

@@ -15,13 +15,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The timeout after which an unobserved write is assumed to have been superseded.
-const LAPSE: Duration = Duration::from_secs(30);
+const UNSEEN_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The unobserved writes of one controller to one kind, grouped by the key whose reconciliation
 /// made them.
 #[derive(Debug, Default)]
 pub(crate) struct OwnWrites {
-    by: Mutex<HashMap<ObjectKey, Writes>>,
+    by_key: Mutex<HashMap<ObjectKey, Writes>>,
 }
 
 /// The resource version and time of the last write to each object.
@@ -35,33 +35,34 @@ fn version<K: Resource>(object: &K) -> u64 {
 impl OwnWrites {
     /// Records that the server returned `object` for a write made while reconciling `on_behalf_of`.
     pub(crate) fn wrote<K: Resource>(&self, on_behalf_of: &ObjectKey, object: &K) {
-        let mut by = self.by.lock();
-        let writes = by.entry(on_behalf_of.clone()).or_default();
+        let mut by_key = self.by_key.lock();
+        let writes = by_key.entry(on_behalf_of.clone()).or_default();
         writes.insert(ObjectKey::of(object), (version(object), Instant::now()));
     }
 
-    /// Returns the key of an object whose write the cache does not show yet, if any. `look` reads
-    /// an object from the cache.
+    /// Returns the key of an object whose write the cache does not show yet, if any. `get_cached`
+    /// reads an object from the cache.
     pub(crate) fn unseen<K: Resource>(
         &self,
         on_behalf_of: &ObjectKey,
-        look: impl Fn(&ObjectKey) -> Option<std::sync::Arc<K>>,
+        get_cached: impl Fn(&ObjectKey) -> Option<std::sync::Arc<K>>,
     ) -> Option<ObjectKey> {
-        let mut by = self.by.lock();
-        let writes = by.get_mut(on_behalf_of)?;
+        let mut by_key = self.by_key.lock();
+        let writes = by_key.get_mut(on_behalf_of)?;
         writes.retain(|key, (wrote, at)| {
-            at.elapsed() < LAPSE && look(key).is_none_or(|seen| version(&*seen) < *wrote)
+            at.elapsed() < UNSEEN_WRITE_TIMEOUT
+                && get_cached(key).is_none_or(|seen| version(&*seen) < *wrote)
         });
         let unseen = writes.keys().next().cloned();
         if unseen.is_none() {
-            by.remove(on_behalf_of);
+            by_key.remove(on_behalf_of);
         }
         unseen
     }
 
     /// Drops the recorded writes of a deleted key.
     pub(crate) fn forget(&self, on_behalf_of: &ObjectKey) {
-        self.by.lock().remove(on_behalf_of);
+        self.by_key.lock().remove(on_behalf_of);
     }
 }
 
@@ -87,6 +88,9 @@ mod tests {
         assert!(written.unseen(&owner, |_| None::<Arc<ConfigMap>>).is_some());
         assert!(written.unseen(&owner, |_| Some(Arc::new(at("9")))).is_some());
         assert!(written.unseen(&owner, |_| Some(Arc::new(at("11")))).is_none());
-        assert!(written.unseen(&owner, |_| Some(Arc::new(at("9")))).is_none(), "an observed write stays observed");
+        assert!(
+            written.unseen(&owner, |_| Some(Arc::new(at("9")))).is_none(),
+            "an observed write stays observed"
+        );
     }
 }

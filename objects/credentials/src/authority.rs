@@ -31,7 +31,7 @@ pub enum AuthorityError {
     Key(#[from] KeyError),
     /// The private key does not match the certificate.
     #[error("the private key does not match the certificate")]
-    OtherKey,
+    KeyMismatch,
     /// The CA's own certificate has expired.
     #[error("the signer has expired")]
     Expired,
@@ -72,7 +72,7 @@ impl Authority {
             Certificate::from_pem(certificate).ok_or(AuthorityError::NoCertificate)?;
         let key = SigningKey::from_pem(key)?;
         if !key.public().matches(&certificate) {
-            return Err(AuthorityError::OtherKey);
+            return Err(AuthorityError::KeyMismatch);
         }
         let Certificate { raw_subject: name, extensions, validity, .. } = certificate;
         let key_id = extensions.key_id;
@@ -93,7 +93,7 @@ impl Authority {
         if terms.now_seconds >= self.end_seconds {
             return Err(AuthorityError::Expired);
         }
-        let algorithm = self.key.public().kind().of_signatures();
+        let algorithm = self.key.public().kind().signature_identifier();
         let content = yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
                 // The value 2 means X.509 version 3.
@@ -129,21 +129,21 @@ impl Authority {
         request: &CertificateRequest,
         terms: &Terms<'_>,
     ) {
-        let asked = |name: &str| terms.usages.iter().any(|usage| usage == name);
-        let bits = KEY_USAGES.iter().filter(|(name, _)| asked(name));
+        let is_requested = |name: &str| terms.usages.iter().any(|usage| usage == name);
+        let bits = KEY_USAGES.iter().filter(|(name, _)| is_requested(name));
         let bits = bits.fold(0_u16, |bits, (_, bit)| bits | (0x8000 >> bit));
         if bits != 0 {
-            extension(writer.next(), 15, true, |writer| write_bits(writer, bits));
+            write_extension(writer.next(), 15, true, |writer| write_bits(writer, bits));
         }
         let mut purposes: Vec<&[u64]> = Vec::new();
-        for (_, purpose) in PURPOSES.iter().filter(|(name, _)| asked(name)) {
+        for (_, purpose) in PURPOSES.iter().filter(|(name, _)| is_requested(name)) {
             // `email protection` and `s/mime` have the same OID, which is written only once.
             if !purposes.contains(purpose) {
                 purposes.push(purpose);
             }
         }
         if !purposes.is_empty() {
-            extension(writer.next(), 37, false, |writer| {
+            write_extension(writer.next(), 37, false, |writer| {
                 writer.write_sequence(|writer| {
                     for purpose in purposes {
                         writer.next().write_oid(&ObjectIdentifier::from_slice(purpose));
@@ -152,9 +152,9 @@ impl Authority {
             });
         }
         // Empty basic constraints mark the certificate as not a CA.
-        extension(writer.next(), 19, true, |writer| writer.write_sequence(|_| {}));
+        write_extension(writer.next(), 19, true, |writer| writer.write_sequence(|_| {}));
         if let Some(id) = &self.key_id {
-            extension(writer.next(), 35, false, |writer| {
+            write_extension(writer.next(), 35, false, |writer| {
                 writer.write_sequence(|writer| {
                     let writer = writer.next();
                     writer.write_tagged_implicit(Tag::context(0), |writer| writer.write_bytes(id));
@@ -162,7 +162,7 @@ impl Authority {
             });
         }
         if !request.names.is_empty() {
-            extension(writer.next(), 17, signed_attributes(request).is_empty(), |writer| {
+            write_extension(writer.next(), 17, signed_attributes(request).is_empty(), |writer| {
                 writer.write_sequence(|writer| {
                     request.names.iter().for_each(|name| write_name(writer.next(), name));
                 });
@@ -204,7 +204,7 @@ const PURPOSES: [(&str, &[u64]); 13] = [
 ];
 
 /// Writes the extension with the OID 2.5.29.`last`.
-fn extension(
+fn write_extension(
     writer: DERWriter<'_>,
     last: u64,
     is_critical: bool,
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_says_who_and_what_for_and_is_no_authority() {
+    fn signed_certificate_has_the_requested_subject_and_usages_and_is_not_a_ca() {
         let (authority, own) = authority();
         let der = signed(&authority, 3600);
         let (_, own) = x509_parser::certificate::X509Certificate::from_der(&own).expect("valid");
@@ -357,9 +357,9 @@ mod tests {
         });
         let (content, signature) = parts.expect("a certificate");
         let public = authority.key.public();
-        let (kind, bits) = crate::key_info::parts(&public.to_der()).expect("a key");
+        let (kind, bits) = crate::key_info::split_key_info(&public.to_der()).expect("a key");
         let verifier =
-            crate::key_info::verifier(&kind, &public.kind().of_signatures()).expect("known");
+            crate::key_info::verifier(&kind, &public.kind().signature_identifier()).expect("known");
         assert!(verifier.verify_signature(&bits, &content, &signature).is_ok());
     }
 
@@ -382,12 +382,12 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_another_certificate_is_refused() {
+    fn key_that_does_not_match_the_certificate_is_rejected() {
         let key = KeyPair::generate().expect("made");
         let params = CertificateParams::new(Vec::new()).expect("no names");
         let certificate = params.self_signed(&key).expect("signed").pem();
         let other = KeyPair::generate().expect("made").serialize_pem();
-        let refused = Authority::from_pem(&certificate, &other);
-        assert!(matches!(refused, Err(AuthorityError::OtherKey)));
+        let result = Authority::from_pem(&certificate, &other);
+        assert!(matches!(result, Err(AuthorityError::KeyMismatch)));
     }
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crate::der::{self, Element};
 use crate::extensions::Extensions;
-use crate::key_info::{is_well_formed, parts, verifier};
+use crate::key_info::{is_well_formed, split_key_info, verifier};
 use crate::names::{AlternativeName, Subject, alternative_names};
 
 /// The constructed tag `[3]`, which holds the extensions.
@@ -79,7 +79,7 @@ impl Certificate {
     }
 
     fn check_signature(&self, key: &[u8]) -> Option<()> {
-        let (fields, (kind, bits)) = (CertificateFields::split(&self.der)?, parts(key)?);
+        let (fields, (kind, bits)) = (CertificateFields::split(&self.der)?, split_key_info(key)?);
         let verifier = verifier(&kind, fields.algorithm.content)?;
         verifier.verify_signature(&bits, fields.signed, fields.signature).ok()
     }

@@ -10,7 +10,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, DigitallySignedStruct, Error, InconsistentKeys, PeerMisbehaved};
 
 use crate::certificate::key_in;
-use crate::key_info::parts;
+use crate::key_info::split_key_info;
 
 /// Joins a chain with the key of its first certificate.
 ///
@@ -37,7 +37,8 @@ pub fn verify_tls12_signature(
     signed: &DigitallySignedStruct,
     provider: &CryptoProvider,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let (kind, bits) = key_in(leaf).and_then(parts).ok_or(CertificateError::BadEncoding)?;
+    let (kind, bits) =
+        key_in(leaf).and_then(split_key_info).ok_or(CertificateError::BadEncoding)?;
     let mut schemes = provider.signature_verification_algorithms.mapping.iter();
     let (_, algorithms) = schemes
         .find(|(scheme, _)| *scheme == signed.scheme)

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::certificate::Certificate;
-use crate::key_info::{Algorithm, info, parts, rsa_numbers};
+use crate::key_info::{Algorithm, encode_key_info, rsa_numbers, split_key_info};
 use crate::pem::{self, Block, PemError};
 use crate::token_keys::{Method, Signer, Verifier};
 
@@ -55,8 +55,8 @@ pub struct PublicKey {
 impl PublicKey {
     /// Reads a SubjectPublicKeyInfo.
     fn from_info(info: &[u8]) -> Option<Self> {
-        let (kind, bits) = parts(info)?;
-        let algorithm = Algorithm::ALL.into_iter().find(|one| *one.of_keys() == *kind)?;
+        let (kind, bits) = split_key_info(info)?;
+        let algorithm = Algorithm::ALL.into_iter().find(|one| *one.key_identifier() == *kind)?;
         let token_verifier = Verifier::from_info(algorithm.method(), info)?;
         let id = URL_SAFE_NO_PAD.encode(Sha256::digest(info));
         Some(PublicKey { algorithm, bits, id, token_verifier })
@@ -78,7 +78,7 @@ impl PublicKey {
     fn from_block(block: Block) -> Result<Option<Self>, KeyError> {
         Ok(match block.label.as_str() {
             "PUBLIC KEY" => Self::from_info(&block.contents),
-            "RSA PUBLIC KEY" => Self::from_info(&info(Algorithm::Rsa, &block.contents)),
+            "RSA PUBLIC KEY" => Self::from_info(&encode_key_info(Algorithm::Rsa, &block.contents)),
             "CERTIFICATE" => {
                 Certificate::from_der(&block.contents).and_then(|it| Self::from_info(&it.key))
             }
@@ -93,7 +93,7 @@ impl PublicKey {
     /// Returns the SubjectPublicKeyInfo.
     #[must_use]
     pub fn to_der(&self) -> Vec<u8> {
-        info(self.algorithm, &self.bits)
+        encode_key_info(self.algorithm, &self.bits)
     }
 
     /// Returns the key ID that tokens carry, which is a hash of the key.
@@ -115,7 +115,7 @@ impl PublicKey {
     /// Returns whether the certificate is for this key.
     #[must_use]
     pub fn matches(&self, certificate: &Certificate) -> bool {
-        parts(&certificate.key).is_some_and(|(_, bits)| self.bits == bits)
+        split_key_info(&certificate.key).is_some_and(|(_, bits)| self.bits == bits)
     }
 
     pub(crate) fn token_verifier(&self) -> &Verifier {
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_private_key_gives_the_same_public_key_as_its_own_file() {
+    fn private_key_and_public_key_pem_yield_the_same_key_id() {
         let pair = rcgen::KeyPair::generate().expect("made");
         let key = SigningKey::from_pem(&pair.serialize_pem()).expect("a key");
         let both = format!("{}{}", pair.public_key_pem(), pair.serialize_pem());
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn an_rsa_key_is_known_by_what_openssl_says_of_it() {
+    fn rsa_key_has_the_expected_algorithm_exponent_and_modulus_size() {
         let pem = include_str!("../tests/rsa.pem");
         let key = SigningKey::from_pem(pem).expect("a key");
         assert_eq!(key.public().algorithm(), "RS256");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_no_key_is_refused() {
+    fn text_without_a_key_is_rejected() {
         let request =
             "-----BEGIN CERTIFICATE REQUEST-----\nAA==\n-----END CERTIFICATE REQUEST-----";
         let cut = "-----BEGIN PRIVATE KEY-----\nMIGH\n-----END PRIVATE KEY-----\n";

@@ -20,7 +20,7 @@ impl Algorithm {
     pub(crate) const ALL: [Self; 4] = [Self::Rsa, Self::P256, Self::P384, Self::P521];
 
     /// Returns the X.509 algorithm identifier for public keys of this type.
-    pub(crate) fn of_keys(self) -> AlgorithmIdentifier {
+    pub(crate) fn key_identifier(self) -> AlgorithmIdentifier {
         match self {
             Self::Rsa => alg_id::RSA_ENCRYPTION,
             Self::P256 => alg_id::ECDSA_P256,
@@ -30,7 +30,7 @@ impl Algorithm {
     }
 
     /// Returns the X.509 algorithm identifier for signatures by keys of this type.
-    pub(crate) fn of_signatures(self) -> AlgorithmIdentifier {
+    pub(crate) fn signature_identifier(self) -> AlgorithmIdentifier {
         match self {
             Self::Rsa => alg_id::RSA_PKCS1_SHA256,
             Self::P256 => alg_id::ECDSA_SHA256,
@@ -65,7 +65,7 @@ pub(crate) fn verifier(
     key: &[u8],
     signature: &[u8],
 ) -> Option<&'static dyn SignatureVerificationAlgorithm> {
-    let has_optional_null = Algorithm::ALL.iter().any(|known| *known.of_keys() == *key);
+    let has_optional_null = Algorithm::ALL.iter().any(|known| *known.key_identifier() == *key);
     let is_ed25519 = *alg_id::ED25519 == *key && key == signature;
     let all = aws_lc_rs::default_provider().signature_verification_algorithms.all;
     all.iter().copied().filter(|one| *one.public_key_alg_id() == *key).find(|one| {
@@ -93,7 +93,7 @@ fn is_same_algorithm(known: &[u8], given: &[u8]) -> bool {
 }
 
 /// Splits a SubjectPublicKeyInfo into its algorithm identifier and its key bits.
-pub(crate) fn parts(info: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+pub(crate) fn split_key_info(info: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let [kind, key] = Element::read(info)?.fields()?;
     kind.algorithm()?;
     Some((kind.content.to_vec(), key.whole_bytes()?.to_vec()))
@@ -104,7 +104,7 @@ pub(crate) fn parts(info: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 pub(crate) fn is_well_formed(info: &[u8]) -> bool {
     /// The OID of the curve P-224, 1.3.132.0.33, with its tag and length.
     const P224: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x21];
-    let Some((kind, bits)) = parts(info) else { return false };
+    let Some((kind, bits)) = split_key_info(info) else { return false };
     let is = |id: AlgorithmIdentifier| *id == *kind;
     // An algorithm identifier starts with the OID of the key type, whose second byte is its length.
     let has_type_of = |id: AlgorithmIdentifier| kind.starts_with(&id[..2 + usize::from(id[1])]);
@@ -129,10 +129,12 @@ fn is_rsa_key(key: &[u8]) -> Option<()> {
 }
 
 /// Encodes a public key as a SubjectPublicKeyInfo.
-pub(crate) fn info(algorithm: Algorithm, key: &[u8]) -> Vec<u8> {
+pub(crate) fn encode_key_info(algorithm: Algorithm, key: &[u8]) -> Vec<u8> {
     yasna::construct_der(|writer| {
         writer.write_sequence(|writer| {
-            writer.next().write_sequence(|writer| writer.next().write_der(&algorithm.of_keys()));
+            writer
+                .next()
+                .write_sequence(|writer| writer.next().write_der(&algorithm.key_identifier()));
             writer.next().write_bitvec_bytes(key, key.len() * 8);
         });
     })

@@ -9,7 +9,7 @@ use aws_lc_rs::signature::{
 };
 use rustls::pki_types::alg_id;
 
-use crate::key_info::{parts, rsa_numbers, verifier};
+use crate::key_info::{rsa_numbers, split_key_info, verifier};
 
 /// The accepted RSA key sizes: large enough to be secure, and small enough to verify quickly.
 const MODULUS_BITS: [usize; 2] = [3072, 4096];
@@ -45,7 +45,7 @@ impl RequestedKey {
     ///
     /// *Errors*: it is malformed, or its key is not acceptable.
     pub fn from_info(info: &[u8]) -> Result<Self, RequestedKeyError> {
-        let (kind, bits) = parts(info).ok_or(RequestedKeyError::Malformed)?;
+        let (kind, bits) = split_key_info(info).ok_or(RequestedKeyError::Malformed)?;
         if *kind == *alg_id::RSA_ENCRYPTION {
             let (modulus, exponent) = rsa_numbers(&bits).ok_or(RequestedKeyError::Malformed)?;
             if exponent.len() > EXPONENT_BYTES_MAX {
@@ -59,7 +59,7 @@ impl RequestedKey {
             .iter()
             .any(|known| **known == *kind)
         {
-            return Err(fault_of_kind(&kind));
+            return Err(unsupported_key_error(&kind));
         }
         Ok(Self { kind, bits })
     }
@@ -81,7 +81,7 @@ impl RequestedKey {
 }
 
 /// Returns the error for a key whose algorithm identifier is not accepted.
-fn fault_of_kind(kind: &[u8]) -> RequestedKeyError {
+fn unsupported_key_error(kind: &[u8]) -> RequestedKeyError {
     /// The OID `id-ecPublicKey`, with its tag and length.
     const ECDSA: &[u8] = &[0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
     /// The known but unaccepted curves, by the last component of their OIDs 1.3.132.0.x.
@@ -137,7 +137,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_proof_holds_for_its_key_and_its_text() {
+    fn proof_is_valid_only_for_its_key_and_message() {
         for (at, (key, proof)) in PROOFS.into_iter().enumerate() {
             let key = read(key).expect("good enough");
             assert!(key.is_proved_by(b"uid-1", proof), "{at}");
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_weak_or_unknown_are_named() {
+    fn weak_or_unknown_keys_are_rejected_with_specific_errors() {
         let weak = include_str!("../tests/possession/weak.pub");
         let parts: Vec<&str> = weak.split_inclusive("-----END PUBLIC KEY-----\n").collect();
         let faults: Vec<_> = parts.into_iter().map(|key| read(key).err()).collect();

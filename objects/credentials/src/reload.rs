@@ -82,7 +82,7 @@ struct FileCopy {
     /// The file's content, or `None` if it could not be read.
     content: Option<Vec<u8>>,
     /// Whether the file is never read again, as is the case for a pipe.
-    is_fixed: bool,
+    is_pinned: bool,
 }
 
 /// Reads files for a [`Reloading`] value, and records which files were read.
@@ -101,19 +101,19 @@ impl FileReader {
         if let Some(content) = earlier.and_then(|copy| copy.content.clone()) {
             return Ok(content);
         }
-        let is_fixed = path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir());
+        let is_pinned = path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir());
         let read = std::fs::read(path);
         let content = read.as_ref().ok().cloned();
-        self.copies.push(FileCopy { path: path.to_owned(), content, is_fixed });
+        self.copies.push(FileCopy { path: path.to_owned(), content, is_pinned });
         read.map_err(|error| FileError::Read(path.to_owned(), error))
     }
 
     /// Makes every later read of a file return the content that it had at the start.
     ///
     /// *Errors*: it cannot be read.
-    pub fn fix_content(&mut self, path: &Path) -> Result<(), FileError> {
+    pub fn pin_content(&mut self, path: &Path) -> Result<(), FileError> {
         self.read(path)?;
-        self.copies.iter_mut().filter(|copy| copy.path == path).for_each(|it| it.is_fixed = true);
+        self.copies.iter_mut().filter(|copy| copy.path == path).for_each(|it| it.is_pinned = true);
         Ok(())
     }
 
@@ -136,7 +136,7 @@ impl FileReader {
         let mut all = Vec::new();
         for path in paths {
             let certificates = self.read_certificates(path, true)?;
-            if TrustedCertificates::of_file(path, &certificates).is_empty() {
+            if TrustedCertificates::from_file(path, &certificates).is_empty() {
                 return Err(FileError::Content(path.clone(), "valid certificate"));
             }
             all.extend(certificates);
@@ -181,7 +181,7 @@ impl<T: Send + Sync + 'static> Reloading<T> {
             load: Box::new(move |reader| Ok(load(reader)?)),
             value: RwLock::new((value, reader.expiries)),
         });
-        if reader.copies.iter().any(|copy| !copy.is_fixed) {
+        if reader.copies.iter().any(|copy| !copy.is_pinned) {
             let (weak, thread) = (Arc::downgrade(&reloading), std::thread::Builder::new());
             let follow = move || Self::follow(&weak, reader.copies);
             if let Err(error) = thread.name("certificates".to_owned()).spawn(follow) {
@@ -214,10 +214,10 @@ impl<T> Reloading<T> {
 
     fn reload_if_changed(&self, copies: &mut Vec<FileCopy>) {
         let has_changed =
-            |it: &&FileCopy| !it.is_fixed && std::fs::read(&it.path).ok() != it.content;
+            |it: &&FileCopy| !it.is_pinned && std::fs::read(&it.path).ok() != it.content;
         let Some(changed) = copies.iter().find(has_changed) else { return };
         let path = changed.path.display().to_string();
-        copies.retain(|copy| copy.is_fixed);
+        copies.retain(|copy| copy.is_pinned);
         let mut reader = FileReader { copies: std::mem::take(copies), expiries: Vec::new() };
         match (self.load)(&mut reader) {
             Ok(value) => {

@@ -5,7 +5,7 @@
 
 use crate::der::{self, Element};
 use crate::key::PublicKey;
-use crate::key_info::{parts, verifier};
+use crate::key_info::{split_key_info, verifier};
 pub use crate::names::AlternativeName;
 use crate::names::{Subject, alternative_names};
 use crate::pem;
@@ -95,7 +95,7 @@ fn parse(der: &[u8]) -> Option<CertificateRequest> {
     version.expect(der::INTEGER)?;
     algorithm.expect(der::SEQUENCE)?;
     signature.expect(der::BIT_STRING)?;
-    parts(key.raw)?;
+    split_key_info(key.raw)?;
     let mut extensions = Vec::new();
     for attribute in attributes.children(der::CONTEXT_0)? {
         let [kind, values] = attribute.fields()?;
@@ -125,7 +125,7 @@ fn check_signature(signed: &[u8], key: &[u8]) -> Result<(), RequestError> {
         })
     });
     let (message, kind, signature) = parsed.map_err(|_| RequestError::Malformed)?;
-    let (key_kind, bits) = parts(key).ok_or(RequestError::Malformed)?;
+    let (key_kind, bits) = split_key_info(key).ok_or(RequestError::Malformed)?;
     let verifier = verifier(&key_kind, kind.value()).ok_or(RequestError::UnknownAlgorithm)?;
     let is_rsa = *rustls::pki_types::alg_id::RSA_ENCRYPTION == *key_kind;
     let wrong = if is_rsa { RequestError::WrongRsaSignature } else { RequestError::WrongSignature };
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_and_for_which_names_is_read() {
+    fn subject_and_alternative_names_are_parsed() {
         let request = CertificateRequest::from_pem(request(&["a.b", "10.0.0.1"]).as_bytes());
         let request = request.expect("valid");
         assert_eq!(
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_its_key_did_not_sign_is_refused() {
+    fn request_with_an_invalid_signature_or_encoding_is_rejected() {
         let pem = request(&[]);
         let mut block = pem::blocks(pem.as_bytes()).next().expect("one").expect("valid");
         let last = block.contents.len() - 1;

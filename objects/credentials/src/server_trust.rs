@@ -15,15 +15,15 @@ use crate::{Purpose, TrustedCertificates};
 #[derive(Debug)]
 enum TrustedServers {
     Anyone,
-    OfSystem,
-    OfCas(TrustedCertificates),
+    SystemCas,
+    Cas(TrustedCertificates),
 }
 
 /// Verifies server certificates for a TLS client.
 #[derive(Debug)]
 pub struct ServerTrust {
     provider: Arc<CryptoProvider>,
-    believed: TrustedServers,
+    trusted: TrustedServers,
     /// The name required in every certificate, instead of the dialled host.
     valid_for: Option<ServerName<'static>>,
 }
@@ -31,17 +31,17 @@ pub struct ServerTrust {
 impl ServerTrust {
     /// Trusts any server that holds the key of its certificate.
     pub fn anyone(provider: Arc<CryptoProvider>) -> Self {
-        ServerTrust { provider, believed: TrustedServers::Anyone, valid_for: None }
+        ServerTrust { provider, trusted: TrustedServers::Anyone, valid_for: None }
     }
 
     /// Trusts only certificates that one of the CAs signed, and those in the CA file itself.
-    pub fn of_cas(provider: Arc<CryptoProvider>, cas: TrustedCertificates) -> Self {
-        ServerTrust { provider, believed: TrustedServers::OfCas(cas), valid_for: None }
+    pub fn from_cas(provider: Arc<CryptoProvider>, cas: TrustedCertificates) -> Self {
+        ServerTrust { provider, trusted: TrustedServers::Cas(cas), valid_for: None }
     }
 
     /// Trusts the CAs of the operating system, which are not read before a server is verified.
-    pub fn of_system(provider: Arc<CryptoProvider>) -> Self {
-        ServerTrust { provider, believed: TrustedServers::OfSystem, valid_for: None }
+    pub fn from_system(provider: Arc<CryptoProvider>) -> Self {
+        ServerTrust { provider, trusted: TrustedServers::SystemCas, valid_for: None }
     }
 
     /// Requires every server certificate to be valid for this host instead of the dialled host.
@@ -60,10 +60,10 @@ impl ServerCertVerifier for ServerTrust {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let cas = match &self.believed {
+        let cas = match &self.trusted {
             TrustedServers::Anyone => return Ok(ServerCertVerified::assertion()),
-            TrustedServers::OfSystem => &TrustedCertificates::of_system(),
-            TrustedServers::OfCas(cas) => cas,
+            TrustedServers::SystemCas => &TrustedCertificates::from_system(),
+            TrustedServers::Cas(cas) => cas,
         };
         let leaf = cas.verify(leaf, chain, Purpose::Server, now)?;
         let expected = self.valid_for.as_ref().unwrap_or(name);
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     /// Creates a self-signed certificate for `name` that expires in `year`.
-    fn of_its_own_making(name: &str, year: i32) -> CertificateDer<'static> {
+    fn self_signed_certificate(name: &str, year: i32) -> CertificateDer<'static> {
         let key = KeyPair::generate().expect("a key");
         let mut wanted = CertificateParams::new(vec![name.to_owned()]).expect("a name");
         wanted.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -121,29 +121,29 @@ mod tests {
     fn trust(files: &[&CertificateDer<'static>]) -> ServerTrust {
         let files: Vec<_> = files.iter().map(|file| (*file).clone()).collect();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        ServerTrust::of_cas(provider, TrustedCertificates::new(&files))
+        ServerTrust::from_cas(provider, TrustedCertificates::new(&files))
     }
 
-    fn believes(trust: &ServerTrust, shown: &CertificateDer<'_>) -> bool {
+    fn accepts(trust: &ServerTrust, presented: &CertificateDer<'_>) -> bool {
         // Verify at a fixed time in 2026.
         let now = UnixTime::since_unix_epoch(Duration::from_secs(1_780_000_000));
         let dialled = ServerName::try_from("here.example").expect("a name");
-        trust.verify_server_cert(shown, &[], &dialled, &[], now).is_ok()
+        trust.verify_server_cert(presented, &[], &dialled, &[], now).is_ok()
     }
 
     #[test]
-    fn a_certificate_of_a_servers_own_making_is_believed_when_it_is_given() {
-        let good = of_its_own_making("here.example", 3000);
-        let old = of_its_own_making("here.example", 2001);
-        let named = of_its_own_making("another.example", 3000);
-        assert!(believes(&trust(&[&good]), &good));
-        assert!(!believes(&trust(&[&named]), &good), "not in the CA file");
-        assert!(!believes(&trust(&[]), &good), "nothing is trusted");
-        assert!(!believes(&trust(&[&old]), &old), "expired");
-        assert!(!believes(&trust(&[&named]), &named), "for another name");
+    fn self_signed_server_certificate_is_accepted_when_listed_as_trusted() {
+        let good = self_signed_certificate("here.example", 3000);
+        let old = self_signed_certificate("here.example", 2001);
+        let named = self_signed_certificate("another.example", 3000);
+        assert!(accepts(&trust(&[&good]), &good));
+        assert!(!accepts(&trust(&[&named]), &good), "not in the CA file");
+        assert!(!accepts(&trust(&[]), &good), "nothing is trusted");
+        assert!(!accepts(&trust(&[&old]), &old), "expired");
+        assert!(!accepts(&trust(&[&named]), &named), "for another name");
         let other_name = ServerName::try_from("another.example").expect("a name");
-        assert!(believes(&trust(&[&named]).valid_for(Some(other_name)), &named));
+        assert!(accepts(&trust(&[&named]).valid_for(Some(other_name)), &named));
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        assert!(believes(&ServerTrust::anyone(provider), &old));
+        assert!(accepts(&ServerTrust::anyone(provider), &old));
     }
 }

@@ -78,19 +78,19 @@ impl<'a> Token<'a> {
     /// Returns the token's claims if any of the keys signed it.
     ///
     /// *Errors*: the key ID is unknown, or no key verifies the signature.
-    pub fn verified(&self, keys: &[PublicKey]) -> Result<&Value, TokenError> {
+    pub fn verify(&self, keys: &[PublicKey]) -> Result<&Value, TokenError> {
         let named = |key: &&PublicKey| self.key_id.is_empty() || key.id() == self.key_id;
         let mut keys = keys.iter().filter(named).peekable();
         if keys.peek().is_none() {
             return Err(TokenError::UnknownKey);
         }
-        keys.find_map(|key| self.verified_by(key.token_verifier()))
+        keys.find_map(|key| self.verify_with(key.token_verifier()))
             .ok_or(TokenError::WrongSignature)
     }
 
     /// Returns the claims if this key signed them, whichever key the header names.
     #[must_use]
-    pub fn verified_by(&self, key: &Verifier) -> Option<&Value> {
+    pub fn verify_with(&self, key: &Verifier) -> Option<&Value> {
         let is_signed = self.algorithm == key.method().name()
             && key.verifies(self.message.as_bytes(), &self.signature);
         is_signed.then_some(&self.claims)
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_key_signs_it_verifies_and_no_other_does() {
+    fn token_is_verified_only_by_the_key_that_signed_it() {
         let claims = json!({"iss": "me", "sub": "you"});
         let [one, other] = keys();
         // Sign repeatedly to cover signature components with leading zeros, which are common on
@@ -122,17 +122,17 @@ mod tests {
             let text = sign(&one, &claims).expect("signed");
             let token = Token::read(&text).expect("a token");
             assert_eq!(token.claimed_issuer(), "me");
-            assert_eq!(token.verified(&[one.public().clone()]), Ok(&claims));
+            assert_eq!(token.verify(&[one.public().clone()]), Ok(&claims));
         }
         let text = sign(&other, &claims).expect("signed");
         let token = Token::read(&text).expect("a token");
         let both = [one.public().clone(), other.public().clone()];
-        assert_eq!(token.verified(&both), Ok(&claims));
-        assert_eq!(token.verified(&both[..1]), Err(TokenError::UnknownKey));
+        assert_eq!(token.verify(&both), Ok(&claims));
+        assert_eq!(token.verify(&both[..1]), Err(TokenError::UnknownKey));
     }
 
     #[test]
-    fn a_forged_token_is_refused() {
+    fn forged_token_is_rejected() {
         let [key, rsa] = keys();
         let claims = json!({"iss": "me", "sub": "you"});
         let keys = [key.public().clone(), rsa.public().clone()];
@@ -157,12 +157,12 @@ mod tests {
         ];
         for (text, fault) in table {
             let token = Token::read(&text).expect("the form is right");
-            assert_eq!(token.verified(&keys), Err(fault), "{text}");
+            assert_eq!(token.verify(&keys), Err(fault), "{text}");
         }
     }
 
     #[test]
-    fn what_is_no_token_is_not_read() {
+    fn malformed_token_is_not_parsed() {
         let object = part(&json!({}));
         let texts = [
             String::new(),

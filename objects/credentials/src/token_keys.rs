@@ -197,7 +197,7 @@ impl Verifier {
     /// needs a secret.
     #[must_use]
     pub fn from_info(method: Method, info: &[u8]) -> Option<Self> {
-        let (_, key) = crate::key_info::parts(info)?;
+        let (_, key) = crate::key_info::split_key_info(info)?;
         (method.family() != Family::Hmac).then_some(Verifier { method, key })
     }
 

@@ -39,7 +39,7 @@ impl FailureReport {
             tracing::info!(controller = "scheduler", key = %self.pod.key, error, "requeuing");
             self.failure.triggers.clear();
         }
-        writer.tell(SchedulerInput::Park(self.pod.uid.clone(), self.failure.triggers));
+        writer.send(SchedulerInput::Park(self.pod.uid.clone(), self.failure.triggers));
     }
 
     async fn try_write(&self, writer: &SchedulerWriter) -> Result<(), String> {
@@ -103,7 +103,7 @@ impl FailureReport {
         victim: &PodInfo,
         node: &str,
     ) -> Result<(), String> {
-        let _place = writer.calls.acquire().await;
+        let _permit = writer.calls.acquire().await;
         let profile = self.pod.scheduler_name();
         let cause = json!({
             "reason": VICTIM_REASON,

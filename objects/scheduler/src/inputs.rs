@@ -64,12 +64,12 @@ impl Scheduler {
             // The next two inputs may also make an extended resource available that no node has.
             SchedulerInput::DeviceClass(change) => {
                 self.devices.apply_class(&change);
-                self.queue.wake(Trigger::Room);
+                self.queue.wake(Trigger::Capacity);
                 Trigger::Devices
             }
             SchedulerInput::DevicesComplete => {
                 self.devices.is_complete = true;
-                self.queue.wake(Trigger::Room);
+                self.queue.wake(Trigger::Capacity);
                 Trigger::Devices
             }
         };
@@ -85,7 +85,7 @@ impl Scheduler {
                 self.queue.wake(Trigger::Topology);
                 self.writer.announce_change();
             }
-            Change::Updated { old, new } if node_offer(old) == node_offer(new) => {}
+            Change::Updated { old, new } if node_filter_inputs(old) == node_filter_inputs(new) => {}
             _ => self.queue.wake(Trigger::Node),
         }
     }
@@ -122,7 +122,8 @@ impl Scheduler {
         if nominated != old.and_then(nominated_node) && !self.snapshot.is_placed(&pod.uid) {
             self.nominate(&pod, nominated);
         }
-        let may_fit_now = old.is_none_or(|old| pod_needs(old) != pod_needs(&pod.object));
+        let may_fit_now =
+            old.is_none_or(|old| pod_filter_inputs(old) != pod_filter_inputs(&pod.object));
         self.queue.put(pod, may_fit_now);
     }
 
@@ -133,7 +134,7 @@ impl Scheduler {
             binding.abort.cancel();
         }
         if self.snapshot.remove(&pod.uid).is_some() {
-            self.queue.wake(Trigger::Room);
+            self.queue.wake(Trigger::Capacity);
         }
     }
 
@@ -142,7 +143,7 @@ impl Scheduler {
         let was_placed = self.snapshot.is_placed(&pod.uid);
         let old = self.snapshot.place(pod.clone(), node);
         if was_placed && old.as_ref().is_none_or(|old| old.requests != pod.requests) {
-            self.queue.wake(Trigger::Room);
+            self.queue.wake(Trigger::Capacity);
         }
         if old.is_none_or(|old| {
             old.labels() != pod.labels() || old.is_terminating() != pod.is_terminating()
@@ -153,20 +154,20 @@ impl Scheduler {
 
     pub(super) fn nominate(&mut self, pod: &Arc<PodInfo>, node: Option<&str>) {
         if self.snapshot.nominate(pod, node) {
-            self.queue.wake(Trigger::Room);
+            self.queue.wake(Trigger::Capacity);
         }
     }
 }
 
 /// Returns the parts of a node that filters read. A heartbeat changes none of these parts.
-fn node_offer(node: &Node) -> impl PartialEq {
+fn node_filter_inputs(node: &Node) -> impl PartialEq {
     let status = node.status.as_ref().map(|it| (&it.allocatable, &it.declared_features));
     (&node.spec, node.labels(), status)
 }
 
 /// Returns the parts of a pod that filters read. The scheduler's own writes change none of these
 /// parts.
-fn pod_needs(pod: &Pod) -> impl PartialEq {
+fn pod_filter_inputs(pod: &Pod) -> impl PartialEq {
     (
         &pod.spec,
         pod.labels(),

@@ -179,7 +179,7 @@ impl Scheduler {
         self.writer.spawn(|writer| async move {
             let outcome = health.guard_async(&placement.pod.key, placement.write(&writer)).await;
             let outcome = outcome.unwrap_or_else(|| Err("the binding panicked".to_owned()));
-            writer.tell(SchedulerInput::BindingEnd(placement, outcome));
+            writer.send(SchedulerInput::BindingEnd(placement, outcome));
         });
     }
 
@@ -196,13 +196,13 @@ impl Scheduler {
         }
         if placement.abort.is_cancelled() {
             // If the abort came too late, the preemptor has to choose its victims again.
-            self.queue.wake(Trigger::Room);
+            self.queue.wake(Trigger::Capacity);
         }
         // A pod that is not in the queue any more was deleted, or was bound despite the error.
         if let (Err(error), Some(entry)) = (outcome, self.queue.entry(uid)) {
             let pod = entry.pod.clone();
             self.snapshot.remove(uid);
-            self.queue.wake(Trigger::Room);
+            self.queue.wake(Trigger::Capacity);
             self.fail(pod, error.into());
         }
     }

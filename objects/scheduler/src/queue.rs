@@ -25,7 +25,7 @@ pub(crate) enum Trigger {
     /// A node was added or changed.
     Node,
     /// A pod left its node, became smaller, or lost its nomination.
-    Room,
+    Capacity,
     /// Pod labels appeared in a topology domain or disappeared from it.
     Topology,
     Storage,
@@ -138,8 +138,9 @@ impl PodQueue {
         let backoff = self.backoff_first.saturating_mul(2_u32.saturating_pow(entry.failures));
         entry.failures = entry.failures.saturating_add(1);
         entry.backoff_end = Instant::now() + backoff.min(self.backoff_max);
-        let came = |trigger| self.last_triggered.get(trigger).is_some_and(|at| *at > entry.turn);
-        if entry.changed_since_pop || triggers.iter().any(came) {
+        let has_fired =
+            |trigger| self.last_triggered.get(trigger).is_some_and(|at| *at > entry.turn);
+        if entry.changed_since_pop || triggers.iter().any(has_fired) {
             return self.make_ready(uid);
         }
         let due = if triggers.is_empty() { entry.backoff_end } else { Instant::now() + PARKED_MAX };

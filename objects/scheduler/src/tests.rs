@@ -78,7 +78,7 @@ impl Scheduler {
 }
 
 #[tokio::test]
-async fn higher_priority_goes_first_then_the_earlier_pod() {
+async fn pods_are_queued_by_priority_then_by_arrival() {
     let mut it = cluster("", &[]);
     for (name, spec) in [("b", ""), ("a", ""), ("c", "priority: 1"), ("d", "schedulerName: x")] {
         it.add_pod(name, &web(0, spec));
@@ -87,7 +87,7 @@ async fn higher_priority_goes_first_then_the_earlier_pod() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_comes_while_a_failure_is_written_wakes_the_pod() {
+async fn node_added_while_a_failure_is_written_requeues_the_pod() {
     let mut it = cluster("", &[]);
     assert!(it.try_pod("p", &web(0, "")).await.starts_with("no nodes available"));
     it.add_node("a");
@@ -102,7 +102,7 @@ async fn a_node_that_comes_while_a_failure_is_written_wakes_the_pod() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_pause_after_an_error_doubles_up_to_its_limit() {
+async fn backoff_after_an_error_doubles_up_to_its_limit() {
     let mut it = cluster("", &[]);
     it.add_pod("p", &web(0, ""));
     for seconds in [1, 2, 4, 8, 10, 10] {
@@ -115,7 +115,7 @@ async fn the_pause_after_an_error_doubles_up_to_its_limit() {
 }
 
 #[tokio::test]
-async fn a_decision_holds_its_room_until_the_binding_fails() {
+async fn assumed_pod_holds_node_capacity_until_its_binding_fails() {
     let mut it = cluster("", &["a"]);
     it.add_pod("p", &web(3, ""));
     let pod = it.queue.pop().unwrap();
@@ -127,7 +127,7 @@ async fn a_decision_holds_its_room_until_the_binding_fails() {
 }
 
 #[test]
-fn requests_follow_sidecars_the_pod_level_and_a_resize() {
+fn requests_account_for_sidecars_pod_level_resources_and_resizes() {
     let cpu = |count| format!("resources: {{requests: {{cpu: '{count}'}}}}");
     let inits = format!("{{name: s, restartPolicy: Always, {}}}, {{name: i, {}}}", cpu(2), cpu(4));
     let granted = format!("containerStatuses: [{{name: c, {}}}]", cpu(3));
@@ -151,14 +151,14 @@ async fn anti_affinity_holds_in_both_directions_until_the_pod_is_gone() {
 }
 
 #[tokio::test]
-async fn the_first_of_a_group_goes_anywhere_and_the_others_follow() {
+async fn first_pod_with_self_affinity_goes_anywhere_and_others_join_it() {
     let (mut it, near) = (cluster("", &["a", "b"]), web(2, &rule("podAffinity")));
     assert_eq!([it.try_pod("p", &near).await, it.try_pod("q", &near).await], ["a", "a"]);
     assert!(it.try_pod("r", &near).await.contains("1 node(s) didn't match pod affinity rules"));
 }
 
 #[tokio::test]
-async fn zones_of_unequal_size_get_equal_numbers() {
+async fn zones_of_unequal_size_get_equal_numbers_of_pods() {
     let mut it = cluster("", &["a1", "a2", "a3", "b1"]);
     let spread = "topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, \
                   whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: web}}}]";
@@ -169,7 +169,7 @@ async fn zones_of_unequal_size_get_equal_numbers() {
 }
 
 #[tokio::test]
-async fn preemption_takes_the_least_important_pod_and_keeps_its_room() {
+async fn preemption_evicts_the_lowest_priority_pod_and_reserves_its_capacity() {
     let mut it = cluster("", &["a", "b"]);
     it.add_pod("middle", &web(4, "nodeName: a, priority: 2"));
     it.add_pod("low", &web(2, "nodeName: b, priority: 1"));
@@ -196,7 +196,7 @@ async fn each_profile_has_its_plugins_and_arguments() {
 }
 
 #[test]
-fn an_invalid_configuration_names_its_fault() {
+fn invalid_configuration_is_rejected_with_a_specific_error() {
     for (config, error) in [
         ("profile: []", "unknown field `profile`"),
         ("percentageOfNodesToScore: 101", "not in valid range"),
@@ -214,7 +214,7 @@ fn an_invalid_configuration_names_its_fault() {
 }
 
 #[tokio::test]
-async fn a_pod_whose_decision_panics_waits_and_the_next_pod_is_placed() {
+async fn panic_while_scheduling_a_pod_does_not_block_the_next_pod() {
     let mut it = cluster("", &["a"]);
     // Breaks the invariant that every pod in the queue has a profile.
     it.queue.put(PodInfo::new(object("odd", "spec: {schedulerName: none}")), true);
@@ -259,7 +259,7 @@ async fn measure_large_pods(size: i32) -> u64 {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn the_cost_of_a_pod_grows_linearly_with_its_size() {
+async fn scheduling_time_grows_linearly_with_pod_size() {
     let (small, large) = (measure_large_pods(1000).await, measure_large_pods(10_000).await);
     assert!(large < 30 * (small + 2), "{small} and {large} clock ticks");
 }

@@ -29,11 +29,11 @@ use crate::watches::{SchedulerInbox, SchedulerInput};
 const CALLS_MAX: usize = 64;
 const CONFLICTS_MAX: usize = 16;
 /// The minimum interval at which a waiting task checks the caches, however fast they change.
-const RECHECK_PAUSE: Duration = Duration::from_millis(20);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A function that returns the strategic merge patch for an object, or `None` if no change is
 /// needed.
-type PatchMaker<'a, K> = &'a (dyn Fn(&K) -> Result<Option<Value>, String> + Sync);
+type PatchBuilder<'a, K> = &'a (dyn Fn(&K) -> Result<Option<Value>, String> + Sync);
 
 pub(super) struct SchedulerWriter {
     pub(super) context: Context,
@@ -68,7 +68,7 @@ impl SchedulerWriter {
         self.context.tasks.spawn(shutdown.run_until_cancelled_owned(Box::pin(task(self.clone()))));
     }
 
-    pub(super) fn tell(&self, input: SchedulerInput) {
+    pub(super) fn send(&self, input: SchedulerInput) {
         // Sending fails only after shutdown.
         let _ = self.inbox.send(input);
     }
@@ -86,15 +86,15 @@ impl SchedulerWriter {
         &self,
         api: Api<K>,
         cached: &K,
-        make: PatchMaker<'_, K>,
+        build_patch: PatchBuilder<'_, K>,
     ) -> Result<Box<K>, String> {
-        let _place = self.calls.acquire().await;
+        let _permit = self.calls.acquire().await;
         // The future is boxed, so that the many tasks that wait for a permit stay small.
         Box::pin(async {
             let (name, params) = (cached.name_any(), PatchParams::default());
             let mut object = cached.clone();
             for _ in 0..CONFLICTS_MAX {
-                let Some(mut patch) = make(&object)? else { return Ok(Box::new(object)) };
+                let Some(mut patch) = build_patch(&object)? else { return Ok(Box::new(object)) };
                 patch["metadata"]["resourceVersion"] = json!(object.resource_version());
                 let outcome = match patch.get("status") {
                     Some(_) => api.patch_status(&name, &params, &Patch::Strategic(patch)).await,
@@ -116,13 +116,13 @@ impl SchedulerWriter {
     /// Sets or clears `status.nominatedNodeName`. The field is only informational, so a failure is
     /// just logged.
     pub(super) async fn write_nomination(&self, pod: &PodInfo, node: Option<&str>) {
-        let make = |pod: &Pod| {
+        let build_patch = |pod: &Pod| {
             let differs = pods::node_name(pod).is_none() && nominated_node(pod) != node;
             Ok(differs.then(|| json!({ "status": { "nominatedNodeName": node } })))
         };
         let newest = self.objects.pods.get(&pod.key).filter(|it| it.uid() == pod.object.uid());
         if let Some(newest) = newest
-            && let Err(error) = self.edit(self.api(pod), &*newest, &make).await
+            && let Err(error) = self.edit(self.api(pod), &*newest, &build_patch).await
         {
             tracing::debug!(key = %pod.key, error, "cannot write the nominated node");
         }
@@ -141,7 +141,7 @@ impl SchedulerWriter {
         let mut changes = self.changes.subscribe();
         let wait = async {
             while !is_done()? {
-                let _ = tokio::join!(changes.changed(), tokio::time::sleep(RECHECK_PAUSE));
+                let _ = tokio::join!(changes.changed(), tokio::time::sleep(RECHECK_INTERVAL));
             }
             Ok(())
         };

@@ -7,7 +7,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use crate::facts::parse_own;
+use crate::facts::parse_with_shared_types;
 use crate::types::{ByKind, CustomVersion, ResourceFacts, Schema, TypeId};
 
 /// The type definition of the fields that every custom resource has.
@@ -25,7 +25,7 @@ end
 pub(crate) fn any_object() -> (&'static Schema, TypeId) {
     static SHARED: OnceLock<(Schema, TypeId)> = OnceLock::new();
     let (schema, id) = SHARED.get_or_init(|| {
-        let mut schema = parse_own(ANY).expect("a test reads it");
+        let mut schema = parse_with_shared_types(ANY).expect("a test reads it");
         let id = schema.named("custom/v1.Object").expect("the type is defined in ANY");
         Arc::make_mut(&mut schema.types)[id.0 as usize].is_open = true;
         (schema, id)
@@ -36,7 +36,7 @@ pub(crate) fn any_object() -> (&'static Schema, TypeId) {
 impl Schema {
     /// Builds the schema for the versions of one custom resource.
     #[must_use]
-    pub fn of_custom(versions: Vec<CustomVersion>) -> Self {
+    pub fn from_custom_versions(versions: Vec<CustomVersion>) -> Self {
         let (shared, any) = any_object();
         let mut kinds = shared.kinds.clone();
         for CustomVersion { facts, .. } in &versions {
@@ -80,18 +80,25 @@ mod tests {
 
     fn tabs() -> Schema {
         let facts = "resource a.example.com/v1 tabs tab Tab namespaced verbs=get,list\n";
-        let of_facts = parse_own(&format!("type x/v1.Tab x\nkind a.example.com/v1 Tab\n{facts}"));
+        let of_facts = parse_with_shared_types(&format!(
+            "type x/v1.Tab x\nkind a.example.com/v1 Tab\n{facts}"
+        ));
         let facts = ResourceFacts::clone(&of_facts.expect("facts").resources()[0]);
         let schema = json!({"type": "object", "properties": {
             "spec": {"type": "object", "properties": {"size": {"type": "integer"}}},
         }});
         let list_kind = "Tabs".into();
         let schema = schema.to_string().into();
-        Schema::of_custom(vec![CustomVersion { facts, list_kind, schema, selectable: Vec::new() }])
+        Schema::from_custom_versions(vec![CustomVersion {
+            facts,
+            list_kind,
+            schema,
+            selectable: Vec::new(),
+        }])
     }
 
     #[test]
-    fn types_know_the_metadata_of_a_custom_object_and_keep_the_rest() {
+    fn custom_object_metadata_is_normalized_and_other_fields_are_kept() {
         let schema = tabs();
         let id = schema.kind("a.example.com", "v1", "Tab").expect("the kind");
         let object = json!({"metadata": {"name": "a", "odd": 1}, "spec": {"any": [null]}});
@@ -102,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_describe_a_custom_kind_by_its_own_schema() {
+    fn openapi_describes_a_custom_kind_with_its_own_schema() {
         let described = DescribedResource::all_of(&Arc::new(tabs()));
         let document = OpenApi::new(&described, None).document("apis/a.example.com/v1");
         let document = document.expect("a document");

@@ -50,7 +50,7 @@ const STORED_1_37: &str = include_str!("../facts/stored-1.37");
 impl Schema {
     /// Returns the type of a stored object, and the schema that contains the type. This includes
     /// versions that are not served; their schema is parsed on first use.
-    pub fn of_stored(api_version: &str, kind: &str) -> Option<(&'static Schema, TypeId)> {
+    pub fn find_stored_type(api_version: &str, kind: &str) -> Option<(&'static Schema, TypeId)> {
         static STORED: OnceLock<Schema> = OnceLock::new();
         let (group, version) = split_group_version(api_version);
         let find = |schema: &'static Schema| Some((schema, schema.kind(group, version, kind)?));
@@ -102,7 +102,7 @@ pub fn parse(text: &str) -> Result<Schema, FactError> {
 /// predefined: the types of `meta/v1`, and `Scale`.
 ///
 /// *Errors*: the same as for [`parse`].
-pub fn parse_own(text: &str) -> Result<Schema, FactError> {
+pub fn parse_with_shared_types(text: &str) -> Result<Schema, FactError> {
     let shared = ["type meta/v1.", "type autoscaling/v1.Scale"];
     let mut is_shared = false;
     let mut whole = String::new();
@@ -157,13 +157,13 @@ impl FactsReader {
             "end" => self.current()?.end_inline(),
             "resource" => {
                 self.end_type()?;
-                let row = resources::resource(rest, &self.schema)?;
-                self.schema.resources.push(Arc::new(row));
+                let resource = resources::resource(rest, &self.schema)?;
+                self.schema.resources.push(Arc::new(resource));
                 Ok(())
             }
             "sub" => {
-                let row = self.schema.resources.last_mut().ok_or("no resource before")?;
-                Arc::make_mut(row).subresources.push(resources::subresource(rest)?);
+                let resource = self.schema.resources.last_mut().ok_or("no resource before")?;
+                Arc::make_mut(resource).subresources.push(resources::subresource(rest)?);
                 Ok(())
             }
             other => Err(format!("unknown word {other:?}")),

@@ -70,7 +70,7 @@ impl DescribedResource {
         schema.resources().iter().map(described).collect()
     }
 
-    fn is(&self, other: &Self) -> bool {
+    fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.schema, &other.schema) && Arc::ptr_eq(&self.facts, &other.facts)
     }
 }
@@ -102,35 +102,41 @@ enum DocumentSubject {
 struct DocumentSlot {
     subject: DocumentSubject,
     /// The resources in the document.
-    rows: Vec<DescribedResource>,
+    resources: Vec<DescribedResource>,
     document: OnceLock<Document>,
     protobuf: OnceLock<Bytes>,
 }
 
 impl DocumentSlot {
     fn new(subject: DocumentSubject) -> Self {
-        Self { subject, rows: Vec::new(), document: OnceLock::new(), protobuf: OnceLock::new() }
+        Self {
+            subject,
+            resources: Vec::new(),
+            document: OnceLock::new(),
+            protobuf: OnceLock::new(),
+        }
     }
 
-    fn tells_the_same_as(&self, other: &Self) -> bool {
-        let rows = self.rows.iter().zip(&other.rows);
-        self.rows.len() == other.rows.len() && rows.into_iter().all(|(one, other)| one.is(other))
+    fn has_same_resources(&self, other: &Self) -> bool {
+        let resources = self.resources.iter().zip(&other.resources);
+        self.resources.len() == other.resources.len()
+            && resources.into_iter().all(|(one, other)| one.is_same(other))
     }
 }
 
 impl OpenApi {
     /// Creates the documents for these resources. Each document is built on first use. Unchanged
     /// documents are reused from `before`.
-    pub fn new(rows: &[DescribedResource], before: Option<&Self>) -> Self {
+    pub fn new(resources: &[DescribedResource], before: Option<&Self>) -> Self {
         let mut slots = BTreeMap::new();
         slots.insert("api".to_owned(), DocumentSlot::new(DocumentSubject::Versions));
         slots.insert("apis".to_owned(), DocumentSlot::new(DocumentSubject::Groups));
-        for row in rows {
-            let (group, version) = (&row.facts.group, &row.facts.version);
+        for resource in resources {
+            let (group, version) = (&resource.facts.group, &resource.facts.version);
             let path = paths::root(group, version).trim_matches('/').to_owned();
             let subject = || DocumentSubject::GroupVersion(group.clone(), version.clone());
             let slot = slots.entry(path).or_insert_with(|| DocumentSlot::new(subject()));
-            slot.rows.push(row.clone());
+            slot.resources.push(resource.clone());
             if !group.is_empty() {
                 let subject = || DocumentSubject::Group(group.clone());
                 slots
@@ -140,7 +146,7 @@ impl OpenApi {
         }
         let kept = |(path, slot): (String, DocumentSlot)| {
             let known = before.and_then(|before| before.documents.get(&path));
-            let known = known.filter(|known| known.tells_the_same_as(&slot)).cloned();
+            let known = known.filter(|known| known.has_same_resources(&slot)).cloned();
             (path, known.unwrap_or_else(|| Arc::new(slot)))
         };
         let documents = slots.into_iter().map(kept).collect();
@@ -203,16 +209,20 @@ fn build(slot: &DocumentSlot) -> Value {
     let mut roots = schemas::Roots::new(builtin, "", "v1");
     let (paths, schemas) = match &slot.subject {
         DocumentSubject::Versions => {
-            let paths = paths::one("/api/", "getCoreAPIVersions", "APIVersions", &mut roots);
+            let paths =
+                paths::discovery_path("/api/", "getCoreAPIVersions", "APIVersions", &mut roots);
             (paths, roots.into_schemas())
         }
         DocumentSubject::Groups => {
-            let paths = paths::one("/apis/", "getAPIVersions", "APIGroupList", &mut roots);
+            let paths =
+                paths::discovery_path("/apis/", "getAPIVersions", "APIGroupList", &mut roots);
             (paths, roots.into_schemas())
         }
-        DocumentSubject::Group(group) => (paths::of_group(group, &mut roots), roots.into_schemas()),
+        DocumentSubject::Group(group) => {
+            (paths::group_paths(group, &mut roots), roots.into_schemas())
+        }
         DocumentSubject::GroupVersion(group, version) => {
-            of_group_version(group, version, &slot.rows)
+            build_group_version(group, version, &slot.resources)
         }
     };
     json!({
@@ -229,17 +239,17 @@ fn build(slot: &DocumentSlot) -> Value {
 }
 
 /// Returns the paths and schemas of a group version, whose resources may come from several schemas.
-fn of_group_version(
+fn build_group_version(
     group: &str,
     version: &str,
-    rows: &[DescribedResource],
+    resources: &[DescribedResource],
 ) -> (Map<String, Value>, Map<String, Value>) {
     let (mut paths, mut schemas) = (Map::new(), Map::new());
-    for rows in rows.chunk_by(|one, next| Arc::ptr_eq(&one.schema, &next.schema)) {
-        let schema = &rows[0].schema;
+    for resources in resources.chunk_by(|one, next| Arc::ptr_eq(&one.schema, &next.schema)) {
+        let schema = &resources[0].schema;
         let mut roots = schemas::Roots::new(schema, group, version);
-        let facts = rows.iter().map(|row| &*row.facts);
-        paths.extend(paths::of_group_version(schema, group, version, facts, &mut roots));
+        let facts = resources.iter().map(|resource| &*resource.facts);
+        paths.extend(paths::group_version_paths(schema, group, version, facts, &mut roots));
         schemas.extend(roots.into_schemas());
     }
     (paths, schemas)

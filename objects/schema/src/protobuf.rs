@@ -131,7 +131,7 @@ pub fn decode_request(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value,
 /// *Errors*: the same as for [`decode_as`].
 pub fn decode_message(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
     let value = MessageDecoder::new(schema).message(id, data)?;
-    normalized(schema, id, value)
+    normalize_decoded(schema, id, value)
 }
 
 /// Encodes an object with its envelope, taking `apiVersion` and `kind` from the value.
@@ -178,11 +178,11 @@ fn decode_enveloped(
             }
         }
     }
-    normalized(schema, id, value)
+    normalize_decoded(schema, id, value)
 }
 
 /// Normalizes a decoded value, so that zero values are present or omitted as in JSON.
-fn normalized(schema: &Schema, id: TypeId, value: Value) -> Result<Value, ProtobufError> {
+fn normalize_decoded(schema: &Schema, id: TypeId, value: Value) -> Result<Value, ProtobufError> {
     typed::normalize(schema, id, value)
         .map_err(|mismatch| ProtobufError::Mismatch(mismatch.message))
 }

@@ -48,17 +48,17 @@ fn read(text: &str) -> Result<Vec<Value>, &str> {
 }
 
 fn object(line: &str) -> Option<Value> {
-    let mut words = line.split(' ');
-    let (sort, namespace, name) = (words.next()?, words.next()?, words.next()?);
+    let mut tokens = line.split(' ');
+    let (sort, namespace, name) = (tokens.next()?, tokens.next()?, tokens.next()?);
     let mut labels = json!({"kubernetes.io/bootstrapping": "rbac-defaults"});
     let (kind, role) = match (sort, namespace) {
         ("role", "-") => ("ClusterRole", None),
         ("role", _) => ("Role", None),
-        ("binding", "-") => ("ClusterRoleBinding", Some((words.next()?, words.next()?))),
-        ("binding", _) => ("RoleBinding", Some((words.next()?, words.next()?))),
+        ("binding", "-") => ("ClusterRoleBinding", Some((tokens.next()?, tokens.next()?))),
+        ("binding", _) => ("RoleBinding", Some((tokens.next()?, tokens.next()?))),
         _ => return None,
     };
-    for label in words {
+    for label in tokens {
         let (key, value) = label.split_once('=')?;
         labels[key] = value.into();
     }
@@ -85,13 +85,13 @@ fn object(line: &str) -> Option<Value> {
 }
 
 fn add_part(object: &mut Value, line: &str) -> Option<()> {
-    let words: Vec<&str> = line.split(' ').collect();
+    let tokens: Vec<&str> = line.split(' ').collect();
     if let Some(subjects) = object.get_mut("subjects").and_then(Value::as_array_mut) {
-        let [kind, name] = words[..] else { return None };
+        let [kind, name] = tokens[..] else { return None };
         subjects.push(subject(kind, name)?);
         return Some(());
     }
-    if let ["collects", labels @ ..] = &words[..] {
+    if let ["collects", labels @ ..] = &tokens[..] {
         let labels = labels.iter().map(|label| label.split_once('='));
         let labels: Option<Map<String, Value>> =
             labels.map(|pair| pair.map(|(key, value)| (key.to_owned(), value.into()))).collect();
@@ -102,7 +102,7 @@ fn add_part(object: &mut Value, line: &str) -> Option<()> {
         rule["clusterRoleSelectors"].as_array_mut()?.push(json!({"matchLabels": labels?}));
         return Some(());
     }
-    let rule = match words[..] {
+    let rule = match tokens[..] {
         ["url", paths, verbs] => json!({"nonResourceURLs": list(paths), "verbs": list(verbs)}),
         [groups, resources, verbs] => {
             json!({"apiGroups": list(groups), "resources": list(resources), "verbs": list(verbs)})
@@ -127,8 +127,8 @@ fn subject(kind: &str, name: &str) -> Option<Value> {
     Some(json!({"apiGroup": GROUP, "kind": kind, "name": name}))
 }
 
-fn list(words: &str) -> Vec<&str> {
-    words.split(',').map(|word| if word == "core" { "" } else { word }).collect()
+fn list(tokens: &str) -> Vec<&str> {
+    tokens.split(',').map(|word| if word == "core" { "" } else { word }).collect()
 }
 
 #[cfg(test)]
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checked_in_roles_are_read() {
+    fn checked_in_default_roles_parse() {
         let objects = builtin();
         let count = |kind: &str| objects.iter().filter(|object| object["kind"] == kind).count();
         let kinds = ["ClusterRole", "Role", "ClusterRoleBinding", "RoleBinding"];
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn each_part_of_a_role_and_a_binding_has_its_place() {
+    fn parses_labels_rules_selectors_and_subjects() {
         let text = "# none\nrole - edit a=b\n  collects c=d\n  core,apps pods get,list x\n  \
                     url /a,/b get\nbinding kube-system one Role two\n  ServiceAccount here/it\n  \
                     User joe";
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_another_form_is_named() {
+    fn parse_error_returns_the_malformed_line() {
         for text in ["role -", "  core pods get", "role - a\n  core pods", "binding - a Role"] {
             assert_eq!(read(text), Err(text.lines().last().expect("a line")), "{text}");
         }

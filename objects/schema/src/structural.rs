@@ -135,7 +135,7 @@ impl StructuralSchema {
 
     /// Returns whether `properties` lists the member.
     #[must_use]
-    pub fn names(&self, member: &str) -> bool {
+    pub fn has_property(&self, member: &str) -> bool {
         self.properties.contains_key(member)
     }
 

@@ -126,10 +126,10 @@ impl Mismatch {
         self
     }
 
-    fn out_of_field(mut self, schema: &Schema, facts: &Type, field: &Field) -> Self {
+    fn out_of_field(mut self, schema: &Schema, struct_type: &Type, field: &Field) -> Self {
         if let Self::Type { expected, levels, expected_text, owner, path, .. } = &mut self {
             if owner.is_none() {
-                *owner = Some(facts.short_name().into());
+                *owner = Some(struct_type.short_name().into());
                 *expected_text = match expected {
                     Some(known) => (*known).to_owned(),
                     None => schema.go_type(field, *levels),
@@ -182,11 +182,11 @@ struct Walk<'schema> {
 impl Walk<'_> {
     /// Normalizes a struct. Null becomes the zero struct.
     fn object(&self, id: TypeId, value: &mut Value) -> WalkResult {
-        let facts = self.schema.get(id);
+        let struct_type = self.schema.get(id);
         match value {
-            Value::Object(map) => self.fields(facts, map),
+            Value::Object(map) => self.fields(struct_type, map),
             Value::Null => {
-                *value = self.zero_object(facts)?;
+                *value = self.zero_object(struct_type)?;
                 Ok(())
             }
             other => Err(Mismatch::of(other, None)),
@@ -195,20 +195,23 @@ impl Walk<'_> {
 
     /// Normalizes the fields of a struct. The map's keys and the type's fields are both sorted, so
     /// they are traversed in step.
-    fn fields(&self, facts: &Type, map: &mut Map<String, Value>) -> WalkResult {
-        let mut names = facts.by_json.iter().map(|index| &facts.fields[usize::from(*index)]);
+    fn fields(&self, struct_type: &Type, map: &mut Map<String, Value>) -> WalkResult {
+        let mut names =
+            struct_type.by_json.iter().map(|index| &struct_type.fields[usize::from(*index)]);
         let mut next = names.next();
         let mut failed = None;
         map.retain(|name, value| {
             while next.is_some_and(|field| field.json.as_str() < name.as_str()) {
                 next = names.next();
             }
-            let Some(field) = next.filter(|field| field.json == name) else { return facts.is_open };
+            let Some(field) = next.filter(|field| field.json == name) else {
+                return struct_type.is_open;
+            };
             if value.is_null() {
                 return false;
             }
             self.field(field, value).unwrap_or_else(|mismatch| {
-                let mismatch = mismatch.out_of_field(self.schema, facts, field);
+                let mismatch = mismatch.out_of_field(self.schema, struct_type, field);
                 failed = Some(mismatch.after(failed.take()));
                 false
             })
@@ -216,12 +219,16 @@ impl Walk<'_> {
         if let Some(mismatch) = failed {
             return Err(mismatch);
         }
-        self.add_always(facts, map)
+        self.add_always_written_fields(struct_type, map)
     }
 
-    fn add_always(&self, facts: &Type, map: &mut Map<String, Value>) -> WalkResult {
-        for index in &facts.always {
-            let field = &facts.fields[usize::from(*index)];
+    fn add_always_written_fields(
+        &self,
+        struct_type: &Type,
+        map: &mut Map<String, Value>,
+    ) -> WalkResult {
+        for index in &struct_type.always {
+            let field = &struct_type.fields[usize::from(*index)];
             if !map.contains_key(&*field.json) {
                 let zero = if field.pointer { Value::Null } else { self.zero(&field.shape)? };
                 map.insert(field.json.to_string(), zero);
@@ -327,9 +334,9 @@ impl Walk<'_> {
         }
     }
 
-    fn zero_object(&self, facts: &Type) -> Result<Value, Mismatch> {
+    fn zero_object(&self, struct_type: &Type) -> Result<Value, Mismatch> {
         let mut map = Map::new();
-        self.add_always(facts, &mut map)?;
+        self.add_always_written_fields(struct_type, &mut map)?;
         Ok(Value::Object(map))
     }
 }

@@ -42,7 +42,7 @@ impl Gvk {
 }
 
 /// The kinds that exist in every group version.
-const EVERYWHERE: [&str; 7] = [
+const COMMON_KINDS: [&str; 7] = [
     "CreateOptions",
     "DeleteOptions",
     "GetOptions",
@@ -101,7 +101,7 @@ impl Schema {
     /// Options and watch events are kinds of every group version that has any kind.
     pub fn kind(&self, group: &str, version: &str, kind: &str) -> Option<TypeId> {
         let found = self.kinds.get(group, version, kind);
-        if found.is_none() && EVERYWHERE.contains(&kind) {
+        if found.is_none() && COMMON_KINDS.contains(&kind) {
             let known = self.kinds.has_version(group, version);
             return known.then(|| self.kinds.get("", "v1", kind).copied()).flatten();
         }
@@ -141,9 +141,9 @@ impl Schema {
         version: &str,
         plural: &str,
     ) -> Option<&Arc<ResourceFacts>> {
-        self.resources
-            .iter()
-            .find(|row| row.plural == plural && row.version == version && row.group == group)
+        self.resources.iter().find(|resource| {
+            resource.plural == plural && resource.version == version && resource.group == group
+        })
     }
 }
 

@@ -11,7 +11,7 @@ fn patched(document: &Value, operations: impl Iterator<Item = Value>) -> Result<
 }
 
 #[test]
-fn objects_are_counted_in_json_and_through_yaml_aliases() {
+fn object_limit_applies_to_json_and_to_expanded_yaml_aliases() {
     let limits = Limits { objects_max: 3, ..Limits::default() };
     assert!(decode::json(br#"[{"a":{"b":1}},{"c":{}}]"#, limits).is_ok());
     assert!(decode::json(br#"[{"a":{"b":1}},{"c":{"d":1}}]"#, limits).is_err());
@@ -21,7 +21,7 @@ fn objects_are_counted_in_json_and_through_yaml_aliases() {
 }
 
 #[test]
-fn empty_objects_count_in_lists_where_defaults_can_fill_them() {
+fn empty_objects_in_lists_count_towards_the_object_limit() {
     let limits = Limits { objects_max: 3, ..Limits::default() };
     for read in [decode::json, decode::yaml] {
         assert!(read(b"[{}, {}, {}]", limits).is_ok());
@@ -30,7 +30,7 @@ fn empty_objects_count_in_lists_where_defaults_can_fill_them() {
 }
 
 #[test]
-fn a_protobuf_request_has_the_same_limit_on_list_items_but_a_stored_object_has_not() {
+fn list_item_limit_applies_to_protobuf_requests_but_not_to_stored_objects() {
     let schema = engram_schema::types::Schema::builtin();
     let id = schema.kind("discovery.k8s.io", "v1", "EndpointSlice").expect("a kind");
     let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
@@ -41,7 +41,7 @@ fn a_protobuf_request_has_the_same_limit_on_list_items_but_a_stored_object_has_n
 }
 
 #[test]
-fn a_json_patch_cannot_shift_a_long_list_without_end() {
+fn json_patch_with_too_many_inserts_into_a_long_list_is_rejected() {
     let document = json!({"list": vec![1; 20_000]});
     let inserts = |count| (0..count).map(|_| json!({"op": "add", "path": "/list/0", "value": 2}));
     assert!(patched(&document, inserts(100)).is_ok());
@@ -50,7 +50,7 @@ fn a_json_patch_cannot_shift_a_long_list_without_end() {
 }
 
 #[test]
-fn copies_of_tiny_objects_are_limited_by_their_memory() {
+fn json_patch_copies_of_tiny_objects_are_limited_by_memory_size() {
     let document = json!({"a": vec![json!({"": 1}); 1000]});
     let copies = (0..300).map(|at| json!({"op": "copy", "from": "/a", "path": format!("/{at}")}));
     let error = patched(&document, copies).expect_err("2 MB of JSON, 200 MB in memory");
@@ -58,7 +58,7 @@ fn copies_of_tiny_objects_are_limited_by_their_memory() {
 }
 
 #[test]
-fn a_move_cannot_exceed_the_depth_limit() {
+fn json_patch_move_cannot_exceed_the_depth_limit() {
     let deep = || (0..60).fold(json!({}), |inner, _| json!({"a": inner}));
     let into = json!({"op": "move", "from": "/x", "path": format!("/y{}", "/a".repeat(60))});
     let error = patched(&json!({"x": deep(), "y": deep()}), [into].into_iter()).expect_err("deep");
@@ -78,7 +78,7 @@ fn an_error_that_shows_all_list_map_keys_is_reported_once() {
 }
 
 #[test]
-fn the_errors_of_a_definition_take_limited_memory() {
+fn crd_schema_errors_use_bounded_memory() {
     for field in [json!({"id": ""}), json!({}), json!({"type": "string", "default": 1})] {
         let fields = (0..4000).map(|at| (format!("p{at}"), field.clone())).collect();
         let object = |fields: Value| json!({"type": "object", "properties": fields});

@@ -19,7 +19,7 @@ fn read(text: &str) -> Value {
     json(text.as_bytes(), Limits::default()).expect(text).value
 }
 
-fn refused(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     json(text.as_bytes(), Limits::default()).expect_err(text).to_string()
 }
 
@@ -28,7 +28,7 @@ fn duplicates(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn bodies_are_read_and_refused_as_observed() {
+fn json_bodies_are_accepted_or_rejected_as_by_kube_apiserver() {
     let rows = observed();
     assert!(rows.len() >= 600);
     let mut differences = Vec::new();
@@ -45,7 +45,7 @@ fn bodies_are_read_and_refused_as_observed() {
 }
 
 #[test]
-fn duplicate_keys_are_found_with_their_paths_and_the_last_counts() {
+fn duplicate_keys_are_reported_with_their_paths_and_the_last_value_wins() {
     let text =
         r#"{"spec":{"replicas":1,"replicas":2,"c":[{"x":1},{"n":1,"n":2}]},"a.b":{"c":1,"c":2}}"#;
     assert_eq!(
@@ -62,7 +62,7 @@ fn duplicate_keys_are_found_with_their_paths_and_the_last_counts() {
 }
 
 #[test]
-fn objects_under_duplicate_keys_are_merged_unless_asked_otherwise() {
+fn objects_under_duplicate_keys_are_merged_unless_merging_is_disabled() {
     let text = r#"{"a":{"x":1,"y":{"z":1}},"a":{"w":2,"y":{"v":2}}}"#;
     assert_eq!(read(text), serde_json::json!({"a":{"x":1,"y":{"z":1,"v":2},"w":2}}));
     let limits = Limits { merge_duplicates: false, ..Limits::default() };
@@ -77,13 +77,13 @@ fn integers_stay_integers_and_the_rest_are_floats() {
     assert!(read("18446744073709551616").is_f64() && read("1.0").is_f64() && read("1e3").is_f64());
     assert_eq!(read("-0"), serde_json::json!(0));
     assert_eq!(
-        refused("1e400"),
+        parse_error("1e400"),
         "json: cannot unmarshal number 1e400 into Go value of type float64"
     );
 }
 
 #[test]
-fn text_that_is_no_unicode_is_replaced() {
+fn invalid_unicode_becomes_the_replacement_character() {
     assert_eq!(read(r#""\ud800""#), "\u{fffd}");
     assert_eq!(read(r#""\ud83d\ude00""#), "\u{1f600}");
     assert_eq!(read(r#""\ude00\ud83d\u0041""#), "\u{fffd}\u{fffd}A");
@@ -92,13 +92,16 @@ fn text_that_is_no_unicode_is_replaced() {
 }
 
 #[test]
-fn nesting_beyond_the_limit_is_refused_and_below_is_read() {
+fn nesting_is_accepted_up_to_the_depth_limit_and_rejected_beyond_it() {
     let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
     let limits = Limits::default();
     assert!(json(nested(limits.depth_max).as_bytes(), limits).is_ok());
-    assert_eq!(refused(&nested(limits.depth_max + 1)), "invalid character '[' exceeded max depth");
+    assert_eq!(
+        parse_error(&nested(limits.depth_max + 1)),
+        "invalid character '[' exceeded max depth"
+    );
     let objects = r#"{"a":"#.repeat(100_000);
-    assert_eq!(refused(&objects), "invalid character '{' exceeded max depth");
+    assert_eq!(parse_error(&objects), "invalid character '{' exceeded max depth");
 }
 
 #[test]
@@ -127,7 +130,9 @@ fn any_json() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn what_serde_writes_is_read_as_it_was(value in any_json(), pretty in any::<bool>()) {
+    fn json_written_by_serde_decodes_to_the_original_value(
+        value in any_json(), pretty in any::<bool>(),
+    ) {
         let text = if pretty { format!("{value:#}") } else { value.to_string() };
         let decoded = json(text.as_bytes(), Limits::default()).expect("serde writes JSON");
         prop_assert_eq!(&decoded.value, &value);
@@ -135,12 +140,14 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_bring_it_down(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn yaml_decoder_never_panics_on_random_bytes(
+        bytes in prop::collection::vec(any::<u8>(), 0..200),
+    ) {
         let _ = json(&bytes, Limits::default());
     }
 
     #[test]
-    fn whatever_serde_reads_is_read_the_same(
+    fn text_that_serde_accepts_decodes_to_the_same_value(
         text in r#"[\[\]{}:,"a0-9.e\-tnu \\]{0,24}"#,
     ) {
         // Duplicate keys and numbers that floats cannot represent are intended differences from

@@ -14,21 +14,21 @@ fn observed() -> Vec<(String, Value)> {
 }
 
 fn read(text: &str) -> Result<DecodedDocument, String> {
-    let refused = |error: engram_schema::decode::DecodeError| {
+    let format_error = |error: engram_schema::decode::DecodeError| {
         format!(
             "the object provided is unrecognized (must be of type Thing): {} ({})",
             error.in_body(),
             body_summary(text.as_bytes())
         )
     };
-    let decoded = yaml(text.as_bytes(), Limits::default()).map_err(refused)?;
-    type_meta(&decoded.value).map_err(refused)?;
+    let decoded = yaml(text.as_bytes(), Limits::default()).map_err(format_error)?;
+    type_meta(&decoded.value).map_err(format_error)?;
     Ok(decoded)
 }
 
 /// Returns a document without `apiVersion`, `kind` and `metadata`, which all documents in the
 /// golden file share.
-fn rest(value: &Value) -> Value {
+fn without_common_fields(value: &Value) -> Value {
     let mut value = value.clone();
     if let Some(object) = value.as_object_mut() {
         for name in ["apiVersion", "kind", "metadata"] {
@@ -39,7 +39,7 @@ fn rest(value: &Value) -> Value {
 }
 
 /// Documents that Engram decodes differently from kube-apiserver, each with the reason.
-const MEANS_ELSE: &[(&str, &str)] = &[
+const DECODED_DIFFERENTLY: &[(&str, &str)] = &[
     ("x: 9223372036854775808\n", "integers of 64 bits without a sign stay integers"),
     ("x: 18446744073709551615\n", "integers of 64 bits without a sign stay integers"),
     ("x: 123456789012345680000\n", "serde_json reads the golden file's float one bit off"),
@@ -52,7 +52,7 @@ const MEANS_ELSE: &[(&str, &str)] = &[
 ];
 
 /// Documents that Engram accepts although kube-apiserver rejects them, each with the reason.
-const READ_HERE: &[(&str, &str)] = &[
+const ACCEPTED_ONLY_BY_ENGRAM: &[(&str, &str)] = &[
     ("%FOO\n", "a directive's mark within a document is text in YAML 1.2"),
     ("x: \"\\/\"\n", "YAML 1.2 escapes slashes, as JSON does"),
     ("%YAML 1.2\n", "the YAML 1.2 version directive is supported"),
@@ -63,21 +63,23 @@ fn is_listed(list: &[(&str, &str)], text: &str) -> bool {
 }
 
 #[test]
-fn documents_mean_what_was_observed() {
+fn yaml_documents_decode_to_the_same_values_as_in_kube_apiserver() {
     let mut differences = Vec::new();
     let mut compared = 0;
-    for (text, observed) in observed().iter().filter(|(text, _)| !is_listed(MEANS_ELSE, text)) {
+    for (text, observed) in
+        observed().iter().filter(|(text, _)| !is_listed(DECODED_DIFFERENTLY, text))
+    {
         if !observed["value"].is_object() {
             continue;
         }
         compared += 1;
         match read(text) {
-            Ok(ours) => {
-                let theirs = (&observed["value"], &observed["warnings"]);
-                let ours = (rest(&ours.value), json!(ours.duplicates));
-                if (&ours.0, &ours.1) != theirs {
+            Ok(actual) => {
+                let expected = (&observed["value"], &observed["warnings"]);
+                let actual = (without_common_fields(&actual.value), json!(actual.duplicates));
+                if (&actual.0, &actual.1) != expected {
                     differences
-                        .push(format!("{text:?}\n  ours     {ours:?}\n  observed {theirs:?}"));
+                        .push(format!("{text:?}\n  ours     {actual:?}\n  observed {expected:?}"));
                 }
             }
             Err(message) => differences.push(format!("{text:?} is rejected by Engram: {message}")),
@@ -88,31 +90,33 @@ fn documents_mean_what_was_observed() {
 }
 
 #[test]
-fn documents_are_refused_where_that_was_observed() {
+fn yaml_documents_that_kube_apiserver_rejects_are_rejected() {
     let mut accepted = Vec::new();
-    let (mut refused, mut in_the_same_words) = (0, 0);
-    for (text, observed) in observed().iter().filter(|(text, _)| !is_listed(READ_HERE, text)) {
-        let Some(theirs) = observed["message"].as_str() else { continue };
+    let (mut rejected, mut same_message) = (0, 0);
+    for (text, observed) in
+        observed().iter().filter(|(text, _)| !is_listed(ACCEPTED_ONLY_BY_ENGRAM, text))
+    {
+        let Some(expected) = observed["message"].as_str() else { continue };
         // A valid document without a kind is rejected later, not by the decoder.
-        if theirs.contains("Object 'Kind' is missing") {
+        if expected.contains("Object 'Kind' is missing") {
             continue;
         }
         match read(text) {
             Ok(decoded) => accepted.push(format!("{text:?} is read as {}", decoded.value)),
-            Err(ours) => {
-                refused += 1;
-                in_the_same_words += usize::from(ours == theirs);
+            Err(actual) => {
+                rejected += 1;
+                same_message += usize::from(actual == expected);
             }
         }
     }
     assert!(accepted.is_empty(), "{}", accepted.join("\n"));
     // The two parsers check for errors in a different order, so some messages differ, mostly for
     // randomly generated documents.
-    assert!(in_the_same_words * 100 >= refused * 85, "{in_the_same_words} of {refused}");
+    assert!(same_message * 100 >= rejected * 85, "{same_message} of {rejected}");
 }
 
 #[test]
-fn common_faults_are_told_in_the_same_words() {
+fn common_yaml_errors_have_kube_apiserver_messages() {
     let message =
         |text: &str| yaml(text.as_bytes(), Limits::default()).expect_err(text).to_string();
     assert_eq!(message("a: b: c"), "yaml: mapping values are not allowed in this context");
@@ -128,7 +132,7 @@ fn common_faults_are_told_in_the_same_words() {
 }
 
 #[test]
-fn a_byte_order_mark_tells_utf_16_from_utf_8() {
+fn byte_order_mark_selects_utf_16_or_utf_8() {
     let text = "a: \u{20ac}\u{1f600}\r\n";
     let units = || text.encode_utf16();
     let little: Vec<u8> = units().flat_map(u16::to_le_bytes).collect();
@@ -148,7 +152,7 @@ fn a_byte_order_mark_tells_utf_16_from_utf_8() {
 }
 
 #[test]
-fn duplicate_keys_are_told_with_their_lines() {
+fn duplicate_keys_are_reported_with_line_numbers() {
     let text = "a: 1\nb:\n  c: 1\n  c: 2\na: 3\n";
     let decoded = yaml(text.as_bytes(), Limits::default()).expect("YAML");
     assert_eq!(decoded.value, json!({ "a": 3, "b": { "c": 2 } }));
@@ -157,7 +161,7 @@ fn duplicate_keys_are_told_with_their_lines() {
 }
 
 #[test]
-fn documents_after_the_first_are_not_looked_at() {
+fn yaml_documents_after_the_first_are_ignored() {
     let decoded = yaml(b"a: 1\n---\nb: [\n", Limits::default()).expect("YAML");
     assert_eq!(decoded.value, json!({ "a": 1 }));
 }
@@ -173,7 +177,7 @@ fn bomb(levels: usize) -> String {
 }
 
 #[test]
-fn documents_that_grow_by_aliases_are_refused_before_they_do() {
+fn alias_bombs_are_rejected_before_expansion() {
     for levels in [5, 8, 20, 200] {
         let error = yaml(bomb(levels).as_bytes(), Limits::default()).expect_err("a bomb");
         assert_eq!(error.to_string(), "yaml: document contains excessive aliasing", "{levels}");
@@ -183,7 +187,7 @@ fn documents_that_grow_by_aliases_are_refused_before_they_do() {
 }
 
 #[test]
-fn long_texts_are_not_multiplied_by_aliases() {
+fn aliases_of_long_strings_count_towards_the_text_size_limit() {
     let limits = Limits { text_bytes_max: 10_000, ..Limits::default() };
     let text = format!("a: &a {}\nb: [{}]\n", "x".repeat(1000), vec!["*a"; 20].join(","));
     let error = yaml(text.as_bytes(), limits).expect_err("20,000 bytes");
@@ -191,7 +195,7 @@ fn long_texts_are_not_multiplied_by_aliases() {
 }
 
 #[test]
-fn anchors_within_anchors_are_paid_for() {
+fn nested_anchors_count_towards_the_node_limit() {
     let limits = Limits { nodes_max: 10_000, ..Limits::default() };
     let mut text = String::new();
     for depth in 0..90 {
@@ -204,7 +208,7 @@ fn anchors_within_anchors_are_paid_for() {
 }
 
 #[test]
-fn nesting_beyond_the_limit_is_refused() {
+fn nesting_beyond_the_depth_limit_is_rejected() {
     let depth_max = Limits::default().depth_max;
     let nested = |depth: usize| format!("a: {}{}", "[".repeat(depth), "]".repeat(depth));
     assert!(yaml(nested(depth_max - 1).as_bytes(), Limits::default()).is_ok());
@@ -219,17 +223,23 @@ fn nesting_beyond_the_limit_is_refused() {
 
 proptest! {
     #[test]
-    fn no_text_brings_it_down(text in r##"[a-c\[\]{}:,&*!|>?%@`'"#~ \n\t0-9.\-]{0,60}"##) {
+    fn yaml_decoder_never_panics_on_random_text(
+        text in r##"[a-c\[\]{}:,&*!|>?%@`'"#~ \n\t0-9.\-]{0,60}"##,
+    ) {
         let _ = yaml(text.as_bytes(), Limits::default());
     }
 
     #[test]
-    fn no_bytes_bring_it_down(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+    fn yaml_decoder_never_panics_on_random_bytes(
+        bytes in prop::collection::vec(any::<u8>(), 0..100),
+    ) {
         let _ = yaml(&bytes, Limits::default());
     }
 
     #[test]
-    fn json_is_yaml(keys in prop::collection::btree_map("[a-z]{1,8}", any::<i64>(), 0..5)) {
+    fn json_text_decodes_to_the_same_value_as_yaml(
+        keys in prop::collection::btree_map("[a-z]{1,8}", any::<i64>(), 0..5),
+    ) {
         let text = serde_json::to_string(&json!({ "x": keys, "l": [true, null, "y"] }))
             .expect("JSON");
         let as_json = json(text.as_bytes(), Limits::default()).expect("JSON");

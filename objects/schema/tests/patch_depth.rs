@@ -4,7 +4,7 @@ use engram_schema::patch::json_patch;
 use serde_json::json;
 
 #[test]
-fn copies_of_a_value_into_itself_end_at_the_depth_that_is_read() {
+fn copying_a_value_into_itself_fails_at_the_depth_limit() {
     let deep = (0..80).fold(json!({}), |inner, _| json!({ "a": inner }));
     let mut operations = vec![json!({"op": "add", "path": "/m", "value": deep})];
     let mut depth = 80;

@@ -54,9 +54,10 @@ fn difference(case: &Value, outcome: Result<Value, PatchError>) -> Option<String
             .then(|| format!("{name}:\n  ours     {value}\n  observed {}", case["result"])),
         Ok(value) => Some(format!("{name}: got {value}, expected error: {}", case["message"])),
         Err(error) => {
-            let ours = (u64::from(code(&error.class)), message(&error));
-            let theirs = (observed, text(case, "message").to_owned());
-            (ours != theirs).then(|| format!("{name}:\n  ours     {ours:?}\n  observed {theirs:?}"))
+            let actual = (u64::from(code(&error.class)), message(&error));
+            let expected = (observed, text(case, "message").to_owned());
+            (actual != expected)
+                .then(|| format!("{name}:\n  ours     {actual:?}\n  observed {expected:?}"))
         }
     }
 }
@@ -66,7 +67,7 @@ fn assert_none(differences: Vec<String>) {
 }
 
 #[test]
-fn json_and_merge_patches_do_what_was_observed() {
+fn json_and_merge_patches_match_kube_apiserver() {
     let file = file(PLAIN);
     let document = json!({ "kind": "Thing", "x": file["document"] });
     let outcome = |case: &Value| {
@@ -85,7 +86,7 @@ fn json_and_merge_patches_do_what_was_observed() {
 }
 
 #[test]
-fn strategic_patches_do_what_was_observed() {
+fn strategic_merge_patches_match_kube_apiserver() {
     let file = file(STRATEGIC);
     let schema = Schema::builtin();
     let outcome = |case: &Value| {
@@ -95,7 +96,7 @@ fn strategic_patches_do_what_was_observed() {
             kind,
             document.clone(),
         )?;
-        Ok(known(schema, &Shape::Object(kind), patched))
+        Ok(strip_unknown_and_empty(schema, &Shape::Object(kind), patched))
     };
     assert!(cases(&file).len() >= 90);
     let mut differences = Vec::new();
@@ -103,7 +104,8 @@ fn strategic_patches_do_what_was_observed() {
         let mut case = case.clone();
         if case["result"].is_object() {
             let (kind, _) = target(schema, &file, &case);
-            case["result"] = known(schema, &Shape::Object(kind), case["result"].take());
+            case["result"] =
+                strip_unknown_and_empty(schema, &Shape::Object(kind), case["result"].take());
         }
         differences.extend(difference(&case, outcome(&case)));
     }
@@ -121,8 +123,8 @@ fn target<'a>(schema: &Schema, file: &'a Value, case: &Value) -> (TypeId, &'a Va
 
 /// Removes unknown fields, nulls and empty collections from a value. The normalization that follows
 /// a patch handles those, so the comparison ignores them.
-fn known(schema: &Schema, shape: &Shape, value: Value) -> Value {
-    let says_something = |value: &Value| match value {
+fn strip_unknown_and_empty(schema: &Schema, shape: &Shape, value: Value) -> Value {
+    let is_non_empty = |value: &Value| match value {
         Value::Null => false,
         Value::Object(object) => !object.is_empty(),
         Value::Array(items) => !items.is_empty(),
@@ -132,20 +134,20 @@ fn known(schema: &Schema, shape: &Shape, value: Value) -> Value {
         (Shape::Object(id), Value::Object(object)) => {
             let of = |name: &str| schema.get(*id).field(name).map(|field| &field.shape);
             let member = |(name, value): (String, Value)| {
-                let value = known(schema, of(&name)?, value);
-                says_something(&value).then_some((name, value))
+                let value = strip_unknown_and_empty(schema, of(&name)?, value);
+                is_non_empty(&value).then_some((name, value))
             };
             object.into_iter().filter_map(member).collect()
         }
         (Shape::List(element), Value::Array(items)) => {
-            items.into_iter().map(|item| known(schema, element, item)).collect()
+            items.into_iter().map(|item| strip_unknown_and_empty(schema, element, item)).collect()
         }
         (_, value) => value,
     }
 }
 
 #[test]
-fn warnings_about_a_patch_name_what_was_observed() {
+fn patch_warnings_match_kube_apiserver() {
     for case in cases(&file(PLAIN)).iter().chain(cases(&file(STRATEGIC))) {
         let observed: Vec<_> = case["warnings"].as_array().into_iter().flatten().collect();
         let about_patch = |warning: &&&Value| {
@@ -184,7 +186,7 @@ fn json_patches_have_ten_thousand_operations_at_most() {
 }
 
 #[test]
-fn what_json_patches_copy_is_bounded() {
+fn total_size_of_json_patch_copies_is_limited() {
     let document = json!({ "a": "x".repeat(1 << 20), "l": [] });
     let copy = r#"{"op":"copy","from":"/a","path":"/l/-"}"#;
     assert!(json_patch(&document, operations(copy, 2).as_bytes()).is_ok());
@@ -197,7 +199,7 @@ fn what_json_patches_copy_is_bounded() {
 }
 
 #[test]
-fn a_merged_list_of_many_elements_takes_no_quadratic_time() {
+fn merging_long_lists_does_not_take_quadratic_time() {
     let schema = Schema::builtin();
     let kind = schema.kind("", "v1", "ConfigMap").expect("a built-in kind");
     let names = |from: usize| (from..from + 20_000).map(|i| format!("a.b/{i}")).collect::<Vec<_>>();
@@ -236,7 +238,7 @@ fn any_json() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn no_patch_brings_it_down(document in any_json(), patch in any_json()) {
+    fn random_patches_never_panic(document in any_json(), patch in any_json()) {
         let schema = Schema::builtin();
         let kind = schema.kind("apps", "v1", "Deployment").expect("a built-in kind");
         let text = patch.to_string();
@@ -246,7 +248,7 @@ proptest! {
     }
 
     #[test]
-    fn a_merge_patch_done_twice_is_done_once(document in any_json(), patch in any_json()) {
+    fn merge_patch_is_idempotent(document in any_json(), patch in any_json()) {
         prop_assume!(patch.is_object());
         let text = patch.to_string();
         let once = merge_patch(&document, text.as_bytes()).expect("an object");

@@ -10,12 +10,12 @@ use engram_schema::openapi::{DescribedResource, OpenApi};
 use engram_schema::types::Schema;
 
 /// Query parameters of features that are off by default.
-const OFF: &[&str] = &["shardSelector"];
+const DISABLED_PARAMETERS: &[&str] = &["shardSelector"];
 
 const DOCUMENTS: &str = "k8s.io/kubernetes@v1.37.0/api/openapi-spec";
 
 /// Builds Engram's OpenAPI documents.
-fn ours() -> OpenApi {
+fn engram_documents() -> OpenApi {
     OpenApi::new(&DescribedResource::all_of(Schema::builtin()), None)
 }
 
@@ -23,25 +23,25 @@ fn ours() -> OpenApi {
 /// serve.
 fn documents() -> Vec<(String, Value, Value)> {
     let folder = programs::go_module(DOCUMENTS);
-    let rows = Schema::builtin().resources().iter();
-    let mut paths: BTreeSet<String> = rows
-        .filter(|row| row.version != "v1beta1")
-        .flat_map(|row| match row.group.as_str() {
-            "" => [format!("api/{}", row.version), "api".to_owned()],
-            group => [format!("apis/{group}/{}", row.version), format!("apis/{group}")],
+    let resources = Schema::builtin().resources().iter();
+    let mut paths: BTreeSet<String> = resources
+        .filter(|resource| resource.version != "v1beta1")
+        .flat_map(|resource| match resource.group.as_str() {
+            "" => [format!("api/{}", resource.version), "api".to_owned()],
+            group => [format!("apis/{group}/{}", resource.version), format!("apis/{group}")],
         })
         .collect();
     paths.insert("apis".to_owned());
     assert!(paths.len() > 20, "{} documents are too few", paths.len());
-    let built = ours();
+    let built = engram_documents();
     let read = |path: String| {
-        let ours = built.document(&path).expect("a document");
+        let actual = built.document(&path).expect("a document");
         let file = folder.join("v3").join(path.replace('/', "__") + "_openapi.json");
-        let theirs = std::fs::read(&file).expect("a file");
+        let upstream = std::fs::read(&file).expect("a file");
         (
             path,
-            serde_json::from_slice(&ours.bytes).expect("JSON"),
-            serde_json::from_slice(&theirs).expect("JSON"),
+            serde_json::from_slice(&actual.bytes).expect("JSON"),
+            serde_json::from_slice(&upstream).expect("JSON"),
         )
     };
     paths.into_iter().map(read).collect()
@@ -78,23 +78,23 @@ fn comparable(value: &Value) -> Value {
 
 #[test]
 #[ignore = "needs cel-tests"]
-fn schemas_are_those_of_the_published_documents() {
+fn openapi_v3_schemas_match_the_published_documents() {
     let mut different = Vec::new();
-    for (path, ours, theirs) in documents() {
+    for (path, actual, upstream) in documents() {
         let schemas = |document: &Value| document["components"]["schemas"].clone();
-        let (ours, theirs) = (schemas(&ours), schemas(&theirs));
+        let (actual, upstream) = (schemas(&actual), schemas(&upstream));
         let names = |schemas: &Value| -> BTreeSet<String> {
             schemas.as_object().expect("schemas").keys().cloned().collect()
         };
         let one_sided: Vec<_> =
-            names(&theirs).symmetric_difference(&names(&ours)).cloned().collect();
+            names(&upstream).symmetric_difference(&names(&actual)).cloned().collect();
         if !one_sided.is_empty() {
             different.push(format!("{path}: only one has {one_sided:?}"));
         }
-        for name in names(&theirs).intersection(&names(&ours)) {
-            let (ours, theirs) = (comparable(&ours[name]), comparable(&theirs[name]));
-            if ours != theirs {
-                different.push(format!("{path} {name}\n ours   {ours}\n theirs {theirs}"));
+        for name in names(&upstream).intersection(&names(&actual)) {
+            let (actual, upstream) = (comparable(&actual[name]), comparable(&upstream[name]));
+            if actual != upstream {
+                different.push(format!("{path} {name}\n ours   {actual}\n theirs {upstream}"));
             }
         }
     }
@@ -119,14 +119,14 @@ fn operations(document: &Value) -> BTreeMap<(String, String), String> {
             let parameters = parameters.into_iter().filter_map(Value::as_array).flatten();
             let names: BTreeSet<String> = parameters
                 .map(|parameter| format!("{}:{}", parameter["in"], parameter["name"]))
-                .filter(|name| !OFF.iter().any(|off| name.contains(off)))
+                .filter(|name| !DISABLED_PARAMETERS.iter().any(|off| name.contains(off)))
                 .collect();
             let (kind, action) = ("x-kubernetes-group-version-kind", "x-kubernetes-action");
             let id = &operation["operationId"];
-            let answer = &operation["responses"]["200"]["content"];
-            let answer = answer.get("application/json").or(answer.get("*/*"));
+            let response = &operation["responses"]["200"]["content"];
+            let response = response.get("application/json").or(response.get("*/*"));
             let extensions = [&operation[action], &operation[kind]];
-            let text = format!("{id} {extensions:?} {names:?} {answer:?}");
+            let text = format!("{id} {extensions:?} {names:?} {response:?}");
             found.insert((path.clone(), method.clone()), text);
         }
     }
@@ -135,15 +135,15 @@ fn operations(document: &Value) -> BTreeMap<(String, String), String> {
 
 #[test]
 #[ignore = "needs cel-tests"]
-fn operations_are_those_of_the_published_documents() {
+fn openapi_v3_operations_match_the_published_documents() {
     let mut different = Vec::new();
-    for (_, ours, theirs) in documents() {
-        let (ours, theirs) = (operations(&ours), operations(&theirs));
-        let keys: BTreeSet<_> = ours.keys().chain(theirs.keys()).collect();
+    for (_, actual, upstream) in documents() {
+        let (actual, upstream) = (operations(&actual), operations(&upstream));
+        let keys: BTreeSet<_> = actual.keys().chain(upstream.keys()).collect();
         for key in keys {
-            let (ours, theirs) = (ours.get(key), theirs.get(key));
-            if ours != theirs {
-                different.push(format!("{key:?}\n ours   {ours:?}\n theirs {theirs:?}"));
+            let (actual, upstream) = (actual.get(key), upstream.get(key));
+            if actual != upstream {
+                different.push(format!("{key:?}\n ours   {actual:?}\n theirs {upstream:?}"));
             }
         }
     }
@@ -152,33 +152,34 @@ fn operations_are_those_of_the_published_documents() {
 
 #[test]
 #[ignore = "needs cel-tests"]
-fn definitions_and_operations_of_version_two_are_those_of_the_published_document() {
+fn openapi_v2_definitions_and_operations_match_the_published_document() {
     let folder = programs::go_module(DOCUMENTS);
-    let theirs = std::fs::read(folder.join("swagger.json")).expect("a file");
-    let theirs: Value = serde_json::from_slice(&theirs).expect("JSON");
-    let ours: Value = serde_json::from_slice(&ours().document_v2().bytes).expect("JSON");
+    let upstream = std::fs::read(folder.join("swagger.json")).expect("a file");
+    let upstream: Value = serde_json::from_slice(&upstream).expect("JSON");
+    let actual: Value =
+        serde_json::from_slice(&engram_documents().document_v2().bytes).expect("JSON");
     let mut different = Vec::new();
-    for (name, definition) in ours["definitions"].as_object().expect("definitions") {
-        let (mut ours, mut theirs) =
-            (comparable(definition), comparable(&theirs["definitions"][name]));
-        for schema in [&mut ours, &mut theirs] {
+    for (name, definition) in actual["definitions"].as_object().expect("definitions") {
+        let (mut actual, mut upstream) =
+            (comparable(definition), comparable(&upstream["definitions"][name]));
+        for schema in [&mut actual, &mut upstream] {
             // Kubernetes' kind lists also include disabled group versions, and lack batch/v1beta1.
             schema.as_object_mut().map(|map| map.remove("x-kubernetes-group-version-kind"));
         }
-        if ours != theirs {
-            different.push(format!("{name}\n ours   {ours}\n theirs {theirs}"));
+        if actual != upstream {
+            different.push(format!("{name}\n ours   {actual}\n theirs {upstream}"));
         }
     }
-    for (path, item) in ours["paths"].as_object().expect("paths") {
+    for (path, item) in actual["paths"].as_object().expect("paths") {
         for (method, operation) in item.as_object().expect("an item") {
-            let theirs = &theirs["paths"][path][method];
+            let upstream = &upstream["paths"][path][method];
             if method != "parameters"
                 && !path.contains("v1beta1")
-                && (operation["operationId"] != theirs["operationId"]
+                && (operation["operationId"] != upstream["operationId"]
                     || operation["responses"]["200"]["schema"]
-                        != theirs["responses"]["200"]["schema"])
+                        != upstream["responses"]["200"]["schema"])
             {
-                different.push(format!("{path} {method}\n ours   {operation}\n theirs {theirs}"));
+                different.push(format!("{path} {method}\n ours   {operation}\n theirs {upstream}"));
             }
         }
     }

@@ -50,7 +50,7 @@ fn published() -> Vec<PublishedObject> {
 
 #[test]
 #[ignore = "needs cel-tests"]
-fn protobuf_of_every_kind_is_its_json_and_is_written_again_byte_for_byte() {
+fn protobuf_of_every_kind_decodes_to_its_json_and_re_encodes_identically() {
     let schema = Schema::builtin();
     for PublishedObject { name, kind, json, protobuf, .. } in published() {
         let value = protobuf::decode_as(schema, kind, &protobuf)
@@ -64,7 +64,7 @@ fn protobuf_of_every_kind_is_its_json_and_is_written_again_byte_for_byte() {
 
 #[test]
 #[ignore = "needs cel-tests"]
-fn json_and_yaml_of_every_kind_are_left_as_they_are() {
+fn json_of_every_kind_is_unchanged_by_normalization_and_equals_its_yaml() {
     let schema = Schema::builtin();
     for PublishedObject { name, kind, json, yaml, .. } in published() {
         assert_eq!(typed::unknown_fields(schema, kind, &json), [""; 0], "{name}");

@@ -29,7 +29,7 @@ pub(super) struct Addresses {
 
 impl Addresses {
     /// Records the address that the API server has stored for an object.
-    pub(super) fn keep(&mut self, uid: &str, address: Ipv4Addr) {
+    pub(super) fn record(&mut self, uid: &str, address: Ipv4Addr) {
         self.release(uid);
         self.by_uid.insert(uid.to_owned(), address);
         self.taken.insert(address);
@@ -43,7 +43,7 @@ impl Addresses {
 
     /// Returns the object's address. If it has none, allocates a free address in `range`, or beyond
     /// the range if the range is full.
-    pub(super) fn of(&mut self, uid: &str, range: Ipv4Addr) -> Ipv4Addr {
+    pub(super) fn get_or_allocate(&mut self, uid: &str, range: Ipv4Addr) -> Ipv4Addr {
         if let Some(address) = self.by_uid.get(uid) {
             return *address;
         }
@@ -54,7 +54,7 @@ impl Addresses {
             (0..PER_RANGE).map(|step| 1 + (last + step) % PER_RANGE).chain(PER_RANGE..);
         let number = numbers.find(|it| !self.taken.contains(&at(*it))).unwrap_or_default();
         self.last.insert(range, number);
-        self.keep(uid, at(number));
+        self.record(uid, at(number));
         at(number)
     }
 }
@@ -73,14 +73,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_address_is_given_twice_and_a_free_one_is_given_again() {
+    fn addresses_are_unique_and_reused_after_release() {
         let range = range_of(&Node::default(), "10.128.0.2");
         let (mut addresses, known) = (Addresses::default(), Ipv4Addr::new(10, 200, 2, 1));
-        addresses.keep("old", known);
-        let given: HashSet<_> = (0..600).map(|pod| addresses.of(&pod.to_string(), range)).collect();
+        addresses.record("old", known);
+        let given: HashSet<_> =
+            (0..600).map(|pod| addresses.get_or_allocate(&pod.to_string(), range)).collect();
         assert!(given.len() == 600 && !given.contains(&known));
-        assert_eq!(addresses.of("old", range), known);
+        assert_eq!(addresses.get_or_allocate("old", range), known);
         addresses.release("old");
-        assert_eq!(addresses.of("new", range), known);
+        assert_eq!(addresses.get_or_allocate("new", range), known);
     }
 }

@@ -28,8 +28,8 @@ use kube::api::{DeleteParams, PostParams};
 use parking_lot::Mutex;
 use values::selector::Operator;
 
-use crate::capacity::NodeRoom;
-use crate::node::{self, HOSTNAME, MARK};
+use crate::capacity::NodeResources;
+use crate::node::{self, HOSTNAME, SIMULATED_ANNOTATION};
 use crate::program::after;
 
 /// The annotation that turns a node into a group. Its value is the maximum number of copies of the
@@ -40,13 +40,13 @@ const IDLE: &str = "engram.dev/idle-seconds";
 const IDLE_SECONDS: u16 = 60;
 /// The taint of a copy that is about to be deleted. Compat: the cluster autoscaler uses the same
 /// taint.
-const LEAVING: &str = "ToBeDeletedByClusterAutoscaler";
+const DELETION_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 /// How long a copy counts as new, so that the scheduler can still fill it. The scheduler retries a
 /// pod within ten seconds.
 const FRESH_SECONDS: i64 = 15;
 /// How long a pod cannot trigger another scale-up after it failed to be scheduled on an empty copy.
-const UNHELPED_SECONDS: i64 = 600;
-const PASS: Duration = Duration::from_secs(1);
+const SCALE_UP_BACKOFF_SECONDS: i64 = 600;
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 struct NodeGroups {
     context: Context,
@@ -55,16 +55,16 @@ struct NodeGroups {
     nodes: Informer<Node>,
     pods: Informer<Pod>,
     recorder: Recorder,
-    memories: Mutex<HashMap<ObjectKey, GroupMemory>>,
+    states: Mutex<HashMap<ObjectKey, NodeGroupState>>,
 }
 
 /// The state of a node group that is kept between passes. Losing it only delays a deletion.
 #[derive(Default)]
-struct GroupMemory {
+struct NodeGroupState {
     /// The time at which each idle copy became idle, by node name.
     idle: HashMap<String, Timestamp>,
     /// The time until which each pod cannot trigger a scale-up, by pod UID.
-    unhelped: HashMap<Option<String>, Timestamp>,
+    backoff_until: HashMap<Option<String>, Timestamp>,
 }
 
 /// Scales the node groups until shutdown.
@@ -75,16 +75,16 @@ pub(super) async fn run(context: &Context, node_count: usize) {
         nodes: context.informer(),
         pods: context.informer(),
         recorder: context.recorder("cluster-autoscaler"),
-        memories: Mutex::default(),
+        states: Mutex::default(),
     });
     let queue = Queue::new();
     let to = queue.clone();
     on_change(&groups.nodes, &groups, move |groups, change| {
         if change.object().annotations().contains_key(COPIES_MAX) {
             let key = ObjectKey::of(&**change.object());
-            groups.memories.lock().entry(key.clone()).or_insert_with(|| {
+            groups.states.lock().entry(key.clone()).or_insert_with(|| {
                 to.add(key);
-                GroupMemory::default()
+                NodeGroupState::default()
             });
         }
     });
@@ -96,92 +96,96 @@ pub(super) async fn run(context: &Context, node_count: usize) {
 
 impl NodeGroups {
     async fn reconcile(&self, key: ObjectKey) -> ReconcileResult {
-        let (model, mut memory) = {
-            let mut memories = self.memories.lock();
+        let (template, mut state) = {
+            let mut states = self.states.lock();
             let is_model = |it: &Arc<Node>| {
-                node::is_ours(self.node_count, it) && it.annotations().contains_key(COPIES_MAX)
+                node::is_simulated(self.node_count, it) && it.annotations().contains_key(COPIES_MAX)
             };
-            let Some(model) = self.nodes.get(&key).filter(is_model) else {
-                memories.remove(&key);
+            let Some(template) = self.nodes.get(&key).filter(is_model) else {
+                states.remove(&key);
                 return Ok(None);
             };
-            (model, std::mem::take(memories.entry(key.clone()).or_default()))
+            (template, std::mem::take(states.entry(key.clone()).or_default()))
         };
-        let passed = self.pass(&model, &mut memory).await;
-        self.memories.lock().insert(key, memory);
+        let passed = self.pass(&template, &mut state).await;
+        self.states.lock().insert(key, state);
         if let Err(error) = passed
             && !error.is_conflict()
         {
-            self.recorder.warning(&*model, "FailedToScaleGroup", error.to_string());
+            self.recorder.warning(&*template, "FailedToScaleGroup", error.to_string());
         }
-        Ok(Some(PASS))
+        Ok(Some(SCAN_INTERVAL))
     }
 
-    async fn pass(&self, model: &Node, memory: &mut GroupMemory) -> Result<(), Error> {
-        let number = |key: &str, usual: u16| {
-            let parsed = model.annotations().get(key).map_or(Ok(usual), |text| text.parse());
+    async fn pass(&self, template: &Node, state: &mut NodeGroupState) -> Result<(), Error> {
+        let number = |key: &str, default: u16| {
+            let parsed = template.annotations().get(key).map_or(Ok(default), |text| text.parse());
             parsed.map_err(|_| Error::Object(format!("{key} must be a number from 0 to 65535")))
         };
-        let (most, idle_seconds) = (number(COPIES_MAX, 0)?, number(IDLE, IDLE_SECONDS)?);
-        let (now, blank) = (self.context.clock.now(), copy_of(model, 0));
-        memory.unhelped.retain(|_, until| now < *until);
+        let (max_copies, idle_seconds) = (number(COPIES_MAX, 0)?, number(IDLE, IDLE_SECONDS)?);
+        let (now, blank) = (self.context.clock.now(), copy_of(template, 0));
+        state.backoff_until.retain(|_, until| now < *until);
         let mut waiting = self.pods.indexed("");
         waiting.retain(|pod| {
-            !memory.unhelped.contains_key(&pod.metadata.uid) && would_take(&blank, pod)
+            !state.backoff_until.contains_key(&pod.metadata.uid) && would_fit(&blank, pod)
         });
 
-        let copies = self.nodes.controlled_by(&model.uid().unwrap_or_default());
-        let idle_before = std::mem::take(&mut memory.idle);
-        let mut rooms = Vec::new();
+        let copies = self.nodes.controlled_by(&template.uid().unwrap_or_default());
+        let idle_before = std::mem::take(&mut state.idle);
+        let mut capacities = Vec::new();
         for copy in &copies {
             let pods = self.pods.indexed(&copy.name_any());
             let is_idle = pods.iter().all(|pod| is_finished(pod) || is_daemon(pod));
             let is_fresh =
                 copy.creation_timestamp().is_some_and(|it| now < after(it.0, FRESH_SECONDS));
             if !waiting.is_empty() && (is_idle || is_fresh) {
-                rooms.push(NodeRoom::free(copy, pods.iter().map(Arc::as_ref)));
+                capacities.push(NodeResources::free(copy, pods.iter().map(Arc::as_ref)));
             }
             let since = idle_before.get(&copy.name_any()).copied().unwrap_or(now);
-            memory.idle.extend(is_idle.then(|| (copy.name_any(), since)));
+            state.idle.extend(is_idle.then(|| (copy.name_any(), since)));
             let is_due = is_idle
                 && after(since, idle_seconds.into()) <= now
                 && (waiting.is_empty() || !is_fresh);
-            if is_due && !taints(copy).iter().any(|it| it.key == LEAVING) {
-                let until = after(now, UNHELPED_SECONDS);
+            if is_due && !taints(copy).iter().any(|it| it.key == DELETION_TAINT) {
+                let until = after(now, SCALE_UP_BACKOFF_SECONDS);
                 let old = waiting
                     .iter()
                     .filter(|pod| pod.creation_timestamp().is_some_and(|it| it.0 < since));
-                memory.unhelped.extend(old.map(|pod| (pod.uid(), until)));
+                state.backoff_until.extend(old.map(|pod| (pod.uid(), until)));
             }
             self.retire(copy, is_due).await?;
         }
-        self.grow(model, copies.len(), most.into(), &waiting, rooms).await
+        self.scale_up(template, copies.len(), max_copies.into(), &waiting, capacities).await
     }
 
-    /// Adds copies for the pending pods that fit into none of the free capacities in `rooms`.
-    async fn grow(
+    /// Adds copies for the pending pods that fit into none of the free capacities in `capacities`.
+    async fn scale_up(
         &self,
-        model: &Node,
+        template: &Node,
         mut count: usize,
-        most: usize,
+        max_copies: usize,
         waiting: &[Arc<Pod>],
-        mut rooms: Vec<NodeRoom>,
+        mut capacities: Vec<NodeResources>,
     ) -> Result<(), Error> {
         let api = Api::<Node>::all(self.context.client.clone());
-        let mut unused = (1..=most)
-            .map(|number| copy_of(model, number))
+        let mut unused = (1..=max_copies)
+            .map(|number| copy_of(template, number))
             .filter(|it| self.nodes.get(&ObjectKey::of(it)).is_none());
         // Choose all copies before the first write, after which the cache may show more copies than
         // were counted.
         let mut new = Vec::new();
         for pod in waiting {
-            let asked = NodeRoom::asked(pod.spec.as_ref());
-            if count + new.len() < most && !rooms.iter().any(|room| room.holds(&asked)) {
+            let requested = NodeResources::requested(pod.spec.as_ref());
+            if count + new.len() < max_copies
+                && !capacities.iter().any(|capacity| capacity.can_fit(&requested))
+            {
                 new.extend(unused.next().map(|copy| (pod, copy)));
-                rooms.push(NodeRoom::free(model, []));
+                capacities.push(NodeResources::free(template, []));
             }
-            if let Some(room) = rooms.iter_mut().find(|room| room.holds(&asked)) {
-                room.take(&asked);
+            if let Some(capacity) =
+                capacities.iter_mut().find(|capacity| capacity.can_fit(&requested))
+            {
+                capacity.take(&requested);
             }
         }
         for (pod, copy) in new {
@@ -189,7 +193,8 @@ impl NodeGroups {
                 Err(error) if error::is_already_exists(&error) => break,
                 created => created?,
             };
-            let change = format!("{} {count}->{} (max: {most})", model.name_any(), count + 1);
+            let change =
+                format!("{} {count}->{} (max: {max_copies})", template.name_any(), count + 1);
             self.recorder.normal(
                 &**pod,
                 "TriggeredScaleUp",
@@ -203,7 +208,7 @@ impl NodeGroups {
     /// Taints a copy that is due for deletion, or deletes it if it is already tainted. Removes the
     /// taint if the copy is needed again.
     async fn retire(&self, copy: &Node, is_due: bool) -> Result<(), Error> {
-        let is_leaving = taints(copy).iter().any(|it| it.key == LEAVING);
+        let is_leaving = taints(copy).iter().any(|it| it.key == DELETION_TAINT);
         // A kubelet may not delete a node.
         let api = || Api::<Node>::all(self.context.client_of("node-controller"));
         if is_due && is_leaving {
@@ -214,8 +219,8 @@ impl NodeGroups {
         } else if is_due != is_leaving {
             let mut changed = copy.clone();
             let taints = changed.spec.get_or_insert_default().taints.get_or_insert_default();
-            taints.retain(|it| it.key != LEAVING);
-            let (key, effect) = (LEAVING.to_owned(), "NoSchedule".to_owned());
+            taints.retain(|it| it.key != DELETION_TAINT);
+            let (key, effect) = (DELETION_TAINT.to_owned(), "NoSchedule".to_owned());
             taints.extend(is_due.then(|| Taint { key, effect, ..Taint::default() }));
             api().replace(&copy.name_any(), &PostParams::default(), &changed).await?;
         }
@@ -224,19 +229,19 @@ impl NodeGroups {
 }
 
 /// Builds a node with the labels, the capacity and the user-defined taints of the template node.
-fn copy_of(model: &Node, number: usize) -> Node {
-    let name = format!("{}-{number}", model.name_any());
-    let own = taints(model).iter().filter(|it| !it.key.starts_with("node.kubernetes.io/"));
-    let NodeStatus { capacity, allocatable, .. } = model.status.clone().unwrap_or_default();
+fn copy_of(template: &Node, number: usize) -> Node {
+    let name = format!("{}-{number}", template.name_any());
+    let own = taints(template).iter().filter(|it| !it.key.starts_with("node.kubernetes.io/"));
+    let NodeStatus { capacity, allocatable, .. } = template.status.clone().unwrap_or_default();
     let mut copy = Node {
         spec: Some(NodeSpec { taints: Some(own.cloned().collect()), ..NodeSpec::default() }),
         status: Some(NodeStatus { capacity, allocatable, ..NodeStatus::default() }),
         ..Node::default()
     };
-    copy.labels_mut().clone_from(model.labels());
+    copy.labels_mut().clone_from(template.labels());
     copy.labels_mut().insert(HOSTNAME.to_owned(), name.clone());
-    copy.annotations_mut().insert(MARK.to_owned(), "added".to_owned());
-    copy.owner_references_mut().push(controller_reference(model));
+    copy.annotations_mut().insert(SIMULATED_ANNOTATION.to_owned(), "added".to_owned());
+    copy.owner_references_mut().push(controller_reference(template));
     copy.metadata.name = Some(name);
     copy
 }
@@ -250,7 +255,7 @@ fn is_daemon(pod: &Pod) -> bool {
 }
 
 /// Returns whether the pod is unschedulable and would fit on this node if the node were empty.
-fn would_take(node: &Node, pod: &Pod) -> bool {
+fn would_fit(node: &Node, pod: &Pod) -> bool {
     let Some(spec) = &pod.spec else { return false };
     let reason = condition(pod, "PodScheduled").and_then(|it| it.reason.as_deref());
     let label = |key: &str| node.labels().get(key).map(String::as_str);
@@ -258,7 +263,8 @@ fn would_take(node: &Node, pod: &Pod) -> bool {
         term.match_fields.is_none()
             && term.match_expressions.iter().flatten().all(|it| {
                 let values = it.values.as_deref().unwrap_or_default();
-                Operator::of_nodes(&it.operator).is_some_and(|op| op.holds(label(&it.key), values))
+                Operator::from_node_selector_name(&it.operator)
+                    .is_some_and(|op| op.holds(label(&it.key), values))
             })
     };
     let affinity = spec.affinity.as_ref().and_then(|it| it.node_affinity.as_ref());
@@ -273,5 +279,5 @@ fn would_take(node: &Node, pod: &Pod) -> bool {
         && spec.node_selector.iter().flatten().all(|(key, value)| label(key) == Some(value))
         && required.is_none_or(|it| it.node_selector_terms.iter().any(matches))
         && taints(node).iter().all(is_tolerated)
-        && NodeRoom::free(node, []).holds(&NodeRoom::asked(Some(spec)))
+        && NodeResources::free(node, []).can_fit(&NodeResources::requested(Some(spec)))
 }

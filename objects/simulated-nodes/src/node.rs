@@ -34,14 +34,14 @@ use crate::addresses::{ADDED_NODES, Addresses, NUMBERED_NODES};
 pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
 /// The annotation that marks a node as simulated. Its value is `true` on nodes from `--sim-nodes`,
 /// and `added` on other nodes.
-pub(super) const MARK: &str = "engram.dev/simulated";
+pub(super) const SIMULATED_ANNOTATION: &str = "engram.dev/simulated";
 /// The annotation that stops a simulated node when its value is `stopped`.
 const KUBELET: &str = "engram.dev/kubelet";
 /// The duration of a node's Lease. *Source*: the kubelet uses 40 s and renews the Lease every 10 s.
 const LEASE_S: i32 = 40;
-const BEAT: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which an unchanged node status is sent again. *Source*: the kubelet.
-const STATUS_AGAIN: Duration = Duration::from_secs(300);
+const STATUS_REPORT_INTERVAL: Duration = Duration::from_secs(300);
 const LEASES: &str = "kube-node-lease";
 
 /// Returns N for a node named `node-N`.
@@ -57,14 +57,15 @@ pub(super) fn address_of(node: &Node) -> Option<&str> {
 
 /// Returns whether the node is simulated and is not left over from an earlier run with a larger
 /// `--sim-nodes`.
-pub(super) fn is_ours(node_count: usize, node: &Node) -> bool {
+pub(super) fn is_simulated(node_count: usize, node: &Node) -> bool {
     let is_counted = number_of(node).is_none_or(|it| it as usize <= node_count);
-    node.annotations().get(MARK).is_some_and(|mark| is_counted || mark != "true")
+    node.annotations().get(SIMULATED_ANNOTATION).is_some_and(|mark| is_counted || mark != "true")
 }
 
 /// Returns whether this process simulates the node and no user has stopped it.
 pub(super) fn is_alive(node_count: usize, node: &Node) -> bool {
-    is_ours(node_count, node) && node.annotations().get(KUBELET).is_none_or(|it| it != "stopped")
+    is_simulated(node_count, node)
+        && node.annotations().get(KUBELET).is_none_or(|it| it != "stopped")
 }
 
 struct Kubelets {
@@ -75,7 +76,7 @@ struct Kubelets {
     queue: Queue<ObjectKey>,
     /// The nodes of `--sim-nodes` that this process has neither registered nor found yet.
     unregistered: Mutex<HashSet<ObjectKey>>,
-    last_beats: Mutex<HashMap<ObjectKey, Instant>>,
+    last_heartbeats: Mutex<HashMap<ObjectKey, Instant>>,
     addresses: Mutex<Addresses>,
 }
 
@@ -90,12 +91,12 @@ pub(super) async fn run(context: &Context, node_count: usize) {
         nodes: context.informer(),
         queue: queue.clone(),
         unregistered: Mutex::new(numbered.collect()),
-        last_beats: Mutex::default(),
+        last_heartbeats: Mutex::default(),
         addresses: Mutex::default(),
     });
     on_change(&kubelets.nodes, &kubelets, Kubelets::node_changed);
     reconcile_keys(context, "simulated-nodes", WORKERS, &queue, &kubelets, |it, key| {
-        it.beat(key.clone()).boxed()
+        it.send_heartbeat(key.clone()).boxed()
     })
     .await;
 }
@@ -104,29 +105,29 @@ impl Kubelets {
     fn node_changed(&self, change: &Change<Node>) {
         let node = change.object();
         let (key, uid) = (ObjectKey::of(&**node), node.uid().unwrap_or_default());
-        if self.unregistered.lock().remove(&key) && !is_ours(self.node_count, node) {
+        if self.unregistered.lock().remove(&key) && !is_simulated(self.node_count, node) {
             tracing::warn!(node = %key, "is a real node, not simulated");
         }
         if let Some(address) = address_of(node).and_then(|it| it.parse().ok()) {
-            self.addresses.lock().keep(&uid, address);
+            self.addresses.lock().record(&uid, address);
         }
         match change {
             Change::Updated { old, .. } if is_alive(self.node_count, old) => return,
             Change::Deleted(_) => self.addresses.lock().release(&uid),
             _ => {}
         }
-        self.last_beats.lock().remove(&key);
+        self.last_heartbeats.lock().remove(&key);
         self.queue.add(key);
     }
 
-    async fn beat(&self, key: ObjectKey) -> ReconcileResult {
+    async fn send_heartbeat(&self, key: ObjectKey) -> ReconcileResult {
         let api: Api<Node> = Api::all(self.context.client.clone());
         let now = self.context.clock.now();
         if self.unregistered.lock().contains(&key) {
             let mut node = Node::default();
             node.metadata.name = Some(key.name.to_string());
             let mut report = self.report(&node, now);
-            report["metadata"]["annotations"][MARK] = "true".into();
+            report["metadata"]["annotations"][SIMULATED_ANNOTATION] = "true".into();
             (report["apiVersion"], report["kind"]) = ("v1".into(), "Node".into());
             // The watch queues the new node again for its first heartbeat.
             return match api.call(|to| to.create(&PostParams::default(), body(&report))).await {
@@ -142,14 +143,19 @@ impl Kubelets {
             error::ignore_not_found(
                 api.patch_status(&key.name, &PatchParams::default(), &patch).await,
             )?;
-        } else if self.last_beats.lock().get(&key).is_some_and(|last| last.elapsed() < BEAT) {
+        } else if self
+            .last_heartbeats
+            .lock()
+            .get(&key)
+            .is_some_and(|last| last.elapsed() < HEARTBEAT_INTERVAL)
+        {
             // This is a stale timer from before the node was stopped or replaced. The last
             // heartbeat has set its own timer.
             return Ok(None);
         }
         renew(&Api::namespaced(self.context.client.clone(), LEASES), &key.name, &node, now).await?;
-        self.last_beats.lock().insert(key, Instant::now());
-        Ok(Some(BEAT))
+        self.last_heartbeats.lock().insert(key, Instant::now());
+        Ok(Some(HEARTBEAT_INTERVAL))
     }
 
     /// Builds a patch with the node's status and any standard kubelet labels that the node lacks.
@@ -160,7 +166,11 @@ impl Kubelets {
             (_, Some(number)) => {
                 Ipv4Addr::from(NUMBERED_NODES.to_bits() + number % 65_535).to_string()
             }
-            _ => self.addresses.lock().of(&node.uid().unwrap_or_default(), ADDED_NODES).to_string(),
+            _ => self
+                .addresses
+                .lock()
+                .get_or_allocate(&node.uid().unwrap_or_default(), ADDED_NODES)
+                .to_string(),
         };
         let labels = [
             (HOSTNAME, name.as_str()),
@@ -184,7 +194,7 @@ fn is_due(node: &Node, now: Timestamp) -> bool {
     let ready = conditions.into_iter().flatten().find(|it| it.type_ == "Ready");
     let Some(ready) = ready.filter(|it| it.status == "True") else { return true };
     let last = ready.last_heartbeat_time.as_ref().map(|time| time.0);
-    last.is_none_or(|last| now.duration_since(last).unsigned_abs() >= STATUS_AGAIN)
+    last.is_none_or(|last| now.duration_since(last).unsigned_abs() >= STATUS_REPORT_INTERVAL)
 }
 
 fn status(node: &Node, address: &str, now: Timestamp) -> Value {
@@ -304,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_is_sent_again_only_after_five_minutes() {
+    fn unchanged_node_status_is_resent_only_after_five_minutes() {
         let now = Timestamp::from_second(1_000_000).expect("a time");
         assert!(!is_due(&ready_since(299), now));
         assert!(is_due(&ready_since(300), now));
@@ -315,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_keeps_the_time_since_when_it_holds() {
+    fn unchanged_condition_keeps_its_last_transition_time() {
         let node = ready_since(100);
         let later = Timestamp::from_second(2_000_000).expect("a time");
         let ready = &conditions(&node, later)[3];

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::addresses::{self, Addresses};
-use crate::lifecycle::{self, Effects, KubeletEvent, PodAction, PodSurroundings, probes, resize};
+use crate::lifecycle::{self, Effects, KubeletEvent, PodAction, PodEnvironment, probes, resize};
 use crate::{WORKERS, node};
 
 struct PodRunner {
@@ -99,7 +99,7 @@ impl PodRunner {
             _ => {}
         }
         if let Some(address) = pod.status.as_ref().and_then(|it| it.pod_ip.as_ref()?.parse().ok()) {
-            self.addresses.lock().keep(uid, address);
+            self.addresses.lock().record(uid, address);
         }
         self.queue.add(ObjectKey::of(&**pod));
     }
@@ -108,18 +108,18 @@ impl PodRunner {
         let Some(pod) = self.pods.get(key) else { return Ok(None) };
         let node = node_name(&pod).and_then(|name| self.nodes.get(&ObjectKey::new("", name)));
         let Some(node) = node.filter(|it| self.runs_pods(it)) else { return Ok(None) };
-        let mut around = self.circumstances(&pod, &node);
-        let _turn;
-        if resize::is_wanted(&pod) {
-            _turn = self.resizes.acquire().await;
+        let mut environment = self.build_environment(&pod, &node);
+        let _permit;
+        if resize::is_requested(&pod) {
+            _permit = self.resizes.acquire().await;
             // List from the server, because the informer may not show the previous resize yet.
             let on_node =
                 ListParams::default().fields(&field_equals("spec.nodeName", &node.name_any()));
             let pods = Api::<Pod>::all(self.context.client.clone()).list(&on_node).await?;
-            around.resize_refusal = resize::refusal(&pod, &node, pods.items());
+            environment.resize_deferral = resize::find_deferral(&pod, &node, pods.items());
         }
         let effects = Effects::default();
-        let action = lifecycle::next(&pod, &around, &effects);
+        let action = lifecycle::next_action(&pod, &environment, &effects);
         if self.write(key, &pod, action).await? {
             for KubeletEvent { field_path, severity, reason, message } in effects.events.take() {
                 let about = ObjectReference { field_path, ..reference_to(&*pod) };
@@ -130,20 +130,23 @@ impl PodRunner {
         Ok(left.map(|left| left.try_into().unwrap_or_default()))
     }
 
-    fn circumstances(&self, pod: &Pod, node: &Node) -> PodSurroundings {
+    fn build_environment(&self, pod: &Pod, node: &Node) -> PodEnvironment {
         let now = Timestamp::from_second(self.context.clock.now().as_second()).unwrap_or_default();
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         let host_ip = node::address_of(node).unwrap_or_default().to_owned();
         let pod_ip = if pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true) {
             host_ip.clone()
         } else {
-            self.addresses.lock().of(uid, addresses::range_of(node, &host_ip)).to_string()
+            self.addresses
+                .lock()
+                .get_or_allocate(uid, addresses::range_of(node, &host_ip))
+                .to_string()
         };
         let mut probes_annotated = now;
         if pod.annotations().contains_key(probes::FAILING) {
             probes_annotated = *self.annotated.lock().entry(uid.to_owned()).or_insert(now);
         }
-        PodSurroundings { now, host_ip, pod_ip, probes_annotated, resize_refusal: None }
+        PodEnvironment { now, host_ip, pod_ip, probes_annotated, resize_deferral: None }
     }
 
     /// Performs the action, and returns whether anything was written.
@@ -165,10 +168,10 @@ impl PodRunner {
             }
             PodAction::Remove => {
                 // The UID precondition protects a new pod with the same name.
-                let this_one = Preconditions { uid: pod.uid(), resource_version: None };
+                let preconditions = Preconditions { uid: pod.uid(), resource_version: None };
                 pods.delete(
                     &key.name,
-                    &DeleteParams::default().grace_period(0).preconditions(this_one),
+                    &DeleteParams::default().grace_period(0).preconditions(preconditions),
                 )
             }
         };

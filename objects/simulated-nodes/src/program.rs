@@ -24,14 +24,14 @@ const MISSING_WORDS: [&str; 4] = ["missing", "nonexistent", "does-not-exist", "d
 pub(super) fn follow<'a>(
     pod: &Pod,
     container: &Container,
-    words: impl IntoIterator<Item = &'a String>,
+    args: impl IntoIterator<Item = &'a String>,
 ) -> ScriptRun {
-    let words: Vec<&str> = words.into_iter().map(String::as_str).collect();
-    shell::follow(&words, &environment(pod, container))
+    let args: Vec<&str> = args.into_iter().map(String::as_str).collect();
+    shell::simulate(&args, &environment(pod, container))
 }
 
 /// Simulates the container's own command.
-pub(super) fn of(pod: &Pod, container: &Container) -> ScriptRun {
+pub(super) fn simulate_command(pod: &Pod, container: &Container) -> ScriptRun {
     let mut run = follow(pod, container, container.command.iter().chain(&container.args).flatten());
     let image = container.image.as_deref().unwrap_or_default();
     if run.end == ScriptEnd::Unknown && repository(image) == "pause" {
@@ -41,12 +41,12 @@ pub(super) fn of(pod: &Pod, container: &Container) -> ScriptRun {
 }
 
 /// Simulates the script from the pod's annotation, which replaces an unknown command.
-pub(super) fn stand_in(pod: &Pod, container: &Container) -> Option<ScriptRun> {
+pub(super) fn simulate_annotation_script(pod: &Pod, container: &Container) -> Option<ScriptRun> {
     let script = pod.annotations().get(SCRIPT)?;
     if script.len().saturating_mul(pod.spec.as_ref()?.containers.len()) > SCRIPT_BYTES_MAX {
         return None;
     }
-    Some(shell::follow(&["sh", "-c", script], &environment(pod, container)))
+    Some(shell::simulate(&["sh", "-c", script], &environment(pod, container)))
 }
 
 /// Returns how many seconds the container's `preStop` hook takes.

@@ -83,8 +83,8 @@ impl Schedule {
         let mut width = SignedDuration::from_hours(1);
         loop {
             let from = until.checked_sub(width).map_or(after, |from| from.max(after));
-            let met = successors(self.next(from, zone), |time| self.next(*time, zone));
-            let last = met.take_while(|time| *time <= until).last();
+            let scheduled = successors(self.next(from, zone), |time| self.next(*time, zone));
+            let last = scheduled.take_while(|time| *time <= until).last();
             if last.is_some() || from == after {
                 return last;
             }
@@ -101,19 +101,19 @@ impl Times {
             "@weekly" => "0 0 * * 0",
             "@daily" | "@midnight" => "0 0 * * *",
             "@hourly" => "0 * * * *",
-            word if word.starts_with('@') => return every(word),
+            descriptor if descriptor.starts_with('@') => return every(descriptor),
             fields => fields,
         };
         Calendar::parse(fields).map(Times::Calendar)
     }
 }
 
-fn every(word: &str) -> Result<Times, ScheduleError> {
-    let Some(text) = word.strip_prefix("@every ") else {
-        return Err(ScheduleError::Descriptor(word.to_owned()));
+fn every(descriptor: &str) -> Result<Times, ScheduleError> {
+    let Some(text) = descriptor.strip_prefix("@every ") else {
+        return Err(ScheduleError::Descriptor(descriptor.to_owned()));
     };
     let nanos = duration::parse(text)
-        .map_err(|reason| ScheduleError::Duration { line: word.to_owned(), reason })?;
+        .map_err(|reason| ScheduleError::Duration { line: descriptor.to_owned(), reason })?;
     let seconds = SignedDuration::from_nanos(nanos).as_secs();
     Ok(Times::Every(SignedDuration::from_secs(seconds.max(1))))
 }

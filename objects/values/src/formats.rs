@@ -14,23 +14,23 @@ pub type Faults = Vec<Cow<'static, str>>;
 pub type Format = fn(&str) -> Faults;
 
 const LABEL: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
-const LABEL_WORDS: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric \
+const LABEL_MESSAGE: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric \
     characters or '-', and must start and end with an alphanumeric character";
-const SUBDOMAIN_WORDS: &str = "a lowercase RFC 1123 subdomain must consist of lower case \
+const SUBDOMAIN_MESSAGE: &str = "a lowercase RFC 1123 subdomain must consist of lower case \
     alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character";
 const KEY: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
-const KEY_WORDS: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start \
+const KEY_MESSAGE: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start \
     and end with an alphanumeric character";
-const LABEL_VALUE_WORDS: &str = "a valid label must be an empty string or consist of alphanumeric \
+const LABEL_VALUE_MESSAGE: &str = "a valid label must be an empty string or consist of alphanumeric \
     characters, '-', '_' or '.', and must start and end with an alphanumeric character";
 
 /// Builds the error message for a string that does not match the pattern `shape`.
-pub fn mismatch(words: &str, shape: &str, examples: &[&str]) -> Cow<'static, str> {
+pub fn mismatch(message: &str, shape: &str, examples: &[&str]) -> Cow<'static, str> {
     if examples.is_empty() {
-        return format!("{words} (regex used for validation is '{shape}')").into();
+        return format!("{message} (regex used for validation is '{shape}')").into();
     }
     let quoted: Vec<String> = examples.iter().map(|example| format!("'{example}', ")).collect();
-    format!("{words} (e.g. {}regex used for validation is '{shape}')", quoted.join(" or ")).into()
+    format!("{message} (e.g. {}regex used for validation is '{shape}')", quoted.join(" or ")).into()
 }
 
 fn lower_or_digit(byte: u8) -> bool {
@@ -39,7 +39,7 @@ fn lower_or_digit(byte: u8) -> bool {
 
 /// Returns whether the first and last byte satisfy `edge`, and every byte between satisfies `edge`
 /// or is in `inner`.
-fn framed(text: &str, edge: fn(u8) -> bool, inner: &[u8]) -> bool {
+fn has_edges_and_inner(text: &str, edge: fn(u8) -> bool, inner: &[u8]) -> bool {
     let bytes = text.as_bytes();
     match (bytes.first(), bytes.last()) {
         (Some(first), Some(last)) => {
@@ -52,7 +52,7 @@ fn framed(text: &str, edge: fn(u8) -> bool, inner: &[u8]) -> bool {
 }
 
 fn is_label(text: &str) -> bool {
-    framed(text, lower_or_digit, b"-")
+    has_edges_and_inner(text, lower_or_digit, b"-")
 }
 
 /// Returns whether a string has the form of a DNS subdomain, ignoring its length.
@@ -61,7 +61,7 @@ pub fn is_subdomain(text: &str) -> bool {
 }
 
 fn is_key(text: &str) -> bool {
-    framed(text, |byte| byte.is_ascii_alphanumeric(), b"-_.")
+    has_edges_and_inner(text, |byte| byte.is_ascii_alphanumeric(), b"-_.")
 }
 
 /// Validates a DNS label: at most 63 bytes of lowercase letters, digits and dashes.
@@ -71,7 +71,7 @@ pub fn dns_label(text: &str) -> Faults {
         faults.push(if is_subdomain(text) {
             "must not contain dots".into()
         } else {
-            mismatch(LABEL_WORDS, LABEL, &["my-name", "123-abc"])
+            mismatch(LABEL_MESSAGE, LABEL, &["my-name", "123-abc"])
         });
     }
     faults
@@ -79,19 +79,21 @@ pub fn dns_label(text: &str) -> Faults {
 
 /// Validates a DNS label, with a length error that says "bytes" instead of "characters".
 pub fn short_name(text: &str) -> Faults {
-    called_bytes(dns_label(text))
+    reword_as_bytes(dns_label(text))
 }
 
 /// Validates a DNS subdomain whose labels may contain or start with an underscore.
 pub fn subdomain_with_underscore(text: &str) -> Faults {
-    const WORDS: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric \
+    const MESSAGE: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric \
         characters, '_', '-' or '.', and must start and end with an alphanumeric character";
     const PART: &str = "_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
     let mut faults = too_long(text, 253);
-    let fits = |part: &str| framed(part.strip_prefix('_').unwrap_or(part), lower_or_digit, b"-_");
+    let fits = |part: &str| {
+        has_edges_and_inner(part.strip_prefix('_').unwrap_or(part), lower_or_digit, b"-_")
+    };
     if !text.split('.').all(fits) {
         let shape = format!("{PART}(\\.{PART})*");
-        faults.push(mismatch(WORDS, &shape, &["example.com"]));
+        faults.push(mismatch(MESSAGE, &shape, &["example.com"]));
     }
     faults
 }
@@ -101,43 +103,43 @@ pub fn dns_subdomain(text: &str) -> Faults {
     let mut faults = too_long(text, 253);
     if !is_subdomain(text) {
         let shape = format!("{LABEL}(\\.{LABEL})*");
-        faults.push(mismatch(SUBDOMAIN_WORDS, &shape, &["example.com"]));
+        faults.push(mismatch(SUBDOMAIN_MESSAGE, &shape, &["example.com"]));
     }
     faults
 }
 
 /// Validates a DNS subdomain that may contain uppercase letters.
 pub fn any_case_subdomain(text: &str) -> Faults {
-    const WORDS: &str = "an RFC 1123 subdomain must consist of alphanumeric characters, '-' or \
+    const MESSAGE: &str = "an RFC 1123 subdomain must consist of alphanumeric characters, '-' or \
         '.', and must start and end with an alphanumeric character";
     let mut faults = too_long(text, 253);
     if !is_subdomain(&text.to_ascii_lowercase()) {
         let shape = format!("{LABEL}(\\.{LABEL})*");
-        faults.push(mismatch(WORDS, &shape, &["Example.com"]));
+        faults.push(mismatch(MESSAGE, &shape, &["Example.com"]));
     }
     faults
 }
 
 /// Validates a DNS label that must start with a letter (RFC 1035).
 pub fn dns_1035_label(text: &str) -> Faults {
-    const WORDS: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or \
+    const MESSAGE: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or \
         '-', start with an alphabetic character, and end with an alphanumeric character";
     let mut faults = too_long(text, 63);
     if !(is_label(text) && text.as_bytes()[0].is_ascii_lowercase()) {
-        faults.push(mismatch(WORDS, "[a-z]([-a-z0-9]*[a-z0-9])?", &["my-name", "abc-123"]));
+        faults.push(mismatch(MESSAGE, "[a-z]([-a-z0-9]*[a-z0-9])?", &["my-name", "abc-123"]));
     }
     faults
 }
 
 /// Validates a wildcard subdomain: `*.` followed by a DNS subdomain.
 pub fn wildcard_subdomain(text: &str) -> Faults {
-    const WORDS: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid \
+    const MESSAGE: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid \
         DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and \
         end with an alphanumeric character";
     let mut faults = too_long(text, 253);
     if !text.strip_prefix("*.").is_some_and(is_subdomain) {
         let shape = format!("\\*\\.{LABEL}(\\.{LABEL})*");
-        faults.push(mismatch(WORDS, &shape, &["*.example.com"]));
+        faults.push(mismatch(MESSAGE, &shape, &["*.example.com"]));
     }
     faults
 }
@@ -148,16 +150,16 @@ pub fn qualified_name(text: &str) -> Faults {
     let (prefix, name) = match text.split_once('/') {
         None => (None, text),
         Some((_, rest)) if rest.contains('/') => {
-            let words = mismatch(&format!("a valid label key {KEY_WORDS}"), KEY, &EXAMPLES);
+            let message = mismatch(&format!("a valid label key {KEY_MESSAGE}"), KEY, &EXAMPLES);
             let hint = " with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')";
-            return vec![(words.into_owned() + hint).into()];
+            return vec![(message.into_owned() + hint).into()];
         }
         Some((prefix, name)) => (Some(prefix), name),
     };
     let mut faults = match prefix {
         None => Vec::new(),
         Some("") => vec!["prefix part must be non-empty".into()],
-        Some(prefix) => each(long_name(prefix), "prefix part "),
+        Some(prefix) => prefix_each(long_name(prefix), "prefix part "),
     };
     if name.is_empty() {
         faults.push("name part must be non-empty".into());
@@ -165,7 +167,7 @@ pub fn qualified_name(text: &str) -> Faults {
         faults.push("name part must be no more than 63 bytes".into());
     }
     if !is_key(name) {
-        faults.push(mismatch(&format!("name part {KEY_WORDS}"), KEY, &EXAMPLES));
+        faults.push(mismatch(&format!("name part {KEY_MESSAGE}"), KEY, &EXAMPLES));
     }
     faults
 }
@@ -181,10 +183,10 @@ pub fn long_name(text: &str) -> Faults {
 
 /// Validates a label value, which is empty or at most 63 bytes long.
 pub fn label_value(text: &str) -> Faults {
-    let mut faults = called_bytes(too_long(text, 63));
+    let mut faults = reword_as_bytes(too_long(text, 63));
     if !text.is_empty() && !is_key(text) {
         let shape = format!("({KEY})?");
-        faults.push(mismatch(LABEL_VALUE_WORDS, &shape, &["MyValue", "my_value", "12345"]));
+        faults.push(mismatch(LABEL_VALUE_MESSAGE, &shape, &["MyValue", "my_value", "12345"]));
     }
     faults
 }
@@ -206,9 +208,9 @@ pub fn path_segment_prefix(text: &str) -> Faults {
 /// Validates a port name: at most 15 bytes, with at least one letter.
 pub fn port_name(text: &str) -> Faults {
     let mut faults = too_long(text, 15);
-    let mut unless = |fits: bool, words: &'static str| {
+    let mut unless = |fits: bool, message: &'static str| {
         if !fits {
-            faults.push(words.into());
+            faults.push(message.into());
         }
     };
     let bytes = text.as_bytes();
@@ -224,38 +226,38 @@ pub fn port_name(text: &str) -> Faults {
 
 /// Validates a C identifier.
 pub fn c_identifier(text: &str) -> Faults {
-    const WORDS: &str = "a valid C identifier must start with alphabetic character or '_', \
+    const MESSAGE: &str = "a valid C identifier must start with alphabetic character or '_', \
         followed by a string of alphanumeric characters or '_'";
     let is_letter = |letter: char| letter.is_ascii_alphabetic() || letter == '_';
     let fits = text.starts_with(is_letter)
         && text.chars().all(|letter| is_letter(letter) || letter.is_ascii_digit());
     let examples = ["my_name", "MY_NAME", "MyName"];
-    if fits { Vec::new() } else { vec![mismatch(WORDS, "[A-Za-z_][A-Za-z0-9_]*", &examples)] }
+    if fits { Vec::new() } else { vec![mismatch(MESSAGE, "[A-Za-z_][A-Za-z0-9_]*", &examples)] }
 }
 
 /// Validates the name of an environment variable: printable ASCII without `=`.
 pub fn environment_name(text: &str) -> Faults {
-    const WORDS: &str = "a valid environment variable name must consist only of printable ASCII \
+    const MESSAGE: &str = "a valid environment variable name must consist only of printable ASCII \
         characters other than '='";
     let mut faults = Vec::new();
     if text.is_empty() {
         faults.push("environment variable name must be non-empty".into());
     }
     if text.bytes().any(|byte| !(b' '..=b'~').contains(&byte) || byte == b'=') {
-        faults.push(WORDS.into());
+        faults.push(MESSAGE.into());
     }
     faults
 }
 
 /// Validates a key of a ConfigMap or Secret, which must be usable as a file name.
 pub fn config_key(text: &str) -> Faults {
-    const WORDS: &str =
+    const MESSAGE: &str =
         "a valid config key must consist of alphanumeric characters, '-', '_' or '.'";
     let mut faults = too_long(text, 253);
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if text.is_empty() || !text.bytes().all(allowed) {
         let examples = ["key.name", "KEY_NAME", "key-name"];
-        faults.push(mismatch(WORDS, "[-._a-zA-Z0-9]+", &examples));
+        faults.push(mismatch(MESSAGE, "[-._a-zA-Z0-9]+", &examples));
     }
     match text {
         "." => faults.push("must not be '.'".into()),
@@ -268,20 +270,21 @@ pub fn config_key(text: &str) -> Faults {
 
 /// Validates the name of an HTTP header.
 pub fn header_name(text: &str) -> Faults {
-    const WORDS: &str = "a valid HTTP header must consist of alphanumeric characters or '-'";
+    const MESSAGE: &str = "a valid HTTP header must consist of alphanumeric characters or '-'";
     let fits =
         !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-    if fits { Vec::new() } else { vec![mismatch(WORDS, "[-A-Za-z0-9]+", &["X-Header-Name"])] }
+    if fits { Vec::new() } else { vec![mismatch(MESSAGE, "[-A-Za-z0-9]+", &["X-Header-Name"])] }
 }
 
 /// Validates a percentage: digits followed by `%`.
 pub fn percent(text: &str) -> Faults {
-    const WORDS: &str = "a valid percent string must be a numeric string followed by an ending '%'";
+    const MESSAGE: &str =
+        "a valid percent string must be a numeric string followed by an ending '%'";
     let digits = text.strip_suffix('%').unwrap_or("");
     if !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Vec::new();
     }
-    vec![mismatch(WORDS, "[0-9]+%", &["1%", "93%"])]
+    vec![mismatch(MESSAGE, "[0-9]+%", &["1%", "93%"])]
 }
 
 /// Returns an error if a string is too long. Compat: the length is in bytes, but the message says
@@ -294,15 +297,15 @@ fn too_long(text: &str, bytes_max: usize) -> Faults {
     }
 }
 
-fn called_bytes(faults: Faults) -> Faults {
-    let said = |fault: Cow<'static, str>| match fault.strip_suffix(" characters") {
+fn reword_as_bytes(faults: Faults) -> Faults {
+    let reword = |fault: Cow<'static, str>| match fault.strip_suffix(" characters") {
         Some(limit) => format!("{limit} bytes").into(),
         None => fault,
     };
-    faults.into_iter().map(said).collect()
+    faults.into_iter().map(reword).collect()
 }
 
-fn each(faults: Faults, prefix: &str) -> Faults {
+fn prefix_each(faults: Faults, prefix: &str) -> Faults {
     faults.into_iter().map(|fault| format!("{prefix}{fault}").into()).collect()
 }
 
@@ -311,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_fit_have_no_faults() {
+    fn valid_names_have_no_errors() {
         for (rule, text) in [
             (dns_label as Format, "a-1"),
             (dns_subdomain, "a.b-c.9"),
@@ -328,13 +331,13 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_dots_is_told_so_where_a_label_is_asked() {
+    fn dns_label_with_dots_gets_a_specific_error() {
         assert_eq!(dns_label("a.b"), ["must not contain dots"]);
         assert!(dns_label("a..b")[0].starts_with("a lowercase RFC 1123 label"));
     }
 
     #[test]
-    fn a_limit_is_told_in_bytes_where_the_rule_is_generated_and_the_words_stay() {
+    fn short_name_differs_from_dns_label_only_in_reporting_the_limit_in_bytes() {
         let long = "A".repeat(64);
         assert_eq!(dns_label(&long)[0], "must be no more than 63 characters");
         assert_eq!(short_name(&long)[0], "must be no more than 63 bytes");
@@ -342,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn every_broken_rule_of_a_port_name_is_named() {
+    fn port_name_reports_every_violated_rule() {
         assert_eq!(port_name("-1--2-").len(), 3);
         assert_eq!(port_name("a_b").len(), 1);
         assert_eq!(port_name("abcdefghijklmnop"), ["must be no more than 15 characters"]);

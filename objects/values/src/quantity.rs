@@ -45,7 +45,7 @@ pub struct Quantity {
     exponent: i64,
     form: QuantityForm,
     /// The original text, if Kubernetes would print it unchanged.
-    kept: Option<String>,
+    original_text: Option<String>,
 }
 
 impl Quantity {
@@ -57,7 +57,7 @@ impl Quantity {
         let parts = QuantityParts::read(text)?;
         let QuantityParts { form, exponent, .. } = parts;
         let mut digits: Vec<u8> = parts.whole.bytes().chain(parts.fraction.bytes()).collect();
-        let kept = text == "0" || is_kept(&parts, &digits);
+        let kept = text == "0" || keeps_original_text(&parts, &digits);
         let places = i64::try_from(parts.fraction.len()).unwrap_or(i64::MAX);
         let ten_exponent = match form {
             QuantityForm::BinarySi => {
@@ -71,12 +71,12 @@ impl Quantity {
             digits,
             exponent: ten_exponent,
             form,
-            kept: kept.then(|| text.to_owned()),
+            original_text: kept.then(|| text.to_owned()),
         };
         result.trim();
         result.round_away(NANO);
         if form == QuantityForm::BinarySi
-            && result.magnitude(&CAP.bytes().collect::<Vec<_>>(), 0).is_gt()
+            && result.compare_magnitude(&CAP.bytes().collect::<Vec<_>>(), 0).is_gt()
         {
             result.digits = CAP.bytes().collect();
             result.exponent = 0;
@@ -110,7 +110,7 @@ impl Quantity {
     pub fn round_up(&mut self, exponent: i64) -> bool {
         let exact = !self.round_away(exponent);
         if !exact {
-            self.kept = None;
+            self.original_text = None;
         }
         exact
     }
@@ -137,7 +137,7 @@ impl Quantity {
     }
 
     /// Compares the absolute value of this quantity with `digits · 10^exponent`.
-    fn magnitude(&self, digits: &[u8], exponent: i64) -> Ordering {
+    fn compare_magnitude(&self, digits: &[u8], exponent: i64) -> Ordering {
         match (self.digits.is_empty(), digits.is_empty()) {
             (true, true) => return Ordering::Equal,
             (true, false) => return Ordering::Less,
@@ -209,7 +209,7 @@ impl Quantity {
 impl std::fmt::Display for Quantity {
     /// Formats the quantity as Kubernetes does.
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if let Some(kept) = &self.kept {
+        if let Some(kept) = &self.original_text {
             return formatter.write_str(kept);
         }
         if self.is_zero() {
@@ -246,8 +246,8 @@ impl Ord for Quantity {
     /// Compares by numeric value, so `1000m` equals `1`.
     fn cmp(&self, other: &Self) -> Ordering {
         match (self.is_negative(), other.is_negative()) {
-            (false, false) => self.magnitude(&other.digits, other.exponent),
-            (true, true) => other.magnitude(&self.digits, self.exponent),
+            (false, false) => self.compare_magnitude(&other.digits, other.exponent),
+            (true, true) => other.compare_magnitude(&self.digits, self.exponent),
             (true, false) => Ordering::Less,
             (false, true) => Ordering::Greater,
         }
@@ -273,7 +273,7 @@ fn decimal_suffix(exponent: i64) -> &'static str {
 
 /// Returns whether the original text is kept for printing. Compat: this is Kubernetes' heuristic
 /// for text that is already canonical.
-fn is_kept(parts: &QuantityParts<'_>, digits: &[u8]) -> bool {
+fn keeps_original_text(parts: &QuantityParts<'_>, digits: &[u8]) -> bool {
     let exponent = parts.exponent;
     match parts.form {
         QuantityForm::BinarySi => {

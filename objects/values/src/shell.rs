@@ -53,7 +53,7 @@ pub struct ScriptRun {
 }
 
 /// Simulates a command line, which may invoke a shell.
-pub fn follow(words: &[&str], environment: Environment<'_>) -> ScriptRun {
+pub fn simulate(words: &[&str], environment: Environment<'_>) -> ScriptRun {
     let mut shell = Shell { environment, ..Shell::default() };
     let result = match words {
         [name, rest @ ..] if matches!(base_name(name), "sh" | "bash" | "ash" | "dash") => {
@@ -191,8 +191,8 @@ impl Shell<'_> {
             ("true" | ":" | "set" | "trap", _) => {}
             _ if self.output_bytes > OUTPUT_BYTES_MAX => return Err(ScriptEnd::Unknown),
             (name, _) => {
-                let text =
-                    output::of(name, arguments, self.environment).ok_or(ScriptEnd::Unknown)?;
+                let text = output::command_output(name, arguments, self.environment)
+                    .ok_or(ScriptEnd::Unknown)?;
                 self.output_bytes += text.len();
                 if self.target != OutputTarget::File {
                     let is_error = self.target == OutputTarget::Stderr;
@@ -315,11 +315,11 @@ mod tests {
     use super::*;
 
     fn script(text: &str) -> ScriptRun {
-        follow(&["/bin/sh", "-c", text], &[("N", "2")])
+        simulate(&["/bin/sh", "-c", text], &[("N", "2")])
     }
 
     #[test]
-    fn a_script_exits_as_it_does_in_a_real_shell() {
+    fn simulated_exit_code_matches_a_real_shell() {
         for text in [
             "false && exit 3",
             "false && exit 3 || exit 4",
@@ -331,39 +331,43 @@ mod tests {
             "if false; then if true; then nginx; fi; fi",
             "exec true; exit 1",
         ] {
-            let real = std::process::Command::new("sh").args(["-c", text]).env("N", "2").output();
+            let expected =
+                std::process::Command::new("sh").args(["-c", text]).env("N", "2").output();
             assert_eq!(
                 script(text).end,
-                ScriptEnd::Exit(real.unwrap().status.code().unwrap()),
+                ScriptEnd::Exit(expected.unwrap().status.code().unwrap()),
                 "{text}"
             );
         }
     }
 
     #[test]
-    fn a_script_prints_what_it_does_in_a_real_shell() {
+    fn simulated_output_matches_a_real_shell() {
         for text in [
             "echo a  'b  c' \"$N\"; echo -n d; false && echo e; printenv N",
             "echo a >&2; echo b>/dev/null; echo c >> /dev/null; echo '>' d 2>&1; echo e 1>&2",
             "printf \"%s=%d\\n\" a $N",
         ] {
-            let real = std::process::Command::new("sh").args(["-c", text]).env("N", "2").output();
-            let real = real.expect("a shell");
-            for (is_error, real) in [(false, real.stdout), (true, real.stderr)] {
-                let ours = script(text).output.into_iter().filter(|it| it.is_error == is_error);
-                let ours: String = ours.map(|it| it.text(jiff::Timestamp::UNIX_EPOCH)).collect();
-                assert_eq!(ours, String::from_utf8_lossy(&real), "{text}");
+            let expected =
+                std::process::Command::new("sh").args(["-c", text]).env("N", "2").output();
+            let expected = expected.expect("a shell");
+            for (is_error, expected) in [(false, expected.stdout), (true, expected.stderr)] {
+                let simulated =
+                    script(text).output.into_iter().filter(|it| it.is_error == is_error);
+                let simulated: String =
+                    simulated.map(|it| it.text(jiff::Timestamp::UNIX_EPOCH)).collect();
+                assert_eq!(simulated, String::from_utf8_lossy(&expected), "{text}");
             }
         }
     }
 
     #[test]
-    fn only_the_sleeps_that_run_take_time() {
+    fn skipped_sleep_commands_take_no_time() {
         assert_eq!(script("sleep 1m; false && sleep 9; sleep $N").takes.as_secs(), 62);
     }
 
     #[test]
-    fn what_only_a_real_shell_knows_is_unknown() {
+    fn unsupported_commands_and_syntax_give_an_unknown_outcome() {
         for text in
             ["nginx; exit 1", "sleep -1", "sleep 1e999", "exit $X", "true | a", "echo 'é", "${"]
         {

@@ -61,7 +61,7 @@ impl Time {
 
     /// Formats the time in UTC with whole seconds: `2026-01-02T03:04:05Z`.
     pub fn to_seconds_text(self) -> String {
-        let Civil { year, month, day } = Civil::of_days(self.seconds.div_euclid(86_400));
+        let Civil { year, month, day } = Civil::from_days(self.seconds.div_euclid(86_400));
         let second = self.seconds.rem_euclid(86_400);
         let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
         let sign = if year < 0 { "-" } else { "" };
@@ -118,7 +118,7 @@ impl Civil {
         era * 146_097 + day_of_era - 719_468
     }
 
-    fn of_days(days: i64) -> Self {
+    fn from_days(days: i64) -> Self {
         let days = days.saturating_add(719_468);
         let era = days.div_euclid(146_097);
         let day_of_era = days - era * 146_097;
@@ -182,20 +182,21 @@ impl Parser<'_> {
         TimeError::OutOfRange { text: self.text.to_owned(), part }
     }
 
-    fn at(&self, rest: &str, element: &'static str) -> TimeError {
+    fn cannot_parse(&self, rest: &str, element: &'static str) -> TimeError {
         let (text, rest) = (self.text.to_owned(), rest.to_owned());
         TimeError::Syntax { text, layout: self.layout, rest, element }
     }
 
     fn literal(&mut self, literal: &'static str) -> Result<(), TimeError> {
-        self.rest = self.rest.strip_prefix(literal).ok_or_else(|| self.at(self.rest, literal))?;
+        self.rest =
+            self.rest.strip_prefix(literal).ok_or_else(|| self.cannot_parse(self.rest, literal))?;
         Ok(())
     }
 
     fn digits(&mut self, count: usize, element: &'static str) -> Result<i64, TimeError> {
         let digits = self.rest.get(..count).filter(|digits| all_digits(digits));
         let number = digits.and_then(|digits| digits.parse().ok());
-        let number = number.ok_or_else(|| self.at(self.rest, element))?;
+        let number = number.ok_or_else(|| self.cannot_parse(self.rest, element))?;
         self.rest = &self.rest[count..];
         Ok(number)
     }
@@ -222,7 +223,7 @@ impl Parser<'_> {
     }
 
     fn six_digits(&mut self) -> Result<u32, TimeError> {
-        let wrong = || self.at(self.rest, ".000000");
+        let wrong = || self.cannot_parse(self.rest, ".000000");
         let fraction = self.rest.get(..7).ok_or_else(wrong)?;
         let digits = fraction.strip_prefix(['.', ',']).filter(|digits| all_digits(digits));
         let micros: u32 = digits.and_then(|digits| digits.parse().ok()).ok_or_else(wrong)?;
@@ -248,7 +249,7 @@ impl Parser<'_> {
             self.rest = rest;
             return Ok(0);
         }
-        let wrong = || self.at(self.rest, "Z07:00");
+        let wrong = || self.cannot_parse(self.rest, "Z07:00");
         let zone = self.rest.get(..6).ok_or_else(wrong)?;
         let sign = match zone.as_bytes()[0] {
             b'+' => 1,
@@ -305,7 +306,7 @@ mod tests {
 
     /// The expected messages were recorded from kube-apiserver 1.37.0.
     #[test]
-    fn what_is_no_time_is_refused_in_the_words_of_go() {
+    fn invalid_times_are_rejected_with_go_error_messages() {
         let cannot = |text: &str, rest: &str, element: &'static str| {
             format!(
                 "parsing time \"{text}\" as \"{SECONDS}\": cannot parse \"{rest}\" as \"{element}\""
@@ -321,7 +322,7 @@ mod tests {
         ] {
             assert_eq!(Time::parse(text).unwrap_err().to_string(), cannot(text, rest, element));
         }
-        for (text, what) in [
+        for (text, problem) in [
             ("2026-13-02T03:04:05Z", "month out of range"),
             ("2026-01-02T25:04:05Z", "hour out of range"),
             ("2026-02-30T03:04:05Z", "day out of range"),
@@ -330,14 +331,14 @@ mod tests {
         ] {
             assert_eq!(
                 Time::parse(text).unwrap_err().to_string(),
-                format!("parsing time \"{text}\": {what}")
+                format!("parsing time \"{text}\": {problem}")
             );
         }
     }
 
     /// The expected messages were recorded from kube-apiserver 1.37.0.
     #[test]
-    fn a_micro_time_has_six_digits() {
+    fn micro_time_requires_exactly_six_fractional_digits() {
         for (text, rest, element) in [
             ("2026-01-02T03:04:05Z", "Z", ".000000"),
             ("2026-01-02T03:04:05.67Z", ".67Z", ".000000"),
@@ -352,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_beyond_the_calendar_of_jiff_becomes_its_last_one() {
+    fn time_beyond_the_jiff_range_is_clamped_to_the_maximum() {
         for text in ["9999-12-31T23:59:59Z", "9999-12-30T23:00:00-24:00"] {
             assert_eq!(parse_saturating(text), Some(jiff::Timestamp::MAX));
         }
@@ -362,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_not_ascii_are_refused_without_a_panic() {
+    fn non_ascii_times_are_rejected_without_a_panic() {
         for text in ["é", "2026-01-02Té", "2026-01-02T03:04:05é1:00", "2026-01-02T03:04:05+é:000"]
         {
             assert!(Time::parse(text).is_err() && Time::parse_micros(text).is_err(), "{text}");

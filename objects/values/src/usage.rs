@@ -14,8 +14,8 @@ mod scopes;
 use serde_json::Value;
 
 pub use amounts::{Amounts, is_extended, is_native};
-pub use devices::{paid_by_pod, pod_of_claim};
-pub use pods::{ResourceSide, asked_of_spec};
+pub use devices::{charged_to_pod, pod_of_claim};
+pub use pods::{ResourceSide, resources_of_spec};
 pub use quota::QuotaMeasure;
 
 fn items(value: &Value) -> impl Iterator<Item = &Value> {

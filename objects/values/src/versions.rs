@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stable_versions_come_first_and_odd_names_last() {
+    fn stable_versions_sort_first_and_non_standard_names_last() {
         let mut versions =
             ["foo", "v1alpha1", "v10", "v1beta2", "v2", "bar", "v2beta1", "v1beta10"];
         versions.sort_by_key(|version| Reverse(priority(version)));

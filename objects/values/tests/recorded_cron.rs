@@ -8,7 +8,7 @@
 use engram_values::{cron::Schedule, zone};
 use jiff::Timestamp;
 
-fn answer(zone_name: &str, after: &str, line: &str) -> String {
+fn next_time_or_error(zone_name: &str, after: &str, line: &str) -> String {
     let schedule = match Schedule::parse(line) {
         Ok(schedule) => schedule,
         Err(fault) => return format!("error: {fault}"),
@@ -19,20 +19,25 @@ fn answer(zone_name: &str, after: &str, line: &str) -> String {
 }
 
 #[test]
-fn cron_lines_are_met_when_kubernetes_meets_them() {
+fn next_scheduled_times_match_the_kubernetes_cron_parser() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cron_answers.txt");
     let text = std::fs::read_to_string(path).expect("the golden file");
     let mut differences = Vec::new();
-    for question in text.lines() {
-        let (question, wanted) = question.rsplit_once('|').expect("a result");
-        let [zone, after, line] = question.splitn(3, '|').collect::<Vec<_>>()[..] else {
-            panic!("{question}")
+    for case in text.lines() {
+        let (case, wanted) = case.rsplit_once('|').expect("a result");
+        let [zone, after, line] = case.splitn(3, '|').collect::<Vec<_>>()[..] else {
+            panic!("{case}")
         };
-        let ours = answer(zone, after, line);
-        if ours != wanted {
-            differences.push(format!("{question}: {ours}, not {wanted}"));
+        let actual = next_time_or_error(zone, after, line);
+        if actual != wanted {
+            differences.push(format!("{case}: {actual}, not {wanted}"));
         }
     }
-    let shown = &differences[..differences.len().min(20)];
-    assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), shown.join("\n"));
+    let first_differences = &differences[..differences.len().min(20)];
+    assert!(
+        differences.is_empty(),
+        "{} differ:\n{}",
+        differences.len(),
+        first_differences.join("\n")
+    );
 }

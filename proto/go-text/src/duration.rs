@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_refused_in_the_words_of_go() {
+    fn invalid_durations_are_rejected_with_go_error_messages() {
         for (text, error) in [
             ("", "time: invalid duration \"\""),
             ("x", "time: invalid duration \"x\""),

@@ -55,7 +55,7 @@ fn a_command_header_holds_id_user_auth_revision_and_fence() {
 }
 
 #[test]
-fn each_command_has_its_field() {
+fn each_command_encodes_with_its_fixed_field_number() {
     let put = PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
     assert_bytes(&command(Request::Put(put)), &[0x12, 6, 0x0a, 1, b'k', 0x12, 1, b'v']);
     let delete = DeleteRangeRequest { key: "k".into(), ..Default::default() };
@@ -95,7 +95,7 @@ fn a_command_of_a_newer_release_decodes_without_a_request() {
 }
 
 #[test]
-fn decoding_an_entry_and_its_batch_shares_the_received_bytes() {
+fn decoding_an_entry_and_its_batch_does_not_copy_keys_or_values() {
     let put = PutRequest { key: "key".into(), value: vec![7; 1000].into(), ..Default::default() };
     let batch = Batch { state_machine_version: 1, commands: vec![command(Request::Put(put))] };
     let payload = Payload::Batch(batch.encode_to_vec().into());

@@ -32,14 +32,14 @@ fn nested_response(levels: usize) -> spliced::TxnResponse {
 }
 
 #[test]
-fn the_limit_counts_the_outermost_transaction() {
+fn nesting_limit_includes_the_outermost_transaction() {
     assert!(txn_nesting_allowed(&nested_request(1)));
     assert!(txn_nesting_allowed(&nested_request(TXN_NESTING_MAX)));
     assert!(!txn_nesting_allowed(&nested_request(TXN_NESTING_MAX + 1)));
 }
 
 #[test]
-fn the_deepest_allowed_request_decodes_in_every_envelope() {
+fn deepest_allowed_txn_decodes_in_log_batches_and_peer_proposals() {
     let command = log::Command {
         request: Some(log::command::Request::Txn(nested_request(TXN_NESTING_MAX))),
         ..Default::default()
@@ -52,7 +52,7 @@ fn the_deepest_allowed_request_decodes_in_every_envelope() {
 }
 
 #[test]
-fn the_deepest_allowed_answer_decodes_in_its_envelope() {
+fn deepest_allowed_txn_response_decodes_in_a_peer_response() {
     let outcome = peer::Outcome {
         result: Some(peer::outcome::Result::Txn(nested_response(TXN_NESTING_MAX))),
         ..Default::default()

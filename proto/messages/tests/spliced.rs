@@ -183,7 +183,7 @@ fn splice_watch(r: &plain::WatchResponse) -> spliced::WatchResponse {
 
 /// Asserts that both types encode to the same bytes, that `encoded_len` is accurate, and that each
 /// decodes the other's encoding.
-fn assert_twins<P, S>(plain: &P, spliced: &S)
+fn assert_same_wire_format<P, S>(plain: &P, spliced: &S)
 where
     P: Message + Default + PartialEq + std::fmt::Debug,
     S: Message + Default + PartialEq + std::fmt::Debug,
@@ -204,18 +204,18 @@ proptest! {
         prop_assert_eq!(view.encoded_len(), encoded.0.len());
         prop_assert_eq!(encoded.view().expect("parses"), view);
         prop_assert_eq!(encoded.decode().expect("decodes"), kv.clone());
-        assert_twins(&kv, &encoded);
+        assert_same_wire_format(&kv, &encoded);
     }
 
     #[test]
-    fn a_range_answer_is_alike(r in range()) {
-        assert_twins(&r, &splice_range(&r));
+    fn spliced_range_response_encodes_like_the_plain_type(r in range()) {
+        assert_same_wire_format(&r, &splice_range(&r));
         let stream = plain::RangeStreamResponse { range_response: Some(r.clone()) };
-        assert_twins(&stream, &spliced::RangeStreamResponse::from(splice_range(&r)));
+        assert_same_wire_format(&stream, &spliced::RangeStreamResponse::from(splice_range(&r)));
     }
 
     #[test]
-    fn a_range_answer_in_pieces_has_the_same_bytes(
+    fn range_response_pieces_concatenate_to_the_full_encoding(
         header in proptest::option::of(header()),
         kvs in proptest::collection::vec(key_value(), 0..20),
         more: bool, count in number(),
@@ -227,28 +227,28 @@ proptest! {
     }
 
     #[test]
-    fn a_put_answer_is_alike(r in put()) {
-        assert_twins(&r, &splice_put(&r));
+    fn spliced_put_response_encodes_like_the_plain_type(r in put()) {
+        assert_same_wire_format(&r, &splice_put(&r));
     }
 
     #[test]
-    fn a_delete_answer_is_alike(r in delete()) {
-        assert_twins(&r, &splice_delete(&r));
+    fn spliced_delete_response_encodes_like_the_plain_type(r in delete()) {
+        assert_same_wire_format(&r, &splice_delete(&r));
     }
 
     #[test]
-    fn a_transaction_answer_is_alike(r in txn()) {
-        assert_twins(&r, &splice_txn(&r));
+    fn spliced_txn_response_encodes_like_the_plain_type(r in txn()) {
+        assert_same_wire_format(&r, &splice_txn(&r));
     }
 
     #[test]
-    fn a_watch_answer_is_alike(r in watch()) {
-        assert_twins(&r, &splice_watch(&r));
+    fn spliced_watch_response_encodes_like_the_plain_type(r in watch()) {
+        assert_same_wire_format(&r, &splice_watch(&r));
         prop_assert_eq!(splice_events(&r.events).decode().expect("decodes"), r.events);
     }
 
     #[test]
-    fn events_encoded_alone_join_to_the_same_bytes(
+    fn separately_encoded_events_concatenate_to_the_same_bytes(
         events in proptest::collection::vec(event(), 0..4),
     ) {
         let mut joined = EncodedEventsBuilder::with_capacity(64);
@@ -266,7 +266,9 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_parse_alike_or_fail_alike(bytes in proptest::collection::vec(any::<u8>(), 0..24)) {
+    fn key_value_view_and_plain_decoder_agree_on_random_bytes(
+        bytes in proptest::collection::vec(any::<u8>(), 0..24),
+    ) {
         match KeyValue::decode(&*bytes) {
             Ok(kv) => prop_assert_eq!(
                 KeyValueView::parse(&bytes).expect("parses as well"),
@@ -277,7 +279,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_decode_spliced_iff_plain_without_a_crash(
+    fn spliced_types_accept_all_bytes_that_plain_types_accept(
         bytes in proptest::collection::vec(any::<u8>(), 0..24),
     ) {
         // The spliced form does not parse the events, so it may accept more inputs.
@@ -302,12 +304,12 @@ fn unknown_fields_of_a_key_value_are_kept_byte_for_byte() {
 }
 
 #[test]
-fn clearing_leaves_the_default() {
+fn clear_resets_a_message_to_its_default() {
     let mut kv = splice(&KeyValue { key: "k".into(), ..Default::default() });
     kv.clear();
     assert_eq!(kv, EncodedKeyValue::default());
 
-    let mut answer = spliced::WatchResponse { watch_id: 3, created: true, ..Default::default() };
-    answer.clear();
-    assert_eq!(answer, spliced::WatchResponse::default());
+    let mut response = spliced::WatchResponse { watch_id: 3, created: true, ..Default::default() };
+    response.clear();
+    assert_eq!(response, spliced::WatchResponse::default());
 }

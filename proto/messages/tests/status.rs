@@ -75,7 +75,7 @@ const EXPECTED: &[(EtcdError, i32, &str)] = &[
 ];
 
 #[test]
-fn each_row_has_its_code_and_text() {
+fn each_error_has_the_expected_code_and_message() {
     for (error, code, text) in EXPECTED {
         assert_eq!(error.code() as i32, *code, "{error:?}");
         assert_eq!(error.message(), format!("etcdserver: {text}"), "{error:?}");
@@ -84,7 +84,7 @@ fn each_row_has_its_code_and_text() {
 }
 
 #[test]
-fn no_row_is_missing_on_either_side() {
+fn error_table_and_expected_table_list_the_same_errors() {
     let expected: HashSet<EtcdError> = EXPECTED.iter().map(|row| row.0).collect();
     let all: HashSet<EtcdError> = EtcdError::ALL.iter().copied().collect();
     assert_eq!(expected, all);
@@ -93,7 +93,7 @@ fn no_row_is_missing_on_either_side() {
 }
 
 #[test]
-fn texts_are_unique_and_lead_back_to_their_error() {
+fn error_messages_are_unique_and_map_back_to_their_error() {
     let texts: HashSet<&str> = EtcdError::ALL.iter().map(|error| error.message()).collect();
     assert_eq!(texts.len(), EtcdError::ALL.len());
     for error in EtcdError::ALL {
@@ -102,13 +102,13 @@ fn texts_are_unique_and_lead_back_to_their_error() {
 }
 
 #[test]
-fn a_text_that_is_not_exact_is_no_error_of_the_table() {
+fn from_message_requires_an_exact_match() {
     for text in ["", "key not found", "etcdserver: ", "etcdserver: Key not found", "no leader "] {
         assert_eq!(EtcdError::from_message(text), None, "{text:?}");
     }
 }
 
 #[test]
-fn the_reason_of_a_compacted_watch_is_the_compacted_error() {
+fn compacted_watch_cancel_reason_equals_the_compacted_error_message() {
     assert_eq!(proto::status::WATCH_COMPACTED, Compacted.message());
 }

@@ -22,7 +22,7 @@ const FILES: &[&str] = &[
     "engram/peer.proto",
 ];
 
-fn facts() -> String {
+fn describe_wire_format() -> String {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/proto");
     let files = protox::compile(FILES, [root]).expect("the proto files compile");
     let pool = DescriptorPool::decode(files.encode_to_vec().as_slice()).expect("a whole set");
@@ -81,10 +81,10 @@ fn field_line(message: &MessageDescriptor, field: &FieldDescriptor) -> String {
 }
 
 #[test]
-fn no_field_number_type_or_call_changes() {
+fn field_numbers_types_and_rpcs_match_the_golden_file() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/wire.txt");
     let golden = std::fs::read_to_string(path).unwrap_or_default();
-    let facts = facts();
+    let facts = describe_wire_format();
     let gone: Vec<&str> =
         golden.lines().filter(|line| !facts.lines().any(|f| f == *line)).collect();
     let new: Vec<&str> = facts.lines().filter(|line| !golden.lines().any(|g| g == *line)).collect();

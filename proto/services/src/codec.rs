@@ -15,7 +15,7 @@ use tonic_prost::ProstDecoder;
 /// The initial buffer size, enough for a message header and a small call. *Units*: bytes.
 const BUFFER_BYTES: usize = 256;
 /// The size up to which the messages of a stream are batched before sending. *Units*: bytes.
-const TOGETHER_BYTES: usize = 32 << 10;
+const BATCH_BYTES: usize = 32 << 10;
 
 /// A protobuf codec whose buffers are sized to fit each message. `T` is sent and `U` is received.
 #[derive(Debug, Clone, Copy)]
@@ -65,5 +65,5 @@ impl<T: Message> Encoder for FittedEncoder<T> {
 }
 
 fn buffers() -> BufferSettings {
-    BufferSettings::new(BUFFER_BYTES, TOGETHER_BYTES)
+    BufferSettings::new(BUFFER_BYTES, BATCH_BYTES)
 }

@@ -19,7 +19,7 @@ use tonic::transport::server::Connected;
 
 /// The maximum size of the write buffer. Larger pieces are worth their own system call. *Units*:
 /// bytes.
-const KEPT_BYTES_MAX: usize = 16 << 10;
+const BUFFERED_BYTES_MAX: usize = 16 << 10;
 /// The maximum buffer capacity that an idle connection keeps. *Units*: bytes.
 const IDLE_BYTES_MAX: usize = 4 << 10;
 
@@ -27,7 +27,7 @@ const IDLE_BYTES_MAX: usize = 4 << 10;
 #[derive(Debug)]
 pub struct GatheredWrites<I> {
     connection: I,
-    kept: BytesMut,
+    buffered: BytesMut,
     /// Whether each message starts with a separate write, as a request's headers do.
     begins_apart: bool,
     /// Whether the current message has more to come, at least its end.
@@ -36,25 +36,25 @@ pub struct GatheredWrites<I> {
 
 impl<I: AsyncWrite + Unpin> GatheredWrites<I> {
     /// Wraps a server's connection to coalesce the responses written to it.
-    pub fn answers(connection: I) -> Self {
-        Self { connection, kept: BytesMut::new(), begins_apart: false, more_follows: false }
+    pub fn responses(connection: I) -> Self {
+        Self { connection, buffered: BytesMut::new(), begins_apart: false, more_follows: false }
     }
 
     /// Wraps a client's connection to coalesce the requests written to it.
     pub fn requests(connection: I) -> Self {
-        Self { begins_apart: true, ..Self::answers(connection) }
+        Self { begins_apart: true, ..Self::responses(connection) }
     }
 
-    fn poll_write_kept(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.kept.is_empty() {
-            let written = Pin::new(&mut self.connection).poll_write(context, &self.kept);
+    fn poll_write_buffered(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.buffered.is_empty() {
+            let written = Pin::new(&mut self.connection).poll_write(context, &self.buffered);
             match ready!(written)? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                bytes => self.kept.advance(bytes),
+                bytes => self.buffered.advance(bytes),
             }
         }
-        if self.kept.capacity() > IDLE_BYTES_MAX {
-            self.kept = BytesMut::new();
+        if self.buffered.capacity() > IDLE_BYTES_MAX {
+            self.buffered = BytesMut::new();
         }
         Poll::Ready(Ok(()))
     }
@@ -88,14 +88,14 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GatheredWrites<I> {
         // *Source*: h2 writes whole frames from its own buffer, and passes longer data as an
         // additional slice.
         let is_data = parts.iter().filter(|part| !part.is_empty()).count() > 1;
-        let begins = self.begins_apart && self.kept.is_empty();
-        let waits = is_data || begins || !self.kept.is_empty();
-        if waits && self.kept.len() + bytes <= KEPT_BYTES_MAX {
-            parts.iter().for_each(|part| self.kept.extend_from_slice(part));
+        let begins = self.begins_apart && self.buffered.is_empty();
+        let waits = is_data || begins || !self.buffered.is_empty();
+        if waits && self.buffered.len() + bytes <= BUFFERED_BYTES_MAX {
+            parts.iter().for_each(|part| self.buffered.extend_from_slice(part));
             self.more_follows = is_data || begins;
             return Poll::Ready(Ok(bytes));
         }
-        ready!(self.poll_write_kept(context))?;
+        ready!(self.poll_write_buffered(context))?;
         Pin::new(&mut self.connection).poll_write_vectored(context, parts)
     }
 
@@ -108,12 +108,12 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GatheredWrites<I> {
             context.waker().wake_by_ref();
             return Poll::Ready(Ok(()));
         }
-        ready!(self.poll_write_kept(context))?;
+        ready!(self.poll_write_buffered(context))?;
         Pin::new(&mut self.connection).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_write_kept(context))?;
+        ready!(self.poll_write_buffered(context))?;
         Pin::new(&mut self.connection).poll_shutdown(context)
     }
 }
@@ -136,13 +136,13 @@ mod tests {
 
     /// A mock writer that records each write call and accepts a limited number of bytes per call.
     #[derive(Default)]
-    struct Calls(Vec<Vec<u8>>);
+    struct RecordingWriter(Vec<Vec<u8>>);
 
     /// The maximum number of bytes that the mock accepts per write, more than the tests ever
     /// buffer.
     const TAKEN_BYTES_MAX: usize = 20 << 10;
 
-    impl AsyncWrite for Calls {
+    impl AsyncWrite for RecordingWriter {
         fn poll_write(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -162,7 +162,7 @@ mod tests {
         }
     }
 
-    async fn data(connection: &mut GatheredWrites<Calls>, head: &[u8], data: &[u8]) {
+    async fn data(connection: &mut GatheredWrites<RecordingWriter>, head: &[u8], data: &[u8]) {
         let parts = [io::IoSlice::new(head), io::IoSlice::new(data)];
         let mut written = 0;
         while written < head.len() + data.len() {
@@ -179,8 +179,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_and_its_end_leave_together_with_the_next_one() {
-        let mut connection = GatheredWrites::answers(Calls::default());
+    async fn consecutive_responses_and_trailers_are_sent_in_one_write() {
+        let mut connection = GatheredWrites::responses(RecordingWriter::default());
         data(&mut connection, b"a", b"1").await;
         connection.write_all(b"end").await.expect("it writes");
         data(&mut connection, b"b", b"2").await;
@@ -194,8 +194,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_leaves_with_its_headers() {
-        let mut connection = GatheredWrites::requests(Calls::default());
+    async fn request_headers_and_body_are_sent_in_one_write() {
+        let mut connection = GatheredWrites::requests(RecordingWriter::default());
         connection.write_all(b"headers").await.expect("it writes");
         connection.flush().await.expect("it flushes");
         data(&mut connection, b"a", b"1").await;
@@ -206,8 +206,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn data_without_an_end_leaves_in_the_next_turn() {
-        let mut connection = GatheredWrites::answers(Calls::default());
+    async fn buffered_data_is_sent_on_the_next_flush_or_shutdown() {
+        let mut connection = GatheredWrites::responses(RecordingWriter::default());
         data(&mut connection, b"a", b"1").await;
         assert!(connection.connection.0.is_empty());
         connection.flush().await.expect("it flushes");
@@ -218,9 +218,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_order_stays_when_long_data_follows_short() {
-        let mut connection = GatheredWrites::answers(Calls::default());
-        let long = vec![b'x'; 3 * KEPT_BYTES_MAX];
+    async fn byte_order_is_preserved_when_a_large_write_follows_a_small_one() {
+        let mut connection = GatheredWrites::responses(RecordingWriter::default());
+        let long = vec![b'x'; 3 * BUFFERED_BYTES_MAX];
         data(&mut connection, b"a", b"1").await;
         data(&mut connection, b"b", &long).await;
         connection.write_all(b"end").await.expect("it writes");

@@ -17,7 +17,7 @@ use services::etcdserverpb::watch_server::{Watch, WatchServer};
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
-type FixedAnswers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type FixedResponses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 fn header() -> ResponseHeader {
     ResponseHeader { cluster_id: 1, member_id: 2, revision: 3, raft_term: 4 }
@@ -43,7 +43,7 @@ struct FixedService;
 
 #[tonic::async_trait]
 impl Kv for FixedService {
-    type RangeStreamStream = FixedAnswers<spliced::RangeStreamResponse>;
+    type RangeStreamStream = FixedResponses<spliced::RangeStreamResponse>;
 
     async fn range(
         &self,
@@ -99,7 +99,7 @@ impl Kv for FixedService {
 
 #[tonic::async_trait]
 impl Watch for FixedService {
-    type WatchStream = FixedAnswers<spliced::WatchResponse>;
+    type WatchStream = FixedResponses<spliced::WatchResponse>;
 
     async fn watch(
         &self,
@@ -108,25 +108,25 @@ impl Watch for FixedService {
         let mut events = spliced::EncodedEventsBuilder::default();
         events.push(EventType::Put, &encoded("a").0, None);
         events.push(EventType::Delete, &encoded("b").0, Some(&encoded("c").0));
-        let answer = spliced::WatchResponse {
+        let response = spliced::WatchResponse {
             header: Some(header()),
             watch_id: 5,
             events: events.finish(),
             ..Default::default()
         };
-        Ok(Response::new(Box::pin(tokio_stream::iter([Ok(answer)]))))
+        Ok(Response::new(Box::pin(tokio_stream::iter([Ok(response)]))))
     }
 }
 
 #[tokio::test]
-async fn range_answers_arrive_as_plain_key_values() {
+async fn spliced_range_response_decodes_to_plain_key_values() {
     let mut client = KvClient::new(KvServer::new(FixedService));
     let request = RangeRequest { key: "a".into(), ..Default::default() };
-    let answer = client.range(request).await.expect("responds").into_inner();
-    assert_eq!(answer.header, Some(header()));
-    assert_eq!(answer.kvs, [kv("a"), kv("b")]);
-    assert!(answer.more);
-    assert_eq!(answer.count, 9);
+    let response = client.range(request).await.expect("responds").into_inner();
+    assert_eq!(response.header, Some(header()));
+    assert_eq!(response.kvs, [kv("a"), kv("b")]);
+    assert!(response.more);
+    assert_eq!(response.count, 9);
 }
 
 #[tokio::test]
@@ -142,7 +142,7 @@ async fn streamed_ranges_arrive_piece_by_piece() {
 }
 
 #[tokio::test]
-async fn write_answers_arrive_as_plain_key_values() {
+async fn spliced_write_responses_decode_to_plain_key_values() {
     let mut client = KvClient::new(KvServer::new(FixedService));
     let put = client.put(PutRequest::default()).await.expect("responds").into_inner();
     assert_eq!(put.prev_kv, Some(kv("a")));
@@ -156,15 +156,15 @@ async fn write_answers_arrive_as_plain_key_values() {
 }
 
 #[tokio::test]
-async fn watch_answers_arrive_as_plain_events() {
+async fn spliced_watch_response_decodes_to_plain_events() {
     let mut client = WatchClient::new(WatchServer::new(FixedService));
     let requests = tokio_stream::empty::<WatchRequest>();
     let mut stream = client.watch(requests).await.expect("responds").into_inner();
-    let answer = stream.message().await.expect("no error").expect("a response");
-    assert_eq!(answer.watch_id, 5);
+    let response = stream.message().await.expect("no error").expect("a response");
+    assert_eq!(response.watch_id, 5);
     let put = Event { r#type: 0, kv: Some(kv("a")), prev_kv: None };
     let delete = Event { r#type: 1, kv: Some(kv("b")), prev_kv: Some(kv("c")) };
-    assert_eq!(answer.events, [put, delete]);
+    assert_eq!(response.events, [put, delete]);
 }
 
 #[tokio::test]

@@ -34,16 +34,16 @@ impl CompactionLine {
             "number-of-keys-compacted" = rows,
             hash,
             "current-db-size-bytes" = sizes.total_bytes,
-            "current-db-size" = readable(sizes.total_bytes),
+            "current-db-size" = format_bytes(sizes.total_bytes),
             "current-db-size-in-use-bytes" = sizes.in_use_bytes,
-            "current-db-size-in-use" = readable(sizes.in_use_bytes),
+            "current-db-size-in-use" = format_bytes(sizes.in_use_bytes),
             "finished scheduled compaction"
         );
     }
 }
 
 /// Formats a byte count with decimal units, such as `20 kB` or `2.1 GB`.
-fn readable(bytes: u64) -> String {
+fn format_bytes(bytes: u64) -> String {
     let (mut size, mut unit) = (bytes as f64, 0);
     const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
     while size >= 1000.0 && unit + 1 < UNITS.len() {
@@ -58,7 +58,7 @@ fn readable(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::readable;
+    use super::format_bytes;
 
     #[test]
     fn sizes_are_written_as_etcd_writes_them() {
@@ -70,7 +70,7 @@ mod tests {
             (2_147_483_648, "2.1 GB"),
         ];
         for (bytes, text) in rows {
-            assert_eq!(readable(bytes), text);
+            assert_eq!(format_bytes(bytes), text);
         }
     }
 }

@@ -41,7 +41,7 @@ struct DigestHistory {
 #[derive(Clone, Copy)]
 struct DigestComparison {
     at: LogId,
-    theirs: Digest,
+    remote: Digest,
     /// The position at which the peer's state was first found to differ, if it still differs.
     differs_since: Option<LogId>,
 }
@@ -53,7 +53,7 @@ pub enum Corruption {
     /// state.
     None,
     /// The state of these members differs from that of the majority.
-    Of(Vec<MemberId>),
+    Members(Vec<MemberId>),
     /// States differ, all members have reported, and no state has a majority.
     Undecided,
 }
@@ -71,16 +71,16 @@ impl Digests {
             return;
         }
         let mut due = Vec::new();
-        kept.ahead.retain(|member, word| {
-            if word.0.index <= log_id.index {
-                due.push((*member, *word));
+        kept.ahead.retain(|member, report| {
+            if report.0.index <= log_id.index {
+                due.push((*member, *report));
             }
-            word.0.index > log_id.index
+            report.0.index > log_id.index
         });
         drop(kept);
-        for (member, word) in due {
-            if word.0 == log_id {
-                self.compare(MemberId(member), log_id, digest, word.1);
+        for (member, report) in due {
+            if report.0 == log_id {
+                self.compare(MemberId(member), log_id, digest, report.1);
             }
         }
     }
@@ -111,15 +111,15 @@ impl Digests {
         let with_us = 1 + known.iter().filter(|(_, compared)| agrees(compared)).count();
         let most = members.len() / 2 + 1;
         if with_us >= most {
-            return Corruption::Of(differing().map(|(peer, _)| *peer).collect());
+            return Corruption::Members(differing().map(|(peer, _)| *peer).collect());
         }
         // The others are right if enough of them agree with each other at one position.
         let against_us = differing().map(|(_, one)| {
-            let same = |other: &DigestComparison| (other.at, other.theirs) == (one.at, one.theirs);
+            let same = |other: &DigestComparison| (other.at, other.remote) == (one.at, one.remote);
             differing().filter(|(_, other)| same(other)).count()
         });
         if against_us.max().is_some_and(|count| count >= most) {
-            return Corruption::Of(vec![own]);
+            return Corruption::Members(vec![own]);
         }
         let everybody = with_us + differing().count() == members.len();
         let mut positions = differing().map(|(_, compared)| compared.at);
@@ -139,24 +139,24 @@ impl Digests {
 
     /// Compares a digest reported by `member`, either immediately or once this member has applied
     /// that position.
-    pub(crate) fn heard(&self, member: MemberId, word: &peer::AppliedDigest) {
-        let Some(log_id) = &word.log_id else { return };
-        let Ok(bytes) = <[u8; 8]>::try_from(&word.digest[..]) else { return };
+    pub(crate) fn record_peer_report(&self, member: MemberId, report: &peer::AppliedDigest) {
+        let Some(log_id) = &report.log_id else { return };
+        let Ok(bytes) = <[u8; 8]>::try_from(&report.digest[..]) else { return };
         let log_id = LogId { term: log_id.term, index: log_id.index };
-        let theirs = Digest(u64::from_be_bytes(bytes));
+        let remote = Digest(u64::from_be_bytes(bytes));
         let mut kept = self.kept.lock();
         let newest = kept.own.back().map_or(0, |(newest, _)| newest.index);
         if log_id.index > newest || kept.own.is_empty() {
-            kept.ahead.insert(member.0, (log_id, theirs));
+            kept.ahead.insert(member.0, (log_id, remote));
             return;
         }
         let own = kept.own.binary_search_by_key(&log_id.index, |(own, _)| own.index);
         let own = own.ok().map(|position| kept.own[position]);
         drop(kept);
-        if let Some((own_id, ours)) = own
+        if let Some((own_id, local)) = own
             && own_id == log_id
         {
-            self.compare(member, log_id, ours, theirs);
+            self.compare(member, log_id, local, remote);
         }
     }
 
@@ -165,15 +165,15 @@ impl Digests {
         self.mismatches.load(Ordering::Relaxed)
     }
 
-    fn compare(&self, member: MemberId, log_id: LogId, ours: Digest, theirs: Digest) {
+    fn compare(&self, member: MemberId, log_id: LogId, local: Digest, remote: Digest) {
         let since = {
             let mut kept = self.kept.lock();
             let before = kept.compared.get(&member.0).and_then(|before| before.differs_since);
-            let differs_since = (ours != theirs).then(|| before.unwrap_or(log_id));
-            kept.compared.insert(member.0, DigestComparison { at: log_id, theirs, differs_since });
+            let differs_since = (local != remote).then(|| before.unwrap_or(log_id));
+            kept.compared.insert(member.0, DigestComparison { at: log_id, remote, differs_since });
             differs_since
         };
-        if ours == theirs {
+        if local == remote {
             return;
         }
         self.mismatches.fetch_add(1, Ordering::Relaxed);
@@ -181,7 +181,7 @@ impl Digests {
             return;
         }
         tracing::error!(
-            peer = %member, %log_id, %ours, %theirs,
+            peer = %member, %log_id, ours = %local, theirs = %remote,
             "state differs from a peer's at the same position: the data of one of them is corrupt"
         );
     }
@@ -195,30 +195,30 @@ mod tests {
         LogId { term: 1, index }
     }
 
-    fn word(index: u64, digest: u64) -> peer::AppliedDigest {
-        let said = Digests::default();
-        said.applied(at(index), Digest(digest));
-        said.newest().expect("something was applied")
+    fn digest_report(index: u64, digest: u64) -> peer::AppliedDigest {
+        let peer_digests = Digests::default();
+        peer_digests.applied(at(index), Digest(digest));
+        peer_digests.newest().expect("something was applied")
     }
 
     #[test]
-    fn equal_positions_with_other_digests_are_found_on_either_side() {
+    fn digest_mismatch_is_detected_whether_the_peer_is_ahead_or_behind() {
         let digests = Digests::default();
         digests.applied(at(1), Digest(10));
         digests.applied(at(2), Digest(20));
-        digests.heard(MemberId(7), &word(1, 10));
-        digests.heard(MemberId(7), &word(2, 20));
+        digests.record_peer_report(MemberId(7), &digest_report(1, 10));
+        digests.record_peer_report(MemberId(7), &digest_report(2, 20));
         assert_eq!(digests.mismatches(), 0);
-        digests.heard(MemberId(7), &word(1, 11));
+        digests.record_peer_report(MemberId(7), &digest_report(1, 11));
         assert_eq!(digests.mismatches(), 1);
-        digests.heard(MemberId(7), &word(3, 31));
+        digests.record_peer_report(MemberId(7), &digest_report(3, 31));
         assert_eq!(digests.mismatches(), 1);
         digests.applied(at(3), Digest(30));
         assert_eq!(digests.mismatches(), 2);
     }
 
     #[test]
-    fn most_members_say_whose_state_is_corrupt() {
+    fn majority_decides_which_member_is_corrupt() {
         let (own, second, third) = (MemberId(1), MemberId(2), MemberId(3));
         let three = [own, second, third];
         let digests = Digests::default();
@@ -226,37 +226,37 @@ mod tests {
             digests.applied(at(index), Digest(index));
         }
         assert_eq!(digests.corruption(own, &three), Corruption::None);
-        digests.heard(third, &word(4, 4));
-        digests.heard(second, &word(5, 55));
+        digests.record_peer_report(third, &digest_report(4, 4));
+        digests.record_peer_report(second, &digest_report(5, 55));
         // The third member's match predates the divergence, so it could agree with either side.
         assert_eq!(digests.corruption(own, &three), Corruption::None);
         assert_eq!(digests.corruption(own, &[own, second]), Corruption::Undecided);
-        digests.heard(third, &word(6, 6));
-        assert_eq!(digests.corruption(own, &three), Corruption::Of(vec![second]));
+        digests.record_peer_report(third, &digest_report(6, 6));
+        assert_eq!(digests.corruption(own, &three), Corruption::Members(vec![second]));
         // Removed members do not count, and a member whose digest matches again is not reported.
         assert_eq!(digests.corruption(own, &[own, third]), Corruption::None);
-        digests.heard(second, &word(7, 7));
+        digests.record_peer_report(second, &digest_report(7, 7));
         assert_eq!(digests.corruption(own, &three), Corruption::None);
         // Both peers differ from this member, which is corrupt if they agree with each other.
-        digests.heard(second, &word(8, 88));
-        digests.heard(third, &word(8, 77));
+        digests.record_peer_report(second, &digest_report(8, 88));
+        digests.record_peer_report(third, &digest_report(8, 77));
         assert_eq!(digests.corruption(own, &three), Corruption::Undecided);
-        digests.heard(third, &word(9, 99));
+        digests.record_peer_report(third, &digest_report(9, 99));
         assert_eq!(digests.corruption(own, &three), Corruption::None);
-        digests.heard(second, &word(9, 99));
-        assert_eq!(digests.corruption(own, &three), Corruption::Of(vec![own]));
+        digests.record_peer_report(second, &digest_report(9, 99));
+        assert_eq!(digests.corruption(own, &three), Corruption::Members(vec![own]));
     }
 
     #[test]
-    fn positions_out_of_reach_are_not_compared() {
+    fn digests_older_than_the_kept_history_are_not_compared() {
         let digests = Digests::default();
         for index in 0..=limits::DIGESTS_KEPT as u64 {
             digests.applied(at(index), Digest(index));
         }
-        digests.heard(MemberId(7), &word(0, 99));
+        digests.record_peer_report(MemberId(7), &digest_report(0, 99));
         assert_eq!(digests.mismatches(), 0);
         digests.installed(at(9000), Digest(1));
-        digests.heard(MemberId(7), &word(4000, 99));
+        digests.record_peer_report(MemberId(7), &digest_report(4000, 99));
         assert_eq!(digests.mismatches(), 0);
     }
 }

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_is_counted_in_the_first_bucket_that_holds_it() {
+    fn apply_latency_is_counted_in_the_smallest_bucket_that_fits() {
         let latency = ApplyLatency::default();
         for micros in [100, 101, 200_000, 100_000_000] {
             latency.note(Duration::from_micros(micros));

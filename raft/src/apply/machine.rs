@@ -172,7 +172,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     ) -> io::Result<Option<openraft::alias::SmSnapshotOf<TypeConfig, Self>>> {
         // Order: openraft assumes that the receiver reaches the position announced here, so it must
         // not be ahead of the data sent.
-        let meta = match self.copies.kept() {
+        let meta = match self.copies.cached_meta() {
             Some(kept) => kept,
             None => self.flusher.durable().await?,
         };

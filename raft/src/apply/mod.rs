@@ -18,7 +18,7 @@ pub(crate) mod waiters;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use store::{AnswerMode, AppliedState, CompactProgress, LogId, MemberId, StorageError, Store};
+use store::{AppliedState, CompactProgress, LogId, MemberId, ResponseMode, StorageError, Store};
 use tokio::sync::watch;
 
 use crate::limits;
@@ -92,7 +92,7 @@ impl Applier {
     }
 
     /// Records the duration of an apply round.
-    pub(crate) fn took(&self, time: std::time::Duration) {
+    pub(crate) fn record_latency(&self, time: std::time::Duration) {
         self.counters.latency.note(time);
     }
 
@@ -124,19 +124,19 @@ impl Applier {
             "entry {log_id} does not follow the applied {before:?}"
         );
         if before.is_none_or(|before| before.term < log_id.term) {
-            self.waiters.begins(log_id.term);
+            self.waiters.start_term(log_id.term);
         }
         match &entry.payload {
             Payload::Blank => {
                 self.store.apply_blank(log_id)?;
-                self.applied_to(log_id);
+                self.advance_applied(log_id);
             }
             Payload::Membership(membership) => {
                 let members: Vec<_> = membership.nodes().map(|(id, _)| MemberId(*id)).collect();
-                let left = self.left(membership);
+                let removed = self.removed_members(membership);
                 let bytes = encode_membership(membership);
-                self.store.apply_membership(log_id, bytes, &members, &left)?;
-                self.applied_to(log_id);
+                self.store.apply_membership(log_id, bytes, &members, &removed)?;
+                self.advance_applied(log_id);
             }
             Payload::Normal(encoded) => {
                 let batch = encoded.take().map_err(|error| {
@@ -151,7 +151,7 @@ impl Applier {
     }
 
     /// Returns the members that the membership `next` removes.
-    fn left(&self, next: &Membership) -> Vec<MemberId> {
+    fn removed_members(&self, next: &Membership) -> Vec<MemberId> {
         let applied = self.store.applied().membership;
         let applied = applied.and_then(|stored| decode_membership(&stored.bytes));
         let gone = |id: &u64| next.get_node(id).is_none();
@@ -165,16 +165,16 @@ impl Applier {
         batch: &proto::log::Batch,
     ) -> Result<(), StorageError> {
         let claims = self.waiters.claim(batch);
-        let answers =
-            if claims.wants_answers() { AnswerMode::Materialise } else { AnswerMode::Skip };
-        let applied = self.store.apply(log_id, batch, answers)?;
+        let response_mode =
+            if claims.needs_responses() { ResponseMode::Materialise } else { ResponseMode::Skip };
+        let applied = self.store.apply(log_id, batch, response_mode)?;
         assert_eq!(applied.outcomes.len(), batch.commands.len(), "outcomes of entry {log_id}");
         // Order: store the batch, then publish it to watchers, then reply to its proposers.
         self.publisher.publish(&applied);
-        self.applied_to(log_id);
+        self.advance_applied(log_id);
         self.counters.commands.fetch_add(batch.commands.len() as u64, Ordering::Relaxed);
         self.compacting |= batch.commands.iter().any(is_compaction);
-        claims.answer(log_id, applied.outcomes);
+        claims.respond(log_id, applied.outcomes);
         Ok(())
     }
 
@@ -187,7 +187,7 @@ impl Applier {
         let state = self.store.applied();
         if let Some(log_id) = state.log_id {
             self.digests.installed(log_id, state.digest);
-            self.waiters.replaced(log_id.term);
+            self.waiters.on_snapshot_installed(log_id.term);
         }
         self.publisher.installed(self.store.reader().revision());
         self.applied.send_replace(state.log_id);
@@ -213,7 +213,7 @@ impl Applier {
         Ok(self.compacting)
     }
 
-    fn applied_to(&mut self, log_id: LogId) {
+    fn advance_applied(&mut self, log_id: LogId) {
         let state = self.store.applied();
         assert_eq!(state.log_id, Some(log_id), "the store is not at the entry just applied");
         self.digests.applied(log_id, state.digest);

@@ -42,10 +42,10 @@ impl ApplyTask {
     pub(crate) fn spawn(applier: Applier) -> io::Result<Self> {
         let (sender, jobs) = mpsc::channel();
         let failed = Arc::new(AtomicBool::new(false));
-        let of_thread = Arc::clone(&failed);
+        let thread_failed = Arc::clone(&failed);
         std::thread::Builder::new()
             .name("engram-apply".to_owned())
-            .spawn(move || run(applier, &jobs, &of_thread))?;
+            .spawn(move || run(applier, &jobs, &thread_failed))?;
         Ok(Self::Thread(sender, failed))
     }
 
@@ -57,7 +57,7 @@ impl ApplyTask {
     /// Applies entries in order.
     pub(crate) async fn apply(&self, entries: Vec<ToApply>) -> io::Result<()> {
         match self {
-            Self::Thread(jobs, _) => ask(jobs, |done| Job::Apply(entries, done)).await?,
+            Self::Thread(jobs, _) => submit_job(jobs, |done| Job::Apply(entries, done)).await?,
             Self::Inline(applier) => applier.lock().apply(entries),
         }
         .map_err(fatal)
@@ -66,7 +66,7 @@ impl ApplyTask {
     /// Replaces the whole state with a snapshot's engine.
     pub(crate) async fn install(&self, engine: Arc<dyn Engine>) -> io::Result<AppliedState> {
         match self {
-            Self::Thread(jobs, _) => ask(jobs, |done| Job::Install(engine, done)).await?,
+            Self::Thread(jobs, _) => submit_job(jobs, |done| Job::Install(engine, done)).await?,
             Self::Inline(applier) => applier.lock().install(engine),
         }
         .map_err(fatal)
@@ -75,7 +75,7 @@ impl ApplyTask {
     /// Returns the position, membership and digest of the applied state.
     pub(crate) async fn state(&self) -> io::Result<AppliedState> {
         match self {
-            Self::Thread(jobs, _) => ask(jobs, Job::State).await,
+            Self::Thread(jobs, _) => submit_job(jobs, Job::State).await,
             Self::Inline(applier) => Ok(applier.lock().state()),
         }
     }
@@ -83,7 +83,7 @@ impl ApplyTask {
     /// Returns the last applied position that would survive a crash.
     pub(crate) async fn durable(&self) -> io::Result<Option<LogId>> {
         match self {
-            Self::Thread(jobs, _) => ask(jobs, Job::Durable).await?,
+            Self::Thread(jobs, _) => submit_job(jobs, Job::Durable).await?,
             Self::Inline(applier) => applier.lock().durable(),
         }
         .map_err(fatal)
@@ -106,21 +106,21 @@ impl ApplyTask {
     /// Stops the thread after the jobs that are already queued. The store is closed on return.
     pub(crate) async fn stop(&self) {
         if let Self::Thread(jobs, _) = self {
-            drop(ask(jobs, Job::Stop).await);
+            drop(submit_job(jobs, Job::Stop).await);
         }
     }
 }
 
-async fn ask<T>(
+async fn submit_job<T>(
     jobs: &mpsc::Sender<Job>,
     job: impl FnOnce(oneshot::Sender<T>) -> Job,
 ) -> io::Result<T> {
     let (done, wait) = oneshot::channel();
-    jobs.send(job(done)).map_err(|_| gone())?;
-    wait.await.map_err(|_| gone())
+    jobs.send(job(done)).map_err(|_| thread_stopped_error())?;
+    wait.await.map_err(|_| thread_stopped_error())
 }
 
-fn gone() -> io::Error {
+fn thread_stopped_error() -> io::Error {
     io::Error::other("the apply thread has ended")
 }
 
@@ -141,7 +141,7 @@ fn run(mut applier: Applier, jobs: &mpsc::Receiver<Job>, failed: &AtomicBool) {
                     Err(error) => {
                         tracing::error!(%error, "compacting failed: the member stops");
                         failed.store(true, Ordering::Release);
-                        return refuse_next(jobs, error);
+                        return fail_next_job(jobs, error);
                     }
                 }
                 continue;
@@ -155,7 +155,7 @@ fn run(mut applier: Applier, jobs: &mpsc::Receiver<Job>, failed: &AtomicBool) {
             Job::Apply(entries, done) => {
                 let since = Instant::now();
                 let applied = applier.apply(entries);
-                applier.took(since.elapsed());
+                applier.record_latency(since.elapsed());
                 drop(done.send(applied));
                 more_to_compact = true;
             }
@@ -167,7 +167,7 @@ fn run(mut applier: Applier, jobs: &mpsc::Receiver<Job>, failed: &AtomicBool) {
             Job::Durable(done) => drop(done.send(applier.durable())),
             Job::Stop(done) => {
                 drop(applier);
-                let _nobody_waits = done.send(());
+                let _ignored = done.send(());
                 return;
             }
         }
@@ -176,7 +176,7 @@ fn run(mut applier: Applier, jobs: &mpsc::Receiver<Job>, failed: &AtomicBool) {
 
 /// Returns the error to the next caller, and so to openraft, which stops the member. Later callers
 /// find the thread gone.
-fn refuse_next(jobs: &mpsc::Receiver<Job>, error: StorageError) {
+fn fail_next_job(jobs: &mpsc::Receiver<Job>, error: StorageError) {
     while let Ok(job) = jobs.recv() {
         match job {
             Job::Apply(_, done) => drop(done.send(Err(error))),
@@ -195,14 +195,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_next_who_asks_hears_why_compacting_failed() {
+    async fn compaction_error_is_returned_to_the_next_job() {
         let (sender, jobs) = mpsc::channel();
         let failed = Arc::new(AtomicBool::new(false));
         let task = ApplyTask::Thread(sender, Arc::clone(&failed));
         task.compact_step().expect("nothing has failed");
         failed.store(true, Ordering::Release);
         task.compact_step().expect_err("the error reaches the member's supervisor");
-        std::thread::spawn(move || refuse_next(&jobs, StorageError::Injected("in a table")));
+        std::thread::spawn(move || fail_next_job(&jobs, StorageError::Injected("in a table")));
         task.state().await.expect_err("the state is unavailable");
         let message = task.durable().await.expect_err("the reason").to_string();
         assert_eq!(message, "injected fault: in a table");

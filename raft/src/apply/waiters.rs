@@ -26,7 +26,7 @@ use crate::errors::ProposeError;
 use crate::runtime::deliveries::Deliveries;
 
 /// The result of a command proposed on this member.
-pub(crate) type ProposalAnswer = Result<Outcome, ProposeError>;
+pub(crate) type ProposalResult = Result<Outcome, ProposeError>;
 
 /// The result of a command that a peer forwarded to this member: the log ID at which it was
 /// applied.
@@ -36,12 +36,12 @@ struct Waiter {
     /// The only term whose entries may carry the command. `None` once a snapshot has been installed
     /// that may contain the command.
     term: Option<u64>,
-    teller: ReplySender,
+    reply: ReplySender,
 }
 
 enum ReplySender {
     /// The reply channel of a local proposer, with the runtime that the proposer waits on, if any.
-    Here(Option<Handle>, oneshot::Sender<ProposalAnswer>),
+    Local(Option<Handle>, oneshot::Sender<ProposalResult>),
     Forwarded(oneshot::Sender<Receipt>),
 }
 
@@ -49,7 +49,7 @@ impl ReplySender {
     /// Sends `error` to the waiter instead of a result.
     fn fail(self, error: ProposeError) {
         match self {
-            Self::Here(_, sender) => drop(sender.send(Err(error))),
+            Self::Local(_, sender) => drop(sender.send(Err(error))),
             Self::Forwarded(sender) => drop(sender.send(Err(error))),
         }
     }
@@ -105,9 +105,9 @@ impl<T> Drop for WaitGuard<T> {
 impl Waiters {
     /// Registers a waiter for the result of a command proposed on this member. The command may only
     /// be written in `term`.
-    pub(crate) fn wait_here(&self, id: u64, term: u64) -> WaitGuard<ProposalAnswer> {
+    pub(crate) fn wait_local(&self, id: u64, term: u64) -> WaitGuard<ProposalResult> {
         let (sender, receiver) = oneshot::channel();
-        self.wait(id, term, ReplySender::Here(Handle::try_current().ok(), sender));
+        self.wait(id, term, ReplySender::Local(Handle::try_current().ok(), sender));
         WaitGuard { id, waiters: self.clone(), receiver }
     }
 
@@ -119,39 +119,39 @@ impl Waiters {
         WaitGuard { id, waiters: self.clone(), receiver }
     }
 
-    fn wait(&self, id: u64, term: u64, teller: ReplySender) {
+    fn wait(&self, id: u64, term: u64, reply: ReplySender) {
         let mut table = self.table.lock();
         if term < table.applied_term {
             drop(table);
-            return teller.fail(ProposeError::NoLeader);
+            return reply.fail(ProposeError::NoLeader);
         }
-        table.waiters.insert(id, Waiter { term: Some(term), teller });
+        table.waiters.insert(id, Waiter { term: Some(term), reply });
     }
 
     /// Fails the waiter for `id`.
     pub(crate) fn fail(&self, id: u64, error: ProposeError) {
         let waiter = self.table.lock().waiters.remove(&id);
         if let Some(waiter) = waiter {
-            waiter.teller.fail(error);
+            waiter.reply.fail(error);
         }
     }
 
     /// Called before an entry of `term` is applied: fails the waiters of earlier terms, whose
     /// commands were certainly not accepted.
-    pub(crate) fn begins(&self, term: u64) {
+    pub(crate) fn start_term(&self, term: u64) {
         let mut table = self.table.lock();
         table.applied_term = term;
         let overruled = |_: &u64, waiter: &mut Waiter| waiter.term.is_some_and(|at| at < term);
-        let passed_over: Vec<_> = table.waiters.extract_if(overruled).collect();
+        let lost: Vec<_> = table.waiters.extract_if(overruled).collect();
         drop(table);
-        for (_, waiter) in passed_over {
-            waiter.teller.fail(ProposeError::NoLeader);
+        for (_, waiter) in lost {
+            waiter.reply.fail(ProposeError::NoLeader);
         }
     }
 
     /// Records that a snapshot whose last entry has `term` replaced the state. The snapshot may or
     /// may not contain the pending commands.
-    pub(crate) fn replaced(&self, term: u64) {
+    pub(crate) fn on_snapshot_installed(&self, term: u64) {
         let mut table = self.table.lock();
         table.applied_term = term;
         for waiter in table.waiters.values_mut() {
@@ -168,9 +168,9 @@ impl Waiters {
         }
         for (position, command) in batch.commands.iter().enumerate() {
             let id = command.header.as_ref().map_or(0, |header| header.id);
-            match table.waiters.remove(&id).map(|waiter| waiter.teller) {
-                Some(ReplySender::Here(runtime, sender)) => {
-                    claims.here.push((position, runtime, sender));
+            match table.waiters.remove(&id).map(|waiter| waiter.reply) {
+                Some(ReplySender::Local(runtime, sender)) => {
+                    claims.local.push((position, runtime, sender));
                 }
                 Some(ReplySender::Forwarded(sender)) => claims.forwarded.push(sender),
                 None => {}
@@ -183,25 +183,25 @@ impl Waiters {
 /// The waiters for the commands of one batch.
 #[derive(Default)]
 pub(crate) struct BatchWaiters {
-    here: Vec<(usize, Option<Handle>, oneshot::Sender<ProposalAnswer>)>,
+    local: Vec<(usize, Option<Handle>, oneshot::Sender<ProposalResult>)>,
     forwarded: Vec<oneshot::Sender<Receipt>>,
 }
 
 impl BatchWaiters {
     /// Returns whether a local proposer is waiting, so that full responses must be built.
-    pub(crate) fn wants_answers(&self) -> bool {
-        !self.here.is_empty()
+    pub(crate) fn needs_responses(&self) -> bool {
+        !self.local.is_empty()
     }
 
     /// Sends the results to all waiters. `outcomes` has one entry for each command of the batch.
-    pub(crate) fn answer(self, log_id: LogId, outcomes: Vec<Outcome>) {
+    pub(crate) fn respond(self, log_id: LogId, outcomes: Vec<Outcome>) {
         for sender in self.forwarded {
             let _gave_up = sender.send(Ok(log_id));
         }
-        if self.here.is_empty() {
+        if self.local.is_empty() {
             return;
         }
-        let mut wanted = self.here.into_iter().peekable();
+        let mut wanted = self.local.into_iter().peekable();
         let mut deliveries = Deliveries::default();
         for (position, outcome) in outcomes.into_iter().enumerate() {
             if let Some((_, runtime, sender)) = wanted.next_if(|wanted| wanted.0 == position) {
@@ -227,52 +227,52 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_wait_is_forgotten() {
+    fn dropped_waiter_is_removed_from_the_table() {
         let waiters = Waiters::default();
-        drop(waiters.wait_here(7, 1));
-        assert!(!waiters.claim(&batch(&[7])).wants_answers());
+        drop(waiters.wait_local(7, 1));
+        assert!(!waiters.claim(&batch(&[7])).needs_responses());
     }
 
     #[test]
-    fn a_failed_wait_hears_why_and_only_once() {
+    fn failed_waiter_receives_only_the_first_error() {
         let waiters = Waiters::default();
-        let mut waiting = waiters.wait_here(7, 1);
+        let mut waiting = waiters.wait_local(7, 1);
         waiters.fail(7, ProposeError::NoLeader);
         waiters.fail(7, ProposeError::TimedOut);
         assert!(matches!(waiting.receiver.try_recv(), Ok(Err(ProposeError::NoLeader))));
     }
 
     #[test]
-    fn a_forwarded_command_needs_no_rows_and_learns_its_position() {
+    fn forwarded_command_gets_its_log_id_without_a_full_response() {
         let waiters = Waiters::default();
         let mut waiting = waiters.wait_forwarded(9, 1);
         let claims = waiters.claim(&batch(&[8, 9]));
-        assert!(!claims.wants_answers());
-        claims.answer(LogId { term: 1, index: 5 }, Vec::new());
+        assert!(!claims.needs_responses());
+        claims.respond(LogId { term: 1, index: 5 }, Vec::new());
         assert_eq!(waiting.receiver.try_recv(), Ok(Ok(LogId { term: 1, index: 5 })));
     }
 
     #[test]
-    fn a_command_is_passed_over_when_a_later_term_begins_and_not_before() {
+    fn pending_command_fails_only_when_a_later_term_starts() {
         let waiters = Waiters::default();
-        let mut waiting = waiters.wait_here(7, 2);
-        waiters.begins(2);
+        let mut waiting = waiters.wait_local(7, 2);
+        waiters.start_term(2);
         assert!(waiting.receiver.try_recv().is_err(), "its own term has entries to come");
-        waiters.begins(3);
+        waiters.start_term(3);
         assert!(matches!(waiting.receiver.try_recv(), Ok(Err(ProposeError::NoLeader))));
         let mut late = waiters.wait_forwarded(8, 2);
         assert_eq!(late.receiver.try_recv(), Ok(Err(ProposeError::NoLeader)));
-        let mut next = waiters.wait_here(9, 3);
+        let mut next = waiters.wait_local(9, 3);
         assert!(next.receiver.try_recv().is_err());
     }
 
     #[test]
-    fn nobody_hears_what_became_of_a_command_that_a_new_state_may_hold() {
+    fn command_that_a_snapshot_may_contain_is_not_reported_as_lost() {
         let waiters = Waiters::default();
-        let mut waiting = waiters.wait_here(7, 2);
-        waiters.replaced(2);
-        waiters.begins(3);
+        let mut waiting = waiters.wait_local(7, 2);
+        waiters.on_snapshot_installed(2);
+        waiters.start_term(3);
         assert!(waiting.receiver.try_recv().is_err());
-        assert!(waiters.claim(&batch(&[7])).wants_answers(), "the command may still be applied");
+        assert!(waiters.claim(&batch(&[7])).needs_responses(), "the command may still be applied");
     }
 }

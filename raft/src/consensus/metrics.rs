@@ -112,7 +112,7 @@ impl Consensus {
         let metrics = self.core.metrics.borrow_watched();
         match metrics.running_state.as_ref().err()? {
             openraft::errors::Fatal::Stopped => None,
-            fatal => Some(cause(&fatal.to_string()).to_owned()),
+            fatal => Some(strip_error_prefix(&fatal.to_string()).to_owned()),
         }
     }
 
@@ -128,6 +128,6 @@ impl Consensus {
 
 /// Strips the prefix that openraft adds to an error message: the operation and the error's Rust
 /// type.
-fn cause(text: &str) -> &str {
+fn strip_error_prefix(text: &str) -> &str {
     text.rsplit_once("std::io::error::Error: ").map_or(text, |(_, cause)| cause)
 }

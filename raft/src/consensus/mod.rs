@@ -155,7 +155,7 @@ impl Core {
     }
 
     /// Returns the indexes up to which the state is flushed and the log is purged.
-    pub(crate) fn flushed_and_cut(&self) -> Option<(u64, u64)> {
+    pub(crate) fn flushed_and_purged(&self) -> Option<(u64, u64)> {
         let metrics = self.metrics.borrow_watched();
         let flushed = to_store(metrics.snapshot.as_ref()?).index;
         Some((flushed, metrics.purged.as_ref().map_or(0, |purged| to_store(purged).index)))
@@ -184,7 +184,7 @@ impl Core {
     }
 
     /// Logs a fatal error for the operator and shuts down the Raft core.
-    pub(crate) fn end(self: &Arc<Self>, fault: String) {
+    pub(crate) fn stop_with_fault(self: &Arc<Self>, fault: String) {
         tracing::error!("{fault}");
         if self.fault.set(fault).is_ok() {
             let raft = self.raft.clone();
@@ -216,10 +216,10 @@ impl Consensus {
         let header = command.header.get_or_insert_default();
         header.id = core.new_id();
         let deadline = Instant::now() + core.config.timing.request_timeout();
-        let mut attempt = Attempt { core, id: header.id, maybe_accepted: None };
+        let mut attempt = ProposalAttempt { core, id: header.id, maybe_accepted: None };
         let route = attempt.run(&command);
         match tokio::time::timeout_at(deadline, route).await {
-            Ok(answer) => answer,
+            Ok(result) => result,
             Err(_) => Err(attempt.maybe_accepted.unwrap_or(ProposeError::TimedOut)),
         }
     }
@@ -253,7 +253,7 @@ impl Consensus {
         };
         let deadline = core.config.timing.request_timeout();
         match tokio::time::timeout(deadline, confirmed).await {
-            Ok(answer) => answer,
+            Ok(result) => result,
             Err(_) if core.leadership().leader.is_none() => Err(ReadIndexError::NoLeader),
             Err(_) => Err(ReadIndexError::TimedOut),
         }
@@ -351,28 +351,28 @@ impl Consensus {
     /// leader.
     ///
     /// *Errors*: the call may have been handled unless the error indicates otherwise.
-    pub async fn ask_leader(
+    pub async fn call_leader(
         &self,
         request: peer::ask_leader_request::Request,
     ) -> Result<peer::AskLeaderResponse, PeerError> {
         let core = &self.core;
         let leader = core.leadership().leader;
-        let leader = leader.ok_or_else(|| PeerError::Refused("no leader".to_owned()))?;
+        let leader = leader.ok_or_else(|| PeerError::Rejected("no leader".to_owned()))?;
         let header = Some(core.identity.header_to(leader));
         let request = peer::AskLeaderRequest { header, request: Some(request) };
         if leader == core.identity.member_id() {
             let calls = core.leader_calls.get();
-            let calls = calls.ok_or_else(|| PeerError::Refused("not serving yet".to_owned()))?;
-            return Ok(calls.answer(request).await);
+            let calls = calls.ok_or_else(|| PeerError::Rejected("not serving yet".to_owned()))?;
+            return Ok(calls.handle(request).await);
         }
         let peer = core.peer(leader, Lane::Requests);
-        let peer = peer.ok_or_else(|| PeerError::Refused("no leader".to_owned()))?;
+        let peer = peer.ok_or_else(|| PeerError::Rejected("no leader".to_owned()))?;
         let removes_this = removes(&request, core.identity.member_id());
         let response = peer.ask_leader(request).await?;
         if removes_this {
             // The leader sends nothing more to a removed member, not even the entry that removed
             // it.
-            core.removal.look_now();
+            core.removal.check_now();
         } else if let Some(log_id) = &response.log_id {
             // Read your writes: apply the leader's change locally before returning the response.
             let waited = core.wait_applied(log_id.index);
@@ -401,7 +401,7 @@ fn removes(request: &peer::AskLeaderRequest, member: MemberId) -> bool {
 }
 
 /// The state of one proposal while it is being routed to the leader.
-struct Attempt<'a> {
+struct ProposalAttempt<'a> {
     core: &'a Core,
     id: u64,
     /// The error to return on timeout, set once a leader may have accepted the command.
@@ -415,33 +415,33 @@ enum HandOverOutcome {
     Awaited(ProposeError),
     /// The command was certainly not accepted, so it can be retried with another leader.
     NotAccepted,
-    Refused(ProposeError),
+    Rejected(ProposeError),
 }
 
-impl Attempt<'_> {
+impl ProposalAttempt<'_> {
     async fn run(&mut self, command: &Command) -> Result<Outcome, ProposeError> {
         loop {
             if self.core.is_stopped() {
                 return Err(ProposeError::Stopped);
             }
             let seen = self.core.leadership();
-            let mut waiting = self.core.waiters.wait_here(self.id, seen.term);
+            let mut waiting = self.core.waiters.wait_local(self.id, seen.term);
             let handed = tokio::select! {
                 biased;
-                answer = &mut waiting.receiver => match answer {
+                result = &mut waiting.receiver => match result {
                     Ok(Err(ProposeError::NoLeader)) => HandOverOutcome::NotAccepted,
-                    answer => return answer.unwrap_or(Err(ProposeError::Stopped)),
+                    result => return result.unwrap_or(Err(ProposeError::Stopped)),
                 },
                 handed = self.hand_over(command, seen) => handed,
             };
             match handed {
-                HandOverOutcome::Refused(error) => return Err(error),
+                HandOverOutcome::Rejected(error) => return Err(error),
                 HandOverOutcome::NotAccepted => {}
-                HandOverOutcome::Awaited(deadline_means) => {
-                    self.maybe_accepted = Some(deadline_means);
+                HandOverOutcome::Awaited(timeout_error) => {
+                    self.maybe_accepted = Some(timeout_error);
                     match (&mut waiting.receiver).await {
                         Ok(Err(ProposeError::NoLeader)) => {}
-                        answer => return answer.unwrap_or(Err(ProposeError::Stopped)),
+                        result => return result.unwrap_or(Err(ProposeError::Stopped)),
                     }
                 }
             }
@@ -454,11 +454,11 @@ impl Attempt<'_> {
         let Some(leader) = seen.leader else { return HandOverOutcome::NotAccepted };
         if seen.is_leader {
             return match self.core.batcher.enqueue(command.clone(), seen.term) {
-                Ok(ring) => {
-                    ring.after_others().await;
+                Ok(wake_guard) => {
+                    wake_guard.wake_after_yield().await;
                     HandOverOutcome::Awaited(ProposeError::TimedOut)
                 }
-                Err(error) => HandOverOutcome::Refused(error),
+                Err(error) => HandOverOutcome::Rejected(error),
             };
         }
         let Some(peer) = self.core.peer(leader, Lane::Requests) else {
@@ -477,12 +477,12 @@ impl Attempt<'_> {
             tokio::spawn(
                 async move { tokio::time::timeout(deadline, peer.propose(request)).await },
             );
-        let answer = match call.await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) | Err(_) => Err(PeerError::NoAnswer("no answer in time".to_owned())),
+        let result = match call.await {
+            Ok(Ok(result)) => result,
+            Ok(Err(_)) | Err(_) => Err(PeerError::NoResponse("no answer in time".to_owned())),
         };
-        match answer {
-            Ok(response) => understand(&response),
+        match result {
+            Ok(response) => classify_response(&response),
             Err(error) if error.is_certainly_not_handled() => HandOverOutcome::NotAccepted,
             // The command may be in the leader's log: only the applied entries will show it.
             Err(_) => HandOverOutcome::Awaited(ProposeError::ConnectionLost),
@@ -490,16 +490,16 @@ impl Attempt<'_> {
     }
 }
 
-fn understand(response: &peer::ProposeResponse) -> HandOverOutcome {
+fn classify_response(response: &peer::ProposeResponse) -> HandOverOutcome {
     use peer::refusal::Reason;
     match &response.result {
         Some(peer::propose_response::Result::Outcome(_)) => {
             HandOverOutcome::Awaited(ProposeError::TimedOut)
         }
-        Some(peer::propose_response::Result::Refusal(refusal)) => match refusal.reason() {
+        Some(peer::propose_response::Result::Refusal(rejection)) => match rejection.reason() {
             Reason::NotLeader | Reason::Stopping => HandOverOutcome::NotAccepted,
-            Reason::TooManyRequests => HandOverOutcome::Refused(ProposeError::TooManyRequests),
-            Reason::TooLarge => HandOverOutcome::Refused(ProposeError::TooLarge),
+            Reason::TooManyRequests => HandOverOutcome::Rejected(ProposeError::TooManyRequests),
+            Reason::TooLarge => HandOverOutcome::Rejected(ProposeError::TooLarge),
             Reason::OutcomeUnknown | Reason::Unspecified => {
                 HandOverOutcome::Awaited(ProposeError::LeaderChanged)
             }

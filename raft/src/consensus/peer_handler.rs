@@ -24,8 +24,8 @@ use super::Core;
 use super::election::raft_clock::wins_tie;
 use crate::apply::machine::SnapshotData;
 use crate::errors::{PeerError, ProposeError, ReadIndexError};
-use crate::network::acknowledgements::set_back;
-use crate::peer::{PeerAnswer, PeerAnswers, PeerHandler, convert};
+use crate::network::acknowledgements::rollback_message;
+use crate::peer::{PeerFuture, PeerHandler, PeerResponseStream, convert};
 use crate::snapshot;
 use crate::types::{Runtime, TypeConfig, Vote};
 
@@ -34,7 +34,7 @@ pub(crate) struct Handler {
     core: Arc<Core>,
 }
 
-type AppendAnswer = Result<peer::AppendResponse, PeerError>;
+type AppendResult = Result<peer::AppendResponse, PeerError>;
 
 impl Handler {
     pub(crate) fn new(core: Arc<Core>) -> Self {
@@ -43,7 +43,7 @@ impl Handler {
 
     async fn check(&self, header: Option<&peer::PeerHeader>) -> Result<MemberId, PeerError> {
         if self.core.is_stopped() {
-            return Err(PeerError::Refused("the member stops".to_owned()));
+            return Err(PeerError::Rejected("the member stops".to_owned()));
         }
         let identity = &self.core.identity;
         let from = header.map(|header| MemberId(header.from_member_id));
@@ -58,19 +58,25 @@ impl Handler {
     async fn handle_append(
         &self,
         mut requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> Result<BoxStream<'static, AppendAnswer>, PeerError> {
+    ) -> Result<BoxStream<'static, AppendResult>, PeerError> {
         let Some(first) = requests.next().await else { return Ok(stream::empty().boxed()) };
         let from = self.check(first.header.as_ref()).await?;
-        let bad = Arc::new(Mutex::new(None));
-        let entered = Arc::new(Mutex::new(PendingAppends::default()));
+        let decode_error = Arc::new(Mutex::new(None));
+        let pending = Arc::new(Mutex::new(PendingAppends::default()));
         let requests = stream::iter([first]).chain(requests);
-        let input = accepted(requests, from, &self.core, Arc::clone(&entered), Arc::clone(&bad));
-        let answers = self.in_raft_scope(|| self.core.raft.stream_append(input));
+        let input = decode_appends(
+            requests,
+            from,
+            &self.core,
+            Arc::clone(&pending),
+            Arc::clone(&decode_error),
+        );
+        let responses = self.in_raft_scope(|| self.core.raft.stream_append(input));
         let core = Arc::clone(&self.core);
-        let answers = answers.map(move |result| answer(&core, &entered, result));
+        let responses = responses.map(move |result| respond_to_next(&core, &pending, result));
         // A malformed request ends the stream with its error.
-        let reason = stream::once(async move { bad.lock().take() });
-        Ok(answers.chain(reason.filter_map(|error| async move { error.map(Err) })).boxed())
+        let reason = stream::once(async move { decode_error.lock().take() });
+        Ok(responses.chain(reason.filter_map(|error| async move { error.map(Err) })).boxed())
     }
 
     /// Runs `make` on the member's runtime and in the scope of its random seed, whichever task
@@ -82,10 +88,10 @@ impl Handler {
         scoped.now_or_never().expect("creating a stream does not wait")
     }
 
-    async fn handle_heartbeat(&self, request: peer::AppendRequest) -> AppendAnswer {
+    async fn handle_heartbeat(&self, request: peer::AppendRequest) -> AppendResult {
         let from = self.check(request.header.as_ref()).await?;
-        if let Some(word) = &request.applied {
-            self.core.digests.heard(from, word);
+        if let Some(digest_report) = &request.applied {
+            self.core.digests.record_peer_report(from, digest_report);
         }
         let sequence = request.sequence;
         let request = convert::append_from_message(request)?;
@@ -93,8 +99,8 @@ impl Handler {
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let is_heartbeat = request.entries.is_empty();
         let mut appended = pin!(self.core.raft.append_entries(request));
-        let patience = Duration::from_millis(self.core.config.timing.heartbeat_ms / 2);
-        let response = match tokio::time::timeout(patience, &mut appended).await {
+        let wait_max = Duration::from_millis(self.core.config.timing.heartbeat_ms / 2);
+        let response = match tokio::time::timeout(wait_max, &mut appended).await {
             Ok(response) => response,
             // openraft responds only after all earlier entries are synced. A slow disk on this
             // member must not cost the leader its leadership, and the leader uses only the timing
@@ -112,7 +118,7 @@ impl Handler {
                 if is_heartbeat {
                     // A heartbeat refers to an entry that this member has acknowledged to the same
                     // leader, so a conflict means lost data.
-                    self.core.end(set_back(self.core.identity.member_id(), at));
+                    self.core.stop_with_fault(rollback_message(self.core.identity.member_id(), at));
                 }
                 Err(openraft::raft::StreamAppendError::Conflict(at))
             }
@@ -155,7 +161,7 @@ impl Handler {
         let term = convert::vote_from_message(vote)?.leader_id.term;
         let newest = self.core.metrics.borrow_watched().current_term;
         if term < newest {
-            return Err(PeerError::Refused(format!("a leader of term {newest} is known")));
+            return Err(PeerError::Rejected(format!("a leader of term {newest} is known")));
         }
         Ok(())
     }
@@ -171,9 +177,12 @@ impl Handler {
         };
         let from = self.check(begin.header.as_ref()).await?;
         self.check_term(begin.vote.as_ref())?;
-        let turn = self.core.receiving.turn().await?;
+        let turn = self.core.receiving.acquire_turn().await?;
         if begin.is_offer {
-            let held_bytes = self.core.receiving.held(&snapshot::announced_files(begin.files));
+            let held_bytes = self
+                .core
+                .receiving
+                .received_bytes_per_file(&snapshot::announced_files(begin.files));
             return Ok(peer::SnapshotResponse { vote: None, held_bytes });
         }
         tracing::info!(peer = %from, files = begin.files.len(), "receiving a snapshot");
@@ -193,7 +202,7 @@ impl Handler {
         let snapshot = SnapshotData::Received(received.sink, received.files);
         let snapshot = openraft::Snapshot { meta: received.meta, snapshot };
         let installed = self.core.raft.install_full_snapshot(received.vote, snapshot).await;
-        let response = installed.map_err(|error| PeerError::Refused(error.to_string()))?;
+        let response = installed.map_err(|error| PeerError::Rejected(error.to_string()))?;
         let vote = Some(convert::vote_to_message(&response.vote));
         Ok(peer::SnapshotResponse { vote, held_bytes: Vec::new() })
     }
@@ -206,10 +215,10 @@ impl Handler {
         let request = convert::transfer_from_message(&request)?;
         let is_target = *request.to_node_id() == self.core.identity.member_id().0;
         if is_target && self.core.is_unfit.load(Ordering::Relaxed) {
-            return Err(PeerError::Refused("the member is unfit to lead".to_owned()));
+            return Err(PeerError::Rejected("the member is unfit to lead".to_owned()));
         }
         let response = self.core.raft.handle_transfer_leader(request).await;
-        let response = response.map_err(|error| PeerError::Refused(error.to_string()))?;
+        let response = response.map_err(|error| PeerError::Rejected(error.to_string()))?;
         Ok(convert::transfer_response_to_message(&response))
     }
 
@@ -220,17 +229,17 @@ impl Handler {
         self.check(request.header.as_ref()).await?;
         let command = request.command.ok_or_else(|| convert::malformed("no command"))?;
         let id = command.header.as_ref().map_or(0, |header| header.id);
-        let result = match self.take_in(id, request.term, command).await {
+        let result = match self.propose_forwarded(id, request.term, command).await {
             Ok(log_id) => peer::propose_response::Result::Outcome(peer::Outcome {
                 log_id: Some(peer::LogId { term: log_id.term, index: log_id.index }),
                 ..Default::default()
             }),
-            Err(error) => peer::propose_response::Result::Refusal(self.refusal(error)),
+            Err(error) => peer::propose_response::Result::Refusal(self.rejection_for(error)),
         };
         Ok(peer::ProposeResponse { result: Some(result) })
     }
 
-    async fn take_in(
+    async fn propose_forwarded(
         &self,
         id: u64,
         term: u64,
@@ -249,7 +258,7 @@ impl Handler {
         }
     }
 
-    fn refusal(&self, error: ProposeError) -> peer::Refusal {
+    fn rejection_for(&self, error: ProposeError) -> peer::Refusal {
         use peer::refusal::Reason;
         let reason = match error {
             ProposeError::NoLeader => Reason::NotLeader,
@@ -260,10 +269,10 @@ impl Handler {
             | ProposeError::ConnectionLost
             | ProposeError::Stopped => Reason::OutcomeUnknown,
         };
-        self.refuse(reason, error.to_string())
+        self.reject(reason, error.to_string())
     }
 
-    fn refuse(&self, reason: peer::refusal::Reason, detail: String) -> peer::Refusal {
+    fn reject(&self, reason: peer::refusal::Reason, detail: String) -> peer::Refusal {
         let leadership = self.core.leadership();
         peer::Refusal {
             reason: reason.into(),
@@ -300,36 +309,36 @@ impl Handler {
                         peer::refusal::Reason::NotLeader
                     }
                 };
-                let refusal = self.refuse(reason, error.to_string());
-                peer::read_index_response::Result::Refusal(refusal)
+                let rejection = self.reject(reason, error.to_string());
+                peer::read_index_response::Result::Refusal(rejection)
             }
         };
         Ok(peer::ReadIndexResponse { result: Some(result) })
     }
 
-    async fn handle_ask(
+    async fn handle_leader_call(
         &self,
         request: peer::AskLeaderRequest,
     ) -> Result<peer::AskLeaderResponse, PeerError> {
         self.check(request.header.as_ref()).await?;
         let calls = self.core.leader_calls.get();
         if let Some(calls) = calls.filter(|_| self.core.leadership().is_leader) {
-            return Ok(calls.answer(request).await);
+            return Ok(calls.handle(request).await);
         }
-        let refusal = self.refuse(peer::refusal::Reason::NotLeader, String::new());
-        let response = Some(peer::ask_leader_response::Response::Refusal(refusal));
+        let rejection = self.reject(peer::refusal::Reason::NotLeader, String::new());
+        let response = Some(peer::ask_leader_response::Response::Refusal(rejection));
         Ok(peer::AskLeaderResponse { log_id: None, response })
     }
 
     fn connected_ms(&self) -> u64 {
-        let connected = self.core.contact.quorum.lasted(self.core.config.timing);
+        let connected = self.core.contact.quorum.duration(self.core.config.timing);
         u64::try_from(connected.as_millis()).unwrap_or(u64::MAX)
     }
 
     fn handle_hello(&self, request: &peer::HelloRequest) -> peer::HelloResponse {
         let identity = self.core.identity.identity();
-        let asker = request.header.as_ref().map_or(0, |header| header.from_member_id);
-        let seen = self.core.identity.known_mark(MemberId(asker));
+        let caller = request.header.as_ref().map_or(0, |header| header.from_member_id);
+        let seen = self.core.identity.known_mark(MemberId(caller));
         let seen = seen.map(|mark| bytes::Bytes::copy_from_slice(&mark.0));
         let members = crate::Consensus { core: Arc::clone(&self.core) }.members();
         peer::HelloResponse {
@@ -362,27 +371,27 @@ fn peer_member(member: crate::ClusterMember) -> peer::PeerMember {
 #[derive(Default)]
 struct PendingAppends(std::collections::VecDeque<(u64, Vote)>);
 
-fn accepted(
+fn decode_appends(
     requests: impl Stream<Item = peer::AppendRequest> + Send + 'static,
     from: MemberId,
     core: &Arc<Core>,
-    entered: Arc<Mutex<PendingAppends>>,
-    bad: Arc<Mutex<Option<PeerError>>>,
+    pending: Arc<Mutex<PendingAppends>>,
+    decode_error: Arc<Mutex<Option<PeerError>>>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
     let digests = Arc::clone(&core.digests);
     requests
         .scan((), move |(), message| {
-            if let Some(word) = &message.applied {
-                digests.heard(from, word);
+            if let Some(digest_report) = &message.applied {
+                digests.record_peer_report(from, digest_report);
             }
             let sequence = message.sequence;
             let request = match convert::append_from_message(message) {
                 Ok(request) => {
-                    entered.lock().0.push_back((sequence, request.vote));
+                    pending.lock().0.push_back((sequence, request.vote));
                     Some(request)
                 }
                 Err(error) => {
-                    *bad.lock() = Some(error);
+                    *decode_error.lock() = Some(error);
                     None
                 }
             };
@@ -391,14 +400,15 @@ fn accepted(
         .fuse()
 }
 
-fn answer(
+fn respond_to_next(
     core: &Core,
-    entered: &Mutex<PendingAppends>,
+    pending: &Mutex<PendingAppends>,
     result: Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>,
-) -> AppendAnswer {
+) -> AppendResult {
     let result = result.map_err(stopped)?;
-    let next = entered.lock().0.pop_front();
-    let (sequence, vote) = next.ok_or_else(|| convert::malformed("a response without a request"))?;
+    let next = pending.lock().0.pop_front();
+    let (sequence, vote) =
+        next.ok_or_else(|| convert::malformed("a response without a request"))?;
     Ok(respond(core, sequence, vote, &result))
 }
 
@@ -409,7 +419,7 @@ fn respond(
     result: &StreamAppendResult<TypeConfig>,
 ) -> peer::AppendResponse {
     if !matches!(result, Err(openraft::raft::StreamAppendError::HigherVote(_))) {
-        core.contact.heard(vote.leader_id.term, vote.leader_id.voted_for);
+        core.contact.record_heard(vote.leader_id.term, vote.leader_id.voted_for);
     }
     let mut response = convert::append_result_to_message(sequence, result);
     response.applied = core.digests.newest();
@@ -418,62 +428,62 @@ fn respond(
 }
 
 fn stopped(error: impl std::fmt::Display) -> PeerError {
-    PeerError::Refused(format!("the member stops: {error}"))
+    PeerError::Rejected(format!("the member stops: {error}"))
 }
 
 impl PeerHandler for Handler {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
+    ) -> PeerFuture<'_, PeerResponseStream<peer::AppendResponse>> {
         self.handle_append(requests).boxed()
     }
 
-    fn heartbeat(&self, request: peer::AppendRequest) -> BoxFuture<'_, AppendAnswer> {
+    fn heartbeat(&self, request: peer::AppendRequest) -> BoxFuture<'_, AppendResult> {
         self.handle_heartbeat(request).boxed()
     }
 
-    fn vote(&self, request: peer::VoteRequest) -> PeerAnswer<'_, peer::VoteResponse> {
+    fn vote(&self, request: peer::VoteRequest) -> PeerFuture<'_, peer::VoteResponse> {
         self.handle_vote(request, false).boxed()
     }
 
-    fn pre_vote(&self, request: peer::VoteRequest) -> PeerAnswer<'_, peer::VoteResponse> {
+    fn pre_vote(&self, request: peer::VoteRequest) -> PeerFuture<'_, peer::VoteResponse> {
         self.handle_vote(request, true).boxed()
     }
 
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
+    ) -> PeerFuture<'_, peer::SnapshotResponse> {
         self.handle_snapshot(chunks).boxed()
     }
 
     fn transfer_leader(
         &self,
         request: peer::TransferLeaderRequest,
-    ) -> PeerAnswer<'_, peer::TransferLeaderResponse> {
+    ) -> PeerFuture<'_, peer::TransferLeaderResponse> {
         self.handle_transfer(request).boxed()
     }
 
-    fn propose(&self, request: peer::ProposeRequest) -> PeerAnswer<'_, peer::ProposeResponse> {
+    fn propose(&self, request: peer::ProposeRequest) -> PeerFuture<'_, peer::ProposeResponse> {
         self.handle_propose(request).boxed()
     }
 
     fn read_index(
         &self,
         request: peer::ReadIndexRequest,
-    ) -> PeerAnswer<'_, peer::ReadIndexResponse> {
+    ) -> PeerFuture<'_, peer::ReadIndexResponse> {
         self.handle_read_index(request).boxed()
     }
 
     fn ask_leader(
         &self,
         request: peer::AskLeaderRequest,
-    ) -> PeerAnswer<'_, peer::AskLeaderResponse> {
-        self.handle_ask(request).boxed()
+    ) -> PeerFuture<'_, peer::AskLeaderResponse> {
+        self.handle_leader_call(request).boxed()
     }
 
-    fn hello(&self, request: peer::HelloRequest) -> PeerAnswer<'_, peer::HelloResponse> {
+    fn hello(&self, request: peer::HelloRequest) -> PeerFuture<'_, peer::HelloResponse> {
         async move { Ok(self.handle_hello(&request)) }.boxed()
     }
 }

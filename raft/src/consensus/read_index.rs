@@ -35,22 +35,22 @@ pub(crate) struct ReadIndex {
 #[derive(Default)]
 struct ReadQueue {
     waiting: Mutex<Vec<ReadWaiter>>,
-    bell: Notify,
+    notify: Notify,
 }
 
 struct ReadWaiter {
-    answer: oneshot::Sender<Round>,
+    result_sender: oneshot::Sender<Round>,
     /// The runtime on which the reader waits for the result.
     runtime: Option<Handle>,
     /// Whether the read came from a peer. Such a read is confirmed if this member is the leader and
     /// rejected otherwise; it is never forwarded.
-    of_peer: bool,
+    from_peer: bool,
 }
 
 /// A guard that notifies the read index task when it is dropped.
-struct Ring<'a>(&'a Notify);
+struct NotifyOnDrop<'a>(&'a Notify);
 
-impl Drop for Ring<'_> {
+impl Drop for NotifyOnDrop<'_> {
     fn drop(&mut self) {
         self.0.notify_one();
     }
@@ -68,21 +68,21 @@ impl ReadIndex {
         self.wait(true).await
     }
 
-    async fn wait(&self, of_peer: bool) -> Round {
-        let (answer, receiver) = oneshot::channel();
-        let waiting = ReadWaiter { answer, runtime: Handle::try_current().ok(), of_peer };
+    async fn wait(&self, from_peer: bool) -> Round {
+        let (result_sender, receiver) = oneshot::channel();
+        let waiting = ReadWaiter { result_sender, runtime: Handle::try_current().ok(), from_peer };
         let is_first = {
             let mut others = self.shared.waiting.lock();
             others.push(waiting);
             others.len() == 1
         };
         // The guard wakes the read index task even if this future is dropped.
-        let ring = is_first.then(|| Ring(&self.shared.bell));
-        if ring.is_some() {
+        let notify_guard = is_first.then(|| NotifyOnDrop(&self.shared.notify));
+        if notify_guard.is_some() {
             // Yield so that reads from other runnable tasks can join the same round.
             tokio::task::yield_now().await;
         }
-        drop(ring);
+        drop(notify_guard);
         receiver.await.unwrap_or(Err(ReadIndexError::Stopped))
     }
 
@@ -91,34 +91,34 @@ impl ReadIndex {
         loop {
             let waiting = std::mem::take(&mut *self.shared.waiting.lock());
             let waiting: Vec<_> =
-                waiting.into_iter().filter(|waiting| !waiting.answer.is_closed()).collect();
+                waiting.into_iter().filter(|waiting| !waiting.result_sender.is_closed()).collect();
             if waiting.is_empty() {
                 tokio::select! {
                     biased;
                     () = core.stopped() => return,
-                    () = self.shared.bell.notified() => continue,
+                    () = self.shared.notify.notified() => continue,
                 }
             }
             let leadership = core.leadership();
-            let (refused, waiting): (Vec<_>, Vec<_>) =
-                waiting.into_iter().partition(|it| it.of_peer && !leadership.is_leader);
-            for ReadWaiter { answer, .. } in refused {
-                let _gone = answer.send(Err(ReadIndexError::LeaderChanged));
+            let (rejected, waiting): (Vec<_>, Vec<_>) =
+                waiting.into_iter().partition(|it| it.from_peer && !leadership.is_leader);
+            for ReadWaiter { result_sender, .. } in rejected {
+                let _gone = result_sender.send(Err(ReadIndexError::LeaderChanged));
             }
             if waiting.is_empty() {
                 continue;
             }
-            let result = round(&core, leadership).await;
+            let result = run_round(&core, leadership).await;
             let mut deliveries = Deliveries::default();
-            for ReadWaiter { answer, runtime, .. } in waiting {
-                deliveries.add(runtime, answer, result);
+            for ReadWaiter { result_sender, runtime, .. } in waiting {
+                deliveries.add(runtime, result_sender, result);
             }
             deliveries.send();
         }
     }
 }
 
-async fn round(core: &Core, leadership: Leadership) -> Round {
+async fn run_round(core: &Core, leadership: Leadership) -> Round {
     if leadership.is_leader {
         return confirm(core).await;
     }
@@ -126,19 +126,21 @@ async fn round(core: &Core, leadership: Leadership) -> Round {
     let peer = core.peer(leader, Lane::Heartbeat).ok_or(ReadIndexError::NoLeader)?;
     let request = peer::ReadIndexRequest { header: Some(core.identity.header_to(leader)) };
     let deadline = core.config.timing.lease();
-    let answer = tokio::time::timeout(deadline, peer.read_index(request)).await;
-    let answer = answer.map_err(|_| ReadIndexError::TimedOut)?;
-    match answer.map_err(|_| ReadIndexError::TimedOut)?.result {
+    let response = tokio::time::timeout(deadline, peer.read_index(request)).await;
+    let response = response.map_err(|_| ReadIndexError::TimedOut)?;
+    match response.map_err(|_| ReadIndexError::TimedOut)?.result {
         Some(peer::read_index_response::Result::Confirmed(confirmed)) => {
             Ok(confirmed.read_log_id.map(|id| LogId { term: id.term, index: id.index }))
         }
-        Some(peer::read_index_response::Result::Refusal(refusal)) => Err(refused(&refusal)),
+        Some(peer::read_index_response::Result::Refusal(rejection)) => {
+            Err(rejection_to_error(&rejection))
+        }
         None => Err(ReadIndexError::LeaderChanged),
     }
 }
 
-fn refused(refusal: &peer::Refusal) -> ReadIndexError {
-    match refusal.reason() {
+fn rejection_to_error(rejection: &peer::Refusal) -> ReadIndexError {
+    match rejection.reason() {
         peer::refusal::Reason::NotLeader => ReadIndexError::LeaderChanged,
         _ => ReadIndexError::TimedOut,
     }

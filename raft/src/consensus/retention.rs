@@ -17,7 +17,7 @@ use super::{Consensus, Core};
 use crate::config::Retention;
 
 /// The interval at which the apply counters are checked.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Samples of the applied index and the total bytes applied since startup.
 #[derive(Default)]
@@ -31,7 +31,7 @@ struct Growth {
 impl Growth {
     const SAMPLES_MAX: usize = 1024;
 
-    fn note(&mut self, index: u64, bytes: u64) {
+    fn record(&mut self, index: u64, bytes: u64) {
         self.now_bytes = bytes;
         if self.samples.back().is_some_and(|(newest, _)| *newest + self.step >= index) {
             return;
@@ -86,7 +86,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         tokio::select! {
             biased;
             () = core.stopped() => return,
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         if core.apply.compact_step().is_err() {
             // Trigger a flush, which returns the storage error and stops the member. An idle member
@@ -98,9 +98,9 @@ pub(crate) async fn run(core: Arc<Core>) {
         let entries = core.counters.entries.load(Ordering::Relaxed);
         let Some(applied) = core.applied_log_id() else { continue };
         remove_stale_part(&core, applied.index).await;
-        growth.note(applied.index, bytes);
+        growth.record(applied.index, bytes);
         let retention = &current_retention(&core);
-        cut(&core, &growth, retention).await;
+        purge_log(&core, &growth, retention).await;
         let due = bytes - flushed_bytes >= retention.flush_bytes
             || flushed_at.elapsed() >= retention.flush_interval;
         if !due || entries == flushed_entries {
@@ -115,7 +115,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 
 /// Removes the part of a snapshot whose transfer was abandoned.
 async fn remove_stale_part(core: &Core, applied_index: u64) {
-    if let Some(stale) = core.receiving.stale(applied_index) {
+    if let Some(stale) = core.receiving.take_stale(applied_index) {
         tracing::info!("discarding a partly received snapshot");
         // An error means that the runtime is shutting down. The next start then removes the partial
         // snapshot.
@@ -123,8 +123,8 @@ async fn remove_stale_part(core: &Core, applied_index: u64) {
     }
 }
 
-async fn cut(core: &Core, growth: &Growth, retention: &Retention) {
-    let Some((flushed, cut)) = core.flushed_and_cut() else { return };
+async fn purge_log(core: &Core, growth: &Growth, retention: &Retention) {
+    let Some((flushed, cut)) = core.flushed_and_purged() else { return };
     core.copies.release_stale(cut);
     let upto = cut_index(flushed, growth, retention, core.snapshots_under_way.is_any());
     if upto <= cut {
@@ -154,34 +154,34 @@ fn cut_index(flushed: u64, growth: &Growth, retention: &Retention, sending: bool
 mod tests {
     use super::*;
 
-    fn grown(entries: u64, bytes_each: u64) -> Growth {
+    fn growth_with_entries(entries: u64, bytes_each: u64) -> Growth {
         let mut growth = Growth::default();
         for index in 1..=entries {
-            growth.note(index, index * bytes_each);
+            growth.record(index, index * bytes_each);
         }
         growth
     }
 
     #[test]
-    fn the_log_is_cut_only_below_what_is_flushed() {
+    fn log_is_purged_only_up_to_the_flushed_index() {
         let retention = Retention { keep_entries: 10, keep_bytes: 50, ..Retention::default() };
-        let growth = grown(1000, 1);
+        let growth = growth_with_entries(1000, 1);
         assert_eq!(cut_index(100, &growth, &retention, false), 100);
         assert_eq!(cut_index(990, &growth, &retention, false), 980);
     }
 
     #[test]
-    fn a_snapshot_on_its_way_holds_the_log_up_to_its_bytes() {
+    fn snapshot_in_progress_retains_the_log_up_to_the_byte_limit() {
         let retention = Retention { keep_entries: 10, keep_bytes: 500, ..Retention::default() };
-        let growth = grown(1000, 1);
+        let growth = growth_with_entries(1000, 1);
         assert_eq!(cut_index(1000, &growth, &retention, true), 500);
         assert_eq!(cut_index(1000, &growth, &retention, false), 990);
-        assert_eq!(cut_index(300, &grown(300, 1), &retention, true), 0);
+        assert_eq!(cut_index(300, &growth_with_entries(300, 1), &retention, true), 0);
     }
 
     #[test]
-    fn growth_keeps_a_bounded_memory_of_a_long_log() {
-        let growth = grown(100_000, 1);
+    fn log_growth_samples_stay_bounded_for_a_long_log() {
+        let growth = growth_with_entries(100_000, 1);
         assert!(growth.samples.len() <= Growth::SAMPLES_MAX);
         let kept = growth.index_within(10_000);
         assert!((89_000..=92_000).contains(&kept), "{kept}");

@@ -52,7 +52,7 @@ impl Consensus {
         drop(self.core.raft.shutdown().await);
         let log = std::sync::Arc::clone(&self.core.log);
         drop(self.core.blocking.run(move || log.close()).await);
-        self.core.log.ended().await;
+        self.core.log.wait_until_stopped().await;
         self.core.apply.stop().await;
         let thread = self.core.thread.lock().take();
         if let Some(thread) = thread {

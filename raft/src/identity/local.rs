@@ -124,19 +124,19 @@ impl LocalIdentity {
     pub(crate) fn learn(
         &self,
         expected: MemberId,
-        answer: &HelloResponse,
+        response: &HelloResponse,
     ) -> Result<(), PeerError> {
-        if answer.cluster_id != self.identity.cluster_id.0 {
+        if response.cluster_id != self.identity.cluster_id.0 {
             let text = format!(
                 "member of cluster {:x} answers for cluster {}",
-                answer.cluster_id, self.identity.cluster_id
+                response.cluster_id, self.identity.cluster_id
             );
             return Err(PeerError::Identity(text));
         }
-        if answer.member_id != expected.0 {
-            return Err(PeerError::wrong_member(MemberId(answer.member_id), expected));
+        if response.member_id != expected.0 {
+            return Err(PeerError::wrong_member(MemberId(response.member_id), expected));
         }
-        self.check_mark(expected, mark_of(expected, &answer.identity)?)
+        self.check_mark(expected, mark_of(expected, &response.identity)?)
     }
 
     /// Checks the header of an incoming call. A sender seen for the first time is recorded, which
@@ -163,7 +163,7 @@ impl LocalIdentity {
             return Err(PeerError::Identity(format!("a second member {from} is running")));
         }
         if !header.to_identity.is_empty() && header.to_identity[..] != self.identity.data_mark.0 {
-            let text = other_directory(self.member_id(), from);
+            let text = data_directory_mismatch_message(self.member_id(), from);
             tracing::error!(peer = %from, "{text}");
             return Err(PeerError::Identity(text));
         }
@@ -175,7 +175,7 @@ impl LocalIdentity {
         match self.known_mark(from) {
             Some(seen) if seen == mark => Ok(()),
             Some(seen) => {
-                let text = other_directory(from, self.member_id());
+                let text = data_directory_mismatch_message(from, self.member_id());
                 tracing::error!(peer = %from, %seen, %mark, "{text}");
                 Err(PeerError::Identity(text))
             }
@@ -197,12 +197,12 @@ impl LocalIdentity {
         }
         if marks.len() >= limits::KNOWN_PEERS_MAX {
             tracing::error!(peer = %from, "too many peers were seen: rejecting a new peer");
-            return Err(PeerError::Refused("too many peers were seen".to_owned()));
+            return Err(PeerError::Rejected("too many peers were seen".to_owned()));
         }
         marks.insert(from.0, mark);
         files.write_file(KNOWN_PEERS_FILE, &encode_marks(&marks)).map_err(|error| {
             tracing::error!(%error, "failed to store the identity of a peer");
-            PeerError::Refused("failed to store the identity of a peer".to_owned())
+            PeerError::Rejected("failed to store the identity of a peer".to_owned())
         })?;
         *self.known.lock() = marks;
         Ok(())
@@ -211,7 +211,7 @@ impl LocalIdentity {
 
 /// Returns the error message for when `witness` knows `member` with a different data directory.
 /// Neither member can tell which of the two is out of date.
-fn other_directory(member: MemberId, witness: MemberId) -> String {
+fn data_directory_mismatch_message(member: MemberId, witness: MemberId) -> String {
     format!(
         "member {witness} knows member {member} with another data directory. If the cluster was \
          restored from a snapshot, restore the member that still has its old data from the same \
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wiped_peer_is_refused_after_a_restart_too() {
+    fn wiped_peer_is_still_rejected_after_a_restart() {
         let files: Arc<dyn LogFiles> = Arc::new(crate::log::MemoryLogFiles::new());
         let before = member_on(&files, 1, 1);
         assert!(before.check(Some(&member(2, 2).header_to(MemberId(1)))).is_ok());
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn known_peers_keep_their_bytes() {
+    fn known_peers_file_encoding_is_stable() {
         let marks = BTreeMap::from([(2, DataMark([7; 16]))]);
         let bytes = encode_marks(&marks);
         assert_eq!(&bytes[..13], b"EGKP\x01\0\0\0\0\0\0\0\x02");
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_for_another_cluster_or_member_are_refused() {
+    fn calls_for_another_cluster_or_member_are_rejected() {
         let (one, two) = (member(1, 1), member(2, 2));
         assert_eq!(one.check(Some(&two.header_to(MemberId(1)))), Ok(MemberId(2)));
         assert!(one.check(Some(&two.header_to(MemberId(3)))).is_err());
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wiped_member_refuses_what_was_meant_for_its_old_data() {
+    fn wiped_member_rejects_calls_addressed_to_its_old_data_directory() {
         let leader = member(1, 1);
         assert!(leader.check(Some(&member(2, 2).header_to(MemberId(1)))).is_ok());
         let call = leader.header_to(MemberId(2));
@@ -283,19 +283,19 @@ mod tests {
     }
 
     #[test]
-    fn strangers_do_not_fill_the_memory_and_keep_no_known_peer_out() {
+    fn peer_limit_rejects_new_peers_but_still_accepts_known_peers() {
         let one = member(1, 1);
-        let ask = |id| one.check(Some(&member(id, 7).header_to(MemberId(1))));
+        let call_from = |id| one.check(Some(&member(id, 7).header_to(MemberId(1))));
         let most = limits::KNOWN_PEERS_MAX as u64;
         for id in 2..2 + most {
-            assert!(ask(id).is_ok());
+            assert!(call_from(id).is_ok());
         }
-        assert!(matches!(ask(2 + most), Err(PeerError::Refused(_))));
-        assert_eq!(ask(2), Ok(MemberId(2)), "a known peer is accepted");
+        assert!(matches!(call_from(2 + most), Err(PeerError::Rejected(_))));
+        assert_eq!(call_from(2), Ok(MemberId(2)), "a known peer is accepted");
     }
 
     #[test]
-    fn a_wiped_peer_is_refused() {
+    fn peer_with_a_wiped_data_directory_is_rejected() {
         let one = member(1, 1);
         assert!(one.check(Some(&member(2, 2).header_to(MemberId(1)))).is_ok());
         assert!(one.check(Some(&member(2, 3).header_to(MemberId(1)))).is_err());

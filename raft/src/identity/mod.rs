@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn identity_file_keeps_its_bytes() {
+    fn identity_file_encoding_is_stable() {
         let bytes = sample().encode();
         let golden = b"EGID\x01\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\x0a\x0b0123456789abcdef";
         assert_eq!(&bytes[..37], golden);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_identity_file_is_refused() {
+    fn damaged_identity_file_is_rejected() {
         let mut bytes = sample().encode().to_vec();
         bytes[9] ^= 1;
         assert_eq!(Identity::decode(&bytes), Err(IdentityError::Checksum));

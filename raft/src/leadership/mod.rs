@@ -43,7 +43,7 @@ pub(crate) struct Contact {
 
 impl Contact {
     /// Records that a message from the leader of `term` was just accepted.
-    pub(crate) fn heard(&self, term: u64, leader: u64) {
+    pub(crate) fn record_heard(&self, term: u64, leader: u64) {
         *self.last.lock() = Some((term, leader, Instant::now()));
     }
 
@@ -62,17 +62,17 @@ impl Contact {
 /// Derives the leadership from the core's metrics and the last contact.
 pub(crate) fn derive(metrics: &CoreMetrics, contact: &Contact, timing: Timing) -> Leadership {
     let term = metrics.current_term;
-    let nobody = Leadership { leader: None, term, is_leader: false };
-    let Some(leader) = metrics.current_leader else { return nobody };
+    let no_leader = Leadership { leader: None, term, is_leader: false };
+    let Some(leader) = metrics.current_leader else { return no_leader };
     let is_leader = metrics.state == ServerState::Leader && leader == metrics.id;
     let proven = if is_leader {
         is_sole_voter(metrics) || is_acknowledged(metrics, timing.lease())
     } else {
-        let patience = timing.patience();
-        leader != metrics.id && contact.age(term, leader).is_some_and(|age| age < patience)
+        let leader_timeout = timing.leader_timeout();
+        leader != metrics.id && contact.age(term, leader).is_some_and(|age| age < leader_timeout)
     };
     if !proven {
-        return nobody;
+        return no_leader;
     }
     Leadership { leader: Some(MemberId(leader)), term, is_leader }
 }
@@ -112,7 +112,7 @@ pub(crate) async fn observe(
     loop {
         let now = derive(&metrics.borrow_watched(), &contact, timing);
         if now.leader.is_some() {
-            contact.quorum.note(timing);
+            contact.quorum.record(timing);
         }
         changes.send_if_modified(|before| std::mem::replace(before, now) != now);
         let changed = tokio::time::timeout(interval, metrics.changed()).await;

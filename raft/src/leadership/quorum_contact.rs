@@ -25,7 +25,7 @@ pub(crate) struct QuorumContact {
 
 impl QuorumContact {
     /// Records that a leader is currently known.
-    pub(crate) fn note(&self, timing: Timing) {
+    pub(crate) fn record(&self, timing: Timing) {
         let now = Instant::now();
         let mut contact = self.began_and_last.lock();
         let began = contact.filter(|contact| is_unbroken(*contact, timing)).map(|(began, _)| began);
@@ -33,7 +33,7 @@ impl QuorumContact {
     }
 
     /// Returns how long the contact with a leader has lasted, or zero if there is no contact.
-    pub(crate) fn lasted(&self, timing: Timing) -> Duration {
+    pub(crate) fn duration(&self, timing: Timing) -> Duration {
         let contact = *self.began_and_last.lock();
         let contact = contact.filter(|contact| is_unbroken(*contact, timing));
         contact.map_or(Duration::ZERO, |(began, _)| began.elapsed())
@@ -49,18 +49,18 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_election_does_not_interrupt_the_contact_but_a_longer_gap_does() {
+    async fn leader_contact_survives_an_election_but_not_a_longer_gap() {
         let (contact, timing) = (QuorumContact::default(), Timing::default());
         let second = Duration::from_secs(1);
-        assert_eq!(contact.lasted(timing), Duration::ZERO);
-        contact.note(timing);
+        assert_eq!(contact.duration(timing), Duration::ZERO);
+        contact.record(timing);
         tokio::time::advance(2 * second).await;
-        contact.note(timing);
-        assert_eq!(contact.lasted(timing), 2 * second);
+        contact.record(timing);
+        assert_eq!(contact.duration(timing), 2 * second);
         tokio::time::advance(4 * second).await;
-        assert_eq!(contact.lasted(timing), Duration::ZERO);
-        contact.note(timing);
+        assert_eq!(contact.duration(timing), Duration::ZERO);
+        contact.record(timing);
         tokio::time::advance(second).await;
-        assert_eq!(contact.lasted(timing), second);
+        assert_eq!(contact.duration(timing), second);
     }
 }

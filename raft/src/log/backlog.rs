@@ -29,7 +29,7 @@ impl LogBacklog {
     }
 
     /// Waits until fewer than `bytes_max` bytes are unsynced, or the log has stopped for good.
-    pub async fn below(&self, bytes_max: usize) {
+    pub async fn wait_until_below(&self, bytes_max: usize) {
         loop {
             // Order: register for the notification before checking, or a sync in between would be
             // missed.

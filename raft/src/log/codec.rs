@@ -57,7 +57,7 @@ mod tests {
     use crate::types::vote;
 
     #[test]
-    fn a_vote_is_these_bytes() {
+    fn vote_encoding_is_stable() {
         let bytes = encode_vote(&vote(3, 0x0102, true));
         let expected = [1, 3, 0, 0, 0, 0, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0, 1];
         assert_eq!(&bytes[..], &expected);
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_of_another_version_or_length_is_refused() {
+    fn vote_with_another_version_or_length_is_rejected() {
         let bytes = encode_vote(&vote(3, 1, false));
         assert_eq!(decode_vote(&[]), None);
         assert_eq!(decode_vote(&bytes[..10]), None);

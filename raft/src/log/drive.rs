@@ -53,9 +53,9 @@ pub fn on_thread<E: LogEntry>(
     latency: Arc<SyncLatency>,
 ) -> std::io::Result<std::thread::JoinHandle<()>> {
     std::thread::Builder::new().name("engram-log".to_owned()).spawn(move || {
-        driver.idle_aside();
-        while !driver.is_over() {
-            driver.keep_spare_aside();
+        driver.idle_without_spare();
+        while !driver.is_finished() {
+            driver.prepare_spare_in_background();
             if driver.has_work() {
                 driver.step(|sync| {
                     let started = Instant::now();
@@ -63,7 +63,7 @@ pub fn on_thread<E: LogEntry>(
                     latency.note(started.elapsed());
                 });
             } else if !driver.wake().wait(driver.owes_mark().then_some(IDLE_AFTER)) {
-                driver.idle_aside();
+                driver.idle_without_spare();
             }
         }
         driver.finish();
@@ -98,17 +98,17 @@ impl SyncTime {
 /// Drives the log on the caller's runtime. Each sync takes `sync_takes`, during which more records
 /// can queue up. This is for simulation, where a thread would make runs nondeterministic.
 pub async fn on_runtime<E: LogEntry>(mut driver: Driver<E>, sync_takes: SyncTime) {
-    while !driver.is_over() {
+    while !driver.is_finished() {
         if driver.has_work() {
             tokio::time::sleep(sync_takes.get()).await;
             driver.step(|sync| sync());
         } else if driver.owes_mark() {
-            let idle = tokio::time::timeout(IDLE_AFTER, driver.wake().raised()).await;
+            let idle = tokio::time::timeout(IDLE_AFTER, driver.wake().notified()).await;
             if idle.is_err() {
                 driver.idle();
             }
         } else {
-            driver.wake().raised().await;
+            driver.wake().notified().await;
         }
     }
     driver.finish();

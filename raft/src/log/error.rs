@@ -12,7 +12,7 @@ pub enum LogError {
     Io(#[from] io::Error),
     /// Bytes that had been synced are wrong or missing. The log never guesses what was there.
     #[error(
-        "raft log damaged: {file} in {directory}, offset {offset}: {what}. This \
+        "raft log damaged: {file} in {directory}, offset {offset}: {problem}. This \
          member must be replaced: \
          remove it from the cluster and add a new one; a cluster of one is restored from a snapshot"
     )]
@@ -24,7 +24,7 @@ pub enum LogError {
         /// The offset of the damage in the file, in bytes.
         offset: u64,
         /// A description of the damage.
-        what: String,
+        problem: String,
     },
     /// The log belongs to another member or another cluster.
     #[error(

@@ -240,7 +240,7 @@ mod tests {
     use super::{LogFiles, RealLogFiles};
 
     #[test]
-    fn a_directory_in_use_is_refused() {
+    fn locked_log_directory_cannot_be_opened_twice() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let first = RealLogFiles::open(directory.path()).expect("the first open locks it");
         let second = RealLogFiles::open(directory.path()).expect_err("it is locked");
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_file_and_what_was_tried() {
+    fn io_errors_name_the_file_and_the_operation() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let files = RealLogFiles::open(directory.path()).expect("a directory");
         let missing = files.open("a").expect_err("there is none");

@@ -160,7 +160,7 @@ impl GroupHeader {
     }
 
     /// Returns whether `body` matches the length and checksum in this header.
-    pub(crate) fn owns(&self, body: &[u8]) -> bool {
+    pub(crate) fn matches_body(&self, body: &[u8]) -> bool {
         body.len() as u64 == u64::from(self.body_bytes) && crc32c::crc32c(body) == self.body_crc
     }
 
@@ -179,11 +179,11 @@ pub(crate) struct GroupBuilder {
 
 impl GroupBuilder {
     pub(crate) fn new() -> Self {
-        Self::with_room(0)
+        Self::with_capacity(0)
     }
 
     /// Creates a group with preallocated capacity for about `bytes` of records.
-    pub(crate) fn with_room(bytes: usize) -> Self {
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
         let mut group = Vec::with_capacity(GROUP_HEADER_BYTES + bytes + ALIGNMENT_BYTES);
         group.resize(GROUP_HEADER_BYTES, 0);
         Self { bytes: group }
@@ -293,8 +293,8 @@ pub(crate) fn record_at(body: &Bytes, at: usize) -> Option<Record> {
     let start = at + RECORD_HEADER_BYTES;
     let end = start.checked_add(length).filter(|end| *end <= body.len())?;
     let payload = body.slice(start..end);
-    let sound = record_crc(header[4], &payload) == u32_at(header, 5);
-    let kind = RecordKind::from_byte(header[4]).filter(|_| sound)?;
+    let is_valid = record_crc(header[4], &payload) == u32_at(header, 5);
+    let kind = RecordKind::from_byte(header[4]).filter(|_| is_valid)?;
     Some(Record { kind, payload, at })
 }
 
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn the_segment_header_is_these_bytes() {
+    fn segment_header_encoding_is_stable() {
         let owner = LogOwner { cluster_id: 0x1122, member_id: 0x3344 };
         let header = SegmentHeader { owner, number: 5, first_sequence: 6, chain: 7 };
         let bytes = header.encode();
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_these_bytes() {
+    fn record_group_encoding_is_stable() {
         let mut group = GroupBuilder::new();
         group.push(RecordKind::Committed, &position_bytes(1, 2));
         let (bytes, crc) = group.finish(3, 4, 5, 6);
@@ -384,11 +384,11 @@ mod tests {
         assert_eq!(hex(&bytes[57..73]), "01000000000000000200000000000000");
         let header = GroupHeader::decode(&bytes).expect("a valid header");
         assert_eq!((header.crc, header.stride_bytes()), (crc, 512));
-        assert!(header.owns(&bytes[48..73]));
+        assert!(header.matches_body(&bytes[48..73]));
     }
 
     #[test]
-    fn any_flipped_bit_of_a_group_is_noticed() {
+    fn any_flipped_bit_in_a_group_is_detected() {
         let mut group = GroupBuilder::new();
         group.push(RecordKind::Entry, b"payload");
         let (bytes, _) = group.finish(3, 4, 0, 6);
@@ -396,14 +396,14 @@ mod tests {
         for bit in 0..length * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            let sound = GroupHeader::decode(&flipped)
-                .is_some_and(|header| header.owns(&flipped[GROUP_HEADER_BYTES..length]));
-            assert!(!sound, "bit {bit}");
+            let is_valid = GroupHeader::decode(&flipped)
+                .is_some_and(|header| header.matches_body(&flipped[GROUP_HEADER_BYTES..length]));
+            assert!(!is_valid, "bit {bit}");
         }
     }
 
     #[test]
-    fn hostile_bodies_are_refused_without_a_panic() {
+    fn decoding_garbage_never_panics() {
         for length in 0..40usize {
             for fill in [0u8, 1, 0x7f, 0xff] {
                 let body = Bytes::from(vec![fill; length]);
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn segment_names_are_read_back() {
+    fn segment_number_is_parsed_from_the_file_name() {
         assert_eq!(segment_number(&segment_name(0x2a)), Some(0x2a));
         assert_eq!(segment_number("spare-1"), None);
         assert_eq!(segment_number("zz.log"), None);

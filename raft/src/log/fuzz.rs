@@ -58,7 +58,7 @@ pub fn fuzz_read(data: &[u8]) {
             seal(&mut segment, None);
             vec![(1, segment)]
         }
-        _ => laid_out(rest),
+        _ => build_segments(rest),
     };
     let files = MemoryLogFiles::new();
     let mut bytes = 0;
@@ -72,10 +72,10 @@ pub fn fuzz_read(data: &[u8]) {
 /// Checks that a second open gives the same log, and that a third sees an entry appended before it.
 fn check(files: &MemoryLogFiles, bytes: usize) {
     let mut records = 0;
-    let shown = inspect_files(files, |_| records += 1);
+    let inspected = inspect_files(files, |_| records += 1);
     assert!(records * RECORD_HEADER_BYTES <= bytes, "no byte is read as two records");
     let Ok((log, driver, _)) = open(files) else { return };
-    assert!(shown.is_ok(), "a log that opens can be inspected");
+    assert!(inspected.is_ok(), "a log that opens can be inspected");
     let found = Contents::of(&log);
     drop((log, driver));
     let (log, mut driver, torn) = open(files).expect("a recovered log reopens");
@@ -138,7 +138,7 @@ impl Contents {
 }
 
 /// Builds the segments that a fuzz input describes, and returns the number and bytes of each.
-fn laid_out(mut rest: &[u8]) -> Vec<(u64, Vec<u8>)> {
+fn build_segments(mut rest: &[u8]) -> Vec<(u64, Vec<u8>)> {
     let mut layout = Layout { number: 1, sequence: 1, ..Layout::default() };
     while let [kind, low, high, more @ ..] = rest
         && layout.bytes < LAID_OUT_BYTES_MAX
@@ -243,24 +243,24 @@ mod tests {
     }
 
     /// Opens the log that a structured fuzz input describes.
-    fn opened(parts: &[u8]) -> Result<OpenLog, LogError> {
+    fn open_input(parts: &[u8]) -> Result<OpenLog, LogError> {
         let files = MemoryLogFiles::new();
-        for (number, segment) in laid_out(parts) {
+        for (number, segment) in build_segments(parts) {
             files.place(&segment_name(number), segment);
         }
         open(&files)
     }
 
     #[test]
-    fn numbers_that_no_log_comes_to_are_damage_though_every_checksum_fits() {
+    fn out_of_range_numbers_are_reported_as_damage_despite_valid_checksums() {
         let numbers = |segment: u64, sequence: u64| {
             let data = [segment.to_le_bytes(), sequence.to_le_bytes()].concat();
             [part(NUMBERS, &data), part(SEGMENT_ENDS, &[])].concat()
         };
         let record = |kind, index| part(kind as u8, &position_bytes(1, index));
-        assert!(opened(&numbers(1, NUMBER_MAX)).is_ok());
-        assert!(opened(&record(RecordKind::Entry, NUMBER_MAX)).is_ok());
-        let refused = [
+        assert!(open_input(&numbers(1, NUMBER_MAX)).is_ok());
+        assert!(open_input(&record(RecordKind::Entry, NUMBER_MAX)).is_ok());
+        let invalid_inputs = [
             numbers(0, 1),
             numbers(1, 0),
             numbers(1, u64::MAX),
@@ -269,14 +269,14 @@ mod tests {
             record(RecordKind::Purge, u64::MAX),
             record(RecordKind::Committed, NUMBER_MAX + 1),
         ];
-        for (case, parts) in refused.iter().enumerate() {
-            let error = opened(parts).err();
+        for (case, parts) in invalid_inputs.iter().enumerate() {
+            let error = open_input(parts).err();
             assert!(matches!(error, Some(LogError::Damaged { .. })), "case {case}: {error:?}");
         }
     }
 
     #[test]
-    fn what_is_laid_out_is_a_sound_log() {
+    fn structured_fuzz_input_builds_a_valid_log() {
         let parts = [
             part(RecordKind::Vote as u8, &[7]),
             part(SEGMENT_ENDS, &[]),
@@ -284,7 +284,7 @@ mod tests {
             part(GROUP_ENDS, &[]),
             part(RecordKind::Committed as u8, &position_bytes(1, 3)),
         ];
-        let (log, _, torn) = opened(&parts.concat()).expect("sound");
+        let (log, _, torn) = open_input(&parts.concat()).expect("sound");
         assert!(torn.is_none());
         assert_eq!(log.vote().as_deref(), Some(&[7][..]));
         assert_eq!(log.committed(), Some(LogPosition { term: 1, index: 3 }));

@@ -139,8 +139,8 @@ impl<E: LogEntry> Log<E> {
         for entry in entries {
             let wanted = front.state.next_index().unwrap_or(entry.index());
             if entry.index() != wanted || wanted > NUMBER_MAX {
-                let what = format!("entry {} where {wanted} is next", entry.index());
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
+                let message = format!("entry {} where {wanted} is next", entry.index());
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
             }
             self.shared.backlog.add(entry.bytes());
             front.state.push(entry.clone());
@@ -186,7 +186,7 @@ impl<E: LogEntry> Log<E> {
     /// leader that the state has superseded. An entry with a different term at the applied index
     /// proves that this entry and all later ones were never committed. The start of the conflict is
     /// unknown, so all entries are dropped.
-    pub fn drop_overruled(&self, applied: LogPosition) -> io::Result<bool> {
+    pub fn drop_conflicting(&self, applied: LogPosition) -> io::Result<bool> {
         let term = self.shared.front().state.term_at(applied.index);
         if term.is_none_or(|term| term == applied.term) {
             return Ok(false);
@@ -242,12 +242,14 @@ impl<E: LogEntry> Log<E> {
     ///
     /// *Errors*: `InvalidData` if a record on disk is corrupt.
     pub fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<E>> {
-        self.gather((from, to), bytes_max, |place, index| match self.read_placed(place, index) {
-            Ok(entry) => Ok(Some(entry)),
-            Err(error) if self.is_at(index, place) => Err(error),
-            // The entry was purged or truncated during the read, so the file may hold a different
-            // entry.
-            Err(_) => Ok(None),
+        self.gather((from, to), bytes_max, |location, index| {
+            match self.read_placed(location, index) {
+                Ok(entry) => Ok(Some(entry)),
+                Err(error) if self.is_at(index, location) => Err(error),
+                // The entry was purged or truncated during the read, so the file may hold a
+                // different entry.
+                Err(_) => Ok(None),
+            }
         })
     }
 
@@ -272,7 +274,7 @@ impl<E: LogEntry> Log<E> {
             let entry = match found {
                 None => None,
                 Some(EntryLocation::Cached(entry)) => Some(entry),
-                Some(EntryLocation::OnDisk(place)) => from_disk(place, index)?,
+                Some(EntryLocation::OnDisk(location)) => from_disk(location, index)?,
             };
             let Some(entry) = entry else { break };
             bytes += entry.bytes();
@@ -284,24 +286,24 @@ impl<E: LogEntry> Log<E> {
         Ok(entries)
     }
 
-    fn is_at(&self, index: u64, place: RecordLocation) -> bool {
+    fn is_at(&self, index: u64, location: RecordLocation) -> bool {
         let found = self.shared.front().state.find(index);
-        matches!(found, Some(EntryLocation::OnDisk(now)) if now == place)
+        matches!(found, Some(EntryLocation::OnDisk(now)) if now == location)
     }
 
-    fn read_placed(&self, place: RecordLocation, index: u64) -> io::Result<E> {
+    fn read_placed(&self, location: RecordLocation, index: u64) -> io::Result<E> {
         let mut readers = self.shared.readers.lock().unwrap_or_else(PoisonError::into_inner);
-        let file = match readers.get(&place.segment) {
+        let file = match readers.get(&location.segment) {
             Some(file) => Arc::clone(file),
             None => {
                 let file: Arc<dyn LogFile> =
-                    Arc::from(self.shared.files.open(&segment_name(place.segment))?);
-                readers.insert(place.segment, Arc::clone(&file));
+                    Arc::from(self.shared.files.open(&segment_name(location.segment))?);
+                readers.insert(location.segment, Arc::clone(&file));
                 file
             }
         };
         drop(readers);
-        read_entry(&*file, place, index)
+        read_entry(&*file, location, index)
     }
 
     /// Returns the counter of bytes that are waiting to be synced.
@@ -361,7 +363,7 @@ impl<E: LogEntry> Driver<E> {
     }
 
     /// Returns whether the log has failed, or is closed with all records written.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         let front = self.shared.front();
         (front.closing && front.queue.is_empty()) || front.failed.is_some()
     }
@@ -401,8 +403,8 @@ impl<E: LogEntry> Driver<E> {
         }
         let purged = queue.iter().any(|record| matches!(record, PendingRecord::Purge(_)));
         let mut front = self.shared.front();
-        for (position, place) in placed {
-            front.state.placed(position, place);
+        for (position, location) in placed {
+            front.state.set_location(position, location);
         }
         front.writing_since = None;
         front.state.trim();
@@ -423,7 +425,7 @@ impl<E: LogEntry> Driver<E> {
     fn fail(&mut self, error: &io::Error) {
         let text = format!("the raft log's disk failed: {error}");
         tracing::error!(error = %text, "this member stops; check its disk");
-        self.give_up(&text);
+        self.fail_all(&text);
     }
 
     /// Runs one write step without timing the sync, for driving a log manually.
@@ -432,7 +434,7 @@ impl<E: LogEntry> Driver<E> {
     }
 
     /// Runs the driver's idle work if nothing is queued, for driving a log manually.
-    pub fn tell_when_idle(&mut self) {
+    pub fn run_idle_work(&mut self) {
         if !self.has_work() {
             self.idle();
         }
@@ -446,7 +448,7 @@ impl<E: LogEntry> Driver<E> {
 
     /// Does the idle work like [`Self::idle`], but leaves creating the next segment's file to a
     /// background thread.
-    pub(crate) fn idle_aside(&mut self) {
+    pub(crate) fn idle_without_spare(&mut self) {
         let outcome = self.mark();
         self.check(outcome);
     }
@@ -461,8 +463,8 @@ impl<E: LogEntry> Driver<E> {
     }
 
     /// Ensures that a background thread creates the next segment's file before it is needed.
-    pub(crate) fn keep_spare_aside(&mut self) {
-        let outcome = self.writer.prepare_spare_aside();
+    pub(crate) fn prepare_spare_in_background(&mut self) {
+        let outcome = self.writer.prepare_spare_in_background();
         self.check(outcome);
     }
 
@@ -474,7 +476,7 @@ impl<E: LogEntry> Driver<E> {
 
     /// Returns whether [`Self::idle`] has a sync or a commit to record.
     pub(crate) fn owes_mark(&self) -> bool {
-        self.writer.owes_mark() || self.shared.front().owes_commit
+        self.writer.needs_sync_mark() || self.shared.front().owes_commit
     }
 
     /// Shuts the log down cleanly: records the last sync and commit, and syncs that record too.
@@ -489,7 +491,7 @@ impl<E: LogEntry> Driver<E> {
 
 impl<E> Driver<E> {
     /// Fails the log: current and later callers get the error.
-    fn give_up(&mut self, text: &str) {
+    fn fail_all(&mut self, text: &str) {
         let mut front = self.shared.front();
         if !front.closing {
             front.failed.get_or_insert_with(|| text.to_owned());
@@ -507,6 +509,6 @@ impl<E> Driver<E> {
 impl<E> Drop for Driver<E> {
     fn drop(&mut self) {
         // Also runs after a panic, so that no caller waits for ever for a sync.
-        self.give_up("the raft log's writer has stopped");
+        self.fail_all("the raft log's writer has stopped");
     }
 }

@@ -279,7 +279,7 @@ mod tests {
     use super::{LogFiles, MemoryLogFiles};
 
     #[test]
-    fn a_crash_keeps_what_was_synced_and_tears_the_rest_by_sector() {
+    fn crash_keeps_synced_data_and_loses_unsynced_data_per_sector() {
         let files = MemoryLogFiles::new();
         let file = files.create("a", 2048).expect("a file");
         files.sync_directory().expect("a sync");
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_was_not_synced_is_gone_after_a_crash() {
+    fn file_is_lost_in_a_crash_unless_the_directory_was_synced() {
         let files = MemoryLogFiles::new();
         files.create("a", 16).expect("a file");
         files.crash(|| true);
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ordered_error_stays() {
+    fn injected_disk_error_persists_for_later_calls() {
         let files = MemoryLogFiles::new();
         let file = files.create("a", 16).expect("a file");
         files.fail_after(1);

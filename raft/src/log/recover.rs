@@ -115,14 +115,14 @@ impl<E: LogEntry> LogRecovery<'_, E> {
             Err(BadSegment::Blank) => return Ok(None),
             // A header is one sector, so a crash cannot tear it: an invalid header means damage.
             Err(BadSegment::Damaged) => {
-                let what = "the segment's header is invalid".to_owned();
-                return Err(self.damaged(&name, 0, what));
+                let problem = "the segment's header is invalid".to_owned();
+                return Err(self.damaged(&name, 0, problem));
             }
         };
         self.check_owner(header.owner)?;
         let follows = before.is_none_or(|end| {
-            let place = (end.segment + 1, end.sequence, end.chain);
-            place == (header.number, header.first_sequence, header.chain)
+            let location = (end.segment + 1, end.sequence, end.chain);
+            location == (header.number, header.first_sequence, header.chain)
         });
         if header.number != number || !follows {
             return Ok(None);
@@ -134,7 +134,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
             chain: header.chain,
         };
         self.groups.clear();
-        while let Some((group, body)) = sound_group(&bytes, end) {
+        while let Some((group, body)) = valid_group(&bytes, end) {
             // A group with valid checksums is not torn. An unknown record comes from a later
             // release, so dropping it would be unsafe.
             let found = records(&body).ok_or_else(|| {
@@ -179,7 +179,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         record: &Record,
     ) -> Result<(), LogError> {
         (self.visit)(name, offset, record);
-        let wrong = |what: String| self.damaged(name, offset, what);
+        let wrong = |problem: String| self.damaged(name, offset, problem);
         let position =
             position_of(&record.payload).map(|(term, index)| LogPosition { term, index });
         let position = match position {
@@ -189,10 +189,10 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         match record.kind {
             RecordKind::Vote => self.state.vote = Some(record.payload.clone()),
             RecordKind::Committed => {
-                self.state.committed = Some(position.map_err(|what| wrong(what.to_owned()))?);
+                self.state.committed = Some(position.map_err(|problem| wrong(problem.to_owned()))?);
             }
             RecordKind::Purge => {
-                let upto = position.map_err(|what| wrong(what.to_owned()))?;
+                let upto = position.map_err(|problem| wrong(problem.to_owned()))?;
                 self.state.purge(upto);
             }
             RecordKind::Truncate => {
@@ -202,7 +202,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
                 self.state.truncate_after(last.checked_sub(1));
             }
             RecordKind::Entry => {
-                let position = position.map_err(|what| wrong(what.to_owned()))?;
+                let position = position.map_err(|problem| wrong(problem.to_owned()))?;
                 self.entry(name, segment, offset, position, record)?;
             }
         }
@@ -224,11 +224,11 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         // is recorded later in the log.
         let empty = self.state.first_index() == self.state.end_index();
         if !empty && self.state.next_index() != Some(position.index) {
-            let what = format!("entry {} follows {}", position.index, self.state.end_index());
-            return Err(self.damaged(name, offset, what));
+            let problem = format!("entry {} follows {}", position.index, self.state.end_index());
+            return Err(self.damaged(name, offset, problem));
         }
         let payload_bytes = u32::try_from(record.payload.len()).unwrap_or(u32::MAX);
-        self.state.push_placed(position, RecordLocation { segment, offset, payload_bytes });
+        self.state.push_on_disk(position, RecordLocation { segment, offset, payload_bytes });
         Ok(())
     }
 
@@ -241,17 +241,17 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         beyond: &[u64],
     ) -> Result<RecoveredLog<E>, LogError> {
         let Some(end) = cursor else {
-            return self.nothing_begun(beyond);
+            return self.finish_empty(beyond);
         };
         let mut torn = false;
         for (number, from) in std::iter::once((end.segment, end.offset))
             .chain(beyond.iter().map(|number| (*number, 0)))
         {
-            let evidence = self.evidence(number, from, end.sequence)?;
+            let evidence = self.highest_synced_sequence(number, from, end.sequence)?;
             torn |= evidence.is_some();
             if evidence.is_some_and(|synced| synced >= end.sequence) {
-                let what = "a group that had been synced is corrupt".to_owned();
-                return Err(self.damaged(&segment_name(end.segment), end.offset, what));
+                let problem = "a group that had been synced is corrupt".to_owned();
+                return Err(self.damaged(&segment_name(end.segment), end.offset, problem));
             }
         }
         self.check_first_index(end)?;
@@ -265,11 +265,11 @@ impl<E: LogEntry> LogRecovery<'_, E> {
 
     /// Finishes recovery if no segment was started. That is valid for a new log, but damage if any
     /// group records an earlier sync.
-    fn nothing_begun(self, beyond: &[u64]) -> Result<RecoveredLog<E>, LogError> {
+    fn finish_empty(self, beyond: &[u64]) -> Result<RecoveredLog<E>, LogError> {
         for number in beyond {
-            if self.evidence(*number, 0, 1)?.is_some_and(|synced| synced > 0) {
-                let what = "the segment's header is invalid".to_owned();
-                return Err(self.damaged(&segment_name(*number), 0, what));
+            if self.highest_synced_sequence(*number, 0, 1)?.is_some_and(|synced| synced > 0) {
+                let problem = "the segment's header is invalid".to_owned();
+                return Err(self.damaged(&segment_name(*number), 0, problem));
             }
         }
         let (state, beyond) = (self.state, beyond.to_vec());
@@ -280,7 +280,12 @@ impl<E: LogEntry> LogRecovery<'_, E> {
     /// Returns the highest synced sequence recorded in a segment's group headers from offset `from`
     /// on, considering only groups numbered `sequence` or higher. Returns `None` if there is no
     /// such header.
-    fn evidence(&self, segment: u64, from: u64, sequence: u64) -> Result<Option<u64>, LogError> {
+    fn highest_synced_sequence(
+        &self,
+        segment: u64,
+        from: u64,
+        sequence: u64,
+    ) -> Result<Option<u64>, LogError> {
         let file = self.files.open(&segment_name(segment))?;
         let bytes = read_from(&*file, from)?;
         let headers = bytes.chunks(ALIGNMENT_BYTES).filter_map(GroupHeader::decode);
@@ -294,8 +299,8 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         let (first, purged) = (self.state.first_index(), self.state.purged);
         let empty = first == self.state.end_index();
         if let Some(purged) = purged.filter(|purged| !empty && first != purged.index + 1) {
-            let what = format!("the first entry is {first}, after purged {}", purged.index);
-            return Err(self.damaged(&segment_name(end.segment), end.offset, what));
+            let problem = format!("the first entry is {first}, after purged {}", purged.index);
+            return Err(self.damaged(&segment_name(end.segment), end.offset, problem));
         }
         Ok(())
     }
@@ -305,20 +310,26 @@ impl<E: LogEntry> LogRecovery<'_, E> {
     fn check_first_segment(&self, segments: &[u64]) -> Result<(), LogError> {
         match segments.first() {
             Some(first) if *first > 1 && self.state.purged.is_none() => {
-                let what = "the segments before it are missing and nothing was purged".to_owned();
-                Err(self.damaged(&segment_name(*first), 0, what))
+                let problem =
+                    "the segments before it are missing and nothing was purged".to_owned();
+                Err(self.damaged(&segment_name(*first), 0, problem))
             }
             _ => Ok(()),
         }
     }
 
-    fn damaged(&self, file: &str, offset: u64, what: String) -> LogError {
-        LogError::Damaged { directory: self.files.describe(), file: file.to_owned(), offset, what }
+    fn damaged(&self, file: &str, offset: u64, problem: String) -> LogError {
+        LogError::Damaged {
+            directory: self.files.describe(),
+            file: file.to_owned(),
+            offset,
+            problem,
+        }
     }
 }
 
 /// Returns the header and body of the group at `end`, if the group is valid and continues the log.
-fn sound_group(bytes: &Bytes, end: LogEnd) -> Option<(GroupHeader, Bytes)> {
+fn valid_group(bytes: &Bytes, end: LogEnd) -> Option<(GroupHeader, Bytes)> {
     let at = usize::try_from(end.offset).ok()?;
     let header = GroupHeader::decode(bytes.get(at..)?)?;
     let follows = header.segment == end.segment
@@ -328,7 +339,7 @@ fn sound_group(bytes: &Bytes, end: LogEnd) -> Option<(GroupHeader, Bytes)> {
     let length = usize::try_from(header.body_bytes).ok()?;
     let stop = start.checked_add(length).filter(|stop| *stop <= bytes.len())?;
     let body = bytes.slice(start..stop);
-    (follows && header.owns(&body)).then_some((header, body))
+    (follows && header.matches_body(&body)).then_some((header, body))
 }
 
 fn read_from(file: &dyn LogFile, offset: u64) -> io::Result<Bytes> {
@@ -343,12 +354,12 @@ fn read_from(file: &dyn LogFile, offset: u64) -> io::Result<Bytes> {
 /// *Errors*: `InvalidData` when the bytes are not the record that was written there.
 pub(crate) fn read_entry<E: LogEntry>(
     file: &dyn LogFile,
-    place: RecordLocation,
+    location: RecordLocation,
     index: u64,
 ) -> io::Result<E> {
-    let length = RECORD_HEADER_BYTES + place.payload_bytes as usize;
+    let length = RECORD_HEADER_BYTES + location.payload_bytes as usize;
     let mut bytes = vec![0; length];
-    file.read_at(&mut bytes, place.offset)?;
+    file.read_at(&mut bytes, location.offset)?;
     let record = super::format::record_at(&Bytes::from(bytes), 0)
         .filter(|record| record.kind == RecordKind::Entry && record.payload.len() >= 16);
     let entry = record.and_then(|record| {
@@ -359,8 +370,8 @@ pub(crate) fn read_entry<E: LogEntry>(
         (at == index && (entry.term(), entry.index()) == (term, index)).then_some(entry)
     });
     entry.ok_or_else(|| {
-        let RecordLocation { segment, offset, .. } = place;
-        let what = format!("entry {index} in {} at {offset} is corrupt", segment_name(segment));
-        io::Error::new(io::ErrorKind::InvalidData, what)
+        let RecordLocation { segment, offset, .. } = location;
+        let problem = format!("entry {index} in {} at {offset} is corrupt", segment_name(segment));
+        io::Error::new(io::ErrorKind::InvalidData, problem)
     })
 }

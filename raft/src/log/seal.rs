@@ -63,7 +63,7 @@ mod tests {
     use super::seal;
 
     #[test]
-    fn a_sound_segment_stays_as_it_is_and_an_altered_one_is_sound_again() {
+    fn seal_keeps_a_valid_segment_and_repairs_corrupted_checksums() {
         let owner = LogOwner { cluster_id: 7, member_id: 9 };
         let mut segment = SegmentHeader { owner, number: 1, first_sequence: 1, chain: 5 }.encode();
         let mut chain = 5;

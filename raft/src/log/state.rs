@@ -33,7 +33,7 @@ pub(crate) struct RecordLocation {
 #[derive(Debug)]
 struct EntrySlot<E> {
     term: u64,
-    place: Option<RecordLocation>,
+    location: Option<RecordLocation>,
     cached: Option<E>,
 }
 
@@ -102,23 +102,27 @@ impl<E: LogEntry> LogState<E> {
 
     /// Returns the segment number of the first entry that is on disk.
     pub(crate) fn first_segment(&self) -> Option<u64> {
-        self.slots.iter().find_map(|slot| slot.place).map(|place| place.segment)
+        self.slots.iter().find_map(|slot| slot.location).map(|location| location.segment)
     }
 
     /// Adds an entry that is not written yet.
     pub(crate) fn push(&mut self, entry: E) {
         self.begin_at(entry.index());
         self.cached_bytes += entry.bytes();
-        self.slots.push_back(EntrySlot { term: entry.term(), place: None, cached: Some(entry) });
+        self.slots.push_back(EntrySlot { term: entry.term(), location: None, cached: Some(entry) });
     }
 
     /// Adds an entry that was found on disk.
-    pub(crate) fn push_placed(&mut self, position: LogPosition, place: RecordLocation) {
+    pub(crate) fn push_on_disk(&mut self, position: LogPosition, location: RecordLocation) {
         self.begin_at(position.index);
         if self.uncached == self.slots.len() {
             self.uncached += 1;
         }
-        self.slots.push_back(EntrySlot { term: position.term, place: Some(place), cached: None });
+        self.slots.push_back(EntrySlot {
+            term: position.term,
+            location: Some(location),
+            cached: None,
+        });
     }
 
     fn begin_at(&mut self, index: u64) {
@@ -130,10 +134,10 @@ impl<E: LogEntry> LogState<E> {
     }
 
     /// Records where an entry was written, unless the entry has since been truncated or purged.
-    pub(crate) fn placed(&mut self, position: LogPosition, place: RecordLocation) {
+    pub(crate) fn set_location(&mut self, position: LogPosition, location: RecordLocation) {
         if let Some(slot) = self.slot_mut(position.index).filter(|slot| slot.term == position.term)
         {
-            slot.place = Some(place);
+            slot.location = Some(location);
         }
     }
 
@@ -171,7 +175,8 @@ impl<E: LogEntry> LogState<E> {
         let (uncached, entries) = (self.uncached, self.slots.len());
         assert!(uncached <= entries, "{uncached} of {entries} entries are marked as uncached");
         while self.cached_bytes > self.cached_bytes_max {
-            let Some(slot) = self.slots.get_mut(self.uncached).filter(|slot| slot.place.is_some())
+            let Some(slot) =
+                self.slots.get_mut(self.uncached).filter(|slot| slot.location.is_some())
             else {
                 return;
             };
@@ -185,9 +190,9 @@ impl<E: LogEntry> LogState<E> {
     /// Looks up the entry at `index`.
     pub(crate) fn find(&self, index: u64) -> Option<EntryLocation<E>> {
         let slot = self.slots.get(usize::try_from(index.checked_sub(self.first_index)?).ok()?)?;
-        match (&slot.cached, slot.place) {
+        match (&slot.cached, slot.location) {
             (Some(entry), _) => Some(EntryLocation::Cached(entry.clone())),
-            (None, place) => place.map(EntryLocation::OnDisk),
+            (None, location) => location.map(EntryLocation::OnDisk),
         }
     }
 

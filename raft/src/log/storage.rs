@@ -74,7 +74,7 @@ impl RunningLog {
 
     /// Waits for the driver task to exit after [`RunningLog::close`], so that a restarted member
     /// does not find its predecessor still writing.
-    pub async fn ended(&self) {
+    pub async fn wait_until_stopped(&self) {
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(task) = task {
             // A panic of the task has been printed; there is nothing left to wait for.
@@ -192,7 +192,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 
 /// Flattens a stream of entry batches into a stream of entries. A failed batch yields a single
 /// error.
-fn one_by_one<E: Send + 'static>(
+fn flatten_batches<E: Send + 'static>(
     pieces: impl Stream<Item = Result<Vec<Entry>, E>> + Send + 'static,
 ) -> BoxStream<'static, Result<Entry, E>> {
     let entries = pieces.flat_map(|piece| match piece {
@@ -203,10 +203,10 @@ fn one_by_one<E: Send + 'static>(
 }
 
 impl RaftLog {
-    /// Calls [`Log::drop_overruled`] for a state machine that has applied entries up to `applied`,
-    /// whose index counts from 1.
+    /// Calls [`Log::drop_conflicting`] for a state machine that has applied entries up to
+    /// `applied`, whose index counts from 1.
     pub(crate) fn drop_overruled(&self, applied: store::LogId) -> io::Result<bool> {
-        self.log.drop_overruled(position(&from_store(applied)))
+        self.log.drop_conflicting(position(&from_store(applied)))
     }
 
     /// Appends an entry and returns once it is durable. Used only before the Raft core starts.
@@ -237,7 +237,7 @@ impl RaftLog {
     }
 
     /// Streams the range in batches of bounded size. Each batch is read on demand.
-    fn pieces(
+    fn read_batches(
         &self,
         (from, to): (u64, u64),
     ) -> impl Stream<Item = io::Result<Vec<Entry>>> + Send + use<> {
@@ -276,14 +276,14 @@ impl RaftLogReader<TypeConfig> for RaftLog {
             return stream::iter([Err(error)]).boxed();
         }
         let log = self.clone();
-        let checked = self.pieces(bounds(&range)).map(move |piece| {
+        let checked = self.read_batches(bounds(&range)).map(move |piece| {
             // Order: check the vote after reading, so that entries read under a different leader
             // are never returned.
             let entries = piece?;
             log.check_leader(&leader)?;
             Ok(entries)
         });
-        one_by_one(checked)
+        flatten_batches(checked)
     }
 
     async fn entries_stream<RB>(
@@ -293,7 +293,7 @@ impl RaftLogReader<TypeConfig> for RaftLog {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        one_by_one(self.pieces(bounds(&range)))
+        flatten_batches(self.read_batches(bounds(&range)))
     }
 
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(

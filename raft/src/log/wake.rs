@@ -27,16 +27,16 @@ impl Wake {
 
     /// Blocks the thread until the flag is set or the timeout expires. Clears the flag and returns
     /// whether it was set.
-    pub(crate) fn wait(&self, patience: Option<Duration>) -> bool {
+    pub(crate) fn wait(&self, timeout: Option<Duration>) -> bool {
         let raised = self.raised.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut raised = match patience {
+        let mut raised = match timeout {
             None => self
                 .condition
                 .wait_while(raised, |raised| !*raised)
                 .unwrap_or_else(PoisonError::into_inner),
-            Some(patience) => {
+            Some(timeout) => {
                 self.condition
-                    .wait_timeout_while(raised, patience, |raised| !*raised)
+                    .wait_timeout_while(raised, timeout, |raised| !*raised)
                     .unwrap_or_else(PoisonError::into_inner)
                     .0
             }
@@ -45,7 +45,7 @@ impl Wake {
     }
 
     /// Waits until the flag is set, then clears it.
-    pub(crate) async fn raised(&self) {
+    pub(crate) async fn notified(&self) {
         while !std::mem::take(&mut *self.raised.lock().unwrap_or_else(PoisonError::into_inner)) {
             self.notify.notified().await;
         }

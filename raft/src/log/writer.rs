@@ -102,7 +102,7 @@ pub(crate) struct LogWriter {
     next_spare: u64,
     /// The background thread that preallocates a spare segment, because that can outlast an
     /// election timeout.
-    making: Option<JoinHandle<io::Result<String>>>,
+    preallocation: Option<JoinHandle<io::Result<String>>>,
 }
 
 /// The maximum number of spare segments to keep. It matches the number that a purge frees under
@@ -161,7 +161,7 @@ impl LogWriter {
             older,
             spares,
             next_spare: 0,
-            making: None,
+            preallocation: None,
         };
         // A crash may have left a segment without its leading copy of the vote and positions. Write
         // the copy, or those values would be lost when older segments are removed.
@@ -178,9 +178,10 @@ impl LogWriter {
         &mut self,
         records: &[PendingRecord<E>],
     ) -> io::Result<EntryLocations> {
-        let mut placed = Vec::with_capacity(records.len());
-        let room = records.iter().map(|record| RECORD_HEADER_BYTES + record.payload_bytes());
-        let mut group = GroupBuilder::with_room(room.sum());
+        let mut locations = Vec::with_capacity(records.len());
+        let record_sizes =
+            records.iter().map(|record| RECORD_HEADER_BYTES + record.payload_bytes());
+        let mut group = GroupBuilder::with_capacity(record_sizes.sum());
         for record in records {
             let payload_bytes = record.payload_bytes();
             if self.active.offset + group.stride_with(payload_bytes) > self.active.length_bytes {
@@ -188,12 +189,12 @@ impl LogWriter {
                 self.roll(payload_bytes)?;
             }
             match record {
-                PendingRecord::Entry(entry) => placed.push(self.push_entry(&mut group, entry)),
+                PendingRecord::Entry(entry) => locations.push(self.push_entry(&mut group, entry)),
                 mark => self.push_mark(&mut group, mark),
             }
         }
         self.close_group(group)?;
-        Ok(placed)
+        Ok(locations)
     }
 
     /// Makes everything written so far durable.
@@ -206,13 +207,13 @@ impl LogWriter {
     }
 
     /// Returns whether the last sync still has to be recorded in a group.
-    pub(crate) fn owes_mark(&self) -> bool {
+    pub(crate) fn needs_sync_mark(&self) -> bool {
         self.recorded_sequence < self.synced_sequence
     }
 
     /// Writes an empty group that records the last sync; not synced itself.
     pub(crate) fn mark(&mut self) -> io::Result<()> {
-        if !self.owes_mark() {
+        if !self.needs_sync_mark() {
             return Ok(());
         }
         let group = GroupBuilder::new();
@@ -229,8 +230,8 @@ impl LogWriter {
         let mut changed = false;
         while let Some(number) = self.older.front().copied().filter(|number| *number < keep_from) {
             let name = segment_name(number);
-            let usual = self.files.open(&name)?.length_bytes()? == self.segment_bytes;
-            if usual && self.spares.len() < SPARES_MAX {
+            let is_standard_size = self.files.open(&name)?.length_bytes()? == self.segment_bytes;
+            if is_standard_size && self.spares.len() < SPARES_MAX {
                 let spare = self.spare_name();
                 self.files.rename(&name, &spare)?;
                 self.spares.push(spare);
@@ -248,7 +249,7 @@ impl LogWriter {
 
     /// Preallocates a spare segment on the calling thread, if there is none.
     pub(crate) fn prepare_spare(&mut self) -> io::Result<()> {
-        if self.spares.is_empty() && self.making.is_none() {
+        if self.spares.is_empty() && self.preallocation.is_none() {
             let spare = self.spare_name();
             self.files.create(&spare, self.segment_bytes)?;
             self.spares.push(spare);
@@ -258,24 +259,25 @@ impl LogWriter {
 
     /// Preallocates a spare segment on a background thread if there is none, and collects the
     /// result of a finished preallocation.
-    pub(crate) fn prepare_spare_aside(&mut self) -> io::Result<()> {
-        if self.making.as_ref().is_some_and(JoinHandle::is_finished) {
-            self.take_made()?;
+    pub(crate) fn prepare_spare_in_background(&mut self) -> io::Result<()> {
+        if self.preallocation.as_ref().is_some_and(JoinHandle::is_finished) {
+            self.join_preallocation()?;
         }
-        if self.spares.is_empty() && self.making.is_none() {
+        if self.spares.is_empty() && self.preallocation.is_none() {
             let (files, spare, length) =
                 (Arc::clone(&self.files), self.spare_name(), self.segment_bytes);
             let work = move || files.create(&spare, length).map(|_| spare);
             let thread = std::thread::Builder::new().name("engram-log-spare".to_owned());
-            self.making = Some(thread.spawn(work)?);
+            self.preallocation = Some(thread.spawn(work)?);
         }
         Ok(())
     }
 
     /// Waits for a running background preallocation, if any, and adds its file to the spares.
-    pub(crate) fn take_made(&mut self) -> io::Result<()> {
-        let Some(making) = self.making.take() else { return Ok(()) };
-        let made = making.join().map_err(|_| io::Error::other("segment preallocation panicked"))?;
+    pub(crate) fn join_preallocation(&mut self) -> io::Result<()> {
+        let Some(preallocation) = self.preallocation.take() else { return Ok(()) };
+        let made =
+            preallocation.join().map_err(|_| io::Error::other("segment preallocation panicked"))?;
         self.spares.push(made?);
         Ok(())
     }
@@ -351,7 +353,7 @@ impl LogWriter {
         };
         let length = self.segment_bytes.max(needed);
         if self.spares.is_empty() {
-            self.take_made()?;
+            self.join_preallocation()?;
         }
         let spares = &mut self.spares;
         let next = Active::begin(&*self.files, spares, end, self.owner, length)?;
@@ -388,7 +390,7 @@ impl Drop for LogWriter {
     fn drop(&mut self) {
         // Wait for the preallocation thread, so that the directory is not released while the thread
         // still writes to it.
-        drop(self.take_made());
+        drop(self.join_preallocation());
     }
 }
 

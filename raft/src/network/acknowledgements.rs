@@ -17,7 +17,7 @@ use crate::errors::PeerError;
 use crate::types::{RaftLogId, to_store};
 
 /// The minimum time between two log messages about the same peer.
-const REPEATED_AFTER: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The newest acknowledged position of each peer.
 #[derive(Default)]
@@ -28,7 +28,7 @@ struct Acknowledgement {
     term: u64,
     newest: RaftLogId,
     /// The time of the last log message reporting that the peer was rolled back.
-    said: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 impl Acknowledgements {
@@ -37,7 +37,7 @@ impl Acknowledgements {
         let Some(position) = position else { return };
         let mut all = self.0.lock();
         let known = all.entry(peer.0);
-        let known = known.or_insert(Acknowledgement { term, newest: position, said: None });
+        let known = known.or_insert(Acknowledgement { term, newest: position, logged_at: None });
         if known.term != term || known.newest < position {
             (known.term, known.newest) = (term, position);
         }
@@ -58,18 +58,18 @@ impl Acknowledgements {
         else {
             return Ok(());
         };
-        let text = set_back(peer, missing);
-        if known.said.is_none_or(|said| said.elapsed() >= REPEATED_AFTER) {
-            known.said = Some(Instant::now());
+        let text = rollback_message(peer, missing);
+        if known.logged_at.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
+            known.logged_at = Some(Instant::now());
             tracing::error!(%peer, "{text}");
         }
-        Err(PeerError::Refused(text))
+        Err(PeerError::Rejected(text))
     }
 }
 
 /// Returns the error message about a member that lacks an entry it had acknowledged. Both the
 /// leader and the member log this message.
-pub(crate) fn set_back(member: MemberId, missing: RaftLogId) -> String {
+pub(crate) fn rollback_message(member: MemberId, missing: RaftLogId) -> String {
     let index = to_store(&missing).index;
     format!(
         "member {member} lacks entry {index} of the raft log, which it had acknowledged: its data \
@@ -84,7 +84,7 @@ mod tests {
     use crate::types::log_id;
 
     #[test]
-    fn only_what_was_acknowledged_to_the_same_leader_can_be_missed() {
+    fn missing_entry_is_an_error_only_if_acknowledged_in_the_same_term() {
         let acknowledged = Acknowledgements::default();
         let peer = MemberId(7);
         let missing = |term, index| acknowledged.check_missing(peer, term, log_id(1, index));

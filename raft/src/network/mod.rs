@@ -44,7 +44,7 @@ use log_floor::LogFloor;
 use outages::Outages;
 
 /// The timeout for a peer to identify itself.
-const HELLO_MAX: Duration = Duration::from_secs(1);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The waits between attempts to send a snapshot, in seconds; the last one is repeated.
 const SNAPSHOT_RETRIES_S: [u64; 3] = [1, 2, 5];
@@ -78,45 +78,45 @@ impl Addresses {
         self.0.lock().insert(member, peer_urls.to_vec());
     }
 
-    fn of(&self, member: u64) -> Vec<String> {
+    fn get(&self, member: u64) -> Vec<String> {
         self.0.lock().get(&member).cloned().unwrap_or_default()
     }
 }
 
 /// A connection to a peer on one lane, which is recreated when the peer's URLs change.
-pub(crate) struct Way {
+pub(crate) struct PeerRoute {
     target: u64,
     lane: Lane,
     transport: Arc<dyn Transport>,
     addresses: Addresses,
-    made: Mutex<(Vec<String>, Arc<dyn PeerHandler>)>,
+    cached: Mutex<(Vec<String>, Arc<dyn PeerHandler>)>,
 }
 
-impl Way {
+impl PeerRoute {
     fn new(target: u64, lane: Lane, transport: &Arc<dyn Transport>, addresses: &Addresses) -> Self {
-        let peer_urls = addresses.of(target);
-        let peer = make(target, &peer_urls, lane, transport);
+        let peer_urls = addresses.get(target);
+        let peer = connect_peer(target, &peer_urls, lane, transport);
         Self {
             target,
             lane,
             transport: Arc::clone(transport),
             addresses: addresses.clone(),
-            made: Mutex::new((peer_urls, peer)),
+            cached: Mutex::new((peer_urls, peer)),
         }
     }
 
     pub(crate) fn peer(&self) -> Arc<dyn PeerHandler> {
-        let now = self.addresses.of(self.target);
-        let mut made = self.made.lock();
-        if made.0 != now {
-            let peer = make(self.target, &now, self.lane, &self.transport);
-            *made = (now, peer);
+        let now = self.addresses.get(self.target);
+        let mut cached = self.cached.lock();
+        if cached.0 != now {
+            let peer = connect_peer(self.target, &now, self.lane, &self.transport);
+            *cached = (now, peer);
         }
-        Arc::clone(&made.1)
+        Arc::clone(&cached.1)
     }
 }
 
-fn make(
+fn connect_peer(
     target: u64,
     peer_urls: &[String],
     lane: Lane,
@@ -129,12 +129,12 @@ fn make(
 impl Network {
     fn client(&self, target: u64, node: &PeerNode, lane: Lane) -> LaneClient {
         self.addresses.set(target, &node.peer_urls);
-        let way = |lane| Way::new(target, lane, &self.transport, &self.addresses);
+        let route = |lane| PeerRoute::new(target, lane, &self.transport, &self.addresses);
         LaneClient {
             target,
             lane,
-            way: way(lane),
-            urgent: way(Lane::Heartbeat),
+            route: route(lane),
+            urgent: route(Lane::Heartbeat),
             shared: Arc::clone(&self.shared),
         }
     }
@@ -160,10 +160,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub(crate) struct LaneClient {
     target: u64,
     lane: Lane,
-    pub(crate) way: Way,
+    pub(crate) route: PeerRoute,
     /// The heartbeat lane. Votes and leadership transfers always use it, even from a client created
     /// for log replication.
-    urgent: Way,
+    urgent: PeerRoute,
     pub(crate) shared: Arc<NetworkContext>,
 }
 
@@ -180,12 +180,14 @@ impl LaneClient {
         if identity.known_mark(target).is_none() {
             let header = Some(identity.header_to(target));
             let peer = self.urgent.peer();
-            let question = peer.hello(peer::HelloRequest { header });
-            let answer = self.within(Lane::Heartbeat, HELLO_MAX, RPCTypes::Vote, question).await?;
+            let request = peer.hello(peer::HelloRequest { header });
+            let response = self
+                .call_with_deadline(Lane::Heartbeat, HELLO_TIMEOUT, RPCTypes::Vote, request)
+                .await?;
             // Recording the peer's identity writes to disk, so it runs on the blocking runner.
             let learner = Arc::clone(identity);
-            let learned = self.shared.blocking.run(move || learner.learn(target, &answer)).await;
-            let failed = |error: std::io::Error| PeerError::Refused(error.to_string());
+            let learned = self.shared.blocking.run(move || learner.learn(target, &response)).await;
+            let failed = |error: std::io::Error| PeerError::Rejected(error.to_string());
             learned.map_err(failed).flatten().map_err(rpc_error)?;
         }
         Ok(Some(identity.header_to(target)))
@@ -199,32 +201,34 @@ impl LaneClient {
         Ok(peer::VoteRequest { header, ..convert::vote_request_to_message(request) })
     }
 
-    async fn voted(
+    async fn await_vote_response(
         &self,
         call: impl Future<Output = Result<peer::VoteResponse, PeerError>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let deadline = option.hard_ttl().saturating_sub(Duration::from_millis(1));
-        let response = self.within(Lane::Heartbeat, deadline, RPCTypes::Vote, call).await?;
+        let response =
+            self.call_with_deadline(Lane::Heartbeat, deadline, RPCTypes::Vote, call).await?;
         convert::vote_response_from_message(&response).map_err(rpc_error)
     }
 
     /// Waits for a response until the deadline, and records whether the peer is reachable.
-    pub(crate) async fn within<T>(
+    pub(crate) async fn call_with_deadline<T>(
         &self,
         lane: Lane,
         deadline: Duration,
         action: RPCTypes,
         call: impl Future<Output = Result<T, PeerError>>,
     ) -> Result<T, RPCError<TypeConfig>> {
-        let answer = tokio::time::timeout(deadline, call).await;
-        let late = || PeerError::NoAnswer(format!("no response within {} ms", deadline.as_millis()));
-        match &answer {
-            Ok(answer) => self.report(lane, answer.as_ref().err()),
+        let response = tokio::time::timeout(deadline, call).await;
+        let late =
+            || PeerError::NoResponse(format!("no response within {} ms", deadline.as_millis()));
+        match &response {
+            Ok(response) => self.report(lane, response.as_ref().err()),
             Err(_) => self.report(lane, Some(&late())),
         }
-        match answer {
-            Ok(answer) => answer.map_err(rpc_error),
+        match response {
+            Ok(response) => response.map_err(rpc_error),
             Err(_) => Err(RPCError::Timeout(Timeout {
                 action,
                 id: self.shared.identity.member_id().0,
@@ -236,17 +240,17 @@ impl LaneClient {
 
     /// Records the outcome of a call on `lane` for outage logging.
     pub(crate) fn report(&self, lane: Lane, error: Option<&PeerError>) {
-        self.shared.outages.note(MemberId(self.target), lane, error);
+        self.shared.outages.record(MemberId(self.target), lane, error);
     }
 
-    pub(crate) fn hear(&self, response: &peer::AppendResponse) {
+    pub(crate) fn record_response(&self, response: &peer::AppendResponse) {
         self.shared.links.record(self.target(), response);
-        if let Some(word) = &response.applied {
-            self.shared.digests.heard(MemberId(self.target), word);
+        if let Some(digest) = &response.applied {
+            self.shared.digests.record_peer_report(MemberId(self.target), digest);
         }
     }
 
-    async fn beat(
+    async fn send_heartbeat(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         deadline: Duration,
@@ -257,19 +261,20 @@ impl LaneClient {
         message.applied = self.shared.digests.newest();
         let peer = self.urgent.peer();
         let call = peer.heartbeat(message);
-        let response =
-            self.within(Lane::Heartbeat, deadline, RPCTypes::AppendEntries, call).await?;
-        self.hear(&response);
+        let response = self
+            .call_with_deadline(Lane::Heartbeat, deadline, RPCTypes::AppendEntries, call)
+            .await?;
+        self.record_response(&response);
         // A heartbeat carries the log position that openraft knows this peer to have, including
         // through a snapshot.
         self.shared.acknowledged.note(self.target(), term, acknowledged);
-        self.understand(term, &response).map_err(rpc_error)
+        self.interpret_response(term, &response).map_err(rpc_error)
     }
 
     /// Interprets an append response for the leader of `term`.
     ///
     /// *Errors*: the peer has lost entries that it acknowledged, or its response is invalid.
-    pub(crate) fn understand(
+    pub(crate) fn interpret_response(
         &self,
         term: u64,
         response: &peer::AppendResponse,
@@ -289,21 +294,21 @@ impl LaneClient {
 
 /// Wraps an error as `Unreachable`, so that openraft backs off before it retries the snapshot. With
 /// any other error it would retry immediately.
-fn later(error: impl std::error::Error + 'static) -> StreamingError<TypeConfig> {
+fn retry_after_backoff(error: impl std::error::Error + 'static) -> StreamingError<TypeConfig> {
     StreamingError::Unreachable(Unreachable::new(&error))
 }
 
 /// Returns the timeout for a call. It is slightly shorter than openraft's, so that this crate can
 /// report why the call failed.
-fn answer_max(option: &RPCOption) -> Duration {
+fn response_timeout(option: &RPCOption) -> Duration {
     option.hard_ttl() * 19 / 20
 }
 
 pub(crate) fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     match error {
-        PeerError::NoAnswer(_) => RPCError::Network(NetworkError::new(&error)),
+        PeerError::NoResponse(_) => RPCError::Network(NetworkError::new(&error)),
         // openraft waits before it tries an unreachable peer again.
-        PeerError::Unreachable(_) | PeerError::Identity(_) | PeerError::Refused(_) => {
+        PeerError::Unreachable(_) | PeerError::Identity(_) | PeerError::Rejected(_) => {
             RPCError::Unreachable(Unreachable::new(&error))
         }
     }
@@ -317,7 +322,9 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.beat(request, answer_max(&option)).await.map(AppendEntriesResponse::from)
+        self.send_heartbeat(request, response_timeout(&option))
+            .await
+            .map(AppendEntriesResponse::from)
     }
 
     fn stream_append<'s, S>(
@@ -342,8 +349,8 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
             let Some(request) = input.next().await else {
                 return Ok(stream::empty().boxed());
             };
-            let answer = self.beat(request, answer_max(&option)).await?;
-            Ok(stream::iter([Ok(answer)]).boxed())
+            let response = self.send_heartbeat(request, response_timeout(&option)).await?;
+            Ok(stream::iter([Ok(response)]).boxed())
         })
     }
 
@@ -355,7 +362,7 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
         let message = self.vote_message(&request).await?;
         let peer = self.urgent.peer();
         let call = peer.vote(message);
-        self.voted(call, option).await
+        self.await_vote_response(call, option).await
     }
 
     async fn pre_vote(
@@ -366,7 +373,7 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
         let message = self.vote_message(&request).await?;
         let peer = self.urgent.peer();
         let call = peer.pre_vote(message);
-        self.voted(call, option).await
+        self.await_vote_response(call, option).await
     }
 
     async fn full_snapshot(
@@ -381,13 +388,14 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
             return Err(StreamingError::Network(NetworkError::from_string(text)));
         };
         // The data directory of a peer that was never called is not known yet.
-        self.header().await.map_err(later)?;
+        self.header().await.map_err(retry_after_backoff)?;
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
             response = self.send_snapshot(&copies, snapshot.meta.last_log_id, vote) => {
-                let response = response.map_err(later)?;
-                let vote = convert::vote_from_message(response.vote.as_ref()).map_err(later)?;
+                let response = response.map_err(retry_after_backoff)?;
+                let vote = convert::vote_from_message(response.vote.as_ref())
+                    .map_err(retry_after_backoff)?;
                 Ok(SnapshotResponse::new(vote))
             }
         }
@@ -410,7 +418,12 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
         let peer = self.urgent.peer();
         let call = peer.transfer_leader(message);
         let response = self
-            .within(Lane::Heartbeat, answer_max(&option), RPCTypes::TransferLeader, call)
+            .call_with_deadline(
+                Lane::Heartbeat,
+                response_timeout(&option),
+                RPCTypes::TransferLeader,
+                call,
+            )
             .await?;
         convert::transfer_response_from_message(&response).map_err(rpc_error)
     }

@@ -25,13 +25,13 @@ use crate::peer::{Lane, convert};
 use crate::types::{TypeConfig, to_store};
 
 /// The timeout for an append response, after which the stream is aborted.
-const APPEND_ANSWER_MAX: Duration = Duration::from_secs(10);
+const APPEND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which a stream that is waiting for a response is checked.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of one append, for openraft.
-type AppendAnswer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendStreamItem = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 impl LaneClient {
     /// Sends the append requests in `input` and returns the responses in order, up to the first
@@ -39,7 +39,7 @@ impl LaneClient {
     pub(crate) async fn replicate<'s>(
         &'s mut self,
         mut input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
-    ) -> Result<RaftBoxStream<'s, AppendAnswer>, RPCError<TypeConfig>> {
+    ) -> Result<RaftBoxStream<'s, AppendStreamItem>, RPCError<TypeConfig>> {
         // Order: take the first request before opening the call. openraft applies its backoff for
         // an unreachable peer while it produces the request, so otherwise a refused connection
         // would be retried in a tight loop.
@@ -53,25 +53,26 @@ impl LaneClient {
             header,
             Arc::clone(&self.shared.digests),
         );
-        let peer = self.way.peer();
+        let peer = self.route.peer();
         let call = peer.append(requests.boxed());
         // The peer responds to the call only after it has received the first message, which may be
         // large.
-        let responses =
-            self.within(Lane::Log, APPEND_ANSWER_MAX, RPCTypes::AppendEntries, call).await?;
-        let answers = AppendAnswers { client: self, term, responses, window, index: None };
-        let answers = stream::unfold(Some(answers), |answers| async move {
-            let mut answers = answers?;
-            let answer = answers.next().await?;
-            let goes_on = matches!(answer, Ok(Ok(_)));
-            Some((answer, goes_on.then_some(answers)))
+        let responses = self
+            .call_with_deadline(Lane::Log, APPEND_RESPONSE_TIMEOUT, RPCTypes::AppendEntries, call)
+            .await?;
+        let outcomes = AppendResponseStream { client: self, term, responses, window, index: None };
+        let outcomes = stream::unfold(Some(outcomes), |outcomes| async move {
+            let mut outcomes = outcomes?;
+            let outcome = outcomes.next().await?;
+            let should_continue = matches!(outcome, Ok(Ok(_)));
+            Some((outcome, should_continue.then_some(outcomes)))
         });
-        Ok(Box::pin(answers))
+        Ok(Box::pin(outcomes))
     }
 }
 
 /// A peer's responses on one append stream.
-struct AppendAnswers<'a> {
+struct AppendResponseStream<'a> {
     client: &'a LaneClient,
     /// The term of the leader that opened the stream.
     term: u64,
@@ -81,34 +82,34 @@ struct AppendAnswers<'a> {
     index: Option<u64>,
 }
 
-impl AppendAnswers<'_> {
+impl AppendResponseStream<'_> {
     /// Returns the next append result, or `None` at the end of the stream.
-    async fn next(&mut self) -> Option<AppendAnswer> {
+    async fn next(&mut self) -> Option<AppendStreamItem> {
         let response = self.response().await?;
         self.client.report(Lane::Log, response.as_ref().err());
-        let understood = response.and_then(|response| {
-            self.window.answered();
-            self.client.hear(&response);
-            self.client.understand(self.term, &response)
+        let interpreted = response.and_then(|response| {
+            self.window.release_oldest();
+            self.client.record_response(&response);
+            self.client.interpret_response(self.term, &response)
         });
-        if let Ok(Ok(matched)) = &understood {
+        if let Ok(Ok(matched)) = &interpreted {
             self.index = Some(matched.as_ref().map_or(0, |at| to_store(at).index));
         }
-        let checked = understood.and_then(|answer| self.check_log().map(|()| answer));
+        let checked = interpreted.and_then(|outcome| self.check_log().map(|()| outcome));
         Some(checked.map_err(rpc_error))
     }
 
     async fn response(&mut self) -> Option<Result<peer::AppendResponse, PeerError>> {
         let mut waited = Duration::ZERO;
         loop {
-            if let Ok(next) = tokio::time::timeout(LOOK_INTERVAL, self.responses.next()).await {
+            if let Ok(next) = tokio::time::timeout(POLL_INTERVAL, self.responses.next()).await {
                 return next;
             }
             // If no response is pending, the log is idle and the timeout does not run.
-            waited = if self.window.is_empty() { Duration::ZERO } else { waited + LOOK_INTERVAL };
-            if waited >= APPEND_ANSWER_MAX {
+            waited = if self.window.is_empty() { Duration::ZERO } else { waited + POLL_INTERVAL };
+            if waited >= APPEND_RESPONSE_TIMEOUT {
                 let text = "timed out waiting for an append response".to_owned();
-                return Some(Err(PeerError::NoAnswer(text)));
+                return Some(Err(PeerError::NoResponse(text)));
             }
             if let Err(error) = self.check_log() {
                 return Some(Err(error));
@@ -122,7 +123,7 @@ impl AppendAnswers<'_> {
         match self.index {
             Some(index) if self.client.shared.log_floor.is_above(index) => {
                 tracing::info!(peer = %self.client.target(), "peer is too far behind for the log");
-                Err(PeerError::Refused("the log is purged: a snapshot is needed".to_owned()))
+                Err(PeerError::Rejected("the log is purged: a snapshot is needed".to_owned()))
             }
             _ => Ok(()),
         }
@@ -148,18 +149,18 @@ impl Default for Window {
 }
 
 impl Window {
-    async fn enter(&self, bytes: usize) {
+    async fn acquire(&self, bytes: usize) {
         // One message larger than the whole window takes all of it.
         let bytes = bytes.min(limits::APPEND_BYTES_IN_FLIGHT_MAX);
         let bytes = u32::try_from(bytes).expect("the window fits into 32 bits");
         let message = Arc::clone(&self.messages).acquire_owned();
         let message = message.await.expect("the semaphore is never closed");
-        let room = Arc::clone(&self.bytes).acquire_many_owned(bytes);
-        let room = room.await.expect("the semaphore is never closed");
-        self.sent.lock().push_back((message, room));
+        let bytes_permit = Arc::clone(&self.bytes).acquire_many_owned(bytes);
+        let bytes_permit = bytes_permit.await.expect("the semaphore is never closed");
+        self.sent.lock().push_back((message, bytes_permit));
     }
 
-    fn answered(&self) {
+    fn release_oldest(&self) {
         self.sent.lock().pop_front();
     }
 
@@ -184,7 +185,7 @@ fn bounded_requests(
             message.sequence = sequence + 1;
             message.header = header;
             message.applied = digests.newest();
-            window.enter(message.encoded_len()).await;
+            window.acquire(message.encoded_len()).await;
             Some((message, (input, sequence + 1, None)))
         }
     })

@@ -18,10 +18,10 @@ use crate::snapshot::state_copies::{StateCopies, StateCopy};
 use crate::types::{RaftLogId, Vote};
 
 /// The timeout for a small RPC, including the time needed to connect.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval at which a snapshot transfer is checked for progress.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 impl LaneClient {
     /// Sends the state as of `position` or later. Returns once the peer has installed it.
@@ -45,41 +45,44 @@ impl LaneClient {
         position: Option<RaftLogId>,
         vote: Vote,
     ) -> Result<SnapshotResponse, PeerError> {
-        let (peer, header) = (self.way.peer(), self.shared.identity.header_to(self.target()));
+        let (peer, header) = (self.route.peer(), self.shared.identity.header_to(self.target()));
         // Order: check first that the peer responds, because creating a checkpoint flushes and
         // hard-links the whole database.
-        let question = HelloRequest { header: Some(header.clone()) };
-        soon(peer.hello(question)).await?;
-        let copy = copies.reaching(position).await;
-        let copy =
-            copy.map_err(|error| PeerError::Refused(format!("cannot create a checkpoint: {error}")))?;
+        let request = HelloRequest { header: Some(header.clone()) };
+        with_response_timeout(peer.hello(request)).await?;
+        let copy = copies.get_or_create(position).await;
+        let copy = copy
+            .map_err(|error| PeerError::Rejected(format!("cannot create a checkpoint: {error}")))?;
         let outgoing = OutgoingSnapshot::new(Arc::clone(&copy), vote, header);
-        let held_bytes = soon(peer.snapshot(outgoing.offer())).await?.held_bytes;
+        let held_bytes = with_response_timeout(peer.snapshot(outgoing.offer())).await?.held_bytes;
         let transfer = peer.snapshot(outgoing.chunks(&held_bytes));
-        let response = while_it_moves(&copy, transfer).await?;
+        let response = await_with_idle_timeout(&copy, transfer).await?;
         copies.release(&copy);
         Ok(response)
     }
 }
 
-async fn soon<T>(call: impl Future<Output = Result<T, PeerError>>) -> Result<T, PeerError> {
-    let late = || PeerError::NoAnswer(format!("no response within {} s", ANSWER_MAX.as_secs()));
-    tokio::time::timeout(ANSWER_MAX, call).await.unwrap_or_else(|_| Err(late()))
+async fn with_response_timeout<T>(
+    call: impl Future<Output = Result<T, PeerError>>,
+) -> Result<T, PeerError> {
+    let late =
+        || PeerError::NoResponse(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()));
+    tokio::time::timeout(RESPONSE_TIMEOUT, call).await.unwrap_or_else(|_| Err(late()))
 }
 
 /// Waits for a transfer, and fails once its checkpoint has not been read for a long time. The
 /// timeout is long because the peer still has to install the snapshot after the last chunk.
-async fn while_it_moves<T>(
+async fn await_with_idle_timeout<T>(
     copy: &StateCopy,
     transfer: impl Future<Output = Result<T, PeerError>>,
 ) -> Result<T, PeerError> {
     let mut transfer = pin!(transfer);
     loop {
-        if let Ok(answer) = tokio::time::timeout(LOOK_INTERVAL, &mut transfer).await {
-            return answer;
+        if let Ok(response) = tokio::time::timeout(POLL_INTERVAL, &mut transfer).await {
+            return response;
         }
         if copy.idle() >= limits::PARTIAL_SNAPSHOT_KEPT {
-            return Err(PeerError::NoAnswer("the snapshot transfer has stalled".to_owned()));
+            return Err(PeerError::NoResponse("the snapshot transfer has stalled".to_owned()));
         }
     }
 }

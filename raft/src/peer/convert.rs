@@ -20,8 +20,8 @@ use crate::types::{
 };
 
 /// Returns the error for a peer message with a missing or invalid field.
-pub(crate) fn malformed(what: &str) -> PeerError {
-    PeerError::Refused(format!("malformed message: {what}"))
+pub(crate) fn malformed(problem: &str) -> PeerError {
+    PeerError::Rejected(format!("malformed message: {problem}"))
 }
 
 pub(crate) fn log_id_to_message(id: &RaftLogId) -> peer::LogId {
@@ -38,7 +38,7 @@ fn log_id_from_message(message: &peer::LogId) -> Result<RaftLogId, PeerError> {
 }
 
 /// Converts an optional log ID from a peer's message.
-fn some_log_id(message: Option<&peer::LogId>) -> Result<Option<RaftLogId>, PeerError> {
+fn optional_log_id(message: Option<&peer::LogId>) -> Result<Option<RaftLogId>, PeerError> {
     message.map(log_id_from_message).transpose()
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn append_to_message(request: AppendEntriesRequest<TypeConfig>) -> pe
 pub(crate) fn append_from_message(
     message: peer::AppendRequest,
 ) -> Result<AppendEntriesRequest<TypeConfig>, PeerError> {
-    let prev_log_id = some_log_id(message.prev_log_id.as_ref())?;
+    let prev_log_id = optional_log_id(message.prev_log_id.as_ref())?;
     let first = prev_log_id.as_ref().map_or(0, |id| id.index + 1);
     let follow = message.entries.iter().zip(first..).all(|(entry, index)| entry.index == index);
     if !follow {
@@ -94,7 +94,7 @@ pub(crate) fn append_from_message(
         vote: vote_from_message(message.vote.as_ref())?,
         prev_log_id,
         entries: entries.ok_or_else(|| malformed("an entry of an unknown kind"))?,
-        leader_commit: some_log_id(message.leader_commit.as_ref())?,
+        leader_commit: optional_log_id(message.leader_commit.as_ref())?,
     })
 }
 
@@ -118,7 +118,7 @@ pub(crate) fn append_result_from_message(
 ) -> Result<StreamAppendResult<TypeConfig>, PeerError> {
     use peer::append_response::Result as Message;
     match message.result.as_ref().ok_or_else(|| malformed("no append result"))? {
-        Message::Matched(matched) => Ok(Ok(some_log_id(matched.last_log_id.as_ref())?)),
+        Message::Matched(matched) => Ok(Ok(optional_log_id(matched.last_log_id.as_ref())?)),
         Message::Conflict(at) => Ok(Err(StreamAppendError::Conflict(log_id_from_message(at)?))),
         Message::HigherVote(vote) => {
             Ok(Err(StreamAppendError::HigherVote(vote_from_message(Some(vote))?)))
@@ -139,7 +139,7 @@ pub(crate) fn vote_request_from_message(
     message: &peer::VoteRequest,
 ) -> Result<VoteRequest<TypeConfig>, PeerError> {
     let vote = vote_from_message(message.vote.as_ref())?;
-    let mut request = VoteRequest::new(vote, some_log_id(message.last_log_id.as_ref())?);
+    let mut request = VoteRequest::new(vote, optional_log_id(message.last_log_id.as_ref())?);
     request.leadership_transfer = message.leadership_transfer;
     Ok(request)
 }
@@ -156,7 +156,7 @@ pub(crate) fn vote_response_from_message(
     message: &peer::VoteResponse,
 ) -> Result<VoteResponse<TypeConfig>, PeerError> {
     let vote = vote_from_message(message.vote.as_ref())?;
-    let last_log_id = some_log_id(message.last_log_id.as_ref())?;
+    let last_log_id = optional_log_id(message.last_log_id.as_ref())?;
     Ok(VoteResponse::new(vote, last_log_id, message.vote_granted))
 }
 
@@ -177,7 +177,7 @@ pub(crate) fn transfer_from_message(
     Ok(TransferLeaderRequest::new(
         vote_from_message(message.from_leader.as_ref())?,
         message.to_member_id,
-        some_log_id(message.last_log_id.as_ref())?,
+        optional_log_id(message.last_log_id.as_ref())?,
     ))
 }
 
@@ -214,8 +214,8 @@ pub(crate) fn transfer_response_from_message(
             actual: vote_from_message(votes.actual.as_ref())?,
         })),
         Message::LogNotFlushed(logs) => Ok(Err(TransferLeaderError::LogNotFlushed {
-            expected: some_log_id(logs.expected.as_ref())?,
-            actual: some_log_id(logs.actual.as_ref())?,
+            expected: optional_log_id(logs.expected.as_ref())?,
+            actual: optional_log_id(logs.actual.as_ref())?,
         })),
     }
 }
@@ -231,8 +231,8 @@ pub(crate) fn snapshot_meta(begin: &peer::SnapshotBegin) -> Result<SnapshotMeta,
     let stored = begin.membership.as_ref().ok_or_else(|| malformed("no membership"))?;
     let membership =
         decode_membership(&stored.membership).ok_or_else(|| malformed("membership"))?;
-    let since = some_log_id(stored.log_id.as_ref())?;
-    let last = some_log_id(begin.last_log_id.as_ref())?;
+    let since = optional_log_id(stored.log_id.as_ref())?;
+    let last = optional_log_id(begin.last_log_id.as_ref())?;
     let vote = vote_from_message(begin.vote.as_ref())?;
     // openraft would treat such a snapshot as a fatal error and shut down.
     if last.as_ref().is_some_and(|last| last.leader_id.term > vote.leader_id.term) {
@@ -263,21 +263,21 @@ mod tests {
         }
     }
 
-    fn refused(request: peer::AppendRequest) -> String {
+    fn rejection_message(request: peer::AppendRequest) -> String {
         append_from_message(request).expect_err("rejected").to_string()
     }
 
     #[test]
-    fn numbers_after_which_none_could_follow_are_refused() {
+    fn terms_and_indexes_that_could_overflow_are_rejected() {
         let last = peer::LogId { term: 1, index: u64::MAX };
-        assert!(refused(append(Some(last), &[])).contains("out of range"));
+        assert!(rejection_message(append(Some(last), &[])).contains("out of range"));
         let term = peer::LogId { term: u64::MAX, index: 1 };
-        assert!(refused(append(Some(term), &[])).contains("out of range"));
+        assert!(rejection_message(append(Some(term), &[])).contains("out of range"));
         let commit = peer::AppendRequest { leader_commit: Some(last), ..append(None, &[]) };
-        assert!(refused(commit).contains("out of range"));
+        assert!(rejection_message(commit).contains("out of range"));
         let vote = peer::Vote { term: u64::MAX, voted_for: 2, committed: false };
-        let ask = peer::VoteRequest { vote: Some(vote), ..Default::default() };
-        assert!(vote_request_from_message(&ask).is_err());
+        let vote_request = peer::VoteRequest { vote: Some(vote), ..Default::default() };
+        assert!(vote_request_from_message(&vote_request).is_err());
         let begin = peer::SnapshotBegin {
             membership: Some(peer::SnapshotMembership::default()),
             last_log_id: Some(last),
@@ -287,12 +287,15 @@ mod tests {
     }
 
     #[test]
-    fn entries_follow_what_is_before_them_and_one_another() {
+    fn appended_entries_must_have_consecutive_indexes() {
         let prev = peer::LogId { term: 1, index: 4 };
         assert!(append_from_message(append(Some(prev), &[5, 6])).is_ok());
         assert!(append_from_message(append(None, &[0, 1])).is_ok());
         for indexes in [&[6, 7][..], &[5, 7], &[5, 5], &[u64::MAX]] {
-            assert!(refused(append(Some(prev), indexes)).contains("follow"), "{indexes:?}");
+            assert!(
+                rejection_message(append(Some(prev), indexes)).contains("follow"),
+                "{indexes:?}"
+            );
         }
     }
 }

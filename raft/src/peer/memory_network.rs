@@ -16,7 +16,7 @@ use proto::peer;
 use store::MemberId;
 use tokio::sync::watch;
 
-use super::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, Transport};
+use super::{Lane, PeerAddress, PeerFuture, PeerHandler, PeerResponseStream, Transport};
 use crate::errors::PeerError;
 
 /// An in-memory network between members. Clones share the same network.
@@ -94,7 +94,7 @@ impl MemoryNetwork {
     }
 
     /// Restores the link from `from` to `to`.
-    pub fn mend(&self, from: MemberId, to: MemberId) {
+    pub fn restore_link(&self, from: MemberId, to: MemberId) {
         self.state.send_modify(|state| {
             state.cut.remove(&(from.0, to.0));
         });
@@ -109,7 +109,7 @@ impl MemoryNetwork {
     }
 
     /// Restores every link.
-    pub fn mend_all(&self) {
+    pub fn restore_all_links(&self) {
         self.state.send_modify(|state| {
             state.cut.clear();
             state.blocked.clear();
@@ -166,7 +166,7 @@ impl Link {
     }
 
     /// Resolves when the link is cut or the receiver leaves.
-    async fn broken(&self) {
+    async fn wait_until_broken(&self) {
         let mut state = self.network.state.subscribe();
         while self.reach().is_ok() && state.changed().await.is_ok() {}
     }
@@ -178,12 +178,12 @@ impl Link {
         let peer = self.reach()?;
         tokio::select! {
             biased;
-            () = self.broken() => Err(PeerError::NoAnswer("link was cut".to_owned())),
-            answer = call(peer) => answer,
+            () = self.wait_until_broken() => Err(PeerError::NoResponse("link was cut".to_owned())),
+            response = call(peer) => response,
         }
     }
 
-    fn again(&self) -> Link {
+    fn duplicate(&self) -> Link {
         Link {
             network: self.network.clone(),
             from: self.from,
@@ -196,8 +196,8 @@ impl Link {
         &self,
         items: BoxStream<'static, T>,
     ) -> BoxStream<'static, T> {
-        let link = self.again();
-        let broken = Box::pin(async move { link.broken().await });
+        let link = self.duplicate();
+        let broken = Box::pin(async move { link.wait_until_broken().await });
         items.take_until(broken).boxed()
     }
 }
@@ -207,7 +207,7 @@ macro_rules! forward {
         fn $name(
             &self,
             request: peer::$request,
-        ) -> PeerAnswer<'_, peer::$response> {
+        ) -> PeerFuture<'_, peer::$response> {
             self.call(|peer| async move { peer.$name(request).await }).boxed()
         }
     )*};
@@ -228,14 +228,14 @@ impl PeerHandler for Link {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
+    ) -> PeerFuture<'_, PeerResponseStream<peer::AppendResponse>> {
         let requests = self.until_broken(requests);
         let call = self.call(|peer| async move { peer.append(requests).await });
         async move {
-            let answers = self.until_broken(call.await?);
-            let link = self.again();
+            let responses = self.until_broken(call.await?);
+            let link = self.duplicate();
             let end = stream::once(async move { link.reach().err() });
-            Ok(answers.chain(end.filter_map(|error| async move { error.map(Err) })).boxed())
+            Ok(responses.chain(end.filter_map(|error| async move { error.map(Err) })).boxed())
         }
         .boxed()
     }
@@ -243,7 +243,7 @@ impl PeerHandler for Link {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
+    ) -> PeerFuture<'_, peer::SnapshotResponse> {
         let chunks = self.until_broken(chunks);
         self.call(|peer| async move { peer.snapshot(chunks).await }).boxed()
     }

@@ -23,10 +23,10 @@ use crate::errors::PeerError;
 use url::PeerUrl;
 
 /// A future that resolves to the response of a peer call.
-pub type PeerAnswer<'a, T> = BoxFuture<'a, Result<T, PeerError>>;
+pub type PeerFuture<'a, T> = BoxFuture<'a, Result<T, PeerError>>;
 
 /// The responses to a stream of peer requests, in request order.
-pub type PeerAnswers<T> = BoxStream<'static, Result<T, PeerError>>;
+pub type PeerResponseStream<T> = BoxStream<'static, Result<T, PeerError>>;
 
 /// Selects which of the connections to a peer a call uses, so that one kind of traffic never queues
 /// behind another.
@@ -74,46 +74,46 @@ pub trait PeerHandler: Send + Sync {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>>;
+    ) -> PeerFuture<'_, PeerResponseStream<peer::AppendResponse>>;
 
     /// Sends a single append request, as a heartbeat, without opening a stream.
-    fn heartbeat(&self, request: peer::AppendRequest) -> PeerAnswer<'_, peer::AppendResponse>;
+    fn heartbeat(&self, request: peer::AppendRequest) -> PeerFuture<'_, peer::AppendResponse>;
 
     /// Requests a vote.
-    fn vote(&self, request: peer::VoteRequest) -> PeerAnswer<'_, peer::VoteResponse>;
+    fn vote(&self, request: peer::VoteRequest) -> PeerFuture<'_, peer::VoteResponse>;
 
     /// Checks whether the peer would grant a vote, without changing its state.
-    fn pre_vote(&self, request: peer::VoteRequest) -> PeerAnswer<'_, peer::VoteResponse>;
+    fn pre_vote(&self, request: peer::VoteRequest) -> PeerFuture<'_, peer::VoteResponse>;
 
     /// Sends a complete snapshot. The peer responds once it has installed the snapshot.
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> PeerAnswer<'_, peer::SnapshotResponse>;
+    ) -> PeerFuture<'_, peer::SnapshotResponse>;
 
     /// Notifies the peer of a leadership transfer.
     fn transfer_leader(
         &self,
         request: peer::TransferLeaderRequest,
-    ) -> PeerAnswer<'_, peer::TransferLeaderResponse>;
+    ) -> PeerFuture<'_, peer::TransferLeaderResponse>;
 
     /// Forwards a command to the leader, which responds once it has applied the command.
-    fn propose(&self, request: peer::ProposeRequest) -> PeerAnswer<'_, peer::ProposeResponse>;
+    fn propose(&self, request: peer::ProposeRequest) -> PeerFuture<'_, peer::ProposeResponse>;
 
     /// Requests from the leader the log index that must be applied before a linearizable read.
     fn read_index(
         &self,
         request: peer::ReadIndexRequest,
-    ) -> PeerAnswer<'_, peer::ReadIndexResponse>;
+    ) -> PeerFuture<'_, peer::ReadIndexResponse>;
 
     /// Sends a request that only the leader can handle.
     fn ask_leader(
         &self,
         request: peer::AskLeaderRequest,
-    ) -> PeerAnswer<'_, peer::AskLeaderResponse>;
+    ) -> PeerFuture<'_, peer::AskLeaderResponse>;
 
     /// Requests the peer's identity and its record of the caller.
-    fn hello(&self, request: peer::HelloRequest) -> PeerAnswer<'_, peer::HelloResponse>;
+    fn hello(&self, request: peer::HelloRequest) -> PeerFuture<'_, peer::HelloResponse>;
 }
 
 /// Handles leader-only requests whose contents this crate does not interpret, such as lease and
@@ -121,5 +121,5 @@ pub trait PeerHandler: Send + Sync {
 pub trait LeaderCalls: Send + Sync {
     /// Handles `request`, whose identities have already been checked. Rejects it if this member is
     /// not the leader.
-    fn answer(&self, request: peer::AskLeaderRequest) -> BoxFuture<'_, peer::AskLeaderResponse>;
+    fn handle(&self, request: peer::AskLeaderRequest) -> BoxFuture<'_, peer::AskLeaderResponse>;
 }

@@ -1,7 +1,7 @@
 //! Normalized peer URLs: two spellings of the same address compare equal.
 //!
 //! Must not know: the addresses of host names. The code that resolves a name passes the address in
-//! with [`PeerUrl::at`].
+//! with [`PeerUrl::with_address`].
 
 use std::net::IpAddr;
 
@@ -28,7 +28,7 @@ enum Host {
 impl PeerUrl {
     /// Parses a URL that has already been validated. An unparsable string compares equal only to
     /// itself.
-    pub fn read(url: &str) -> Self {
+    pub fn parse(url: &str) -> Self {
         let (scheme, rest) = url.trim().split_once(':').unwrap_or(("", url));
         let scheme = scheme.to_ascii_lowercase();
         let rest = rest.strip_prefix("//").unwrap_or(rest);
@@ -73,20 +73,20 @@ impl PeerUrl {
 
     /// Returns this URL with its host replaced by `address`.
     #[must_use]
-    pub fn at(self, address: IpAddr) -> Self {
+    pub fn with_address(self, address: IpAddr) -> Self {
         Self { host: Host::Address(address.to_canonical()), ..self }
     }
 
     /// Parses several URLs and sorts them, so that the order does not depend on their spelling.
-    pub fn read_all<'a>(urls: impl IntoIterator<Item = &'a str>) -> Vec<Self> {
-        let mut all: Vec<_> = urls.into_iter().map(Self::read).collect();
+    pub fn parse_all<'a>(urls: impl IntoIterator<Item = &'a str>) -> Vec<Self> {
+        let mut all: Vec<_> = urls.into_iter().map(Self::parse).collect();
         all.sort();
         all
     }
 
     /// Returns whether two URL lists refer to the same endpoints. Each URL is given as the list of
     /// its resolved addresses, and two URLs match if they share one address.
-    pub fn lead_to_the_same(one: &[Vec<Self>], other: &[Vec<Self>]) -> bool {
+    pub fn have_same_endpoints(one: &[Vec<Self>], other: &[Vec<Self>]) -> bool {
         let is_among = |url: &Vec<Self>, others: &[Vec<Self>]| {
             others.iter().any(|other| other.iter().any(|place| url.contains(place)))
         };
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn two_spellings_of_one_address_are_equal() {
-        let rows = [
+        let cases = [
             ("http://[2001:db8:0:0:0:0:0:1]:2380", "http://[2001:DB8::1]:2380", true),
             ("http://[::ffff:127.0.0.1]:2380", "http://127.0.0.1:2380", true),
             ("HTTP://Example.COM:2380", "http://example.com:2380", true),
@@ -116,36 +116,36 @@ mod tests {
             ("http://a:x", "http://a:y", false),
             ("unix:///tmp/a", "unix:///tmp/A", false),
         ];
-        for (one, other, equal) in rows {
-            let same = PeerUrl::read(one) == PeerUrl::read(other);
+        for (one, other, equal) in cases {
+            let same = PeerUrl::parse(one) == PeerUrl::parse(other);
             assert_eq!(same, equal, "{one} and {other}");
         }
     }
 
     #[test]
-    fn a_name_is_equal_to_its_address_once_that_is_put_in() {
-        let url = PeerUrl::read("http://one.test:2380");
+    fn resolved_host_name_equals_its_address() {
+        let url = PeerUrl::parse("http://one.test:2380");
         assert_eq!(url.name(), Some(("one.test", 2380)));
         let address = "127.0.0.1".parse().expect("an address");
-        assert_eq!(url.at(address), PeerUrl::read("http://127.0.0.1:2380"));
-        assert_eq!(PeerUrl::read("http://localhost:2380").name(), None);
-        assert_eq!(PeerUrl::read("http://127.0.0.1:2380").name(), None);
+        assert_eq!(url.with_address(address), PeerUrl::parse("http://127.0.0.1:2380"));
+        assert_eq!(PeerUrl::parse("http://localhost:2380").name(), None);
+        assert_eq!(PeerUrl::parse("http://127.0.0.1:2380").name(), None);
     }
 
     #[test]
-    fn lists_lead_to_the_same_when_each_url_has_an_address_in_the_other() {
+    fn url_lists_match_when_each_url_shares_an_address_with_the_other_list() {
         let places = |text: &str| -> Vec<Vec<PeerUrl>> {
-            let url = |address: &str| PeerUrl::read(&format!("http://{address}:1"));
+            let url = |address: &str| PeerUrl::parse(&format!("http://{address}:1"));
             text.split_whitespace().map(|one| one.split('|').map(url).collect()).collect()
         };
-        let rows = [
+        let cases = [
             ("10.0.0.1|10.0.0.2", "10.0.0.2", true),
             ("10.0.0.1 10.0.0.2", "10.0.0.2 10.0.0.1", true),
             ("10.0.0.1 10.0.0.2", "10.0.0.1 10.0.0.3", false),
             ("10.0.0.1 10.0.0.1", "10.0.0.1", false),
         ];
-        for (one, other, same) in rows {
-            let found = PeerUrl::lead_to_the_same(&places(one), &places(other));
+        for (one, other, same) in cases {
+            let found = PeerUrl::have_same_endpoints(&places(one), &places(other));
             assert_eq!(found, same, "{one} and {other}");
         }
     }

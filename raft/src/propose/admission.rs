@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_beyond_the_limit_are_refused_until_others_finish() {
+    fn commands_beyond_the_limit_are_rejected_until_others_finish() {
         let admission = Admission::default();
         admission.set_limits(10, 1000);
         let mut permits: Vec<Permit> =
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_beyond_the_limit_are_refused_but_one_command_always_fits() {
+    fn pending_bytes_and_command_size_are_limited() {
         let admission = Admission::default();
         let large = limits::COMMAND_BYTES_MAX;
         let mut permits = Vec::new();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn joined_permits_are_given_back_once() {
+    fn merged_permits_are_released_exactly_once() {
         let admission = Admission::default();
         let mut one = admission.admit(3, false).expect("below the limit");
         one.join(admission.admit(4, false).expect("below the limit"));

@@ -40,9 +40,9 @@ pub(crate) struct Batcher {
 struct BatcherState {
     queue: Mutex<Queue>,
     /// Wakes the batcher task when a command arrives, a batch commits or the batcher closes.
-    bell: Notify,
-    /// Whether a proposer is still going to notify `bell` for the newest commands.
-    ring_is_owed: AtomicBool,
+    wakeup: Notify,
+    /// Whether a proposer is still going to notify `wakeup` for the newest commands.
+    wakeup_pending: AtomicBool,
     closed: AtomicBool,
     admission: Admission,
     waiters: Waiters,
@@ -80,8 +80,8 @@ impl Batcher {
         Self {
             shared: Arc::new(BatcherState {
                 queue: Mutex::default(),
-                bell: Notify::new(),
-                ring_is_owed: AtomicBool::new(false),
+                wakeup: Notify::new(),
+                wakeup_pending: AtomicBool::new(false),
                 closed: AtomicBool::new(false),
                 admission,
                 waiters,
@@ -98,7 +98,11 @@ impl Batcher {
     ///
     /// *Errors*: nothing was queued: [`ProposeError::TooLarge`], [`ProposeError::TooManyRequests`],
     /// [`ProposeError::Stopped`].
-    pub(crate) fn enqueue(&self, command: Command, term: u64) -> Result<Ring<'_>, ProposeError> {
+    pub(crate) fn enqueue(
+        &self,
+        command: Command,
+        term: u64,
+    ) -> Result<WakeGuard<'_>, ProposeError> {
         if self.shared.closed.load(Ordering::Acquire) {
             return Err(ProposeError::Stopped);
         }
@@ -114,8 +118,8 @@ impl Batcher {
         }
         drop(queue);
         // Order: a wake-up that is already pending comes after this command was queued.
-        let is_owed = self.shared.ring_is_owed.swap(true, Ordering::AcqRel);
-        Ok(Ring((!is_owed).then_some(&*self.shared)))
+        let was_pending = self.shared.wakeup_pending.swap(true, Ordering::AcqRel);
+        Ok(WakeGuard((!was_pending).then_some(&*self.shared)))
     }
 
     /// Keeps commands in the queue until the guard is dropped.
@@ -133,15 +137,15 @@ impl Batcher {
         for queued in left {
             self.shared.waiters.fail(id_of(&queued.command), ProposeError::Stopped);
         }
-        self.shared.bell.notify_one();
+        self.shared.wakeup.notify_one();
     }
 
     /// Submits batches to openraft until the batcher closes. Exactly one task runs this function.
     pub(crate) async fn run(self, raft: Raft) {
         while !self.shared.closed.load(Ordering::Acquire) {
-            self.shared.log.backlog().below(self.shared.unsynced_bytes_max).await;
+            self.shared.log.backlog().wait_until_below(self.shared.unsynced_bytes_max).await;
             let Some(taken) = self.shared.queue.lock().take_batch() else {
-                self.shared.bell.notified().await;
+                self.shared.wakeup.notified().await;
                 continue;
             };
             if self.submit(&raft, taken).await.is_err() {
@@ -170,7 +174,7 @@ impl Batcher {
         }
         let state_machine_version = self.shared.reader.state_machine_version();
         let batch = Batch { state_machine_version, commands };
-        let ticket = Ticket { batcher: self.clone(), ids, uncommitted: true, permits };
+        let ticket = InFlightBatch { batcher: self.clone(), ids, uncommitted: true, permits };
         let write = raft.write(EncodedBatch::encode(batch)).with_leader(term);
         write.responder(ticket.into_callback()).await
     }
@@ -190,30 +194,30 @@ impl BatcherPause<'_> {
 impl Drop for BatcherPause<'_> {
     fn drop(&mut self) {
         self.0.queue.lock().pauses -= 1;
-        self.0.bell.notify_one();
+        self.0.wakeup.notify_one();
     }
 }
 
 /// A guard that wakes the batcher task when dropped, unless an earlier guard is already responsible
 /// for the wake-up.
 #[must_use]
-pub(crate) struct Ring<'a>(Option<&'a BatcherState>);
+pub(crate) struct WakeGuard<'a>(Option<&'a BatcherState>);
 
-impl Ring<'_> {
+impl WakeGuard<'_> {
     /// Yields to the other ready tasks of this thread before waking the batcher. The batcher runs
     /// on another thread, and would otherwise start a batch with only the first of their commands.
-    pub(crate) async fn after_others(self) {
+    pub(crate) async fn wake_after_yield(self) {
         if self.0.is_some() {
             tokio::task::yield_now().await;
         }
     }
 }
 
-impl Drop for Ring<'_> {
+impl Drop for WakeGuard<'_> {
     fn drop(&mut self) {
         if let Some(shared) = self.0 {
-            shared.ring_is_owed.store(false, Ordering::Release);
-            shared.bell.notify_one();
+            shared.wakeup_pending.store(false, Ordering::Release);
+            shared.wakeup.notify_one();
         }
     }
 }
@@ -259,14 +263,14 @@ fn take_into(
 
 /// Tracks an in-flight batch: releases its uncommitted slot and its permits, and notifies its
 /// waiters if the batch fails.
-struct Ticket {
+struct InFlightBatch {
     batcher: Batcher,
     ids: Vec<u64>,
     uncommitted: bool,
     permits: Option<Permit>,
 }
 
-impl Ticket {
+impl InFlightBatch {
     fn into_callback(self) -> Callback<ClientWriteResult<TypeConfig>> {
         let ticket = Arc::new(Mutex::new(self));
         let at_commit = Arc::clone(&ticket);
@@ -279,7 +283,7 @@ impl Ticket {
     fn committed(&mut self) {
         if std::mem::take(&mut self.uncommitted) {
             self.batcher.shared.queue.lock().batches_uncommitted -= 1;
-            self.batcher.shared.bell.notify_one();
+            self.batcher.shared.wakeup.notify_one();
         }
     }
 

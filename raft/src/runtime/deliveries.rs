@@ -27,25 +27,25 @@ impl<T> Default for Deliveries<T> {
 impl<T: Send + 'static> Deliveries<T> {
     /// Delivers a response immediately, or queues it for [`Deliveries::send`] if the waiter is on
     /// another runtime. The waiter may be gone.
-    pub(crate) fn add(&mut self, runtime: Option<Handle>, sender: oneshot::Sender<T>, answer: T) {
+    pub(crate) fn add(&mut self, runtime: Option<Handle>, sender: oneshot::Sender<T>, response: T) {
         let is_here =
             |runtime: &Handle| self.here.as_ref().is_some_and(|here| here.id() == runtime.id());
         let Some(runtime) = runtime.filter(|runtime| !is_here(runtime)) else {
-            return drop(sender.send(answer));
+            return drop(sender.send(response));
         };
         let known = self.by_runtime.iter_mut().find(|(known, _)| known.id() == runtime.id());
         match known {
-            Some((_, answers)) => answers.push((sender, answer)),
-            None => self.by_runtime.push((runtime, vec![(sender, answer)])),
+            Some((_, responses)) => responses.push((sender, response)),
+            None => self.by_runtime.push((runtime, vec![(sender, response)])),
         }
     }
 
     /// Sends the queued responses, with one task per runtime.
     pub(crate) fn send(self) {
-        for (runtime, answers) in self.by_runtime {
+        for (runtime, responses) in self.by_runtime {
             drop(runtime.spawn(async move {
-                for (sender, answer) in answers {
-                    drop(sender.send(answer));
+                for (sender, response) in responses {
+                    drop(sender.send(response));
                 }
             }));
         }

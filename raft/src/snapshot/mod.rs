@@ -22,7 +22,7 @@ use crate::limits;
 use crate::peer::convert;
 use crate::runtime::blocking::{BackgroundDrop, BlockingRunner};
 use crate::types::{SnapshotMeta, Vote};
-use receiving::{SnapshotReceiver, Turn, given_up};
+use receiving::{SnapshotReceiver, Turn, abandoned_error};
 use state_copies::StateCopy;
 
 /// A snapshot that is about to be sent.
@@ -38,7 +38,7 @@ impl OutgoingSnapshot {
             vote: Some(convert::vote_to_message(&vote)),
             last_log_id: copy.meta.last_log_id.as_ref().map(convert::log_id_to_message),
             membership: Some(convert::snapshot_membership(&copy.meta)),
-            files: copy.files().files().iter().map(announced).collect(),
+            files: copy.files().files().iter().map(file_to_message).collect(),
             is_offer: false,
         };
         Self { copy, begin }
@@ -55,7 +55,7 @@ impl OutgoingSnapshot {
     pub(crate) fn chunks(self, held_bytes: &[u64]) -> BoxStream<'static, peer::SnapshotChunk> {
         let Self { copy, begin } = self;
         let files = copy.files().files();
-        let missing = missing(files, held_bytes);
+        let missing = resume_positions(files, held_bytes);
         let total_bytes: u64 = files.iter().map(|file| file.bytes).sum();
         let sent_bytes: u64 = missing.iter().map(|at| files[at.file].bytes - at.offset).sum();
         let index = begin.last_log_id.as_ref().map_or(0, |log_id| log_id.index);
@@ -77,7 +77,7 @@ impl OutgoingSnapshot {
 
 /// Returns the offset at which to resume each incomplete file. An empty file counts as missing,
 /// because a length of 0 does not show whether the peer has it.
-fn missing(files: &[CheckpointFile], held_bytes: &[u64]) -> VecDeque<TransferPosition> {
+fn resume_positions(files: &[CheckpointFile], held_bytes: &[u64]) -> VecDeque<TransferPosition> {
     let from = |(file, of): (usize, &CheckpointFile)| {
         let offset = held_bytes.get(file).copied().unwrap_or(0).min(of.bytes);
         (offset < of.bytes || of.bytes == 0).then_some(TransferPosition { file, offset })
@@ -85,7 +85,7 @@ fn missing(files: &[CheckpointFile], held_bytes: &[u64]) -> VecDeque<TransferPos
     files.iter().enumerate().filter_map(from).collect()
 }
 
-fn announced(file: &CheckpointFile) -> peer::SnapshotFile {
+fn file_to_message(file: &CheckpointFile) -> peer::SnapshotFile {
     peer::SnapshotFile { name: file.name.clone(), size_bytes: file.bytes, crc32c: file.crc32c }
 }
 
@@ -173,10 +173,10 @@ impl Receiver {
         loop {
             let chunk = tokio::select! {
                 biased;
-                () = turn.wanted() => return Err(given_up()),
+                () = turn.superseded() => return Err(abandoned_error()),
                 chunk = chunks.next() => chunk.and_then(|chunk| chunk.part),
             };
-            match chunk.ok_or_else(|| PeerError::Refused("snapshot broken off".to_owned()))? {
+            match chunk.ok_or_else(|| PeerError::Rejected("snapshot broken off".to_owned()))? {
                 Part::Begin(_) => return Err(convert::malformed("a duplicate snapshot header")),
                 Part::Data(piece) => {
                     let receiving = Arc::clone(&self.receiving);
@@ -196,7 +196,7 @@ impl Receiver {
         work: impl FnOnce() -> Result<T, PeerError> + Send + 'static,
     ) -> Result<T, PeerError> {
         let done = self.blocking.run(work).await;
-        done.map_err(|error| PeerError::Refused(error.to_string()))?
+        done.map_err(|error| PeerError::Rejected(error.to_string()))?
     }
 }
 
@@ -215,15 +215,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_the_peer_does_not_hold_is_sent() {
+    fn only_bytes_that_the_peer_lacks_are_sent() {
         let file = |bytes| CheckpointFile { name: String::new(), bytes, crc32c: 0 };
         let files = [file(10), file(0), file(5), file(7)];
         let at = |file, offset| TransferPosition { file, offset };
         let all = [at(0, 0), at(1, 0), at(2, 0), at(3, 0)];
-        assert_eq!(missing(&files, &[]), all);
-        assert_eq!(missing(&files, &[0, 0, 0, 0]), all);
-        assert_eq!(missing(&files, &[10, 0, 3]), [at(1, 0), at(2, 3), at(3, 0)]);
+        assert_eq!(resume_positions(&files, &[]), all);
+        assert_eq!(resume_positions(&files, &[0, 0, 0, 0]), all);
+        assert_eq!(resume_positions(&files, &[10, 0, 3]), [at(1, 0), at(2, 3), at(3, 0)]);
         // If the peer claims more bytes than a file has, the file counts as complete.
-        assert_eq!(missing(&files, &[99, 99, 99, 99]), [at(1, 0)]);
+        assert_eq!(resume_positions(&files, &[99, 99, 99, 99]), [at(1, 0)]);
     }
 }

@@ -54,7 +54,7 @@ pub(crate) struct PartialSnapshot {
 /// A snapshot file and the number of its bytes received so far.
 struct PartialFile {
     file: CheckpointFile,
-    there_bytes: u64,
+    received_bytes: u64,
 }
 
 /// The exclusive right to receive a snapshot, released on drop.
@@ -66,7 +66,7 @@ pub(crate) struct Turn<'a> {
 
 impl Turn<'_> {
     /// Resolves when a newer transfer attempt requests the right to receive.
-    pub(crate) async fn wanted(&self) {
+    pub(crate) async fn superseded(&self) {
         let mut claims = self.claims.clone();
         if claims.wait_for(|newest| *newest > self.own).await.is_err() {
             std::future::pending::<()>().await;
@@ -76,7 +76,7 @@ impl Turn<'_> {
 
 impl SnapshotReceiver {
     /// Creates a receiver that reads the member's commit position from `metrics`.
-    pub(crate) fn of(metrics: MetricsWatch) -> Self {
+    pub(crate) fn new(metrics: MetricsWatch) -> Self {
         Self { metrics: Some(metrics), ..Self::default() }
     }
 
@@ -97,21 +97,21 @@ impl SnapshotReceiver {
     /// Takes over the right to receive from the current transfer attempt.
     ///
     /// *Errors*: the current attempt does not yield in time, because it is installing its snapshot.
-    pub(crate) async fn turn(&self) -> Result<Turn<'_>, PeerError> {
+    pub(crate) async fn acquire_turn(&self) -> Result<Turn<'_>, PeerError> {
         let mut own = 0;
         self.claims.send_modify(|newest| {
             *newest += 1;
             own = *newest;
         });
         let turn = tokio::time::timeout(limits::SNAPSHOT_TURN_MAX, self.turn.lock()).await;
-        let busy = |_| PeerError::Refused("another snapshot is being installed".to_owned());
+        let busy = |_| PeerError::Rejected("another snapshot is being installed".to_owned());
         Ok(Turn { _turn: turn.map_err(busy)?, claims: self.claims.subscribe(), own })
     }
 
     /// Returns the number of bytes already received for each of `files`.
-    pub(crate) fn held(&self, files: &[CheckpointFile]) -> Vec<u64> {
+    pub(crate) fn received_bytes_per_file(&self, files: &[CheckpointFile]) -> Vec<u64> {
         let incoming = self.incoming.lock();
-        let there = |file| incoming.as_ref().map_or(0, |incoming| incoming.there_bytes(file));
+        let there = |file| incoming.as_ref().map_or(0, |incoming| incoming.received_bytes(file));
         files.iter().map(there).collect()
     }
 
@@ -126,8 +126,8 @@ impl SnapshotReceiver {
     ) -> Result<u64, PeerError> {
         let mut incoming = self.incoming.lock();
         let (sink, files) = match incoming.take() {
-            Some(before) => before.goes_on_as(files)?,
-            None => (engines.receive().map_err(refused)?, arriving(files, |_| 0)),
+            Some(before) => before.resume_with(files)?,
+            None => (engines.receive().map_err(storage_error)?, partial_files(files, |_| 0)),
         };
         let attempt = self.attempts.fetch_add(1, Ordering::Relaxed) + 1;
         *incoming = Some(PartialSnapshot { sink, files, index, attempt, touched: Instant::now() });
@@ -140,18 +140,18 @@ impl SnapshotReceiver {
     /// failed.
     pub(crate) fn write(&self, attempt: u64, piece: &peer::SnapshotData) -> Result<(), PeerError> {
         if crc32c::crc32c(&piece.data) != piece.crc32c {
-            return Err(PeerError::Refused("a piece was altered on its way".to_owned()));
+            return Err(PeerError::Rejected("a piece was altered on its way".to_owned()));
         }
         let mut incoming = self.incoming.lock();
         let current = incoming.as_mut().filter(|incoming| incoming.attempt == attempt);
-        let current = current.ok_or_else(given_up)?;
-        let place = current.place_of(piece)?;
-        let written = current.write(place, piece);
+        let current = current.ok_or_else(abandoned_error)?;
+        let file_index = current.file_index_of(piece)?;
+        let written = current.write(file_index, piece);
         if written.is_err() {
             // Free the space of a transfer that cannot finish on a full disk.
             *incoming = None;
         }
-        written.map_err(refused)
+        written.map_err(storage_error)
     }
 
     /// Removes and returns the complete snapshot for installation.
@@ -162,7 +162,7 @@ impl SnapshotReceiver {
         attempt: u64,
     ) -> Result<(Box<dyn CheckpointSink>, Vec<CheckpointFile>), PeerError> {
         let mut incoming = self.incoming.lock();
-        let is_whole = |arriving: &PartialFile| arriving.there_bytes == arriving.file.bytes;
+        let is_whole = |arriving: &PartialFile| arriving.received_bytes == arriving.file.bytes;
         match incoming.take_if(|incoming| incoming.attempt == attempt) {
             Some(whole) if whole.files.iter().all(is_whole) => {
                 Ok((whole.sink, whole.files.into_iter().map(|arriving| arriving.file).collect()))
@@ -171,14 +171,14 @@ impl SnapshotReceiver {
                 *incoming = Some(partial);
                 Err(convert::malformed("a snapshot with the wrong length"))
             }
-            None => Err(given_up()),
+            None => Err(abandoned_error()),
         }
     }
 
     /// Removes and returns an abandoned partial snapshot, which the caller should drop on a
     /// blocking thread.
-    pub(crate) fn stale(&self, applied_index: u64) -> Option<PartialSnapshot> {
-        let _nobody_receives = self.turn.try_lock().ok()?;
+    pub(crate) fn take_stale(&self, applied_index: u64) -> Option<PartialSnapshot> {
+        let _idle_guard = self.turn.try_lock().ok()?;
         self.incoming.lock().take_if(|incoming| {
             incoming.index <= applied_index
                 || incoming.touched.elapsed() >= limits::PARTIAL_SNAPSHOT_KEPT
@@ -187,44 +187,46 @@ impl SnapshotReceiver {
 }
 
 impl PartialSnapshot {
-    fn there_bytes(&self, file: &CheckpointFile) -> u64 {
+    fn received_bytes(&self, file: &CheckpointFile) -> u64 {
         let found = self.files.iter().find(|arriving| arriving.file == *file);
-        found.map_or(0, |arriving| arriving.there_bytes)
+        found.map_or(0, |arriving| arriving.received_bytes)
     }
 
     /// Keeps the data already received for `files` and removes all other files.
-    fn goes_on_as(
+    fn resume_with(
         mut self,
         files: Vec<CheckpointFile>,
     ) -> Result<(Box<dyn CheckpointSink>, Vec<PartialFile>), PeerError> {
         for arriving in self.files.iter().filter(|arriving| !files.contains(&arriving.file)) {
-            self.sink.discard(&arriving.file.name).map_err(refused)?;
+            self.sink.discard(&arriving.file.name).map_err(storage_error)?;
         }
-        let files = arriving(files, |file| self.there_bytes(file));
+        let files = partial_files(files, |file| self.received_bytes(file));
         Ok((self.sink, files))
     }
 
     /// Returns the index of the file that a chunk continues, after checking the chunk's offset and
     /// length.
-    fn place_of(&self, piece: &peer::SnapshotData) -> Result<usize, PeerError> {
-        let place = piece.file as usize;
-        let arriving = self.files.get(place);
+    fn file_index_of(&self, piece: &peer::SnapshotData) -> Result<usize, PeerError> {
+        let file_index = piece.file as usize;
+        let arriving = self.files.get(file_index);
         let arriving = arriving.ok_or_else(|| convert::malformed("a piece of no file"))?;
-        let room_bytes = arriving.file.bytes - arriving.there_bytes;
-        if piece.offset_bytes != arriving.there_bytes || piece.data.len() as u64 > room_bytes {
+        let remaining_bytes = arriving.file.bytes - arriving.received_bytes;
+        if piece.offset_bytes != arriving.received_bytes
+            || piece.data.len() as u64 > remaining_bytes
+        {
             return Err(convert::malformed("a snapshot chunk with a wrong offset or size"));
         }
-        Ok(place)
+        Ok(file_index)
     }
 
     fn write(
         &mut self,
-        place: usize,
+        file_index: usize,
         piece: &peer::SnapshotData,
     ) -> Result<(), store::StorageError> {
-        let arriving = &mut self.files[place];
-        self.sink.write(&arriving.file.name, arriving.there_bytes, &piece.data)?;
-        arriving.there_bytes += piece.data.len() as u64;
+        let arriving = &mut self.files[file_index];
+        self.sink.write(&arriving.file.name, arriving.received_bytes, &piece.data)?;
+        arriving.received_bytes += piece.data.len() as u64;
         self.touched = Instant::now();
         Ok(())
     }
@@ -234,20 +236,20 @@ fn contradict(last: RaftLogId, committed: RaftLogId) -> bool {
     last.leader_id.term > committed.leader_id.term && last.index <= committed.index
 }
 
-fn arriving(
+fn partial_files(
     files: Vec<CheckpointFile>,
-    there_bytes: impl Fn(&CheckpointFile) -> u64,
+    received_bytes: impl Fn(&CheckpointFile) -> u64,
 ) -> Vec<PartialFile> {
-    let arriving = |file| PartialFile { there_bytes: there_bytes(&file), file };
+    let arriving = |file| PartialFile { received_bytes: received_bytes(&file), file };
     files.into_iter().map(arriving).collect()
 }
 
-pub(crate) fn given_up() -> PeerError {
-    PeerError::Refused("this snapshot transfer was abandoned".to_owned())
+pub(crate) fn abandoned_error() -> PeerError {
+    PeerError::Rejected("this snapshot transfer was abandoned".to_owned())
 }
 
-fn refused(error: store::StorageError) -> PeerError {
-    PeerError::Refused(format!("cannot receive a snapshot: {error}"))
+fn storage_error(error: store::StorageError) -> PeerError {
+    PeerError::Rejected(format!("cannot receive a snapshot: {error}"))
 }
 
 #[cfg(test)]
@@ -266,29 +268,32 @@ mod tests {
         peer::SnapshotData { file, offset_bytes, data: data.into(), crc32c }
     }
 
-    fn begun(files: &[CheckpointFile]) -> (SnapshotReceiver, u64) {
+    fn start_receiving(files: &[CheckpointFile]) -> (SnapshotReceiver, u64) {
         let receiving = SnapshotReceiver::default();
         let attempt = receiving.begin(files.to_vec(), 7, &MemoryEngines::new());
         (receiving, attempt.expect("begins"))
     }
 
     #[tokio::test]
-    async fn what_came_is_held_for_the_same_file_only() {
+    async fn received_data_is_kept_only_for_identical_files() {
         let files = [file("a", b"whole"), file("b", b"halfway")];
-        let (receiving, attempt) = begun(&files);
+        let (receiving, attempt) = start_receiving(&files);
         receiving.write(attempt, &piece(0, 0, b"whole")).expect("written");
         receiving.write(attempt, &piece(1, 0, b"half")).expect("written");
-        assert_eq!(receiving.held(&files), [5, 4]);
-        assert_eq!(receiving.held(&[file("b", b"another"), files[0].clone()]), [0, 5]);
+        assert_eq!(receiving.received_bytes_per_file(&files), [5, 4]);
+        assert_eq!(
+            receiving.received_bytes_per_file(&[file("b", b"another"), files[0].clone()]),
+            [0, 5]
+        );
         // Start a different snapshot that shares one file with the first.
         let others = [file("b", b"another"), files[0].clone()];
         receiving.begin(others.to_vec(), 8, &MemoryEngines::new()).expect("begins");
-        assert_eq!(receiving.held(&files), [5, 0]);
+        assert_eq!(receiving.received_bytes_per_file(&files), [5, 0]);
     }
 
     #[tokio::test]
-    async fn a_piece_has_one_place() {
-        let (receiving, attempt) = begun(&[file("a", b"whole")]);
+    async fn misplaced_or_corrupt_snapshot_chunk_is_rejected() {
+        let (receiving, attempt) = start_receiving(&[file("a", b"whole")]);
         assert!(receiving.write(attempt, &piece(0, 1, b"hole")).is_err());
         assert!(receiving.write(attempt, &piece(1, 0, b"whole")).is_err());
         assert!(receiving.write(attempt, &piece(0, 0, b"wholesale")).is_err());
@@ -302,25 +307,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_late_piece_of_an_attempt_that_was_given_up_is_not_written() {
+    async fn late_chunk_of_an_abandoned_attempt_is_not_written() {
         let files = [file("a", b"whole")];
-        let (receiving, earlier) = begun(&files);
+        let (receiving, earlier) = start_receiving(&files);
         receiving.begin(files.to_vec(), 7, &MemoryEngines::new()).expect("begins");
         assert!(receiving.write(earlier, &piece(0, 0, b"whole")).is_err());
         assert!(receiving.finish(earlier).is_err());
-        assert_eq!(receiving.held(&files), [0]);
+        assert_eq!(receiving.received_bytes_per_file(&files), [0]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_nobody_goes_on_with_is_removed() {
-        let (receiving, _) = begun(&[file("a", b"whole")]);
-        assert!(receiving.stale(6).is_none());
-        assert!(receiving.stale(7).is_some(), "the member caught up through the log");
-        let (receiving, _) = begun(&[file("a", b"whole")]);
+    async fn abandoned_partial_snapshot_is_removed() {
+        let (receiving, _) = start_receiving(&[file("a", b"whole")]);
+        assert!(receiving.take_stale(6).is_none());
+        assert!(receiving.take_stale(7).is_some(), "the member caught up through the log");
+        let (receiving, _) = start_receiving(&[file("a", b"whole")]);
         tokio::time::advance(limits::PARTIAL_SNAPSHOT_KEPT).await;
-        let turn = receiving.turn().await.expect("no transfer is running");
-        assert!(receiving.stale(6).is_none(), "the transfer is being resumed");
+        let turn = receiving.acquire_turn().await.expect("no transfer is running");
+        assert!(receiving.take_stale(6).is_none(), "the transfer is being resumed");
         drop(turn);
-        assert!(receiving.stale(6).is_some());
+        assert!(receiving.take_stale(6).is_some());
     }
 }

@@ -28,8 +28,8 @@ pub(crate) struct StateCopies(Arc<CopiesState>);
 struct CopiesState {
     reader: Reader,
     directory: PathBuf,
-    made: AtomicU64,
-    under_way: SnapshotsUnderWay,
+    created: AtomicU64,
+    in_progress: SnapshotsUnderWay,
     blocking: BlockingRunner,
     newest: tokio::sync::Mutex<()>,
     kept: Mutex<Option<Arc<StateCopy>>>,
@@ -49,14 +49,14 @@ impl StateCopies {
     pub(crate) fn new(
         reader: Reader,
         directory: PathBuf,
-        under_way: SnapshotsUnderWay,
+        in_progress: SnapshotsUnderWay,
         blocking: BlockingRunner,
     ) -> Self {
         Self(Arc::new(CopiesState {
             reader,
             directory,
-            made: AtomicU64::new(0),
-            under_way,
+            created: AtomicU64::new(0),
+            in_progress,
             blocking,
             newest: tokio::sync::Mutex::default(),
             kept: Mutex::default(),
@@ -64,13 +64,16 @@ impl StateCopies {
     }
 
     /// Returns the log position and membership of the cached checkpoint, if there is one.
-    pub(crate) fn kept(&self) -> Option<SnapshotMeta> {
+    pub(crate) fn cached_meta(&self) -> Option<SnapshotMeta> {
         self.0.kept.lock().as_ref().map(|copy| copy.meta.clone())
     }
 
     /// Returns a checkpoint that covers at least `position`, reusing the cached checkpoint if
     /// possible.
-    pub(crate) async fn reaching(&self, position: Option<RaftLogId>) -> io::Result<Arc<StateCopy>> {
+    pub(crate) async fn get_or_create(
+        &self,
+        position: Option<RaftLogId>,
+    ) -> io::Result<Arc<StateCopy>> {
         // Hold the lock so that two peers that lag at the same time share one checkpoint.
         let _one_at_a_time = self.0.newest.lock().await;
         let kept = self.0.kept.lock().clone();
@@ -78,7 +81,7 @@ impl StateCopies {
             copy.touch();
             return Ok(copy);
         }
-        let copy = Arc::new(self.make().await?);
+        let copy = Arc::new(self.create().await?);
         let before = self.0.kept.lock().replace(Arc::clone(&copy));
         drop(before);
         let index = copy.meta.last_log_id.as_ref().map_or(0, |log_id| log_id.index);
@@ -86,13 +89,13 @@ impl StateCopies {
         Ok(copy)
     }
 
-    async fn make(&self) -> io::Result<StateCopy> {
-        let log_is_kept = self.0.under_way.begin();
-        let number = self.0.made.fetch_add(1, Ordering::Relaxed);
+    async fn create(&self) -> io::Result<StateCopy> {
+        let log_is_kept = self.0.in_progress.begin();
+        let number = self.0.created.fetch_add(1, Ordering::Relaxed);
         let directory = self.0.directory.join(format!("sending-{number}"));
         let reader = self.0.reader.clone();
-        let made = self.0.blocking.run(move || reader.checkpoint(&directory)).await?;
-        let (files, applied) = made.map_err(io::Error::other)?;
+        let created = self.0.blocking.run(move || reader.checkpoint(&directory)).await?;
+        let (files, applied) = created.map_err(io::Error::other)?;
         Ok(StateCopy {
             meta: meta_of(applied)?,
             files: BackgroundDrop::new(files, self.0.blocking),

@@ -126,7 +126,7 @@ impl ForceGuard<'_> {
     /// for a copy of the data directory at another address, which is not that member.
     async fn reaches_quorum(&self, members: &Membership) -> Result<bool, StartError> {
         let (cluster_id, own) = (self.identity.cluster_id.0, self.identity.member_id.0);
-        let read = |urls: &[String]| PeerUrl::read_all(urls.iter().map(String::as_str));
+        let read = |urls: &[String]| PeerUrl::parse_all(urls.iter().map(String::as_str));
         let own_urls = read(&self.config.this_member()?.peer_urls);
         if members.get_node(&own).is_none_or(|node| read(&node.peer_urls) != own_urls) {
             return Ok(false);

@@ -46,10 +46,11 @@ impl<'a> MemberMatcher<'a> {
         }
         let known = responses.iter().flat_map(|it| &it.members).flat_map(|it| &it.peer_urls);
         let configured = config.initial_cluster.iter().flat_map(|member| &member.peer_urls);
-        let urls: BTreeSet<_> = known.chain(configured).map(|url| PeerUrl::read(url)).collect();
+        let urls: BTreeSet<_> = known.chain(configured).map(|url| PeerUrl::parse(url)).collect();
         let lookups = urls.into_iter().map(|url| async move {
             let addresses = transport.resolve(&url).await.into_iter();
-            let mut forms: Vec<_> = addresses.map(|address| url.clone().at(address)).collect();
+            let mut forms: Vec<_> =
+                addresses.map(|address| url.clone().with_address(address)).collect();
             forms.push(url.clone());
             (url, forms)
         });
@@ -78,7 +79,7 @@ impl<'a> MemberMatcher<'a> {
 
     /// Returns the position of the entry for `known`. Equal URLs win over equal addresses.
     fn find(&self, known: &PeerMember, entries: &[&InitialMember]) -> Option<usize> {
-        let read = |urls: &[String]| PeerUrl::read_all(urls.iter().map(String::as_str));
+        let read = |urls: &[String]| PeerUrl::parse_all(urls.iter().map(String::as_str));
         let forms = |urls: &[String]| -> Vec<_> {
             read(urls)
                 .iter()
@@ -87,7 +88,7 @@ impl<'a> MemberMatcher<'a> {
         };
         let is_equal = |entry: &&InitialMember| read(&entry.peer_urls) == read(&known.peer_urls);
         let is_same_host = |entry: &&InitialMember| {
-            PeerUrl::lead_to_the_same(&forms(&entry.peer_urls), &forms(&known.peer_urls))
+            PeerUrl::have_same_endpoints(&forms(&entry.peer_urls), &forms(&known.peer_urls))
         };
         entries.iter().position(is_equal).or_else(|| entries.iter().position(is_same_host))
     }

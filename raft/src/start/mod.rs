@@ -159,7 +159,7 @@ async fn start_on(
     let raft_config = Arc::new(core_config(&config)?);
     let raft = Raft::new(id, raft_config, network, log, machine).await;
     let raft = raft.map_err(|error| StartError::Consensus(error.to_string()))?;
-    found_cluster(&config, &raft).await?;
+    bootstrap_cluster(&config, &raft).await?;
     let reader = state.reader.clone();
     let core = assemble(config, parts, identity, state, raft, running_log, (addresses, links));
     Ok((Consensus { core }, reader))
@@ -259,8 +259,8 @@ fn core_config(config: &MemberConfig) -> Result<openraft::Config, StartError> {
         // `raft_clock` drives heartbeats and elections. openraft therefore uses these three values
         // only as the heartbeat response timeout, the vote response timeout and the leader lease.
         enable_tick: false,
-        heartbeat_interval: timing.heartbeat_answer_max_ms(),
-        election_timeout_min: timing.vote_answer_max_ms(),
+        heartbeat_interval: timing.heartbeat_timeout_ms(),
+        election_timeout_min: timing.vote_timeout_ms(),
         election_timeout_max: lease,
         // A leader that has lost its quorum pauses its heartbeats, so that the members that still
         // hear it can elect another leader. The pause covers a heartbeat in flight, two election
@@ -282,7 +282,7 @@ fn core_config(config: &MemberConfig) -> Result<openraft::Config, StartError> {
 
 /// Writes the first entry of a new cluster, which is identical on every initial member, and starts
 /// an election. A restarted sole voter also starts an election immediately.
-async fn found_cluster(config: &MemberConfig, raft: &Raft) -> Result<(), StartError> {
+async fn bootstrap_cluster(config: &MemberConfig, raft: &Raft) -> Result<(), StartError> {
     let fatal = |error: String| StartError::Consensus(error);
     let initialized = raft.is_initialized().await.map_err(|error| fatal(error.to_string()))?;
     if !initialized && config.bootstrap == Bootstrap::New {
@@ -347,7 +347,7 @@ fn assemble(
         snapshots_under_way: state.snapshots_under_way,
         copies: state.copies,
         log_floor: state.log_floor,
-        receiving: Arc::new(SnapshotReceiver::of(raft.metrics())),
+        receiving: Arc::new(SnapshotReceiver::new(raft.metrics())),
         changing: tokio::sync::Mutex::new(()),
         addresses,
         removal: Removal::default(),
@@ -374,14 +374,14 @@ fn assemble(
 
 /// Starts the background tasks, which run until the member stops.
 fn start_tasks(core: &Arc<Core>) {
-    tokio::spawn(raft_clock::beat(Arc::clone(core)));
+    tokio::spawn(raft_clock::send_heartbeats(Arc::clone(core)));
     tokio::spawn(raft_clock::campaign(Arc::clone(core)));
     tokio::spawn(leader_probe::run(Arc::clone(core)));
     tokio::spawn(handover::run(Arc::clone(core)));
     tokio::spawn(core.read_index.clone().run(Arc::clone(core)));
     tokio::spawn(retention::run(Arc::clone(core)));
     tokio::spawn(removal::watch_for_removal(Arc::clone(core)));
-    tokio::spawn(pending_voters::give_votes(Arc::clone(core)));
+    tokio::spawn(pending_voters::promote_pending_voters(Arc::clone(core)));
 }
 
 /// Reads the identity of the data directory, or creates one after querying the peers.
@@ -405,7 +405,7 @@ async fn establish_identity(
         return Err(StartError::Identity(text));
     }
     let (cluster_id, member_id) = match config.bootstrap {
-        Bootstrap::New => found(config, parts).await?,
+        Bootstrap::New => check_new_cluster_ids(config, parts).await?,
         Bootstrap::Existing => join(config, parts).await?,
     };
     let identity = Identity { cluster_id, member_id, data_mark: new_mark(config.seed, member_id) };
@@ -432,14 +432,14 @@ fn warn_about_other_ids(config: &MemberConfig, identity: &Identity) {
     }
 }
 
-async fn found(
+async fn check_new_cluster_ids(
     config: &MemberConfig,
     parts: &ConsensusParts,
 ) -> Result<(ClusterId, MemberId), StartError> {
     let (cluster_id, member_id) = config.static_ids()?;
-    for answer in ask_peers(config, parts, cluster_id, member_id).await {
-        let same_cluster = answer.started && answer.cluster_id == cluster_id.0;
-        if same_cluster && !answer.asker_identity.is_empty() {
+    for response in query_peers(config, parts, cluster_id, member_id).await {
+        let same_cluster = response.started && response.cluster_id == cluster_id.0;
+        if same_cluster && !response.asker_identity.is_empty() {
             return Err(StartError::AlreadyBootstrapped(member_id.0));
         }
     }
@@ -455,22 +455,22 @@ async fn join(
 ) -> Result<(ClusterId, MemberId), StartError> {
     config.this_member()?;
     let (_, static_id) = config.static_ids()?;
-    let mut answers = ask_peers(config, parts, ClusterId(0), static_id).await;
-    answers.retain(|answer| answer.started && !answer.members.is_empty());
-    let matcher = MemberMatcher::new(config, &answers, &*parts.transport).await;
+    let mut responses = query_peers(config, parts, ClusterId(0), static_id).await;
+    responses.retain(|response| response.started && !response.members.is_empty());
+    let matcher = MemberMatcher::new(config, &responses, &*parts.transport).await;
     // A lagging peer may not know this member yet: prefer the leader, then any peer that knows it.
-    answers.sort_by_key(|answer| (!answer.leads, matcher.own_id(answer).is_err()));
-    let Some(answer) = answers.first() else {
+    responses.sort_by_key(|response| (!response.leads, matcher.own_id(response).is_err()));
+    let Some(response) = responses.first() else {
         let text = "cannot fetch cluster info from peer urls: could not retrieve cluster \
                     information from the given URLs";
         return Err(StartError::Join(text.to_owned()));
     };
-    let member_id = matcher.own_id(answer).map_err(|text| {
-        StartError::Join(format!("error validating peerURLs {}: {text}", shown(answer)))
+    let member_id = matcher.own_id(response).map_err(|text| {
+        StartError::Join(format!("error validating peerURLs {}: {text}", format_cluster(response)))
     })?;
-    let cluster_id = ClusterId(answer.cluster_id);
-    for answer in ask_peers(config, parts, cluster_id, member_id).await {
-        if answer.cluster_id == cluster_id.0 && !answer.asker_identity.is_empty() {
+    let cluster_id = ClusterId(response.cluster_id);
+    for response in query_peers(config, parts, cluster_id, member_id).await {
+        if response.cluster_id == cluster_id.0 && !response.asker_identity.is_empty() {
             return Err(StartError::AlreadyBootstrapped(member_id.0));
         }
     }
@@ -478,25 +478,25 @@ async fn join(
 }
 
 /// Formats the running cluster's ID and members for an error message.
-fn shown(answer: &peer::HelloResponse) -> String {
-    let members = answer.members.iter().map(|member| {
+fn format_cluster(response: &peer::HelloResponse) -> String {
+    let members = response.members.iter().map(|member| {
         let (id, urls, learner) = (member.member_id, &member.peer_urls, member.is_learner);
         format!("&{{ID:{id:x} PeerURLs:[{}] IsLearner:{learner}}}", urls.join(" "))
     });
     let members = members.collect::<Vec<_>>().join(" ");
-    format!("{{ClusterID:{:x} Members:[{members}]}}", answer.cluster_id)
+    format!("{{ClusterID:{:x} Members:[{members}]}}", response.cluster_id)
 }
 
 /// Sends `Hello` to the initial peers and returns the responses that arrive within the bootstrap
 /// timeout.
-async fn ask_peers(
+async fn query_peers(
     config: &MemberConfig,
     parts: &ConsensusParts,
     cluster_id: ClusterId,
     member_id: MemberId,
 ) -> Vec<peer::HelloResponse> {
     let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
-    let questions = others.map(|member| {
+    let requests = others.map(|member| {
         let address = PeerAddress { member_id: MemberId(0), peer_urls: member.peer_urls.clone() };
         let peer = parts.transport.peer(&address, Lane::Requests);
         let header = peer::PeerHeader {
@@ -505,11 +505,11 @@ async fn ask_peers(
             ..Default::default()
         };
         async move {
-            let question = peer.hello(peer::HelloRequest { header: Some(header) });
-            tokio::time::timeout(config.bootstrap_timeout, question).await.ok()?.ok()
+            let request = peer.hello(peer::HelloRequest { header: Some(header) });
+            tokio::time::timeout(config.bootstrap_timeout, request).await.ok()?.ok()
         }
     });
-    join_all(questions).await.into_iter().flatten().collect()
+    join_all(requests).await.into_iter().flatten().collect()
 }
 
 /// Derives a 16-byte mark that uniquely identifies a data directory.

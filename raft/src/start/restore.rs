@@ -20,7 +20,7 @@ use crate::types::{Membership, PeerNode};
 use crate::{Bootstrap, MembershipRules, Retention, Timing};
 
 /// The log ID of a cluster's bootstrap entry, which is identical on every initial member.
-const FOUNDING: LogId = LogId { term: 0, index: 1 };
+const BOOTSTRAP_LOG_ID: LogId = LogId { term: 0, index: 1 };
 
 /// The IDs and Raft metadata that a restored member starts with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct RestorePlan {
 ///
 /// *Errors*: [`StartError::Config`] for a configuration that bootstrapping a new cluster would also
 /// reject.
-pub fn restored(plan: &RestorePlan) -> Result<RestoredState, StartError> {
+pub fn build_restored_state(plan: &RestorePlan) -> Result<RestoredState, StartError> {
     let config = MemberConfig {
         name: plan.name.clone(),
         cluster_token: plan.cluster_token.clone(),
@@ -72,14 +72,14 @@ pub fn restored(plan: &RestorePlan) -> Result<RestoredState, StartError> {
     let membership = Membership::new(vec![voters], nodes)
         .map_err(|error| StartError::Config(error.to_string()))?;
     let membership = encode_membership(&membership);
-    Ok(RestoredState { cluster_id, member_id, applied: FOUNDING, membership })
+    Ok(RestoredState { cluster_id, member_id, applied: BOOTSTRAP_LOG_ID, membership })
 }
 
 /// Builds the initial state of a member that replaces a member of another system, such as etcd. The
 /// IDs are kept, and the first membership consists of `voters` with their peer URLs.
 ///
-/// *Errors*: as for [`restored`].
-pub fn taken_over(
+/// *Errors*: as for [`build_restored_state`].
+pub fn build_migrated_state(
     cluster_id: u64,
     member_id: u64,
     voters: impl IntoIterator<Item = (u64, Vec<String>)>,
@@ -93,7 +93,7 @@ pub fn taken_over(
     Ok(RestoredState {
         cluster_id: ClusterId(cluster_id),
         member_id: MemberId(member_id),
-        applied: FOUNDING,
+        applied: BOOTSTRAP_LOG_ID,
         membership: encode_membership(&membership),
     })
 }
@@ -140,18 +140,18 @@ mod tests {
     }
 
     #[test]
-    fn members_restored_alike_agree_on_the_cluster() {
-        let (a, b) = (restored(&plan("a")), restored(&plan("b")));
+    fn members_restored_with_the_same_config_agree_on_id_and_membership() {
+        let (a, b) = (build_restored_state(&plan("a")), build_restored_state(&plan("b")));
         let (a, b) = (a.expect("valid"), b.expect("valid"));
         assert_eq!((a.cluster_id, &a.membership), (b.cluster_id, &b.membership));
         assert_ne!(a.member_id, b.member_id);
-        assert!(restored(&plan("c")).is_err(), "c is not in the initial cluster");
+        assert!(build_restored_state(&plan("c")).is_err(), "c is not in the initial cluster");
     }
 
     #[test]
-    fn a_directory_is_bound_once() {
+    fn log_directory_can_be_bound_to_a_restored_member_only_once() {
         let files = MemoryLogFiles::new();
-        let restored = restored(&plan("a")).expect("valid");
+        let restored = build_restored_state(&plan("a")).expect("valid");
         bind_restored(&files, &restored, 1).expect("fresh");
         assert!(bind_restored(&files, &restored, 2).is_err());
     }

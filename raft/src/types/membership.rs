@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn membership_keeps_its_bytes() {
+    fn membership_encoding_is_stable() {
         let nodes = BTreeMap::from([(1, node("http://a")), (2, node("http://b"))]);
         let membership = Membership::new(vec![BTreeSet::from([1])], nodes).expect("valid");
         let bytes = encode_membership(&membership);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_is_pending_until_it_is_among_the_voters() {
+    fn added_voter_is_pending_until_it_joins_the_voter_set() {
         let added = PeerNode { added_as_voter: true, ..node("http://b") };
         let nodes = BTreeMap::from([(1, node("http://a")), (2, added), (3, node("http://c"))]);
         let membership = |voters: &[u64]| {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_membership_are_refused() {
+    fn invalid_membership_encoding_is_rejected() {
         assert_eq!(decode_membership(&Bytes::from_static(b"\xff")), None);
         let voter_without_node = Bytes::from_static(b"\x0a\x03\x0a\x01\x01");
         assert_eq!(decode_membership(&voter_without_node), None);

@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_applied_batch_keeps_nothing_of_the_buffers_that_its_requests_came_in() {
+    fn applied_batch_releases_its_request_buffers() {
         let buffer: Arc<[u8]> = vec![b'v'; 100].into();
         let value = Bytes::from_owner(Arc::clone(&buffer));
         let put = PutRequest { value, ..PutRequest::default() };

@@ -46,7 +46,7 @@ pub(crate) struct TestNode {
     pub(crate) config: MemberConfig,
     pub(crate) engines: MemoryEngines,
     pub(crate) files: MemoryLogFiles,
-    pub(crate) heard: Arc<PublishLog>,
+    pub(crate) published: Arc<PublishLog>,
     /// The simulated duration of a sync of this member's log.
     pub(crate) sync_takes: Duration,
     pub(crate) running: Option<(Consensus, Reader)>,
@@ -86,7 +86,7 @@ impl TestCluster {
             },
             engines: MemoryEngines::new(),
             files: MemoryLogFiles::new(),
-            heard: Arc::default(),
+            published: Arc::default(),
             sync_takes: Duration::from_millis(1),
             running: None,
             starts: 0,
@@ -107,7 +107,7 @@ impl TestCluster {
     /// membership changes.
     pub(crate) async fn settled(size: usize) -> Self {
         let cluster = Self::started(size).await;
-        passes(Duration::from_secs(6)).await;
+        sleep_virtual(Duration::from_secs(6)).await;
         cluster
     }
 
@@ -136,8 +136,8 @@ impl TestCluster {
         let parts = ConsensusParts {
             engines: Arc::new(node.engines.clone()),
             log_files: Arc::new(node.files.clone()),
-            transport: self.wire.over(network.transport(node.id, peer_urls)),
-            publisher: Arc::clone(&node.heard) as Arc<dyn Publisher>,
+            transport: self.wire.wrap(network.transport(node.id, peer_urls)),
+            publisher: Arc::clone(&node.published) as Arc<dyn Publisher>,
             snapshot_dir: PathBuf::new(),
             runtime: RuntimeChoice::Caller { sync_takes: node.sync_takes.into() },
         };
@@ -215,7 +215,7 @@ impl TestCluster {
 
     /// Waits until all running members have applied the same index, and asserts that their state
     /// digests are equal.
-    pub(crate) async fn assert_alike(&self) {
+    pub(crate) async fn assert_consistent(&self) {
         let digests = eventually("common applied index", || {
             let mut states: Vec<_> =
                 self.running().map(|number| self.reader(number).digest_at_applied()).collect();
@@ -244,7 +244,7 @@ pub(crate) async fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T
 }
 
 /// Advances the paused clock by `virtual_time` without waiting in real time.
-pub(crate) async fn passes(virtual_time: Duration) {
+pub(crate) async fn sleep_virtual(virtual_time: Duration) {
     tokio::time::sleep(virtual_time).await;
 }
 
@@ -267,7 +267,8 @@ pub(crate) fn get(reader: &Reader, key: &str) -> Option<String> {
     let request = RangeRequest { key: key.to_owned().into(), ..Default::default() };
     let response = reader.range(&request).expect("the read is served");
     let bytes = response.encode_to_vec();
-    let response = proto::etcdserverpb::RangeResponse::decode(&bytes[..]).expect("a valid response");
+    let response =
+        proto::etcdserverpb::RangeResponse::decode(&bytes[..]).expect("a valid response");
     let kv = response.kvs.into_iter().next()?;
     Some(String::from_utf8(kv.value.to_vec()).expect("text"))
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::{TestCluster, passes};
+use crate::cluster::{TestCluster, sleep_virtual};
 use engram_raft::StartError;
 use engram_raft::log::MemoryLogFiles;
 use store::engine::MemoryEngines;
@@ -14,7 +14,7 @@ fn wipe(cluster: &mut TestCluster, number: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wiped_member_is_told_that_it_was_bootstrapped() {
+async fn wiped_member_fails_to_start_as_already_bootstrapped() {
     let mut cluster = TestCluster::started(3).await;
     let wiped = cluster.follower().await;
     cluster.put(wiped, "key", "value").await.expect("accepted");
@@ -32,7 +32,7 @@ async fn a_wiped_member_is_told_that_it_was_bootstrapped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wiped_member_that_starts_unseen_gets_no_votes_and_gives_none() {
+async fn wiped_member_started_in_isolation_cannot_rejoin_or_vote() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let wiped = cluster.follower().await;
@@ -42,8 +42,8 @@ async fn a_wiped_member_that_starts_unseen_gets_no_votes_and_gives_none() {
     // No peer responds to the isolated member, so it assumes that it is bootstrapping the cluster.
     cluster.isolate(wiped);
     cluster.start(wiped).await.expect("it starts");
-    cluster.network.mend_all();
-    passes(Duration::from_secs(20)).await;
+    cluster.network.restore_all_links();
+    sleep_virtual(Duration::from_secs(20)).await;
     assert!(cluster.consensus(leader).leadership().is_leader);
     assert_eq!(cluster.consensus(wiped).leadership().leader, None);
     assert_eq!(cluster.reader(wiped).revision().0, 1);
@@ -51,20 +51,20 @@ async fn a_wiped_member_that_starts_unseen_gets_no_votes_and_gives_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_of_clusters_with_another_token_do_not_hear_each_other() {
+async fn members_with_different_cluster_tokens_ignore_each_other() {
     let mut cluster = TestCluster::new(3);
     cluster.nodes[2].config.cluster_token = "other".to_owned();
     cluster.start_all().await;
     let leader = cluster.leader().await;
     assert_ne!(leader, 2);
     cluster.put(leader, "key", "value").await.expect("accepted");
-    passes(Duration::from_secs(20)).await;
+    sleep_virtual(Duration::from_secs(20)).await;
     assert_eq!(cluster.consensus(2).leadership().leader, None);
     assert!(cluster.consensus(leader).leadership().is_leader);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_data_directory_keeps_its_identity_whatever_the_configuration_says() {
+async fn data_directory_keeps_its_ids_when_the_configuration_changes() {
     let mut cluster = TestCluster::started(1).await;
     let ids = cluster.consensus(0).ids();
     cluster.put(0, "key", "value").await.expect("accepted");

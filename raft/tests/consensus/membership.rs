@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::cluster::{TestCluster, eventually, passes};
+use crate::cluster::{TestCluster, eventually, sleep_virtual};
 use engram_raft::{
     Bootstrap, InitialMember, MemberChange, MembershipError, StartError, added_member_id,
 };
 
 /// Prepares one more member, configured to join an existing cluster; it is not added yet.
-pub(crate) fn newcomer(cluster: &mut TestCluster) -> (usize, Vec<String>) {
+pub(crate) fn prepare_joining_member(cluster: &mut TestCluster) -> (usize, Vec<String>) {
     let number = cluster.nodes.len();
     let other = TestCluster::new(number + 1);
     let mut node = other.nodes.into_iter().next_back().expect("one more");
@@ -28,7 +28,7 @@ async fn a_learner_catches_up_is_promoted_and_can_lead() {
     for number in 0..20 {
         cluster.put(leader, "key", &number.to_string()).await.expect("accepted");
     }
-    let (number, peer_urls) = newcomer(&mut cluster);
+    let (number, peer_urls) = prepare_joining_member(&mut cluster);
     let id = cluster.nodes[number].id;
     let consensus = cluster.consensus(leader).clone();
     let promote = MemberChange::Promote { id };
@@ -52,11 +52,11 @@ async fn a_learner_catches_up_is_promoted_and_can_lead() {
     assert!(consensus.members().iter().all(|member| !member.is_learner));
     consensus.transfer_leader(Some(id)).await.expect("it takes the leadership");
     assert_eq!(cluster.leader().await, number);
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removed_member_is_no_part_of_the_quorum_any_more() {
+async fn removed_member_no_longer_counts_towards_the_quorum() {
     let mut cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     let removed = cluster.follower().await;
@@ -73,7 +73,7 @@ async fn a_removed_member_is_no_part_of_the_quorum_any_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_removed_lets_another_lead() {
+async fn removing_the_leader_elects_a_new_leader() {
     let cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     let id = cluster.nodes[leader].id;
@@ -87,7 +87,7 @@ async fn a_leader_that_is_removed_lets_another_lead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_that_would_end_the_quorum_are_refused() {
+async fn membership_changes_that_would_lose_the_quorum_are_rejected() {
     let mut cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     let dead = cluster.follower().await;
@@ -99,19 +99,19 @@ async fn changes_that_would_end_the_quorum_are_refused() {
     };
     assert_eq!(consensus.change_members(taken).await, Err(MembershipError::PeerUrlsExist));
     cluster.kill(dead).await;
-    passes(Duration::from_secs(5)).await;
+    sleep_virtual(Duration::from_secs(5)).await;
     // Four members need a quorum of three, but only two are running. etcd reports this as an
     // unhealthy cluster.
     let added = MemberChange::AddVoter {
         id: store::MemberId(99),
         peer_urls: vec!["http://nobody:2380".to_owned()],
     };
-    assert_eq!(consensus.change_members(added).await, Err(MembershipError::OutOfReach));
+    assert_eq!(consensus.change_members(added).await, Err(MembershipError::QuorumUnreachable));
     // Removing one of the two live members is also rejected, because only one of the remaining two
     // would be running.
     let id = cluster.nodes[alive].id;
     let remove = MemberChange::Remove { id };
-    assert_eq!(consensus.change_members(remove).await, Err(MembershipError::OutOfReach));
+    assert_eq!(consensus.change_members(remove).await, Err(MembershipError::QuorumUnreachable));
     let id = cluster.nodes[alive].id;
     let not_leading = cluster.consensus(alive).change_members(MemberChange::Remove { id }).await;
     assert_eq!(not_leading, Err(MembershipError::NoLeader));
@@ -121,7 +121,7 @@ async fn changes_that_would_end_the_quorum_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn peer_urls_change_without_a_vote() {
+async fn peer_urls_of_a_running_member_can_be_updated() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
@@ -135,7 +135,7 @@ async fn peer_urls_change_without_a_vote() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removed_follower_hears_of_it_now_and_after_a_restart() {
+async fn removed_follower_detects_its_removal_before_and_after_a_restart() {
     let mut cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     let removed = cluster.follower().await;
@@ -156,7 +156,7 @@ async fn a_removed_follower_hears_of_it_now_and_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_without_a_quorum_does_not_believe_that_it_was_removed() {
+async fn member_without_a_quorum_does_not_consider_itself_removed() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     for number in (0..3).filter(|number| *number != leader) {
@@ -168,20 +168,20 @@ async fn a_member_without_a_quorum_does_not_believe_that_it_was_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_newcomer_that_is_not_expected_is_refused_in_etcds_words() {
+async fn unexpected_joining_member_is_rejected_with_etcd_messages() {
     let mut cluster = TestCluster::settled(3).await;
-    let (number, peer_urls) = newcomer(&mut cluster);
-    let refused = cluster.start(number).await.expect_err("the member was not added");
-    assert!(matches!(&refused, StartError::Join(_)), "{refused}");
-    assert!(refused.to_string().ends_with("member count is unequal"), "{refused}");
+    let (number, peer_urls) = prepare_joining_member(&mut cluster);
+    let error = cluster.start(number).await.expect_err("the member was not added");
+    assert!(matches!(&error, StartError::Join(_)), "{error}");
+    assert!(error.to_string().ends_with("member count is unequal"), "{error}");
     let leader = cluster.leader().await;
     let id = store::MemberId(99);
     let peer_urls_of_another = vec!["http://another:2380".to_owned()];
     let add = MemberChange::AddLearner { id, peer_urls: peer_urls_of_another };
     cluster.consensus(leader).change_members(add).await.expect("added");
-    let refused = cluster.start(number).await.expect_err("another was added");
+    let error = cluster.start(number).await.expect_err("another was added");
     let text = "PeerURLs: no match found for existing member (63, [http://another:2380])";
-    assert!(refused.to_string().ends_with(text), "{refused}");
+    assert!(error.to_string().ends_with(text), "{error}");
     let moved = MemberChange::UpdatePeerUrls { id, peer_urls };
     cluster.consensus(leader).change_members(moved).await.expect("updated");
     cluster.nodes[number].id = id;
@@ -194,16 +194,16 @@ async fn a_newcomer_that_is_not_expected_is_refused_in_etcds_words() {
     cluster.kill(number).await;
     cluster.nodes[number].files = engram_raft::log::MemoryLogFiles::new();
     cluster.nodes[number].engines = store::engine::MemoryEngines::new();
-    let refused = cluster.start(number).await.expect_err("it is already bootstrapped");
-    assert!(matches!(refused, StartError::AlreadyBootstrapped(99)), "{refused}");
+    let error = cluster.start(number).await.expect_err("it is already bootstrapped");
+    assert!(matches!(error, StartError::AlreadyBootstrapped(99)), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_whose_peers_are_lost_goes_on_alone_with_its_data() {
+async fn force_new_cluster_lets_a_surviving_member_run_alone_with_its_data() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     cluster.put(leader, "key", "kept").await.expect("accepted");
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
     for number in 0..3 {
         cluster.kill(number).await;
     }
@@ -250,14 +250,14 @@ async fn a_follower_that_moved_is_found_at_its_new_address() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_joining_member_may_list_a_peer_by_the_address_of_its_name() {
+async fn joining_member_may_list_a_peer_by_ip_instead_of_host_name() {
     let mut cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
-    let (joiner, peer_urls) = newcomer(&mut cluster);
+    let (joiner, peer_urls) = prepare_joining_member(&mut cluster);
     let id = cluster.nodes[joiner].id;
     let change = MemberChange::AddLearner { id, peer_urls };
     cluster.consensus(leader).change_members(change).await.expect("the member is added");
-    passes(Duration::from_secs(1)).await;
+    sleep_virtual(Duration::from_secs(1)).await;
     for url in ["http://10.0.0.9:2380", "http://10.0.0.1:2381", "http://10.0.0.2:2380"] {
         cluster.nodes[joiner].config.initial_cluster[1].peer_urls = vec![url.to_owned()];
         let error = cluster.start(joiner).await.expect_err("it is another address");

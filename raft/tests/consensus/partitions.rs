@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::{TestCluster, eventually, passes};
+use crate::cluster::{TestCluster, eventually, sleep_virtual};
 
 const ELECTION: Duration = Duration::from_secs(1);
 
@@ -29,7 +29,7 @@ async fn assert_serving(cluster: &TestCluster, members: &[usize]) {
     }
     assert!(began.elapsed() <= 5 * ELECTION, "{:?}", began.elapsed());
     let leadership = cluster.consensus(members[0]).leadership();
-    passes(20 * ELECTION).await;
+    sleep_virtual(20 * ELECTION).await;
     assert_eq!(cluster.consensus(members[0]).leadership(), leadership);
 }
 
@@ -40,8 +40,8 @@ async fn the_followers_serve_when_the_leaders_peer_port_is_closed() {
         let (leader, followers) = roles(&cluster).await;
         block_calls(&cluster, &followers, leader);
         assert_serving(&cluster, &followers).await;
-        cluster.network.mend_all();
-        cluster.assert_alike().await;
+        cluster.network.restore_all_links();
+        cluster.assert_consistent().await;
     }
 }
 
@@ -55,7 +55,7 @@ async fn a_majority_serves_when_the_leader_is_left_with_a_minority() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_followers_serve_when_the_leader_reaches_only_one_and_neither_reaches_it() {
+async fn followers_serve_when_neither_can_call_the_leader_and_it_reaches_only_one() {
     let cluster = TestCluster::settled(3).await;
     let (leader, followers) = roles(&cluster).await;
     block_calls(&cluster, &followers, leader);
@@ -84,9 +84,9 @@ async fn the_leader_stays_when_its_port_is_closed_for_a_moment() {
     let before = cluster.consensus(leader).leadership();
     for _ in 0..10 {
         block_calls(&cluster, &followers, leader);
-        passes(ELECTION).await;
-        cluster.network.mend_all();
-        passes(ELECTION).await;
+        sleep_virtual(ELECTION).await;
+        cluster.network.restore_all_links();
+        sleep_virtual(ELECTION).await;
     }
     assert_eq!(cluster.consensus(leader).leadership(), before);
 }
@@ -121,6 +121,6 @@ async fn the_followers_serve_again_when_only_their_forwarded_writes_get_lost() {
     let (leader, followers) = roles(&cluster).await;
     cluster.wire.delay_requests(cluster.nodes[leader].id, 1000 * ELECTION);
     // Wait long enough for two probes of the leader to hit the request timeout.
-    passes(15 * ELECTION).await;
+    sleep_virtual(15 * ELECTION).await;
     assert_serving(&cluster, &followers).await;
 }

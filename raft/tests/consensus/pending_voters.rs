@@ -5,52 +5,52 @@ use std::time::Duration;
 
 use store::MemberId;
 
-use crate::cluster::{TestCluster, eventually, passes};
-use crate::membership::newcomer;
+use crate::cluster::{TestCluster, eventually, sleep_virtual};
+use crate::membership::prepare_joining_member;
 use engram_raft::{ClusterMember, MemberChange, MembershipError};
 
 /// Returns the member with this ID from the member list of the node at the given index.
-fn known(cluster: &TestCluster, asked: usize, id: MemberId) -> Option<ClusterMember> {
-    cluster.consensus(asked).members().into_iter().find(|member| member.id == id)
+fn find_member(cluster: &TestCluster, observer: usize, id: MemberId) -> Option<ClusterMember> {
+    cluster.consensus(observer).members().into_iter().find(|member| member.id == id)
 }
 
-async fn votes(cluster: &TestCluster, asked: usize, id: MemberId) {
-    let votes = || known(cluster, asked, id).filter(|member| !member.is_pending);
+async fn wait_until_voter(cluster: &TestCluster, observer: usize, id: MemberId) {
+    let votes = || find_member(cluster, observer, id).filter(|member| !member.is_pending);
     let member = eventually("a vote for the new member", votes).await;
     assert!(!member.is_learner);
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_member_serves_until_the_second_votes() {
+async fn single_member_keeps_serving_while_a_second_voter_is_pending() {
     let mut cluster = TestCluster::started(1).await;
-    let (second, peer_urls) = newcomer(&mut cluster);
+    let (second, peer_urls) = prepare_joining_member(&mut cluster);
     let id = cluster.nodes[second].id;
     let add = MemberChange::AddVoter { id, peer_urls };
     cluster.consensus(0).change_members(add).await.expect("added");
-    let added = known(&cluster, 0, id).expect("listed");
+    let added = find_member(&cluster, 0, id).expect("listed");
     assert!(added.is_pending && !added.is_learner, "{added:?}");
     cluster.put(0, "key", "alone").await.expect("accepted");
     cluster.kill(0).await;
     cluster.start(0).await.expect("it starts");
     cluster.leader().await;
     cluster.put(0, "key", "after a restart").await.expect("accepted");
-    assert_eq!(known(&cluster, 0, id).map(|member| member.is_pending), Some(true));
+    assert_eq!(find_member(&cluster, 0, id).map(|member| member.is_pending), Some(true));
 
     cluster.start(second).await.expect("the second one starts");
-    votes(&cluster, 0, id).await;
+    wait_until_voter(&cluster, 0, id).await;
     cluster.put(second, "key", "of two").await.expect("accepted");
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
     assert!(!cluster.consensus(second).is_learner());
     // With two voters, the quorum requires both members.
     cluster.kill(second).await;
-    passes(Duration::from_secs(3)).await;
+    sleep_virtual(Duration::from_secs(3)).await;
     assert!(!cluster.consensus(0).leadership().is_leader);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pending_voter_may_always_go() {
+async fn pending_voter_can_always_be_removed() {
     let mut cluster = TestCluster::started(1).await;
-    let (second, peer_urls) = newcomer(&mut cluster);
+    let (second, peer_urls) = prepare_joining_member(&mut cluster);
     let id = cluster.nodes[second].id;
     let consensus = cluster.consensus(0).clone();
     let add = MemberChange::AddVoter { id, peer_urls };
@@ -60,12 +60,12 @@ async fn a_pending_voter_may_always_go() {
     let own = MemberChange::Remove { id: cluster.nodes[0].id };
     assert_eq!(consensus.change_members(own).await, Err(MembershipError::NotEnoughStarted));
     consensus.change_members(MemberChange::Remove { id }).await.expect("removed");
-    assert_eq!(known(&cluster, 0, id), None);
+    assert_eq!(find_member(&cluster, 0, id), None);
     cluster.put(0, "key", "value").await.expect("accepted");
 }
 
 #[tokio::test(start_paused = true)]
-async fn several_voters_wait_beside_a_learner_and_a_later_leader_lets_them_vote() {
+async fn new_leader_promotes_pending_voters_but_not_learners() {
     let mut cluster = TestCluster::new(3);
     for node in &mut cluster.nodes {
         node.config.rules.strict = false;
@@ -73,8 +73,8 @@ async fn several_voters_wait_beside_a_learner_and_a_later_leader_lets_them_vote(
     cluster.start_all().await;
     let leader = cluster.leader().await;
     let consensus = cluster.consensus(leader).clone();
-    let (first, first_urls) = newcomer(&mut cluster);
-    let (second, second_urls) = newcomer(&mut cluster);
+    let (first, first_urls) = prepare_joining_member(&mut cluster);
+    let (second, second_urls) = prepare_joining_member(&mut cluster);
     let first_id = cluster.nodes[first].id;
     let add = MemberChange::AddVoter { id: first_id, peer_urls: first_urls };
     consensus.change_members(add).await.expect("added");
@@ -102,17 +102,17 @@ async fn several_voters_wait_beside_a_learner_and_a_later_leader_lets_them_vote(
         }
         cluster.nodes[number].config.initial_cluster = initial;
         cluster.start(number).await.expect("the newcomer starts");
-        votes(&cluster, next, id).await;
+        wait_until_voter(&cluster, next, id).await;
     }
-    let learner = known(&cluster, next, learner).expect("listed");
+    let learner = find_member(&cluster, next, learner).expect("listed");
     assert!(learner.is_learner && !learner.is_pending, "the learner was not promoted: {learner:?}");
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pending_voter_that_moves_stays_one() {
+async fn pending_voter_stays_pending_when_its_peer_urls_change() {
     let mut cluster = TestCluster::started(1).await;
-    let (second, _) = newcomer(&mut cluster);
+    let (second, _) = prepare_joining_member(&mut cluster);
     let id = cluster.nodes[second].id;
     let peer_urls = vec!["http://before:2380".to_owned()];
     let consensus = cluster.consensus(0).clone();
@@ -120,37 +120,37 @@ async fn a_pending_voter_that_moves_stays_one() {
     let peer_urls = vec!["http://m1:2380".to_owned()];
     let moved = MemberChange::UpdatePeerUrls { id, peer_urls: peer_urls.clone() };
     consensus.change_members(moved).await.expect("updated");
-    let member = known(&cluster, 0, id).expect("listed");
+    let member = find_member(&cluster, 0, id).expect("listed");
     assert_eq!((member.is_pending, member.peer_urls), (true, peer_urls));
     cluster.start(second).await.expect("it starts at its new address");
-    votes(&cluster, 0, id).await;
+    wait_until_voter(&cluster, 0, id).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn beside_a_member_of_the_first_release_a_new_voter_votes_at_once() {
+async fn new_voter_votes_immediately_if_a_member_runs_the_first_release() {
     let mut cluster = TestCluster::settled(3).await;
     let leader = cluster.leader().await;
     let consensus = cluster.consensus(leader).clone();
-    cluster.wire.speak_as_first_release(true);
-    let (fourth, peer_urls) = newcomer(&mut cluster);
+    cluster.wire.emulate_first_release(true);
+    let (fourth, peer_urls) = prepare_joining_member(&mut cluster);
     let id = cluster.nodes[fourth].id;
     let add = MemberChange::AddVoter { id, peer_urls };
     consensus.change_members(add.clone()).await.expect("three of four decide");
-    assert_eq!(known(&cluster, leader, id).map(|member| member.is_pending), Some(false));
+    assert_eq!(find_member(&cluster, leader, id).map(|member| member.is_pending), Some(false));
     assert_eq!(cluster.reader(leader).state_machine_version(), 1);
     consensus.change_members(MemberChange::Remove { id }).await.expect("removed");
 
-    cluster.wire.speak_as_first_release(false);
+    cluster.wire.emulate_first_release(false);
     consensus.change_members(add).await.expect("added");
-    assert_eq!(known(&cluster, leader, id).map(|member| member.is_pending), Some(true));
+    assert_eq!(find_member(&cluster, leader, id).map(|member| member.is_pending), Some(true));
     assert_eq!(cluster.reader(leader).state_machine_version(), 2);
     cluster.start(fourth).await.expect("it starts");
-    votes(&cluster, leader, id).await;
-    cluster.assert_alike().await;
+    wait_until_voter(&cluster, leader, id).await;
+    cluster.assert_consistent().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_vote_that_would_end_all_decisions_is_not_given() {
+async fn adding_an_immediate_voter_is_rejected_if_it_would_lose_the_quorum() {
     let mut cluster = TestCluster::new(3);
     for node in &mut cluster.nodes {
         node.config.rules.strict = false;
@@ -160,22 +160,25 @@ async fn a_vote_that_would_end_all_decisions_is_not_given() {
     let consensus = cluster.consensus(leader).clone();
     let dead = cluster.follower().await;
     cluster.kill(dead).await;
-    passes(Duration::from_secs(3)).await;
+    sleep_virtual(Duration::from_secs(3)).await;
     // An unresponsive member might run the first release, in which case the fourth member would
     // become a voter immediately.
-    let (fourth, peer_urls) = newcomer(&mut cluster);
+    let (fourth, peer_urls) = prepare_joining_member(&mut cluster);
     let id = cluster.nodes[fourth].id;
     let add = MemberChange::AddVoter { id, peer_urls };
-    assert_eq!(consensus.change_members(add.clone()).await, Err(MembershipError::OutOfReach));
+    assert_eq!(
+        consensus.change_members(add.clone()).await,
+        Err(MembershipError::QuorumUnreachable)
+    );
     cluster.put(leader, "key", "value").await.expect("two of three decide");
     let gone = MemberChange::Remove { id: cluster.nodes[dead].id };
     consensus.change_members(gone).await.expect("removed");
     consensus.change_members(add).await.expect("added");
-    assert_eq!(known(&cluster, leader, id).map(|member| member.is_pending), Some(true));
+    assert_eq!(find_member(&cluster, leader, id).map(|member| member.is_pending), Some(true));
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_that_just_started_are_not_changed_but_an_election_delays_nothing() {
+async fn membership_changes_are_rejected_after_startup_but_not_after_an_election() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let learner = |id| MemberChange::AddLearner {
@@ -185,10 +188,10 @@ async fn members_that_just_started_are_not_changed_but_an_election_delays_nothin
     let follower = cluster.follower().await;
     let remove = MemberChange::Remove { id: cluster.nodes[follower].id };
     for change in [learner(99), remove] {
-        let refused = cluster.consensus(leader).change_members(change).await;
-        assert_eq!(refused, Err(MembershipError::NotSettled));
+        let result = cluster.consensus(leader).change_members(change).await;
+        assert_eq!(result, Err(MembershipError::NotSettled));
     }
-    passes(Duration::from_secs(5)).await;
+    sleep_virtual(Duration::from_secs(5)).await;
     cluster.consensus(leader).change_members(learner(99)).await.expect("added");
 
     let id = cluster.nodes[follower].id;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::cluster::{TestCluster, eventually, passes};
+use crate::cluster::{TestCluster, eventually, sleep_virtual};
 
 #[tokio::test(start_paused = true)]
-async fn a_sole_voter_leads_at_once_and_answers() {
+async fn sole_voter_becomes_leader_immediately_and_serves_requests() {
     let mut cluster = TestCluster::new(1);
     let start = tokio::time::Instant::now();
     cluster.start_all().await;
@@ -15,11 +15,11 @@ async fn a_sole_voter_leads_at_once_and_answers() {
     assert_eq!(cluster.put(0, "a", "1").await, Ok(2));
     assert_eq!(cluster.put(0, "a", "2").await, Ok(3));
     assert_eq!(cluster.get(0, "a").await.as_deref(), Some("2"));
-    assert_eq!(*cluster.nodes[0].heard.revisions.lock(), [2, 3]);
+    assert_eq!(*cluster.nodes[0].published.revisions.lock(), [2, 3]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_killed_member_has_everything_it_answered() {
+async fn killed_member_keeps_all_acknowledged_writes() {
     let mut cluster = TestCluster::started(1).await;
     for number in 0..100 {
         cluster.put(0, "key", &number.to_string()).await.expect("accepted");
@@ -32,7 +32,7 @@ async fn a_killed_member_has_everything_it_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_member_has_flushed_and_refuses_later_proposals() {
+async fn stopped_member_has_flushed_and_rejects_later_proposals() {
     let mut cluster = TestCluster::started(1).await;
     cluster.put(0, "key", "value").await.expect("accepted");
     let consensus = cluster.consensus(0).clone();
@@ -47,7 +47,7 @@ async fn a_stopped_member_has_flushed_and_refuses_later_proposals() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_proposals_at_once_share_entries() {
+async fn concurrent_proposals_are_batched_into_few_entries() {
     let cluster = TestCluster::started(1).await;
     let before = cluster.consensus(0).metrics();
     let proposals = (0..1000).map(|number| {
@@ -63,7 +63,7 @@ async fn many_proposals_at_once_share_entries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn state_is_flushed_and_the_log_is_cut_below_it() {
+async fn state_is_flushed_and_the_log_is_purged_up_to_the_flush() {
     let mut cluster = TestCluster::new(1);
     cluster.nodes[0].config.retention.flush_bytes = 1000;
     cluster.nodes[0].config.retention.keep_entries = 5;
@@ -90,10 +90,10 @@ async fn the_log_is_kept_short_while_disk_space_is_low() {
     for _ in 0..12 {
         cluster.put(0, "key", &value).await.expect("the write is accepted");
     }
-    passes(Duration::from_secs(2)).await;
+    sleep_virtual(Duration::from_secs(2)).await;
     let consensus = cluster.consensus(0);
     assert_eq!(consensus.metrics().cut_index, 0);
     consensus.set_disk_low(true);
-    passes(Duration::from_secs(2)).await;
+    sleep_virtual(Duration::from_secs(2)).await;
     assert!(consensus.metrics().cut_index > 0);
 }

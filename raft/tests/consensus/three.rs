@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use crate::cluster::{TestCluster, eventually, passes, put, put_revision};
+use crate::cluster::{TestCluster, eventually, put, put_revision, sleep_virtual};
 use engram_raft::{ProposeError, ReadIndexError, Timing, TransferError};
 use futures::future::join_all;
 use tokio::time::Instant;
 
 #[tokio::test(start_paused = true)]
-async fn one_leader_is_elected_and_everyone_knows_it() {
+async fn one_leader_is_elected_and_known_to_all_members() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let leader_id = cluster.nodes[leader].id;
@@ -38,13 +38,13 @@ async fn any_member_takes_proposals_and_reads_its_own_writes() {
             assert_eq!(cluster.get(other, "key").await, Some(value));
         }
     }
-    cluster.assert_alike().await;
-    let heard = cluster.nodes[2].heard.revisions.lock().clone();
-    assert_eq!(heard, (2..17).collect::<Vec<i64>>());
+    cluster.assert_consistent().await;
+    let published = cluster.nodes[2].published.revisions.lock().clone();
+    assert_eq!(published, (2..17).collect::<Vec<i64>>());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_answers_with_the_rows_it_was_asked_for() {
+async fn put_through_a_follower_returns_the_requested_prev_kv() {
     let cluster = TestCluster::started(3).await;
     let follower = cluster.follower().await;
     cluster.put(follower, "key", "before").await.expect("accepted");
@@ -58,7 +58,7 @@ async fn a_follower_answers_with_the_rows_it_was_asked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_others_elect_a_leader_when_it_dies_and_it_comes_back_as_a_follower() {
+async fn dead_leader_is_replaced_and_rejoins_as_a_follower() {
     let mut cluster = TestCluster::started(3).await;
     let first = cluster.leader().await;
     cluster.put(first, "key", "one").await.expect("accepted");
@@ -71,11 +71,11 @@ async fn the_others_elect_a_leader_when_it_dies_and_it_comes_back_as_a_follower(
     cluster.put(second, "key", "two").await.expect("accepted");
     cluster.start(first).await.expect("the member starts again");
     assert_eq!(cluster.get(first, "key").await.as_deref(), Some("two"));
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_isolated_leader_says_so_and_accepts_nothing() {
+async fn isolated_leader_reports_no_leader_and_fails_reads_and_writes() {
     let cluster = TestCluster::started(3).await;
     let old = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|number| *number != old).collect();
@@ -96,9 +96,9 @@ async fn an_isolated_leader_says_so_and_accepts_nothing() {
     let outcome = proposal.await.expect("no panic");
     assert!(outcome.is_err_and(ProposeError::is_outcome_unknown));
     assert_eq!(read.await.expect("no panic"), Err(ReadIndexError::NoLeader));
-    cluster.network.mend_all();
+    cluster.network.restore_all_links();
     assert_eq!(cluster.get(old, "key").await.as_deref(), Some("kept"));
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -108,10 +108,10 @@ async fn an_isolated_followers_term_does_not_grow() {
     let follower = cluster.follower().await;
     let term = cluster.consensus(follower).leadership().term;
     cluster.isolate(follower);
-    passes(Duration::from_secs(60)).await;
+    sleep_virtual(Duration::from_secs(60)).await;
     assert_eq!(cluster.consensus(follower).leadership().term, term);
     assert_eq!(cluster.consensus(follower).leadership().leader, None);
-    cluster.network.mend_all();
+    cluster.network.restore_all_links();
     eventually("the same leader again", || {
         let known = cluster.consensus(follower).leadership().leader;
         (known == Some(cluster.nodes[leader].id)).then_some(())
@@ -143,7 +143,7 @@ async fn a_leader_that_reaches_only_one_follower_gives_way_to_one_that_reaches_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_leadership_moves_to_the_member_asked_for() {
+async fn leadership_transfers_to_the_requested_member() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let target = cluster.follower().await;
@@ -153,14 +153,14 @@ async fn the_leadership_moves_to_the_member_asked_for() {
     assert!(start.elapsed() < Duration::from_millis(500), "{:?}", start.elapsed());
     assert_eq!(cluster.leader().await, target);
     cluster.put(leader, "key", "value").await.expect("accepted");
-    let refused = cluster.consensus(leader).transfer_leader(None).await;
-    assert_eq!(refused, Err(TransferError::NotLeader));
-    let nobody = cluster.consensus(target).transfer_leader(Some(store::MemberId(1))).await;
-    assert_eq!(nobody, Err(TransferError::BadTransferee));
+    let not_leader = cluster.consensus(leader).transfer_leader(None).await;
+    assert_eq!(not_leader, Err(TransferError::NotLeader));
+    let unknown_target = cluster.consensus(target).transfer_leader(Some(store::MemberId(1))).await;
+    assert_eq!(unknown_target, Err(TransferError::BadTransferee));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clean_stop_hands_the_leadership_over_before_it_ends() {
+async fn graceful_shutdown_transfers_leadership_first() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let start = Instant::now();
@@ -172,7 +172,7 @@ async fn a_clean_stop_hands_the_leadership_over_before_it_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn proposals_survive_a_change_of_leader_without_being_doubled() {
+async fn proposals_survive_a_leader_change_and_apply_exactly_once() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
@@ -186,19 +186,19 @@ async fn proposals_survive_a_change_of_leader_without_being_doubled() {
     cluster.kill(leader).await;
     let outcomes = join_all(proposals).await;
     cluster.leader().await;
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
     for (number, outcome) in outcomes.into_iter().enumerate() {
         let key = format!("k{number}");
         let stored = cluster.get(follower, &key).await.is_some();
         outcome.expect("no panic").unwrap_or_else(|error| panic!("{key}: {error}"));
         assert!(stored, "{key} was acknowledged but is missing");
     }
-    let revisions = cluster.nodes[follower].heard.revisions.lock().clone();
+    let revisions = cluster.nodes[follower].published.revisions.lock().clone();
     assert_eq!(revisions.len(), 200, "each proposal is applied once");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_leader_took_to_its_grave_is_proposed_to_the_next_in_time() {
+async fn proposal_lost_with_a_dead_leader_is_retried_within_the_request_timeout() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
@@ -217,14 +217,14 @@ async fn what_a_leader_took_to_its_grave_is_proposed_to_the_next_in_time() {
     let timeout = Timing::default().request_timeout();
     assert!(start.elapsed() < timeout, "{:?} of {timeout:?}", start.elapsed());
     cluster.start(leader).await.expect("the member starts");
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
     assert_eq!(cluster.get(follower, "key").await.as_deref(), Some("value"));
-    let revisions = cluster.nodes[follower].heard.revisions.lock().clone();
+    let revisions = cluster.nodes[follower].published.revisions.lock().clone();
     assert_eq!(revisions, [put_revision(&outcome)], "it was written once");
 }
 
 #[tokio::test(start_paused = true)]
-async fn load_on_all_members_is_batched_and_all_are_alike() {
+async fn proposals_on_all_members_are_batched_and_states_stay_equal() {
     let cluster = TestCluster::started(3).await;
     let before = cluster.consensus(0).metrics().applied_entries;
     let proposals = (0..3000).map(|number| {
@@ -233,20 +233,20 @@ async fn load_on_all_members_is_batched_and_all_are_alike() {
     });
     let outcomes = join_all(proposals).await;
     assert!(outcomes.iter().all(Result::is_ok));
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
     let entries = cluster.consensus(0).metrics().applied_entries - before;
     assert!(entries < 300, "{entries} entries for 3000 commands");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_of_everybody_does_not_go_back_in_time() {
+async fn full_cluster_restart_keeps_the_latest_revision() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let mut last = 0;
     for number in 0..50 {
         last = cluster.put(leader, "key", &number.to_string()).await.expect("accepted");
     }
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
     for number in 0..3 {
         cluster.kill(number).await;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use engram_raft::{DiskWaits, TransferError};
 use tokio::time::Instant;
 
-use crate::cluster::{TestCluster, eventually, passes, put};
+use crate::cluster::{TestCluster, eventually, put, sleep_virtual};
 
 const ELECTION: Duration = Duration::from_secs(1);
 
@@ -15,7 +15,7 @@ async fn assert_transfer_fails_harmlessly(cluster: &TestCluster, leader: usize, 
     let (before, target) = (consensus.leadership(), cluster.nodes[target].id);
     let transfer = tokio::spawn(async move { consensus.transfer_leader(Some(target)).await });
     for _ in 0..100 {
-        passes(ELECTION / 10).await;
+        sleep_virtual(ELECTION / 10).await;
         let began = Instant::now();
         cluster.put(leader, "key", "value").await.expect("the write is accepted");
         cluster.get(leader, "key").await;
@@ -38,13 +38,13 @@ async fn a_transfer_to_a_dead_member_fails_and_the_leader_keeps_serving() {
 async fn a_transfer_to_a_lagging_member_fails_and_the_leader_keeps_serving() {
     let cluster = TestCluster::settled(3).await;
     let (leader, target) = (cluster.leader().await, cluster.follower().await);
-    cluster.wire.narrow_log(cluster.nodes[target].id, 100);
+    cluster.wire.throttle_log(cluster.nodes[target].id, 100);
     cluster.put(leader, "large", &"x".repeat(10_000)).await.expect("the write is accepted");
     assert_transfer_fails_harmlessly(&cluster, leader, target).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_to_an_unfit_member_fails_and_ends_the_trust_in_the_lease() {
+async fn transfer_to_an_unfit_member_fails_and_invalidates_the_leader_lease() {
     let cluster = TestCluster::settled(3).await;
     let (leader, target) = (cluster.leader().await, cluster.follower().await);
     cluster.consensus(target).set_unfit_to_lead(true);
@@ -55,7 +55,7 @@ async fn a_transfer_to_an_unfit_member_fails_and_ends_the_trust_in_the_lease() {
 #[tokio::test(start_paused = true)]
 async fn each_transfer_under_load_takes_one_term_and_fails_no_write() {
     let cluster = TestCluster::settled(3).await;
-    cluster.wire.set_distance(Duration::from_millis(5), Duration::from_millis(30));
+    cluster.wire.set_latency(Duration::from_millis(5), Duration::from_millis(30));
     let writers = (0..6).map(|number| {
         let consensus = cluster.consensus(number % 3).clone();
         tokio::spawn(async move {
@@ -70,7 +70,7 @@ async fn each_transfer_under_load_takes_one_term_and_fails_no_write() {
         let target = (leader + 1 + round % 2) % 3;
         let transfer = cluster.consensus(leader).transfer_leader(Some(cluster.nodes[target].id));
         transfer.await.expect("the leadership moves");
-        passes(ELECTION / 5).await;
+        sleep_virtual(ELECTION / 5).await;
         leader = cluster.leader().await;
         assert_eq!((leader, cluster.consensus(leader).term()), (target, first_term + round as u64));
     }
@@ -87,15 +87,15 @@ async fn a_restarted_member_that_has_heard_a_leader_waits_a_whole_election_timeo
         let (leader, follower) = (cluster.leader().await, cluster.follower().await);
         cluster.kill(follower).await;
         cluster.start(follower).await.expect("the member starts");
-        passes(2 * ELECTION).await;
+        sleep_virtual(2 * ELECTION).await;
         let pre_votes = cluster.wire.pre_votes();
         cluster.isolate(leader);
         // Wait only 85% of the election timeout, because the last heartbeat may have arrived up to
         // a tenth of the timeout before the isolation.
-        passes(ELECTION * 85 / 100).await;
+        sleep_virtual(ELECTION * 85 / 100).await;
         assert_eq!(cluster.wire.pre_votes(), pre_votes);
-        cluster.network.mend_all();
-        passes(5 * ELECTION).await;
+        cluster.network.restore_all_links();
+        sleep_virtual(5 * ELECTION).await;
     }
 }
 
@@ -128,7 +128,7 @@ async fn an_unfit_leader_gives_way_to_the_only_fit_voter() {
         let (fit, term) = ((leader + offset) % 3, cluster.consensus(leader).term());
         cluster.consensus(3 - leader - fit).set_unfit_to_lead(true);
         cluster.consensus(leader).set_unfit_to_lead(true);
-        passes(ELECTION / 2).await;
+        sleep_virtual(ELECTION / 2).await;
         assert_eq!((cluster.leader().await, cluster.consensus(fit).term()), (fit, term + 1));
     }
 }
@@ -139,7 +139,7 @@ async fn a_fit_voter_is_elected_before_an_unfit_one() {
     let unfit = cluster.follower().await;
     cluster.consensus(unfit).set_unfit_to_lead(true);
     for _ in 0..10 {
-        passes(3 * ELECTION).await;
+        sleep_virtual(3 * ELECTION).await;
         let leader = cluster.leader().await;
         cluster.kill(leader).await;
         assert_ne!(cluster.leader().await, unfit);
@@ -153,7 +153,7 @@ async fn a_cluster_of_unfit_members_keeps_its_leader_and_replaces_a_dead_one() {
     let leader = cluster.leader().await;
     let before = cluster.consensus(leader).leadership();
     (0..3).for_each(|member| cluster.consensus(member).set_unfit_to_lead(true));
-    passes(20 * ELECTION).await;
+    sleep_virtual(20 * ELECTION).await;
     assert_eq!(cluster.consensus(leader).leadership(), before);
     cluster.kill(leader).await;
     cluster.put(cluster.leader().await, "key", "value").await.expect("the write is accepted");
@@ -169,7 +169,7 @@ async fn disk_waits_show_the_age_of_an_unfinished_sync() {
     eventually("an idle disk", || (consensus.disk_waits() == DiskWaits::default()).then_some(()))
         .await;
     let write = tokio::spawn(async move { consensus.propose(put("key", "value")).await });
-    passes(ELECTION / 4).await;
+    sleep_virtual(ELECTION / 4).await;
     assert_eq!(cluster.consensus(0).disk_waits().log_sync, ELECTION / 4);
     write.await.expect("no panic").expect("the write is accepted");
     assert_eq!(cluster.consensus(0).disk_waits(), DiskWaits::default());

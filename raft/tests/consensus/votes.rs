@@ -11,7 +11,7 @@ use prost::Message as _;
 use proto::peer;
 use store::engine::MemoryEngines;
 
-use crate::cluster::{TestCluster, passes};
+use crate::cluster::{TestCluster, sleep_virtual};
 
 /// A log entry with its payload left encoded.
 #[derive(Clone)]
@@ -72,13 +72,13 @@ fn with_vote(files: &MemoryLogFiles, owner: LogOwner, vote: Option<Bytes>) -> Me
     }
     log.append(entries, Box::new(drop)).expect("they follow one another");
     driver.step_untimed();
-    driver.tell_when_idle();
+    driver.run_idle_work();
     left
 }
 
 /// Sends a vote request to `voter` on behalf of `candidate`, and returns whether the vote was
 /// granted.
-async fn asks(cluster: &TestCluster, candidate: usize, voter: usize, term: u64) -> bool {
+async fn request_vote(cluster: &TestCluster, candidate: usize, voter: usize, term: u64) -> bool {
     let hello = async |number: usize| {
         let handler = cluster.consensus(number).peer_handler();
         handler.hello(peer::HelloRequest::default()).await.expect("a response")
@@ -97,47 +97,47 @@ async fn asks(cluster: &TestCluster, candidate: usize, voter: usize, term: u64) 
         last_log_id: Some(peer::LogId { term: term - 1, index: 1000 }),
         leadership_transfer: true,
     };
-    let answer = cluster.consensus(voter).peer_handler().vote(request).await.expect("a response");
-    answer.vote_granted
+    let response = cluster.consensus(voter).peer_handler().vote(request).await.expect("a response");
+    response.vote_granted
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_vote_in_a_term_is_kept_over_a_crash_and_none_is_given_once_it_is_lost() {
+async fn vote_survives_a_crash_and_a_member_with_a_lost_vote_does_not_start() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let voter = cluster.follower().await;
     let third = 3 - leader - voter;
     cluster.put(leader, "key", "value").await.expect("accepted");
-    cluster.assert_alike().await;
+    cluster.assert_consistent().await;
     cluster.isolate(voter);
-    passes(Duration::from_secs(5)).await;
+    sleep_virtual(Duration::from_secs(5)).await;
     let term = cluster.consensus(voter).leadership().term + 50;
-    assert!(asks(&cluster, leader, voter, term).await, "the voter has not voted yet");
-    assert!(!asks(&cluster, third, voter, term).await, "a second vote in one term");
+    assert!(request_vote(&cluster, leader, voter, term).await, "the voter has not voted yet");
+    assert!(!request_vote(&cluster, third, voter, term).await, "a second vote in one term");
     cluster.kill(voter).await;
     cluster.start(voter).await.expect("the member starts again");
     cluster.isolate(voter);
-    assert!(!asks(&cluster, third, voter, term).await, "a second vote in one term");
+    assert!(!request_vote(&cluster, third, voter, term).await, "a second vote in one term");
     // The log has its entries but has lost its vote, and there is no state that records a term.
     let (cluster_id, id) = cluster.consensus(voter).ids();
     let owner = LogOwner { cluster_id: cluster_id.0, member_id: id.0 };
     cluster.kill(voter).await;
-    let sound = cluster.nodes[voter].files.clone();
-    let old = vote_of(0);
+    let intact = cluster.nodes[voter].files.clone();
+    let old = encode_test_vote(0);
     for (vote, text) in [(None, "there is no vote in it"), (Some(old), "is from term 0 in it")] {
-        cluster.nodes[voter].files = with_vote(&sound, owner, vote);
+        cluster.nodes[voter].files = with_vote(&intact, owner, vote);
         cluster.nodes[voter].engines = MemoryEngines::new();
-        let refused = cluster.start(voter).await.expect_err("it must not vote again");
-        assert!(matches!(refused, StartError::Log(_)), "{refused:?}");
-        let refused = refused.to_string();
-        assert!(refused.contains(text) && refused.contains("must be replaced"), "{refused}");
+        let error = cluster.start(voter).await.expect_err("it must not vote again");
+        assert!(matches!(error, StartError::Log(_)), "{error:?}");
+        let error = error.to_string();
+        assert!(error.contains(text) && error.contains("must be replaced"), "{error}");
     }
-    cluster.network.mend_all();
+    cluster.network.restore_all_links();
     cluster.put(leader, "key", "again").await.expect("two of three still agree");
 }
 
 /// Encodes a vote in the on-disk format: version 1, the term, the candidate's ID and the committed
 /// flag.
-fn vote_of(term: u64) -> Bytes {
+fn encode_test_vote(term: u64) -> Bytes {
     [&[1][..], &term.to_le_bytes(), &7u64.to_le_bytes(), &[0]].concat().into()
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engram_raft::{
-    Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerError, PeerHandler, PeerUrl, Transport,
+    Lane, PeerAddress, PeerError, PeerFuture, PeerHandler, PeerResponseStream, PeerUrl, Transport,
 };
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, FutureExt as _};
@@ -41,7 +41,7 @@ struct WireState {
     snapshot_calls: u64,
     pre_votes: u64,
     /// The member whose log replication is throttled, and the rate in bytes per second.
-    narrow: Option<(MemberId, u64)>,
+    throttle: Option<(MemberId, u64)>,
     /// The member whose request lane is delayed, and the delay per call.
     request_delay: Option<(MemberId, Duration)>,
 }
@@ -77,10 +77,10 @@ impl Distance {
     }
 }
 
-async fn travel(distance: &Mutex<Distance>) {
-    let way = distance.lock().next();
-    if !way.is_zero() {
-        tokio::time::sleep(way).await;
+async fn simulate_latency(distance: &Mutex<Distance>) {
+    let latency = distance.lock().next();
+    if !latency.is_zero() {
+        tokio::time::sleep(latency).await;
     }
 }
 
@@ -93,7 +93,7 @@ fn delayed<T: Send + 'static>(
     let arrives = move |item| {
         let distance = Arc::clone(&distance);
         async move {
-            travel(&distance).await;
+            simulate_latency(&distance).await;
             item
         }
     };
@@ -102,13 +102,13 @@ fn delayed<T: Send + 'static>(
 
 impl TestWire {
     /// Wraps a transport with fault injection and counting.
-    pub(crate) fn over(&self, inner: Arc<dyn Transport>) -> Arc<dyn Transport> {
+    pub(crate) fn wrap(&self, inner: Arc<dyn Transport>) -> Arc<dyn Transport> {
         let (state, switches) = (Arc::clone(&self.state), Arc::clone(&self.switches));
         Arc::new(WatchedTransport { inner, state, switches, distance: Arc::clone(&self.distance) })
     }
 
     /// Sets the latency of every message to at least `least`, plus up to `jitter`.
-    pub(crate) fn set_distance(&self, least: Duration, jitter: Duration) {
+    pub(crate) fn set_latency(&self, least: Duration, jitter: Duration) {
         *self.distance.lock() = Distance { least, jitter, sent: 0 };
     }
 
@@ -119,14 +119,14 @@ impl TestWire {
     }
 
     /// Sets whether `Hello` responses look like those of the first release.
-    pub(crate) fn speak_as_first_release(&self, first: bool) {
+    pub(crate) fn emulate_first_release(&self, first: bool) {
         self.switches.first_release.store(first, Ordering::Relaxed);
     }
 
     /// Throttles log replication to `member` to `bytes_per_s`. Heartbeats and snapshots are not
     /// throttled.
-    pub(crate) fn narrow_log(&self, member: MemberId, bytes_per_s: u64) {
-        self.state.lock().narrow = Some((member, bytes_per_s));
+    pub(crate) fn throttle_log(&self, member: MemberId, bytes_per_s: u64) {
+        self.state.lock().throttle = Some((member, bytes_per_s));
     }
 
     /// Delays each call to `member` on the request lane by `delay`.
@@ -244,12 +244,12 @@ fn is_due(left: &mut Option<u64>) -> bool {
 
 macro_rules! forward {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
-        fn $name(&self, request: peer::$request) -> PeerAnswer<'_, peer::$response> {
+        fn $name(&self, request: peer::$request) -> PeerFuture<'_, peer::$response> {
             async move {
                 self.wait_in_lane().await;
-                travel(&self.distance).await;
+                simulate_latency(&self.distance).await;
                 let answer = self.inner.$name(request).await;
-                travel(&self.distance).await;
+                simulate_latency(&self.distance).await;
                 answer
             }
             .boxed()
@@ -267,29 +267,29 @@ impl PeerHandler for WatchedPeer {
         ask_leader: AskLeaderRequest => AskLeaderResponse;
     }
 
-    fn pre_vote(&self, request: peer::VoteRequest) -> PeerAnswer<'_, peer::VoteResponse> {
+    fn pre_vote(&self, request: peer::VoteRequest) -> PeerFuture<'_, peer::VoteResponse> {
         self.state.lock().pre_votes += 1;
         async move {
-            travel(&self.distance).await;
+            simulate_latency(&self.distance).await;
             let response = self.inner.pre_vote(request).await;
-            travel(&self.distance).await;
+            simulate_latency(&self.distance).await;
             response
         }
         .boxed()
     }
 
-    fn hello(&self, request: peer::HelloRequest) -> PeerAnswer<'_, peer::HelloResponse> {
+    fn hello(&self, request: peer::HelloRequest) -> PeerFuture<'_, peer::HelloResponse> {
         let first_release = self.switches.first_release.load(Ordering::Relaxed);
         async move {
             self.wait_in_lane().await;
-            travel(&self.distance).await;
-            let mut answer = self.inner.hello(request).await?;
-            travel(&self.distance).await;
+            simulate_latency(&self.distance).await;
+            let mut response = self.inner.hello(request).await?;
+            simulate_latency(&self.distance).await;
             if first_release {
-                answer.state_machine_version_max = 1;
-                answer.connected_ms = None;
+                response.state_machine_version_max = 1;
+                response.connected_ms = None;
             }
-            Ok(answer)
+            Ok(response)
         }
         .boxed()
     }
@@ -297,7 +297,7 @@ impl PeerHandler for WatchedPeer {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
+    ) -> PeerFuture<'_, PeerResponseStream<peer::AppendResponse>> {
         let switches = Arc::clone(&self.switches);
         let requests = requests.then(move |request| {
             let lost =
@@ -306,10 +306,10 @@ impl PeerHandler for WatchedPeer {
         });
         let (to, state) = (self.to, Arc::clone(&self.state));
         let requests = requests.then(move |request| {
-            let narrow = state.lock().narrow.filter(|(member, _)| *member == to);
+            let throttle = state.lock().throttle.filter(|(member, _)| *member == to);
             let bytes = request.encoded_len() as u64;
             async move {
-                if let Some((_, bytes_per_s)) = narrow {
+                if let Some((_, bytes_per_s)) = throttle {
                     tokio::time::sleep(Duration::from_millis(1000 * bytes / bytes_per_s)).await;
                 }
                 request
@@ -322,18 +322,18 @@ impl PeerHandler for WatchedPeer {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
+    ) -> PeerFuture<'_, peer::SnapshotResponse> {
         let state = Arc::clone(&self.state);
         state.lock().snapshot_calls += 1;
         let chunks = chunks.scan((), move |(), chunk| {
             let passed = state.lock().pass(chunk);
             async move { passed }
         });
-        let answer = self.inner.snapshot(chunks.boxed());
+        let response = self.inner.snapshot(chunks.boxed());
         async move {
             // Report any failure as a missing response, because a broken connection cannot deliver
             // the peer's error.
-            answer.await.map_err(|error| PeerError::NoAnswer(error.to_string()))
+            response.await.map_err(|error| PeerError::NoResponse(error.to_string()))
         }
         .boxed()
     }

@@ -12,12 +12,12 @@ use engram_raft::log::{Log, LogEntry, LogError, LogFiles, LogOwner, MemoryLogFil
 /// Returns a log with three synced groups, where no later group records the sync of the last one.
 fn three_groups() -> (MemoryLogFiles, Vec<Plain>) {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
     for index in 1..=3 {
-        hand.append(vec![entry(1, index, 40)]);
-        hand.sync();
+        manual_log.append(vec![entry(1, index, 40)]);
+        manual_log.sync();
     }
-    let all = hand.all();
+    let all = manual_log.all();
     (files, all)
 }
 
@@ -28,15 +28,15 @@ const FIRST: &str = "0000000000000001.log";
 const GROUP_BYTES: usize = 48 + 9 + 16 + 16 + 40;
 
 #[test]
-fn any_flipped_bit_of_a_group_that_a_later_one_tells_of_is_damage() {
+fn bit_flip_in_a_group_recorded_as_synced_is_corruption() {
     let (files, _) = three_groups();
     for group in [512, 1024] {
         for at in group..group + GROUP_BYTES {
             let copy = files.fork(|| true);
             copy.damage(FIRST, at, 0x10);
-            let refused = ManualLog::open(&copy).err();
-            let Some(LogError::Damaged { file, offset, .. }) = refused else {
-                panic!("byte {at}: {refused:?}");
+            let error = ManualLog::open(&copy).err();
+            let Some(LogError::Damaged { file, offset, .. }) = error else {
+                panic!("byte {at}: {error:?}");
             };
             assert_eq!((file.as_str(), offset), (FIRST, group as u64), "byte {at}");
         }
@@ -44,40 +44,40 @@ fn any_flipped_bit_of_a_group_that_a_later_one_tells_of_is_damage() {
 }
 
 #[test]
-fn a_flipped_bit_of_the_last_group_cuts_it_while_nothing_tells_of_its_sync() {
+fn bit_flip_in_the_last_group_truncates_it_if_its_sync_is_unrecorded() {
     let (files, all) = three_groups();
     for at in 1536..1536 + GROUP_BYTES {
         let copy = files.fork(|| true);
         copy.damage(FIRST, at, 0x01);
-        let hand = ManualLog::open(&copy).expect("a torn tail is not corruption");
-        assert_eq!(hand.all(), all[..2], "byte {at}");
+        let manual_log = ManualLog::open(&copy).expect("a torn tail is not corruption");
+        assert_eq!(manual_log.all(), all[..2], "byte {at}");
     }
 }
 
 #[test]
-fn a_flipped_bit_of_the_last_group_is_damage_once_the_mark_tells_of_it() {
+fn bit_flip_in_the_last_group_is_corruption_once_its_sync_is_recorded() {
     let (files, _) = three_groups();
-    let mut hand = ManualLog::open(&files).expect("a valid log");
-    hand.append(vec![entry(1, 4, 40)]);
-    hand.sync();
-    hand.driver.tell_when_idle();
-    drop(hand);
+    let mut manual_log = ManualLog::open(&files).expect("a valid log");
+    manual_log.append(vec![entry(1, 4, 40)]);
+    manual_log.sync();
+    manual_log.driver.run_idle_work();
+    drop(manual_log);
     for at in 2048..2048 + GROUP_BYTES {
         let copy = files.fork(|| true);
         copy.damage(FIRST, at, 0x80);
-        let refused = ManualLog::open(&copy).err();
-        assert!(matches!(refused, Some(LogError::Damaged { .. })), "byte {at}: {refused:?}");
+        let error = ManualLog::open(&copy).err();
+        assert!(matches!(error, Some(LogError::Damaged { .. })), "byte {at}: {error:?}");
     }
 }
 
 #[test]
-fn a_write_torn_at_any_offset_is_cut_and_the_log_goes_on() {
+fn write_torn_at_any_offset_is_truncated_and_the_log_stays_usable() {
     let (files, all) = three_groups();
     let before = files.bytes(FIRST).expect("the segment");
-    let mut hand = ManualLog::open(&files).expect("a valid log");
-    hand.append(vec![entry(1, 4, 600), entry(1, 5, 600)]);
-    hand.sync();
-    drop(hand);
+    let mut manual_log = ManualLog::open(&files).expect("a valid log");
+    manual_log.append(vec![entry(1, 4, 600), entry(1, 5, 600)]);
+    manual_log.sync();
+    drop(manual_log);
     let after = files.bytes(FIRST).expect("the segment");
     let end = after.iter().rposition(|byte| *byte != 0).expect("some bytes") + 1;
     for torn_at in 2048..end {
@@ -85,10 +85,10 @@ fn a_write_torn_at_any_offset_is_cut_and_the_log_goes_on() {
         let mut torn = before.clone();
         torn[..torn_at].copy_from_slice(&after[..torn_at]);
         copy.place(FIRST, torn);
-        let mut hand = ManualLog::open(&copy).expect("a torn tail is not corruption");
-        assert_eq!(hand.all(), all, "torn at {torn_at}");
-        let durable = hand.append(vec![entry(2, 4, 30)]);
-        hand.sync();
+        let mut manual_log = ManualLog::open(&copy).expect("a torn tail is not corruption");
+        assert_eq!(manual_log.all(), all, "torn at {torn_at}");
+        let durable = manual_log.append(vec![entry(2, 4, 30)]);
+        manual_log.sync();
         assert!(durable.load(std::sync::atomic::Ordering::Acquire));
         let again = ManualLog::open(&copy.fork(|| false)).expect("a valid log");
         assert_eq!(again.all().last(), Some(&entry(2, 4, 30)), "torn at {torn_at}");
@@ -96,7 +96,7 @@ fn a_write_torn_at_any_offset_is_cut_and_the_log_goes_on() {
 }
 
 #[test]
-fn a_torn_tail_is_told() {
+fn torn_log_tail_is_reported() {
     let (files, _) = three_groups();
     assert!(!ManualLog::open(&files).expect("a valid log").torn);
     files.damage(FIRST, 1536 + 60, 0xff);
@@ -104,29 +104,29 @@ fn a_torn_tail_is_told() {
 }
 
 #[test]
-fn another_members_log_is_refused_by_name() {
+fn log_of_another_member_is_rejected_with_the_owner_id() {
     let (files, _) = three_groups();
     let stranger = LogOwner { cluster_id: OWNER.cluster_id, member_id: 0xbad };
-    let refused = ManualLog::open_as(&files, stranger).err().expect("a foreign log").to_string();
-    assert!(refused.contains("belongs to member 9 of cluster 7"), "{refused}");
-    assert!(refused.contains("--data-dir"), "{refused}");
+    let error = ManualLog::open_as(&files, stranger).err().expect("a foreign log").to_string();
+    assert!(error.contains("belongs to member 9 of cluster 7"), "{error}");
+    assert!(error.contains("--data-dir"), "{error}");
 }
 
 #[test]
-fn a_vote_that_is_gone_is_damage_and_no_older_one_takes_its_place() {
+fn lost_vote_record_is_corruption_and_no_older_vote_is_used() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
     let vote = |text: &'static str| bytes::Bytes::from_static(text.as_bytes());
     for (index, text) in [(1, "for one"), (2, "for another")] {
-        hand.log.save_vote(vote(text), Box::new(drop)).expect("taken");
-        hand.sync();
+        manual_log.log.save_vote(vote(text), Box::new(drop)).expect("taken");
+        manual_log.sync();
         if index == 1 {
-            hand.append(vec![entry(1, 1, 40)]);
-            hand.sync();
+            manual_log.append(vec![entry(1, 1, 40)]);
+            manual_log.sync();
         }
     }
-    hand.driver.tell_when_idle();
-    drop(hand);
+    manual_log.driver.run_idle_work();
+    drop(manual_log);
     let whole = files.bytes(FIRST).expect("the segment");
     // The offsets of the two vote groups. Each group starts at a sector boundary; the entry's group
     // lies between them, and the sync mark follows them.
@@ -137,48 +137,48 @@ fn a_vote_that_is_gone_is_damage_and_no_older_one_takes_its_place() {
             let mut lost = whole.clone();
             lost[group..group + 512].fill(fill);
             copy.place(FIRST, lost);
-            let refused = ManualLog::open(&copy).err();
-            let Some(LogError::Damaged { offset, .. }) = refused else {
-                panic!("the vote at {group} is lost: {refused:?}");
+            let error = ManualLog::open(&copy).err();
+            let Some(LogError::Damaged { offset, .. }) = error else {
+                panic!("the vote at {group} is lost: {error:?}");
             };
             assert_eq!(offset, group as u64);
         }
     }
-    let hand = ManualLog::open(&files).expect("a valid log");
-    assert_eq!(hand.log.vote(), Some(vote("for another")));
+    let manual_log = ManualLog::open(&files).expect("a valid log");
+    assert_eq!(manual_log.log.vote(), Some(vote("for another")));
 }
 
 #[test]
-fn damage_says_which_file_where_and_what_to_do() {
+fn corruption_error_names_the_file_the_offset_and_the_fix() {
     let (files, _) = three_groups();
     files.damage(FIRST, 512 + 70, 1);
-    let refused = ManualLog::open(&files).err().expect("damage").to_string();
+    let error = ManualLog::open(&files).err().expect("damage").to_string();
     for part in [FIRST, "offset 512", "must be replaced"] {
-        assert!(refused.contains(part), "{refused}");
+        assert!(error.contains(part), "{error}");
     }
 }
 
 #[test]
-fn a_later_format_is_refused_and_named() {
+fn newer_log_format_is_rejected_with_its_version() {
     let (files, _) = three_groups();
     let mut bytes = files.bytes(FIRST).expect("the segment");
     bytes[8] = 2;
     let crc = crc32c::crc32c(&bytes[..60]).to_le_bytes();
     bytes[60..64].copy_from_slice(&crc);
     files.place(FIRST, bytes);
-    let refused = ManualLog::open(&files).err();
-    assert!(matches!(refused, Some(LogError::Format { found: 2, .. })), "{refused:?}");
+    let error = ManualLog::open(&files).err();
+    assert!(matches!(error, Some(LogError::Format { found: 2, .. })), "{error:?}");
 }
 
 #[test]
-fn a_missing_segment_in_the_middle_is_damage() {
+fn missing_middle_segment_is_corruption() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
     for index in 1..=40 {
-        hand.append(vec![entry(1, index, 1000)]);
-        hand.sync();
+        manual_log.append(vec![entry(1, index, 1000)]);
+        manual_log.sync();
     }
-    drop(hand);
+    drop(manual_log);
     files.remove("0000000000000002.log").expect("there are several segments");
     assert!(matches!(ManualLog::open(&files).err(), Some(LogError::Damaged { .. })));
 }
@@ -190,7 +190,7 @@ fn seal(bytes: &mut [u8], covered: std::ops::Range<usize>, at: usize) {
 }
 
 #[test]
-fn a_sound_group_with_a_record_of_a_later_release_is_refused_not_cut() {
+fn valid_group_with_an_unknown_record_kind_is_rejected_not_truncated() {
     let (files, _) = three_groups();
     let mut bytes = files.bytes(FIRST).expect("the segment");
     let (group, record, end) = (1536, 1536 + 48, 1536 + GROUP_BYTES);
@@ -201,40 +201,40 @@ fn a_sound_group_with_a_record_of_a_later_release_is_refused_not_cut() {
     seal(&mut bytes, record..end, group + 36);
     seal(&mut bytes, group..group + 44, group + 44);
     files.place(FIRST, bytes);
-    let refused = ManualLog::open(&files).err();
-    assert!(matches!(refused, Some(LogError::Damaged { offset: 1536, .. })), "{refused:?}");
+    let error = ManualLog::open(&files).err();
+    assert!(matches!(error, Some(LogError::Damaged { offset: 1536, .. })), "{error:?}");
 }
 
 #[test]
-fn a_missing_first_segment_is_damage_while_nothing_was_purged() {
+fn missing_first_segment_is_corruption_if_nothing_was_purged() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
     for index in 1..=20 {
-        hand.append(vec![entry(1, index, 1000)]);
-        hand.sync();
+        manual_log.append(vec![entry(1, index, 1000)]);
+        manual_log.sync();
     }
-    drop(hand);
+    drop(manual_log);
     files.remove(FIRST).expect("the first segment");
-    let refused = ManualLog::open(&files).err().expect("entries are missing").to_string();
-    assert!(refused.contains("0000000000000002.log"), "{refused}");
+    let error = ManualLog::open(&files).err().expect("entries are missing").to_string();
+    assert!(error.contains("0000000000000002.log"), "{error}");
 }
 
 #[test]
-fn a_flipped_bit_of_a_header_is_damage_even_when_nothing_else_was_told() {
+fn bit_flip_in_a_segment_header_is_corruption_without_a_recorded_sync() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
-    hand.append(vec![entry(1, 1, 40)]);
-    hand.sync();
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
+    manual_log.append(vec![entry(1, 1, 40)]);
+    manual_log.sync();
     for at in 0..64 {
         let copy = files.fork(|| true);
         copy.damage(FIRST, at, 0x10);
-        let refused = ManualLog::open(&copy).err();
-        assert!(matches!(refused, Some(LogError::Damaged { .. })), "byte {at}: {refused:?}");
+        let error = ManualLog::open(&copy).err();
+        assert!(matches!(error, Some(LogError::Damaged { .. })), "byte {at}: {error:?}");
     }
 }
 
 #[test]
-fn a_torn_tail_is_told_once() {
+fn torn_log_tail_is_reported_only_once() {
     let (files, _) = three_groups();
     files.damage(FIRST, 1536 + 60, 0xff);
     assert!(ManualLog::open(&files).expect("a torn log").torn);
@@ -242,7 +242,7 @@ fn a_torn_tail_is_told_once() {
 }
 
 #[test]
-fn hostile_files_are_met_with_an_answer() {
+fn garbage_segment_files_open_as_empty_or_fail_without_a_panic() {
     for fill in [0u8, 1, 0x47, 0xff] {
         for length in [0usize, 1, 63, 64, 511, 512, 513, 5000] {
             let files = MemoryLogFiles::new();
@@ -288,7 +288,7 @@ impl LogEntry for MislabeledEntry {
 }
 
 #[test]
-fn an_entry_that_lies_in_the_place_of_another_is_not_handed_out() {
+fn reading_an_entry_with_a_mismatched_index_fails() {
     let files = MemoryLogFiles::new();
     let open =
         || Log::<MislabeledEntry>::open(Arc::new(files.clone()), OWNER, SMALL).expect("opens");
@@ -299,15 +299,15 @@ fn an_entry_that_lies_in_the_place_of_another_is_not_handed_out() {
     driver.step_untimed();
     drop((log, driver));
     let (log, _driver, _) = open();
-    let refused = log.read(1, 2, usize::MAX).expect_err("the encoded index is 2");
-    assert_eq!(refused.kind(), std::io::ErrorKind::InvalidData);
+    let error = log.read(1, 2, usize::MAX).expect_err("the encoded index is 2");
+    assert_eq!(error.kind(), std::io::ErrorKind::InvalidData);
     assert_eq!(log.read(2, 3, usize::MAX).expect("that is entry 2").len(), 1);
 }
 
 #[test]
-fn an_index_that_no_log_comes_to_is_not_taken() {
-    let hand = ManualLog::open(&MemoryLogFiles::new()).expect("a new log");
+fn append_rejects_an_out_of_range_index() {
+    let manual_log = ManualLog::open(&MemoryLogFiles::new()).expect("a new log");
     let beyond = Plain { term: 1, index: u64::MAX, payload: Vec::new() };
-    let refused = hand.log.append([beyond], Box::new(|_| ()));
-    assert_eq!(refused.expect_err("rejected").kind(), std::io::ErrorKind::InvalidInput);
+    let error = manual_log.log.append([beyond], Box::new(|_| ()));
+    assert_eq!(error.expect_err("rejected").kind(), std::io::ErrorKind::InvalidInput);
 }

@@ -41,7 +41,7 @@ fn step() -> impl Strategy<Value = LogStep> {
 /// A model of the log's expected contents: all requested entries, and those reported as durable.
 #[derive(Default)]
 struct LogModel {
-    asked: Vec<Plain>,
+    requested: Vec<Plain>,
     durable: Vec<Plain>,
     /// Every state the log went through since the last sync: a crash may leave any of them.
     since_sync: Vec<Vec<Plain>>,
@@ -53,17 +53,17 @@ struct LogModel {
 
 impl LogModel {
     fn next_index(&self) -> u64 {
-        self.asked.last().map_or(self.purged, |last| last.index) + 1
+        self.requested.last().map_or(self.purged, |last| last.index) + 1
     }
 
     fn synced(&mut self) {
-        self.durable = self.asked.clone();
+        self.durable = self.requested.clone();
         self.since_sync.clear();
         self.durable_vote = self.vote;
     }
 
     fn changed(&mut self) {
-        self.since_sync.push(self.asked.clone());
+        self.since_sync.push(self.requested.clone());
     }
 }
 
@@ -73,16 +73,16 @@ fn ignore() -> engram_raft::log::SyncCallback {
 
 /// Checks that the log after a crash matches the last durable state or a later one, and resets the
 /// model to the recovered state.
-fn check_after_crash(hand: &ManualLog, model: &mut LogModel) -> Result<(), TestCaseError> {
-    let found = hand.all();
+fn check_after_crash(manual_log: &ManualLog, model: &mut LogModel) -> Result<(), TestCaseError> {
+    let found = manual_log.all();
     let explained = found == model.durable || model.since_sync.contains(&found);
     prop_assert!(explained, "found {} entries", found.len());
     if model.durable_vote.is_some() {
-        let vote = hand.log.vote().map(|vote| vote[0]);
+        let vote = manual_log.log.vote().map(|vote| vote[0]);
         prop_assert!(vote == model.durable_vote || vote == model.vote);
     }
-    model.vote = hand.log.vote().map(|vote| vote[0]);
-    model.asked = found;
+    model.vote = manual_log.log.vote().map(|vote| vote[0]);
+    model.requested = found;
     model.term += 1;
     model.synced();
     Ok(())
@@ -90,7 +90,7 @@ fn check_after_crash(hand: &ManualLog, model: &mut LogModel) -> Result<(), TestC
 
 fn run(steps: Vec<LogStep>) -> Result<(), TestCaseError> {
     let mut files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
     let mut model = LogModel { term: 1, ..LogModel::default() };
     let mut waiting: Vec<Arc<AtomicBool>> = Vec::new();
     for step in steps {
@@ -100,32 +100,34 @@ fn run(steps: Vec<LogStep>) -> Result<(), TestCaseError> {
                 let entries: Vec<_> =
                     (from..from + count).map(|index| entry(model.term, index, length)).collect();
                 for entry in &entries {
-                    model.asked.push(entry.clone());
+                    model.requested.push(entry.clone());
                     model.changed();
                 }
-                waiting.push(hand.append(entries));
+                waiting.push(manual_log.append(entries));
             }
             LogStep::Sync => {
-                hand.sync();
+                manual_log.sync();
                 model.synced();
                 prop_assert!(waiting.drain(..).all(|durable| durable.load(Ordering::Acquire)));
             }
-            LogStep::Idle => hand.driver.tell_when_idle(),
+            LogStep::Idle => manual_log.driver.run_idle_work(),
             LogStep::Truncate { back } => {
-                let keep = model.asked.len().saturating_sub(back as usize);
-                model.asked.truncate(keep);
+                let keep = model.requested.len().saturating_sub(back as usize);
+                model.requested.truncate(keep);
                 let last = model.next_index() - 1;
-                hand.log.truncate_after(Some(last)).expect("an open log");
+                manual_log.log.truncate_after(Some(last)).expect("an open log");
                 model.term += 1;
                 model.changed();
             }
             LogStep::Purge { share } => {
-                let upto = model.asked.len() as u64 * share / 100;
-                if let Some(last) = upto.checked_sub(1).map(|at| model.asked[at as usize].clone()) {
+                let upto = model.requested.len() as u64 * share / 100;
+                if let Some(last) =
+                    upto.checked_sub(1).map(|at| model.requested[at as usize].clone())
+                {
                     let position = LogPosition { term: last.term, index: last.index };
-                    hand.log.purge(position).expect("an open log");
-                    hand.sync();
-                    model.asked.drain(..upto as usize);
+                    manual_log.log.purge(position).expect("an open log");
+                    manual_log.sync();
+                    model.requested.drain(..upto as usize);
                     model.purged = last.index;
                     model.synced();
                     waiting.clear();
@@ -133,13 +135,13 @@ fn run(steps: Vec<LogStep>) -> Result<(), TestCaseError> {
             }
             LogStep::Vote(vote) => {
                 let bytes = Bytes::from(vec![vote; 18]);
-                hand.log.save_vote(bytes, ignore()).expect("an open log");
+                manual_log.log.save_vote(bytes, ignore()).expect("an open log");
                 model.vote = Some(vote);
             }
             LogStep::Commit => {
-                if let Some(last) = model.asked.last() {
+                if let Some(last) = model.requested.last() {
                     let at = LogPosition { term: last.term, index: last.index };
-                    hand.log.save_committed(at).expect("an open log");
+                    manual_log.log.save_committed(at).expect("an open log");
                 }
             }
             LogStep::Crash { mut keep } => {
@@ -147,12 +149,12 @@ fn run(steps: Vec<LogStep>) -> Result<(), TestCaseError> {
                     keep = keep.rotate_left(7).wrapping_mul(0x9E37_79B9_7F4A_7C15);
                     keep & 1 == 1
                 });
-                hand = ManualLog::open(&files).expect("a crash does not corrupt the log");
+                manual_log = ManualLog::open(&files).expect("a crash does not corrupt the log");
                 waiting.clear();
-                check_after_crash(&hand, &mut model)?;
+                check_after_crash(&manual_log, &mut model)?;
             }
         }
-        prop_assert_eq!(&hand.all(), &model.asked);
+        prop_assert_eq!(&manual_log.all(), &model.requested);
     }
     Ok(())
 }
@@ -161,7 +163,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_log_is_its_model_through_any_crash(steps in prop::collection::vec(step(), 1..60)) {
+    fn log_matches_its_model_across_random_crashes(steps in prop::collection::vec(step(), 1..60)) {
         run(steps)?;
     }
 }
@@ -169,16 +171,16 @@ proptest! {
 #[test]
 fn nothing_is_acknowledged_before_its_sync() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
-    let durable = hand.append(vec![entry(1, 1, 10)]);
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
+    let durable = manual_log.append(vec![entry(1, 1, 10)]);
     assert!(!durable.load(Ordering::Acquire));
-    assert_eq!(hand.all(), [entry(1, 1, 10)], "readable at once");
-    hand.sync();
+    assert_eq!(manual_log.all(), [entry(1, 1, 10)], "readable at once");
+    manual_log.sync();
     assert!(durable.load(Ordering::Acquire));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_is_written_with_the_next_entry_or_in_a_pause() {
+async fn commit_position_is_written_with_the_next_entry_or_when_idle() {
     let files = MemoryLogFiles::new();
     let ManualLog { log, driver, .. } = ManualLog::open(&files).expect("a new log");
     let driving = tokio::spawn(on_runtime(driver, Duration::from_millis(1).into()));
@@ -201,39 +203,39 @@ async fn a_commit_is_written_with_the_next_entry_or_in_a_pause() {
 }
 
 #[test]
-fn a_disk_error_is_final_and_no_sync_is_tried_again() {
+fn disk_error_is_fatal_and_the_sync_is_not_retried() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
-    hand.append(vec![entry(1, 1, 10)]);
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
+    manual_log.append(vec![entry(1, 1, 10)]);
     files.fail_after(1);
-    hand.sync();
+    manual_log.sync();
     files.crash(|| true);
-    let refused = hand.log.append([entry(1, 2, 10)], ignore()).expect_err("the log has failed");
-    assert!(refused.to_string().contains("disk failed"), "{refused}");
-    let again = hand.log.save_vote(Bytes::from_static(b"v"), ignore());
+    let error = manual_log.log.append([entry(1, 2, 10)], ignore()).expect_err("the log has failed");
+    assert!(error.to_string().contains("disk failed"), "{error}");
+    let again = manual_log.log.save_vote(Bytes::from_static(b"v"), ignore());
     assert!(again.is_err(), "the log stays failed after the disk recovers");
 }
 
 #[test]
-fn an_entry_that_does_not_follow_is_refused() {
+fn non_contiguous_entry_is_rejected() {
     let files = MemoryLogFiles::new();
-    let hand = ManualLog::open(&files).expect("a new log");
-    hand.append(vec![entry(1, 5, 10)]);
-    let hole = hand.log.append([entry(1, 7, 10)], ignore());
+    let manual_log = ManualLog::open(&files).expect("a new log");
+    manual_log.append(vec![entry(1, 5, 10)]);
+    let hole = manual_log.log.append([entry(1, 7, 10)], ignore());
     assert!(hole.is_err());
-    assert_eq!(hand.all().len(), 1);
+    assert_eq!(manual_log.all().len(), 1);
 }
 
 #[test]
 fn purged_segments_are_used_again_and_their_old_records_are_not_read() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
     for index in 1..=200u64 {
-        hand.append(vec![entry(1, index, 1000)]);
-        hand.sync();
+        manual_log.append(vec![entry(1, index, 1000)]);
+        manual_log.sync();
         if index % 10 == 0 {
-            hand.log.purge(LogPosition { term: 1, index: index - 2 }).expect("an open log");
-            hand.sync();
+            manual_log.log.purge(LogPosition { term: 1, index: index - 2 }).expect("an open log");
+            manual_log.sync();
         }
     }
     let names = files.list().expect("a list");
@@ -245,20 +247,20 @@ fn purged_segments_are_used_again_and_their_old_records_are_not_read() {
 #[test]
 fn reads_are_bounded_in_bytes_but_give_at_least_one_entry() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
-    hand.append((1..=10).map(|index| entry(1, index, 500)).collect());
-    hand.sync();
-    assert_eq!(hand.log.read(1, 11, 1100).expect("entries").len(), 2);
-    assert_eq!(hand.log.read(1, 11, 1).expect("entries").len(), 1);
-    assert_eq!(hand.log.read(20, 30, 1).expect("no entries").len(), 0);
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
+    manual_log.append((1..=10).map(|index| entry(1, index, 500)).collect());
+    manual_log.sync();
+    assert_eq!(manual_log.log.read(1, 11, 1100).expect("entries").len(), 2);
+    assert_eq!(manual_log.log.read(1, 11, 1).expect("entries").len(), 1);
+    assert_eq!(manual_log.log.read(20, 30, 1).expect("no entries").len(), 0);
 }
 
 #[test]
 fn an_entry_longer_than_a_segment_gets_a_segment_of_its_length() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
-    hand.append(vec![entry(1, 1, 10), entry(1, 2, 100_000), entry(1, 3, 10)]);
-    hand.sync();
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
+    manual_log.append(vec![entry(1, 1, 10), entry(1, 2, 100_000), entry(1, 3, 10)]);
+    manual_log.sync();
     let again = ManualLog::open(&files.fork(|| false)).expect("a valid log");
     assert_eq!(again.all(), [entry(1, 1, 10), entry(1, 2, 100_000), entry(1, 3, 10)]);
 }
@@ -266,18 +268,19 @@ fn an_entry_longer_than_a_segment_gets_a_segment_of_its_length() {
 /// After a failed sync, data may be readable from the page cache without being on disk, and the
 /// next sync reports success.
 #[test]
-fn what_a_failed_sync_lost_is_written_again_after_a_restart() {
+fn data_lost_by_a_failed_sync_is_rewritten_after_a_restart() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
-    hand.append(vec![entry(1, 1, 10)]);
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
+    manual_log.append(vec![entry(1, 1, 10)]);
     files.fail_after(1);
-    hand.sync();
-    drop(hand);
+    manual_log.sync();
+    drop(manual_log);
     files.heal();
-    let mut hand = ManualLog::open(&files).expect("the process restarts, the machine runs on");
-    assert_eq!(hand.all(), [entry(1, 1, 10)], "it reads as if it had been written");
-    let durable = hand.append(vec![entry(1, 2, 10)]);
-    hand.sync();
+    let mut manual_log =
+        ManualLog::open(&files).expect("the process restarts, the machine runs on");
+    assert_eq!(manual_log.all(), [entry(1, 1, 10)], "it reads as if it had been written");
+    let durable = manual_log.append(vec![entry(1, 2, 10)]);
+    manual_log.sync();
     assert!(durable.load(Ordering::Acquire));
     let again = ManualLog::open(&files.fork(|| false)).expect("a valid log");
     assert_eq!(again.all(), [entry(1, 1, 10), entry(1, 2, 10)]);
@@ -287,34 +290,40 @@ fn what_a_failed_sync_lost_is_written_again_after_a_restart() {
 fn waiters_get_an_error_when_the_driver_goes_away() {
     let files = MemoryLogFiles::new();
     let ManualLog { log, driver, .. } = ManualLog::open(&files).expect("a new log");
-    let heard = Arc::new(AtomicBool::new(false));
-    let raised = Arc::clone(&heard);
+    let got_error = Arc::new(AtomicBool::new(false));
+    let raised = Arc::clone(&got_error);
     let done = Box::new(move |result: std::io::Result<()>| {
         raised.store(result.is_err(), Ordering::Release);
     });
     log.append([entry(1, 1, 10)], done).expect("an open log");
     drop(driver);
-    assert!(heard.load(Ordering::Acquire));
+    assert!(got_error.load(Ordering::Acquire));
     assert!(log.append([entry(1, 2, 10)], ignore()).is_err());
 }
 
 #[test]
-fn entries_that_a_state_flushed_further_than_the_log_has_overruled_are_dropped() {
+fn log_entries_that_conflict_with_the_applied_state_are_dropped() {
     let files = MemoryLogFiles::new();
-    let mut hand = ManualLog::open(&files).expect("a new log");
-    hand.append((1..=9).map(|index| entry(7, index, 10)).collect());
-    hand.sync();
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
+    manual_log.append((1..=9).map(|index| entry(7, index, 10)).collect());
+    manual_log.sync();
     let applied = |term, index| LogPosition { term, index };
-    assert!(!hand.log.drop_overruled(applied(7, 5)).expect("nothing to do"), "the same entry");
-    assert!(!hand.log.drop_overruled(applied(8, 12)).expect("nothing to do"), "a gap, no conflict");
-    assert_eq!(hand.all().len(), 9);
+    assert!(
+        !manual_log.log.drop_conflicting(applied(7, 5)).expect("nothing to do"),
+        "the same entry"
+    );
+    assert!(
+        !manual_log.log.drop_conflicting(applied(8, 12)).expect("nothing to do"),
+        "a gap, no conflict"
+    );
+    assert_eq!(manual_log.all().len(), 9);
     // The leader of term 8 wrote another entry 6; a crash took it from this log, not from the
     // state.
-    assert!(hand.log.drop_overruled(applied(8, 6)).expect("a log that works"));
-    hand.append(vec![entry(8, 7, 10)]);
-    hand.sync();
+    assert!(manual_log.log.drop_conflicting(applied(8, 6)).expect("a log that works"));
+    manual_log.append(vec![entry(8, 7, 10)]);
+    manual_log.sync();
     let files = files.fork(|| false);
-    let hand = ManualLog::open(&files).expect("a valid log");
-    assert_eq!(hand.all(), [entry(8, 7, 10)]);
-    assert_eq!(hand.log.ends().0, Some(applied(8, 6)));
+    let manual_log = ManualLog::open(&files).expect("a valid log");
+    assert_eq!(manual_log.all(), [entry(8, 7, 10)]);
+    assert_eq!(manual_log.log.ends().0, Some(applied(8, 6)));
 }

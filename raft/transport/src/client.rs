@@ -14,7 +14,7 @@ use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{BoxStream, Stream, StreamExt as _};
 use parking_lot::Mutex;
 use proto::peer;
-use raft::{Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerHandler, PeerUrl, Transport};
+use raft::{Lane, PeerAddress, PeerFuture, PeerHandler, PeerResponseStream, PeerUrl, Transport};
 use services::peer::peer_client::PeerClient;
 use tonic::transport::{Channel, Endpoint};
 
@@ -26,7 +26,7 @@ use crate::status::from_status;
 #[derive(Default)]
 pub struct TonicTransport {
     peers: Mutex<HashMap<Key, Arc<PeerLane>>>,
-    dialing: PeerDialer,
+    dialer: PeerDialer,
 }
 
 type Key = (u64, Vec<String>, Lane);
@@ -38,8 +38,8 @@ impl TonicTransport {
     }
 
     /// Creates a transport that opens its connections with the given dialer.
-    pub fn with(dialing: PeerDialer) -> Self {
-        Self { dialing, ..Self::default() }
+    pub fn with_dialer(dialer: PeerDialer) -> Self {
+        Self { dialer, ..Self::default() }
     }
 }
 
@@ -50,7 +50,7 @@ impl Transport for TonicTransport {
         let mut peers = self.peers.lock();
         let peer = peers
             .entry(key)
-            .or_insert_with(|| Arc::new(PeerLane::new(&address.peer_urls, lane, &self.dialing)));
+            .or_insert_with(|| Arc::new(PeerLane::new(&address.peer_urls, lane, &self.dialer)));
         Arc::clone(peer) as Arc<dyn PeerHandler>
     }
 
@@ -65,7 +65,7 @@ struct PeerLane {
 }
 
 impl PeerLane {
-    fn new(peer_urls: &[String], lane: Lane, dialing: &PeerDialer) -> Self {
+    fn new(peer_urls: &[String], lane: Lane, dialer: &PeerDialer) -> Self {
         let addresses: Arc<[Address]> =
             peer_urls.iter().filter_map(|url| connect::address_of(url)).collect();
         let ping_timeout = match lane {
@@ -83,9 +83,9 @@ impl PeerLane {
             // Heartbeats that time out under load get late responses. By default, about a thousand
             // of those would close the connection and fail every call on it.
             .http2_max_local_error_reset_streams(None);
-        let dialing = dialing.clone();
+        let dialer = dialer.clone();
         let connector = tower::service_fn(move |_: http::Uri| {
-            connect::connect(addresses.clone(), dialing.clone())
+            connect::connect(addresses.clone(), dialer.clone())
         });
         let client = PeerClient::new(endpoint.connect_with_connector_lazy(connector))
             .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
@@ -111,7 +111,7 @@ macro_rules! call {
         fn $name(
             &self,
             request: peer::$request,
-        ) -> PeerAnswer<'_, peer::$response> {
+        ) -> PeerFuture<'_, peer::$response> {
             let mut client = self.client.clone();
             async move {
                 let response = client.$name(request).await;
@@ -137,13 +137,13 @@ impl PeerHandler for PeerLane {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
+    ) -> PeerFuture<'_, PeerResponseStream<peer::AppendResponse>> {
         let mut client = self.client.clone();
         async move {
             let response =
                 client.append(Messages(requests)).await.map_err(|status| from_status(&status))?;
-            let answers = response.into_inner();
-            Ok(answers.map(|answer| answer.map_err(|status| from_status(&status))).boxed())
+            let responses = response.into_inner();
+            Ok(responses.map(|item| item.map_err(|status| from_status(&status))).boxed())
         }
         .boxed()
     }
@@ -151,7 +151,7 @@ impl PeerHandler for PeerLane {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
+    ) -> PeerFuture<'_, peer::SnapshotResponse> {
         let mut client = self.client.clone();
         async move {
             let response = client.snapshot(Messages(chunks)).await;

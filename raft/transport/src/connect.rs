@@ -67,14 +67,14 @@ pub(crate) struct ConnectError {
 /// *Errors*: the [`ConnectError`] of the last address.
 pub(crate) async fn connect(
     addresses: Arc<[Address]>,
-    dialing: PeerDialer,
+    dialer: PeerDialer,
 ) -> Result<TokioIo<GatheredWrites<Box<dyn PeerSocket>>>, ConnectError> {
     let mut last = ConnectError {
         address: "a peer without address".to_owned(),
         source: io::ErrorKind::AddrNotAvailable.into(),
     };
     for address in addresses.iter() {
-        match connect_one(address, &dialing).await {
+        match connect_one(address, &dialer).await {
             Ok(stream) => return Ok(TokioIo::new(GatheredWrites::requests(stream))),
             Err(source) => last = ConnectError { address: address.to_string(), source },
         }
@@ -82,21 +82,21 @@ pub(crate) async fn connect(
     Err(last)
 }
 
-async fn connect_one(address: &Address, dialing: &PeerDialer) -> io::Result<Box<dyn PeerSocket>> {
+async fn connect_one(address: &Address, dialer: &PeerDialer) -> io::Result<Box<dyn PeerSocket>> {
     let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-    let tls = dialing.tls.as_ref();
+    let tls = dialer.tls.as_ref();
     match &address.place {
         DialAddress::Tcp(authority) => {
             let resolving = tokio::net::lookup_host(authority);
             let found = tokio::time::timeout(limits::RESOLVE_TIMEOUT, resolving).await;
-            let stream = connect_first(found.map_err(late)??.collect(), dialing.source).await?;
+            let stream = connect_first(found.map_err(late)??.collect(), dialer.source).await?;
             prepare(&stream)?;
-            secured(stream, address, tls).await
+            wrap_tls(stream, address, tls).await
         }
         DialAddress::Unix(path) => {
             let connecting = UnixStream::connect(path);
             let stream = tokio::time::timeout(limits::CONNECT_TIMEOUT, connecting).await;
-            secured(stream.map_err(late)??, address, tls).await
+            wrap_tls(stream.map_err(late)??, address, tls).await
         }
     }
 }
@@ -154,7 +154,7 @@ async fn dial(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStre
 
 /// Performs the TLS handshake if the address requires TLS, and otherwise returns the stream
 /// unchanged.
-async fn secured(
+async fn wrap_tls(
     stream: impl PeerSocket + 'static,
     address: &Address,
     tls: Option<&PeerTls>,
@@ -223,14 +223,15 @@ mod tests {
 
     /// Returns a listener that neither accepts nor refuses connections, as if packets were dropped,
     /// together with the connections that fill its backlog.
-    async fn silent() -> (TcpListener, Vec<TcpStream>) {
+    async fn unresponsive_listener() -> (TcpListener, Vec<TcpStream>) {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
         let listener = socket.listen(0).expect("it listens");
         let address = listener.local_addr().expect("bound");
         let mut waiting = Vec::new();
-        let patience = std::time::Duration::from_millis(300);
-        while let Ok(Ok(stream)) = tokio::time::timeout(patience, TcpStream::connect(address)).await
+        let connect_timeout = std::time::Duration::from_millis(300);
+        while let Ok(Ok(stream)) =
+            tokio::time::timeout(connect_timeout, TcpStream::connect(address)).await
         {
             waiting.push(stream);
         }
@@ -238,24 +239,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_is_reached_by_the_address_that_answers() {
-        let (silent, _waiting) = silent().await;
+    async fn connect_uses_the_first_responsive_address_of_a_host() {
+        let (silent, _waiting) = unresponsive_listener().await;
         let silent = silent.local_addr().expect("bound");
         let listens = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let answers = listens.local_addr().expect("bound");
+        let responsive = listens.local_addr().expect("bound");
         let closed = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let refuses = closed.local_addr().expect("bound");
         drop(closed);
-        for addresses in [vec![silent, answers], vec![refuses, silent, silent, answers]] {
+        for addresses in [vec![silent, responsive], vec![refuses, silent, silent, responsive]] {
             let connected = connect_first(addresses, None).await.expect("one address responds");
-            assert_eq!(connected.peer_addr().expect("connected"), answers);
+            assert_eq!(connected.peer_addr().expect("connected"), responsive);
         }
         assert!(connect_first(vec![silent, refuses], None).await.is_err());
         assert!(connect_first(Vec::new(), None).await.is_err());
     }
 
     #[tokio::test]
-    async fn connections_come_from_the_address_that_was_chosen() {
+    async fn connections_use_the_configured_source_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let to = listener.local_addr().expect("bound");
         for (source, seen) in [("127.0.0.9", "127.0.0.9"), ("::1", "127.0.0.1")] {
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_peer_urls() {
+    fn peer_urls_are_parsed_into_dial_addresses() {
         let cases = [
             ("http://127.0.0.1:2380", Some(("127.0.0.1:2380", None))),
             ("http://[::1]:2380", Some(("[::1]:2380", None))),

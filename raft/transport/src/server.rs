@@ -67,7 +67,7 @@ where
         // By default, 1,024 late frames of finished calls end the connection.
         .http2_max_local_error_reset_streams(None)
         .add_service(InterceptedService::new(PeerService::server(handler), reject_web_pages))
-        .serve_with_incoming(incoming.map(|accepted| accepted.map(GatheredWrites::answers)));
+        .serve_with_incoming(incoming.map(|accepted| accepted.map(GatheredWrites::responses)));
     tokio::select! {
         biased;
         () = stop => Ok(()),
@@ -86,10 +86,10 @@ fn reject_web_pages(request: Request<()>) -> Result<Request<()>, Status> {
 
 /// Returns a stream of the connections accepted by plain TCP listeners.
 pub fn tcp_incoming(listeners: Vec<TcpListener>) -> impl Stream<Item = io::Result<TcpStream>> {
-    stream::select_all(listeners.into_iter().map(accepted))
+    stream::select_all(listeners.into_iter().map(accept_stream))
 }
 
-fn accepted(listener: TcpListener) -> BoxStream<'static, io::Result<TcpStream>> {
+fn accept_stream(listener: TcpListener) -> BoxStream<'static, io::Result<TcpStream>> {
     let accept = |listener: TcpListener| async move {
         loop {
             match listener.accept().await {
@@ -139,16 +139,17 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<peer::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        let answers = self.handler.append(whole(request.into_inner())).await.map_err(to_status)?;
-        Ok(Response::new(answers.map(|answer| answer.map_err(to_status)).boxed()))
+        let responses =
+            self.handler.append(until_error(request.into_inner())).await.map_err(to_status)?;
+        Ok(Response::new(responses.map(|result| result.map_err(to_status)).boxed()))
     }
 
     async fn snapshot(
         &self,
         request: Request<Streaming<peer::SnapshotChunk>>,
     ) -> Result<Response<peer::SnapshotResponse>, Status> {
-        let answer = self.handler.snapshot(whole(request.into_inner())).await;
-        answer.map(Response::new).map_err(to_status)
+        let result = self.handler.snapshot(until_error(request.into_inner())).await;
+        result.map(Response::new).map_err(to_status)
     }
 
     handle! {
@@ -165,7 +166,7 @@ impl Peer for PeerService {
 
 /// Yields the messages of a stream until it ends or fails. The handler sees both cases as the end
 /// of the stream.
-fn whole<T: Send + 'static>(messages: Streaming<T>) -> BoxStream<'static, T> {
+fn until_error<T: Send + 'static>(messages: Streaming<T>) -> BoxStream<'static, T> {
     let good = messages.take_while(|message| {
         if let Err(status) = message {
             tracing::debug!(%status, "a peer's stream broke");

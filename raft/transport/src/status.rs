@@ -15,8 +15,8 @@ pub(crate) fn to_status(error: PeerError) -> Status {
     let text = error.to_string();
     match error {
         PeerError::Identity(_) => Status::failed_precondition(text),
-        PeerError::Refused(_) => Status::aborted(text),
-        PeerError::Unreachable(_) | PeerError::NoAnswer(_) => Status::unknown(text),
+        PeerError::Rejected(_) => Status::aborted(text),
+        PeerError::Unreachable(_) | PeerError::NoResponse(_) => Status::unknown(text),
     }
 }
 
@@ -27,8 +27,8 @@ pub(crate) fn from_status(status: &Status) -> PeerError {
     }
     match status.code() {
         Code::FailedPrecondition => PeerError::Identity(status.message().to_owned()),
-        Code::Aborted | Code::Unimplemented => PeerError::Refused(status.message().to_owned()),
-        _ => PeerError::NoAnswer(status.message().to_owned()),
+        Code::Aborted | Code::Unimplemented => PeerError::Rejected(status.message().to_owned()),
+        _ => PeerError::NoResponse(status.message().to_owned()),
     }
 }
 

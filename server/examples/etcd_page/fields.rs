@@ -20,8 +20,9 @@ const fn row(
 }
 
 const HEADER: &str = "services/kv::a_put_is_read_back_with_a_full_header";
-const FRAGMENTS: &str = "hub/previous_and_fragments::large_answers_are_split_for_those_who_asked";
-const ON_ONE_STREAM: &str = "services/watch::requests_on_one_stream_are_answered_in_their_order";
+const FRAGMENTS: &str =
+    "hub/previous_and_fragments::large_responses_are_fragmented_only_for_watchers_that_request_it";
+const ON_ONE_STREAM: &str = "services/watch::requests_on_one_watch_stream_are_handled_in_order";
 
 /// All fields that have their own row on the compatibility page.
 #[rustfmt::skip]
@@ -34,23 +35,23 @@ pub(super) const ROWS: &[MessageFields] = &[
     row("WatchRequest", &["create_request", "cancel_request", "progress_request"],
         same(&["suite diff", ON_ONE_STREAM])),
     row("WatchCreateRequest", &["progress_notify"],
-        same(&["services/watch::an_idle_watcher_is_told_the_revision_periodically"])),
+        same(&["services/watch::an_idle_watcher_gets_periodic_progress_notifications"])),
     row("WatchCreateRequest", &["fragment"], same(&[FRAGMENTS])),
     row("WatchResponse", &["fragment"], same(&[FRAGMENTS])),
     row("WatchResponse", &["events"], noted(
         "several revisions that were committed together may come in one answer",
-        &["suite diff", "hub/previous_and_fragments::several_revisions_of_one_entry_come_in_one_answer"])),
+        &["suite diff", "hub/previous_and_fragments::revisions_of_one_log_entry_arrive_in_one_response"])),
     row("LeaseGrantResponse", &["error"], noted("never set, as in etcd", &["suite diff"])),
     row("HashKVResponse", &["hash", "compact_revision"], partly(
         "at the compacted revision, the hash from before the compaction, until a restart",
         &["suite diff"])),
     row("HashResponse", &["hash"], better(
         "equal on members with the same last entry",
-        &["services/snapshot::members_answer_the_same_hash"])),
+        &["services/snapshot::all_members_return_the_same_hash"])),
     row("StatusResponse", &["dbSize", "dbSizeInUse"], noted("of Engram's own files",
-        &["services/maintenance::status_tells_what_clients_parse"])),
+        &["services/maintenance::status_returns_the_fields_that_clients_parse"])),
     row("DowngradeRequest", &["action"], partly("`ENABLE`, see the RPC",
-        &["services/members::a_downgrade_is_validated_noted_and_cancelled"])),
+        &["services/members::a_downgrade_can_be_validated_enabled_and_cancelled"])),
     row("AuthUserAddRequest", &["password"], better(
         "with `no_password` it is thrown away; etcd keeps it in its log in clear",
         &["suite auth"])),

@@ -11,24 +11,23 @@ struct HttpPage {
     methods: &'static str,
     /// Whether metrics listeners also serve the endpoint.
     on_metrics: bool,
-    standing: SupportClaim,
+    support: SupportClaim,
 }
 
 const fn page(
     path: &'static str,
     methods: &'static str,
     on_metrics: bool,
-    standing: SupportClaim,
+    support: SupportClaim,
 ) -> HttpPage {
-    HttpPage { path, methods, on_metrics, standing }
+    HttpPage { path, methods, on_metrics, support }
 }
 
 const GATEWAY: &str = "suite gateway";
-const PAGES: &str = "services/listeners::pages_answer_as_etcds";
-const VARIABLES: &str =
-    "services/listeners::the_variables_for_debugging_tell_of_the_process_and_of_raft";
-const STATE: &str = "services/listeners::the_state_is_told_with_its_digest";
-const SWITCHED: &str = "services/gateway::the_gateway_and_the_profiler_are_switched_by_their_flags";
+const PAGES: &str = "services/listeners::http_endpoints_respond_like_etcd";
+const VARIABLES: &str = "services/listeners::debug_vars_reports_the_command_line_and_raft_status";
+const STATE: &str = "services/listeners::state_endpoint_reports_applied_index_revision_and_digest";
+const SWITCHED: &str = "services/gateway::flags_enable_and_disable_the_gateway_and_pprof";
 
 #[rustfmt::skip]
 const ENDPOINTS: &[HttpPage] = &[
@@ -55,7 +54,7 @@ const ENDPOINTS: &[HttpPage] = &[
     page("/engram/state", "GET", false,
         better("Engram only: applied index, revision and digest of the state", &[STATE, "suite rounds"])),
     page("/console/", "GET", false, better("the web console; `/` redirects browsers to it",
-        &["binary/console::every_file_is_served_as_written_under_a_strict_policy"])),
+        &["binary/console::console_files_are_served_unchanged_with_a_strict_content_security_policy"])),
     page("/raft/…, /members, /leases…, /downgrade/enabled", "any", false,
         missing("on peer ports: Engram members use their own protocol", &[])),
 ];
@@ -71,7 +70,7 @@ fn checks() -> Vec<String> {
 /// Counts the HTTP endpoints and the gateway paths by level of support.
 pub(crate) fn counts() -> (Counts, Counts) {
     let (mut pages, mut paths) = (Counts::default(), Counts::default());
-    ENDPOINTS.iter().for_each(|endpoint| pages.add(endpoint.standing.state));
+    ENDPOINTS.iter().for_each(|endpoint| pages.add(endpoint.support.state));
     checks().iter().for_each(|_| pages.add(CHECKED.state));
     GATEWAY_PATHS.iter().for_each(|_| paths.add(CHECKED.state));
     (pages, paths)
@@ -90,7 +89,7 @@ pub(crate) fn tables() -> String {
         let everywhere = if endpoint.on_metrics { "yes" } else { "no" };
         let (path, methods) = (endpoint.path, endpoint.methods);
         let path = path.split(", /").collect::<Vec<_>>().join("`, `/");
-        let cells = endpoint.standing.cells();
+        let cells = endpoint.support.cells();
         page.push_str(&format!("| `{path}` | {methods} | {everywhere} | {cells}\n"));
     }
     for path in checks() {

@@ -46,9 +46,9 @@ writes this page from the service descriptors and from tables in `server/`.
 
 /// Returns the Markdown source of the etcd compatibility page.
 fn etcd_page() -> String {
-    let (body, [requests, answers]) = messages::services();
+    let (body, [requests, responses]) = messages::services();
     let mut rpcs = Counts::default();
-    RPCS.iter().for_each(|method| rpcs.add(method.standing.state));
+    RPCS.iter().for_each(|method| rpcs.add(method.support.state));
     let (pages, paths) = http_pages::counts();
     let mut flags = Counts::default();
     for flag in FLAGS {
@@ -59,12 +59,12 @@ fn etcd_page() -> String {
         });
     }
     let mut page = HEAD.to_owned();
-    let states = SupportLevel::ALL.map(SupportLevel::word).join(" | ");
+    let states = SupportLevel::ALL.map(SupportLevel::label).join(" | ");
     page.push_str(&format!("| how many | {states} |\n|---|---|---|---|---|---|---|\n"));
     for (name, counts) in [
         ("RPCs", rpcs),
         ("fields of requests", requests),
-        ("fields of responses", answers),
+        ("fields of responses", responses),
         ("HTTP pages", pages),
         ("paths of the JSON gateway", paths),
         ("series of metrics, some in groups", metrics::counts()),

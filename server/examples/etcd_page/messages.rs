@@ -15,7 +15,7 @@ use crate::support::{Counts, SupportClaim, SupportLevel};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallSide {
     Request,
-    Answer,
+    Response,
 }
 
 /// A message and the first RPC that uses it.
@@ -46,7 +46,7 @@ pub(super) fn entries(pool: &DescriptorPool) -> Vec<MessageEntry> {
             continue;
         };
         let sides =
-            [(described.input(), CallSide::Request), (described.output(), CallSide::Answer)];
+            [(described.input(), CallSide::Request), (described.output(), CallSide::Response)];
         for (message, side) in sides {
             let mut open = vec![message];
             let mut seen = BTreeSet::new();
@@ -116,7 +116,7 @@ pub(super) fn services() -> (String, [Counts; 2]) {
         part.push_str(&format!("\n## {}\n\n", method.service.name()));
         part.push_str("| RPC | state | note | shown by |\n|---|---|---|---|\n");
         for method in RPCS.iter().filter(|one| one.service == method.service) {
-            part.push_str(&format!("| {} | {}\n", method.name, method.standing.cells()));
+            part.push_str(&format!("| {} | {}\n", method.name, method.support.cells()));
         }
         let own = entries.iter().filter(|one| one.method.service == method.service);
         table(own.filter(|one| !one.shared), &mut counts, &mut part);
@@ -133,10 +133,10 @@ fn table<'a>(
 ) {
     let mut text = String::new();
     for entry in entries {
-        let side = usize::from(entry.side == CallSide::Answer);
+        let side = usize::from(entry.side == CallSide::Response);
         let mut name = entry.message.name();
         for (fields, standing) in rows(entry) {
-            let state = standing.map_or(entry.method.standing.state, |standing| standing.state);
+            let state = standing.map_or(entry.method.support.state, |standing| standing.state);
             // An RPC's improvements or absence are not repeated for each field.
             let state = if standing.is_none() { SupportLevel::Same } else { state };
             fields.iter().for_each(|_| counts[side].add(state));

@@ -92,7 +92,7 @@ const EXPORTED: &[&str] = &[
 ];
 
 /// Series that appear only after their first event, as in etcd.
-const LATER: &[(&str, &str)] = &[
+const EXPORTED_AFTER_FIRST_EVENT: &[(&str, &str)] = &[
     ("etcd_server_client_requests_total", "with the first request"),
     ("etcd_server_healthcheck", "with the first request to `/livez` or `/readyz`"),
     ("etcd_server_healthchecks_total", "with the first request to `/livez` or `/readyz`"),
@@ -145,7 +145,7 @@ const MIXIN: &[&str] = &[
 pub(crate) fn counts() -> Counts {
     let mut counts = Counts::default();
     EXPORTED.iter().for_each(|_| counts.add(SupportLevel::Same));
-    LATER.iter().for_each(|_| counts.add(SupportLevel::Same));
+    EXPORTED_AFTER_FIRST_EVENT.iter().for_each(|_| counts.add(SupportLevel::Same));
     NOT_EXPORTED.iter().for_each(|_| counts.add(SupportLevel::Missing));
     counts
 }
@@ -157,7 +157,7 @@ pub(crate) fn tables() -> String {
          Names, labels and types are etcd's. *mixin* marks series that etcd's alerts and \
          dashboard\n\
          use; `suite metrics` evaluates those in a real Prometheus. Series exist from the first\n\
-         scrape (`services/gateway::every_series_of_the_page_is_told_from_the_first_scrape`), \
+         scrape (`services/gateway::every_documented_metric_is_exported_from_the_first_scrape`), \
          and\n\
          `suite gateway` checks that this table has all of etcd's. Histograms are also exported\n\
          with `--metrics basic`. Durations of ranges, hashes, snapshots and defragmentation \
@@ -172,12 +172,12 @@ pub(crate) fn tables() -> String {
         let mixin = if MIXIN.contains(name) { "yes" } else { "" };
         page.push_str(&format!("| `{name}` | {mixin} | same | |\n"));
     }
-    for (name, when) in LATER {
+    for (name, when) in EXPORTED_AFTER_FIRST_EVENT {
         page.push_str(&format!("| `{name}` | | same | {when}, as in etcd |\n"));
     }
-    for (names, why) in NOT_EXPORTED {
+    for (names, reason) in NOT_EXPORTED {
         let names: Vec<String> = names.split(", ").map(|name| format!("`{name}`")).collect();
-        page.push_str(&format!("| {} | | missing | {why} |\n", names.join(", ")));
+        page.push_str(&format!("| {} | | missing | {reason} |\n", names.join(", ")));
     }
     page
 }
@@ -187,7 +187,7 @@ mod tests {
     use super::{EXPORTED, MIXIN};
 
     #[test]
-    fn all_that_the_mixin_reads_is_told_from_the_first_scrape() {
+    fn metrics_used_by_etcds_dashboards_are_exported_from_the_first_scrape() {
         let path = "/../jepsen-like-tests/harness/src/metrics/expressions.rs";
         let path = format!("{}{path}", env!("CARGO_MANIFEST_DIR"));
         let expressions = std::fs::read_to_string(path).expect("expressions.rs is readable");

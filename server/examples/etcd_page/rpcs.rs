@@ -11,11 +11,11 @@ use crate::support::{SupportClaim, better, partly, same};
 pub(crate) struct RpcSupport {
     pub(crate) service: Service,
     pub(crate) name: &'static str,
-    pub(crate) standing: SupportClaim,
+    pub(crate) support: SupportClaim,
 }
 
-const fn rpc(service: Service, name: &'static str, standing: SupportClaim) -> RpcSupport {
-    RpcSupport { service, name, standing }
+const fn rpc(service: Service, name: &'static str, support: SupportClaim) -> RpcSupport {
+    RpcSupport { service, name, support }
 }
 
 const DIFF: &str = "suite diff";
@@ -25,13 +25,13 @@ const ETCDCTL: &str = "suite etcdctl";
 const SNAPSHOTS: &str = "suite snapshots";
 const DRILLS: &str = "suite drills";
 const BAD_INPUT: &str = "suite bad-input";
-const REFLECTED: &str = "services/listeners::services_describe_themselves";
-const HEALTHY: &str = "services/listeners::health_is_told_over_grpc";
-const LOCKED: &str = "services/coordination::a_lock_is_held_by_one_at_a_time";
-const LED: &str = "services/coordination::a_leader_says_its_word_and_resigns";
+const REFLECTED: &str = "services/listeners::grpc_reflection_lists_services_and_descriptors";
+const HEALTHY: &str = "services/listeners::grpc_health_check_and_list_succeed";
+const LOCKED: &str = "services/coordination::a_lock_is_held_by_one_client_at_a_time";
+const LED: &str = "services/coordination::an_election_leader_can_proclaim_a_value_and_resign";
 const LEARNED: &str =
-    "services/members::a_learner_joins_through_a_follower_serves_little_and_is_promoted";
-const REFUSED: &str = "services/members::refusals_have_etcds_words_and_codes";
+    "services/members::a_learner_added_through_a_follower_serves_only_local_reads_until_promoted";
+const REFUSED: &str = "services/members::membership_errors_have_etcd_messages_and_codes";
 
 /// All RPCs. The tests of each are listed with the strongest evidence first.
 #[rustfmt::skip]
@@ -40,7 +40,7 @@ pub(crate) const RPCS: &[RpcSupport] = &[
     rpc(Service::Kv, "RangeStream", better(
         "with a sort target and no order the range is sorted as a whole; etcd sorts \
          each piece by the target, and then skips or repeats keys",
-        &[DIFF, AUTH, "services/kv::a_range_stream_with_a_sort_target_is_sorted_across_its_pieces"])),
+        &[DIFF, AUTH, "services/kv::a_range_stream_with_a_sort_target_is_sorted_across_chunks"])),
     rpc(Service::Kv, "Put", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Kv, "DeleteRange", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Kv, "Txn", partly(
@@ -52,20 +52,20 @@ pub(crate) const RPCS: &[RpcSupport] = &[
     rpc(Service::Watch, "Watch", better(
         "ends within a second when its user loses read permission",
         &[DIFF, GATEWAY, ETCDCTL,
-          "services/watch::requests_on_one_stream_are_answered_in_their_order",
-          "services/auth_advisories::a_watch_ends_within_a_second_of_its_right"])),
+          "services/watch::requests_on_one_watch_stream_are_handled_in_order",
+          "services/auth_advisories::a_watch_is_canceled_within_a_second_of_losing_permission"])),
     rpc(Service::Lease, "LeaseGrant", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Lease, "LeaseRevoke", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Lease, "LeaseKeepAlive", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Lease, "LeaseTimeToLive", better(
         "the remaining TTL survives elections and restarts; etcd needs a feature gate for that",
         &[DIFF, GATEWAY, ETCDCTL, AUTH,
-          "services/lease::a_new_leader_of_three_goes_on_with_the_time_that_was_left"])),
+          "services/lease::a_leases_remaining_ttl_survives_a_leader_change"])),
     rpc(Service::Lease, "LeaseLeases", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Cluster, "MemberAdd", same(&[LEARNED, REFUSED, DRILLS, ETCDCTL])),
     rpc(Service::Cluster, "MemberRemove", same(&[
-        "services/members::a_leader_that_is_removed_hands_over_first_and_its_name_is_forgotten",
-        "services/members::a_follower_removes_itself_and_hears_of_it", DRILLS, ETCDCTL])),
+        "services/members::a_removed_leader_transfers_leadership_first_and_its_attributes_are_deleted",
+        "services/members::a_follower_can_remove_itself_and_is_notified", DRILLS, ETCDCTL])),
     rpc(Service::Cluster, "MemberUpdate", better(
         "invalid or missing peer URLs are rejected",
         &[REFUSED, ETCDCTL, "suite ctl"])),
@@ -75,32 +75,32 @@ pub(crate) const RPCS: &[RpcSupport] = &[
     rpc(Service::Maintenance, "Alarm", better(
         "CORRUPT is raised within an election timeout, by continuous comparison",
         &["services/maintenance::alarms_are_set_listed_and_cleared", AUTH, GATEWAY, ETCDCTL,
-          "services/corruption::the_member_that_differs_is_named_and_writes_are_refused_until_it_is_cleared"])),
+          "services/corruption::a_diverged_member_raises_a_corrupt_alarm_that_blocks_writes_until_cleared"])),
     rpc(Service::Maintenance, "Status",
-        same(&[ETCDCTL, "services/maintenance::status_tells_what_clients_parse"])),
+        same(&[ETCDCTL, "services/maintenance::status_returns_the_fields_that_clients_parse"])),
     rpc(Service::Maintenance, "Defragment", better(
         "does not block reads or writes",
         &[GATEWAY, ETCDCTL, "services/maintenance::defragment_has_no_header"])),
     rpc(Service::Maintenance, "Hash", better(
         "equal on members with the same last entry; etcd's covers its whole file",
-        &["services/snapshot::members_answer_the_same_hash"])),
+        &["services/snapshot::all_members_return_the_same_hash"])),
     rpc(Service::Maintenance, "HashKV", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Maintenance, "Snapshot",
-        same(&[SNAPSHOTS, ETCDCTL, "services/snapshot::a_snapshot_is_a_database_with_all_that_is_kept"])),
+        same(&[SNAPSHOTS, ETCDCTL, "services/snapshot::a_snapshot_is_a_valid_etcd_database_with_history_leases_and_members"])),
     rpc(Service::Maintenance, "MoveLeader", same(&[
         "services/maintenance::leadership_moves_to_the_named_member",
-        "services/maintenance::a_lone_leader_cannot_move_its_office", DRILLS, ETCDCTL])),
+        "services/maintenance::move_leader_rejects_an_unknown_target", DRILLS, ETCDCTL])),
     rpc(Service::Maintenance, "Downgrade", partly(
         "`ENABLE` is noted and shown by Status; versions stay, since the files are not etcd's. \
          The way back to etcd is a snapshot",
-        &["services/members::a_downgrade_is_validated_noted_and_cancelled", ETCDCTL])),
+        &["services/members::a_downgrade_can_be_validated_enabled_and_cancelled", ETCDCTL])),
     rpc(Service::Auth, "AuthEnable", same(&[AUTH, ETCDCTL])),
     rpc(Service::Auth, "AuthDisable", same(&[AUTH, ETCDCTL])),
     rpc(Service::Auth, "AuthStatus",
-        same(&[AUTH, ETCDCTL, GATEWAY, "services/auth::the_switch_is_told_to_anybody"])),
+        same(&[AUTH, ETCDCTL, GATEWAY, "services/auth::auth_status_is_available_without_credentials"])),
     rpc(Service::Auth, "Authenticate", better(
         "an unknown user takes as long as a wrong password",
-        &[AUTH, ETCDCTL, GATEWAY, "services/auth::a_password_gives_a_token"])),
+        &[AUTH, ETCDCTL, GATEWAY, "services/auth::authenticate_returns_a_valid_token_for_the_correct_password"])),
     rpc(Service::Auth, "UserAdd", same(&[AUTH, ETCDCTL])),
     rpc(Service::Auth, "UserGet", same(&[AUTH, ETCDCTL])),
     rpc(Service::Auth, "UserList", same(&[AUTH, ETCDCTL])),
@@ -115,13 +115,13 @@ pub(crate) const RPCS: &[RpcSupport] = &[
     rpc(Service::Auth, "RoleGrantPermission", same(&[AUTH, ETCDCTL])),
     rpc(Service::Auth, "RoleRevokePermission", same(&[AUTH, ETCDCTL])),
     rpc(Service::Lock, "Lock", same(&[LOCKED,
-        "services/coordination::the_end_of_a_lease_gives_the_lock_to_the_next"])),
+        "services/coordination::revoking_the_holders_lease_passes_the_lock_to_the_next_waiter"])),
     rpc(Service::Lock, "Unlock", same(&[LOCKED, GATEWAY])),
     rpc(Service::Election, "Campaign", same(&[LED])),
     rpc(Service::Election, "Proclaim", same(&[LED])),
     rpc(Service::Election, "Leader", same(&[LED, GATEWAY])),
     rpc(Service::Election, "Observe",
-        same(&["services/coordination::an_observer_hears_each_leader_and_each_word"])),
+        same(&["services/coordination::observe_reports_every_leader_and_proclaimed_value"])),
     rpc(Service::Election, "Resign", same(&[LED])),
     rpc(Service::Health, "Check", same(&[HEALTHY, GATEWAY, BAD_INPUT])),
     rpc(Service::Health, "List", same(&[HEALTHY, GATEWAY])),

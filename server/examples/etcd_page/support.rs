@@ -30,7 +30,7 @@ impl SupportLevel {
     ];
 
     /// Returns the label of this support level on the page.
-    pub(crate) const fn word(self) -> &'static str {
+    pub(crate) const fn label(self) -> &'static str {
         match self {
             SupportLevel::Same => "same",
             SupportLevel::Better => "better",
@@ -80,7 +80,7 @@ pub(crate) const fn missing(note: &'static str, proofs: &'static [&'static str])
 impl SupportClaim {
     /// Formats the last three cells of a table row: the support level, the note and the tests.
     pub(crate) fn cells(&self) -> String {
-        format!("{} | {} | {} |", self.state.word(), self.note, proofs(self.proofs))
+        format!("{} | {} | {} |", self.state.label(), self.note, proofs(self.proofs))
     }
 }
 

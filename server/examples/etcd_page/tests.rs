@@ -55,7 +55,7 @@ fn every_field_of_every_message_has_a_row() {
 }
 
 #[test]
-fn words_are_about_fields_that_there_are() {
+fn field_notes_refer_to_existing_fields_and_have_no_duplicates() {
     let all: BTreeSet<_> = entries(&pool())
         .iter()
         .flat_map(|entry| {
@@ -135,9 +135,9 @@ fn names(text: &str, name: &str) -> bool {
 /// The suites that compare complete responses with etcd's.
 const WHOLE: &[&str] = &["suite diff", "suite auth", "suite gateway", "suite etcdctl"];
 
-fn is_shown(entry: &MessageEntry, field: &str, standing: &SupportClaim) -> bool {
-    let whole =
-        entry.side == CallSide::Answer && standing.proofs.iter().any(|proof| WHOLE.contains(proof));
+fn is_covered(entry: &MessageEntry, field: &str, standing: &SupportClaim) -> bool {
+    let whole = entry.side == CallSide::Response
+        && standing.proofs.iter().any(|proof| WHOLE.contains(proof));
     whole
         || standing.proofs.iter().any(|proof| {
             let text = source(proof);
@@ -147,13 +147,13 @@ fn is_shown(entry: &MessageEntry, field: &str, standing: &SupportClaim) -> bool 
 }
 
 #[test]
-fn what_is_said_to_show_a_field_names_it() {
+fn tests_cited_for_a_protobuf_field_mention_that_field() {
     let mut lacking = Vec::new();
     for entry in entries(&pool()) {
         for (fields, own) in rows(&entry) {
             assert!(own.is_some() || !entry.shared, "{} needs rows", entry.message.name());
-            let standing = own.unwrap_or(&entry.method.standing);
-            for field in fields.iter().filter(|field| !is_shown(&entry, field, standing)) {
+            let standing = own.unwrap_or(&entry.method.support);
+            for field in fields.iter().filter(|field| !is_covered(&entry, field, standing)) {
                 lacking.push(format!("{}.{field}: {:?}", entry.message.name(), standing.proofs));
             }
         }
@@ -166,7 +166,7 @@ fn what_is_said_to_show_a_field_names_it() {
 const FROM_THE_PAGE: &[&str] = &["/livez/", "/readyz/"];
 
 #[test]
-fn what_is_said_to_show_a_page_names_it() {
+fn tests_cited_for_an_http_path_mention_that_path() {
     let page = page();
     let part = page.split("## HTTP pages").nth(1).expect("the part about pages");
     let part = part.split("\n## ").next().expect("its text");
@@ -180,8 +180,11 @@ fn what_is_said_to_show_a_page_names_it() {
         for path in cells[0].split(", ") {
             let path = format!("/{}", path.trim_matches('`').trim_start_matches('/'));
             let path = path.split(['{', '…']).next().expect("a beginning");
-            let asked = FROM_THE_PAGE.iter().any(|group| path.starts_with(group));
-            assert!(asked || is_missing || text.contains(path), "{proofs:?} do not name {path}");
+            let is_read_from_page = FROM_THE_PAGE.iter().any(|group| path.starts_with(group));
+            assert!(
+                is_read_from_page || is_missing || text.contains(path),
+                "{proofs:?} do not name {path}"
+            );
             pages += 1;
         }
     }

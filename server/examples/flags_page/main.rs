@@ -23,17 +23,20 @@ fn flags_page() -> String {
     );
     for flag in FLAGS {
         let (state, note) = match flag.treatment {
-            Treatment::Honoured(what) => ("honoured", what),
-            Treatment::Ignored(why) => ("ignored", why),
-            Treatment::Refused(why) => ("refused", why),
+            Treatment::Honoured(help) => ("honoured", help),
+            Treatment::Ignored(reason) => ("ignored", reason),
+            Treatment::Refused(reason) => ("refused", reason),
         };
         let default = match flag.default {
             "" => String::new(),
             value => format!("`{value}`"),
         };
-        let shown = proofs::by(flag.name).map(|proof| format!("`{proof}`"));
-        let shown = shown.unwrap_or_default();
-        page.push_str(&format!("| `--{}` | {default} | {state} | {note} | {shown} |\n", flag.name));
+        let proof_cell = proofs::test_for_flag(flag.name).map(|proof| format!("`{proof}`"));
+        let proof_cell = proof_cell.unwrap_or_default();
+        page.push_str(&format!(
+            "| `--{}` | {default} | {state} | {note} | {proof_cell} |\n",
+            flag.name
+        ));
     }
     page
 }

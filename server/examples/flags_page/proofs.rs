@@ -4,9 +4,9 @@
 //! and `cargo xtask tidy` checks that the named test exists. Must not know: the effect of a flag.
 
 /// Each test or suite, with the flags whose effect it verifies.
-pub(super) const SHOWN: &[(&str, &[&str])] = &[
+pub(super) const FLAG_TESTS: &[(&str, &[&str])] = &[
     (
-        "binary/config::kubeadms_static_pod_starts_unchanged",
+        "binary/config::server_starts_with_the_flags_of_kubeadms_static_pod",
         &[
             "name",
             "data-dir",
@@ -28,41 +28,44 @@ pub(super) const SHOWN: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "binary/config::a_configuration_file_stands_alone_and_http_has_a_port_of_its_own",
+        "binary/config::config_file_overrides_flags_and_can_serve_http_on_a_separate_port",
         &["config-file", "listen-client-http-urls"],
     ),
-    ("binary/config::lines_for_people_are_parted_by_tabs", &["log-format"]),
+    ("binary/config::console_log_format_separates_fields_with_tabs", &["log-format"]),
     (
-        "binary/take_over::a_stopped_etcds_directory_is_taken_over_by_the_start_when_that_is_allowed",
+        "binary/take_over::an_etcd_data_directory_is_imported_at_startup_only_with_the_import_flag",
         &["import-etcd-data"],
     ),
     ("binary/config::a_healthy_run_logs_etcds_lines_and_no_error", &["log-outputs", "log-level"]),
-    ("binary/config::kwokctls_arguments_start_unchanged", &["auto-compaction-retention"]),
-    ("binary/tls::clients_come_over_unix_sockets_and_auto_tls", &["auto-tls"]),
-    ("binary/tls::who_is_let_in_and_what_the_others_hear_is_as_with_etcd", &["client-crl-file"]),
-    ("binary/tls::a_stranger_among_peers_is_rejected_with_etcds_line", &["peer-cert-allowed-cn"]),
+    ("binary/config::server_starts_with_the_etcd_flags_of_kwokctl", &["auto-compaction-retention"]),
+    ("binary/tls::clients_connect_over_unix_sockets_and_auto_tls", &["auto-tls"]),
+    ("binary/tls::client_certificates_are_accepted_and_rejected_like_etcd", &["client-crl-file"]),
     (
-        "binary/tls::peers_with_certificates_of_their_own_making_find_each_other",
+        "binary/tls::an_untrusted_peer_is_rejected_with_the_same_log_line_as_in_etcd",
+        &["peer-cert-allowed-cn"],
+    ),
+    (
+        "binary/tls::peers_with_auto_tls_form_a_cluster",
         &["peer-auto-tls", "self-signed-cert-validity"],
     ),
     (
-        "binary/domain::three_members_and_their_clients_find_each_other_by_the_records_of_a_domain",
+        "binary/domain::members_and_clients_discover_the_cluster_through_dns_srv_records",
         &["discovery-srv", "discovery-srv-name"],
     ),
     ("suite auth", &["auth-token", "bcrypt-cost"]),
-    ("services/auth::tokens_end_by_time_and_with_their_user", &["auth-token-ttl"]),
+    (
+        "services/auth::tokens_expire_when_idle_and_on_password_change_or_user_deletion",
+        &["auth-token-ttl"],
+    ),
     ("suite rounds", &["heartbeat-interval", "election-timeout"]),
     ("suite drills", &["initial-cluster-state", "initial-cluster-token", "snapshot-count"]),
+    ("services/kv::oversized_requests_are_rejected_with_etcd_errors", &["max-request-bytes"]),
     (
-        "services/kv::requests_above_the_limits_are_refused_as_etcd_refuses_them",
-        &["max-request-bytes"],
-    ),
-    (
-        "services/maintenance::a_full_member_raises_the_alarm_and_still_deletes",
+        "services/maintenance::a_member_over_quota_raises_nospace_and_still_allows_deletes",
         &["quota-backend-bytes"],
     ),
     (
-        "services/watch::an_idle_watcher_is_told_the_revision_periodically",
+        "services/watch::an_idle_watcher_gets_periodic_progress_notifications",
         &["watch-progress-notify-interval"],
     ),
     (
@@ -78,27 +81,36 @@ pub(super) const SHOWN: &[(&str, &[&str])] = &[
         &["watch-stream-buffer-bytes", "watch-total-buffer-bytes"],
     ),
     (
-        "services/gateway::the_gateway_and_the_profiler_are_switched_by_their_flags",
+        "services/gateway::flags_enable_and_disable_the_gateway_and_pprof",
         &["enable-grpc-gateway", "enable-pprof"],
     ),
-    ("services/gateway::unknown_hosts_and_origins_are_kept_out", &["cors", "host-whitelist"]),
     (
-        "binary/foreign_requests::a_protected_member_serves_its_advertised_names_on_every_port",
+        "services/gateway::unknown_hosts_are_rejected_and_unknown_origins_get_no_cors_headers",
+        &["cors", "host-whitelist"],
+    ),
+    (
+        "binary/foreign_requests::member_rejecting_foreign_requests_accepts_advertised_hosts_on_every_port",
         &["reject-foreign-requests"],
     ),
-    ("binary/store_access::another_user_reaches_no_port_and_no_file", &["store-access"]),
-    ("binary/force_once::a_forgotten_flag_does_not_force_again", &["force-new-cluster"]),
-    ("binary/console::other_host_names_are_served_only_when_asked_for", &["console"]),
+    ("binary/store_access::another_local_user_cannot_access_any_port_or_file", &["store-access"]),
+    (
+        "binary/force_once::leftover_force_new_cluster_flag_is_ignored_on_restart",
+        &["force-new-cluster"],
+    ),
+    (
+        "binary/console::console_is_served_to_non_loopback_host_names_only_when_enabled",
+        &["console"],
+    ),
 ];
 
 /// Returns the test or suite that verifies a flag, if any.
-pub(super) fn by(flag: &str) -> Option<&'static str> {
-    SHOWN.iter().find(|(_, flags)| flags.contains(&flag)).map(|(proof, _)| *proof)
+pub(super) fn test_for_flag(flag: &str) -> Option<&'static str> {
+    FLAG_TESTS.iter().find(|(_, flags)| flags.contains(&flag)).map(|(proof, _)| *proof)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::SHOWN;
+    use super::FLAG_TESTS;
     use engram_server::config::{Flag, Treatment};
     use std::path::Path;
 
@@ -119,8 +131,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_to_show_a_flag_names_it() {
-        for (proof, flags) in SHOWN {
+    fn tests_cited_for_a_flag_mention_that_flag() {
+        for (proof, flags) in FLAG_TESTS {
             let text = source(proof);
             assert!(!text.is_empty(), "{proof} has no source");
             for name in *flags {

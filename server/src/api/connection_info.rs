@@ -18,7 +18,7 @@ pub struct ConnectionInfo {
     /// The verified certificate that the client presented, if any.
     pub certificate: Option<Arc<PeerCertificate>>,
     /// The counter of large responses in flight on this connection.
-    pub(crate) long_answers: LongResponses,
+    pub(crate) large_responses: LongResponses,
 }
 
 /// Counts the large responses that are being sent on a connection. Clones share the count.

@@ -78,7 +78,7 @@ fn is_call<B>(request: &Request<B>) -> bool {
 
 impl DispatchTargets {
     /// Returns the way in which etcd would reject an invalid gRPC request on this connection.
-    fn manner<B>(&self, request: &Request<B>) -> ServerFlavor {
+    fn server_flavor<B>(&self, request: &Request<B>) -> ServerFlavor {
         let info = request.extensions().get::<ConnectionInfo>();
         match self.serves == PortServices::Both && info.is_some_and(|info| info.secure) {
             true => ServerFlavor::Page,
@@ -89,11 +89,11 @@ impl DispatchTargets {
     /// Returns whether etcd would treat this non-gRPC HTTP/2 request as gRPC. Unlike etcd, Engram
     /// also serves pages over HTTP/2 without TLS.
     fn expects_call<B>(&self, request: &Request<B>) -> bool {
-        match self.manner(request) {
+        match self.server_flavor(request) {
             _ if self.serves == PortServices::Http => false,
             ServerFlavor::Page => {
-                let is_asked_about = request.method() == http::Method::OPTIONS;
-                grpc_go::has_grpc_type(request.headers()) && !is_asked_about
+                let is_preflight = request.method() == http::Method::OPTIONS;
+                grpc_go::has_grpc_type(request.headers()) && !is_preflight
             }
             ServerFlavor::Status => {
                 self.serves == PortServices::Grpc
@@ -104,16 +104,16 @@ impl DispatchTargets {
     }
 
     /// Handles a request that is not gRPC.
-    fn page(&self, request: Request<Body>) -> DispatchFuture {
+    fn serve_page(&self, request: Request<Body>) -> DispatchFuture {
         if request.version() == http::Version::HTTP_2 && self.expects_call(&request) {
-            let refusal = grpc_go::no_call(self.manner(&request), &request);
-            return DispatchFuture::Refused(Some(refusal));
+            let rejection = grpc_go::reject_non_grpc(self.server_flavor(&request), &request);
+            return DispatchFuture::Rejected(Some(rejection));
         }
         if self.serves == PortServices::Grpc {
             return DispatchFuture::Http(Box::pin(async { Ok(not_found().await.map(Body::new)) }));
         }
-        let answer = self.http.clone().call(request.map(axum::body::Body::new));
-        DispatchFuture::Http(Box::pin(async move { Ok(answer.await?.map(Body::new)) }))
+        let response_future = self.http.clone().call(request.map(axum::body::Body::new));
+        DispatchFuture::Http(Box::pin(async move { Ok(response_future.await?.map(Body::new)) }))
     }
 }
 
@@ -127,18 +127,18 @@ impl tower::Service<Request<Body>> for Dispatch {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let joined = &*self.0;
-        if joined.serves == PortServices::Http || !is_call(&request) {
-            return joined.page(request);
+        let targets = &*self.0;
+        if targets.serves == PortServices::Http || !is_call(&request) {
+            return targets.serve_page(request);
         }
-        if let Err(rejection) = joined.access.check_call(&request) {
-            return DispatchFuture::refused(rejection, None);
+        if let Err(rejection) = targets.access.check_call(&request) {
+            return DispatchFuture::rejected(rejection, None);
         }
         match grpc_go::timeout(request.headers()) {
-            Ok(timeout) => joined.grpc.route(request, timeout),
+            Ok(timeout) => targets.grpc.route(request, timeout),
             Err(text) => {
-                let refusal = grpc_go::malformed(joined.manner(&request), &text);
-                DispatchFuture::Refused(Some(refusal))
+                let malformed = grpc_go::malformed(targets.server_flavor(&request), &text);
+                DispatchFuture::Rejected(Some(malformed))
             }
         }
     }

@@ -32,7 +32,7 @@ pub fn client_service(member: &Arc<Member>) -> ClientService {
 impl ClientService {
     /// Returns a copy of the service that authenticates its calls as the user `name`.
     #[must_use]
-    pub fn of_user(&self, name: &str) -> Self {
+    pub fn as_user(&self, name: &str) -> Self {
         Self { dispatch: self.dispatch.clone(), user: Some(InProcessUser(Arc::from(name))) }
     }
 }
@@ -56,7 +56,7 @@ impl Service<Request<Body>> for ClientService {
         if let Some(user) = &self.user {
             request.extensions_mut().insert(user.clone());
         }
-        let answering = self.dispatch.call(request);
-        Box::pin(async move { Ok(answering.await?.map(Body::new)) })
+        let response = self.dispatch.call(request);
+        Box::pin(async move { Ok(response.await?.map(Body::new)) })
     }
 }

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn etcds_examples_are_read() {
+    fn etcd_auth_token_examples_are_parsed() {
         assert_eq!(read("simple"), Ok(AuthTokenOptions::Simple));
         assert_eq!(read("simple,foo=bar"), Ok(AuthTokenOptions::Simple));
         assert_eq!(read(""), Ok(AuthTokenOptions::None));
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_refuses_is_refused_in_its_words() {
+    fn invalid_auth_token_options_are_rejected_with_etcd_messages() {
         for text in [
             "foo",
             "jwt",

@@ -46,8 +46,8 @@ impl InitialCluster {
             let url = Endpoint::read(url).map_err(|error| {
                 // Compat: use etcd's message and exit code 1, although an invalid URL in other
                 // flags exits with code 2.
-                let why = error.text;
-                ConfigError::unusable(format!("error setting up initial cluster: {why}"))
+                let reason = error.text;
+                ConfigError::unusable(format!("error setting up initial cluster: {reason}"))
             })?;
             by_name.entry(name.to_owned()).or_default().push(url);
         }
@@ -67,14 +67,14 @@ impl InitialCluster {
     }
 
     /// Returns a single-member cluster with the given name and advertised peer URLs.
-    pub fn alone(name: &str, peer_urls: &[Endpoint]) -> Self {
+    pub fn single_member(name: &str, peer_urls: &[Endpoint]) -> Self {
         InitialCluster {
             members: vec![ClusterMember { name: name.to_owned(), peer_urls: peer_urls.to_vec() }],
         }
     }
 
     /// Returns whether any peer URL occurs more than once.
-    pub(crate) fn has_url_twice(&self) -> bool {
+    pub(crate) fn has_duplicate_url(&self) -> bool {
         let mut seen = BTreeSet::new();
         self.members.iter().flat_map(|m| &m.peer_urls).any(|url| !seen.insert(&url.text))
     }
@@ -95,14 +95,14 @@ pub(super) fn initial_cluster(
     values: &Values<'_>,
     name: &str,
     advertise_peer: &[Endpoint],
-    refused: Option<ConfigError>,
+    rejection: Option<ConfigError>,
 ) -> (InitialCluster, Option<ConfigError>) {
-    let alone = || InitialCluster::alone(name, advertise_peer);
+    let alone = || InitialCluster::single_member(name, advertise_peer);
     match values.text("initial-cluster") {
-        "" => (alone(), refused.or_else(|| discovery::founding_error(values, name))),
+        "" => (alone(), rejection.or_else(|| discovery::bootstrap_error(values, name))),
         given => match InitialCluster::read(given) {
-            Ok(cluster) => (cluster, refused),
-            Err(error) => (alone(), refused.or(Some(error))),
+            Ok(cluster) => (cluster, rejection),
+            Err(error) => (alone(), rejection.or(Some(error))),
         },
     }
 }

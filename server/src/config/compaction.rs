@@ -38,8 +38,9 @@ pub(super) fn auto_compaction(
         }
     };
     let retention = if retention.is_empty() { "0" } else { retention };
-    let wrong =
-        |why: String| ConfigError::unusable(format!("error parsing CompactionRetention: {why}"));
+    let wrong = |reason: String| {
+        ConfigError::unusable(format!("error parsing CompactionRetention: {reason}"))
+    };
     let period = duration::parse_unsigned(retention).map_err(|error| wrong(error.to_string()));
     match (retention.parse::<i64>(), by_revision) {
         (Ok(0), _) => Ok(AutoCompaction::Off),

@@ -75,7 +75,7 @@ impl DiscoveryDomain {
 
 /// Returns the bootstrap error, if any, when `--initial-cluster` is empty. Compat:
 /// `--discovery-srv-name` without a domain yields no members, not even this one.
-pub(super) fn founding_error(values: &Values<'_>, name: &str) -> Option<ConfigError> {
+pub(super) fn bootstrap_error(values: &Values<'_>, name: &str) -> Option<ConfigError> {
     let found_by = ["discovery-srv", "discovery-endpoints"];
     let is_lost = !values.text("discovery-srv-name").is_empty()
         && found_by.iter().all(|flag| values.text(flag).is_empty());
@@ -133,13 +133,13 @@ fn certificate(values: &Values<'_>) -> Result<Option<(PathBuf, PathBuf)>, Config
         (Some(cert), Some(key)) => Ok(Some((cert, key))),
         (None, None) => Ok(None),
         (cert, key) => {
-            let shown = |path: Option<PathBuf>| {
+            let display = |path: Option<PathBuf>| {
                 path.map(|path| path.display().to_string()).unwrap_or_default()
             };
             Err(ConfigError::unusable(format!(
                 "KeyFile and CertFile must both be present[key: {}, cert: {}]",
-                shown(key),
-                shown(cert)
+                display(key),
+                display(cert)
             )))
         }
     }

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use serde_json::{Number, Value};
 
-use super::parse::{ValueSource, checked};
+use super::parse::{ValueSource, normalize_value};
 use super::text::nearest;
 use super::{ConfigError, FLAGS, Flag, FlagKind, FlagValues};
 
@@ -81,7 +81,7 @@ const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
 
 /// Keys from etcd's sample configuration that have had no effect since etcd 3.6. Files based on the
 /// sample still contain them, so they are skipped.
-const LEFT_OVER: [&str; 9] = [
+const OBSOLETE_KEYS: [&str; 9] = [
     "discovery",
     "discovery-fallback",
     "discovery-proxy",
@@ -98,14 +98,14 @@ const LEFT_OVER: [&str; 9] = [
 fn is_key(flag: &Flag) -> bool {
     let sectioned = SECTIONS.iter().flat_map(|(_, keys)| *keys);
     flag.name != "config-file"
-        && !LEFT_OVER.contains(&flag.name)
+        && !OBSOLETE_KEYS.contains(&flag.name)
         && !sectioned.into_iter().any(|(_, name)| *name == flag.name)
 }
 
 /// Parses the configuration file. *Errors*: invalid YAML, or a value of the wrong type.
 pub(super) fn read(bytes: &[u8]) -> Result<FlagValues, ConfigError> {
     let mut given = FlagValues::default();
-    let root = match parsed(&decoded(bytes)?, &mut given)? {
+    let root = match parse_yaml(&decode_text(bytes)?, &mut given)? {
         Value::Null => return Ok(given),
         Value::Object(root) => root,
         _ => return Err(wrong_type("the file", "a map of keys")),
@@ -122,7 +122,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<FlagValues, ConfigError> {
 
 /// Parses the YAML text. Compat: numbers with a leading zero are octal, the last of duplicate keys
 /// wins, and only the first document is used.
-fn parsed(text: &str, given: &mut FlagValues) -> Result<Value, ConfigError> {
+fn parse_yaml(text: &str, given: &mut FlagValues) -> Result<Value, ConfigError> {
     use serde_saphyr::options::DuplicateKeyPolicy::{Error, LastWins};
     let read = |duplicate_keys| -> Result<Value, serde_saphyr::Error> {
         let options = serde_saphyr::options! {
@@ -141,8 +141,8 @@ fn parsed(text: &str, given: &mut FlagValues) -> Result<Value, ConfigError> {
         Err(error) => error,
     };
     let root = read(LastWins).map_err(|error| {
-        let why = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
-        ConfigError::unusable(format!("error converting YAML: {why}"))
+        let reason = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
+        ConfigError::unusable(format!("error converting YAML: {reason}"))
     })?;
     if let serde_saphyr::Error::DuplicateMappingKey { key, location } = strict {
         let (key, line) = (key.as_deref().unwrap_or_default(), location.line());
@@ -155,7 +155,7 @@ fn parsed(text: &str, given: &mut FlagValues) -> Result<Value, ConfigError> {
 
 /// Decodes the file to text. Compat: a file with a byte order mark may be UTF-16, as Windows
 /// editors write it.
-fn decoded(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigError> {
+fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigError> {
     let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, left) = rest.as_chunks::<2>();
         let text = String::from_utf16(&units.iter().map(|two| unit(*two)).collect::<Vec<_>>());
@@ -167,8 +167,8 @@ fn decoded(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigError> {
         [0xef, 0xbb, 0xbf, rest @ ..] => (str::from_utf8(rest).ok().map(Cow::Borrowed), "UTF-8"),
         bytes => (str::from_utf8(bytes).ok().map(Cow::Borrowed), "UTF-8"),
     };
-    let refused = || ConfigError::unusable(format!("the configuration file: it is not {encoding}"));
-    text.ok_or_else(refused)
+    let invalid = || ConfigError::unusable(format!("the configuration file: it is not {encoding}"));
+    text.ok_or_else(invalid)
 }
 
 fn read_section(
@@ -192,7 +192,7 @@ fn read_section(
         let known = keys.iter().find(|(known, _)| known.eq_ignore_ascii_case(&key));
         match known.and_then(|(_, flag)| Flag::find(flag)) {
             Some(flag) => set(flag, &path, value, given)?,
-            None => unknown(&path, &key, keys.iter().map(|key| key.0), given),
+            None => warn_unknown_key(&path, &key, keys.iter().map(|key| key.0), given),
         }
     }
     Ok(())
@@ -203,26 +203,26 @@ fn read_key(key: &str, value: Value, given: &mut FlagValues) -> Result<(), Confi
     if let Some(flag) = known {
         return set(flag, key, value, given);
     }
-    if LEFT_OVER.contains(&key.to_ascii_lowercase().as_str()) {
+    if OBSOLETE_KEYS.contains(&key.to_ascii_lowercase().as_str()) {
         if !value.is_null() {
             given.warnings.push(format!("key {key} of the configuration file is an old one"));
         }
         return Ok(());
     }
     let names = FLAGS.iter().filter(|flag| is_key(flag)).map(|flag| flag.name);
-    unknown(key, key, names.chain(SECTIONS.iter().map(|section| section.0)), given);
+    warn_unknown_key(key, key, names.chain(SECTIONS.iter().map(|section| section.0)), given);
     Ok(())
 }
 
-fn unknown<'a>(
-    shown: &str,
+fn warn_unknown_key<'a>(
+    path: &str,
     key: &str,
     known: impl Iterator<Item = &'a str>,
     given: &mut FlagValues,
 ) {
     let hint =
         nearest(key, known).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
-    given.warnings.push(format!("unknown key {shown} in the configuration file{hint}"));
+    given.warnings.push(format!("unknown key {path} in the configuration file{hint}"));
 }
 
 fn set(
@@ -238,7 +238,7 @@ fn set(
     if text.is_empty() && flag.kind != FlagKind::Text {
         return Ok(());
     }
-    let text = checked(flag, text, &format!("key {key}"))
+    let text = normalize_value(flag, text, &format!("key {key}"))
         .map_err(|error| ConfigError::unusable(error.text))?;
     given.set(flag, text, ValueSource::File);
     Ok(())
@@ -250,19 +250,21 @@ fn as_text(kind: FlagKind, value: Value) -> Result<Option<String>, &'static str>
     let text = match (kind, value) {
         (_, Value::Null) => return Ok(None),
         (FlagKind::Bool, Value::Bool(on)) => on.to_string(),
-        (FlagKind::Bool, Value::String(word)) => switch(&word).ok_or("a boolean")?.to_string(),
+        (FlagKind::Bool, Value::String(word)) => {
+            parse_yaml_bool(&word).ok_or("a boolean")?.to_string()
+        }
         (FlagKind::Bool, _) => return Err("a boolean"),
         (FlagKind::Unsigned | FlagKind::Signed, Value::Number(number)) => {
-            whole(&number).ok_or("a whole number")?
+            format_integer(&number).ok_or("a whole number")?
         }
         (FlagKind::Unsigned | FlagKind::Signed, _) => return Err("a number"),
         (FlagKind::Duration, Value::Number(nanos)) => {
-            format!("{}ns", whole(&nanos).ok_or("a whole number of nanoseconds")?)
+            format!("{}ns", format_integer(&nanos).ok_or("a whole number of nanoseconds")?)
         }
         (FlagKind::Duration, Value::String(text)) => text,
         (FlagKind::Duration, _) => return Err("a number of nanoseconds or a text like 10m"),
         (_, Value::String(text)) => text,
-        (_, Value::Number(number)) => whole(&number).unwrap_or_else(|| number.to_string()),
+        (_, Value::Number(number)) => format_integer(&number).unwrap_or_else(|| number.to_string()),
         (_, Value::Bool(on)) => on.to_string(),
         (_, Value::Array(items)) => {
             let texts = items.into_iter().map(|item| item.as_str().map(str::to_owned));
@@ -274,7 +276,7 @@ fn as_text(kind: FlagKind, value: Value) -> Result<Option<String>, &'static str>
 }
 
 /// Parses a YAML 1.1 boolean word, as etcd does.
-fn switch(word: &str) -> Option<bool> {
+fn parse_yaml_bool(word: &str) -> Option<bool> {
     match word.to_ascii_lowercase().as_str() {
         "true" | "yes" | "y" | "on" => Some(true),
         "false" | "no" | "n" | "off" => Some(false),
@@ -284,7 +286,7 @@ fn switch(word: &str) -> Option<bool> {
 
 /// Formats a whole number in decimal, even if it was written as a float such as `8.589934592e+09`,
 /// as Helm does.
-fn whole(number: &Number) -> Option<String> {
+fn format_integer(number: &Number) -> Option<String> {
     match number.as_f64() {
         Some(float) if number.is_f64() => (float.fract() == 0.0).then(|| format!("{float:.0}")),
         _ => Some(number.to_string()),
@@ -318,21 +320,21 @@ mod tests {
             assert_eq!(values, [("quota-backend-bytes", number.to_owned())], "{text}");
             assert!(warnings.is_empty(), "{warnings:?}");
         }
-        let refused = read(b"quota-backend-bytes: 0.5").expect_err("half a byte");
-        assert!(refused.text.contains("quota-backend-bytes must be a whole number"), "{refused}");
+        let invalid = read(b"quota-backend-bytes: 0.5").expect_err("half a byte");
+        assert!(invalid.text.contains("quota-backend-bytes must be a whole number"), "{invalid}");
     }
 
     #[test]
-    fn of_a_key_given_twice_the_last_one_counts_and_that_is_said() {
+    fn last_duplicate_key_wins_with_a_warning() {
         let (values, warnings) = values("name: b\nname: a\n");
         assert_eq!(values, [("name", "a".to_owned())]);
-        let said = "key name of the configuration file is given again in line 2; the last one \
+        let expected = "key name of the configuration file is given again in line 2; the last one \
                     counts";
-        assert_eq!(warnings, [said]);
+        assert_eq!(warnings, [expected]);
     }
 
     #[test]
-    fn words_are_names_where_a_name_is_wanted_and_switches_elsewhere() {
+    fn yaml_boolean_words_are_booleans_only_for_boolean_flags() {
         for (text, wanted) in [
             ("name: n", ("name", "n")),
             ("name: on", ("name", "on")),
@@ -347,21 +349,21 @@ mod tests {
     }
 
     #[test]
-    fn of_several_documents_the_first_one_counts() {
+    fn only_the_first_yaml_document_is_used() {
         let (values, _) = values("---\nname: a\n---\nname: b\n");
         assert_eq!(values, [("name", "a".to_owned())]);
         assert_eq!(self::values("").0, []);
     }
 
     #[test]
-    fn what_is_no_yaml_is_told_in_one_line_with_its_place() {
-        let refused = read(b"name: a\ndata-dir: [\n").expect_err("an open list").text;
-        assert!(refused.starts_with("error converting YAML: "), "{refused}");
-        assert!(!refused.contains('\n') && refused.contains("line 2"), "{refused}");
+    fn invalid_yaml_is_reported_in_one_line_with_its_line_number() {
+        let invalid = read(b"name: a\ndata-dir: [\n").expect_err("an open list").text;
+        assert!(invalid.starts_with("error converting YAML: "), "{invalid}");
+        assert!(!invalid.contains('\n') && invalid.contains("line 2"), "{invalid}");
     }
 
     #[test]
-    fn sections_are_read_with_what_is_inside_of_them() {
+    fn nested_config_sections_map_to_flags() {
         let text = "discovery-config:\n  token: t\n  client:\n    endpoints: [a:1, b:2]\n    \
                     secure:\n      insecure-transport: true\n    auth:\n      username: ann\n";
         let (values, warnings) = values(text);
@@ -376,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn old_keys_of_etcds_sample_are_passed_over_and_unknown_ones_are_warned_about() {
+    fn obsolete_and_unknown_config_keys_are_skipped_with_warnings() {
         let (values, warnings) = values("discovery-proxy:\nproxy: 'off'\nhartbeat-interval: 1\n");
         assert!(values.is_empty(), "{values:?}");
         assert_eq!(warnings.len(), 2, "{warnings:?}");
@@ -385,14 +387,14 @@ mod tests {
     }
 
     #[test]
-    fn files_of_two_bytes_a_letter_are_read_in_either_order_and_cut_ones_are_refused() {
+    fn utf16_config_is_read_in_both_byte_orders_and_rejected_if_truncated() {
         let units: Vec<u16> = "\u{feff}name: grün".encode_utf16().collect();
         let little: Vec<u8> = units.iter().flat_map(|unit| unit.to_le_bytes()).collect();
         let big: Vec<u8> = units.iter().flat_map(|unit| unit.to_be_bytes()).collect();
         for bytes in [&little, &big] {
             assert_eq!(read(bytes).expect("it can be read").get("name"), Some("grün"));
         }
-        let refused = read(&little[..little.len() - 1]).expect_err("half a letter");
-        assert!(refused.text.contains("it is not UTF-16"), "{refused}");
+        let invalid = read(&little[..little.len() - 1]).expect_err("half a letter");
+        assert!(invalid.text.contains("it is not UTF-16"), "{invalid}");
     }
 }

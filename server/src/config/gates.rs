@@ -51,12 +51,12 @@ struct Gate {
     name: &'static str,
     default: bool,
     alpha: bool,
-    here: GateSupport,
+    support: GateSupport,
 }
 
-const fn gate(name: &'static str, default: bool, here: GateSupport) -> Gate {
+const fn gate(name: &'static str, default: bool, support: GateSupport) -> Gate {
     // In etcd 3.7, the gates that are on by default are exactly the beta gates.
-    Gate { name, default, alpha: !default, here }
+    Gate { name, default, alpha: !default, support }
 }
 
 const SET_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
@@ -125,12 +125,13 @@ pub(super) fn resolve(
         ));
     }
     for gate in &GATES {
-        match (chosen.get(gate.name), gate.here) {
+        match (chosen.get(gate.name), gate.support) {
             (Some(false), GateSupport::Always) => {
                 warnings.push(format!("feature gate {}=false: it is always on here", gate.name));
             }
-            (Some(true), GateSupport::Nothing(why)) if !gate.default => {
-                warnings.push(format!("feature gate {}=true has no effect here: {why}", gate.name));
+            (Some(true), GateSupport::Nothing(reason)) if !gate.default => {
+                warnings
+                    .push(format!("feature gate {}=true has no effect here: {reason}", gate.name));
             }
             _ => {}
         }
@@ -139,7 +140,7 @@ pub(super) fn resolve(
     let mut states = vec![all("AllAlpha", "ALPHA"), all("AllBeta", "BETA")];
     states.extend(GATES.iter().map(|gate| {
         let stage = if gate.alpha { "ALPHA" } else { "BETA" };
-        (gate.name, stage, gate.here == GateSupport::Always || is_on(gate))
+        (gate.name, stage, gate.support == GateSupport::Always || is_on(gate))
     }));
     Ok(FeatureGates { states })
 }
@@ -149,8 +150,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gates_are_read_and_refused_as_etcd_does() {
-        let rows = [
+    fn feature_gates_are_parsed_and_rejected_as_in_etcd() {
+        let cases = [
             ("", None),
             ("InitialCorruptCheck=true", None),
             ("AllAlpha=true, StopGRPCServiceOnDefrag=f", None),
@@ -164,9 +165,9 @@ mod tests {
                 ),
             ),
         ];
-        for (given, refusal) in rows {
+        for (given, expected_error) in cases {
             let read = check(given).map_err(|error| error.text);
-            assert_eq!(read.err().as_deref(), refusal, "{given}");
+            assert_eq!(read.err().as_deref(), expected_error, "{given}");
         }
     }
 
@@ -176,10 +177,10 @@ mod tests {
             let mut warnings = Vec::new();
             super::resolve(given, &mut warnings).map(|_| warnings).map_err(|error| error.text)
         };
-        let refusal = "enabling feature gate LeaseCheckpointPersist requires enabling feature \
+        let expected_error = "enabling feature gate LeaseCheckpointPersist requires enabling feature \
                        gate LeaseCheckpoint";
-        assert_eq!(resolve("LeaseCheckpointPersist=true"), Err(refusal.to_owned()));
-        assert_eq!(resolve("AllAlpha=true,LeaseCheckpoint=false"), Err(refusal.to_owned()));
+        assert_eq!(resolve("LeaseCheckpointPersist=true"), Err(expected_error.to_owned()));
+        assert_eq!(resolve("AllAlpha=true,LeaseCheckpoint=false"), Err(expected_error.to_owned()));
         assert_eq!(resolve("LeaseCheckpointPersist=true,LeaseCheckpoint=true"), Ok(Vec::new()));
         assert_eq!(resolve("InitialCorruptCheck=true"), Ok(Vec::new()));
         let notes = resolve("CompactHashCheck=false,SetMemberLocalAddr=true,PriorityRequest=true");
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gate_switches_what_it_switches_in_etcd() {
+    fn feature_gates_toggle_the_same_features_as_in_etcd() {
         let resolve = |given: &str| super::resolve(given, &mut Vec::new()).expect("valid");
         let none = resolve("");
         assert!(!none.stops_grpc_on_defrag() && !none.dials_from_advertised());

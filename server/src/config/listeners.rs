@@ -49,16 +49,16 @@ impl Urls {
         }
         check_shared(&listen_client, &listen_client_http)?;
         tls::check_listeners(tls, &clients, &listen_peer, &listen_metrics)?;
-        tls::warn_of_clear_urls(tls, &clients, &listen_peer, warnings);
+        tls::warn_about_plaintext_urls(tls, &clients, &listen_peer, warnings);
         let urls = Urls {
-            advertise_client: advertised(
+            advertise_client: resolve_advertised_urls(
                 values,
                 machine,
                 ListenerSide::Clients,
                 &listen_client,
                 warnings,
             )?,
-            advertise_peer: advertised(
+            advertise_peer: resolve_advertised_urls(
                 values,
                 machine,
                 ListenerSide::Peers,
@@ -80,7 +80,7 @@ impl Urls {
             return Err(ConfigError::unusable(format!(
                 "--initial-advertise-peer-urls {:?} must be \"host:port\" (unexpected empty host \
                  ({url}))",
-                joined(&self.advertise_peer)
+                join_urls(&self.advertise_peer)
             )));
         }
         if let Some(url) = self.advertise_client.iter().find(no_host) {
@@ -88,7 +88,7 @@ impl Urls {
                 "--advertise-client-urls {:?} must be in the format \"host:port\", \
                  \"unix:/path/to/socket\" or \"unixs:/path/to/socket\" (unexpected empty host \
                  ({url}))",
-                joined(&self.advertise_client)
+                join_urls(&self.advertise_client)
             )));
         }
         Ok(())
@@ -108,7 +108,7 @@ fn check_shared(both: &[Endpoint], http: &[Endpoint]) -> Result<(), ConfigError>
     }
 }
 
-fn joined(urls: &[Endpoint]) -> String {
+fn join_urls(urls: &[Endpoint]) -> String {
     urls.iter().map(|url| url.text.as_str()).collect::<Vec<_>>().join(",")
 }
 
@@ -117,7 +117,7 @@ fn joined(urls: &[Endpoint]) -> String {
 /// *Errors*: etcd's error if a client listener uses a wildcard address without an advertise flag.
 /// *Source*: etcd uses the address of the default route for `0.0.0.0`, and `localhost` for every
 /// other listener. Engram uses the listener's own URL if it is not a wildcard.
-fn advertised(
+fn resolve_advertised_urls(
     values: &Values<'_>,
     machine: &dyn Machine,
     side: ListenerSide,
@@ -129,12 +129,12 @@ fn advertised(
         return values.urls(advertise_flag);
     }
     if side == ListenerSide::Peers
-        && let Some(urls) = founding_urls(values)
+        && let Some(urls) = initial_cluster_urls(values)
     {
         return Ok(urls);
     }
     if !listen.iter().any(Endpoint::is_wildcard) {
-        warnings.push(format!("--{advertise_flag} is not given; taken as {}", joined(listen)));
+        warnings.push(format!("--{advertise_flag} is not given; taken as {}", join_urls(listen)));
         return Ok(listen.to_vec());
     }
     // Compat: etcd does not require the advertise flag when a configuration file is used.
@@ -149,16 +149,16 @@ fn advertised(
     };
     let mut urls: Vec<_> = listen
         .iter()
-        .map(|url| if url.is_wildcard() { url.at(address) } else { url.clone() })
+        .map(|url| if url.is_wildcard() { url.with_address(address) } else { url.clone() })
         .collect();
     urls.sort();
     urls.dedup();
-    warnings.push(format!("detected default host for advertise: {}", joined(&urls)));
+    warnings.push(format!("detected default host for advertise: {}", join_urls(&urls)));
     Ok(urls)
 }
 
 /// Returns this member's URLs from `--initial-cluster`, which are the URLs that its peers use.
-fn founding_urls(values: &Values<'_>) -> Option<Vec<Endpoint>> {
+fn initial_cluster_urls(values: &Values<'_>) -> Option<Vec<Endpoint>> {
     let cluster = InitialCluster::read(values.text("initial-cluster")).ok()?;
     let own = cluster.members.into_iter().find(|member| member.name == values.text("name"));
     own.map(|member| member.peer_urls)

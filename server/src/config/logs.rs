@@ -98,8 +98,8 @@ const BYTES_PER_MIB: u64 = 1024 * 1024;
 const ROTATION_MIB_DEFAULT: u64 = 100;
 
 fn read_rotation(text: &str) -> Result<LogRotation, ConfigError> {
-    let improper = |why: String| {
-        ConfigError::unusable(format!("improperly formatted log rotation config: {why}"))
+    let improper = |reason: String| {
+        ConfigError::unusable(format!("improperly formatted log rotation config: {reason}"))
     };
     let read: serde_json::Value =
         serde_json::from_str(text).map_err(|error| improper(error.to_string()))?;
@@ -136,16 +136,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_are_read_in_any_case() {
-        let rows = [("INFO", "info"), ("Warning", "warn"), ("FATAL", "error"), ("", "info")];
-        for (given, meant) in rows {
+    fn log_levels_are_case_insensitive() {
+        let cases = [("INFO", "info"), ("Warning", "warn"), ("FATAL", "error"), ("", "info")];
+        for (given, meant) in cases {
             assert_eq!(level(given), Ok(meant.to_owned()), "{given}");
         }
         assert!(level("loud").is_err());
     }
 
     #[test]
-    fn rotation_is_read_as_go_reads_it() {
+    fn log_rotation_json_is_parsed_as_in_go() {
         let read = read_rotation(r#"{"MaxSize": 1, "maxBackups": 2, "Compress": true}"#);
         let rotation = LogRotation {
             bytes_max: BYTES_PER_MIB,

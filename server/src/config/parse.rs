@@ -41,12 +41,12 @@ impl FlagValues {
 
     /// Returns a copy without passwords, for logging.
     pub(crate) fn without_secrets(&self) -> Self {
-        let mut shown = self.clone();
-        shown.values.remove("discovery-password");
-        if let Some((user, _)) = shown.values.get_mut("discovery-user") {
+        let mut redacted = self.clone();
+        redacted.values.remove("discovery-password");
+        if let Some((user, _)) = redacted.values.get_mut("discovery-user") {
             user.truncate(user.find(':').unwrap_or(user.len()));
         }
-        shown
+        redacted
     }
 
     /// Stores a flag value whose syntax has already been validated.
@@ -89,7 +89,7 @@ pub fn parse(
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (body, None),
         };
-        let flag = known(name, &mut given.warnings)?;
+        let flag = find_flag(name, &mut given.warnings)?;
         let value = match (inline, flag.kind) {
             (Some(value), _) => value,
             (None, FlagKind::Bool | FlagKind::Anything) => "true".to_owned(),
@@ -98,7 +98,7 @@ pub fn parse(
                 .cloned()
                 .ok_or_else(|| ConfigError::new(format!("flag needs an argument: -{name}")))?,
         };
-        let value = checked(flag, value, &format!("flag -{name}"))?;
+        let value = normalize_value(flag, value, &format!("flag -{name}"))?;
         given.values.insert(flag.name, (value, ValueSource::Argument));
     }
     if config_file(&given, environment).is_none() {
@@ -124,7 +124,7 @@ fn not_a_flag(word: &str) -> ConfigError {
 /// The prefix of many flags up to etcd 3.6. Tools that launch etcd still pass these flags.
 const OLD_PREFIX: &str = "experimental-";
 
-fn known(name: &str, warnings: &mut Vec<String>) -> Result<&'static Flag, ConfigError> {
+fn find_flag(name: &str, warnings: &mut Vec<String>) -> Result<&'static Flag, ConfigError> {
     if let Some(flag) = Flag::find(name) {
         return Ok(flag);
     }
@@ -162,7 +162,7 @@ fn add_environment(
             continue;
         }
         // Compat: etcd exits with code 1 for an invalid environment variable.
-        let value = checked(flag, value.clone(), variable);
+        let value = normalize_value(flag, value.clone(), variable);
         let value = value.map_err(|error| ConfigError::unusable(error.text))?;
         given.values.insert(flag.name, (value, ValueSource::Environment));
     }
@@ -170,7 +170,11 @@ fn add_environment(
 }
 
 /// Validates the syntax of a flag's value and returns it, with numbers normalized to decimal.
-pub(super) fn checked(flag: &Flag, value: String, place: &str) -> Result<String, ConfigError> {
+pub(super) fn normalize_value(
+    flag: &Flag,
+    value: String,
+    place: &str,
+) -> Result<String, ConfigError> {
     let range = match flag.kind {
         FlagKind::Unsigned => 0..=i128::from(u64::MAX),
         FlagKind::Signed => i128::from(i64::MIN)..=i128::from(i64::MAX),
@@ -183,17 +187,18 @@ pub(super) fn checked(flag: &Flag, value: String, place: &str) -> Result<String,
         _ => Err(NumberProblem::Range),
     });
     number.map(|number| number.to_string()).map_err(|problem| {
-        let why = match problem {
+        let reason = match problem {
             NumberProblem::Form => "parse error",
             NumberProblem::Range => "value out of range",
         };
-        ConfigError::new(format!("invalid value {value:?} for {place}: {why}"))
+        ConfigError::new(format!("invalid value {value:?} for {place}: {reason}"))
     })
 }
 
 fn check_value(flag: &Flag, value: &str, place: &str) -> Result<(), ConfigError> {
-    let bad =
-        |why: String| Err(ConfigError::new(format!("invalid value {value:?} for {place}: {why}")));
+    let bad = |reason: String| {
+        Err(ConfigError::new(format!("invalid value {value:?} for {place}: {reason}")))
+    };
     match flag.kind {
         // Compat: Go's flag package uses a different message for booleans.
         FlagKind::Bool if go_bool(value).is_none() => match place.strip_prefix("flag ") {

@@ -41,14 +41,14 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
     let mut warnings = std::mem::take(&mut given.warnings);
     let values = Values(&given);
     let name = values.text("name").to_owned();
-    let refused = treat(&given, &mut warnings).or(characters::check(&given, &mut warnings));
+    let rejection = check_flags(&given, &mut warnings);
     let timing = Timing::read(&values)?;
     let tls = TlsSettings::read(&values, &mut warnings)?;
     let urls = Urls::read(&values, machine, &tls, &mut warnings)?;
     let gates = gates::resolve(values.text("feature-gates"), &mut warnings)?;
-    check_the_rest(&values, &mut warnings)?;
-    let (initial_cluster, founding_error) =
-        initial_cluster(&values, &name, &urls.advertise_peer, refused);
+    check_unused_flags(&values, &mut warnings)?;
+    let (initial_cluster, bootstrap_error) =
+        initial_cluster(&values, &name, &urls.advertise_peer, rejection);
     let config = ServerConfig {
         data_dir: data_dir(&values, &name),
         import_etcd_data: values.switch("import-etcd-data"),
@@ -65,7 +65,7 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
         discovery: discovery::read(&values)?,
         discovery_domain: DiscoveryDomain::read(&values),
         initial_cluster,
-        founding_error,
+        bootstrap_error,
         initial_cluster_state: cluster_state(values.text("initial-cluster-state"))?,
         initial_cluster_token: cluster_token(&values),
         strict_reconfig_check: values.switch("strict-reconfig-check"),
@@ -108,13 +108,18 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
     Ok(Resolution { config, warnings, config_file: None })
 }
 
+/// Checks for unsupported flags and invalid characters, and returns the first problem.
+fn check_flags(given: &FlagValues, warnings: &mut Vec<String>) -> Option<ConfigError> {
+    check_unsupported_flags(given, warnings).or(characters::check(given, warnings))
+}
+
 fn concurrent_streams(values: &Values<'_>) -> Result<u32, ConfigError> {
     let name = "max-concurrent-streams";
     u32::try_from(values.number(name)).map_err(|_| out_of_range(name))
 }
 
 /// Validates the flags that Engram does not use but that etcd checks.
-fn check_the_rest(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
+fn check_unused_flags(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
     if values.duration("compact-hash-check-time").is_zero() {
         return Err(ConfigError::unusable("--compact-hash-check-time must be >0 (set to 0s)"));
     }
@@ -123,9 +128,9 @@ fn check_the_rest(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<(),
             "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
         ));
     }
-    for (name, words) in DEPRECATED {
+    for (name, warning) in DEPRECATED {
         if values.0.get(name).is_some() {
-            warnings.push(words.to_owned());
+            warnings.push(warning.to_owned());
         }
     }
     logs::check_logger(values.text("logger"))
@@ -142,24 +147,24 @@ const DEPRECATED: [(&str, &str); 2] = [
 ];
 
 /// Warns about ignored flags, and returns the bootstrap error for the first rejected flag, if any.
-fn treat(given: &FlagValues, warnings: &mut Vec<String>) -> Option<ConfigError> {
-    let mut refused = None;
+fn check_unsupported_flags(given: &FlagValues, warnings: &mut Vec<String>) -> Option<ConfigError> {
+    let mut rejection = None;
     for (flag, value) in given.flags() {
         if same_as_default(flag, value) {
             continue;
         }
         match flag.treatment {
             Treatment::Honoured(_) => {}
-            Treatment::Ignored(why) => {
-                warnings.push(format!("--{} has no effect here: {why}", flag.name));
+            Treatment::Ignored(reason) => {
+                warnings.push(format!("--{} has no effect here: {reason}", flag.name));
             }
-            Treatment::Refused(why) => {
-                let text = format!("--{} is refused: {why}", flag.name);
-                refused.get_or_insert(ConfigError::unusable(text));
+            Treatment::Refused(reason) => {
+                let text = format!("--{} is refused: {reason}", flag.name);
+                rejection.get_or_insert(ConfigError::unusable(text));
             }
         }
     }
-    refused
+    rejection
 }
 
 fn same_as_default(flag: &Flag, value: &str) -> bool {

@@ -51,7 +51,7 @@ pub struct ServerConfig {
     pub initial_cluster: InitialCluster,
     /// The reason why these flags cannot bootstrap or join a cluster, as far as the flags alone
     /// show. Ignored if the member already exists.
-    pub founding_error: Option<ConfigError>,
+    pub bootstrap_error: Option<ConfigError>,
     /// Whether the member bootstraps a new cluster or joins an existing one.
     pub initial_cluster_state: ClusterState,
     /// The token from which the cluster ID is derived.

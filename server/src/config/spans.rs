@@ -31,9 +31,9 @@ pub(super) fn read(values: &Values<'_>) -> Result<Option<SpanSettings>, ConfigEr
         .text("distributed-tracing-sampling-rate")
         .parse()
         .expect("the form was checked by parse");
-    let wrong = |why: &str| {
+    let wrong = |requirement: &str| {
         ConfigError::unusable(format!(
-            "distributed tracing configurition is not valid: (tracing sampling rate must be {why})"
+            "distributed tracing configurition is not valid: (tracing sampling rate must be {requirement})"
         ))
     };
     if given < 0 {

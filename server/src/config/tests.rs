@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::*;
 
-fn words(line: &str) -> Vec<String> {
+fn split_args(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
 }
 
 fn read_line(line: &str) -> Result<Resolution, String> {
-    read(&words(line), &BTreeMap::new()).map_err(|error| error.text)
+    read(&split_args(line), &BTreeMap::new()).map_err(|error| error.text)
 }
 
 fn config_of(line: &str) -> ServerConfig {
@@ -33,7 +33,7 @@ fn no_flags_give_etcds_defaults() {
 }
 
 #[test]
-fn both_spellings_and_one_dash_are_read() {
+fn flags_accept_one_or_two_dashes_and_a_space_or_equals_sign() {
     for line in ["--name a", "--name=a", "-name a", "-name=a"] {
         assert_eq!(config_of(line).name, "a", "{line}");
     }
@@ -43,10 +43,10 @@ fn both_spellings_and_one_dash_are_read() {
 }
 
 /// Pairs of a command line and the expected error message.
-type Refusals = &'static [(&'static str, &'static str)];
+type ExpectedErrors = &'static [(&'static str, &'static str)];
 
 #[rustfmt::skip]
-const WRONG_VALUES: Refusals = &[
+const WRONG_VALUES: ExpectedErrors = &[
     ("--bogus", "flag provided but not defined: -bogus"),
     (
         "--listen-client-url http://127.0.0.1:1",
@@ -108,7 +108,7 @@ const WRONG_VALUES: Refusals = &[
 ];
 
 #[rustfmt::skip]
-const WRONG_COMBINATIONS: Refusals = &[
+const WRONG_COMBINATIONS: ExpectedErrors = &[
     ("--cert-file=a.pem", "KeyFile and CertFile must both be present[key: , cert: a.pem]"),
     (
         "--listen-peer-urls=https://127.0.0.1:2380",
@@ -133,7 +133,7 @@ const WRONG_COMBINATIONS: Refusals = &[
 
 /// Values that etcd accepts at startup, although no operator can intend them.
 #[test]
-fn odd_values_are_taken_with_a_warning_as_etcd_takes_them() {
+fn unusual_flag_values_that_etcd_accepts_produce_a_warning() {
     for (line, wanted) in [
         ("--max-request-bytes=99999999999", "--max-request-bytes is taken as 67108864"),
         ("--metrics=lots", "\"lots\" is taken as basic"),
@@ -148,14 +148,14 @@ fn odd_values_are_taken_with_a_warning_as_etcd_takes_them() {
 }
 
 #[test]
-fn wrong_lines_are_refused_with_a_text_that_names_the_flag() {
+fn invalid_command_lines_are_rejected_with_the_expected_message() {
     for (line, text) in WRONG_VALUES.iter().chain(WRONG_COMBINATIONS) {
         assert_eq!(read_line(line).map(|_| ()), Err((*text).to_owned()), "{line}");
     }
 }
 
 #[test]
-fn an_ignored_flag_is_named_in_one_warning_and_only_when_it_differs() {
+fn ignored_flag_warns_once_and_only_for_a_non_default_value() {
     let warnings = read_line("--max-wals=5 --backend-batch-limit=7").expect("accepted").warnings;
     assert_eq!(warnings, ["--backend-batch-limit has no effect here: there is no bbolt file"]);
     let old = read_line("--experimental-watch-progress-notify-interval=5s").expect("accepted");
@@ -173,7 +173,7 @@ fn a_flag_wins_over_its_variable_and_unknown_variables_are_warned_about() {
         ("HOME", "/root"),
     ];
     let environment = variables.map(|(k, v)| (k.to_owned(), v.to_owned())).into();
-    let resolved = read(&words("--name a"), &environment).expect("valid");
+    let resolved = read(&split_args("--name a"), &environment).expect("valid");
     assert_eq!(resolved.config.name, "a");
     assert_eq!(resolved.config.data_dir.to_str(), Some("/tmp/x"));
     assert_eq!(
@@ -197,7 +197,7 @@ fn a_name_with_a_control_character_stops_only_a_new_member() {
     let resolved = read(&[], &environment).expect("an existing member starts");
     let hint = "check whether the file that sets it has Windows line endings";
     let error = format!("--name \"a\\r\" contains a control character; {hint}");
-    assert_eq!(resolved.config.founding_error.expect("a new member stops").text, error);
+    assert_eq!(resolved.config.bootstrap_error.expect("a new member stops").text, error);
     assert_eq!(resolved.warnings, [format!("--data-dir ends in a carriage return; {hint}"), error]);
 }
 
@@ -210,14 +210,17 @@ fn limits_are_positive_and_may_be_huge() {
 }
 
 #[test]
-fn the_page_of_limits_has_the_defaults_of_the_flags() {
+fn limits_doc_page_matches_the_flag_defaults() {
     let page = include_str!("../../../docs/reference/store-limits.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `--")?.split_once("` | "));
     let mut checked = 0;
     for (name, rest) in rows {
         let default: u64 = Flag::find(name).expect("a flag").default.parse().expect("a number");
-        let shown = rest.split(" |").next().expect("a cell").replace(',', "");
-        assert!([default.to_string(), format!("{} MiB", default >> 20)].contains(&shown), "{name}");
+        let documented = rest.split(" |").next().expect("a cell").replace(',', "");
+        assert!(
+            [default.to_string(), format!("{} MiB", default >> 20)].contains(&documented),
+            "{name}"
+        );
         checked += 1;
     }
     assert_eq!(checked, 9);
@@ -236,7 +239,7 @@ fn a_static_cluster_of_three_is_read() {
 }
 
 #[test]
-fn kubeadms_own_line_is_accepted_but_for_tls() {
+fn kubeadm_command_line_without_tls_flags_is_accepted() {
     let line = "--advertise-client-urls=http://10.0.0.4:2379 --data-dir=/var/lib/etcd \
         --feature-gates=InitialCorruptCheck=true --initial-advertise-peer-urls=http://10.0.0.4:2380 \
         --initial-cluster=cp=http://10.0.0.4:2380 --listen-client-urls=http://127.0.0.1:2379,http://10.0.0.4:2379 \
@@ -246,7 +249,7 @@ fn kubeadms_own_line_is_accepted_but_for_tls() {
 }
 
 #[test]
-fn the_table_has_one_row_per_flag_and_readable_defaults() {
+fn flag_table_has_unique_names_and_valid_defaults() {
     let names: BTreeSet<_> = FLAGS.iter().map(|flag| flag.name).collect();
     assert_eq!(names.len(), FLAGS.len());
     for flag in FLAGS.iter().filter(|flag| !flag.default.is_empty()) {
@@ -254,4 +257,3 @@ fn the_table_has_one_row_per_flag_and_readable_defaults() {
         parse(&[arg], &BTreeMap::new()).unwrap_or_else(|error| panic!("{}: {error}", flag.name));
     }
 }
-

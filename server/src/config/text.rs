@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn numbers_read_as_go_reads_them() {
-        let rows = [
+        let cases = [
             ("0", Ok(0)),
             ("100", Ok(100)),
             ("-5", Ok(-5)),
@@ -107,13 +107,13 @@ mod tests {
             ("1e3", Err(NumberProblem::Form)),
             ("8GiB", Err(NumberProblem::Form)),
         ];
-        for (text, number) in rows {
+        for (text, number) in cases {
             assert_eq!(go_integer(text), number, "{text}");
         }
     }
 
     #[test]
-    fn the_nearest_name_is_found_and_far_names_are_not() {
+    fn typo_suggestion_finds_close_names_and_ignores_distant_ones() {
         let known = ["listen-client-urls", "listen-peer-urls", "name"];
         assert_eq!(nearest("listen-client-url", known.into_iter()), Some("listen-client-urls"));
         assert_eq!(nearest("nmae", known.into_iter()), Some("name"));

@@ -53,7 +53,7 @@ impl TlsFiles {
     }
 
     /// Whether clients must present a certificate. *Source*: etcd `TLSInfo.ServerConfig`.
-    pub fn wants_client_certificate(&self) -> bool {
+    pub fn requires_client_certificate(&self) -> bool {
         self.trusted_ca.is_some() || self.client_cert_auth
     }
 }
@@ -161,7 +161,7 @@ fn clients(values: &Values<'_>) -> Result<TlsFiles, ConfigError> {
         allowed: allowed(&[], &values.list("client-cert-allowed-hostname"))?,
         skip_client_san: true,
     };
-    pairs(&files)?;
+    check_key_pairs(&files)?;
     Ok(files)
 }
 
@@ -181,7 +181,7 @@ fn peers(values: &Values<'_>) -> Result<TlsFiles, ConfigError> {
         )?,
         skip_client_san: values.switch("peer-skip-client-san-verification"),
     };
-    pairs(&files)?;
+    check_key_pairs(&files)?;
     Ok(files)
 }
 
@@ -198,23 +198,23 @@ fn allowed(names: &[String], hosts: &[String]) -> Result<AllowedNames, ConfigErr
 }
 
 /// Rejects a certificate without its key, or a key without its certificate.
-fn pairs(files: &TlsFiles) -> Result<(), ConfigError> {
-    let shown = |path: &Option<PathBuf>| {
+fn check_key_pairs(files: &TlsFiles) -> Result<(), ConfigError> {
+    let display = |path: &Option<PathBuf>| {
         path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
     };
     if files.cert.is_some() != files.key.is_some() {
         return Err(ConfigError::unusable(format!(
             "KeyFile and CertFile must both be present[key: {}, cert: {}]",
-            shown(&files.key),
-            shown(&files.cert)
+            display(&files.key),
+            display(&files.cert)
         )));
     }
     if files.client_cert.is_some() != files.client_key.is_some() {
         return Err(ConfigError::unusable(format!(
             "ClientKeyFile and ClientCertFile must both be present or both absent: key: {}, \
              cert: {}]",
-            shown(&files.client_key),
-            shown(&files.client_cert)
+            display(&files.client_key),
+            display(&files.client_cert)
         )));
     }
     Ok(())
@@ -252,7 +252,7 @@ fn cipher_suites(
             "cipher suites cannot be configured when only TLS1.3 is enabled",
         ));
     }
-    let (mut suites, mut refused) = (Vec::new(), Vec::new());
+    let (mut suites, mut rejected) = (Vec::new(), Vec::new());
     for name in given {
         let whole = match name.as_str() {
             "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305" | "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305" => {
@@ -263,21 +263,21 @@ fn cipher_suites(
         if CIPHER_SUITES.contains(&whole.as_str()) {
             suites.push(whole);
         } else if SUITES_WEAK.iter().chain(&SUITES_WEAK_TOO).any(|weak| *weak == whole) {
-            refused.push(format!(
+            rejected.push(format!(
                 "TLS cipher suite {name:?} is refused: without forward secrecy or authenticated \
                  encryption; offered are {}",
                 CIPHER_SUITES.join(",")
             ));
         } else if !SUITES_13.contains(&whole.as_str()) {
-            refused.push(format!("unexpected TLS cipher suite {name:?}"));
+            rejected.push(format!("unexpected TLS cipher suite {name:?}"));
         }
     }
     // An empty result would enable all suites, which is more than the operator requested, so fail
     // instead.
-    match refused.first() {
-        Some(why) if suites.is_empty() => Err(ConfigError::unusable(why.clone())),
+    match rejected.first() {
+        Some(reason) if suites.is_empty() => Err(ConfigError::unusable(reason.clone())),
         _ => {
-            warnings.append(&mut refused);
+            warnings.append(&mut rejected);
             Ok(suites)
         }
     }
@@ -312,7 +312,7 @@ pub(super) fn check_listeners(
 }
 
 /// Warns if TLS options are set for URLs that do not use TLS.
-pub(super) fn warn_of_clear_urls(
+pub(super) fn warn_about_plaintext_urls(
     tls: &TlsSettings,
     clients: &[Endpoint],
     peers: &[Endpoint],
@@ -342,7 +342,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_suite_among_good_ones_is_a_warning() {
+    fn unknown_cipher_suite_among_supported_ones_only_warns() {
         let read = |names: &str| {
             let given: Vec<String> = names.split(',').map(str::to_owned).collect();
             let mut warnings = Vec::new();

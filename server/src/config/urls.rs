@@ -82,7 +82,7 @@ impl Endpoint {
     }
 
     /// Returns this URL with its host replaced by `address`.
-    pub(crate) fn at(&self, address: IpAddr) -> Self {
+    pub(crate) fn with_address(&self, address: IpAddr) -> Self {
         let mut url = Endpoint { host: address.to_string(), ..self.clone() };
         let scheme = if url.is_secure() { "https" } else { "http" };
         url.text = format!("{scheme}://{}", url.authority());
@@ -171,10 +171,10 @@ fn split_host_port<'a>(authority: &'a str, text: &str) -> Result<(&'a str, u16),
     Ok((host, number))
 }
 
-fn unparsable(text: &str, why: &str) -> ConfigError {
-    ConfigError::new(format!("parse {text:?}: {why}"))
+fn unparsable(text: &str, reason: &str) -> ConfigError {
+    ConfigError::new(format!("parse {text:?}: {reason}"))
 }
 
-fn bad(what: &str, text: &str) -> ConfigError {
-    ConfigError::new(format!("{what}: {text}"))
+fn bad(problem: &str, text: &str) -> ConfigError {
+    ConfigError::new(format!("{problem}: {text}"))
 }

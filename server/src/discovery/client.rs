@@ -77,26 +77,26 @@ impl DiscoveryClient {
         is_prefix: bool,
     ) -> Result<(Vec<KeyValue>, i64), DiscoveryFailure> {
         let range_end = if is_prefix { prefix_end(key.as_bytes()) } else { Vec::new() };
-        let asked = RangeRequest {
+        let message = RangeRequest {
             key: key.as_bytes().to_vec().into(),
             range_end: range_end.into(),
             ..RangeRequest::default()
         };
-        let (channel, request) = self.request(asked).await?;
-        let answer = KvClient::new(channel).range(request).await;
-        let answer = self.answered(answer)?;
-        Ok((answer.kvs, answer.header.unwrap_or_default().revision))
+        let (channel, request) = self.request(message).await?;
+        let response = KvClient::new(channel).range(request).await;
+        let response = self.check_response(response)?;
+        Ok((response.kvs, response.header.unwrap_or_default().revision))
     }
 
     pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<(), DiscoveryFailure> {
-        let asked = PutRequest {
+        let message = PutRequest {
             key: key.as_bytes().to_vec().into(),
             value: value.as_bytes().to_vec().into(),
             ..PutRequest::default()
         };
-        let (channel, request) = self.request(asked).await?;
-        let answer = KvClient::new(channel).put(request).await;
-        self.answered(answer).map(drop)
+        let (channel, request) = self.request(message).await?;
+        let response = KvClient::new(channel).put(request).await;
+        self.check_response(response).map(drop)
     }
 
     /// Waits until a key with `prefix` changes at or after revision `from`.
@@ -120,15 +120,15 @@ impl DiscoveryClient {
         let (channel, mut request) = self.request(requests).await?;
         // Remove the request timeout, because the watch may wait indefinitely.
         request.metadata_mut().remove("grpc-timeout");
-        let answers = WatchClient::new(channel).watch(request).await;
-        let mut answers = self.answered(answers)?;
+        let responses = WatchClient::new(channel).watch(request).await;
+        let mut responses = self.check_response(responses)?;
         loop {
-            let next = answers.message().await;
-            match self.answered(next.map(tonic::Response::new))? {
-                Some(answer) if answer.canceled => {
-                    return Err(DiscoveryFailure(answer.cancel_reason));
+            let next = responses.message().await;
+            match self.check_response(next.map(tonic::Response::new))? {
+                Some(response) if response.canceled => {
+                    return Err(DiscoveryFailure(response.cancel_reason));
                 }
-                Some(answer) if !answer.events.is_empty() => return Ok(()),
+                Some(response) if !response.events.is_empty() => return Ok(()),
                 Some(_) => {}
                 None => return Err(DiscoveryFailure("the watch ended".to_owned())),
             }
@@ -137,15 +137,15 @@ impl DiscoveryClient {
 
     /// Unwraps a response. After a failure, drops the connection so that the next request uses
     /// another endpoint.
-    fn answered<T>(
+    fn check_response<T>(
         &mut self,
-        answer: Result<tonic::Response<T>, Status>,
+        response: Result<tonic::Response<T>, Status>,
     ) -> Result<T, DiscoveryFailure> {
-        if answer.is_err() {
+        if response.is_err() {
             self.open = None;
             self.settings.endpoints.rotate_left(1);
         }
-        Ok(answer?.into_inner())
+        Ok(response?.into_inner())
     }
 
     /// Connects if necessary, and returns the channel and a request with the auth token and timeout
@@ -188,7 +188,7 @@ impl DiscoveryClient {
             Request::new(AuthenticateRequest { name: name.clone(), password: password.0.clone() });
         request.set_timeout(self.settings.request_timeout);
         match AuthClient::new(channel).authenticate(request).await {
-            Ok(answer) => Ok(Some(answer.into_inner().token)),
+            Ok(response) => Ok(Some(response.into_inner().token)),
             // Compat: a client with credentials may use a store that has authentication disabled.
             Err(status) if status.message().ends_with("authentication is not enabled") => Ok(None),
             Err(status) => Err(status.into()),
@@ -208,7 +208,7 @@ impl DiscoveryClient {
             .keep_alive_timeout(self.settings.keepalive_timeout)
             .connect_with_connector(connector)
             .await
-            .map_err(|error| innermost(&error))
+            .map_err(|error| root_cause(&error))
     }
 
     /// Returns an endpoint's address and, with TLS, the name required in its certificate.
@@ -256,7 +256,7 @@ async fn open(
 }
 
 /// Returns the message of an error's root cause, because the outer errors are uninformative.
-fn innermost(error: &dyn std::error::Error) -> String {
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {
         innermost = source;

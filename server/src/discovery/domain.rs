@@ -34,14 +34,15 @@ pub async fn discover_by_domain(
     find_servers: FindServers,
 ) -> Result<(), ConfigError> {
     let Some(domain) = &config.discovery_domain else { return Ok(()) };
-    let failed = |why| ConfigError::unusable(format!("error setting up initial cluster: {why}"));
+    let failed =
+        |reason| ConfigError::unusable(format!("error setting up initial cluster: {reason}"));
     let mut search = SrvSearch::begin(config).await.map_err(failed)?;
     let mut failures = Vec::new();
     for (scheme, service) in SERVICES {
         let service = domain.service(service);
         let found = match find_servers(service.clone(), domain.name.clone()).await {
-            Ok(servers) => search.members(scheme, servers).await,
-            Err(why) => Err(why),
+            Ok(servers) => search.add_members(scheme, servers).await,
+            Err(reason) => Err(reason),
         };
         tracing::info!(
             "service-scheme" = scheme,
@@ -51,8 +52,8 @@ pub async fn discover_by_domain(
             "found-cluster" = ?found,
             "get cluster for etcd-server SRV"
         );
-        if let Err(why) = found {
-            failures.push(format!("error querying DNS SRV records for _{service} {why}"));
+        if let Err(reason) = found {
+            failures.push(format!("error querying DNS SRV records for _{service} {reason}"));
         }
     }
     if search.found.is_empty() {
@@ -90,7 +91,7 @@ impl SrvSearch {
     }
 
     /// Adds the servers as members and returns how many were added.
-    async fn members(
+    async fn add_members(
         &mut self,
         scheme: &str,
         servers: Vec<(String, u16)>,
@@ -100,7 +101,7 @@ impl SrvSearch {
             let url = format!("{scheme}://{host}:{port}");
             match self.name_of(&host, port, scheme).await {
                 Ok(name) => self.found.push(format!("{name}={url}")),
-                Err(why) => last_problem = format!("{url}: {why}"),
+                Err(reason) => last_problem = format!("{url}: {reason}"),
             }
         }
         match self.found.len() - before {

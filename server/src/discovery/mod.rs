@@ -76,7 +76,7 @@ pub async fn discover(config: &mut ServerConfig) -> Result<(), DiscoveryError> {
     let found = joining.join(&config.initial_cluster.to_string()).await?;
     tracing::info!(cluster = found, "discovery joined cluster successfully");
     let cluster = InitialCluster::read(&found).map_err(|_| DiscoveryError::InvalidUrl)?;
-    if cluster.has_url_twice() {
+    if cluster.has_duplicate_url() {
         return Err(DiscoveryError::DuplicateUrl(cluster.to_string()));
     }
     config.initial_cluster = cluster;
@@ -94,7 +94,7 @@ struct JoiningMember {
 
 /// The registered members, in order of registration.
 struct RegisteredMembers {
-    rows: Vec<KeyValue>,
+    entries: Vec<KeyValue>,
     revision: i64,
     size: usize,
 }
@@ -102,30 +102,30 @@ struct RegisteredMembers {
 impl RegisteredMembers {
     /// Returns whether a key is among the first `size` registrations, or would be if it registered
     /// now.
-    fn has_room_for(&self, key: &str) -> bool {
-        let place = self.rows.iter().position(|row| row.key == key.as_bytes());
-        place.unwrap_or(self.rows.len()) < self.size
+    fn has_slot_for(&self, key: &str) -> bool {
+        let place = self.entries.iter().position(|entry| entry.key == key.as_bytes());
+        place.unwrap_or(self.entries.len()) < self.size
     }
 
-    fn is_whole(&self) -> bool {
-        self.rows.len() >= self.size
+    fn is_complete(&self) -> bool {
+        self.entries.len() >= self.size
     }
 
     fn members(&self) -> String {
-        let rows = self.rows.iter().take(self.size);
+        let entries = self.entries.iter().take(self.size);
         let texts: Vec<_> =
-            rows.map(|row| String::from_utf8_lossy(&row.value).trim().to_owned()).collect();
+            entries.map(|entry| String::from_utf8_lossy(&entry.value).trim().to_owned()).collect();
         texts.join(",")
     }
 }
 
 impl JoiningMember {
     async fn join(&mut self, own: &str) -> Result<String, DiscoveryError> {
-        if !self.registered().await?.has_room_for(&self.own_key) {
+        if !self.fetch_registered().await?.has_slot_for(&self.own_key) {
             return Err(DiscoveryError::Full);
         }
-        while let Err(refusal) = self.client.put(&self.own_key, own).await {
-            self.pause("register member itself", &refusal).await;
+        while let Err(failure) = self.client.put(&self.own_key, own).await {
+            self.back_off("register member itself", &failure).await;
         }
         self.failures = 0;
         tracing::info!(
@@ -134,12 +134,12 @@ impl JoiningMember {
             "register member itself successfully"
         );
         loop {
-            let registered = self.registered().await?;
-            if !registered.has_room_for(&self.own_key) {
+            let registered = self.fetch_registered().await?;
+            if !registered.has_slot_for(&self.own_key) {
                 return Err(DiscoveryError::Full);
             }
-            let (size, found) = (registered.size, registered.rows.len());
-            if registered.is_whole() {
+            let (size, found) = (registered.size, registered.entries.len());
+            if registered.is_complete() {
                 let message = "found all needed peers from discovery service";
                 tracing::info!("clusterSize" = size, "found-peers" = found, "{message}");
                 return Ok(registered.members());
@@ -147,26 +147,28 @@ impl JoiningMember {
             let message = "waiting for peers from discovery service";
             tracing::info!("clusterSize" = size, "found-peers" = found, "{message}");
             let next = self.client.next_change(&self.members_prefix, registered.revision + 1);
-            if let Err(refusal) = next.await {
-                self.pause("cluster status check", &refusal).await;
+            if let Err(failure) = next.await {
+                self.back_off("cluster status check", &failure).await;
             }
         }
     }
 
     /// Fetches the registered members, retrying until the discovery service responds.
-    async fn registered(&mut self) -> Result<RegisteredMembers, DiscoveryError> {
+    async fn fetch_registered(&mut self) -> Result<RegisteredMembers, DiscoveryError> {
         loop {
-            match self.ask().await {
-                Ok(answer) => {
+            match self.try_fetch_registered().await {
+                Ok(result) => {
                     self.failures = 0;
-                    return answer;
+                    return result;
                 }
-                Err(refusal) => self.pause("cluster status check", &refusal).await,
+                Err(failure) => self.back_off("cluster status check", &failure).await,
             }
         }
     }
 
-    async fn ask(&mut self) -> Result<Result<RegisteredMembers, DiscoveryError>, DiscoveryFailure> {
+    async fn try_fetch_registered(
+        &mut self,
+    ) -> Result<Result<RegisteredMembers, DiscoveryError>, DiscoveryFailure> {
         let (size, _) = self.client.get(&self.size_key, false).await?;
         let Some(size) = size.into_iter().next() else {
             return Ok(Err(DiscoveryError::SizeNotFound));
@@ -175,20 +177,20 @@ impl JoiningMember {
         let Some(size) = size.filter(|size: &usize| *size > 0) else {
             return Ok(Err(DiscoveryError::BadSize));
         };
-        let (mut rows, revision) = self.client.get(&self.members_prefix, true).await?;
+        let (mut entries, revision) = self.client.get(&self.members_prefix, true).await?;
         // Compat: invalid registrations are skipped.
-        rows.retain(|row| row.value.contains(&b'='));
-        rows.sort_by_key(|row| row.create_revision);
-        Ok(Ok(RegisteredMembers { rows, revision, size }))
+        entries.retain(|entry| entry.value.contains(&b'='));
+        entries.sort_by_key(|entry| entry.create_revision);
+        Ok(Ok(RegisteredMembers { entries, revision, size }))
     }
 
-    async fn pause(&mut self, reason: &str, refusal: &DiscoveryFailure) {
+    async fn back_off(&mut self, reason: &str, failure: &DiscoveryFailure) {
         self.failures = (self.failures + 1).min(DOUBLINGS_MAX);
         let backoff = Duration::from_secs(1 << self.failures);
         tracing::warn!(
             reason,
             ?backoff,
-            error = refusal.0,
+            error = failure.0,
             "retry connecting to discovery service"
         );
         tokio::time::sleep(backoff).await;
@@ -200,21 +202,21 @@ mod tests {
     use super::*;
 
     fn registered(size: usize, keys: &[&str]) -> RegisteredMembers {
-        let row = |key: &&str| KeyValue {
+        let entry = |key: &&str| KeyValue {
             key: key.as_bytes().to_vec().into(),
             value: format!("{key}=http://{key}:1 ").into_bytes().into(),
             ..KeyValue::default()
         };
-        RegisteredMembers { rows: keys.iter().map(row).collect(), revision: 1, size }
+        RegisteredMembers { entries: keys.iter().map(entry).collect(), revision: 1, size }
     }
 
     #[test]
-    fn the_first_to_register_are_the_members() {
+    fn first_members_to_register_form_the_cluster() {
         let three = registered(2, &["a", "b", "c"]);
-        assert!(three.is_whole());
+        assert!(three.is_complete());
         assert_eq!(three.members(), "a=http://a:1,b=http://b:1");
-        assert!(three.has_room_for("b") && !three.has_room_for("c") && !three.has_room_for("d"));
+        assert!(three.has_slot_for("b") && !three.has_slot_for("c") && !three.has_slot_for("d"));
         let one = registered(2, &["a"]);
-        assert!(!one.is_whole() && one.has_room_for("a") && one.has_room_for("d"));
+        assert!(!one.is_complete() && one.has_slot_for("a") && one.has_slot_for("d"));
     }
 }

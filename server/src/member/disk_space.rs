@@ -157,7 +157,7 @@ async fn monitor(member: Arc<Member>, volume: &'static str, measure: Measure) {
         if raises || !was_low {
             member.log_low_disk_space();
         }
-        if raises && let Err(error) = member.raise(member_id, AlarmType::Nospace).await {
+        if raises && let Err(error) = member.raise_alarm(member_id, AlarmType::Nospace).await {
             tracing::warn!(%error, "failed to raise the NOSPACE alarm");
         }
     }
@@ -168,10 +168,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reserve_follows_the_flag_and_the_size_of_the_volume() {
+    fn disk_reserve_depends_on_the_flag_and_the_volume_size() {
         // Each case has the volume size and free space in MiB, the flag's value, and whether the
         // space counts as low.
-        let rows = [
+        let cases = [
             (100_000, 65, 0, false),
             (100_000, 63, 0, true),
             (60, 13, 0, false),
@@ -181,7 +181,7 @@ mod tests {
             (0, 0, 0, false),
             (0, 0, 1 << 30, false),
         ];
-        for (size, available, flag, low) in rows {
+        for (size, available, flag, low) in cases {
             let space = VolumeSpace { size_bytes: size << 20, available_bytes: available << 20 };
             let status = VolumeStatus::new(space, flag, 0);
             assert_eq!((status.is_low(), status.put_bytes_max == 0), (low, low), "{status:?}");

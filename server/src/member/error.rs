@@ -63,10 +63,9 @@ impl From<StorageError> for ServeError {
 
 impl From<ReadError> for ServeError {
     fn from(error: ReadError) -> Self {
-        match error.etcd() {
+        match error.to_etcd_error() {
             Some(known) => ServeError::Etcd(known),
             None => ServeError::Storage(error.to_string()),
         }
     }
 }
-

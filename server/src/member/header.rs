@@ -34,7 +34,7 @@ impl Member {
     }
 
     /// Adds the cluster ID, member ID and term to a header that has only a revision.
-    pub(crate) fn fill(&self, header: &mut Option<ResponseHeader>) {
+    pub(crate) fn fill_header(&self, header: &mut Option<ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
         *header = Some(self.header_at(Revision(revision)));
     }

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_that_does_not_finish_is_a_stall_until_it_does() {
+    fn a_hanging_log_sync_is_reported_as_a_stall_until_it_finishes() {
         let mut detector = detector();
         let first = (1..100).find(|n| detector.check(CHECK_INTERVAL * *n, IDLE, None).is_some());
         assert_eq!(first, Some(20));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_that_is_always_busy_is_no_stall() {
+    fn a_slow_busy_disk_is_not_reported_as_stalled() {
         let mut detector = detector();
         for n in 0..1000 {
             let age = CHECK_INTERVAL * (n % 16);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_the_process_is_no_stall() {
+    fn a_process_pause_is_not_reported_as_a_disk_stall() {
         let hour = Duration::from_secs(3600);
         assert_eq!(detector().check(hour, hour, Some(1)), None);
     }

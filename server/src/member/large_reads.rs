@@ -92,7 +92,7 @@ mod tests {
     use proto::etcdserverpb::{PutRequest, RequestOp};
     use proto::log::{Batch, Command, command};
     use store::engine::Memory;
-    use store::{AnswerMode, LogId, Store, StoreOptions};
+    use store::{LogId, ResponseMode, Store, StoreOptions};
 
     use super::*;
 
@@ -104,7 +104,7 @@ mod tests {
         let requests = (0..2000).map(|number| Some(command::Request::Put(put(number))));
         let commands = requests.map(|request| Command { header: None, request }).collect();
         let batch = Batch { state_machine_version: 1, commands };
-        store.apply(LogId { term: 1, index: 1 }, &batch, AnswerMode::Skip).expect("applied");
+        store.apply(LogId { term: 1, index: 1 }, &batch, ResponseMode::Skip).expect("applied");
         store
     }
 
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_waits_only_behind_lists_of_its_own_size() {
+    fn a_list_queues_only_behind_lists_of_the_same_size_class() {
         let (store, queues) = (filled_store(), ListQueues::new(1));
         let reader = store.reader();
         let _running = queues.large.try_acquire().expect("a free slot");

@@ -24,26 +24,26 @@ use super::error::ServeError;
 use crate::config::Endpoint;
 
 /// The delay before a member retries forwarding a request to the leader. *Source*: etcd.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The reason why a membership change was not made.
-enum NotDone {
+enum MemberChangeFailure {
     /// This member is not the leader (any more); another member may be.
     NotLeading,
-    Refused(ServeError),
+    Rejected(ServeError),
 }
 
-impl From<EtcdError> for NotDone {
+impl From<EtcdError> for MemberChangeFailure {
     fn from(error: EtcdError) -> Self {
-        NotDone::Refused(error.into())
+        MemberChangeFailure::Rejected(error.into())
     }
 }
 
-impl From<MembershipError> for NotDone {
+impl From<MembershipError> for MemberChangeFailure {
     fn from(error: MembershipError) -> Self {
         match error {
-            MembershipError::NoLeader => NotDone::NotLeading,
-            other => NotDone::Refused(other.etcd_error().into()),
+            MembershipError::NoLeader => MemberChangeFailure::NotLeading,
+            other => MemberChangeFailure::Rejected(other.etcd_error().into()),
         }
     }
 }
@@ -51,14 +51,18 @@ impl From<MembershipError> for NotDone {
 /// Lists all members, ordered by ID as in etcd. IDs and peer URLs come from the Raft membership;
 /// names and client URLs come from the attributes that each member published.
 pub(crate) fn list(member: &Member) -> Vec<pb::Member> {
-    let mut said = said(member);
+    let mut attributes = published_attributes(member);
     let members = member.consensus().members().into_iter().map(|known| {
-        let said = said.remove(&known.id.0).unwrap_or_default();
+        let attributes = attributes.remove(&known.id.0).unwrap_or_default();
         pb::Member {
             id: known.id.0,
-            name: if said.name.is_empty() { founder_name(member, known.id) } else { said.name },
+            name: if attributes.name.is_empty() {
+                founder_name(member, known.id)
+            } else {
+                attributes.name
+            },
             peer_urls: known.peer_urls,
-            client_urls: said.client_urls,
+            client_urls: attributes.client_urls,
             is_learner: known.is_learner,
         }
     });
@@ -78,48 +82,59 @@ fn founder_name(member: &Member, id: MemberId) -> String {
     founder.map(|founder| founder.name.clone()).unwrap_or_default()
 }
 
-fn said(member: &Member) -> HashMap<u64, MemberAttributes> {
-    member.reader().members().into_iter().map(|said| (said.member_id, said)).collect()
+fn published_attributes(member: &Member) -> HashMap<u64, MemberAttributes> {
+    member
+        .reader()
+        .members()
+        .into_iter()
+        .map(|attributes| (attributes.member_id, attributes))
+        .collect()
 }
 
 /// Makes a membership change, locally or through the leader, and returns the leader's response. The
 /// caller fills in the header.
 ///
 /// *Errors*: etcd's errors; only after a timeout is the outcome unknown.
-pub(crate) async fn change(member: &Member, question: Question) -> Result<Answered, ServeError> {
+pub(crate) async fn change(
+    member: &Member,
+    change_request: Question,
+) -> Result<Answered, ServeError> {
     // Whether a leader may be processing the change at this moment.
-    let is_in_hand = AtomicBool::new(false);
-    let asked = async {
+    let is_in_flight = AtomicBool::new(false);
+    let attempts = async {
         loop {
-            is_in_hand.store(true, Ordering::Relaxed);
+            is_in_flight.store(true, Ordering::Relaxed);
             if member.leadership().is_leader {
-                match decide(member, &question).await {
-                    Ok((_, answered)) => return Ok(answered),
-                    Err(NotDone::Refused(error)) => return Err(error),
-                    Err(NotDone::NotLeading) => {}
+                match apply_on_leader(member, &change_request).await {
+                    Ok((_, reply)) => return Ok(reply),
+                    Err(MemberChangeFailure::Rejected(error)) => return Err(error),
+                    Err(MemberChangeFailure::NotLeading) => {}
                 }
-            } else if let Some(answered) = ask(member, question.clone()).await? {
-                return Ok(answered);
+            } else if let Some(reply) = forward_to_leader(member, change_request.clone()).await? {
+                return Ok(reply);
             }
-            is_in_hand.store(false, Ordering::Relaxed);
-            tokio::time::sleep(ASK_AGAIN).await;
+            is_in_flight.store(false, Ordering::Relaxed);
+            tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
         }
     };
-    let outcome = tokio::time::timeout(member.config().request_timeout(), asked).await;
+    let outcome = tokio::time::timeout(member.config().request_timeout(), attempts).await;
     let has_leader = || member.leadership().leader.is_some();
     match outcome {
-        Ok(answer) => answer,
-        Err(_) if is_in_hand.into_inner() || has_leader() => Err(EtcdError::Timeout.into()),
+        Ok(response) => response,
+        Err(_) if is_in_flight.into_inner() || has_leader() => Err(EtcdError::Timeout.into()),
         Err(_) => Err(EtcdError::NoLeader.into()),
     }
 }
 
 /// Forwards a change to the leader once. Returns `None` if the change was certainly not made and
 /// may be retried.
-async fn ask(member: &Member, question: Question) -> Result<Option<Answered>, ServeError> {
-    let response = match member.consensus().ask_leader(question).await {
+async fn forward_to_leader(
+    member: &Member,
+    change_request: Question,
+) -> Result<Option<Answered>, ServeError> {
+    let response = match member.consensus().call_leader(change_request).await {
         Ok(AskLeaderResponse { response, .. }) => response,
-        Err(PeerError::NoAnswer(_)) => return Err(EtcdError::TimeoutDueToConnectionLost.into()),
+        Err(PeerError::NoResponse(_)) => return Err(EtcdError::TimeoutDueToConnectionLost.into()),
         Err(_) => return Ok(None),
     };
     match response {
@@ -128,16 +143,19 @@ async fn ask(member: &Member, question: Question) -> Result<Option<Answered>, Se
             None => Err(ServeError::Storage(text)),
         },
         Some(Answered::Refusal(_)) | None => Ok(None),
-        answered => Ok(answered),
+        reply => Ok(reply),
     }
 }
 
 /// Handles a request forwarded by a follower.
-pub(crate) async fn answer(member: &Member, question: &Question) -> AskLeaderResponse {
-    let (log_id, response) = match decide(member, question).await {
-        Ok((log_id, answered)) => (Some(log_id), answered),
-        Err(NotDone::Refused(error)) => (None, Answered::Error(error.to_string())),
-        Err(NotDone::NotLeading) => {
+pub(crate) async fn handle_forwarded(
+    member: &Member,
+    change_request: &Question,
+) -> AskLeaderResponse {
+    let (log_id, response) = match apply_on_leader(member, change_request).await {
+        Ok((log_id, reply)) => (Some(log_id), reply),
+        Err(MemberChangeFailure::Rejected(error)) => (None, Answered::Error(error.to_string())),
+        Err(MemberChangeFailure::NotLeading) => {
             let reason = Reason::NotLeader.into();
             (None, Answered::Refusal(Refusal { reason, ..Default::default() }))
         }
@@ -146,28 +164,31 @@ pub(crate) async fn answer(member: &Member, question: &Question) -> AskLeaderRes
 }
 
 /// Validates and applies a membership change on the leader.
-async fn decide(member: &Member, question: &Question) -> Result<(LogId, Answered), NotDone> {
-    match question {
+async fn apply_on_leader(
+    member: &Member,
+    change_request: &Question,
+) -> Result<(LogId, Answered), MemberChangeFailure> {
+    match change_request {
         Question::MemberAdd(request) => add(member, request).await,
         Question::MemberRemove(request) => {
             let log_id = remove(member, MemberId(request.id)).await?;
             let members = list(member);
-            let answer = pb::MemberRemoveResponse { header: None, members };
-            Ok((log_id, Answered::MemberRemove(answer)))
+            let response = pb::MemberRemoveResponse { header: None, members };
+            Ok((log_id, Answered::MemberRemove(response)))
         }
         Question::MemberUpdate(request) => {
-            let peer_urls = read_peer_urls(&request.peer_urls)?;
+            let peer_urls = parse_peer_urls(&request.peer_urls)?;
             let change = MemberChange::UpdatePeerUrls { id: MemberId(request.id), peer_urls };
-            let log_id = make(member, change).await?;
+            let log_id = commit_change(member, change).await?;
             let members = list(member);
-            let answer = pb::MemberUpdateResponse { header: None, members };
-            Ok((log_id, Answered::MemberUpdate(answer)))
+            let response = pb::MemberUpdateResponse { header: None, members };
+            Ok((log_id, Answered::MemberUpdate(response)))
         }
         Question::MemberPromote(request) => {
             let log_id = promote(member, MemberId(request.id)).await?;
             let members = list(member);
-            let answer = pb::MemberPromoteResponse { header: None, members };
-            Ok((log_id, Answered::MemberPromote(answer)))
+            let response = pb::MemberPromoteResponse { header: None, members };
+            Ok((log_id, Answered::MemberPromote(response)))
         }
         Question::LeaseKeepAlive(_) | Question::LeaseTimeToLive(_) => {
             unreachable!("lease requests are handled by the lease module")
@@ -178,8 +199,8 @@ async fn decide(member: &Member, question: &Question) -> Result<(LogId, Answered
 async fn add(
     member: &Member,
     request: &pb::MemberAddRequest,
-) -> Result<(LogId, Answered), NotDone> {
-    let peer_urls = read_peer_urls(&request.peer_urls)?;
+) -> Result<(LogId, Answered), MemberChangeFailure> {
+    let peer_urls = parse_peer_urls(&request.peer_urls)?;
     if !request.is_learner {
         check_started(member, FutureVoters::WithOneMore)?;
     }
@@ -191,15 +212,15 @@ async fn add(
         true => MemberChange::AddLearner { id, peer_urls },
         false => MemberChange::AddVoter { id, peer_urls },
     };
-    let log_id = make(member, change).await?;
+    let log_id = commit_change(member, change).await?;
     let members = list(member);
     let added = members.iter().find(|member| member.id == id.0).cloned();
-    let answer = pb::MemberAddResponse { header: None, member: added, members };
-    Ok((log_id, Answered::MemberAdd(answer)))
+    let response = pb::MemberAddResponse { header: None, member: added, members };
+    Ok((log_id, Answered::MemberAdd(response)))
 }
 
-async fn remove(member: &Member, id: MemberId) -> Result<LogId, NotDone> {
-    if votes(member).contains(&id.0) {
+async fn remove(member: &Member, id: MemberId) -> Result<LogId, MemberChangeFailure> {
+    if voter_ids(member).contains(&id.0) {
         check_started(member, FutureVoters::Without(id))?;
     }
     let change = MemberChange::Remove { id };
@@ -207,22 +228,25 @@ async fn remove(member: &Member, id: MemberId) -> Result<LogId, NotDone> {
         member.consensus().check_change(&change).await?;
         return match member.consensus().transfer_leader(None).await {
             // Ask the new leader to remove this member.
-            Ok(()) | Err(TransferError::NotLeader) => Err(NotDone::NotLeading),
+            Ok(()) | Err(TransferError::NotLeader) => Err(MemberChangeFailure::NotLeading),
             Err(error) => Err(error.etcd_error().into()),
         };
     }
-    make(member, change).await
+    commit_change(member, change).await
 }
 
-async fn promote(member: &Member, id: MemberId) -> Result<LogId, NotDone> {
+async fn promote(member: &Member, id: MemberId) -> Result<LogId, MemberChangeFailure> {
     let change = MemberChange::Promote { id };
     // Compat: the learner's progress is checked before the number of started members.
     member.consensus().check_change(&change).await?;
     check_started(member, FutureVoters::WithPromoted)?;
-    make(member, change).await
+    commit_change(member, change).await
 }
 
-async fn make(member: &Member, change: MemberChange) -> Result<LogId, NotDone> {
+async fn commit_change(
+    member: &Member,
+    change: MemberChange,
+) -> Result<LogId, MemberChangeFailure> {
     let at = member.consensus().change_members(change).await?;
     Ok(LogId { term: at.term, index: at.index })
 }
@@ -236,7 +260,7 @@ enum FutureVoters {
 }
 
 /// Returns the IDs of the current voters.
-fn votes(member: &Member) -> Vec<u64> {
+fn voter_ids(member: &Member) -> Vec<u64> {
     let members = member.consensus().members().into_iter();
     members.filter(|m| !m.is_learner && !m.is_pending).map(|m| m.id.0).collect()
 }
@@ -251,11 +275,12 @@ fn check_started(member: &Member, after: FutureVoters) -> Result<(), EtcdError> 
     if !member.config().strict_reconfig_check {
         return Ok(());
     }
-    let said = said(member);
-    let is_started = |id: &&u64| said.get(*id).is_some_and(|said| !said.name.is_empty());
+    let attributes = published_attributes(member);
+    let is_started =
+        |id: &&u64| attributes.get(*id).is_some_and(|attributes| !attributes.name.is_empty());
     let voters: Vec<u64> = match after {
-        FutureVoters::Without(gone) => {
-            votes(member).into_iter().filter(|id| *id != gone.0).collect()
+        FutureVoters::Without(removed) => {
+            voter_ids(member).into_iter().filter(|id| *id != removed.0).collect()
         }
         FutureVoters::WithOneMore | FutureVoters::WithPromoted => {
             let members = member.consensus().members().into_iter();
@@ -276,7 +301,7 @@ fn check_started(member: &Member, after: FutureVoters) -> Result<(), EtcdError> 
 /// Parses, trims and sorts peer URLs into their stored form.
 ///
 /// *Errors*: `MemberBadUrls` if a URL is invalid or the list is empty.
-pub(crate) fn read_peer_urls(given: &[String]) -> Result<Vec<String>, EtcdError> {
+pub(crate) fn parse_peer_urls(given: &[String]) -> Result<Vec<String>, EtcdError> {
     let read = given.iter().map(|url| Endpoint::read(url)).collect::<Result<Vec<_>, _>>();
     let mut urls = read.map_err(|_| EtcdError::MemberBadUrls)?;
     urls.sort();

@@ -42,7 +42,7 @@ use crate::metrics::ServerMetrics;
 use crate::metrics::calls::Calls;
 use crate::metrics::counts::AppliedCounts;
 use crate::metrics::peers::{MeteredHandler, MeteredTransport, PeerMeters};
-use crate::random::Numbers;
+use crate::random::SeededNumbers;
 use crate::spans::Spans;
 use crate::tls::Tls;
 use auth::{Auth, Caller, CallerIdentity, SimpleTokens};
@@ -98,7 +98,7 @@ pub struct Member {
     consensus: Consensus,
     reader: Reader,
     publishing: Arc<MemberPublisher>,
-    numbers: Numbers,
+    numbers: SeededNumbers,
     clock: Arc<dyn Clock>,
     metrics: ServerMetrics,
     peers: Arc<PeerMeters>,
@@ -111,7 +111,7 @@ pub struct Member {
     /// The certificates whose expiry is reported.
     pub(crate) tls: OnceLock<Tls>,
     /// Whether everything runs on one thread, as in a simulation.
-    in_place: bool,
+    single_threaded: bool,
     auth: Auth,
     /// The exporter of tracing spans. `None` unless the operator enabled tracing.
     spans: Option<Spans>,
@@ -145,7 +145,7 @@ impl Member {
         let publisher = Arc::clone(&publishing) as Arc<dyn raft::Publisher>;
         let spans = config.spans.as_ref().map(Spans::open).transpose();
         let spans = spans.map_err(raft::StartError::Config)?;
-        let in_place = matches!(parts.runtime, raft::RuntimeChoice::Caller { .. })
+        let single_threaded = matches!(parts.runtime, raft::RuntimeChoice::Caller { .. })
             && Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
         let raft_parts = raft::ConsensusParts {
             engines: parts.engines,
@@ -174,10 +174,10 @@ impl Member {
             health: StorageHealth::default(),
             volumes: Volumes::new(),
             tls: OnceLock::new(),
-            in_place,
+            single_threaded,
             auth,
             spans,
-            numbers: Numbers::new(parts.seed),
+            numbers: SeededNumbers::new(parts.seed),
             clock: parts.clock,
             stop: channel::Sender::new(false),
             serves_grpc: channel::Sender::new(true),
@@ -189,10 +189,10 @@ impl Member {
         });
         member.consensus.serve_leader_calls(Arc::new(LeaderCallHandler(Arc::downgrade(&member))));
         tokio::spawn(run_expiry(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::count_leaders(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::watch_for_leaders(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::compact_by_itself(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::raise_corruption(Arc::clone(&member)));
+        tokio::spawn(crate::member::tasks::count_leader_changes(Arc::clone(&member)));
+        tokio::spawn(crate::member::tasks::monitor_leader_loss(Arc::clone(&member)));
+        tokio::spawn(crate::member::tasks::run_auto_compaction(Arc::clone(&member)));
+        tokio::spawn(crate::member::tasks::raise_corruption_alarms(Arc::clone(&member)));
         tokio::spawn(crate::member::tasks::time_compactions(Arc::clone(&member)));
         tokio::spawn(crate::member::health::monitor_storage(Arc::clone(&member)));
         tokio::spawn(crate::member::publish::scan_history(Arc::clone(&member)));
@@ -217,8 +217,8 @@ impl Member {
                 if self.reader.members().contains(&attributes) {
                     return Ok(());
                 }
-                let said = command::Request::MemberAttributes(attributes.clone());
-                match self.propose(&Caller::member(), said).await {
+                let publish_request = command::Request::MemberAttributes(attributes.clone());
+                match self.propose(&Caller::member(), publish_request).await {
                     Ok(_) => return Ok(()),
                     Err(ServeError::Etcd(EtcdError::Stopped)) => {
                         return Err(EtcdError::Stopped.into());
@@ -390,9 +390,11 @@ impl Member {
         request: command::Request,
     ) -> Result<CommandReply, ServeError> {
         caller.update_record(|record| record.set_command(&request));
-        let identity = match self.authorize_proposal(caller, Call::of(&request)).await {
-            Err(ServeError::Etcd(refused)) => return Err(self.refusal(refused, &request).into()),
-            decided => decided?,
+        let identity = match self.authorize_proposal(caller, Call::from_command(&request)).await {
+            Err(ServeError::Etcd(error)) => {
+                return Err(self.rejection_error(error, &request).into());
+            }
+            result => result?,
         };
         self.check_space(cost_bytes(&request)).await?;
         let reply = self.propose_as(&identity, request, 0).await?;
@@ -419,7 +421,7 @@ impl Member {
                 true => tracing::warn!(quota_bytes, "the quota is used up"),
                 false => self.log_low_disk_space(),
             }
-            self.raise(self.ids.member_id, AlarmType::Nospace).await?;
+            self.raise_alarm(self.ids.member_id, AlarmType::Nospace).await?;
         }
         Err(EtcdError::NoSpace.into())
     }
@@ -430,7 +432,11 @@ impl Member {
     }
 
     /// Raises an alarm for a member by proposing it to the Raft log.
-    pub(crate) async fn raise(&self, member_id: u64, kind: AlarmType) -> Result<(), ServeError> {
+    pub(crate) async fn raise_alarm(
+        &self,
+        member_id: u64,
+        kind: AlarmType,
+    ) -> Result<(), ServeError> {
         let alarm = kind as i32;
         let action = AlarmAction::Activate as i32;
         let request = AlarmRequest { action, member_id, alarm };
@@ -487,15 +493,15 @@ impl Member {
         // Order: authorize after the read index, so that permission changes acknowledged before
         // this read apply to it.
         let identity = self.authorize(caller, Call::Range(&request)).await?;
-        let answer = if let Some(queue) = self.list_queues.for_range(&self.reader, &request) {
+        let response = if let Some(queue) = self.list_queues.for_range(&self.reader, &request) {
             let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
             self.read_blocking(move |reader| reader.range(&request)).await?
         } else {
             self.reader.range(&request)?
         };
-        caller.update_record(|record| record.set_response_count(answer.count));
-        self.still_allowed(&identity)?;
-        Ok(answer)
+        caller.update_record(|record| record.set_response_count(response.count));
+        self.check_auth_revision(&identity)?;
+        Ok(response)
     }
 
     /// Executes a read-only transaction, if the caller may read all of its keys.
@@ -509,14 +515,14 @@ impl Member {
             self.read_index().await?;
         }
         let identity = self.authorize(caller, Call::Txn(&request)).await?;
-        let answer = if let Some(queue) = self.list_queues.for_txn(&self.reader, &request) {
+        let response = if let Some(queue) = self.list_queues.for_txn(&self.reader, &request) {
             let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
             self.read_blocking(move |reader| reader.read_txn(&request)).await?
         } else {
             self.reader.read_txn(&request)?
         };
-        self.still_allowed(&identity)?;
-        Ok(answer)
+        self.check_auth_revision(&identity)?;
+        Ok(response)
     }
 
     /// Runs a long read on a blocking thread, or in place if there is only one thread.
@@ -528,12 +534,12 @@ impl Member {
         T: Send + 'static,
         E: From<StorageError> + Send + 'static,
     {
-        if self.in_place {
+        if self.single_threaded {
             return read(&self.reader);
         }
         let reader = self.reader.clone();
         match tokio::task::spawn_blocking(move || read(&reader)).await {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(error) => {
                 Err(StorageError::Engine(format!("a read did not complete: {error}")).into())
             }
@@ -546,10 +552,12 @@ impl Member {
         &self,
         revision: Revision,
     ) -> Result<(), ServeError> {
-        const LOOK_AGAIN: Duration = Duration::from_millis(10);
+        const POLL_INTERVAL: Duration = Duration::from_millis(10);
         let mut stopped = self.stopped();
         while self.reader.physically_compacted_revision() < revision {
-            if tokio::time::timeout(LOOK_AGAIN, stopped.wait_for(|stopped| *stopped)).await.is_ok()
+            if tokio::time::timeout(POLL_INTERVAL, stopped.wait_for(|stopped| *stopped))
+                .await
+                .is_ok()
             {
                 return Err(EtcdError::Stopped.into());
             }

@@ -55,7 +55,7 @@ impl MemberPublisher {
 
     /// Opens the hub at the reader's revision. Called once.
     pub(crate) fn open(&self, reader: &Reader, limits: watch::Limits) {
-        let _nobody_publishes = self.opening.lock();
+        let _opening_guard = self.opening.lock();
         let history: Arc<dyn watch::History> = Arc::new(reader.clone());
         let hub = Hub::new(history, limits);
         assert!(self.hub.set(hub).is_ok(), "the hub is opened once");
@@ -93,24 +93,24 @@ impl MemberPublisher {
         self.auth_changes.send_modify(|count| *count += 1);
     }
 
-    fn with_hub(&self, tell: impl FnOnce(&Hub)) {
+    fn with_hub(&self, notify: impl FnOnce(&Hub)) {
         if let Some(hub) = self.hub.get() {
-            return tell(hub);
+            return notify(hub);
         }
         let _not_opening = self.opening.lock();
         // If the hub is still not open, it will start after this batch, which is already in the
         // state.
         if let Some(hub) = self.hub.get() {
-            tell(hub);
+            notify(hub);
         }
     }
 }
 
 impl raft::Publisher for MemberPublisher {
     fn publish(&self, batch: &AppliedBatch) {
-        self.leases.applied(batch);
-        self.counts.applied(batch);
-        if self.tokens.applied(batch) {
+        self.leases.on_applied(batch);
+        self.counts.record_batch(batch);
+        if self.tokens.apply_batch(batch) {
             self.auth_changed();
         }
         self.with_hub(|hub| hub.publish(&batch.events));
@@ -120,9 +120,9 @@ impl raft::Publisher for MemberPublisher {
     fn installed(&self, revision: Revision) {
         // The log entries that the snapshot skipped may have invalidated tokens, so drop all of
         // them.
-        self.tokens.forget_all();
+        self.tokens.invalidate_all();
         self.auth_changed();
-        self.with_hub(|hub| hub.installed(revision));
+        self.with_hub(|hub| hub.snapshot_installed(revision));
     }
 }
 

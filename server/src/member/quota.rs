@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_writes_costs() {
+    fn only_requests_that_add_data_count_against_the_quota() {
         let put = PutRequest { key: "abc".into(), value: "1234".into(), ..Default::default() };
         assert_eq!(cost_bytes(&command::Request::Put(put.clone())), 263);
         let nested = RequestOp { request: Some(request_op::Request::RequestPut(put)) };

@@ -41,16 +41,16 @@ pub(crate) fn every(period: Duration) -> tokio::time::Interval {
 
 /// Counts election timeouts without a leader. Compat: etcd ends streams that require a leader only
 /// after three timeouts, because reopening streams costs more than a rejected request.
-pub(crate) async fn watch_for_leaders(member: Arc<Member>) {
+pub(crate) async fn monitor_leader_loss(member: Arc<Member>) {
     let mut ticks = every(member.config().election_timeout);
     let mut stopped = member.stopped();
-    let mut without = 0;
+    let mut leaderless_timeouts = 0;
     while tick(&mut ticks, &mut stopped).await {
-        without = match member.leadership().leader {
+        leaderless_timeouts = match member.leadership().leader {
             Some(_) => 0,
-            None => without + 1,
+            None => leaderless_timeouts + 1,
         };
-        let leaderless = without >= NO_LEADER_TIMEOUTS_MAX;
+        let leaderless = leaderless_timeouts >= NO_LEADER_TIMEOUTS_MAX;
         member.leaderless.send_if_modified(|was| std::mem::replace(was, leaderless) != leaderless);
     }
 }
@@ -59,7 +59,7 @@ pub(crate) async fn watch_for_leaders(member: Arc<Member>) {
 /// members' digests. A cleared alarm is raised again while the states still differ.
 ///
 /// Compat: etcd names member 0 when it is not known which state is right.
-pub(crate) async fn raise_corruption(member: Arc<Member>) {
+pub(crate) async fn raise_corruption_alarms(member: Arc<Member>) {
     let mut ticks = every(member.config().election_timeout);
     let mut stopped = member.stopped();
     while tick(&mut ticks, &mut stopped).await {
@@ -68,7 +68,7 @@ pub(crate) async fn raise_corruption(member: Arc<Member>) {
         }
         let corrupt = match member.consensus().corruption() {
             Corruption::None => continue,
-            Corruption::Of(members) => members.into_iter().map(|member| member.0).collect(),
+            Corruption::Members(members) => members.into_iter().map(|member| member.0).collect(),
             Corruption::Undecided => vec![0],
         };
         for member_id in corrupt {
@@ -80,7 +80,7 @@ pub(crate) async fn raise_corruption(member: Arc<Member>) {
                 "the data of this member is corrupt: it must be replaced (member 0 means that \
                  two members differ and it is not known which is right)"
             );
-            if let Err(error) = member.raise(member_id, AlarmType::Corrupt).await {
+            if let Err(error) = member.raise_alarm(member_id, AlarmType::Corrupt).await {
                 tracing::warn!(%error, "failed to raise the alarm for a corrupt member");
             }
         }
@@ -105,14 +105,14 @@ pub(crate) async fn time_compactions(member: Arc<Member>) {
 }
 
 /// Counts and logs leader changes.
-pub(crate) async fn count_leaders(member: Arc<Member>) {
+pub(crate) async fn count_leader_changes(member: Arc<Member>) {
     let mut changes = member.consensus().leadership_changes();
     let mut stopped = member.stopped();
     let mut last = None;
     loop {
         let leader = changes.borrow_and_update().leader;
         if leader.is_some() && leader != last {
-            say_elected(&member, last, leader);
+            log_leader_change(&member, last, leader);
             last = leader;
             member.metrics().leader_changes.fetch_add(1, Ordering::Relaxed);
         }
@@ -124,7 +124,11 @@ pub(crate) async fn count_leaders(member: Arc<Member>) {
 }
 
 /// Logs a leader change. Compat: these are the lines that etcd's raft library logs.
-fn say_elected(member: &Member, before: Option<store::MemberId>, leader: Option<store::MemberId>) {
+fn log_leader_change(
+    member: &Member,
+    before: Option<store::MemberId>,
+    leader: Option<store::MemberId>,
+) {
     let own = member.ids().member_id;
     let Some(leader) = leader.map(|leader| leader.0) else { return };
     let term = member.leadership().term;
@@ -141,17 +145,19 @@ fn say_elected(member: &Member, before: Option<store::MemberId>, leader: Option<
 }
 
 /// Runs auto-compaction as configured. Only the leader proposes compactions.
-pub(crate) async fn compact_by_itself(member: Arc<Member>) {
+pub(crate) async fn run_auto_compaction(member: Arc<Member>) {
     let (period, mut plan) = match member.config().auto_compaction {
         AutoCompaction::Off => return,
-        AutoCompaction::Revisions(keep) => (REVISION_LOOK, CompactionPlan::Revisions(keep)),
+        AutoCompaction::Revisions(keep) => {
+            (REVISION_CHECK_INTERVAL, CompactionPlan::Revisions(keep))
+        }
         AutoCompaction::Periodic(age) => {
             let samples = Samples::new(age, member.clock().now());
             (age.min(HOUR) / SAMPLES_PER_PERIOD, CompactionPlan::Periodic(samples))
         }
     };
     let mode = plan.mode();
-    let mut ticks = every(period.max(LOOK_MIN));
+    let mut ticks = every(period.max(CHECK_INTERVAL_MIN));
     let mut stopped = member.stopped();
     let mut last = Revision(0);
     while tick(&mut ticks, &mut stopped).await {
@@ -177,11 +183,11 @@ pub(crate) async fn compact_by_itself(member: Arc<Member>) {
 }
 
 /// The minimum interval between auto-compaction checks, however short the retention period.
-const LOOK_MIN: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const HOUR: Duration = Duration::from_secs(3600);
 /// The interval between auto-compaction checks in `revision` mode. Compat: etcd checks every five
 /// minutes.
-const REVISION_LOOK: Duration = Duration::from_secs(300);
+const REVISION_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// The number of revision samples per auto-compaction period. Compat: etcd takes ten.
 const SAMPLES_PER_PERIOD: u32 = 10;
 
@@ -276,20 +282,20 @@ mod tests {
     }
 
     #[test]
-    fn history_goes_once_per_period_when_it_is_a_period_old() {
+    fn periodic_compaction_removes_history_older_than_one_period() {
         // The revision of tick 0 is a period old at tick 10, and so on.
         assert_eq!(run(60, 35), [(10, 0), (20, 9), (30, 19)]);
     }
 
     #[test]
-    fn long_periods_are_compacted_each_hour() {
+    fn compaction_runs_hourly_when_the_retention_exceeds_an_hour() {
         // With a retention of two hours, the first compaction runs after two hours. Later ones run
         // hourly, always two hours behind.
         assert_eq!(run(7200, 45), [(20, 0), (30, 9), (40, 19)]);
     }
 
     #[test]
-    fn a_number_of_revisions_is_kept() {
+    fn revision_mode_keeps_the_configured_number_of_revisions() {
         let mut plan = CompactionPlan::Revisions(100);
         assert_eq!(plan.due(at(0), Revision(100)), None);
         assert_eq!(plan.due(at(0), Revision(150)), Some(Revision(50)));

@@ -12,7 +12,7 @@ use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::log::command::Request;
 
-use crate::log_text::escaped;
+use crate::log_text::escape_for_log;
 
 /// The address of the client on whose behalf the JSON gateway makes a call. The gateway forwards
 /// nothing else about the connection, so that the client's certificate cannot authenticate a user.
@@ -90,7 +90,7 @@ impl CallRecord {
 
     /// Returns the user's name; empty while authentication is off.
     pub(crate) fn user(&self) -> String {
-        escaped(self.details.lock().user.as_deref().unwrap_or_default())
+        escape_for_log(self.details.lock().user.as_deref().unwrap_or_default())
     }
 
     /// Returns the keys in the format of etcd's `request content`.
@@ -99,7 +99,7 @@ impl CallRecord {
         let fields = [("key", &details.key), ("range_end", &details.range_end)].into_iter();
         let fields = fields.filter(|(_, key)| !key.is_empty());
         let fields: Vec<_> =
-            fields.map(|(name, key)| format!("{name}:\"{}\"", escaped(key))).collect();
+            fields.map(|(name, key)| format!("{name}:\"{}\"", escape_for_log(key))).collect();
         fields.join(" ")
     }
 }

@@ -48,12 +48,12 @@ pub(crate) struct CallCounts {
     /// etcd's name for the request type, with the durations of failed and of successful calls.
     pub(crate) request: Option<(&'static str, [Histogram; 2])>,
     /// A histogram that etcd exports only for this RPC, if there is one.
-    pub(crate) own: Option<(Own, Histogram)>,
+    pub(crate) dedicated: Option<(DedicatedHistogram, Histogram)>,
 }
 
 /// The description of a histogram that covers a single RPC under its own metric name.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Own {
+pub(crate) struct DedicatedHistogram {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
     /// The fixed labels of the histogram, such as `success`. Failed calls are not counted.
@@ -62,11 +62,11 @@ pub(crate) struct Own {
 
 /// etcd's histograms that cover a single RPC. Compat: Engram measures the whole call, while etcd
 /// measures only the underlying work.
-const OWN: &[(Service, &str, Own, &Bounds)] = &[
+const DEDICATED_HISTOGRAMS: &[(Service, &str, DedicatedHistogram, &Bounds)] = &[
     (
         Service::Kv,
         "Range",
-        Own {
+        DedicatedHistogram {
             name: "etcd_server_range_duration_seconds",
             help: "Duration of range requests",
             labels: &[("success", "true")],
@@ -76,7 +76,7 @@ const OWN: &[(Service, &str, Own, &Bounds)] = &[
     (
         Service::Maintenance,
         "Hash",
-        Own {
+        DedicatedHistogram {
             name: "etcd_mvcc_hash_duration_seconds",
             help: "Duration of hashing the whole state",
             labels: &[],
@@ -86,7 +86,7 @@ const OWN: &[(Service, &str, Own, &Bounds)] = &[
     (
         Service::Maintenance,
         "HashKV",
-        Own {
+        DedicatedHistogram {
             name: "etcd_mvcc_hash_rev_duration_seconds",
             help: "Duration of hashing the keys up to a revision",
             labels: &[],
@@ -96,7 +96,7 @@ const OWN: &[(Service, &str, Own, &Bounds)] = &[
     (
         Service::Maintenance,
         "Snapshot",
-        Own {
+        DedicatedHistogram {
             name: "etcd_disk_backend_snapshot_duration_seconds",
             help: "Duration of sending a snapshot to a client",
             labels: &[],
@@ -106,7 +106,7 @@ const OWN: &[(Service, &str, Own, &Bounds)] = &[
     (
         Service::Maintenance,
         "Defragment",
-        Own {
+        DedicatedHistogram {
             name: "etcd_disk_backend_defrag_duration_seconds",
             help: "Duration of defragmenting the data files",
             labels: &[],
@@ -126,10 +126,10 @@ impl CallCounts {
             sent: MessageTotals::default(),
             request: request_type(method)
                 .map(|name| (name, [(); 2].map(|()| Histogram::new(&MILLISECOND_BOUNDS)))),
-            own: OWN
+            dedicated: DEDICATED_HISTOGRAMS
                 .iter()
                 .find(|(service, name, ..)| (*service, *name) == (method.service, method.name))
-                .map(|(_, _, own, bounds)| (*own, Histogram::new(bounds))),
+                .map(|(_, _, dedicated, bounds)| (*dedicated, Histogram::new(bounds))),
         })
     }
 
@@ -139,13 +139,13 @@ impl CallCounts {
         if let Some((_, times)) = &self.request {
             times[usize::from(code == 0)].observe(took);
         }
-        if let Some((_, times)) = self.own.as_ref().filter(|_| code == 0) {
+        if let Some((_, times)) = self.dedicated.as_ref().filter(|_| code == 0) {
             times.observe(took);
         }
     }
 
     /// Returns the number of calls in flight.
-    pub(crate) fn under_way(&self) -> u64 {
+    pub(crate) fn in_flight(&self) -> u64 {
         let handled: u64 = self.handled.iter().map(|count| count.load(Ordering::Relaxed)).sum();
         self.started.load(Ordering::Relaxed).saturating_sub(handled)
     }
@@ -201,4 +201,3 @@ fn request_type(method: &Method) -> Option<&'static str> {
         _ => None,
     }
 }
-

@@ -47,7 +47,7 @@ impl AppliedCounts {
     }
 
     /// Counts the commands of one applied log entry.
-    pub(crate) fn applied(&self, batch: &AppliedBatch) {
+    pub(crate) fn record_batch(&self, batch: &AppliedBatch) {
         let batched = batch.outcomes.len().saturating_sub(1) as u64;
         self.batched_commands.fetch_add(batched, Ordering::Relaxed);
         for outcome in &batch.outcomes {
@@ -87,7 +87,7 @@ const UNKNOWN: &str = "unknown";
 
 impl ClientVersions {
     /// Counts one request.
-    pub(crate) fn asked(&self, version: Option<&str>, is_unary: bool) {
+    pub(crate) fn record_request(&self, version: Option<&str>, is_unary: bool) {
         let version = version.filter(|version| version.len() <= VERSION_BYTES_MAX);
         let version = version.unwrap_or(UNKNOWN);
         if self.add(version, is_unary) {
@@ -117,11 +117,11 @@ impl ClientVersions {
     /// Returns each client version with its numbers of unary and of streaming requests.
     pub(crate) fn all(&self) -> Vec<(String, u64, u64)> {
         let versions = self.0.read();
-        let row = |counts: &VersionCounts| {
+        let entry = |counts: &VersionCounts| {
             let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
             (counts.version.clone(), load(&counts.unary), load(&counts.stream))
         };
-        versions.iter().map(row).collect()
+        versions.iter().map(entry).collect()
     }
 }
 
@@ -130,14 +130,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_versions_do_not_fill_the_memory() {
+    fn the_number_of_tracked_client_versions_is_bounded() {
         let clients = ClientVersions::default();
-        clients.asked(None, true);
-        clients.asked(Some("3.7"), false);
+        clients.record_request(None, true);
+        clients.record_request(Some("3.7"), false);
         for number in 0..1000 {
-            clients.asked(Some(&format!("9.{number}")), true);
+            clients.record_request(Some(&format!("9.{number}")), true);
         }
-        clients.asked(Some(&"x".repeat(1000)), true);
+        clients.record_request(Some(&"x".repeat(1000)), true);
         let all = clients.all();
         assert_eq!(all.len(), VERSIONS_MAX);
         let total: u64 = all.iter().map(|(_, unary, stream)| unary + stream).sum();

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn doubling_bounds_end_where_etcds_end() {
+    fn the_last_exponential_bucket_bounds_match_etcd() {
         assert_eq!(MILLISECOND_BOUNDS.0.last(), Some(&8_192_000));
         assert_eq!(PEER_BOUNDS.0.last(), Some(&3_276_800));
         assert_eq!(RANGE_BOUNDS.0.last(), Some(&52_428_800));

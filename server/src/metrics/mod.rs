@@ -39,7 +39,7 @@ pub(crate) struct ServerMetrics {
     pub(crate) leader_changes: AtomicU64,
     pub(crate) proposals_failed: AtomicU64,
     pub(crate) scrapes: AtomicU64,
-    pub(crate) scrapes_under_way: AtomicU64,
+    pub(crate) scrapes_in_flight: AtomicU64,
     pub(crate) health_passed: AtomicU64,
     pub(crate) health_failed: AtomicU64,
     /// The results of health checks, by group and check name.
@@ -58,7 +58,7 @@ impl ServerMetrics {
             leader_changes: AtomicU64::new(0),
             proposals_failed: AtomicU64::new(0),
             scrapes: AtomicU64::new(0),
-            scrapes_under_way: AtomicU64::new(0),
+            scrapes_in_flight: AtomicU64::new(0),
             health_passed: AtomicU64::new(0),
             health_failed: AtomicU64::new(0),
             checks: Mutex::default(),
@@ -66,7 +66,7 @@ impl ServerMetrics {
     }
 
     /// Records the result of a `/livez` or `/readyz` check.
-    pub(crate) fn checked(&self, group: &'static str, check: &'static str, passed: bool) {
+    pub(crate) fn record_check(&self, group: &'static str, check: &'static str, passed: bool) {
         let mut checks = self.checks.lock();
         let counts = checks.entry((group, check)).or_default();
         counts.passes = passed;
@@ -79,4 +79,3 @@ impl ServerMetrics {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 }
-

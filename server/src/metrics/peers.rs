@@ -16,7 +16,7 @@ use parking_lot::RwLock;
 use prost::Message;
 use proto::peer::{self, PeerHeader};
 use raft::{
-    Lane, PeerAddress, PeerAnswer, PeerAnswers, PeerError, PeerHandler, PeerUrl, Transport,
+    Lane, PeerAddress, PeerError, PeerFuture, PeerHandler, PeerResponseStream, PeerUrl, Transport,
 };
 
 use super::histogram::{Histogram, PEER_BOUNDS, TENTH_BOUNDS};
@@ -39,7 +39,7 @@ pub(crate) struct PeerMeter {
     pub(crate) active: AtomicBool,
     /// How often the peer stopped responding.
     pub(crate) disconnects: AtomicU64,
-    pub(crate) snapshots_under_way: AtomicU64,
+    pub(crate) snapshots_in_flight: AtomicU64,
     pub(crate) snapshots_failed: AtomicU64,
     /// The durations of successfully sent snapshots.
     pub(crate) snapshots: Histogram,
@@ -56,22 +56,22 @@ impl PeerMeter {
             round_trips: Histogram::new(&PEER_BOUNDS),
             active: AtomicBool::new(false),
             disconnects: zero(),
-            snapshots_under_way: zero(),
+            snapshots_in_flight: zero(),
             snapshots_failed: zero(),
             snapshots: Histogram::new(&TENTH_BOUNDS),
         }
     }
 
-    fn sent(&self, message: &impl Message) {
+    fn record_sent(&self, message: &impl Message) {
         self.sent_bytes.fetch_add(message.encoded_len() as u64, Ordering::Relaxed);
     }
 
-    fn received(&self, message: &impl Message) {
+    fn record_received(&self, message: &impl Message) {
         self.received_bytes.fetch_add(message.encoded_len() as u64, Ordering::Relaxed);
     }
 
     /// Records the end of a call. A peer that rejected the call still counts as reachable.
-    fn ended(&self, lost: bool) {
+    fn record_call_end(&self, lost: bool) {
         if lost {
             self.send_failures.fetch_add(1, Ordering::Relaxed);
         }
@@ -87,7 +87,7 @@ pub(crate) struct PeerMeters(RwLock<BTreeMap<u64, Arc<PeerMeter>>>);
 impl PeerMeters {
     /// Returns the counters for a member, creating them if it is new. If too many members are
     /// tracked, returns counters that are not exported.
-    pub(crate) fn of(&self, member_id: u64) -> Arc<PeerMeter> {
+    pub(crate) fn for_member(&self, member_id: u64) -> Arc<PeerMeter> {
         if let Some(known) = self.0.read().get(&member_id) {
             return Arc::clone(known);
         }
@@ -118,7 +118,7 @@ impl Transport for MeteredTransport {
         // A member's ID is unknown (0) until the hello exchange, so such calls are not counted.
         match address.member_id.0 {
             0 => inner,
-            id => Arc::new(MeteredPeer { inner, meter: self.meters.of(id) }),
+            id => Arc::new(MeteredPeer { inner, meter: self.meters.for_member(id) }),
         }
     }
 
@@ -135,14 +135,14 @@ struct MeteredPeer {
 
 macro_rules! sent {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
-        fn $name(&self, request: peer::$request) -> PeerAnswer<'_, peer::$response> {
+        fn $name(&self, request: peer::$request) -> PeerFuture<'_, peer::$response> {
             async move {
-                self.meter.sent(&request);
+                self.meter.record_sent(&request);
                 let call = MeteredCall::begin(&self.meter);
                 let answer = self.inner.$name(request).await;
-                call.ended(&answer);
+                call.finish(&answer);
                 if let Ok(answer) = &answer {
-                    self.meter.received(answer);
+                    self.meter.record_received(answer);
                 }
                 answer
             }
@@ -162,18 +162,18 @@ impl PeerHandler for MeteredPeer {
         hello: HelloRequest => HelloResponse;
     }
 
-    fn heartbeat(&self, request: peer::AppendRequest) -> PeerAnswer<'_, peer::AppendResponse> {
+    fn heartbeat(&self, request: peer::AppendRequest) -> PeerFuture<'_, peer::AppendResponse> {
         async move {
-            self.meter.sent(&request);
+            self.meter.record_sent(&request);
             self.meter.heartbeats.fetch_add(1, Ordering::Relaxed);
             let (call, since) = (MeteredCall::begin(&self.meter), Stopwatch::start());
-            let answer = self.inner.heartbeat(request).await;
-            call.ended(&answer);
-            if let Ok(answer) = &answer {
+            let response = self.inner.heartbeat(request).await;
+            call.finish(&response);
+            if let Ok(response) = &response {
                 self.meter.round_trips.observe(since.elapsed());
-                self.meter.received(answer);
+                self.meter.record_received(response);
             }
-            answer
+            response
         }
         .boxed()
     }
@@ -181,18 +181,18 @@ impl PeerHandler for MeteredPeer {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
+    ) -> PeerFuture<'_, PeerResponseStream<peer::AppendResponse>> {
         let (sending, receiving) = (Arc::clone(&self.meter), Arc::clone(&self.meter));
-        let requests = requests.inspect(move |request| sending.sent(request)).boxed();
+        let requests = requests.inspect(move |request| sending.record_sent(request)).boxed();
         async move {
             let call = MeteredCall::begin(&self.meter);
-            let answers = self.inner.append(requests).await;
-            call.ended(&answers);
-            let counted = move |answer: &Result<peer::AppendResponse, PeerError>| match answer {
-                Ok(answer) => receiving.received(answer),
-                Err(_) => receiving.ended(true),
+            let responses = self.inner.append(requests).await;
+            call.finish(&responses);
+            let counted = move |response: &Result<peer::AppendResponse, PeerError>| match response {
+                Ok(response) => receiving.record_received(response),
+                Err(_) => receiving.record_call_end(true),
             };
-            Ok(answers?.inspect(counted).boxed())
+            Ok(responses?.inspect(counted).boxed())
         }
         .boxed()
     }
@@ -200,20 +200,20 @@ impl PeerHandler for MeteredPeer {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
+    ) -> PeerFuture<'_, peer::SnapshotResponse> {
         let sending = Arc::clone(&self.meter);
-        let chunks = chunks.inspect(move |chunk| sending.sent(chunk)).boxed();
+        let chunks = chunks.inspect(move |chunk| sending.record_sent(chunk)).boxed();
         async move {
-            let under_way = UnderWay::begin(&self.meter.snapshots_under_way);
+            let in_flight = InFlightGuard::begin(&self.meter.snapshots_in_flight);
             let (call, since) = (MeteredCall::begin(&self.meter), Stopwatch::start());
-            let answer = self.inner.snapshot(chunks).await;
-            drop(under_way);
-            call.ended(&answer);
-            match &answer {
+            let response = self.inner.snapshot(chunks).await;
+            drop(in_flight);
+            call.finish(&response);
+            match &response {
                 Ok(_) => self.meter.snapshots.observe(since.elapsed()),
                 Err(_) => drop(self.meter.snapshots_failed.fetch_add(1, Ordering::Relaxed)),
             }
-            answer
+            response
         }
         .boxed()
     }
@@ -228,9 +228,12 @@ impl<'a> MeteredCall<'a> {
         MeteredCall(Some(meter))
     }
 
-    fn ended<T>(mut self, answer: &Result<T, PeerError>) {
+    fn finish<T>(mut self, response: &Result<T, PeerError>) {
         if let Some(meter) = self.0.take() {
-            meter.ended(matches!(answer, Err(PeerError::Unreachable(_) | PeerError::NoAnswer(_))));
+            meter.record_call_end(matches!(
+                response,
+                Err(PeerError::Unreachable(_) | PeerError::NoResponse(_))
+            ));
         }
     }
 }
@@ -238,23 +241,23 @@ impl<'a> MeteredCall<'a> {
 impl Drop for MeteredCall<'_> {
     fn drop(&mut self) {
         if let Some(meter) = self.0.take() {
-            meter.ended(true);
+            meter.record_call_end(true);
         }
     }
 }
 
 /// A guard that increments a gauge until it is dropped, because a call can be cancelled at any
 /// point.
-struct UnderWay<'a>(&'a AtomicU64);
+struct InFlightGuard<'a>(&'a AtomicU64);
 
-impl<'a> UnderWay<'a> {
+impl<'a> InFlightGuard<'a> {
     fn begin(count: &'a AtomicU64) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
-        UnderWay(count)
+        InFlightGuard(count)
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -272,23 +275,23 @@ impl MeteredHandler {
         MeteredHandler { inner, meters }
     }
 
-    fn from(&self, header: Option<&PeerHeader>) -> Option<Arc<PeerMeter>> {
+    fn sender_meter(&self, header: Option<&PeerHeader>) -> Option<Arc<PeerMeter>> {
         let id = header.map_or(0, |header| header.from_member_id);
-        (id != 0).then(|| self.meters.of(id))
+        (id != 0).then(|| self.meters.for_member(id))
     }
 }
 
 macro_rules! answered {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
-        fn $name(&self, request: peer::$request) -> PeerAnswer<'_, peer::$response> {
+        fn $name(&self, request: peer::$request) -> PeerFuture<'_, peer::$response> {
             async move {
-                let meter = self.from(request.header.as_ref());
+                let meter = self.sender_meter(request.header.as_ref());
                 if let Some(meter) = &meter {
-                    meter.received(&request);
+                    meter.record_received(&request);
                 }
                 let answer = self.inner.$name(request).await;
                 if let (Some(meter), Ok(answer)) = (&meter, &answer) {
-                    meter.sent(answer);
+                    meter.record_sent(answer);
                 }
                 answer
             }
@@ -312,16 +315,16 @@ impl PeerHandler for MeteredHandler {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
+    ) -> PeerFuture<'_, PeerResponseStream<peer::AppendResponse>> {
         let meters = Arc::clone(&self.meters);
         let mut from = None;
         let counted = move |request: &peer::AppendRequest| {
             // Only the first request names the sender.
             if let Some(header) = &request.header {
-                from = Some(meters.of(header.from_member_id));
+                from = Some(meters.for_member(header.from_member_id));
             }
             if let Some(meter) = &from {
-                meter.received(request);
+                meter.record_received(request);
             }
         };
         self.inner.append(requests.inspect(counted).boxed())
@@ -330,17 +333,17 @@ impl PeerHandler for MeteredHandler {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
+    ) -> PeerFuture<'_, peer::SnapshotResponse> {
         let meters = Arc::clone(&self.meters);
         let mut from = None;
         let counted = move |chunk: &peer::SnapshotChunk| {
             if let Some(peer::snapshot_chunk::Part::Begin(begin)) = &chunk.part
                 && let Some(header) = &begin.header
             {
-                from = Some(meters.of(header.from_member_id));
+                from = Some(meters.for_member(header.from_member_id));
             }
             if let Some(meter) = &from {
-                meter.received(chunk);
+                meter.record_received(chunk);
             }
         };
         self.inner.snapshot(chunks.inspect(counted).boxed())

@@ -13,7 +13,7 @@ use crate::clock::Stopwatch;
 /// The span of a sampled call.
 #[derive(Debug)]
 pub(crate) struct CallSpan {
-    pub(super) done: CallRecord,
+    pub(super) record: CallRecord,
     pub(super) since: Stopwatch,
     /// The export queue that receives the span when it ends. If the queue is full, the span is
     /// dropped.
@@ -73,15 +73,15 @@ impl CallSpan {
     /// Records the status sent to the client, from headers or trailers.
     pub(crate) fn record_status(&mut self, headers: &HeaderMap) {
         if let Some(status) = tonic::Status::from_header_map(headers) {
-            self.done.message = status.message().to_owned();
+            self.record.message = status.message().to_owned();
         }
     }
 
     /// Ends the span with this gRPC code and queues it for export.
     pub(crate) fn end(self, code: usize) {
-        let done = CallRecord { code, took: self.since.elapsed(), ..self.done };
+        let record = CallRecord { code, took: self.since.elapsed(), ..self.record };
         // The span is dropped if the queue is full or the member is stopping.
-        drop(self.queue.try_send(Box::new(done)));
+        drop(self.queue.try_send(Box::new(record)));
     }
 }
 
@@ -91,13 +91,17 @@ impl CallRecord {
     pub(super) fn into_wire(self) -> wire::Span {
         let name = CODES.get(self.code);
         let code = name.map_or_else(|| format!("CODE({})", self.code), |name| (*name).to_owned());
-        let mut attributes =
-            vec![text("rpc.method", self.method.clone()), text("rpc.system.name", "grpc".into())];
+        let mut attributes = vec![
+            string_attribute("rpc.method", self.method.clone()),
+            string_attribute("rpc.system.name", "grpc".into()),
+        ];
         if let Some(local) = self.local {
-            attributes.push(text("server.address", local.ip().to_canonical().to_string()));
-            attributes.push(row("server.port", AttributeValue::Number(i64::from(local.port()))));
+            attributes
+                .push(string_attribute("server.address", local.ip().to_canonical().to_string()));
+            attributes
+                .push(attribute("server.port", AttributeValue::Number(i64::from(local.port()))));
         }
-        attributes.push(text("rpc.response.status_code", code));
+        attributes.push(string_attribute("rpc.response.status_code", code));
         let status = match FAULTS.contains(&self.code) {
             true => wire::Status { message: self.message, code: wire::ERROR },
             false => wire::Status::default(),
@@ -119,11 +123,11 @@ impl CallRecord {
 }
 
 /// Builds a string attribute.
-pub(super) fn text(key: &str, value: String) -> KeyValue {
-    row(key, AttributeValue::Text(value))
+pub(super) fn string_attribute(key: &str, value: String) -> KeyValue {
+    attribute(key, AttributeValue::Text(value))
 }
 
-fn row(key: &str, value: AttributeValue) -> KeyValue {
+fn attribute(key: &str, value: AttributeValue) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }) }
 }
 

@@ -9,18 +9,18 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use super::call::{CallRecord, text};
+use super::call::{CallRecord, string_attribute};
 use super::wire::{ExportRequest, ExportResponse, Resource, ResourceSpans, Scope, ScopeSpans};
-use super::{CLOSED_WITHIN, SCOPE, wire};
+use super::{SCOPE, SHUTDOWN_TIMEOUT, wire};
 use crate::config::SpanSettings;
 use crate::version::ENGRAM_VERSION;
 
 /// The maximum number of spans in one export request. *Source*: OpenTelemetry's default.
 const BATCH_MAX: usize = 512;
 /// How long a span waits for more spans to fill its batch.
-const BATCH_WITHIN: Duration = Duration::from_secs(1);
+const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// The timeout for sending one batch of spans. *Source*: OpenTelemetry's default.
-const SENT_WITHIN: Duration = Duration::from_secs(10);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of the single task that exports spans.
 pub(super) struct Export {
@@ -29,7 +29,7 @@ pub(super) struct Export {
     resource: Resource,
     queue: mpsc::Receiver<Box<CallRecord>>,
     stop: watch::Receiver<bool>,
-    fails: bool,
+    is_failing: bool,
 }
 
 impl Export {
@@ -43,11 +43,13 @@ impl Export {
         let address = settings.address.clone();
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| format!("--distributed-tracing-address {address:?}: {error}"))?;
-        let channel = endpoint.connect_timeout(SENT_WITHIN).connect_lazy();
-        let mut attributes = vec![text("service.name", settings.service_name.clone())];
-        attributes.extend(settings.instance_id.clone().map(|id| text("service.instance.id", id)));
+        let channel = endpoint.connect_timeout(EXPORT_TIMEOUT).connect_lazy();
+        let mut attributes = vec![string_attribute("service.name", settings.service_name.clone())];
+        attributes.extend(
+            settings.instance_id.clone().map(|id| string_attribute("service.instance.id", id)),
+        );
         let resource = Resource { attributes };
-        Ok(Export { channel, address, resource, queue, stop, fails: false })
+        Ok(Export { channel, address, resource, queue, stop, is_failing: false })
     }
 
     /// Exports spans until the member stops, then flushes the spans that are still queued.
@@ -55,7 +57,7 @@ impl Export {
         let mut batch = Vec::new();
         while let Some(first) = self.next().await {
             batch.push(*first);
-            let full = sleep(BATCH_WITHIN);
+            let full = sleep(BATCH_DELAY);
             tokio::pin!(full);
             while batch.len() < BATCH_MAX {
                 tokio::select! {
@@ -66,13 +68,13 @@ impl Export {
                     },
                 }
             }
-            self.send(&mut batch, SENT_WITHIN).await;
+            self.send(&mut batch, EXPORT_TIMEOUT).await;
         }
         while let Ok(last) = self.queue.try_recv() {
             batch.push(*last);
         }
         if !batch.is_empty() {
-            self.send(&mut batch, CLOSED_WITHIN).await;
+            self.send(&mut batch, SHUTDOWN_TIMEOUT).await;
         }
     }
 
@@ -84,13 +86,13 @@ impl Export {
         }
     }
 
-    async fn send(&mut self, batch: &mut Vec<CallRecord>, within: Duration) {
+    async fn send(&mut self, batch: &mut Vec<CallRecord>, limit: Duration) {
         let count = batch.len();
         let spans = batch.drain(..).map(|done| done.into_wire()).collect();
-        let sent = timeout(within, self.export(spans)).await;
-        let sent = sent.unwrap_or_else(|_| Err(format!("no response within {within:?}")));
-        let (address, failed_before) = (&self.address, self.fails);
-        self.fails = sent.is_err();
+        let sent = timeout(limit, self.export(spans)).await;
+        let sent = sent.unwrap_or_else(|_| Err(format!("no response within {limit:?}")));
+        let (address, failed_before) = (&self.address, self.is_failing);
+        self.is_failing = sent.is_err();
         match sent {
             Err(error) if !failed_before => tracing::warn!(
                 address,
@@ -112,16 +114,16 @@ impl Export {
         let request =
             ExportRequest { resource_spans: vec![ResourceSpans { resource, scope_spans }] };
         let mut grpc = tonic::client::Grpc::new(self.channel.clone());
-        grpc.ready().await.map_err(|error| innermost(&error))?;
+        grpc.ready().await.map_err(|error| root_cause(&error))?;
         let codec = ProstCodec::<ExportRequest, ExportResponse>::default();
         let path = PathAndQuery::from_static(wire::EXPORT);
-        let answer = grpc.unary(tonic::Request::new(request), path, codec).await;
-        answer.map(drop).map_err(|status| status.message().to_owned())
+        let response = grpc.unary(tonic::Request::new(request), path, codec).await;
+        response.map(drop).map_err(|status| status.message().to_owned())
     }
 }
 
 /// Returns the message of an error's root cause, because the outer errors add no information.
-fn innermost(error: &dyn std::error::Error) -> String {
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {
         innermost = source;

@@ -33,7 +33,7 @@ use crate::config::{SAMPLES_OF, SpanSettings};
 /// OpenTelemetry's default.
 const QUEUED_MAX: usize = 2048;
 /// How long a stopping member waits for the last spans to be sent.
-const CLOSED_WITHIN: Duration = Duration::from_millis(500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 /// The instrumentation scope. Compat: it is the same as etcd's, so that existing queries find
 /// Engram's spans.
 const SCOPE: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
@@ -75,11 +75,12 @@ impl Spans {
         local: Option<SocketAddr>,
     ) -> Option<Box<CallSpan>> {
         let parent = Parent::read(request.headers());
-        let is_wanted = parent.as_ref().map_or_else(|| self.draws(), |parent| parent.is_sampled);
-        if !is_wanted {
+        let is_sampled =
+            parent.as_ref().map_or_else(|| self.should_sample(), |parent| parent.is_sampled);
+        if !is_sampled {
             return None;
         }
-        let mut random = crate::random::secrets();
+        let mut random = crate::random::secure_rng();
         let trace_id = parent.as_ref().map_or_else(|| random.random(), |parent| parent.trace_id);
         let done = CallRecord {
             method: request.uri().path().trim_start_matches('/').to_owned(),
@@ -93,14 +94,18 @@ impl Spans {
             code: 0,
             message: String::new(),
         };
-        Some(Box::new(CallSpan { done, since: Stopwatch::start(), queue: self.queue.clone() }))
+        Some(Box::new(CallSpan {
+            record: done,
+            since: Stopwatch::start(),
+            queue: self.queue.clone(),
+        }))
     }
 
-    fn draws(&self) -> bool {
+    fn should_sample(&self) -> bool {
         match self.samples {
             0 => false,
             SAMPLES_OF => true,
-            samples => crate::random::secrets().random_range(0..SAMPLES_OF) < samples,
+            samples => crate::random::secure_rng().random_range(0..SAMPLES_OF) < samples,
         }
     }
 
@@ -109,7 +114,7 @@ impl Spans {
         self.stop.send_replace(true);
         let sending = self.sending.lock().take();
         if let Some(sending) = sending
-            && tokio::time::timeout(CLOSED_WITHIN, sending).await.is_err()
+            && tokio::time::timeout(SHUTDOWN_TIMEOUT, sending).await.is_err()
         {
             tracing::debug!("the last spans were not sent");
         }
@@ -125,21 +130,21 @@ mod tests {
         SpanSettings { address, service_name: "etcd".to_owned(), instance_id: None, samples }
     }
 
-    fn wanted(spans: &Spans, calls: usize) -> usize {
+    fn count_sampled(spans: &Spans, calls: usize) -> usize {
         (0..calls).filter(|_| spans.start(&Request::new(()), None).is_some()).count()
     }
 
     #[tokio::test]
-    async fn as_many_calls_are_told_as_the_rate_says() {
+    async fn calls_are_sampled_at_the_configured_rate() {
         let spans = |samples| Spans::open(&settings(samples)).expect("a valid address");
-        assert_eq!(wanted(&spans(0), 100), 0);
-        assert_eq!(wanted(&spans(SAMPLES_OF), 100), 100);
-        let some = wanted(&spans(SAMPLES_OF / 4), 4000);
+        assert_eq!(count_sampled(&spans(0), 100), 0);
+        assert_eq!(count_sampled(&spans(SAMPLES_OF), 100), 100);
+        let some = count_sampled(&spans(SAMPLES_OF / 4), 4000);
         assert!((700..1300).contains(&some), "a quarter of 4000, not {some}");
     }
 
     #[tokio::test]
-    async fn what_nobody_takes_is_dropped_and_not_waited_for() {
+    async fn spans_are_dropped_without_blocking_when_the_queue_is_full() {
         let (queue, mut queued) = mpsc::channel(2);
         let spans = Spans {
             queue,

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parents_are_read_as_w3c_writes_them_and_nothing_else_is_one() {
+    fn only_valid_w3c_traceparent_headers_are_accepted() {
         let of = |text: &str| read(text.as_bytes());
         let (trace, span) = (0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c, 0xb7ad_6b71_6920_3331);
         let good = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";

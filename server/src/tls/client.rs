@@ -46,10 +46,10 @@ fn trust(
     if skip_verify {
         return Ok(ServerTrust::anyone(provider));
     }
-    let cas = match files::trusted(trusted_ca) {
+    let cas = match files::load_trusted_cas(trusted_ca) {
         // The system's CAs are not needed until a server presents a certificate.
         Err(_) if trusted_ca.is_none() => TrustedCertificates::default(),
         found => found?,
     };
-    Ok(ServerTrust::of_cas(provider, cas))
+    Ok(ServerTrust::from_cas(provider, cas))
 }

@@ -20,7 +20,7 @@ pub(crate) struct Expiry {
 impl Expiry {
     /// Returns the earliest expiry of the certificates, or `None` if no file is configured or it
     /// has no readable certificate.
-    pub(super) fn of(
+    pub(super) fn earliest(
         usage: &'static str,
         path: Option<&Path>,
         certificates: &[CertificateDer<'_>],
@@ -35,4 +35,3 @@ impl Expiry {
         credentials::reload::log_if_expiring(&self.path, self.not_after_s.saturating_sub(now_s));
     }
 }
-

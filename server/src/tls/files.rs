@@ -27,12 +27,12 @@ const SYSTEM_CAS: [&str; 6] = [
 /// Reads a file named in the configuration, with Go's error messages.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|error| {
-        let why = match error.kind() {
+        let reason = match error.kind() {
             io::ErrorKind::NotFound => "no such file or directory".to_owned(),
             io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
             _ => error.to_string(),
         };
-        TlsError(format!("open {}: {why}", path.display()))
+        TlsError(format!("open {}: {reason}", path.display()))
     })
 }
 
@@ -43,23 +43,23 @@ pub(super) fn metadata(path: &Path) -> Option<std::fs::Metadata> {
 
 /// Loads a certificate chain and its private key.
 pub(super) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
-    let chain =
-        certificates(&read(cert)?).map_err(|why| TlsError(format!("{}: {why}", cert.display())))?;
+    let chain = certificates(&read(cert)?)
+        .map_err(|reason| TlsError(format!("{}: {reason}", cert.display())))?;
     if chain.is_empty() {
         let text = "tls: failed to find any PEM data in certificate input";
         return Err(TlsError(format!("{}: {text}", cert.display())));
     }
-    let shown = key.display();
+    let key_path = key.display();
     let key = pem::private_key(&read(key)?).map_err(|error| match error {
-        PemError::Encrypted => TlsError(format!("{shown}: {error}")),
-        _ => TlsError(format!("{shown}: tls: failed to find any PEM data in key input")),
+        PemError::Encrypted => TlsError(format!("{key_path}: {error}")),
+        _ => TlsError(format!("{key_path}: tls: failed to find any PEM data in key input")),
     })?;
     credentials::handshake::certified_key(chain, &key).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
-            TlsError(format!("{shown}: tls: private key does not match public key"))
+            TlsError(format!("{key_path}: tls: private key does not match public key"))
         }
         error => TlsError(format!(
-            "{shown}: {error}; keys are RSA from 2048 bits, ECDSA on P-256, P-384 or P-521, or \
+            "{key_path}: {error}; keys are RSA from 2048 bits, ECDSA on P-256, P-384 or P-521, or \
              Ed25519"
         )),
     })
@@ -76,13 +76,13 @@ pub(super) fn certificates_in(path: &Path) -> Vec<CertificateDer<'static>> {
 
 /// Loads the CAs from a file, or the system's CAs if no file is given. *Errors*: the file contains
 /// no CA certificate.
-pub(super) fn trusted(file: Option<&Path>) -> Result<TrustedCertificates, TlsError> {
+pub(super) fn load_trusted_cas(file: Option<&Path>) -> Result<TrustedCertificates, TlsError> {
     let path = file.map(Path::to_owned).unwrap_or_else(system_cas);
     let found = certificates(&read(&path)?)
-        .map_err(|why| TlsError(format!("{}: {why}", path.display())))?;
+        .map_err(|reason| TlsError(format!("{}: {reason}", path.display())))?;
     // Compat: unusable certificates are skipped. Go also does this for the system's CAs.
     let roots = match file {
-        Some(path) => TrustedCertificates::of_file(path, &found),
+        Some(path) => TrustedCertificates::from_file(path, &found),
         None => TrustedCertificates::new(&found),
     };
     if roots.is_empty() {
@@ -92,13 +92,13 @@ pub(super) fn trusted(file: Option<&Path>) -> Result<TrustedCertificates, TlsErr
 }
 
 fn system_cas() -> PathBuf {
-    let there = SYSTEM_CAS.iter().map(Path::new).find(|path| path.exists());
-    there.unwrap_or(Path::new(SYSTEM_CAS[0])).to_owned()
+    let existing = SYSTEM_CAS.iter().map(Path::new).find(|path| path.exists());
+    existing.unwrap_or(Path::new(SYSTEM_CAS[0])).to_owned()
 }
 
 /// Loads the revoked serial numbers from a CRL file in DER or PEM format. Compat: as in etcd, only
 /// serial numbers are compared, not the issuer.
-pub(super) fn revoked(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
+pub(super) fn load_revoked_serials(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
     let bytes = read(file)?;
     let unreadable =
         || TlsError(format!("{}: it is not a certificate revocation list", file.display()));
@@ -110,7 +110,7 @@ pub(super) fn revoked(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
 }
 
 /// Warns if a key file is readable by all users.
-pub(super) fn warn_of_open_key(key: &Path) {
+pub(super) fn warn_if_world_readable(key: &Path) {
     let Some(found) = metadata(key) else { return };
     let mode = found.permissions().mode() & 0o777;
     if mode & 0o007 != 0 {

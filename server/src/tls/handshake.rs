@@ -16,7 +16,7 @@ use super::certificate::{PeerCertificate, is_valid_for};
 use super::side::TlsSide;
 
 /// The timeout for resolving a DNS name from a certificate.
-const LOOK_UP: Duration = Duration::from_secs(5);
+const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a connection was rejected, for the log.
 #[derive(Debug, Default)]
@@ -26,20 +26,20 @@ pub(crate) struct RejectionReason {
     /// The certificate that the client presented, if the handshake got that far.
     pub(crate) certificate: Option<Arc<PeerCertificate>>,
     /// The error message, worded as in Go.
-    pub(crate) why: String,
+    pub(crate) message: String,
 }
 
 /// An accepted connection and its client certificate.
 pub(crate) type AcceptedConnection<S> = (TlsStream<S>, Option<Arc<PeerCertificate>>);
 
-/// A rejected connection: the reason, and its socket, to be closed by [`hang_up`].
-pub(crate) type RefusedConnection<S> = (RejectionReason, Option<S>);
+/// A rejected connection: the reason, and its socket, to be closed by [`close_after_alert`].
+pub(crate) type RejectedConnection<S> = (RejectionReason, Option<S>);
 
 /// How long a rejected client has to read the alert.
-const PARTING: Duration = Duration::from_secs(1);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum amount of data that is read and discarded while a rejected client reads the alert.
 /// *Units*: bytes.
-const PARTING_BYTES_MAX: u64 = 64 * 1024;
+const LINGER_BYTES_MAX: u64 = 64 * 1024;
 
 /// Performs the server side of the TLS handshake. The caller applies the timeout.
 ///
@@ -48,32 +48,32 @@ pub(crate) async fn accept<S>(
     stream: S,
     side: &TlsSide,
     remote: Option<SocketAddr>,
-) -> Result<AcceptedConnection<S>, RefusedConnection<S>>
+) -> Result<AcceptedConnection<S>, RejectedConnection<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let failed = |server_name: &str, error: &io::Error| RejectionReason {
         server_name: server_name.to_owned(),
         certificate: None,
-        why: gos_words(error),
+        message: go_error_message(error),
     };
-    let mut greeting = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
-    let started = match (&mut greeting).await {
+    let mut acceptor = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
+    let started = match (&mut acceptor).await {
         Ok(started) => started,
-        Err(error) => return Err((failed("", &error), greeting.take_io())),
+        Err(error) => return Err((failed("", &error), acceptor.take_io())),
     };
     let server_name = started.client_hello().server_name().unwrap_or_default().to_owned();
     let stream = started.into_stream(side.accepting()).into_fallible().await;
     let stream = stream.map_err(|(error, io)| (failed(&server_name, &error), Some(io)))?;
-    let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let Some(leaf) = shown else { return Ok((stream, None)) };
+    let presented = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    let Some(leaf) = presented else { return Ok((stream, None)) };
     let certificate = PeerCertificate::read(leaf).map(Arc::new);
     if side.compares_addresses()
         && let (Some(certificate), Some(remote)) = (&certificate, remote)
-        && let Err(why) = compare(certificate, leaf, remote.ip()).await
+        && let Err(message) = check_remote_address(certificate, leaf, remote.ip()).await
     {
         let certificate = Some(Arc::clone(certificate));
-        return Err((RejectionReason { server_name, certificate, why }, None));
+        return Err((RejectionReason { server_name, certificate, message }, None));
     }
     Ok((stream, certificate))
 }
@@ -81,19 +81,19 @@ where
 /// Closes a rejected connection so that the client receives the TLS alert. With TLS 1.3, a client
 /// sends its first request before it learns that its certificate was rejected. Closing a socket
 /// with that data unread resets it, and the client would report the reset instead of the reason.
-pub(crate) async fn hang_up<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
-    let parting = async {
+pub(crate) async fn close_after_alert<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
+    let linger = async {
         stream.shutdown().await?;
-        tokio::io::copy(&mut stream.take(PARTING_BYTES_MAX), &mut tokio::io::sink()).await
+        tokio::io::copy(&mut stream.take(LINGER_BYTES_MAX), &mut tokio::io::sink()).await
     };
     // The result is ignored, because the connection is closed in any case.
-    drop(tokio::time::timeout(PARTING, parting).await);
+    drop(tokio::time::timeout(LINGER_TIMEOUT, linger).await);
 }
 
 /// Checks that the remote address matches a subject alternative name of the certificate. *Source*:
 /// etcd `checkCertSAN`; but Engram does only forward DNS lookups, so a wildcard name matches
 /// nothing.
-async fn compare(
+async fn check_remote_address(
     certificate: &PeerCertificate,
     leaf: &rustls::pki_types::CertificateDer<'_>,
     address: IpAddr,
@@ -112,7 +112,9 @@ async fn compare(
     }
     for name in names.iter().filter(|name| !name.starts_with("*.")) {
         let found = tokio::net::lookup_host((name.as_str(), 0));
-        let Ok(Ok(mut found)) = tokio::time::timeout(LOOK_UP, found).await else { continue };
+        let Ok(Ok(mut found)) = tokio::time::timeout(DNS_LOOKUP_TIMEOUT, found).await else {
+            continue;
+        };
         if found.any(|found| found.ip().to_canonical() == address.to_canonical()) {
             return Ok(());
         }
@@ -123,7 +125,7 @@ async fn compare(
 
 /// Converts a handshake error to Go's message for it, because operators search logs for those
 /// messages.
-pub(crate) fn gos_words(error: &io::Error) -> String {
+pub(crate) fn go_error_message(error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::UnexpectedEof {
         return "EOF".to_owned();
     }
@@ -135,9 +137,9 @@ pub(crate) fn gos_words(error: &io::Error) -> String {
         rustls::Error::NoCertificatesPresented => {
             "tls: client didn't provide a certificate".to_owned()
         }
-        rustls::Error::InvalidCertificate(error) => certificate_words(error),
+        rustls::Error::InvalidCertificate(error) => certificate_error_message(error),
         rustls::Error::AlertReceived(alert) => {
-            format!("remote error: tls: {}", alert_words(*alert))
+            format!("remote error: tls: {}", alert_message(*alert))
         }
         rustls::Error::InvalidMessage(
             InvalidMessage::InvalidContentType
@@ -145,14 +147,14 @@ pub(crate) fn gos_words(error: &io::Error) -> String {
             | InvalidMessage::MessageTooLarge
             | InvalidMessage::InvalidEmptyPayload,
         ) => "tls: first record does not look like a TLS handshake".to_owned(),
-        rustls::Error::PeerIncompatible(why) => {
-            format!("tls: client offered only unsupported versions or suites ({why:?})")
+        rustls::Error::PeerIncompatible(message) => {
+            format!("tls: client offered only unsupported versions or suites ({message:?})")
         }
         other => format!("tls: {other}"),
     }
 }
 
-fn certificate_words(error: &CertificateError) -> String {
+fn certificate_error_message(error: &CertificateError) -> String {
     use CertificateError as C;
     let unknown = "tls: failed to verify certificate: x509:";
     match error {
@@ -173,9 +175,9 @@ fn certificate_words(error: &CertificateError) -> String {
     }
 }
 
-fn alert_words(alert: AlertDescription) -> String {
+fn alert_message(alert: AlertDescription) -> String {
     use AlertDescription as A;
-    let words = match alert {
+    let text = match alert {
         A::BadCertificate => "bad certificate",
         A::UnsupportedCertificate => "unsupported certificate",
         A::CertificateRevoked => "revoked certificate",
@@ -190,5 +192,5 @@ fn alert_words(alert: AlertDescription) -> String {
         A::NoApplicationProtocol => "no application protocol",
         other => return format!("{other:?}"),
     };
-    words.to_owned()
+    text.to_owned()
 }

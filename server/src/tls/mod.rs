@@ -24,7 +24,7 @@ pub use certificate::PeerCertificate;
 pub(crate) use client::client_config;
 pub(crate) use expiry::Expiry;
 pub(crate) use files::read as read_file;
-pub(crate) use handshake::{RejectionReason, accept, hang_up};
+pub(crate) use handshake::{RejectionReason, accept, close_after_alert};
 pub use side::TlsSide;
 
 use crate::config::{Endpoint, TlsFiles, TlsSettings};
@@ -57,13 +57,13 @@ impl Tls {
     ) -> Result<Self, TlsError> {
         let fixtures = data_dir.join("fixtures");
         let load = |files: &TlsFiles, name: &str, urls: &[Endpoint]| {
-            let made = files.auto && files.cert.is_none();
-            let files = match made {
-                true => self_signed::made(files, &fixtures.join(name), urls, settings)?,
+            let is_self_signed = files.auto && files.cert.is_none();
+            let files = match is_self_signed {
+                true => self_signed::load_or_generate(files, &fixtures.join(name), urls, settings)?,
                 false => files.clone(),
             };
             let wanted = files.cert.is_some() || urls.iter().any(Endpoint::is_secure);
-            wanted.then(|| TlsSide::load(files, made, settings).map(Arc::new)).transpose()
+            wanted.then(|| TlsSide::load(files, is_self_signed, settings).map(Arc::new)).transpose()
         };
         Ok(Tls {
             clients: load(&settings.clients, "client", clients)?,

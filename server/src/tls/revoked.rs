@@ -41,47 +41,47 @@ impl RevocationList {
     pub(super) fn load(file: Option<&Path>) -> Result<Self, TlsError> {
         let Some(file) = file else { return Ok(RevocationList(None)) };
         let file = [file.to_owned()];
-        let stamps = Some(Stamps::of(&file));
-        let last_good = Arc::new(files::revoked(&file[0])?);
+        let stamps = Some(Stamps::read(&file));
+        let last_good = Arc::new(files::load_revoked_serials(&file[0])?);
         Ok(RevocationList(Some(List { file, read: Mutex::new(CachedList { stamps, last_good }) })))
     }
 
     /// Checks the certificates of an incoming connection.
     ///
     /// *Errors*: one of these certificates is revoked, or the list cannot be read.
-    pub(super) fn check_dialling(
+    pub(super) fn check_incoming(
         &self,
         leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
     ) -> Result<(), CertificateError> {
         let Some(list) = &self.0 else { return Ok(()) };
         let serials =
-            list.now().map_err(|error| CertificateError::Other(OtherError(Arc::new(error))))?;
+            list.current().map_err(|error| CertificateError::Other(OtherError(Arc::new(error))))?;
         check(&serials, leaf, chain)
     }
 
     /// Checks the server's certificates on an outgoing connection. *Errors*: one of these
     /// certificates is revoked.
-    pub(super) fn check_dialled(
+    pub(super) fn check_outgoing(
         &self,
         leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
     ) -> Result<(), CertificateError> {
         let Some(list) = &self.0 else { return Ok(()) };
-        let serials = list.now().unwrap_or_else(|_| Arc::clone(&list.read.lock().last_good));
+        let serials = list.current().unwrap_or_else(|_| Arc::clone(&list.read.lock().last_good));
         check(&serials, leaf, chain)
     }
 }
 
 impl List {
-    fn now(&self) -> Result<Arc<HashSet<Vec<u8>>>, TlsError> {
+    fn current(&self) -> Result<Arc<HashSet<Vec<u8>>>, TlsError> {
         let mut read = self.read.lock();
-        let stamps = Stamps::of(&self.file);
+        let stamps = Stamps::read(&self.file);
         if read.stamps.as_ref() == Some(&stamps) {
             return Ok(Arc::clone(&read.last_good));
         }
         read.stamps = None;
-        read.last_good = Arc::new(files::revoked(&self.file[0])?);
+        read.last_good = Arc::new(files::load_revoked_serials(&self.file[0])?);
         read.stamps = Some(stamps);
         let (path, revoked) = (self.file[0].display(), read.last_good.len());
         tracing::info!(%path, revoked, "the list of revoked certificates was read again");

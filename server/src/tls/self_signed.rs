@@ -17,7 +17,7 @@ use crate::clock::date;
 use crate::config::{Endpoint, TlsFiles, TlsSettings};
 
 /// Returns the TLS files of the self-signed certificate, generating it if it does not exist yet.
-pub(super) fn made(
+pub(super) fn load_or_generate(
     files: &TlsFiles,
     folder: &Path,
     listeners: &[Endpoint],

@@ -28,7 +28,7 @@ pub struct TlsSide {
     files: TlsFiles,
     /// Whether the certificate is self-signed. In that case no CA vouches for it or for a peer's
     /// certificate.
-    made: bool,
+    self_signed: bool,
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
     watched: Vec<PathBuf>,
@@ -55,20 +55,20 @@ impl TlsSide {
     /// Loads the TLS files. *Errors*: a file cannot be used.
     pub(super) fn load(
         files: TlsFiles,
-        made: bool,
+        self_signed: bool,
         settings: &TlsSettings,
     ) -> Result<Self, TlsError> {
         let provider = Arc::new(provider(&settings.cipher_suites));
         let versions = versions(settings);
-        let watched = watched(&files);
-        let stamps = Stamps::of(&watched);
+        let watched = watched_files(&files);
+        let stamps = Stamps::read(&watched);
         let revoked = Arc::new(RevocationList::load(files.revoked.as_deref())?);
-        let configs = configs(&files, made, &provider, &versions, &revoked)?;
+        let configs = build_configs(&files, self_signed, &provider, &versions, &revoked)?;
         if let Some(key) = &files.key {
-            files::warn_of_open_key(key);
+            files::warn_if_world_readable(key);
         }
         let loaded = Mutex::new(LoadedConfigs { stamps, configs });
-        Ok(TlsSide { files, made, provider, versions, watched, revoked, loaded })
+        Ok(TlsSide { files, self_signed, provider, versions, watched, revoked, loaded })
     }
 
     /// Returns the current configuration for incoming connections.
@@ -92,7 +92,7 @@ impl TlsSide {
     }
 
     /// Formats the files and settings as etcd logs them.
-    pub fn shown(&self) -> String {
+    pub fn describe(&self) -> String {
         let path = |path: &Option<PathBuf>| {
             path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
         };
@@ -114,16 +114,22 @@ impl TlsSide {
     /// they changed.
     fn current(&self) -> Configs {
         let mut loaded = self.loaded.lock();
-        let stamps = Stamps::of(&self.watched);
+        let stamps = Stamps::read(&self.watched);
         if loaded.stamps == stamps {
             return loaded.configs.clone();
         }
         // Update the metadata even if loading fails, so that the failure is logged once per change,
         // not once per connection.
         loaded.stamps = stamps;
-        match configs(&self.files, self.made, &self.provider, &self.versions, &self.revoked) {
+        match build_configs(
+            &self.files,
+            self.self_signed,
+            &self.provider,
+            &self.versions,
+            &self.revoked,
+        ) {
             Ok(configs) => {
-                tracing::info!(tls_info = self.shown(), "certificates were read again");
+                tracing::info!(tls_info = self.describe(), "certificates were read again");
                 loaded.configs = configs;
             }
             Err(error) => {
@@ -135,7 +141,7 @@ impl TlsSide {
     }
 }
 
-fn watched(files: &TlsFiles) -> Vec<PathBuf> {
+fn watched_files(files: &TlsFiles) -> Vec<PathBuf> {
     let all = [&files.cert, &files.key, &files.client_cert, &files.client_key, &files.trusted_ca];
     all.into_iter().flatten().cloned().collect()
 }
@@ -164,9 +170,9 @@ fn versions(settings: &TlsSettings) -> Vec<&'static SupportedProtocolVersion> {
     versions
 }
 
-fn configs(
+fn build_configs(
     files: &TlsFiles,
-    made: bool,
+    self_signed: bool,
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
     revoked: &Arc<RevocationList>,
@@ -178,22 +184,23 @@ fn configs(
     let own = key(&files.cert, &files.key)?
         .ok_or_else(|| TlsError("KeyFile and CertFile are not presented".to_owned()))?;
     let own = Arc::new(own);
-    warn_of_expiry(&own);
-    let shown = key(&files.client_cert, &files.client_key)?.map_or(Arc::clone(&own), Arc::new);
-    let roots = roots(files, made)?;
+    warn_if_not_valid(&own);
+    let client_cert =
+        key(&files.client_cert, &files.client_key)?.map_or(Arc::clone(&own), Arc::new);
+    let roots = roots(files, self_signed)?;
     let cas = files.trusted_ca.as_deref().map(files::certificates_in).unwrap_or_default();
     let expiries = [
-        Expiry::of("server", files.cert.as_deref(), &own.cert),
-        Expiry::of("client", files.client_cert.as_deref(), &shown.cert),
-        Expiry::of("ca", files.trusted_ca.as_deref(), &cas),
+        Expiry::earliest("server", files.cert.as_deref(), &own.cert),
+        Expiry::earliest("client", files.client_cert.as_deref(), &client_cert.cert),
+        Expiry::earliest("ca", files.trusted_ca.as_deref(), &cas),
     ];
     let (allowed, revoked) = (files.allowed.clone(), Arc::clone(revoked));
     let rules = Arc::new(Rules { allowed, revoked });
     let parts = TlsParts { provider, versions, roots, rules };
     Ok(Configs {
         expiries: expiries.into_iter().flatten().collect(),
-        accepting: Arc::new(parts.accepting(own, files.wants_client_certificate())?),
-        dialling: Arc::new(parts.dialling(shown, made)?),
+        accepting: Arc::new(parts.accepting(own, files.requires_client_certificate())?),
+        dialling: Arc::new(parts.dialling(client_cert, self_signed)?),
     })
 }
 
@@ -201,12 +208,12 @@ fn configs(
 ///
 /// *Shape*: empty if no certificate has to be verified, or if only a peer's would be verified,
 /// against the system's CAs, and the system has no CAs.
-fn roots(files: &TlsFiles, made: bool) -> Result<TrustedCertificates, TlsError> {
-    if !files.wants_client_certificate() && made {
+fn roots(files: &TlsFiles, self_signed: bool) -> Result<TrustedCertificates, TlsError> {
+    if !files.requires_client_certificate() && self_signed {
         return Ok(TrustedCertificates::default());
     }
-    match files::trusted(files.trusted_ca.as_deref()) {
-        Err(_) if !files.wants_client_certificate() => Ok(TrustedCertificates::default()),
+    match files::load_trusted_cas(files.trusted_ca.as_deref()) {
+        Err(_) if !files.requires_client_certificate() => Ok(TrustedCertificates::default()),
         found => found,
     }
 }
@@ -224,11 +231,15 @@ fn unusable(error: impl std::fmt::Display) -> TlsError {
 }
 
 impl TlsParts<'_> {
-    fn accepting(&self, own: Arc<CertifiedKey>, wants: bool) -> Result<ServerConfig, TlsError> {
+    fn accepting(
+        &self,
+        own: Arc<CertifiedKey>,
+        wants_client_cert: bool,
+    ) -> Result<ServerConfig, TlsError> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(self.provider))
             .with_protocol_versions(self.versions)
             .map_err(unusable)?;
-        let builder = if wants {
+        let builder = if wants_client_cert {
             builder.with_client_cert_verifier(Arc::new(ClientVerifier {
                 provider: Arc::clone(self.provider),
                 ca_names: self.roots.subjects().collect(),
@@ -246,25 +257,29 @@ impl TlsParts<'_> {
         Ok(config)
     }
 
-    fn dialling(&self, shown: Arc<CertifiedKey>, made: bool) -> Result<ClientConfig, TlsError> {
+    fn dialling(
+        &self,
+        client_cert: Arc<CertifiedKey>,
+        self_signed: bool,
+    ) -> Result<ClientConfig, TlsError> {
         let (rules, provider) = (Arc::clone(&self.rules), Arc::clone(self.provider));
-        let trust = match made {
+        let trust = match self_signed {
             true => ServerTrust::anyone(provider),
-            false => ServerTrust::of_cas(provider, self.roots.clone()),
+            false => ServerTrust::from_cas(provider, self.roots.clone()),
         };
         let mut config = ClientConfig::builder_with_provider(Arc::clone(self.provider))
             .with_protocol_versions(self.versions)
             .map_err(unusable)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(ServerVerifier { trust, rules }))
-            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(shown)));
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client_cert)));
         config.alpn_protocols = vec![PROTOCOLS[0].to_vec()];
         config.resumption = rustls::client::Resumption::disabled();
         Ok(config)
     }
 }
 
-fn warn_of_expiry(own: &CertifiedKey) {
+fn warn_if_not_valid(own: &CertifiedKey) {
     let Some(validity) = own.end_entity_cert().ok().and_then(|der| validity(der)) else { return };
     let now = i64::try_from(crate::clock::since_1970().as_secs()).unwrap_or(i64::MAX);
     if validity.end <= now {

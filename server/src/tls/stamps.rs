@@ -15,7 +15,7 @@ pub(super) struct Stamps(Vec<Stamp>);
 impl Stamps {
     /// Reads the metadata of the files. Symbolic links are followed, so that repointing a link
     /// counts as a change.
-    pub(super) fn of(files: &[PathBuf]) -> Self {
+    pub(super) fn read(files: &[PathBuf]) -> Self {
         Stamps(files.iter().map(|file| stamp(file)).collect())
     }
 }

@@ -27,11 +27,11 @@ impl Rules {
     fn check_names(&self, leaf: &CertificateDer<'_>) -> Result<(), CertificateError> {
         // Reject a certificate that cannot be parsed, because it would pass the checks of its
         // serial number and addresses.
-        let shown = PeerCertificate::read(leaf).ok_or(CertificateError::BadEncoding)?;
+        let presented = PeerCertificate::read(leaf).ok_or(CertificateError::BadEncoding)?;
         let allowed = match &self.allowed {
             AllowedNames::Any => true,
             AllowedNames::CommonNames(names) => {
-                names.iter().any(|name| **name == *shown.common_name)
+                names.iter().any(|name| **name == *presented.common_name)
             }
             AllowedNames::Hosts(hosts) => hosts.iter().any(|host| is_valid_for(leaf, host)),
         };
@@ -62,7 +62,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.cas.verify(leaf, chain, Purpose::Client, now)?;
-        self.rules.revoked.check_dialling(leaf, chain)?;
+        self.rules.revoked.check_incoming(leaf, chain)?;
         self.rules.check_names(leaf)?;
         Ok(ClientCertVerified::assertion())
     }
@@ -107,7 +107,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verified = self.trust.verify_server_cert(leaf, chain, name, ocsp, now)?;
-        self.rules.revoked.check_dialled(leaf, chain)?;
+        self.rules.revoked.check_outgoing(leaf, chain)?;
         self.rules.check_names(leaf)?;
         Ok(verified)
     }

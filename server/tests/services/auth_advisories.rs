@@ -14,16 +14,16 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::auth::{As, FLAGS, add_user, auth, grant, login, switch_on};
-use crate::support::{PATIENCE, TestMember, eventually, one_with};
+use crate::auth::{FLAGS, TestCaller, add_user, auth, enable_auth, grant, login};
+use crate::support::{TEST_TIMEOUT, TestMember, eventually, one_with};
 
 const DENIED: &str = "etcdserver: permission denied";
 
 /// Starts a member with authentication enabled and two users: root, and `ann`, who may read `r`,
 /// write `w`, and read and write `b`.
-async fn guarded() -> (TestMember, As, As) {
+async fn member_with_auth() -> (TestMember, TestCaller, TestCaller) {
     let node = one_with(FLAGS).await;
-    let root = switch_on(&node).await;
+    let root = enable_auth(&node).await;
     add_user(&node, &root, "ann").await;
     for (kind, key) in [(Type::Read, "r"), (Type::Write, "w"), (Type::Readwrite, "b")] {
         grant(&node, &root, ("ann", kind, key, "")).await;
@@ -55,14 +55,14 @@ fn nested(operation: Operation, depth: usize) -> pb::TxnRequest {
     pb::TxnRequest { success: operations, ..Default::default() }
 }
 
-fn result<T>(answer: Result<T, Status>) -> String {
-    answer.map_or_else(|status| status.message().to_owned(), |_| "ok".to_owned())
+fn result<T>(response: Result<T, Status>) -> String {
+    response.map_or_else(|status| status.message().to_owned(), |_| "ok".to_owned())
 }
 
 /// CVE-2026-33343: permissions were not checked for operations in nested transactions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nested_transactions_are_held_against_permissions() {
-    let (node, _, ann) = guarded().await;
+async fn permissions_are_checked_in_nested_transactions() {
+    let (node, _, ann) = member_with_auth().await;
     for depth in 0..4 {
         for operation in [
             Operation::RequestRange(range("secret")),
@@ -70,26 +70,26 @@ async fn nested_transactions_are_held_against_permissions() {
             Operation::RequestDeleteRange(delete("secret")),
         ] {
             let txn = nested(operation, depth);
-            assert_eq!(result(node.kv().txn(ann.ask(txn)).await), DENIED, "depth {depth}");
+            assert_eq!(result(node.kv().txn(ann.request(txn)).await), DENIED, "depth {depth}");
         }
         let allowed = nested(Operation::RequestPut(put("b")), depth);
-        assert_eq!(result(node.kv().txn(ann.ask(allowed)).await), "ok", "depth {depth}");
+        assert_eq!(result(node.kv().txn(ann.request(allowed)).await), "ok", "depth {depth}");
     }
     let compare = pb::Compare { key: "secret".into(), ..Default::default() };
     let inner = pb::TxnRequest { compare: vec![compare], ..Default::default() };
     let txn = nested(Operation::RequestTxn(inner), 2);
-    assert_eq!(result(node.kv().txn(ann.ask(txn)).await), DENIED);
+    assert_eq!(result(node.kv().txn(ann.request(txn)).await), DENIED);
 }
 
 /// CVE-2026-44283: reading previous values and using other users' leases needs permission, inside
 /// and outside of transactions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn previous_values_and_leases_need_their_own_permission() {
-    let (node, root, ann) = guarded().await;
+    let (node, root, ann) = member_with_auth().await;
     let grant = pb::LeaseGrantRequest { ttl: 100, id: 77 };
-    node.lease().lease_grant(root.ask(grant)).await.expect("granted");
+    node.lease().lease_grant(root.request(grant)).await.expect("granted");
     let leased = pb::PutRequest { lease: 77, ..put("secret") };
-    node.kv().put(root.ask(leased)).await.expect("attached");
+    node.kv().put(root.request(leased)).await.expect("attached");
 
     let previous = |key: &str| pb::PutRequest { prev_kv: true, ..put(key) };
     let leased = |key: &str| pb::PutRequest { lease: 77, ..put(key) };
@@ -100,37 +100,49 @@ async fn previous_values_and_leases_need_their_own_permission() {
         (leased("w"), DENIED),
         (leased("b"), DENIED),
     ] {
-        assert_eq!(result(node.kv().put(ann.ask(request.clone())).await), expected);
+        assert_eq!(result(node.kv().put(ann.request(request.clone())).await), expected);
         let txn = nested(Operation::RequestPut(request), 3);
-        assert_eq!(result(node.kv().txn(ann.ask(txn)).await), expected);
+        assert_eq!(result(node.kv().txn(ann.request(txn)).await), expected);
     }
     for (key, expected) in [("w", DENIED), ("b", "ok")] {
         let request = pb::DeleteRangeRequest { prev_kv: true, ..delete(key) };
-        assert_eq!(result(node.kv().delete_range(ann.ask(request.clone())).await), expected);
+        assert_eq!(result(node.kv().delete_range(ann.request(request.clone())).await), expected);
         let txn = nested(Operation::RequestDeleteRange(request), 1);
-        assert_eq!(result(node.kv().txn(ann.ask(txn)).await), expected);
+        assert_eq!(result(node.kv().txn(ann.request(txn)).await), expected);
     }
     let revoke = pb::LeaseRevokeRequest { id: 77 };
-    assert_eq!(result(node.lease().lease_revoke(ann.ask(revoke)).await), DENIED);
+    assert_eq!(result(node.lease().lease_revoke(ann.request(revoke)).await), DENIED);
 }
 
 /// CVE-2023-32082, CVE-2026-33413: a lease could be used to list and delete keys without
 /// permission.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leases_are_no_way_to_their_keys() {
-    let (node, root, ann) = guarded().await;
+async fn lease_calls_require_permission_on_the_attached_keys() {
+    let (node, root, ann) = member_with_auth().await;
     let grant = pb::LeaseGrantRequest { ttl: 100, id: 77 };
-    node.lease().lease_grant(root.ask(grant)).await.expect("granted");
+    node.lease().lease_grant(root.request(grant)).await.expect("granted");
     let leased = pb::PutRequest { lease: 77, ..put("secret") };
-    node.kv().put(root.ask(leased)).await.expect("attached");
-    let ask = |keys| pb::LeaseTimeToLiveRequest { id: 77, keys };
-    assert_eq!(result(node.lease().lease_time_to_live(ann.ask(ask(true))).await), DENIED);
-    assert_eq!(result(node.lease().lease_time_to_live(ann.ask(ask(false))).await), "ok");
-    assert_eq!(result(node.lease().lease_leases(ann.ask(pb::LeaseLeasesRequest {})).await), DENIED);
-    assert_eq!(result(node.lease().lease_leases(root.ask(pb::LeaseLeasesRequest {})).await), "ok");
-    for (who, expected) in [(&ann, DENIED), (&root, "ok")] {
+    node.kv().put(root.request(leased)).await.expect("attached");
+    let ttl_request = |keys| pb::LeaseTimeToLiveRequest { id: 77, keys };
+    assert_eq!(
+        result(node.lease().lease_time_to_live(ann.request(ttl_request(true))).await),
+        DENIED
+    );
+    assert_eq!(
+        result(node.lease().lease_time_to_live(ann.request(ttl_request(false))).await),
+        "ok"
+    );
+    assert_eq!(
+        result(node.lease().lease_leases(ann.request(pb::LeaseLeasesRequest {})).await),
+        DENIED
+    );
+    assert_eq!(
+        result(node.lease().lease_leases(root.request(pb::LeaseLeasesRequest {})).await),
+        "ok"
+    );
+    for (caller, expected) in [(&ann, DENIED), (&root, "ok")] {
         let requests = tokio_stream::iter([pb::LeaseKeepAliveRequest { id: 77 }]);
-        let stream = node.lease().lease_keep_alive(who.ask(requests)).await;
+        let stream = node.lease().lease_keep_alive(caller.request(requests)).await;
         let first = stream.expect("opened").into_inner().message().await;
         assert_eq!(result(first), expected);
     }
@@ -138,11 +150,16 @@ async fn leases_are_no_way_to_their_keys() {
 
 struct Watch {
     _requests: mpsc::Sender<pb::WatchRequest>,
-    answers: Streaming<pb::WatchResponse>,
+    responses: Streaming<pb::WatchResponse>,
 }
 
 impl Watch {
-    async fn open(node: &TestMember, who: &As, key: &str, range_end: &'static [u8]) -> Self {
+    async fn open(
+        node: &TestMember,
+        caller: &TestCaller,
+        key: &str,
+        range_end: &'static [u8],
+    ) -> Self {
         let (requests, receiver) = mpsc::channel(4);
         let create = pb::WatchCreateRequest {
             key: key.to_owned().into(),
@@ -151,20 +168,20 @@ impl Watch {
         };
         let union = Some(RequestUnion::CreateRequest(create));
         requests.send(pb::WatchRequest { request_union: union }).await.expect("open");
-        let stream = node.watch().watch(who.ask(ReceiverStream::new(receiver))).await;
-        Watch { _requests: requests, answers: stream.expect("opened").into_inner() }
+        let stream = node.watch().watch(caller.request(ReceiverStream::new(receiver))).await;
+        Watch { _requests: requests, responses: stream.expect("opened").into_inner() }
     }
 
     async fn next(&mut self) -> pb::WatchResponse {
-        let answer = tokio::time::timeout(PATIENCE, self.answers.message()).await;
-        answer.expect("in time").expect("no error").expect("not the end")
+        let response = tokio::time::timeout(TEST_TIMEOUT, self.responses.message()).await;
+        response.expect("in time").expect("no error").expect("not the end")
     }
 }
 
 /// CVE-2026-73499: a watch with an open-ended range was authorized as if it covered a single key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_without_an_end_needs_all_that_follows() {
-    let (node, _, ann) = guarded().await;
+async fn an_open_ended_watch_needs_read_permission_on_the_whole_range() {
+    let (node, _, ann) = member_with_auth().await;
     for (key, range_end, allowed) in [
         ("r", &b""[..], true),
         ("r", b"\0", false),
@@ -172,30 +189,30 @@ async fn a_watch_without_an_end_needs_all_that_follows() {
         ("", b"\0", false),
         ("w", b"", false),
     ] {
-        let answer = Watch::open(&node, &ann, key, range_end).await.next().await;
-        assert_eq!((answer.created, answer.canceled), (true, !allowed), "{key} {range_end:?}");
+        let response = Watch::open(&node, &ann, key, range_end).await.next().await;
+        assert_eq!((response.created, response.canceled), (true, !allowed), "{key} {range_end:?}");
         if !allowed {
             let reason = format!("rpc error: code = PermissionDenied desc = {DENIED}");
-            assert_eq!((answer.watch_id, answer.cancel_reason), (-1, reason));
+            assert_eq!((response.watch_id, response.cancel_reason), (-1, reason));
         }
     }
-    let answer = Watch::open(&node, &As::nobody(), "r", b"").await.next().await;
+    let response = Watch::open(&node, &TestCaller::anonymous(), "r", b"").await.next().await;
     let reason = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
-    assert_eq!(answer.cancel_reason, reason);
+    assert_eq!(response.cancel_reason, reason);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_ends_within_a_second_of_its_right() {
-    let (node, root, ann) = guarded().await;
+async fn a_watch_is_canceled_within_a_second_of_losing_permission() {
+    let (node, root, ann) = member_with_auth().await;
     let mut watch = Watch::open(&node, &ann, "r", b"").await;
     assert!(watch.next().await.created);
-    node.kv().put(root.ask(put("r"))).await.expect("put");
+    node.kv().put(root.request(put("r"))).await.expect("put");
     assert_eq!(watch.next().await.events.len(), 1);
 
     let request = pb::AuthUserRevokeRoleRequest { name: "ann".into(), role: "ann-role".into() };
-    auth(&node).user_revoke_role(root.ask(request)).await.expect("revoked");
+    auth(&node).user_revoke_role(root.request(request)).await.expect("revoked");
     let revoked = Instant::now();
-    node.kv().put(root.ask(put("r"))).await.expect("put");
+    node.kv().put(root.request(put("r"))).await.expect("put");
     let end = watch.next().await;
     assert!(end.canceled && end.events.is_empty(), "{end:?}");
     assert_eq!(end.cancel_reason, format!("rpc error: code = PermissionDenied desc = {DENIED}"));
@@ -203,64 +220,64 @@ async fn a_watch_ends_within_a_second_of_its_right() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_of_nobody_ends_when_users_are_asked_for() {
+async fn an_anonymous_watch_is_canceled_when_auth_is_enabled() {
     let node = one_with(FLAGS).await;
-    let mut watch = Watch::open(&node, &As::nobody(), "r", b"").await;
+    let mut watch = Watch::open(&node, &TestCaller::anonymous(), "r", b"").await;
     assert!(watch.next().await.created);
-    let root = switch_on(&node).await;
-    node.kv().put(root.ask(put("r"))).await.expect("put");
+    let root = enable_auth(&node).await;
+    node.kv().put(root.request(put("r"))).await.expect("put");
     let end = watch.next().await;
     assert!(end.canceled && end.events.is_empty(), "{end:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_of_a_certificates_user_goes_on_when_users_are_asked_for() {
+async fn a_watch_authenticated_by_certificate_continues_when_auth_is_enabled() {
     let node = one_with(FLAGS).await;
-    let service = engram_server::client_service(&node.member).of_user("root");
+    let service = engram_server::client_service(&node.member).as_user("root");
     let create = pb::WatchCreateRequest { key: "r".into(), ..Default::default() };
     let union = Some(RequestUnion::CreateRequest(create));
     let requests = tokio_stream::iter([pb::WatchRequest { request_union: union }]);
     let opened = WatchClient::new(service).watch(requests).await;
-    let mut answers = opened.expect("opened").into_inner();
-    assert!(answers.message().await.expect("no error").expect("not the end").created);
-    let root = switch_on(&node).await;
-    node.kv().put(root.ask(put("r"))).await.expect("put");
-    let answer = tokio::time::timeout(PATIENCE, answers.message()).await.expect("in time");
-    let answer = answer.expect("no error").expect("not the end");
-    assert_eq!((answer.canceled, answer.events.len()), (false, 1), "{answer:?}");
+    let mut responses = opened.expect("opened").into_inner();
+    assert!(responses.message().await.expect("no error").expect("not the end").created);
+    let root = enable_auth(&node).await;
+    node.kv().put(root.request(put("r"))).await.expect("put");
+    let response = tokio::time::timeout(TEST_TIMEOUT, responses.message()).await.expect("in time");
+    let response = response.expect("no error").expect("not the end");
+    assert_eq!((response.canceled, response.events.len()), (false, 1), "{response:?}");
 }
 
 /// Compat: etcd shares one watch among all waiting callers of a member, and that watch uses the
 /// first caller's token. If that token is revoked, etcd rejects the other callers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wait_for_a_lock_goes_by_the_token_of_its_own_caller() {
-    let (node, root, ann) = guarded().await;
+async fn a_lock_waiter_is_unaffected_when_another_callers_token_is_revoked() {
+    let (node, root, ann) = member_with_auth().await;
     grant(&node, &root, ("ann", Type::Read, "elect/", "elect0")).await;
     for id in [1, 2, 3] {
-        let request = root.ask(pb::LeaseGrantRequest { id, ttl: 600 });
+        let request = root.request(pb::LeaseGrantRequest { id, ttl: 600 });
         node.lease().lease_grant(request).await.expect("granted");
     }
     let campaign = CampaignRequest { name: "elect".into(), lease: 1, value: "one".into() };
-    node.election().campaign(root.ask(campaign)).await.expect("nobody else leads");
-    let observe = ann.ask(LeaderRequest { name: "elect".into() });
+    node.election().campaign(root.request(campaign)).await.expect("nobody else leads");
+    let observe = ann.request(LeaderRequest { name: "elect".into() });
     let mut observer = node.election().observe(observe).await.expect("she may").into_inner();
     observer.message().await.expect("no error").expect("who leads");
 
-    let lock = |lease| root.ask(LockRequest { name: "b/lock".into(), lease });
+    let lock = |lease| root.request(LockRequest { name: "b/lock".into(), lease });
     let held = node.lock().lock(lock(2)).await.expect("free").into_inner();
     let request = pb::AuthUserDeleteRequest { name: "ann".into() };
-    auth(&node).user_delete(root.ask(request)).await.expect("deleted");
+    auth(&node).user_delete(root.request(request)).await.expect("deleted");
     let waiting = tokio::spawn({
         let (mut client, lock) = (node.lock(), lock(3));
         async move { client.lock(lock).await }
     });
     eventually("a place behind the holder", || async {
-        let request = root.ask(range("b/lock/3"));
-        let answer = node.kv().range(request).await.expect("root may").into_inner();
-        (answer.count == 1).then_some(())
+        let request = root.request(range("b/lock/3"));
+        let response = node.kv().range(request).await.expect("root may").into_inner();
+        (response.count == 1).then_some(())
     })
     .await;
-    node.lock().unlock(root.ask(UnlockRequest { key: held.key })).await.expect("unlocked");
+    node.lock().unlock(root.request(UnlockRequest { key: held.key })).await.expect("unlocked");
     let next = waiting.await.expect("no panic").expect("its turn").into_inner();
     assert_eq!(next.key, "b/lock/3");
 }

@@ -14,7 +14,7 @@ use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Status};
 
-use crate::auth::{As, FLAGS, add_user, login, switch_on};
+use crate::auth::{FLAGS, TestCaller, add_user, enable_auth, login};
 use crate::support::{TestMember, one_with};
 
 /// The callers that an RPC accepts.
@@ -262,7 +262,7 @@ const SILENCE: Duration = Duration::from_millis(500);
 /// response.
 async fn call(
     node: &TestMember,
-    who: &As,
+    caller: &TestCaller,
     path: &str,
     request: Vec<u8>,
 ) -> Result<Option<Vec<u8>>, Status> {
@@ -270,10 +270,10 @@ async fn call(
     client.ready().await.expect("connected");
     let path = format!("/{path}").parse().expect("a path");
     // Watches and keep-alives end when their client has finished sending.
-    let asked = tokio_stream::iter([request]);
+    let requests = tokio_stream::iter([request]);
     let first = async {
-        let answer = client.streaming(who.ask(asked), path, BytesCodec).await?;
-        answer.into_inner().message().await
+        let response = client.streaming(caller.request(requests), path, BytesCodec).await?;
+        response.into_inner().message().await
     };
     match tokio::time::timeout(SILENCE, first).await {
         Ok(first) => first,
@@ -283,28 +283,28 @@ async fn call(
 
 /// Returns the auth error that rejected a caller, or `None` if the caller was accepted, whatever
 /// the result of the call.
-fn kept_out(path: &str, answer: &Result<Option<Vec<u8>>, Status>) -> Option<String> {
-    const REFUSALS: [&str; 3] = [
+fn auth_error(path: &str, response: &Result<Option<Vec<u8>>, Status>) -> Option<String> {
+    const AUTH_ERRORS: [&str; 3] = [
         "etcdserver: user name is empty",
         "etcdserver: invalid auth token",
         "etcdserver: permission denied",
     ];
-    let text = match answer {
+    let text = match response {
         Err(status) => status.message().to_owned(),
         // Compat: a client that may not observe gets no error; its stream just ends.
         Ok(None) if path.ends_with("/Observe") => return Some("the end".to_owned()),
         // A rejected watch gets the reason in its first response.
         Ok(Some(first)) if path.ends_with("/Watch") => {
-            let answer = pb::WatchResponse::decode(first.as_slice()).expect("a watch response");
-            answer.cancel_reason
+            let response = pb::WatchResponse::decode(first.as_slice()).expect("a watch response");
+            response.cancel_reason
         }
         Ok(_) => return None,
     };
-    REFUSALS.into_iter().find(|refusal| text.ends_with(refusal)).map(str::to_owned)
+    AUTH_ERRORS.into_iter().find(|error| text.ends_with(error)).map(str::to_owned)
 }
 
-fn expected(open: Audience, who: &str) -> Option<&'static str> {
-    match (who, open) {
+fn expected(audience: Audience, caller: &str) -> Option<&'static str> {
+    match (caller, audience) {
         ("root", _) | (_, Audience::Always) => None,
         ("bad token", _) => Some("etcdserver: invalid auth token"),
         (_, Audience::Anybody) => None,
@@ -315,9 +315,9 @@ fn expected(open: Audience, who: &str) -> Option<&'static str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_rpc_lets_in_whom_it_should_and_nobody_else() {
+async fn every_rpc_accepts_only_authorized_callers() {
     let node = one_with(FLAGS).await;
-    let root = switch_on(&node).await;
+    let root = enable_auth(&node).await;
     add_user(&node, &root, "user").await;
     let grant = pb::LeaseGrantRequest { ttl: 600, id: 77 };
     let path = "etcdserverpb.Lease/LeaseGrant";
@@ -326,34 +326,38 @@ async fn every_rpc_lets_in_whom_it_should_and_nobody_else() {
     call(&node, &root, "etcdserverpb.KV/Put", bytes(attached)).await.expect("attached");
 
     let rows = rows();
-    let asked: BTreeSet<&str> = rows.iter().map(|row| row.0).collect();
-    let described = described();
-    let missing: Vec<_> = described.iter().filter(|path| !asked.contains(path.as_str())).collect();
+    let tested: BTreeSet<&str> = rows.iter().map(|row| row.0).collect();
+    let described = described_rpcs();
+    let missing: Vec<_> = described.iter().filter(|path| !tested.contains(path.as_str())).collect();
     assert!(missing.is_empty(), "these RPCs have no row: {missing:?}");
-    assert_eq!(asked.len(), described.len(), "a row names an unknown RPC");
-    for (path, request, open) in rows {
+    assert_eq!(tested.len(), described.len(), "a row names an unknown RPC");
+    for (path, request, audience) in rows {
         // Log in again for each row, because some rows change users, which invalidates tokens.
         let (root, user) = (login(&node, "root").await, login(&node, "user").await);
-        let bad = As::token("abcdefghijklmnop.1");
-        let callers =
-            [("nobody", As::nobody()), ("bad token", bad), ("user", user), ("root", root)];
-        for (name, who) in callers {
-            let answer = call(&node, &who, path, request.clone()).await;
-            let served = !matches!(&answer, Err(status) if status.code() == Code::Unimplemented);
+        let bad = TestCaller::token("abcdefghijklmnop.1");
+        let callers = [
+            ("nobody", TestCaller::anonymous()),
+            ("bad token", bad),
+            ("user", user),
+            ("root", root),
+        ];
+        for (name, caller) in callers {
+            let response = call(&node, &caller, path, request.clone()).await;
+            let served = !matches!(&response, Err(status) if status.code() == Code::Unimplemented);
             if served {
-                let out = kept_out(path, &answer);
-                let expected = match expected(open, name) {
+                let out = auth_error(path, &response);
+                let expected = match expected(audience, name) {
                     Some(_) if path.ends_with("/Observe") => Some("the end"),
                     expected => expected,
                 };
-                assert_eq!(out.as_deref(), expected, "{path} by {name}: {answer:?}");
+                assert_eq!(out.as_deref(), expected, "{path} by {name}: {response:?}");
             }
         }
     }
 }
 
 /// Returns every RPC of etcd's published services.
-fn described() -> BTreeSet<String> {
+fn described_rpcs() -> BTreeSet<String> {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/messages/proto");
     let names = ["kv", "watch", "lease", "cluster", "maintenance", "auth", "lock", "election"];
     let files: Vec<String> = names.iter().map(|name| format!("etcd/{name}.proto")).collect();

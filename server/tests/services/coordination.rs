@@ -15,7 +15,7 @@ async fn lease(node: &TestMember, id: i64) -> i64 {
     node.lease().lease_grant(request).await.expect("granted").into_inner().id
 }
 
-fn lock_of(name: &str, lease: i64) -> LockRequest {
+fn lock_request(name: &str, lease: i64) -> LockRequest {
     LockRequest { name: name.to_owned().into(), lease }
 }
 
@@ -32,32 +32,32 @@ async fn keys_under(node: &TestMember, prefix: &str) -> i64 {
 }
 
 /// Waits until the queue has this many callers.
-async fn queued(node: &TestMember, prefix: &str, count: i64) {
+async fn wait_for_queue_length(node: &TestMember, prefix: &str, count: i64) {
     eventually("callers in the queue", || async {
         (keys_under(node, prefix).await == count).then_some(())
     })
     .await;
 }
 
-fn refused<T: std::fmt::Debug>(answer: Result<T, Status>) -> (Code, String) {
-    let refusal = answer.expect_err("rejected");
-    (refusal.code(), refusal.message().to_owned())
+fn code_and_message<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
+    let status = result.expect_err("rejected");
+    (status.code(), status.message().to_owned())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_held_by_one_at_a_time() {
+async fn a_lock_is_held_by_one_client_at_a_time() {
     let node = one().await;
     let (first, second) = (lease(&node, 0x1f).await, lease(&node, 0x2f).await);
-    let held = node.lock().lock(lock_of("job", first)).await.expect("free").into_inner();
+    let held = node.lock().lock(lock_request("job", first)).await.expect("free").into_inner();
     assert_eq!(held.key, "job/1f");
-    let again = node.lock().lock(lock_of("job", first)).await.expect("its own").into_inner();
+    let again = node.lock().lock(lock_request("job", first)).await.expect("its own").into_inner();
     assert_eq!(again.key, held.key);
 
     let mut waiting = {
         let mut client = node.lock();
-        tokio::spawn(async move { client.lock(lock_of("job", second)).await })
+        tokio::spawn(async move { client.lock(lock_request("job", second)).await })
     };
-    queued(&node, "job/", 2).await;
+    wait_for_queue_length(&node, "job/", 2).await;
     assert!(!waiting.is_finished(), "the lock is held");
     let unlock = UnlockRequest { key: held.key };
     let header = node.lock().unlock(unlock).await.expect("unlocked").into_inner().header;
@@ -68,15 +68,15 @@ async fn a_lock_is_held_by_one_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_end_of_a_lease_gives_the_lock_to_the_next() {
+async fn revoking_the_holders_lease_passes_the_lock_to_the_next_waiter() {
     let node = one().await;
     let (first, second) = (lease(&node, 1).await, lease(&node, 2).await);
-    node.lock().lock(lock_of("job", first)).await.expect("free");
+    node.lock().lock(lock_request("job", first)).await.expect("free");
     let waiting = {
         let mut client = node.lock();
-        tokio::spawn(async move { client.lock(lock_of("job", second)).await })
+        tokio::spawn(async move { client.lock(lock_request("job", second)).await })
     };
-    queued(&node, "job/", 2).await;
+    wait_for_queue_length(&node, "job/", 2).await;
     node.lease().lease_revoke(pb::LeaseRevokeRequest { id: first }).await.expect("revoked");
     waiting.await.expect("no panic").expect("its turn");
 }
@@ -85,41 +85,41 @@ async fn the_end_of_a_lease_gives_the_lock_to_the_next() {
 async fn a_caller_whose_lease_ends_while_it_waits_gets_no_lock() {
     let node = one().await;
     let (first, second) = (lease(&node, 1).await, lease(&node, 2).await);
-    let held = node.lock().lock(lock_of("job", first)).await.expect("free").into_inner();
+    let held = node.lock().lock(lock_request("job", first)).await.expect("free").into_inner();
     let waiting = {
         let mut client = node.lock();
-        tokio::spawn(async move { client.lock(lock_of("job", second)).await })
+        tokio::spawn(async move { client.lock(lock_request("job", second)).await })
     };
-    queued(&node, "job/", 2).await;
+    wait_for_queue_length(&node, "job/", 2).await;
     node.lease().lease_revoke(pb::LeaseRevokeRequest { id: second }).await.expect("revoked");
     node.lock().unlock(UnlockRequest { key: held.key }).await.expect("unlocked");
-    let ended = refused(waiting.await.expect("no panic"));
+    let ended = code_and_message(waiting.await.expect("no panic"));
     assert_eq!(ended, (Code::Unknown, "mutex: session is expired".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_goes_away_leaves_no_place_in_the_queue() {
+async fn a_disconnected_waiter_is_removed_from_the_lock_queue() {
     let node = one().await;
     let (first, second) = (lease(&node, 1).await, lease(&node, 2).await);
-    node.lock().lock(lock_of("job", first)).await.expect("free");
+    node.lock().lock(lock_request("job", first)).await.expect("free");
     let waiting = {
         let mut client = node.lock();
-        tokio::spawn(async move { client.lock(lock_of("job", second)).await })
+        tokio::spawn(async move { client.lock(lock_request("job", second)).await })
     };
-    queued(&node, "job/", 2).await;
+    wait_for_queue_length(&node, "job/", 2).await;
     waiting.abort();
-    queued(&node, "job/", 1).await;
+    wait_for_queue_length(&node, "job/", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_goes_away_while_its_key_is_written_leaves_no_place_in_the_queue() {
+async fn a_waiter_that_disconnects_while_its_key_is_written_is_removed_from_the_queue() {
     let gates = [std::sync::Arc::default()];
     let node = &cluster_with_gates(&gates, "").await[0];
     let (first, second) = (lease(node, 1).await, lease(node, 2).await);
-    node.lock().lock(lock_of("job", first)).await.expect("free");
+    node.lock().lock(lock_request("job", first)).await.expect("free");
     let closed = gates[0].lock().await;
     let mut client = node.lock();
-    let waiting = tokio::spawn(async move { client.lock(lock_of("job", second)).await });
+    let waiting = tokio::spawn(async move { client.lock(lock_request("job", second)).await });
     let is_stored = || async { node.member.reader().lease_keys(store::LeaseId(second)).pop() };
     eventually("the key is stored", is_stored).await;
     waiting.abort();
@@ -129,19 +129,19 @@ async fn a_client_that_goes_away_while_its_key_is_written_leaves_no_place_in_the
         node.kv().range(read).await.expect("read");
     }
     drop(closed);
-    queued(node, "job/", 1).await;
+    wait_for_queue_length(node, "job/", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_deletes_a_waiting_callers_key_and_then_fails_its_call_as_unavailable() {
     let node = one().await;
     let (first, second) = (lease(&node, 1).await, lease(&node, 2).await);
-    node.lock().lock(lock_of("job", first)).await.expect("free");
+    node.lock().lock(lock_request("job", first)).await.expect("free");
     let mut client = node.lock();
-    let waiting = tokio::spawn(async move { client.lock(lock_of("job", second)).await });
-    queued(&node, "job/", 2).await;
+    let waiting = tokio::spawn(async move { client.lock(lock_request("job", second)).await });
+    wait_for_queue_length(&node, "job/", 2).await;
     let call = async {
-        let error = refused(waiting.await.expect("no panic"));
+        let error = code_and_message(waiting.await.expect("no panic"));
         (error, node.member.reader().lease_keys(store::LeaseId(second)))
     };
     let ((error, keys), ()) = tokio::join!(call, node.member.stop());
@@ -150,22 +150,28 @@ async fn a_stop_deletes_a_waiting_callers_key_and_then_fails_its_call_as_unavail
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_have_etcds_words_and_no_code() {
+async fn lock_and_election_errors_have_etcd_messages_and_code_unknown() {
     let node = one().await;
-    let unknown_lease = refused(node.lock().lock(lock_of("job", 12345)).await);
-    let words = |text: &str| (Code::Unknown, text.to_owned());
-    assert_eq!(unknown_lease, words("etcdserver: requested lease not found"));
-    let no_key = refused(node.lock().unlock(UnlockRequest::default()).await);
-    assert_eq!(no_key, words("etcdserver: key is not provided"));
+    let unknown_lease = code_and_message(node.lock().lock(lock_request("job", 12345)).await);
+    let unknown = |text: &str| (Code::Unknown, text.to_owned());
+    assert_eq!(unknown_lease, unknown("etcdserver: requested lease not found"));
+    let no_key = code_and_message(node.lock().unlock(UnlockRequest::default()).await);
+    assert_eq!(no_key, unknown("etcdserver: key is not provided"));
     let mut election = node.election();
-    let nobody = LeaderRequest { name: "job".into() };
-    assert_eq!(refused(election.leader(nobody).await), words("election: no leader"));
-    let no_leader = words("\"leader\" field must be provided");
-    assert_eq!(refused(election.proclaim(ProclaimRequest::default()).await), no_leader);
-    assert_eq!(refused(election.resign(ResignRequest::default()).await), no_leader);
+    let leader_request = LeaderRequest { name: "job".into() };
+    assert_eq!(
+        code_and_message(election.leader(leader_request).await),
+        unknown("election: no leader")
+    );
+    let no_leader = unknown("\"leader\" field must be provided");
+    assert_eq!(code_and_message(election.proclaim(ProclaimRequest::default()).await), no_leader);
+    assert_eq!(code_and_message(election.resign(ResignRequest::default()).await), no_leader);
     let never = LeaderKey { name: "job".into(), key: "job/1".into(), rev: 7, lease: 0 };
     let proclaim = ProclaimRequest { leader: Some(never), value: "x".into() };
-    assert_eq!(refused(election.proclaim(proclaim).await), words("election: not leader"));
+    assert_eq!(
+        code_and_message(election.proclaim(proclaim).await),
+        unknown("election: not leader")
+    );
     assert_eq!(keys_under(&node, "job/").await, 0, "nothing was written");
 }
 
@@ -174,50 +180,50 @@ async fn campaign(node: &TestMember, lease: i64, value: &str) -> CampaignRespons
     node.election().campaign(request).await.expect("elected").into_inner()
 }
 
-async fn leads(node: &TestMember) -> String {
+async fn leader_value(node: &TestMember) -> String {
     let request = LeaderRequest { name: "el".into() };
     let leader = node.election().leader(request).await.expect("a leader").into_inner();
     String::from_utf8_lossy(&leader.kv.expect("its key").value).into_owned()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_says_its_word_and_resigns() {
+async fn an_election_leader_can_proclaim_a_value_and_resign() {
     let node = one().await;
     let (first, second) = (lease(&node, 1).await, lease(&node, 2).await);
     let one = campaign(&node, first, "one").await.leader;
-    assert_eq!(leads(&node).await, "one");
+    assert_eq!(leader_value(&node).await, "one");
     // A leader that campaigns again changes its value.
     let same = campaign(&node, first, "one again").await.leader;
     assert_eq!(same, one);
-    assert_eq!(leads(&node).await, "one again");
+    assert_eq!(leader_value(&node).await, "one again");
     let proclaim = ProclaimRequest { leader: one.clone(), value: "more".into() };
     node.election().proclaim(proclaim).await.expect("it leads");
-    assert_eq!(leads(&node).await, "more");
+    assert_eq!(leader_value(&node).await, "more");
 
     let waiting = {
         let mut client = node.election();
         let request = CampaignRequest { name: "el".into(), lease: second, value: "two".into() };
         tokio::spawn(async move { client.campaign(request).await })
     };
-    queued(&node, "el/", 2).await;
-    assert_eq!(leads(&node).await, "more");
+    wait_for_queue_length(&node, "el/", 2).await;
+    assert_eq!(leader_value(&node).await, "more");
     node.election().resign(ResignRequest { leader: one.clone() }).await.expect("resigned");
     waiting.await.expect("no panic").expect("elected");
-    assert_eq!(leads(&node).await, "two");
+    assert_eq!(leader_value(&node).await, "two");
     let late = ProclaimRequest { leader: one, value: "late".into() };
-    let late = refused(node.election().proclaim(late).await);
+    let late = code_and_message(node.election().proclaim(late).await);
     assert_eq!(late, (Code::Unknown, "election: not leader".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_observer_hears_each_leader_and_each_word() {
+async fn observe_reports_every_leader_and_proclaimed_value() {
     let node = one().await;
     let request = LeaderRequest { name: "el".into() };
-    let mut heard = node.election().observe(request).await.expect("open").into_inner();
+    let mut observed = node.election().observe(request).await.expect("open").into_inner();
     let (first, second) = (lease(&node, 1).await, lease(&node, 2).await);
     let mut next = async || {
-        let said = heard.message().await.expect("no error").expect("open");
-        let (header, kv) = (said.header.expect("a header"), said.kv.expect("a key"));
+        let response = observed.message().await.expect("no error").expect("open");
+        let (header, kv) = (response.header.expect("a header"), response.kv.expect("a key"));
         assert_eq!(header.revision, kv.mod_revision);
         String::from_utf8_lossy(&kv.value).into_owned()
     };

@@ -9,7 +9,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use proto::etcdserverpb as pb;
 use proto::peer;
-use raft::{MemoryNetwork, PeerAnswer, PeerAnswers, PeerHandler};
+use raft::{MemoryNetwork, PeerFuture, PeerHandler, PeerResponseStream};
 use tonic::Code;
 
 use crate::support::{self, TestMember, eventually};
@@ -30,7 +30,7 @@ fn falsify(lies: &AtomicBool, mut response: peer::AppendResponse) -> peer::Appen
 
 macro_rules! forward {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
-        fn $name(&self, request: peer::$request) -> PeerAnswer<'_, peer::$response> {
+        fn $name(&self, request: peer::$request) -> PeerFuture<'_, peer::$response> {
             self.honest.$name(request)
         }
     )*};
@@ -47,19 +47,19 @@ impl PeerHandler for CorruptMember {
         hello: HelloRequest => HelloResponse;
     }
 
-    fn heartbeat(&self, request: peer::AppendRequest) -> PeerAnswer<'_, peer::AppendResponse> {
-        let answer = self.honest.heartbeat(request);
-        async move { answer.await.map(|response| falsify(&self.lies, response)) }.boxed()
+    fn heartbeat(&self, request: peer::AppendRequest) -> PeerFuture<'_, peer::AppendResponse> {
+        let reply = self.honest.heartbeat(request);
+        async move { reply.await.map(|response| falsify(&self.lies, response)) }.boxed()
     }
 
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> PeerAnswer<'_, PeerAnswers<peer::AppendResponse>> {
-        let (answers, lies) = (self.honest.append(requests), Arc::clone(&self.lies));
+    ) -> PeerFuture<'_, PeerResponseStream<peer::AppendResponse>> {
+        let (replies, lies) = (self.honest.append(requests), Arc::clone(&self.lies));
         async move {
-            let answers = answers.await?;
-            Ok(answers.map(move |answer| answer.map(|response| falsify(&lies, response))).boxed())
+            let replies = replies.await?;
+            Ok(replies.map(move |reply| reply.map(|response| falsify(&lies, response))).boxed())
         }
         .boxed()
     }
@@ -67,7 +67,7 @@ impl PeerHandler for CorruptMember {
     fn snapshot(
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
-    ) -> PeerAnswer<'_, peer::SnapshotResponse> {
+    ) -> PeerFuture<'_, peer::SnapshotResponse> {
         self.honest.snapshot(chunks)
     }
 }
@@ -83,7 +83,7 @@ async fn put(node: &TestMember) -> Result<(), tonic::Status> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_member_that_differs_is_named_and_writes_are_refused_until_it_is_cleared() {
+async fn a_diverged_member_raises_a_corrupt_alarm_that_blocks_writes_until_cleared() {
     let network = MemoryNetwork::new();
     let nodes = support::cluster_on(&network, 3, "").await;
     nodes[0].put("a", "1").await;
@@ -98,9 +98,9 @@ async fn the_member_that_differs_is_named_and_writes_are_refused_until_it_is_cle
     network.attach(store::MemberId(member_id), Arc::new(liar));
     let named = vec![format!("memberID:{member_id} alarm:CORRUPT")];
     eventually("the alarm", || async { (errors(&nodes[0]).await == named).then_some(()) }).await;
-    let refused = put(&nodes[1]).await.expect_err("corrupt");
+    let rejected = put(&nodes[1]).await.expect_err("corrupt");
     let text = "etcdserver: corrupt cluster";
-    assert_eq!((refused.code(), refused.message()), (Code::DataLoss, text));
+    assert_eq!((rejected.code(), rejected.message()), (Code::DataLoss, text));
     assert_eq!(nodes[2].get("a").await.as_deref(), Some("1"), "reads go on, as in etcd");
     lies.store(false, Ordering::Release);
     let disarm = pb::AlarmRequest {

@@ -23,9 +23,9 @@ async fn post_with(
          {headers}\r\n{body}"
     );
     stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("a response");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("a response");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let code = head.split_whitespace().nth(1).and_then(|code| code.parse().ok()).expect("a code");
     (code, head.to_owned(), body.to_owned())
 }
@@ -72,7 +72,7 @@ async fn keys_are_put_and_read_as_json() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_wrong_is_told_in_the_gateways_words() {
+async fn invalid_requests_return_grpc_gateway_error_messages() {
     let node = one().await;
     let rows = [
         ("/v3/kv/range", "", 400, 3, "etcdserver: key is not provided"),
@@ -105,7 +105,7 @@ async fn what_is_wrong_is_told_in_the_gateways_words() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_body_that_is_too_large_is_refused_and_holds_no_memory() {
+async fn an_oversized_body_is_rejected_without_being_buffered() {
     let node = one_with("--max-request-bytes 1000").await;
     let value = "A".repeat(800_000);
     let (code, body) = post(&node, "/v3/kv/put", &format!("{{\"value\":\"{value}\"}}")).await;
@@ -118,7 +118,7 @@ async fn a_body_that_is_too_large_is_refused_and_holds_no_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keep_alives_are_lines_and_bad_lines_end_the_stream() {
+async fn keep_alive_returns_one_line_per_request_until_a_request_is_invalid() {
     let node = one().await;
     let (code, body) =
         post(&node, "/v3/lease/keepalive", r#"{"ID":"77"}{"ID":78} {"ID":"a"}"#).await;
@@ -155,7 +155,7 @@ async fn a_watch_streams_lines_while_its_body_is_open() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_goes_over_a_websocket() {
+async fn a_watch_works_over_a_websocket() {
     let node = one().await;
     let url = format!("ws://{}/v3/watch", node.address);
     let (mut socket, _) = tokio_tungstenite::connect_async(url).await.expect("upgraded");
@@ -174,7 +174,7 @@ async fn a_watch_goes_over_a_websocket() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_token_cookie_of_a_websocket_is_read_as_go_reads_it() {
     let node = one_with(auth::FLAGS).await;
-    let token = auth::switch_on(&node).await.0.expect("a token");
+    let token = auth::enable_auth(&node).await.0.expect("a token");
     for (cookies, is_root) in [
         (format!("token={token}"), true),
         (format!("name=Zoë; token={token}"), true),
@@ -194,7 +194,7 @@ async fn the_token_cookie_of_a_websocket_is_read_as_go_reads_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_hosts_and_origins_are_kept_out() {
+async fn unknown_hosts_are_rejected_and_unknown_origins_get_no_cors_headers() {
     let node = one_with("--host-whitelist a,b --cors http://c:1").await;
     let (code, text) = http(&node.address, "GET", "/health").await;
     assert_eq!(code, 421);
@@ -207,10 +207,10 @@ async fn unknown_hosts_and_origins_are_kept_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gateway_and_the_profiler_are_switched_by_their_flags() {
+async fn flags_enable_and_disable_the_gateway_and_pprof() {
     let node = one_with("--enable-grpc-gateway=false --enable-pprof").await;
-    let refused = post(&node, "/v3/kv/range", "{}").await;
-    assert_eq!(refused, (404, "404 page not found\n".to_owned()));
+    let rejected = post(&node, "/v3/kv/range", "{}").await;
+    assert_eq!(rejected, (404, "404 page not found\n".to_owned()));
     assert_eq!(http(&node.address, "GET", "/debug/pprof/").await.0, 200);
     assert_eq!(http(&node.address, "GET", "/debug/pprof/heap").await.0, 501);
     let (code, line) = http(&node.address, "GET", "/debug/pprof/cmdline").await;
@@ -227,7 +227,7 @@ fn exported_series() -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_series_of_the_page_is_told_from_the_first_scrape() {
+async fn every_documented_metric_is_exported_from_the_first_scrape() {
     let nodes = cluster(3).await;
     let names = exported_series();
     assert!(names.len() > 60, "{names:?}");

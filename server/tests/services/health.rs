@@ -91,31 +91,31 @@ async fn wait_for_page(node: &TestMember, path: &str, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_disk_hangs_is_not_ready_and_hands_over() {
+async fn a_leader_whose_disk_hangs_is_not_ready_and_transfers_leadership() {
     let (nodes, gates) = gated_cluster(3).await;
     let leader = || nodes.iter().position(|node| node.member.leadership().is_leader);
     let at = eventually("a leader", || async { leader() }).await;
-    let (sick, other) = (&nodes[at], &nodes[(at + 1) % 3]);
+    let (stalled, other) = (&nodes[at], &nodes[(at + 1) % 3]);
     let frozen = gates[at].lock().await;
     eventually("a write", || async { other.kv().put(put(1)).await.ok() }).await;
 
     let is_serving = async || {
-        let mut health = HealthClient::new(sick.channel.clone());
+        let mut health = HealthClient::new(stalled.channel.clone());
         let response = health.check(HealthCheckRequest::default()).await.expect("a status");
         response.get_ref().status() == ServingStatus::Serving
     };
     eventually("NOT_SERVING", || async { (!is_serving().await).then_some(()) }).await;
-    wait_for_page(sick, "/metrics", "engram_storage_fault{reason=\"stalled\"} 1").await;
-    let (code, body) = http(&sick.address, "GET", "/readyz").await;
+    wait_for_page(stalled, "/metrics", "engram_storage_fault{reason=\"stalled\"} 1").await;
+    let (code, body) = http(&stalled.address, "GET", "/readyz").await;
     assert!(code == 503 && body.contains("a sync of the Raft log does not finish"), "{body}");
-    assert_eq!(http(&sick.address, "GET", "/health").await.0, 503);
-    assert_eq!(http(&sick.address, "GET", "/livez").await.0, 200, "a restart would not help");
-    let sick_id = store::MemberId(sick.member.ids().member_id);
+    assert_eq!(http(&stalled.address, "GET", "/health").await.0, 503);
+    assert_eq!(http(&stalled.address, "GET", "/livez").await.0, 200, "a restart would not help");
+    let sick_id = store::MemberId(stalled.member.ids().member_id);
     let new_leader = || other.member.leadership().leader.filter(|leader| *leader != sick_id);
     eventually("another leader", || async { new_leader() }).await;
 
     drop(frozen);
-    let is_ready = || async { http(&sick.address, "GET", "/readyz").await.0 == 200 };
+    let is_ready = || async { http(&stalled.address, "GET", "/readyz").await.0 == 200 };
     eventually("recovery", || async { is_ready().await.then_some(()) }).await;
 }
 
@@ -187,7 +187,7 @@ async fn low_disk_space_raises_the_alarm_and_deletes_still_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_would_use_the_reserve_is_rejected() {
+async fn a_write_that_would_use_the_reserved_disk_space_is_rejected() {
     let node = one().await;
     volume(&node, (64 << 20) + 100_000).await;
     node.kv().put(put(1000)).await.expect("it fits");

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{
-    MemberDisks, PATIENCE, SteppedClock, TestMember, cluster, cluster_under, eventually, http, one,
-    one_on,
+    MemberDisks, SteppedClock, TEST_TIMEOUT, TestMember, cluster, cluster_with_clock, eventually,
+    http, one, one_on,
 };
 use proto::etcdserverpb as pb;
 use proto::log::Command;
@@ -25,51 +25,51 @@ async fn time_to_live(node: &TestMember, id: i64) -> pb::LeaseTimeToLiveResponse
 
 async fn keep_alive(node: &TestMember, id: i64) -> i64 {
     let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
-    let answers = node.lease().lease_keep_alive(requests).await.expect("opened");
-    let answer = answers.into_inner().next().await.expect("a response").expect("no error");
-    assert_eq!(answer.id, id);
-    answer.ttl
+    let responses = node.lease().lease_keep_alive(requests).await.expect("opened");
+    let response = responses.into_inner().next().await.expect("a response").expect("no error");
+    assert_eq!(response.id, id);
+    response.ttl
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn small_times_are_raised_and_large_ones_refused() {
+async fn grant_raises_small_ttls_and_rejects_too_large_ones() {
     let node = one().await;
     for ttl in [-5, 0, 1] {
         assert_eq!(grant(&node, 0, ttl).await.ttl, 1, "1.5 elections, rounded up");
     }
     let request = pb::LeaseGrantRequest { id: 0, ttl: 9_000_000_001 };
-    let refused = node.lease().lease_grant(request).await.expect_err("rejected");
+    let rejected = node.lease().lease_grant(request).await.expect_err("rejected");
     assert_eq!(
-        (refused.code(), refused.message()),
+        (rejected.code(), rejected.message()),
         (Code::OutOfRange, "etcdserver: too large lease TTL")
     );
     assert!(grant(&node, 0, 60).await.id > 0, "the member chooses a positive id");
     assert_eq!(grant(&node, 7, 60).await.id, 7);
     let again = node.lease().lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 60 }).await;
-    let refused = again.expect_err("rejected");
+    let rejected = again.expect_err("rejected");
     let text = "etcdserver: lease already exists";
-    assert_eq!((refused.code(), refused.message()), (Code::FailedPrecondition, text));
+    assert_eq!((rejected.code(), rejected.message()), (Code::FailedPrecondition, text));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_missing_lease_is_told_in_three_ways() {
+async fn revoke_keep_alive_and_time_to_live_each_report_a_missing_lease() {
     let node = one().await;
-    let refused = node.lease().lease_revoke(pb::LeaseRevokeRequest { id: 9 }).await;
-    assert_eq!(refused.expect_err("rejected").code(), Code::NotFound);
+    let rejected = node.lease().lease_revoke(pb::LeaseRevokeRequest { id: 9 }).await;
+    assert_eq!(rejected.expect_err("rejected").code(), Code::NotFound);
     assert_eq!(keep_alive(&node, 9).await, 0);
-    let answer = time_to_live(&node, 9).await;
-    assert_eq!((answer.id, answer.ttl, answer.granted_ttl), (9, -1, 0));
+    let response = time_to_live(&node, 9).await;
+    assert_eq!((response.id, response.ttl, response.granted_ttl), (9, -1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_takes_its_keys_along_when_it_is_revoked() {
+async fn revoking_a_lease_deletes_its_keys() {
     let node = one().await;
     grant(&node, 5, 100).await;
     node.put_with_lease("b", "x", 5).await;
     node.put_with_lease("a", "x", 5).await;
-    let answer = time_to_live(&node, 5).await;
-    assert_eq!((answer.granted_ttl, answer.keys.len()), (100, 2));
-    assert!((98..=100).contains(&answer.ttl), "{}", answer.ttl);
+    let response = time_to_live(&node, 5).await;
+    assert_eq!((response.granted_ttl, response.keys.len()), (100, 2));
+    assert!((98..=100).contains(&response.ttl), "{}", response.ttl);
     let listed = node.lease().lease_leases(pb::LeaseLeasesRequest {}).await.expect("listed");
     assert_eq!(listed.into_inner().leases.iter().map(|l| l.id).collect::<Vec<_>>(), [5]);
     let revoked = node.lease().lease_revoke(pb::LeaseRevokeRequest { id: 5 }).await;
@@ -78,7 +78,7 @@ async fn a_lease_takes_its_keys_along_when_it_is_revoked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expired_lease_is_gone_with_its_keys() {
+async fn an_expired_lease_is_deleted_with_its_keys() {
     let node = one().await;
     grant(&node, 5, 1).await;
     node.put_with_lease("a", "x", 5).await;
@@ -87,7 +87,7 @@ async fn an_expired_lease_is_gone_with_its_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_that_is_kept_alive_stays() {
+async fn a_lease_that_is_kept_alive_does_not_expire() {
     let node = one().await;
     grant(&node, 5, 1).await;
     node.put_with_lease("a", "x", 5).await;
@@ -125,19 +125,19 @@ async fn heartbeats(node: &TestMember) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renewals_one_after_the_other_ask_no_quorum() {
+async fn sequential_renewals_need_no_quorum_round_trip() {
     const RENEWALS: u64 = 1000;
     let nodes = cluster(3).await;
     let leader = &nodes[eventually("a leader", || async { leader_of(&nodes) }).await];
     grant(leader, 5, 60).await;
     let (sender, requests) = tokio::sync::mpsc::channel(1);
     let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
-    let answers = leader.lease().lease_keep_alive(requests).await.expect("opened");
-    let (mut answers, before) = (answers.into_inner(), heartbeats(leader).await);
+    let responses = leader.lease().lease_keep_alive(requests).await.expect("opened");
+    let (mut responses, before) = (responses.into_inner(), heartbeats(leader).await);
     for _ in 0..RENEWALS {
         sender.send(pb::LeaseKeepAliveRequest { id: 5 }).await.expect("the stream is open");
-        let answer = answers.next().await.expect("a response").expect("no error");
-        assert_eq!(answer.ttl, 60);
+        let response = responses.next().await.expect("a response").expect("no error");
+        assert_eq!(response.ttl, 60);
     }
     // The periodic heartbeats continue. Confirming each renewal with a quorum would add two
     // heartbeats per renewal.
@@ -146,7 +146,7 @@ async fn renewals_one_after_the_other_ask_no_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_keeps_time_for_the_leases_of_the_old_one() {
+async fn a_new_leader_expires_leases_granted_by_the_old_leader() {
     let nodes = cluster(3).await;
     let leader = eventually("a leader", || async { leader_of(&nodes) }).await;
     grant(&nodes[leader], 5, 2).await;
@@ -156,12 +156,12 @@ async fn a_new_leader_keeps_time_for_the_leases_of_the_old_one() {
     let gone = eventually("the lease ends at the new leader", || async {
         other.member.reader().lease(store::LeaseId(5)).is_none().then_some(())
     });
-    tokio::time::timeout(PATIENCE, gone).await.expect("in time");
+    tokio::time::timeout(TEST_TIMEOUT, gone).await.expect("in time");
     assert_eq!(other.get("a").await, None);
 }
 
 /// Returns the checkpointed remaining TTL of a lease, or 0 if it has its full TTL.
-fn checkpointed(node: &TestMember, id: i64) -> i64 {
+fn checkpointed_ttl(node: &TestMember, id: i64) -> i64 {
     let lease = node.member.reader().lease(store::LeaseId(id));
     lease.expect("the lease is there").remaining_ttl_s
 }
@@ -176,33 +176,33 @@ async fn grant_and_step(node: &TestMember, clock: &SteppedClock) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_remaining_time_survives_a_restart_and_a_renewal_clears_it() {
+async fn the_checkpointed_ttl_survives_a_restart_and_a_renewal_resets_it() {
     let clock = Arc::new(SteppedClock::default());
-    let ground = MemberDisks::new(Arc::clone(&clock) as _);
-    let node = one_on(&ground).await;
+    let disks = MemberDisks::new(Arc::clone(&clock) as _);
+    let node = one_on(&disks).await;
     grant_and_step(&node, &clock).await;
     eventually("a checkpoint after 300 s", || async {
-        (checkpointed(&node, 5) == 690).then_some(())
+        (checkpointed_ttl(&node, 5) == 690).then_some(())
     })
     .await;
     node.member.stop().await;
 
     let clock = Arc::new(SteppedClock::default());
-    let ground = ground.under(Arc::clone(&clock) as _);
-    let node = one_on(&ground).await;
+    let disks = disks.with_clock(Arc::clone(&clock) as _);
+    let node = one_on(&disks).await;
     let left = time_to_live(&node, 5).await;
     assert!((690..=692).contains(&left.ttl), "{} of 1000 s are left after the restart", left.ttl);
     assert_eq!(keep_alive(&node, 5).await, 1000);
-    assert_eq!(checkpointed(&node, 5), 0, "cleared in the log before the renewal returns");
+    assert_eq!(checkpointed_ttl(&node, 5), 0, "cleared in the log before the renewal returns");
     node.member.stop().await;
 
-    let ground = ground.under(Arc::new(SteppedClock::default()));
-    let left = time_to_live(&one_on(&ground).await, 5).await;
+    let disks = disks.with_clock(Arc::new(SteppedClock::default()));
+    let left = time_to_live(&one_on(&disks).await, 5).await;
     assert!(left.ttl >= 1000, "a leader after the renewal gives it {} s", left.ttl);
 }
 
 /// Transfers leadership to the next member and returns that member's index.
-async fn move_office(nodes: &[TestMember]) -> usize {
+async fn transfer_leadership(nodes: &[TestMember]) -> usize {
     let leader = eventually("a leader", || async { leader_of(nodes) }).await;
     let next = (leader + 1) % nodes.len();
     let target_id = nodes[next].member.ids().member_id;
@@ -212,18 +212,18 @@ async fn move_office(nodes: &[TestMember]) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_of_three_goes_on_with_the_time_that_was_left() {
+async fn a_leases_remaining_ttl_survives_a_leader_change() {
     let clock = Arc::new(SteppedClock::default());
-    let nodes = cluster_under(&clock, 3).await;
+    let nodes = cluster_with_clock(&clock, 3).await;
     grant_and_step(&nodes[0], &clock).await;
     let all_have = |left_s: i64| {
         let nodes = &nodes;
         eventually("the checkpoint on every member", move || async move {
-            nodes.iter().all(|node| checkpointed(node, 5) == left_s).then_some(())
+            nodes.iter().all(|node| checkpointed_ttl(node, 5) == left_s).then_some(())
         })
     };
     all_have(690).await;
-    let leader = move_office(&nodes).await;
+    let leader = transfer_leadership(&nodes).await;
     let left = eventually("the new leader keeps time", || async {
         Some(time_to_live(&nodes[(leader + 1) % 3], 5).await.ttl).filter(|left| *left > 0)
     })
@@ -232,7 +232,7 @@ async fn a_new_leader_of_three_goes_on_with_the_time_that_was_left() {
     // A renewal sent through a follower clears the checkpoint for the next leader.
     assert_eq!(keep_alive(&nodes[(leader + 1) % 3], 5).await, 1000);
     all_have(0).await;
-    move_office(&nodes).await;
+    transfer_leadership(&nodes).await;
     let left = time_to_live(&nodes[0], 5).await.ttl;
     assert!(left >= 1000, "a leader after the renewal gives it {left} s");
 }

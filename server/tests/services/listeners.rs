@@ -18,61 +18,61 @@ async fn call(node: &crate::support::TestMember, path: &'static str) -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unserved_rpcs_answer_unimplemented() {
+async fn unknown_rpcs_return_unimplemented() {
     let node = one().await;
     for path in ["/etcdserverpb.KV/Bogus", "/bogus.Service/Call"] {
-        let refused = call(&node, path).await.expect_err("rejected");
-        assert_eq!(refused.code(), Code::Unimplemented, "{path}");
-        assert!(!refused.message().is_empty(), "{path}");
+        let rejected = call(&node, path).await.expect_err("rejected");
+        assert_eq!(rejected.code(), Code::Unimplemented, "{path}");
+        assert!(!rejected.message().is_empty(), "{path}");
     }
-    let refused = call(&node, "/etcdserverpb.Auth/Authenticate").await.expect_err("rejected");
-    assert_eq!(refused.message(), "etcdserver: authentication is not enabled");
+    let rejected = call(&node, "/etcdserverpb.Auth/Authenticate").await.expect_err("rejected");
+    assert_eq!(rejected.message(), "etcdserver: authentication is not enabled");
     call(&node, "/etcdserverpb.Auth/AuthStatus").await.expect("a status");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn health_is_told_over_grpc() {
+async fn grpc_health_check_and_list_succeed() {
     let node = one().await;
     call(&node, "/grpc.health.v1.Health/Check").await.expect("serving");
     call(&node, "/grpc.health.v1.Health/List").await.expect("listed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn health_of_a_name_that_nobody_knows_is_told_in_etcds_words() {
+async fn health_of_an_unknown_service_is_reported_as_in_etcd() {
     use tonic_health::pb::HealthCheckRequest;
     use tonic_health::pb::health_check_response::ServingStatus;
     use tonic_health::pb::health_client::HealthClient;
     let node = one().await;
     let mut health = HealthClient::new(node.channel.clone());
-    let ask = |service: &str| HealthCheckRequest { service: service.to_owned() };
-    let refused = health.check(ask("etcdserverpb.KV")).await.expect_err("rejected");
-    assert_eq!((refused.code(), refused.message()), (Code::NotFound, "unknown service"));
+    let build_request = |service: &str| HealthCheckRequest { service: service.to_owned() };
+    let rejected = health.check(build_request("etcdserverpb.KV")).await.expect_err("rejected");
+    assert_eq!((rejected.code(), rejected.message()), (Code::NotFound, "unknown service"));
     for (name, state) in [("", ServingStatus::Serving), ("x", ServingStatus::ServiceUnknown)] {
-        let mut updates = health.watch(ask(name)).await.expect("a response").into_inner();
+        let mut updates = health.watch(build_request(name)).await.expect("a response").into_inner();
         let first = updates.message().await.expect("open").expect("a state");
         assert_eq!(first.status(), state, "{name}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn services_describe_themselves() {
+async fn grpc_reflection_lists_services_and_descriptors() {
     use tonic_reflection::pb::v1::ServerReflectionRequest;
     use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
     use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
     use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
     let node = one().await;
     let mut client = ServerReflectionClient::new(node.channel.clone());
-    let ask =
-        |question| ServerReflectionRequest { host: String::new(), message_request: Some(question) };
-    let questions = tokio_stream::iter([
-        ask(MessageRequest::ListServices(String::new())),
-        ask(MessageRequest::FileContainingSymbol("etcdserverpb.KV".to_owned())),
+    let build_request =
+        |message| ServerReflectionRequest { host: String::new(), message_request: Some(message) };
+    let requests = tokio_stream::iter([
+        build_request(MessageRequest::ListServices(String::new())),
+        build_request(MessageRequest::FileContainingSymbol("etcdserverpb.KV".to_owned())),
     ]);
-    let answers = client.server_reflection_info(questions).await.expect("a response");
-    let mut answers = answers.into_inner();
+    let responses = client.server_reflection_info(requests).await.expect("a response");
+    let mut responses = responses.into_inner();
     let mut next = async || {
-        let answer = answers.message().await.expect("open").expect("a response");
-        answer.message_response.expect("not empty")
+        let response = responses.message().await.expect("open").expect("a response");
+        response.message_response.expect("not empty")
     };
     let MessageResponse::ListServicesResponse(list) = next().await else { panic!("a list") };
     let names: Vec<_> = list.service.iter().map(|service| service.name.as_str()).collect();
@@ -84,7 +84,7 @@ async fn services_describe_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compressed_request_is_answered_compressed_and_a_plain_one_is_not() {
+async fn responses_are_compressed_only_for_compressed_requests() {
     use tonic::codec::CompressionEncoding::Gzip;
     let node = one().await;
     node.put("a", &"b".repeat(100_000)).await;
@@ -94,16 +94,16 @@ async fn a_compressed_request_is_answered_compressed_and_a_plain_one_is_not() {
         (node.kv().accept_compressed(Gzip), None),
     ] {
         let mut client = client;
-        let answer = client.range(range.clone()).await.expect("a response");
+        let response = client.range(range.clone()).await.expect("a response");
         let used_encoding =
-            answer.metadata().get("grpc-encoding").map(|value| value.to_str().expect("text"));
+            response.metadata().get("grpc-encoding").map(|value| value.to_str().expect("text"));
         assert_eq!(used_encoding, encoding);
-        assert_eq!(answer.into_inner().kvs[0].value.len(), 100_000);
+        assert_eq!(response.into_inner().kvs[0].value.len(), 100_000);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_answer_as_etcds() {
+async fn http_endpoints_respond_like_etcd() {
     let node = one().await;
     let rows = [
         ("/health", 200, "{\"health\":\"true\",\"reason\":\"\"}"),
@@ -135,8 +135,8 @@ async fn pages_answer_as_etcds() {
         assert_eq!(http(&node.address, "GET", path).await, (code, body.to_owned()), "{path}");
     }
     for path in ["/health", "/livez", "/version", "/readyz/non_learner"] {
-        let refused = http(&node.address, "POST", path).await;
-        assert_eq!(refused, (405, "Method Not Allowed\n".to_owned()), "{path}");
+        let rejected = http(&node.address, "POST", path).await;
+        assert_eq!(rejected, (405, "Method Not Allowed\n".to_owned()), "{path}");
     }
     // Compat: etcd ignores the HTTP method on `/metrics`.
     assert_eq!(http(&node.address, "POST", "/metrics").await.0, 200);
@@ -146,12 +146,12 @@ async fn pages_answer_as_etcds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_variables_for_debugging_tell_of_the_process_and_of_raft() {
+async fn debug_vars_reports_the_command_line_and_raft_status() {
     let node = one().await;
     let (code, page) = http(&node.address, "GET", "/debug/vars").await;
     assert_eq!(code, 200);
     let page: serde_json::Value = serde_json::from_str(&page).expect("JSON");
-    assert!(page["cmdline"].as_array().is_some_and(|words| !words.is_empty()), "{page}");
+    assert!(page["cmdline"].as_array().is_some_and(|args| !args.is_empty()), "{page}");
     let id = format!("{:x}", node.member.ids().member_id);
     let raft = &page["raft.status"];
     assert_eq!((raft["id"].as_str(), raft["lead"].as_str()), (Some(&*id), Some(&*id)), "{page}");
@@ -159,7 +159,7 @@ async fn the_variables_for_debugging_tell_of_the_process_and_of_raft() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_state_is_told_with_its_digest() {
+async fn state_endpoint_reports_applied_index_revision_and_digest() {
     let node = one().await;
     let fetch_state = async || {
         let (code, page) = http(&node.address, "GET", "/engram/state").await;
@@ -226,7 +226,7 @@ async fn metrics_have_etcds_names_from_the_first_scrape() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_version_that_is_no_text_is_refused() {
+async fn a_client_api_version_that_is_not_utf8_is_rejected() {
     let node = one().await;
     let mut request = Request::new(pb::RangeRequest { key: "a".into(), ..Default::default() });
     request.metadata_mut().insert("client-api-version", MetadataValue::from_static("3.7"));
@@ -234,8 +234,8 @@ async fn a_version_that_is_no_text_is_refused() {
     let mut request = Request::new(pb::RangeRequest { key: "a".into(), ..Default::default() });
     let no_text = MetadataValue::try_from(&[0xff, 0xfe][..]).expect("HTTP allows it");
     request.metadata_mut().insert("client-api-version", no_text);
-    let refused = node.kv().range(request).await.expect_err("rejected");
-    assert_eq!(refused.message(), "etcdserver: invalid client api version");
+    let rejected = node.kv().range(request).await.expect_err("rejected");
+    assert_eq!(rejected.message(), "etcdserver: invalid client api version");
 }
 
 fn with_leader<T>(message: T) -> Request<T> {
@@ -245,7 +245,7 @@ fn with_leader<T>(message: T) -> Request<T> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_that_ask_for_a_leader_are_refused_without_one_and_streams_end() {
+async fn calls_and_streams_that_require_a_leader_fail_without_one() {
     let mut nodes = cluster(3).await;
     let last = nodes.remove(0);
     let requests = tokio_stream::pending::<pb::WatchRequest>();
@@ -254,13 +254,13 @@ async fn calls_that_ask_for_a_leader_are_refused_without_one_and_streams_end() {
         node.member.stop().await;
     }
     let range = pb::RangeRequest { key: "a".into(), serializable: true, ..Default::default() };
-    let refused = eventually("a rejection", || {
+    let rejected = eventually("a rejection", || {
         let (mut kv, request) = (last.kv(), with_leader(range.clone()));
         async move { kv.range(request).await.err() }
     })
     .await;
     let no_leader = (Code::Unavailable, "etcdserver: no leader");
-    assert_eq!((refused.code(), refused.message()), no_leader);
+    assert_eq!((rejected.code(), rejected.message()), no_leader);
     last.kv().range(range).await.expect("succeeds without hasleader");
     let ended = stream.into_inner().message().await.expect_err("the stream ends");
     assert_eq!((ended.code(), ended.message()), no_leader);

@@ -7,7 +7,7 @@ use proto::etcdserverpb as pb;
 use crate::support::{TestMember, cluster, eventually, one, one_with};
 
 /// Downloads a snapshot and returns the whole file and the size of each chunk.
-async fn saved(node: &TestMember) -> (Vec<u8>, Vec<usize>) {
+async fn download_snapshot(node: &TestMember) -> (Vec<u8>, Vec<usize>) {
     let mut stream =
         node.maintenance().snapshot(pb::SnapshotRequest {}).await.expect("begun").into_inner();
     let (mut file, mut pieces, mut remaining) = (Vec::new(), Vec::new(), Vec::new());
@@ -30,7 +30,7 @@ async fn saved(node: &TestMember) -> (Vec<u8>, Vec<usize>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_is_a_database_with_all_that_is_kept() {
+async fn a_snapshot_is_a_valid_etcd_database_with_history_leases_and_members() {
     let node = one().await;
     let grant = pb::LeaseGrantRequest { id: 5, ttl: 600 };
     node.lease().lease_grant(grant).await.expect("granted");
@@ -39,7 +39,7 @@ async fn a_snapshot_is_a_database_with_all_that_is_kept() {
     node.put("a", &"x".repeat(100_000)).await;
     let request = pb::DeleteRangeRequest { key: "leased".into(), ..Default::default() };
     node.kv().delete_range(request).await.expect("deleted");
-    let (file, pieces) = saved(&node).await;
+    let (file, pieces) = download_snapshot(&node).await;
     check_trailer(&file.as_slice()).expect("the checksum is that of the file");
     assert!(pieces[..pieces.len() - 2].iter().all(|length| *length == 128 * 1024), "{pieces:?}");
     let database = Database::open(&file[..file.len() - 32]).expect("a database");
@@ -58,7 +58,7 @@ async fn a_snapshot_is_a_database_with_all_that_is_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_goes_away_frees_its_turn() {
+async fn a_disconnected_client_frees_its_snapshot_slot() {
     let node = one().await;
     node.put("a", &"x".repeat(1_000_000)).await;
     for _ in 0..12 {
@@ -66,7 +66,7 @@ async fn a_client_that_goes_away_frees_its_turn() {
         let mut stream = node.maintenance().snapshot(request).await.expect("begun").into_inner();
         stream.message().await.expect("a piece").expect("there are more");
     }
-    saved(&node).await;
+    download_snapshot(&node).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -91,7 +91,7 @@ async fn a_client_that_stops_reading_frees_its_slot_and_gets_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_answer_the_same_hash() {
+async fn all_members_return_the_same_hash() {
     let nodes = cluster(3).await;
     nodes[0].put("a", "1").await;
     let compact = pb::CompactionRequest { revision: 2, physical: false };
@@ -99,11 +99,11 @@ async fn members_answer_the_same_hash() {
     eventually("all members hash alike", || async {
         let mut hashes = Vec::new();
         for node in &nodes {
-            let answer = node.maintenance().hash(pb::HashRequest {}).await.expect("hashed");
-            let answer = answer.into_inner();
-            let header = answer.header.expect("a header");
+            let response = node.maintenance().hash(pb::HashRequest {}).await.expect("hashed");
+            let response = response.into_inner();
+            let header = response.header.expect("a header");
             assert_eq!(header.member_id, node.member.ids().member_id);
-            hashes.push(answer.hash);
+            hashes.push(response.hash);
         }
         hashes.iter().all(|hash| *hash == hashes[0]).then_some(())
     })

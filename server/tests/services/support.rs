@@ -26,7 +26,7 @@ use tonic::transport::Channel;
 
 /// The timeout for test waits. It is long enough for a loaded machine, and is never reached when
 /// things work.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A test member and its client port.
 pub(crate) struct TestMember {
@@ -75,14 +75,14 @@ impl TestMember {
             lease,
             ..Default::default()
         };
-        let answer = self.kv().put(request).await.expect("a put is accepted").into_inner();
-        answer.header.expect("a header").revision
+        let response = self.kv().put(request).await.expect("a put is accepted").into_inner();
+        response.header.expect("a header").revision
     }
 
     pub(crate) async fn get(&self, key: &str) -> Option<String> {
         let request = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
-        let answer = self.kv().range(request).await.expect("a range succeeds").into_inner();
-        let kv = answer.kvs.into_iter().next()?;
+        let response = self.kv().range(request).await.expect("a range succeeds").into_inner();
+        let kv = response.kvs.into_iter().next()?;
         Some(String::from_utf8_lossy(&kv.value).into_owned())
     }
 }
@@ -122,19 +122,19 @@ impl MemberDisks {
     }
 
     /// Returns the same disks with another clock.
-    pub(crate) fn under(self, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn with_clock(self, clock: Arc<dyn Clock>) -> Self {
         MemberDisks { clock, ..self }
     }
 }
 
 /// Starts a single-member cluster on these disks and waits until it is ready.
-pub(crate) async fn one_on(ground: &MemberDisks) -> TestMember {
-    one_on_with(ground, "").await
+pub(crate) async fn one_on(disks: &MemberDisks) -> TestMember {
+    one_on_with(disks, "").await
 }
 
 /// Starts a single-member cluster on these disks with extra flags, and waits until it is ready.
-pub(crate) async fn one_on_with(ground: &MemberDisks, flags: &str) -> TestMember {
-    let member = start_on(&MemoryNetwork::new(), 1, 0, flags, ground).await;
+pub(crate) async fn one_on_with(disks: &MemberDisks, flags: &str) -> TestMember {
+    let member = start_on(&MemoryNetwork::new(), 1, 0, flags, disks).await;
     member.ready().await.expect("the member gets ready");
     serve(member).await
 }
@@ -161,14 +161,14 @@ pub(crate) async fn cluster_with(size: usize, flags: &str) -> Vec<TestMember> {
 }
 
 /// Starts a cluster whose leases use this clock, and waits until all members are ready.
-pub(crate) async fn cluster_under(clock: &Arc<SteppedClock>, size: usize) -> Vec<TestMember> {
+pub(crate) async fn cluster_with_clock(clock: &Arc<SteppedClock>, size: usize) -> Vec<TestMember> {
     let network = MemoryNetwork::new();
     let mut started = Vec::new();
     for at in 0..size {
-        let ground = MemberDisks::new(Arc::clone(clock) as _);
-        started.push(start_on(&network, size, at, "", &ground).await);
+        let disks = MemberDisks::new(Arc::clone(clock) as _);
+        started.push(start_on(&network, size, at, "", &disks).await);
     }
-    served(started).await
+    serve_when_ready(started).await
 }
 
 /// While this is locked, a member stores its next batch but does not publish it.
@@ -185,7 +185,7 @@ pub(crate) async fn cluster_with_logs(
         let disks = MemberDisks { log_files, log_blocks: true, ..disks };
         started.push(start_on(&network, size, at, flags, &disks).await);
     }
-    served(started).await
+    serve_when_ready(started).await
 }
 
 /// Starts one member for each gate.
@@ -196,7 +196,7 @@ pub(crate) async fn cluster_with_gates(gates: &[PublishGate], flags: &str) -> Ve
         let disks = MemberDisks { publish_gate, ..MemberDisks::new(SystemClock::shared()) };
         started.push(start_on(&network, gates.len(), at, flags, &disks).await);
     }
-    served(started).await
+    serve_when_ready(started).await
 }
 
 struct GatedPublisher(Arc<dyn raft::Publisher>, PublishGate);
@@ -222,10 +222,10 @@ pub(crate) async fn cluster_on(
     for at in 0..size {
         started.push(start(network, size, at, flags).await);
     }
-    served(started).await
+    serve_when_ready(started).await
 }
 
-async fn served(started: Vec<Arc<Member>>) -> Vec<TestMember> {
+async fn serve_when_ready(started: Vec<Arc<Member>>) -> Vec<TestMember> {
     let mut nodes = Vec::new();
     for member in started {
         member.ready().await.expect("the member gets ready");
@@ -246,9 +246,9 @@ pub(crate) fn peer_url(at: usize) -> String {
 /// Starts the last of `size` members, which was already added to the cluster under `id`, and waits
 /// until it is ready.
 pub(crate) async fn join(network: &MemoryNetwork, size: usize, id: u64) -> TestMember {
-    let (flags, ground) =
+    let (flags, disks) =
         ("--initial-cluster-state existing", MemberDisks::new(SystemClock::shared()));
-    let member = start_as(network, size, size - 1, flags, &ground, store::MemberId(id)).await;
+    let member = start_as(network, size, size - 1, flags, &disks, store::MemberId(id)).await;
     member.ready().await.expect("the member gets ready");
     serve(member).await
 }
@@ -258,10 +258,10 @@ async fn start_on(
     size: usize,
     at: usize,
     flags: &str,
-    ground: &MemberDisks,
+    disks: &MemberDisks,
 ) -> Arc<Member> {
     let id = raft::static_member_id(&[peer_url(at)], "etcd-cluster");
-    start_as(network, size, at, flags, ground, id).await
+    start_as(network, size, at, flags, disks, id).await
 }
 
 async fn start_as(
@@ -269,7 +269,7 @@ async fn start_as(
     size: usize,
     at: usize,
     flags: &str,
-    ground: &MemberDisks,
+    disks: &MemberDisks,
     id: store::MemberId,
 ) -> Arc<Member> {
     let urls: Vec<String> = (0..size).map(peer_url).collect();
@@ -280,23 +280,23 @@ async fn start_as(
          --initial-cluster {} --heartbeat-interval 20 --election-timeout 200 {flags}",
         cluster.join(",")
     );
-    let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    let config = config::read(&words, &BTreeMap::new()).expect("valid flags").config;
+    let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+    let config = config::read(&args, &BTreeMap::new()).expect("valid flags").config;
     // Tasks that block must not run on the test's runtime.
-    let runtime = match ground.publish_gate.is_some() || ground.log_blocks {
+    let runtime = match disks.publish_gate.is_some() || disks.log_blocks {
         true => RuntimeChoice::Dedicated,
         false => RuntimeChoice::Caller { sync_takes: Duration::from_millis(1).into() },
     };
     let parts = MemberParts {
-        engines: Arc::clone(&ground.engines) as _,
-        log_files: Arc::clone(&ground.log_files),
+        engines: Arc::clone(&disks.engines) as _,
+        log_files: Arc::clone(&disks.log_files),
         snapshot_dir: private_directory(),
         transport: network.transport(id, std::slice::from_ref(own)),
         runtime,
-        clock: Arc::clone(&ground.clock),
+        clock: Arc::clone(&disks.clock),
         seed: at as u64 + 1,
         tuning: server::Tuning::default(),
-        publisher_wrapper: ground.publish_gate.clone().map(|gate| -> server::PublisherWrapper {
+        publisher_wrapper: disks.publish_gate.clone().map(|gate| -> server::PublisherWrapper {
             Box::new(move |inner| Arc::new(GatedPublisher(inner, gate)))
         }),
     };
@@ -320,7 +320,7 @@ async fn serve(member: Arc<Member>) -> TestMember {
     let any_port = Endpoint::read("http://127.0.0.1:0").expect("a valid URL");
     let listener = server::reserve(&any_port).expect("a free port").listen().expect("listens");
     let address = listener.local_addr().expect("it is bound").to_string();
-    let here = server::ClientRuntimes::here();
+    let here = server::ClientRuntimes::current();
     tokio::spawn(server::serve_clients(Arc::clone(&member), vec![listener], here));
     let endpoint = Channel::from_shared(format!("http://{address}")).expect("a valid URL");
     let channel = endpoint.connect().await.expect("the port is open");
@@ -330,13 +330,13 @@ async fn serve(member: Arc<Member>) -> TestMember {
 /// Polls until the closure returns a value. Panics after the test timeout.
 pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
-    ask: impl Fn() -> F,
+    poll: impl Fn() -> F,
 ) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     let mut pause = tokio::time::interval(Duration::from_millis(5));
     loop {
-        if let Some(answer) = ask().await {
-            return answer;
+        if let Some(response) = poll().await {
+            return response;
         }
         assert!(Instant::now() < deadline, "not in time: {what}");
         pause.tick().await;
@@ -349,9 +349,9 @@ pub(crate) async fn http(address: &str, method: &str, path: &str) -> (u16, Strin
     let mut stream = tokio::net::TcpStream::connect(address).await.expect("the port is open");
     let request = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("a response");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("a response");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let code = head.split_whitespace().nth(1).and_then(|code| code.parse().ok()).expect("a code");
     (code, body.to_owned())
 }

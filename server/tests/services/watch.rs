@@ -1,6 +1,6 @@
 //! The Watch service as a client sees it.
 
-use crate::support::{PATIENCE, TestMember, one, one_with};
+use crate::support::{TEST_TIMEOUT, TestMember, one, one_with};
 use pb::watch_request::RequestUnion;
 use proto::etcdserverpb as pb;
 use services::etcdserverpb::watch_client::WatchClient;
@@ -11,7 +11,7 @@ use tonic::{Code, Status, Streaming};
 
 struct TestStream {
     requests: mpsc::Sender<pb::WatchRequest>,
-    answers: Streaming<pb::WatchResponse>,
+    responses: Streaming<pb::WatchResponse>,
 }
 
 impl TestStream {
@@ -21,28 +21,30 @@ impl TestStream {
 
     async fn open_on(mut client: WatchClient<Channel>) -> Self {
         let (requests, receiver) = mpsc::channel(16);
-        let answers = client.watch(ReceiverStream::new(receiver)).await.expect("opened");
-        TestStream { requests, answers: answers.into_inner() }
+        let responses = client.watch(ReceiverStream::new(receiver)).await.expect("opened");
+        TestStream { requests, responses: responses.into_inner() }
     }
 
-    async fn ask(&self, request: RequestUnion) {
+    async fn send(&self, request: RequestUnion) {
         let request = pb::WatchRequest { request_union: Some(request) };
         self.requests.send(request).await.expect("the stream is open");
     }
 
     async fn create(&mut self, create: pb::WatchCreateRequest) -> pb::WatchResponse {
-        self.ask(RequestUnion::CreateRequest(create)).await;
-        let answer = self.next().await;
-        assert!(answer.created);
-        answer
+        self.send(RequestUnion::CreateRequest(create)).await;
+        let response = self.next().await;
+        assert!(response.created);
+        response
     }
 
-    async fn answer(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
-        tokio::time::timeout(PATIENCE, self.answers.message()).await.expect("a response in time")
+    async fn receive(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
+        tokio::time::timeout(TEST_TIMEOUT, self.responses.message())
+            .await
+            .expect("a response in time")
     }
 
     async fn next(&mut self) -> pb::WatchResponse {
-        self.answer().await.expect("no error").expect("not the end")
+        self.receive().await.expect("no error").expect("not the end")
     }
 }
 
@@ -66,9 +68,9 @@ async fn events_come_in_order_with_a_full_header() {
     }
     let mut seen = Vec::new();
     while seen.len() < 4 {
-        let answer = stream.next().await;
-        assert_eq!(answer.watch_id, created.watch_id);
-        seen.extend(answer.events);
+        let response = stream.next().await;
+        assert_eq!(response.watch_id, created.watch_id);
+        seen.extend(response.events);
     }
     let revisions: Vec<i64> =
         seen.iter().map(|event| event.kv.as_ref().expect("a value").mod_revision).collect();
@@ -77,7 +79,7 @@ async fn events_come_in_order_with_a_full_header() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_on_one_stream_are_answered_in_their_order() {
+async fn requests_on_one_watch_stream_are_handled_in_order() {
     let node = one().await;
     node.put("a", "1").await;
     let mut stream = TestStream::open(&node).await;
@@ -86,16 +88,16 @@ async fn requests_on_one_stream_are_answered_in_their_order() {
     let negative = stream.create(prefix("a", -1)).await;
     assert_eq!((negative.watch_id, negative.canceled), (-1, true));
     assert_eq!(negative.cancel_reason, "etcdserver: mvcc: required revision has been compacted");
-    stream.ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
+    stream.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
     let progress = stream.next().await;
     assert_eq!((progress.watch_id, progress.header.expect("a header").revision), (-1, 2));
-    stream.ask(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 1 })).await;
+    stream.send(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 1 })).await;
     let canceled = stream.next().await;
     assert_eq!((canceled.watch_id, canceled.canceled), (1, true));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_start_that_is_compacted_is_canceled_with_the_compacted_revision() {
+async fn a_watch_from_a_compacted_revision_is_canceled_with_the_compact_revision() {
     let node = one().await;
     for value in ["1", "2", "3"] {
         node.put("a", value).await;
@@ -110,7 +112,7 @@ async fn a_start_that_is_compacted_is_canceled_with_the_compacted_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_watcher_is_told_the_revision_periodically() {
+async fn an_idle_watcher_gets_periodic_progress_notifications() {
     let node = one_with("--watch-progress-notify-interval 100ms").await;
     let mut stream = TestStream::open(&node).await;
     stream.create(pb::WatchCreateRequest { progress_notify: true, ..prefix("a", 0) }).await;
@@ -120,7 +122,7 @@ async fn an_idle_watcher_is_told_the_revision_periodically() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watches_of_a_half_closed_stream_go_on() {
+async fn watches_continue_after_the_client_half_closes_the_stream() {
     let node = one().await;
     let mut stream = TestStream::open(&node).await;
     stream.create(prefix("a", 0)).await;
@@ -135,7 +137,7 @@ async fn streams_end_as_unavailable_when_the_member_stops() {
     let mut stream = TestStream::open(&node).await;
     stream.create(prefix("a", 0)).await;
     node.member.stop().await;
-    let ended = stream.answer().await.expect_err("an error sends clients elsewhere");
+    let ended = stream.receive().await.expect_err("an error sends clients elsewhere");
     assert_eq!(ended.code(), Code::Unavailable);
 }
 

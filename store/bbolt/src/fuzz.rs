@@ -35,8 +35,8 @@ pub const FUZZ_BUCKETS: [&str; 11] = [
 
 /// Runs every read operation of this crate on the fuzzer's input.
 pub fn fuzz_read(data: &[u8]) {
-    let Some((how, rest)) = data.split_first() else { return };
-    match how % 3 {
+    let Some((mode, rest)) = data.split_first() else { return };
+    match mode % 3 {
         0 => read(rest),
         1 => {
             let mut file = rest.to_vec();
@@ -44,7 +44,7 @@ pub fn fuzz_read(data: &[u8]) {
             read(&file);
         }
         _ => {
-            let Ok(file) = laid_out(rest) else { return };
+            let Ok(file) = build_file(rest) else { return };
             Database::open(&file[..])
                 .and_then(|file| file.check())
                 .expect("a written file is valid");
@@ -54,7 +54,7 @@ pub fn fuzz_read(data: &[u8]) {
 }
 
 /// Builds a file from encoded entries. If two entries have the same key, the later one wins.
-fn laid_out(mut rest: &[u8]) -> Result<Vec<u8>, BboltError> {
+fn build_file(mut rest: &[u8]) -> Result<Vec<u8>, BboltError> {
     let mut buckets: BTreeMap<&str, BTreeMap<&[u8], &[u8]>> = BTreeMap::new();
     while let [bucket, key, low, high, more @ ..] = rest {
         let (key, more) = more.split_at(usize::from(*key).min(more.len()));
@@ -77,7 +77,7 @@ fn seal(file: &mut [u8]) {
     for offset in [0].into_iter().chain(SECOND_META) {
         let page = usize::try_from(offset).ok().and_then(|offset| file.get_mut(offset..));
         if let Some(page) = page.and_then(|page| page.first_chunk_mut::<META_PAGE_BYTES>())
-            && Meta::is_one(page)
+            && Meta::has_magic(page)
         {
             Meta::seal(page);
         }

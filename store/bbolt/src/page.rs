@@ -95,7 +95,7 @@ impl Meta {
     /// Decodes the start of a meta page. *Errors*: the reason why the page is invalid.
     pub(crate) fn decode(page: &[u8; META_PAGE_BYTES]) -> Result<Self, String> {
         let meta = &page[HEADER_BYTES..];
-        if !Self::is_one(page) {
+        if !Self::has_magic(page) {
             return Err("the magic number is missing".to_owned());
         }
         if u32_at(meta, 4) != VERSION {
@@ -113,7 +113,7 @@ impl Meta {
     }
 
     /// Returns whether the page has the magic number of a meta page.
-    pub(crate) fn is_one(page: &[u8; META_PAGE_BYTES]) -> bool {
+    pub(crate) fn has_magic(page: &[u8; META_PAGE_BYTES]) -> bool {
         u32_at(page, HEADER_BYTES) == MAGIC
     }
 
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_meta_page_is_golden() {
+    fn an_encoded_meta_page_matches_bbolts_bytes() {
         let meta = Meta { page_bytes: 4096, root: 3, freelist: 2, pages: 4, transaction: 1 };
         let page = meta.encode(1);
         // The first meta page of a database freshly created by bbolt, except for its page ID.
@@ -221,19 +221,19 @@ mod tests {
         assert_eq!(Meta::decode(&page), Ok(meta));
         let mut altered = page;
         altered[40] ^= 1;
-        assert!(Meta::decode(&altered).is_err_and(|why| why.contains("checksum")));
+        assert!(Meta::decode(&altered).is_err_and(|reason| reason.contains("checksum")));
         Meta::seal(&mut altered);
         assert_eq!(Meta::decode(&altered), Ok(meta), "the sequence is ignored");
     }
 
     #[test]
-    fn fnv1a_is_the_published_one() {
+    fn fnv1a_matches_the_published_test_vectors() {
         assert_eq!(fnv1a(b""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(fnv1a(b"foobar"), 0x8594_4171_f739_67e8);
     }
 
     #[test]
-    fn elements_that_reach_over_the_end_are_none() {
+    fn elements_that_extend_past_the_page_end_return_none() {
         let mut page = vec![0; 64];
         page[16 + 4..16 + 8].copy_from_slice(&u32::MAX.to_le_bytes());
         assert_eq!(leaf_row(&page, 0), None);

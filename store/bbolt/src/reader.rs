@@ -68,7 +68,7 @@ impl<S: ByteSource> Database<S> {
         let meta = match (first, second) {
             (Ok(first), Ok(second)) if second.transaction > first.transaction => second,
             (Ok(meta), _) | (Err(_), Ok(meta)) => meta,
-            (Err(why), Err(_)) => return Err(BboltError::NotADatabase(why)),
+            (Err(reason), Err(_)) => return Err(BboltError::NotADatabase(reason)),
         };
         let needed = u128::from(meta.pages) * u128::from(meta.page_bytes);
         if needed > u128::from(length) {
@@ -294,8 +294,8 @@ impl<S: ByteSource, E: From<BboltError>> Walk<'_, S, E> {
             let damaged = |what: &str| BboltError::damaged(id, format!("row {index} {what}"));
             let row = page::leaf_row(page, index);
             let row = row.ok_or_else(|| damaged("extends past its end"))?;
-            let rises = self.last.as_ref().is_none_or(|last| last.as_slice() < row.key);
-            if !rises || row.key < from || to.is_some_and(|to| to <= row.key) {
+            let ascends = self.last.as_ref().is_none_or(|last| last.as_slice() < row.key);
+            if !ascends || row.key < from || to.is_some_and(|to| to <= row.key) {
                 return Err(damaged("is out of order").into());
             }
             // Reject overlapping entries, which would let a small page expand into an unbounded

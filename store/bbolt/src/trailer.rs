@@ -45,8 +45,10 @@ pub fn check_trailer(source: &impl ByteSource) -> Result<(), BboltError> {
     source.read_at(end, &mut written)?;
     let found = hash.finalize();
     if found[..] != written {
-        let shown = |bytes: &[u8]| bytes.iter().map(u8::to_string).collect::<Vec<_>>().join(" ");
-        let text = format!("expected sha256 [{}], got [{}]", shown(&written), shown(&found));
+        let format_bytes =
+            |bytes: &[u8]| bytes.iter().map(u8::to_string).collect::<Vec<_>>().join(" ");
+        let text =
+            format!("expected sha256 [{}], got [{}]", format_bytes(&written), format_bytes(&found));
         return Err(BboltError::Checksum(text));
     }
     Ok(())

@@ -124,7 +124,7 @@ impl<W: Write + Seek> BboltWriter<W> {
         let mut at = items.len() * ELEMENT_BYTES;
         for item in items {
             let position = u32::try_from(at).map_err(unwritable)?;
-            item.element(position, &mut self.page);
+            item.encode_element(position, &mut self.page);
             // Positions are relative to each element: the next element is one element further on,
             // and its data follows this item's data.
             at = at + item.text_bytes() - ELEMENT_BYTES;
@@ -181,7 +181,7 @@ impl Item {
         self.key_bytes + self.value_bytes
     }
 
-    fn element(&self, position: u32, page: &mut Vec<u8>) {
+    fn encode_element(&self, position: u32, page: &mut Vec<u8>) {
         let length = |bytes: usize| (bytes as u32).to_le_bytes();
         match self.kind {
             ItemKind::Row { flags } => {
@@ -249,22 +249,22 @@ impl Tree {
         key: &[u8],
         value: &[u8],
     ) -> Result<(), BboltError> {
-        let refused = |what: &str| {
-            let shown: String = key.escape_ascii().to_string().chars().take(64).collect();
-            Err(BboltError::Unwritable(format!("row {shown:?} {what}")))
+        let reject = |what: &str| {
+            let excerpt: String = key.escape_ascii().to_string().chars().take(64).collect();
+            Err(BboltError::Unwritable(format!("row {excerpt:?} {what}")))
         };
         if key.is_empty() || key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
-            return refused("has an empty or too long key, or too long a value");
+            return reject("has an empty or too long key, or too long a value");
         }
         if key <= &self.last[..] {
-            return refused("is out of order");
+            return reject("is out of order");
         }
         self.last.clear();
         self.last.extend_from_slice(key);
         self.leaf.push(ItemKind::Row { flags }, key, value);
         if let Some(count) = self.leaf.full_page(1) {
             let id = writer.page(LEAF, &self.leaf, count)?;
-            name_child(&mut self.branches, writer, 0, self.leaf.first_key(), id)?;
+            add_child(&mut self.branches, writer, 0, self.leaf.first_key(), id)?;
             self.leaf.remove_first(count);
         }
         Ok(())
@@ -276,7 +276,7 @@ impl Tree {
         let mut key = self.leaf.first_key().to_vec();
         let mut level = 0;
         while level < self.branches.len() {
-            name_child(&mut self.branches, writer, level, &key, last)?;
+            add_child(&mut self.branches, writer, level, &key, last)?;
             let branch = &self.branches[level];
             key = branch.first_key().to_vec();
             last = writer.page(BRANCH, branch, branch.items.len())?;
@@ -287,7 +287,7 @@ impl Tree {
 }
 
 /// Adds a finished page as a child of the branch above it, and writes that branch if it is full.
-fn name_child<W: Write + Seek>(
+fn add_child<W: Write + Seek>(
     branches: &mut Vec<TreeLevel>,
     writer: &mut BboltWriter<W>,
     level: usize,
@@ -303,7 +303,7 @@ fn name_child<W: Write + Seek>(
         let id = writer.page(BRANCH, branch, count)?;
         let key = branch.first_key().to_vec();
         branch.remove_first(count);
-        name_child(branches, writer, level + 1, &key, id)?;
+        add_child(branches, writer, level + 1, &key, id)?;
     }
     Ok(())
 }

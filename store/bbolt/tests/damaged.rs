@@ -9,7 +9,7 @@ use proptest::prelude::*;
 const PAGE: usize = 4096;
 
 /// Builds a valid database of a few pages, with branches, an overflowing entry and etcd's buckets.
-fn sound() -> Vec<u8> {
+fn valid_database() -> Vec<u8> {
     let (file, _) = etcd::write(Cursor::new(Vec::new()), |rows| {
         for main in 1..400_i64 {
             let name = [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();
@@ -21,7 +21,7 @@ fn sound() -> Vec<u8> {
     file.into_inner()
 }
 
-fn why(file: &[u8]) -> String {
+fn check_error(file: &[u8]) -> String {
     let checked = Database::open(file).and_then(|database| database.check());
     checked.expect_err("the file is damaged").to_string()
 }
@@ -33,84 +33,91 @@ fn page_of_kind(file: &[u8], kind: u8) -> usize {
 }
 
 #[test]
-fn the_sample_is_sound() {
-    Database::open(sound().as_slice()).and_then(|file| file.check()).expect("sound");
+fn the_sample_database_is_valid() {
+    Database::open(valid_database().as_slice()).and_then(|file| file.check()).expect("sound");
 }
 
 #[test]
-fn a_file_cut_off_anywhere_is_refused() {
-    let file = sound();
+fn a_truncated_file_is_rejected() {
+    let file = valid_database();
     for length in (0..file.len()).step_by(512) {
-        let why = why(&file[..length]);
-        assert!(why.contains("cut off") || why.contains("not a bbolt database"), "{length}: {why}");
+        let message = check_error(&file[..length]);
+        assert!(
+            message.contains("cut off") || message.contains("not a bbolt database"),
+            "{length}: {message}"
+        );
     }
 }
 
 #[test]
-fn one_sound_meta_page_is_enough() {
-    let mut file = sound();
+fn one_valid_meta_page_is_enough_to_open_a_file() {
+    let mut file = valid_database();
     file[20] ^= 1;
     Database::open(file.as_slice()).and_then(|file| file.check()).expect("the second is sound");
     file[PAGE + 16] ^= 1;
-    assert!(why(&file).contains("not a bbolt database"), "{}", why(&file));
+    assert!(check_error(&file).contains("not a bbolt database"), "{}", check_error(&file));
 }
 
 #[test]
-fn a_branch_that_names_itself_ends_the_walk() {
-    let mut file = sound();
+fn a_branch_that_points_to_itself_is_rejected() {
+    let mut file = valid_database();
     let branch = page_of_kind(&file, 1);
     let own = (branch / PAGE) as u64;
     file[branch + 16 + 8..branch + 16 + 16].copy_from_slice(&own.to_le_bytes());
-    assert!(why(&file).contains("is referred to twice"), "{}", why(&file));
+    assert!(check_error(&file).contains("is referred to twice"), "{}", check_error(&file));
 }
 
 #[test]
-fn pages_out_of_the_file_are_refused() {
+fn references_to_pages_outside_the_file_are_rejected() {
     for page in [0_u64, 1, 1 << 40, u64::MAX] {
-        let mut file = sound();
+        let mut file = valid_database();
         let branch = page_of_kind(&file, 1);
         file[branch + 16 + 8..branch + 16 + 16].copy_from_slice(&page.to_le_bytes());
-        assert!(why(&file).contains("is named, but the pages are"), "{}", why(&file));
+        assert!(
+            check_error(&file).contains("is named, but the pages are"),
+            "{}",
+            check_error(&file)
+        );
     }
 }
 
 #[test]
-fn a_page_that_claims_too_much_is_refused() {
-    let mut file = sound();
+fn a_page_with_an_excessive_overflow_or_element_count_is_rejected() {
+    let mut file = valid_database();
     let leaf = page_of_kind(&file, 2);
     file[leaf + 12..leaf + 16].copy_from_slice(&u32::MAX.to_le_bytes());
-    assert!(why(&file).contains("claims to be"), "{}", why(&file));
-    let mut file = sound();
+    assert!(check_error(&file).contains("claims to be"), "{}", check_error(&file));
+    let mut file = valid_database();
     file[leaf + 10..leaf + 12].copy_from_slice(&u16::MAX.to_le_bytes());
-    assert!(why(&file).contains("row"), "{}", why(&file));
+    assert!(check_error(&file).contains("row"), "{}", check_error(&file));
 }
 
 #[test]
-fn rows_that_share_bytes_are_refused() {
-    let mut file = sound();
+fn overlapping_entries_are_rejected() {
+    let mut file = valid_database();
     let leaf = page_of_kind(&file, 2);
     // Make the second entry overlap the bytes of the first.
     let (first, second) = (leaf + 16, leaf + 32);
     let position = u32::from_le_bytes(file[first + 4..first + 8].try_into().expect("four"));
     file[second + 4..second + 8].copy_from_slice(&(position - 16).to_le_bytes());
-    let why = why(&file);
-    assert!(why.contains("overlaps") || why.contains("out of order"), "{why}");
+    let message = check_error(&file);
+    assert!(message.contains("overlaps") || message.contains("out of order"), "{message}");
 }
 
 #[test]
-fn a_wrong_list_of_free_pages_is_refused() {
-    let mut file = sound();
+fn an_invalid_freelist_is_rejected() {
+    let mut file = valid_database();
     let list = 2 * PAGE;
     file[list + 10] = 1;
     file[list + 16] = 3;
-    assert!(why(&file).contains("page 3"), "{}", why(&file));
+    assert!(check_error(&file).contains("page 3"), "{}", check_error(&file));
     file[list + 10..list + 12].copy_from_slice(&u16::MAX.to_le_bytes());
     file[list + 16..list + 24].copy_from_slice(&u64::MAX.to_le_bytes());
-    assert!(why(&file).contains("more free pages than"), "{}", why(&file));
+    assert!(check_error(&file).contains("more free pages than"), "{}", check_error(&file));
 }
 
 #[test]
-fn a_nested_bucket_and_one_inside_a_row_are_read() {
+fn a_nested_inline_bucket_is_read() {
     // bbolt stores small buckets inline in their parent's entry. This one is built by hand.
     let mut inline = vec![0; 16];
     inline.extend([0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1, 0, 0, 0, 0, 0]);
@@ -140,9 +147,9 @@ fn a_nested_bucket_and_one_inside_a_row_are_read() {
 }
 
 #[test]
-fn a_snapshots_checksum_is_looked_at() {
+fn a_missing_or_wrong_snapshot_checksum_is_rejected() {
     use sha2::Digest as _;
-    let mut file = sound();
+    let mut file = valid_database();
     let missing = check_trailer(&file.as_slice()).expect_err("there is none");
     assert_eq!(missing.to_string(), "snapshot missing hash but --skip-hash-check=false");
     let hash = sha2::Sha256::digest(&file);
@@ -162,7 +169,7 @@ proptest! {
         cut in any::<prop::sample::Index>(),
         whole in any::<bool>(),
     ) {
-        let mut file = sound();
+        let mut file = valid_database();
         for (page, at, byte) in changes {
             let at = page * PAGE + at;
             if at < file.len() {

@@ -11,7 +11,7 @@ use proto::etcdserverpb::AlarmMember;
 
 type BucketRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-fn written(buckets: &BTreeMap<Vec<u8>, BucketRows>) -> Vec<u8> {
+fn write_database(buckets: &BTreeMap<Vec<u8>, BucketRows>) -> Vec<u8> {
     let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("writes to memory");
     for (name, rows) in buckets {
         writer.whole_bucket(name, rows).expect("sorted");
@@ -61,7 +61,7 @@ proptest! {
     fn buckets_are_read_back(
         buckets in prop::collection::btree_map(prop::collection::vec(1_u8.., 1..9), rows(), 0..6)
     ) {
-        prop_assert_eq!(read(&written(&buckets)), buckets);
+        prop_assert_eq!(read(&write_database(&buckets)), buckets);
     }
 }
 
@@ -70,7 +70,7 @@ fn a_tree_of_three_levels_is_read_back() {
     let rows: BucketRows =
         (0..60_000_u32).map(|n| (n.to_be_bytes().to_vec(), n.to_le_bytes().to_vec())).collect();
     let buckets = BTreeMap::from([(b"key".to_vec(), rows)]);
-    assert_eq!(read(&written(&buckets)), buckets);
+    assert_eq!(read(&write_database(&buckets)), buckets);
 }
 
 #[test]
@@ -78,11 +78,11 @@ fn rows_longer_than_a_page_are_read_back() {
     let rows: BucketRows = (0..20_usize).map(|n| (vec![n as u8], vec![1; n * 4000])).collect();
     let long_keys: BucketRows = (0..200_u8).map(|n| (vec![n; 3000], vec![n])).collect();
     let buckets = BTreeMap::from([(b"a".to_vec(), rows), (b"b".to_vec(), long_keys)]);
-    assert_eq!(read(&written(&buckets)), buckets);
+    assert_eq!(read(&write_database(&buckets)), buckets);
 }
 
 #[test]
-fn rows_out_of_order_are_not_written() {
+fn the_writer_rejects_keys_that_are_out_of_order() {
     let mut writer = BboltWriter::new(Cursor::new(Vec::new())).expect("writes to memory");
     let mut bucket = writer.bucket(b"key").expect("new");
     bucket.row(b"b", b"").expect("first");
@@ -94,13 +94,13 @@ fn rows_out_of_order_are_not_written() {
 }
 
 #[test]
-fn an_unfinished_file_is_no_database() {
+fn an_unfinished_file_cannot_be_opened_as_a_database() {
     let mut file = Cursor::new(Vec::new());
     let mut writer = BboltWriter::new(&mut file).expect("writes to memory");
     writer.whole_bucket(b"key", [(b"a", b"b")]).expect("sorted");
     drop(writer);
-    let refused = Database::open(file.get_ref().as_slice()).expect_err("no meta page");
-    assert!(matches!(refused, BboltError::NotADatabase(_)), "{refused}");
+    let error = Database::open(file.get_ref().as_slice()).expect_err("no meta page");
+    assert!(matches!(error, BboltError::NotADatabase(_)), "{error}");
 }
 
 fn sample() -> Contents {

@@ -32,7 +32,7 @@ pub(crate) struct RocksCheckpoint {
 }
 
 impl RocksCheckpoint {
-    pub(crate) fn make(
+    pub(crate) fn create(
         database: &Database,
         directory: &Path,
         checksums: &Mutex<Checksums>,
@@ -43,14 +43,14 @@ impl RocksCheckpoint {
         rocksdb::checkpoint::Checkpoint::new(database.reads())
             .and_then(|checkpoint| checkpoint.create_checkpoint(directory))
             .map_err(engine_error)?;
-        let mut made = Self {
+        let mut created = Self {
             directory: directory.to_owned(),
             files: Vec::new(),
             options: *options,
             opened: OnceLock::new(),
         };
-        made.files = made.describe(checksums)?;
-        Ok(made)
+        created.files = created.describe(checksums)?;
+        Ok(created)
     }
 
     fn describe(&self, checksums: &Mutex<Checksums>) -> Result<Vec<CheckpointFile>, StorageError> {
@@ -58,8 +58,7 @@ impl RocksCheckpoint {
         let mut described = Vec::new();
         for path in files::list_files(&self.directory)? {
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            let seen =
-                checksums.lock().expect("the lock is not poisoned").get(name).cloned();
+            let seen = checksums.lock().expect("the lock is not poisoned").get(name).cloned();
             let file = seen.map_or_else(|| files::describe(&path), Ok)?;
             if name.ends_with(".sst") {
                 known.insert(name.to_owned(), file.clone());

@@ -25,13 +25,13 @@ use crate::read_ahead;
 const SIZES_AFTER_BYTES: u64 = 1 << 20;
 
 /// The readahead size for a scan of a whole space. *Units*: bytes.
-const WHOLE_BYTES: usize = 1 << 20;
+const FULL_SCAN_READAHEAD_BYTES: usize = 1 << 20;
 /// The readahead size for a scan of part of a space, which covers a few blocks. *Units*: bytes.
-const PART_BYTES: usize = 32 << 10;
+const RANGE_SCAN_READAHEAD_BYTES: usize = 32 << 10;
 
 /// The amount of data after which a scan yields the CPU. Otherwise a small request would wait for a
 /// long read's whole time slice. *Units*: bytes.
-const TURN_BYTES: usize = 256 << 10;
+const YIELD_AFTER_BYTES: usize = 256 << 10;
 
 /// A storage engine backed by one RocksDB database.
 pub struct Rocks {
@@ -127,16 +127,16 @@ impl Engine for Rocks {
             .collect()
     }
 
-    fn read_at_once(&self, readings: Vec<ReadJob<'_>>) {
-        let mut readings = readings.into_iter();
-        let here = readings.next();
+    fn run_parallel_reads(&self, jobs: Vec<ReadJob<'_>>) {
+        let mut jobs = jobs.into_iter();
+        let local_job = jobs.next();
         std::thread::scope(|scope| {
-            for reading in readings {
+            for job in jobs {
                 // If no thread starts, the caller does the work.
-                drop(Builder::new().name("large-read".to_owned()).spawn_scoped(scope, reading));
+                drop(Builder::new().name("large-read".to_owned()).spawn_scoped(scope, job));
             }
-            if let Some(reading) = here {
-                reading();
+            if let Some(job) = local_job {
+                job();
             }
         });
     }
@@ -161,7 +161,11 @@ impl Engine for Rocks {
         let is_whole = from.is_empty();
         // A full scan bypasses the cache, so that it does not evict the blocks of other reads.
         options.fill_cache(!is_whole);
-        options.set_readahead_size(if is_whole { WHOLE_BYTES } else { PART_BYTES });
+        options.set_readahead_size(if is_whole {
+            FULL_SCAN_READAHEAD_BYTES
+        } else {
+            RANGE_SCAN_READAHEAD_BYTES
+        });
         // Automatic readahead sizing would look up each upcoming block in the cache, to read only
         // the missing ones.
         options.set_auto_readahead_size(false);
@@ -199,8 +203,9 @@ impl Engine for Rocks {
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<Box<dyn Checkpoint>, StorageError> {
-        let made = RocksCheckpoint::make(self.database(), dir, &self.checksums, &self.options)?;
-        Ok(Box::new(made))
+        let created =
+            RocksCheckpoint::create(self.database(), dir, &self.checksums, &self.options)?;
+        Ok(Box::new(created))
     }
 
     fn reclaim(&self) -> Result<(), StorageError> {
@@ -226,7 +231,7 @@ impl EngineSnapshot for RocksSnapshot<'_> {
         options.set_iterate_upper_bound(to);
         // A full scan would push the blocks of other reads out of the cache.
         options.fill_cache(false);
-        options.set_readahead_size(WHOLE_BYTES);
+        options.set_readahead_size(FULL_SCAN_READAHEAD_BYTES);
         options.set_auto_readahead_size(false);
         let mut rows = self.snapshot.raw_iterator_cf_opt(self.database.family(space), options);
         rows.seek_to_first();
@@ -245,7 +250,7 @@ fn visit_rows(
             break;
         }
         read_bytes += value.len();
-        if read_bytes >= TURN_BYTES {
+        if read_bytes >= YIELD_AFTER_BYTES {
             read_bytes = 0;
             std::thread::yield_now();
         }

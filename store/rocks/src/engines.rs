@@ -86,8 +86,7 @@ impl Engines for RocksEngines {
     }
 
     fn receive(&self) -> Result<Box<dyn CheckpointSink>, StorageError> {
-        let mut receiving =
-            self.shared.receiving.lock().expect("the lock is not poisoned");
+        let mut receiving = self.shared.receiving.lock().expect("the lock is not poisoned");
         if receiving.strong_count() > 0 {
             return Err(StorageError::Received("another one is being received".into()));
         }
@@ -259,13 +258,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pointer_bytes_are_golden() {
+    fn the_pointer_file_format_is_stable() {
         assert_eq!(pointer_text(7), "generation 7 b6547e0b\n");
         assert_eq!(parse_pointer(pointer_text(7).as_bytes()), Some(7));
     }
 
     #[test]
-    fn damaged_pointer_is_refused() {
+    fn a_damaged_pointer_file_is_rejected() {
         for text in
             ["", "generation", "generation 7", "generation 8 b6547e0b\n", "generation x 0\n"]
         {

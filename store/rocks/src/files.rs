@@ -87,11 +87,11 @@ fn list(
     directory: &Path,
     wanted: impl Fn(fs::FileType) -> bool,
 ) -> Result<Vec<PathBuf>, StorageError> {
-    let refused = |error| StorageError::file("list", directory, error);
+    let io_error = |error| StorageError::file("list", directory, error);
     let mut paths = Vec::new();
-    for entry in fs::read_dir(directory).map_err(refused)? {
-        let entry = entry.map_err(refused)?;
-        if wanted(entry.file_type().map_err(refused)?) {
+    for entry in fs::read_dir(directory).map_err(io_error)? {
+        let entry = entry.map_err(io_error)?;
+        if wanted(entry.file_type().map_err(io_error)?) {
             paths.push(entry.path());
         }
     }
@@ -101,16 +101,16 @@ fn list(
 
 /// Reads a whole file and returns its name, size and checksum.
 pub(crate) fn describe(path: &Path) -> Result<CheckpointFile, StorageError> {
-    let refused = |error| StorageError::file("read", path, error);
+    let io_error = |error| StorageError::file("read", path, error);
     let name = path
         .file_name()
         .and_then(|name| name.to_str())
         .ok_or_else(|| StorageError::Engine(format!("odd file name {}", path.display())))?;
-    let mut file = File::open(path).map_err(refused)?;
+    let mut file = File::open(path).map_err(io_error)?;
     let mut part = vec![0; READ_BYTES];
     let (mut bytes, mut crc32c) = (0, 0);
     loop {
-        let length = file.read(&mut part).map_err(refused)?;
+        let length = file.read(&mut part).map_err(io_error)?;
         if length == 0 {
             return Ok(CheckpointFile { name: name.to_owned(), bytes, crc32c });
         }

@@ -28,7 +28,7 @@ const KINDS: std::ops::RangeInclusive<u8> = 1..=4;
 pub(crate) fn check(database: &Path) -> Result<(), StorageError> {
     let Ok(name) = fs::read_to_string(database.join(POINTER)) else { return Ok(()) };
     let path = database.join(name.trim_end());
-    match odd_kind(&path) {
+    match find_invalid_record_type(&path) {
         Ok(Some((at, kind))) => {
             let path = path.display();
             Err(StorageError::Damaged(format!("{path}: byte {at}: no record has the kind {kind}")))
@@ -38,7 +38,7 @@ pub(crate) fn check(database: &Path) -> Result<(), StorageError> {
 }
 
 /// Returns the offset and value of the first record type that is invalid in a manifest.
-fn odd_kind(path: &Path) -> io::Result<Option<(u64, u8)>> {
+fn find_invalid_record_type(path: &Path) -> io::Result<Option<(u64, u8)>> {
     let mut file = File::open(path)?;
     let mut block = Vec::new();
     for number in 0.. {

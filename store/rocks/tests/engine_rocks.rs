@@ -220,7 +220,7 @@ fn a_killed_process_leaves_a_prefix_in_all_spaces() {
 }
 
 #[test]
-fn a_generation_opens_once() {
+fn a_generation_cannot_be_opened_twice_at_the_same_time() {
     let member = RocksMember::new();
     let engine = member.engines.open_current().expect("opens");
     assert!(member.engines.open_current().is_err());
@@ -231,7 +231,7 @@ fn a_generation_opens_once() {
 }
 
 #[test]
-fn a_lost_pointer_is_damage_and_not_a_fresh_start() {
+fn a_missing_pointer_file_is_reported_as_damage() {
     let member = RocksMember::new();
     let engine = member.engines.open_current().expect("opens");
     let mut batch = WriteBatch::new();
@@ -243,7 +243,7 @@ fn a_lost_pointer_is_damage_and_not_a_fresh_start() {
 }
 
 #[test]
-fn a_lost_database_is_damage_and_not_a_fresh_start() {
+fn a_missing_database_directory_is_an_error_and_is_not_recreated() {
     let member = RocksMember::new();
     drop(member.engines.open_current().expect("opens"));
     fs::remove_dir_all(member.directory.path().join("state/1")).expect("removes");
@@ -251,20 +251,20 @@ fn a_lost_database_is_damage_and_not_a_fresh_start() {
 }
 
 #[test]
-fn a_manifest_with_a_turned_bit_is_refused_in_time() {
+fn a_manifest_with_a_flipped_bit_is_rejected_without_hanging() {
     let member = RocksMember::new();
     drop(member.engines.open_current().expect("opens"));
-    let sound = member.directory.path().join("state");
-    let pointer = fs::read_to_string(sound.join("1/CURRENT")).expect("it names the manifest");
+    let intact = member.directory.path().join("state");
+    let pointer = fs::read_to_string(intact.join("1/CURRENT")).expect("it names the manifest");
     // Flip each bit of the second record's type byte, which follows its checksum and length.
-    let manifest = fs::read(sound.join("1").join(pointer.trim())).expect("a manifest");
+    let manifest = fs::read(intact.join("1").join(pointer.trim())).expect("a manifest");
     let first_bytes = usize::from(u16::from_le_bytes([manifest[4], manifest[5]]));
     for bit in 0..8 {
         let state = member.new_path("state");
-        copy_at_one_moment(&sound, &state);
-        let mut turned = manifest.clone();
-        turned[7 + first_bytes + 6] ^= 1 << bit;
-        fs::write(state.join("1").join(pointer.trim()), turned).expect("writes");
+        copy_at_one_moment(&intact, &state);
+        let mut flipped = manifest.clone();
+        flipped[7 + first_bytes + 6] ^= 1 << bit;
+        fs::write(state.join("1").join(pointer.trim()), flipped).expect("writes");
         let (sender, opened) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             let opened = RocksEngines::new(state, small()).open_current();
@@ -276,7 +276,7 @@ fn a_manifest_with_a_turned_bit_is_refused_in_time() {
 }
 
 #[test]
-fn leftovers_of_a_broken_off_install_go_at_the_next_open() {
+fn leftovers_of_an_interrupted_install_are_removed_at_the_next_open() {
     let member = RocksMember::new();
     drop(member.engines.open_current().expect("opens"));
     let state = member.directory.path().join("state");
@@ -289,7 +289,7 @@ fn leftovers_of_a_broken_off_install_go_at_the_next_open() {
 }
 
 #[test]
-fn a_replaced_generation_goes_with_its_last_reader() {
+fn a_replaced_generation_is_deleted_when_its_last_reader_is_dropped() {
     let member = RocksMember::new();
     let old = member.engines.open_current().expect("opens");
     let checkpoint = old.checkpoint(&member.checkpoint_path()).expect("checkpoints");
@@ -306,13 +306,13 @@ fn a_replaced_generation_goes_with_its_last_reader() {
 }
 
 #[test]
-fn file_names_that_leave_the_directory_are_refused() {
+fn file_names_that_escape_the_directory_are_rejected() {
     let member = RocksMember::new();
     let _engine = member.engines.open_current().expect("opens");
     let mut sink = member.engines.receive().expect("receives");
     for name in ["../CURRENT", "", ".", "..", "/etc/passwd", "a/b", ".hidden", "a\0b"] {
-        let refused = sink.write(name, 0, b"x");
-        assert!(matches!(refused, Err(StorageError::Received(_))), "{name:?}");
+        let result = sink.write(name, 0, b"x");
+        assert!(matches!(result, Err(StorageError::Received(_))), "{name:?}");
     }
 }
 
@@ -333,7 +333,7 @@ fn fill_disk(database: &Path) -> Vec<PathBuf> {
 
 #[expect(clippy::disallowed_methods, reason = "the test waits for a disk; the engine does not")]
 #[test]
-fn a_defragmentation_works_once_a_full_disk_has_room_again() {
+fn defragmentation_succeeds_once_a_full_disk_has_free_space_again() {
     let directory = TempDir::new().expect("a temporary directory");
     let path = directory.path().join("db");
     let engine = Rocks::open(&path, &small()).expect("opens");
@@ -396,13 +396,13 @@ fn bytes_added_by_a_defragmentation() -> u64 {
 }
 
 #[test]
-fn a_defragmentation_needs_no_room_for_a_second_copy() {
+fn defragmentation_needs_no_space_for_a_second_copy_of_the_data() {
     // A busy machine may delete the replaced files late, so one attempt of several must fit.
     assert!((0..5).any(|_| bytes_added_by_a_defragmentation() < 4_000_000));
 }
 
 #[test]
-fn a_long_scan_shows_every_row_in_order_and_ends_where_its_visitor_does() {
+fn a_long_scan_visits_every_row_in_order_and_stops_when_the_visitor_breaks() {
     let directory = TempDir::new().expect("a temporary directory");
     let engine = Rocks::open(&directory.path().join("db"), &small()).expect("opens");
     let name = |number: u32| format!("{number:08}").into_bytes();
@@ -425,7 +425,7 @@ fn a_long_scan_shows_every_row_in_order_and_ends_where_its_visitor_does() {
 }
 
 #[test]
-fn readings_are_done_at_the_same_time() {
+fn read_jobs_run_concurrently() {
     let directory = TempDir::new().expect("a temporary directory");
     let engine = Rocks::open(&directory.path().join("db"), &small()).expect("opens");
     // Each job blocks on the barrier until the other one runs, so they must run concurrently.
@@ -435,6 +435,6 @@ fn readings_are_done_at_the_same_time() {
         barrier.wait();
         ended.fetch_add(1, Ordering::Relaxed);
     };
-    engine.read_at_once(vec![Box::new(reading), Box::new(reading)]);
+    engine.run_parallel_reads(vec![Box::new(reading), Box::new(reading)]);
     assert_eq!(ended.into_inner(), 2);
 }

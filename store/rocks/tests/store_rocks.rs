@@ -28,7 +28,7 @@ struct StoreDirectory {
     _directory: TempDir,
 }
 
-fn place() -> StoreDirectory {
+fn open_temporary_store() -> StoreDirectory {
     // These tests need no durability, so an in-memory file system avoids waiting for syncs.
     let in_memory = TempDir::new_in("/dev/shm");
     let directory = in_memory.or_else(|_| TempDir::new()).expect("a temporary directory");
@@ -44,7 +44,7 @@ fn place() -> StoreDirectory {
 }
 
 #[test]
-fn the_golden_scripts_hold_on_rocksdb() {
+fn the_golden_scripts_pass_on_rocksdb() {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/scripts");
     let mut run = 0;
     for entry in std::fs::read_dir(&scripts).expect("the scripts are there") {
@@ -53,17 +53,17 @@ fn the_golden_scripts_hold_on_rocksdb() {
         if text.lines().any(|line| line.trim() == "crash") {
             continue;
         }
-        let place = place();
-        let answered = goldenscript::generate(&mut Runner::on(place.engine.clone()), &text)
+        let place = open_temporary_store();
+        let output = goldenscript::generate(&mut Runner::on(place.engine.clone()), &text)
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        assert_eq!(answered, text, "{}", path.display());
+        assert_eq!(output, text, "{}", path.display());
         run += 1;
     }
     assert!(run > 30, "only {run} scripts were found");
 }
 
 #[test]
-fn the_store_on_rocksdb_is_its_model() {
+fn the_store_on_rocksdb_matches_the_reference_model() {
     let config = Config { failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(
         config,
@@ -74,7 +74,7 @@ fn the_store_on_rocksdb_is_its_model() {
     let actions = proptest::collection::vec(requests::action(), ACTIONS_PER_RUN);
     for _ in 0..RUNS {
         let actions = actions.new_tree(&mut runner).expect("any run is legal").current();
-        let place = place();
+        let place = open_temporary_store();
         check::run(place.engine.clone(), &mut || false, &actions);
     }
 }

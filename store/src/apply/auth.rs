@@ -15,7 +15,7 @@ use proto::log::{CommandHeader, command};
 use proto::status::EtcdError;
 
 use super::{CommandFailure, EntryApplier};
-use crate::auth::{Asker, Call, ROOT, permit};
+use crate::auth::{AuthCaller, Call, ROOT, permit};
 use crate::engine::Space;
 use crate::format::layout::{role_name, user_name};
 use crate::outcome::{AuthEffect, Response};
@@ -44,14 +44,14 @@ impl EntryApplier {
             | Request::StateMachineVersion(_) => return Ok(()),
             _ => {}
         }
-        let asker = header.map_or(Asker::default(), |header| Asker {
+        let caller = header.map_or(AuthCaller::default(), |header| AuthCaller {
             username: &header.username,
             auth_revision: header.auth_revision,
         });
         if header.is_some_and(|header| header.fence_term != 0) {
             return Ok(());
         }
-        permit(&self.root.auth, &self.root.leases, asker, &Call::of(request))
+        permit(&self.root.auth, &self.root.leases, caller, &Call::from_command(request))
     }
 
     pub(super) fn auth_change(
@@ -123,7 +123,7 @@ impl EntryApplier {
         let options = request.options.unwrap_or(UserAddOptions { no_password: false });
         let password = match options.no_password {
             true => Bytes::new(),
-            false => hash(&request.hashed_password)?,
+            false => decode_password_hash(&request.hashed_password)?,
         };
         let name = Bytes::copy_from_slice(request.name.as_bytes());
         self.put_user(User { name, password, roles: Vec::new(), options: Some(options) });
@@ -149,7 +149,7 @@ impl EntryApplier {
         let user = self.root.auth.user(&request.name).ok_or(EtcdError::UserNotFound)?;
         let password = match has_no_password(user) {
             true => Bytes::new(),
-            false => hash(&request.hashed_password)?,
+            false => decode_password_hash(&request.hashed_password)?,
         };
         let user = User { password, ..user.clone() };
         self.put_user(user);
@@ -225,14 +225,17 @@ impl EntryApplier {
         let role = self.root.auth.role(&request.name).ok_or(EtcdError::RoleNotFound)?;
         let mut role = role.clone();
         let all = &mut role.key_permission;
-        let first = all.partition_point(|own| own.key < new.key);
+        let first = all.partition_point(|existing| existing.key < new.key);
         match all.get_mut(first) {
-            Some(own) if (&own.key, &own.range_end) == (&new.key, &new.range_end) => {
-                own.perm_type = new.perm_type;
+            Some(existing)
+                if (&existing.key, &existing.range_end) == (&new.key, &new.range_end) =>
+            {
+                existing.perm_type = new.perm_type;
             }
-            _ => {
-                all.insert(first + all[first..].partition_point(|own| own.key == new.key), own(new))
-            }
+            _ => all.insert(
+                first + all[first..].partition_point(|existing| existing.key == new.key),
+                copy_permission(new),
+            ),
         }
         self.put_role(&request.name, role);
         Ok(self.auth_changed(AuthEffect::Other))
@@ -245,8 +248,9 @@ impl EntryApplier {
         let role = self.root.auth.role(&request.role).ok_or(EtcdError::RoleNotFound)?;
         let mut role = role.clone();
         let before = role.key_permission.len();
-        role.key_permission
-            .retain(|own| (&own.key, &own.range_end) != (&request.key, &request.range_end));
+        role.key_permission.retain(|existing| {
+            (&existing.key, &existing.range_end) != (&request.key, &request.range_end)
+        });
         if role.key_permission.len() == before {
             return Err(EtcdError::PermissionNotGranted);
         }
@@ -276,12 +280,12 @@ fn has_no_password(user: &User) -> bool {
 }
 
 fn without_role(mut user: User, role: &str) -> User {
-    user.roles.retain(|own| own != role);
+    user.roles.retain(|existing| existing != role);
     user
 }
 
 /// Deep-copies a permission, because a slice of the request would keep the whole request in memory.
-fn own(permission: &Permission) -> Permission {
+fn copy_permission(permission: &Permission) -> Permission {
     Permission {
         perm_type: permission.perm_type,
         key: Bytes::copy_from_slice(&permission.key),
@@ -291,7 +295,7 @@ fn own(permission: &Permission) -> Permission {
 
 /// Decodes the password hash that the Auth service put into the command. Compat: it is base64, as
 /// in etcd's log.
-fn hash(text: &str) -> Result<Bytes, EtcdError> {
+fn decode_password_hash(text: &str) -> Result<Bytes, EtcdError> {
     STANDARD.decode(text).map(Bytes::from).map_err(|_| EtcdError::InvalidAuthMgmt)
 }
 

@@ -10,7 +10,7 @@ use super::{CommandFailure, EntryApplier};
 use crate::counters::OperationCounts;
 use crate::engine::Direction;
 use crate::index::At;
-use crate::outcome::{AnswerMode, Response};
+use crate::outcome::{Response, ResponseMode};
 use crate::range::{self, KeyRange};
 use crate::types::RowRevision;
 
@@ -35,39 +35,39 @@ impl EntryApplier {
         &mut self,
         delete: &DeleteRangeRequest,
     ) -> Result<spliced::DeleteRangeResponse, CommandFailure> {
-        let doomed = self.doomed(&KeyRange::of(&delete.key, &delete.range_end));
-        let prev_kvs = match delete.prev_kv && self.answers == AnswerMode::Materialise {
-            true => self.view().rows(&doomed.rows)?.into_iter().map(EncodedKeyValue).collect(),
+        let to_delete = self.find_keys_to_delete(&KeyRange::new(&delete.key, &delete.range_end));
+        let prev_kvs = match delete.prev_kv && self.response_mode == ResponseMode::Materialise {
+            true => self.view().rows(&to_delete.rows)?.into_iter().map(EncodedKeyValue).collect(),
             false => Vec::new(),
         };
-        for key in &doomed.keys {
+        for key in &to_delete.keys {
             self.write_tombstone(key);
         }
         Ok(spliced::DeleteRangeResponse {
             header: Some(range::header(self.visible_revision())),
-            deleted: i64::try_from(doomed.keys.len()).expect("keys are in memory"),
+            deleted: i64::try_from(to_delete.keys.len()).expect("keys are in memory"),
             prev_kvs,
         })
     }
 
-    fn doomed(&self, keys: &KeyRange<'_>) -> KeysToDelete {
-        let mut doomed = KeysToDelete::default();
+    fn find_keys_to_delete(&self, keys: &KeyRange<'_>) -> KeysToDelete {
+        let mut to_delete = KeysToDelete::default();
         match *keys {
             KeyRange::Point(key) => {
                 if let Some(state) = self.root.index.get(key, At::Latest) {
-                    doomed.keys.push(key.to_vec());
-                    doomed.rows.push(state.modified);
+                    to_delete.keys.push(key.to_vec());
+                    to_delete.rows.push(state.modified);
                 }
             }
             KeyRange::Span { from, to } => {
                 let direction = Direction::Ascending;
                 self.root.index.scan(from, to, At::Latest, direction, &mut |key, state| {
-                    doomed.keys.push(key.to_vec());
-                    doomed.rows.push(state.modified);
+                    to_delete.keys.push(key.to_vec());
+                    to_delete.rows.push(state.modified);
                     ControlFlow::Continue(())
                 });
             }
         }
-        doomed
+        to_delete
     }
 }

@@ -30,7 +30,7 @@ impl EntryApplier {
         let name = alarm_name(member, request.alarm);
         let changed = AlarmMember { member_id: request.member_id, alarm: request.alarm };
         let alarms = match AlarmAction::try_from(request.action) {
-            Ok(AlarmAction::Get) => self.root.alarms_of(request.alarm),
+            Ok(AlarmAction::Get) => self.root.alarms_of_type(request.alarm),
             Ok(AlarmAction::Activate) if request.alarm != i32::from(AlarmType::None) => {
                 if !self.root.alarms.contains(&alarm) {
                     self.root.alarms.insert_mut(alarm);
@@ -63,7 +63,7 @@ impl EntryApplier {
         Arc::make_mut(&mut self.root.hashes).compacted(request.revision, before);
         // Compat: etcd reads the current revision with a range request, which counts in its
         // metrics.
-        self.root.counters.add(OperationCounts::of_ranges(1));
+        self.root.counters.add(OperationCounts::from_ranges(1));
         Ok(Response::Compaction)
     }
 
@@ -95,7 +95,7 @@ impl EntryApplier {
 
     /// Records the IDs of removed members. Compat: etcd keeps these IDs and includes them in its
     /// snapshots.
-    pub(super) fn note_removed(&mut self, left: &[MemberId]) {
+    pub(super) fn record_removed_members(&mut self, left: &[MemberId]) {
         if left.is_empty() {
             return;
         }
@@ -105,7 +105,7 @@ impl EntryApplier {
     }
 
     /// Removes the attributes of former members.
-    pub(super) fn forget_members_but(&mut self, members: &[MemberId]) {
+    pub(super) fn retain_members(&mut self, members: &[MemberId]) {
         let known = self.root.members.keys().copied();
         let gone: Vec<MemberId> = known.filter(|id| !members.contains(id)).collect();
         for id in gone {

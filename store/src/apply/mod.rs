@@ -27,7 +27,7 @@ use crate::format::layout::{put_name, tombstone_name};
 use crate::format::records::{MEMBERSHIP_NAME, MembershipRecord, STATE_NAME};
 use crate::index::KeyState;
 use crate::limits::STATE_MACHINE_VERSION;
-use crate::outcome::{AnswerMode, ApplyError, Outcome, Response};
+use crate::outcome::{ApplyError, Outcome, Response, ResponseMode};
 use crate::root::{Root, StoredMembership};
 use crate::sizes::row_bytes;
 use crate::types::{LeaseId, LogId, MemberId, Revision, RowRevision};
@@ -70,7 +70,7 @@ impl From<ViewError> for CommandFailure {
 pub(crate) struct EntryApplier {
     root: Root,
     log_id: LogId,
-    answers: AnswerMode,
+    response_mode: ResponseMode,
     digest: DigestChain,
     batch: WriteBatch,
     /// The rows put by this entry, which have not been written to the engine yet.
@@ -90,12 +90,12 @@ pub(crate) struct EntryEffects {
 impl EntryApplier {
     /// Starts applying the entry `log_id` on top of `root`. Invariant: the entry directly follows
     /// the last applied entry.
-    pub(crate) fn new(root: Root, log_id: LogId, answers: AnswerMode) -> Self {
+    pub(crate) fn new(root: Root, log_id: LogId, response_mode: ResponseMode) -> Self {
         let last = root.applied.map_or(0, |applied| applied.index);
         assert_eq!(log_id.index, last + 1, "entries are applied once and in order");
         Self {
             log_id,
-            answers,
+            response_mode,
             digest: DigestChain::new(root.digest, log_id),
             batch: WriteBatch::new(),
             pending: PendingRows::new(),
@@ -106,16 +106,21 @@ impl EntryApplier {
     }
 
     /// Applies every command of a batch.
-    pub(crate) fn batch(&mut self, batch: &Batch) -> Result<Vec<Outcome>, StorageError> {
+    pub(crate) fn apply_batch(&mut self, batch: &Batch) -> Result<Vec<Outcome>, StorageError> {
         check_version(batch.state_machine_version)?;
-        batch.commands.iter().map(|command| self.command(command)).collect()
+        batch.commands.iter().map(|command| self.apply_command(command)).collect()
     }
 
     /// Stores a membership, drops the attributes of non-members, and records the removed members.
-    pub(crate) fn membership(&mut self, bytes: Bytes, members: &[MemberId], left: &[MemberId]) {
+    pub(crate) fn apply_membership(
+        &mut self,
+        bytes: Bytes,
+        members: &[MemberId],
+        left: &[MemberId],
+    ) {
         self.digest.membership(&bytes);
-        self.forget_members_but(members);
-        self.note_removed(left);
+        self.retain_members(members);
+        self.record_removed_members(left);
         let LogId { term, index } = self.log_id;
         let record = MembershipRecord { term, index, bytes: bytes.to_vec() };
         self.batch.put(Space::Meta, MEMBERSHIP_NAME, codec::encode(&record));
@@ -138,13 +143,13 @@ impl EntryApplier {
         EntryEffects { root: self.root, batch: self.batch, events: self.events }
     }
 
-    fn command(&mut self, command: &Command) -> Result<Outcome, StorageError> {
+    fn apply_command(&mut self, command: &Command) -> Result<Outcome, StorageError> {
         let request = command.request.as_ref().ok_or_else(|| {
             unsupported("the log holds a command that this release does not know")
         })?;
         let result = match self.admit(command.header.as_ref(), request) {
-            Ok(()) => self.request(request),
-            Err(refusal) => Err(refusal.into()),
+            Ok(()) => self.apply_request(request),
+            Err(rejection) => Err(rejection.into()),
         };
         let result = match result {
             Ok(response) => Ok(response),
@@ -182,7 +187,7 @@ impl EntryApplier {
         self.permit(header, request)
     }
 
-    fn request(&mut self, request: &command::Request) -> Result<Response, CommandFailure> {
+    fn apply_request(&mut self, request: &command::Request) -> Result<Response, CommandFailure> {
         use command::Request;
         match request {
             Request::Put(put) => self.put(put),
@@ -275,7 +280,7 @@ impl EntryApplier {
         self.root.history_bytes += row_bytes(&name, &row);
         self.batch.put(Space::KeyValues, Bytes::copy_from_slice(&name), row);
         self.root.leases.attach(key, LeaseId(0));
-        let kv = key_value::deleted(key, at.main.0);
+        let kv = key_value::encode_deleted(key, at.main.0);
         self.changes.push(Event {
             kind: EventKind::Delete,
             key: key_value::key_of(&kv, key),
@@ -319,8 +324,8 @@ fn check_version(version: u32) -> Result<(), StorageError> {
     }
 }
 
-fn unsupported(why: &str) -> StorageError {
-    StorageError::Unsupported(why.to_owned())
+fn unsupported(reason: &str) -> StorageError {
+    StorageError::Unsupported(reason.to_owned())
 }
 
 #[cfg(test)]
@@ -342,37 +347,40 @@ mod tests {
 
     fn outcome(root: &Root, header: CommandHeader) -> Outcome {
         let batch = Batch { state_machine_version: 1, commands: vec![put(Some(header))] };
-        let mut applying = EntryApplier::new(root.clone(), FIRST, AnswerMode::Materialise);
-        applying.batch(&batch).expect("memory works").remove(0)
+        let mut applying = EntryApplier::new(root.clone(), FIRST, ResponseMode::Materialise);
+        applying.apply_batch(&batch).expect("memory works").remove(0)
     }
 
     #[test]
-    fn an_old_auth_revision_is_refused_while_auth_is_on() {
+    fn old_auth_revision_is_rejected_while_auth_is_enabled() {
         let mut root = Root::empty(Arc::new(Memory::new()));
         root.auth.revision = 5;
         let roles = vec!["root".to_owned()];
         root.auth.set_user("ann", User { name: "ann".into(), roles, ..User::default() });
-        let of = |auth_revision| {
+        let header_with = |auth_revision| {
             let username = "ann".to_owned();
             CommandHeader { username, auth_revision, ..CommandHeader::default() }
         };
-        assert!(outcome(&root, of(4)).result.is_ok(), "auth is off");
+        assert!(outcome(&root, header_with(4)).result.is_ok(), "auth is off");
         root.auth.enabled = true;
-        assert_eq!(outcome(&root, of(4)).result, Err(ApplyError(EtcdError::AuthOldRevision)));
-        assert!(outcome(&root, of(5)).result.is_ok());
+        assert_eq!(
+            outcome(&root, header_with(4)).result,
+            Err(ApplyError(EtcdError::AuthOldRevision))
+        );
+        assert!(outcome(&root, header_with(5)).result.is_ok());
     }
 
     #[test]
-    fn a_fenced_command_of_another_term_is_refused() {
+    fn command_fenced_to_another_term_is_rejected() {
         let root = Root::empty(Arc::new(Memory::new()));
-        let of = |fence_term| CommandHeader { fence_term, ..CommandHeader::default() };
-        assert_eq!(outcome(&root, of(2)).result, Err(ApplyError(EtcdError::NotLeader)));
-        assert!(outcome(&root, of(3)).result.is_ok());
-        assert!(outcome(&root, of(0)).result.is_ok());
+        let header_with = |fence_term| CommandHeader { fence_term, ..CommandHeader::default() };
+        assert_eq!(outcome(&root, header_with(2)).result, Err(ApplyError(EtcdError::NotLeader)));
+        assert!(outcome(&root, header_with(3)).result.is_ok());
+        assert!(outcome(&root, header_with(0)).result.is_ok());
     }
 
     #[test]
-    fn what_this_release_does_not_know_stops_the_member() {
+    fn unknown_command_or_newer_state_machine_version_is_a_fatal_error() {
         let root = Root::empty(Arc::new(Memory::new()));
         let raise = proto::log::StateMachineVersion { version: STATE_MACHINE_VERSION + 1 };
         let raise =
@@ -384,8 +392,8 @@ mod tests {
             (STATE_MACHINE_VERSION, vec![raise]),
         ] {
             let batch = Batch { state_machine_version, commands };
-            let mut applying = EntryApplier::new(root.clone(), FIRST, AnswerMode::Skip);
-            let result = applying.batch(&batch);
+            let mut applying = EntryApplier::new(root.clone(), FIRST, ResponseMode::Skip);
+            let result = applying.apply_batch(&batch);
             assert!(matches!(result, Err(StorageError::Unsupported(_))), "{result:?}");
         }
     }

@@ -7,7 +7,7 @@ use proto::spliced::EncodedKeyValue;
 use super::{CommandFailure, EntryApplier};
 use crate::counters::OperationCounts;
 use crate::format::key_value;
-use crate::outcome::{AnswerMode, Response};
+use crate::outcome::{Response, ResponseMode};
 use crate::plan;
 use crate::range;
 use crate::types::LeaseId;
@@ -28,13 +28,13 @@ impl EntryApplier {
         &mut self,
         put: &PutRequest,
     ) -> Result<spliced::PutResponse, CommandFailure> {
-        let wants_previous = put.prev_kv && self.answers == AnswerMode::Materialise;
+        let wants_previous = put.prev_kv && self.response_mode == ResponseMode::Materialise;
         let previous = match put.ignore_value || wants_previous {
             true => self.view().current(&put.key)?,
             false => None,
         };
         let lease = match put.ignore_lease {
-            true => self.root.leases.of_key(&put.key),
+            true => self.root.leases.lease_for_key(&put.key),
             false => LeaseId(put.lease),
         };
         match &previous {

@@ -8,17 +8,17 @@ use proto::spliced::response_op;
 
 use super::{CommandFailure, EntryApplier};
 use crate::counters::OperationCounts;
-use crate::outcome::{AnswerMode, Response};
+use crate::outcome::{Response, ResponseMode};
 use crate::plan::TxnPlan;
 use crate::range;
 
 impl EntryApplier {
     pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<Response, CommandFailure> {
-        let plan = TxnPlan::of(&self.view(), txn)?;
+        let plan = TxnPlan::build(&self.view(), txn)?;
         plan.check(&self.view())?;
         let mut response = self.run(&plan)?;
-        self.root.counters.add(OperationCounts::of_ranges(plan.comparisons));
-        self.root.counters.add(OperationCounts::default().and_branches(&plan, self.answers));
+        self.root.counters.add(OperationCounts::from_ranges(plan.comparisons));
+        self.root.counters.add(OperationCounts::default().and_branches(&plan, self.response_mode));
         response.header = Some(range::header(self.visible_revision()));
         Ok(Response::Txn(response))
     }
@@ -55,9 +55,9 @@ impl EntryApplier {
     /// Runs a range request that sees the transaction's earlier writes. The request is already
     /// validated, so only a disk error can fail it.
     fn txn_range(&self, request: &RangeRequest) -> Result<response_op::Response, CommandFailure> {
-        let response = match self.answers {
-            AnswerMode::Materialise => range::range(&self.view(), request)?,
-            AnswerMode::Skip => spliced::RangeResponse::default(),
+        let response = match self.response_mode {
+            ResponseMode::Materialise => range::range(&self.view(), request)?,
+            ResponseMode::Skip => spliced::RangeResponse::default(),
         };
         Ok(response_op::Response::ResponseRange(response))
     }

@@ -64,7 +64,7 @@ pub enum Call<'r> {
 
 impl<'r> Call<'r> {
     /// Returns the call that corresponds to a log command.
-    pub fn of(request: &'r command::Request) -> Self {
+    pub fn from_command(request: &'r command::Request) -> Self {
         use command::Request;
         match request {
             Request::Put(put) => Call::Put(put),

@@ -22,7 +22,7 @@ enum Span<'k> {
 }
 
 impl<'k> Span<'k> {
-    fn of(range_end: &'k [u8]) -> Self {
+    fn from_range_end(range_end: &'k [u8]) -> Self {
         match range_end {
             [] => Span::Key,
             [0] => Span::Open,
@@ -37,12 +37,12 @@ pub(super) struct Intervals(Vec<(Bytes, IntervalEnd)>);
 
 impl Intervals {
     /// Builds the set by merging permissions, each given as a key and a range end.
-    pub(super) fn of(mut permissions: Vec<(Bytes, Bytes)>) -> Self {
+    pub(super) fn from_permissions(mut permissions: Vec<(Bytes, Bytes)>) -> Self {
         permissions.sort();
         let mut merged: Vec<(Bytes, IntervalEnd)> = Vec::with_capacity(permissions.len());
         for (key, range_end) in permissions {
-            let end = match Span::of(&range_end) {
-                Span::Key => IntervalEnd::Before(after(&key)),
+            let end = match Span::from_range_end(&range_end) {
+                Span::Key => IntervalEnd::Before(next_key(&key)),
                 Span::Before(_) => IntervalEnd::Before(range_end),
                 Span::Open => IntervalEnd::Never,
             };
@@ -56,10 +56,10 @@ impl Intervals {
     }
 
     /// Returns whether every key of the range is in the set. The empty key is never in the set.
-    pub(super) fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
+    pub(super) fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {
         let above = self.0.partition_point(|(start, _)| start.as_ref() <= key);
         let Some((_, end)) = above.checked_sub(1).map(|at| &self.0[at]) else { return false };
-        match (Span::of(range_end), end) {
+        match (Span::from_range_end(range_end), end) {
             (_, IntervalEnd::Never) => true,
             (Span::Open, IntervalEnd::Before(_)) => false,
             (Span::Key, IntervalEnd::Before(end)) => key < end.as_ref(),
@@ -80,7 +80,7 @@ fn touches(end: &IntervalEnd, key: &Bytes) -> bool {
 }
 
 /// Returns the smallest key greater than `key`.
-fn after(key: &Bytes) -> Bytes {
+fn next_key(key: &Bytes) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);
     next.extend_from_slice(key);
     next.push(0);
@@ -93,14 +93,16 @@ mod tests {
 
     fn of(permissions: &[(&'static [u8], &'static [u8])]) -> Intervals {
         let bytes = Bytes::from_static;
-        Intervals::of(permissions.iter().map(|(key, end)| (bytes(key), bytes(end))).collect())
+        Intervals::from_permissions(
+            permissions.iter().map(|(key, end)| (bytes(key), bytes(end))).collect(),
+        )
     }
 
     #[test]
-    fn a_key_alone_is_not_what_follows_it() {
+    fn single_key_permission_covers_only_that_key() {
         let one = of(&[(b"foo", b"")]);
-        assert!(one.cover(b"foo", b""));
-        assert!(one.cover(b"foo", b"foo\0"));
+        assert!(one.covers(b"foo", b""));
+        assert!(one.covers(b"foo", b"foo\0"));
         for (key, end) in [
             (&b"fo"[..], &b""[..]),
             (b"foo\0", b""),
@@ -109,45 +111,45 @@ mod tests {
             (b"\0", b"\0"),
             (b"", b""),
         ] {
-            assert!(!one.cover(key, end), "{key:?} {end:?}");
+            assert!(!one.covers(key, end), "{key:?} {end:?}");
         }
     }
 
     #[test]
-    fn grants_that_touch_cover_a_range_together() {
+    fn adjacent_permissions_cover_a_range_together() {
         let both = of(&[(b"m", b"z"), (b"a", b"m")]);
-        assert!(both.cover(b"a", b"z"));
+        assert!(both.covers(b"a", b"z"));
         let gap = of(&[(b"a", b"m"), (b"n", b"z")]);
-        assert!(!gap.cover(b"a", b"z"));
-        assert!(gap.cover(b"b", b"m") && gap.cover(b"n", b"o"));
+        assert!(!gap.covers(b"a", b"z"));
+        assert!(gap.covers(b"b", b"m") && gap.covers(b"n", b"o"));
         let joined = of(&[(b"a", b"m"), (b"n", b"z"), (b"l", b"o")]);
-        assert!(joined.cover(b"a", b"z"));
+        assert!(joined.covers(b"a", b"z"));
         let inside = of(&[(b"a", b"z"), (b"b", b"c"), (b"d", b"")]);
-        assert!(inside.cover(b"a", b"z"));
+        assert!(inside.covers(b"a", b"z"));
     }
 
     #[test]
-    fn no_end_is_above_all_ends() {
+    fn only_an_unbounded_permission_covers_an_unbounded_range() {
         let open = of(&[(b"k", b"\0")]);
-        assert!(open.cover(b"k", b"\0") && open.cover(b"zzz", b"\0") && open.cover(b"k", b"l"));
-        assert!(!open.cover(b"j", b"\0") && !open.cover(b"\0", b"\0"));
+        assert!(open.covers(b"k", b"\0") && open.covers(b"zzz", b"\0") && open.covers(b"k", b"l"));
+        assert!(!open.covers(b"j", b"\0") && !open.covers(b"\0", b"\0"));
         let bounded = of(&[(b"k", b"\xff\xff\xff")]);
-        assert!(!bounded.cover(b"k", b"\0"));
-        assert!(of(&[(b"\0", b"\0")]).cover(b"\0", b"\0"));
+        assert!(!bounded.covers(b"k", b"\0"));
+        assert!(of(&[(b"\0", b"\0")]).covers(b"\0", b"\0"));
     }
 
     #[test]
-    fn an_empty_range_is_held_against_its_start() {
+    fn empty_range_is_checked_by_its_start_key() {
         let some = of(&[(b"k", b"p")]);
-        assert!(some.cover(b"m", b"a") && some.cover(b"m", b"m"));
-        assert!(!some.cover(b"z", b"m"));
+        assert!(some.covers(b"m", b"a") && some.covers(b"m", b"m"));
+        assert!(!some.covers(b"z", b"m"));
     }
 
     #[test]
-    fn nothing_covers_nothing() {
-        assert!(!of(&[]).cover(b"a", b""));
+    fn missing_or_inverted_permissions_cover_no_keys() {
+        assert!(!of(&[]).covers(b"a", b""));
         // The gRPC service rejects an inverted range. If such a permission is in the log anyway, it
         // grants nothing.
-        assert!(!of(&[(b"m", b"a")]).cover(b"m", b""));
+        assert!(!of(&[(b"m", b"a")]).covers(b"m", b""));
     }
 }

@@ -19,7 +19,7 @@ pub(crate) use permit::permit;
 
 /// The user who makes a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Asker<'a> {
+pub struct AuthCaller<'a> {
     /// The user name, or empty for an unauthenticated call.
     pub username: &'a str,
     /// The auth revision at which the user was authenticated, or 0 for an unauthenticated call.

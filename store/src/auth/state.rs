@@ -50,7 +50,9 @@ impl Account {
             let of = |kinds: [Type; 2]| {
                 let wanted =
                     all.iter().filter(|one| kinds.iter().any(|k| *k as i32 == one.perm_type));
-                Intervals::of(wanted.map(|one| (one.key.clone(), one.range_end.clone())).collect())
+                Intervals::from_permissions(
+                    wanted.map(|one| (one.key.clone(), one.range_end.clone())).collect(),
+                )
             };
             KeyPermissions {
                 read: of([Type::Read, Type::Readwrite]),
@@ -129,12 +131,12 @@ impl AuthState {
     /// Adds or replaces a role.
     pub(crate) fn set_role(&mut self, name: &str, role: Role) {
         self.roles.insert_mut(name.to_owned(), Arc::new(role));
-        self.forget_grants(name);
+        self.invalidate_cached_permissions(name);
     }
 
     pub(crate) fn remove_role(&mut self, name: &str) {
         self.roles.remove_mut(name);
-        self.forget_grants(name);
+        self.invalidate_cached_permissions(name);
     }
 
     /// Returns the users that have `role`, sorted by name.
@@ -143,7 +145,7 @@ impl AuthState {
         with.map(|account| account.user.clone()).collect()
     }
 
-    fn forget_grants(&mut self, role: &str) {
+    fn invalidate_cached_permissions(&mut self, role: &str) {
         for user in self.users_with(role) {
             let name = String::from_utf8_lossy(&user.name).into_owned();
             self.set_user(&name, user);

@@ -135,8 +135,8 @@ pub fn reads_see_the_last_write(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Leases, &[("a", "1"), ("b", "2")]);
     put(&*engine, Space::Leases, &[("a", "3")]);
-    let asked: [&[u8]; 4] = [b"b", b"missing", b"a", b"b"];
-    let found = engine.multi_get(Space::Leases, &asked).expect("reads");
+    let requested: [&[u8]; 4] = [b"b", b"missing", b"a", b"b"];
+    let found = engine.multi_get(Space::Leases, &requested).expect("reads");
     let found: Vec<Option<String>> = found.into_iter().map(text).collect();
     assert_eq!(found, [Some("2".into()), None, Some("3".into()), Some("2".into())]);
     assert_eq!(engine.multi_get(Space::Leases, &[]).expect("reads"), Vec::<Option<Bytes>>::new());
@@ -399,8 +399,8 @@ pub fn checkpoint_is_received_elsewhere(subject: &mut dyn EngineUnderTest) {
 pub fn altered_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Meta, &[("a", "1")]);
-    let refused = pass_through_a_checkpoint(subject, &*engine, |files| files[0].crc32c ^= 1);
-    assert!(matches!(refused, Err(StorageError::Received(_))));
+    let result = pass_through_a_checkpoint(subject, &*engine, |files| files[0].crc32c ^= 1);
+    assert!(matches!(result, Err(StorageError::Received(_))));
     engine.flush().expect("flushes");
     let engine = subject.crash(engine);
     assert_eq!(get(&*engine, Space::Meta, "a").as_deref(), Some("1"));
@@ -410,8 +410,8 @@ pub fn altered_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
 pub fn incomplete_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let missing = CheckpointFile { name: "zzz".to_owned(), bytes: 0, crc32c: 0 };
-    let refused = pass_through_a_checkpoint(subject, &*engine, |files| files.push(missing));
-    assert!(matches!(refused, Err(StorageError::Received(_))));
+    let result = pass_through_a_checkpoint(subject, &*engine, |files| files.push(missing));
+    assert!(matches!(result, Err(StorageError::Received(_))));
 }
 
 /// Checks that a discarded file is treated as never received and can be sent again.

@@ -20,7 +20,7 @@ use crate::error::StorageError;
 
 /// Returns the name of the checkpoint file for a space. Each row in the file is stored as key
 /// length, key, value length, value. An empty space has no file.
-fn file_of(space: Space) -> String {
+fn file_name(space: Space) -> String {
     format!("{}.rows", space.name())
 }
 
@@ -87,7 +87,7 @@ impl Memory {
         self.lock().current.clone()
     }
 
-    fn of_image(image: Image) -> Self {
+    fn from_image(image: Image) -> Self {
         let state =
             EngineState { flushed: image.clone(), current: image, faults: Faults::default() };
         Self { state: Arc::new(Mutex::new(state)) }
@@ -161,7 +161,7 @@ impl Engine for Memory {
         self.flush()?;
         let image = self.image();
         let contents = image.encode();
-        let files = contents.iter().map(|(name, bytes)| described(name, bytes)).collect();
+        let files = contents.iter().map(|(name, bytes)| describe_file(name, bytes)).collect();
         Ok(Box::new(MemoryCheckpoint { image, contents, files }))
     }
 
@@ -238,7 +238,7 @@ impl Image {
                 out.put_slice(value);
             }
             if !out.is_empty() {
-                files.insert(file_of(space), out.freeze());
+                files.insert(file_name(space), out.freeze());
             }
         }
         files
@@ -248,7 +248,7 @@ impl Image {
     fn decode(files: BTreeMap<String, Bytes>) -> Option<Self> {
         let mut image = Image::default();
         for (name, mut bytes) in files {
-            let space = Space::ALL.into_iter().find(|space| file_of(*space) == name)?;
+            let space = Space::ALL.into_iter().find(|space| file_name(*space) == name)?;
             while bytes.has_remaining() {
                 let key = take_string(&mut bytes)?;
                 let value = take_string(&mut bytes)?;
@@ -259,7 +259,7 @@ impl Image {
     }
 }
 
-fn described(name: &str, bytes: &Bytes) -> CheckpointFile {
+fn describe_file(name: &str, bytes: &Bytes) -> CheckpointFile {
     let crc32c = crc32c::crc32c(bytes);
     CheckpointFile { name: name.to_owned(), bytes: bytes.len() as u64, crc32c }
 }
@@ -317,7 +317,7 @@ impl MemoryEngines {
     pub fn crash(&self) {
         let mut current = self.current.lock().expect("no code panics while it holds the pointer");
         let flushed = current.lock().flushed.clone();
-        *current = Memory::of_image(flushed);
+        *current = Memory::from_image(flushed);
     }
 }
 
@@ -361,11 +361,11 @@ impl CheckpointSink for MemorySink {
         let received: BTreeMap<String, Bytes> = received.collect();
         let mut expected = expected.to_vec();
         expected.sort_by(|one, other| one.name.cmp(&other.name));
-        let matches = received.iter().map(|(name, bytes)| described(name, bytes)).eq(expected);
+        let matches = received.iter().map(|(name, bytes)| describe_file(name, bytes)).eq(expected);
         let image = Image::decode(received)
             .filter(|_| matches)
             .ok_or_else(|| StorageError::Received("the rows differ from the announced".into()))?;
-        let memory = Memory::of_image(image);
+        let memory = Memory::from_image(image);
         let mut current = self.engines.current.lock().expect("no code panics while it holds it");
         *current = memory.clone();
         Ok(Arc::new(memory))

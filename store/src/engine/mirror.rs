@@ -29,12 +29,12 @@ impl MirrorEngine {
 
     fn compare<T: PartialEq + std::fmt::Debug>(
         &self,
-        question: &str,
-        ask: impl Fn(&dyn Engine) -> Result<T, StorageError>,
+        operation: &str,
+        read: impl Fn(&dyn Engine) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         let _order = self.order.read().expect("a difference was found before");
-        let (first, second) = (ask(&*self.first)?, ask(&*self.second)?);
-        assert_eq!(first, second, "the engines differ: {question}");
+        let (first, second) = (read(&*self.first)?, read(&*self.second)?);
+        assert_eq!(first, second, "the engines differ: {operation}");
         Ok(first)
     }
 }

@@ -112,7 +112,7 @@ pub trait Engine: Send + Sync {
 
     /// Runs read jobs in parallel, each at most once, and waits for them. The caller does the
     /// remaining work: an engine without threads runs no job.
-    fn read_at_once(&self, _readings: Vec<ReadJob<'_>>) {}
+    fn run_parallel_reads(&self, _jobs: Vec<ReadJob<'_>>) {}
 
     /// Visits the rows with `from <= key < to` as of a single point in time, until the visitor
     /// breaks. A `to` of `None` means no upper bound.

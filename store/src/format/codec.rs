@@ -34,7 +34,7 @@ pub(crate) fn encode<T: Serialize>(record: &T) -> Bytes {
 
 /// Decodes a stored record. `what` names the record in error messages.
 pub(crate) fn decode<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, StorageError> {
-    let damaged = |why: String| StorageError::Damaged(format!("{what}: {why}"));
+    let damaged = |reason: String| StorageError::Damaged(format!("{what}: {reason}"));
     let Some((envelope, body)) = bytes.split_at_checked(ENVELOPE_BYTES) else {
         return Err(damaged(format!("{} bytes are too few", bytes.len())));
     };
@@ -57,12 +57,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_envelope_is_golden() {
+    fn envelope_matches_golden_bytes() {
         assert_eq!(encode(&(1u64, -1i64)).as_ref(), [1, 0xa6, 0x6c, 0xa8, 0x10, 1, 1]);
     }
 
     #[test]
-    fn any_flipped_bit_is_damage() {
+    fn any_flipped_bit_is_detected_as_corruption() {
         let good = encode(&(300u64, String::from("abc")));
         assert_eq!(decode::<(u64, String)>("it", &good).expect("own bytes"), (300, "abc".into()));
         for bit in 0..good.len() * 8 {
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn short_and_long_records_are_damage() {
+    fn truncated_or_oversized_records_fail_to_decode() {
         let good = encode(&7u64);
         for bytes in 0..good.len() {
             assert!(decode::<u64>("it", &good[..bytes]).is_err(), "{bytes} bytes");

@@ -30,7 +30,7 @@ pub(crate) fn key_of(row: &Bytes, key: &[u8]) -> Bytes {
 
 /// Encodes the `KeyValue` of a delete event, which has only the key and the revision of the
 /// deletion.
-pub(crate) fn deleted(key: &[u8], revision: i64) -> Bytes {
+pub(crate) fn encode_deleted(key: &[u8], revision: i64) -> Bytes {
     KeyValueView { key, mod_revision: revision, ..KeyValueView::default() }.encode().0
 }
 
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_found_in_its_row() {
+    fn key_is_sliced_from_its_encoded_row() {
         for length in [0, 1, 127, 128, 20_000] {
             let key = vec![b'k'; length];
             let kv = KeyValueView { key: &key, version: 1, value: b"v", ..Default::default() };
@@ -50,8 +50,8 @@ mod tests {
     }
 
     #[test]
-    fn torn_rows_are_damage() {
-        let row = deleted(b"key", 7);
+    fn truncated_row_fails_to_decode() {
+        let row = encode_deleted(b"key", 7);
         assert!(read(&row[..row.len() - 1]).is_err());
     }
 }

@@ -77,15 +77,15 @@ pub(crate) fn member_name(id: MemberId) -> [u8; 8] {
 
 /// Returns the row name of a user.
 pub(crate) fn user_name(name: &[u8]) -> Vec<u8> {
-    marked(USER_MARK, name)
+    name_with_prefix(USER_MARK, name)
 }
 
 /// Returns the row name of a role.
 pub(crate) fn role_name(name: &[u8]) -> Vec<u8> {
-    marked(ROLE_MARK, name)
+    name_with_prefix(ROLE_MARK, name)
 }
 
-fn marked(mark: u8, name: &[u8]) -> Vec<u8> {
+fn name_with_prefix(mark: u8, name: &[u8]) -> Vec<u8> {
     let mut row = Vec::with_capacity(1 + name.len());
     row.push(mark);
     row.extend_from_slice(name);
@@ -137,14 +137,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_etcds_bytes() {
+    fn row_names_match_the_etcd_encoding() {
         let at = RowRevision::new(0x0102, 3);
         assert_eq!(put_name(at), *b"\0\0\0\0\0\0\x01\x02_\0\0\0\0\0\0\0\x03");
         assert_eq!(tombstone_name(at), *b"\0\0\0\0\0\0\x01\x02_\0\0\0\0\0\0\0\x03t");
     }
 
     #[test]
-    fn names_are_read_back() {
+    fn row_names_round_trip() {
         for at in [RowRevision::new(1, 0), RowRevision::new(i64::MAX, RowRevision::SUB_MAX)] {
             assert_eq!(read_name(&put_name(at)).expect("own name"), (at, false));
             assert_eq!(read_name(&tombstone_name(at)).expect("own name"), (at, true));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_names_are_damage() {
+    fn malformed_row_names_are_rejected() {
         let good = tombstone_name(RowRevision::new(7, 7));
         let mut bad_separator = good;
         bad_separator[8] = b'-';
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn users_and_roles_of_one_name_have_two_rows() {
+    fn user_and_role_with_the_same_name_have_different_row_names() {
         assert_eq!((user_name(b"ann"), role_name(b"ann")), (b"uann".to_vec(), b"rann".to_vec()));
         let read = |row: &[u8]| read_auth_name(row).map(|(kind, name)| (kind, name.to_owned()));
         assert_eq!(read(b"uann").expect("own name"), (AuthRow::User, "ann".to_owned()));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_and_alarm_names_are_read_back() {
+    fn lease_and_alarm_row_names_round_trip() {
         for id in [1, -1, i64::MIN, i64::MAX] {
             assert_eq!(read_lease_name(&lease_name(LeaseId(id))).expect("own name"), LeaseId(id));
         }

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_state_record_is_golden() {
+    fn state_record_matches_golden_bytes() {
         let record = StateRecord {
             term: 2,
             index: 300,
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_other_records_are_golden() {
+    fn membership_compaction_and_lease_records_match_golden_bytes() {
         let membership = MembershipRecord { term: 1, index: 2, bytes: vec![3, 4] };
         assert_eq!(body(&membership), [1, 2, 2, 3, 4]);
         assert_eq!(body(&RemovedRecord { member_ids: vec![7, 300] }), [2, 7, 0xfb, 0x2c, 1]);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_applied_is_index_zero() {
+    fn index_zero_means_no_entry_is_applied() {
         let mut record = StateRecord {
             term: 0,
             index: 0,

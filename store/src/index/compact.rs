@@ -54,7 +54,7 @@ impl Child {
 
     /// Reduces the height of the tree by removing root levels that a compaction left empty or with
     /// a single child.
-    pub(super) fn lower(&mut self) {
+    pub(super) fn collapse_root(&mut self) {
         if self.counts.present == 0 {
             *self = Child::empty();
         }
@@ -81,7 +81,7 @@ impl Branch {
                 break;
             }
         }
-        self.tidy();
+        self.merge_small_children();
         counts
     }
 }
@@ -98,12 +98,12 @@ impl Leaf {
                 dropped.map(|row| DroppedRow { at: row.at(), tombstone: row.is_tombstone() }),
             );
             step.budget -= now;
-            counts = counts.minus(Counts::of(history));
+            counts = counts.minus(Counts::from_history(history));
             if now < history.len() {
                 if now > 0 {
                     history.drop_oldest(now);
                 }
-                counts = counts.plus(Counts::of(history));
+                counts = counts.plus(Counts::from_history(history));
                 if now < gone {
                     step.next = Some(self.keys.key(place));
                     break;
@@ -114,11 +114,11 @@ impl Leaf {
                 self.histories.remove(place);
             }
         }
-        self.give_room_back();
+        self.shrink_if_sparse();
         counts
     }
 
-    fn give_room_back(&mut self) {
+    fn shrink_if_sparse(&mut self) {
         if self.histories.capacity() > 2 * self.histories.len() {
             self.histories.shrink_to_fit();
             self.keys = self.keys.part(0..self.keys.len());

@@ -125,16 +125,16 @@ impl History {
         }
     }
 
-    fn row(&self, place: usize) -> &IndexRow {
+    fn row(&self, position: usize) -> &IndexRow {
         let History::Many(rows) = self else { return self.newest() };
         let sealed = rows.sealed_rows(rows.sealed.len());
-        if place >= sealed {
-            return &rows.growing[place - sealed];
+        if position >= sealed {
+            return &rows.growing[position - sealed];
         }
         let first = rows.sealed[0].len();
-        match place.checked_sub(first) {
-            None => &rows.sealed[0][place],
-            Some(place) => &rows.sealed[1 + place / PIECE_ROWS][place % PIECE_ROWS],
+        match position.checked_sub(first) {
+            None => &rows.sealed[0][position],
+            Some(position) => &rows.sealed[1 + position / PIECE_ROWS][position % PIECE_ROWS],
         }
     }
 
@@ -144,7 +144,7 @@ impl History {
         if newest.main() <= at {
             return Some(newest);
         }
-        self.count_at(at).checked_sub(1).map(|place| self.row(place))
+        self.count_at(at).checked_sub(1).map(|position| self.row(position))
     }
 
     /// Returns all rows, oldest first.
@@ -178,10 +178,10 @@ impl History {
     /// Returns how many of the oldest rows a compaction at `at` removes: the superseded rows, plus
     /// a tombstone below `at`.
     pub(super) fn dropped_by(&self, at: Revision) -> usize {
-        let Some(place) = self.count_at(at).checked_sub(1) else { return 0 };
-        let kept = self.row(place);
+        let Some(position) = self.count_at(at).checked_sub(1) else { return 0 };
+        let kept = self.row(position);
         // Compat: etcd keeps a tombstone that lies exactly at the compacted revision.
-        place + usize::from(kept.is_tombstone() && kept.main() < at)
+        position + usize::from(kept.is_tombstone() && kept.main() < at)
     }
 
     /// Removes the `count` oldest rows. At least one row must remain.
@@ -223,17 +223,17 @@ mod tests {
         IndexRow::new(HistoryRow { at, state: Some(state) })
     }
 
-    fn of_length(rows: i64) -> History {
+    fn history_with_length(rows: i64) -> History {
         let mut history = History::One(put(1));
         (2..=rows).for_each(|main| history.push(put(main)));
         history
     }
 
     #[test]
-    fn any_number_of_oldest_rows_can_go() {
+    fn drop_oldest_keeps_the_newer_rows_for_any_count() {
         for length in [2, 3, 64, 65, 128, 129, 200] {
             for count in 1..length {
-                let mut history = of_length(length);
+                let mut history = history_with_length(length);
                 history.drop_oldest(usize::try_from(count).expect("small"));
                 let left: Vec<i64> = history.rows().map(|row| row.main).collect();
                 assert_eq!(left, (count + 1..=length).collect::<Vec<_>>(), "{count} of {length}");
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn the_newest_row_at_any_revision_is_found() {
-        let history = of_length(100);
+        let history = history_with_length(100);
         assert_eq!(history.newest_at(Revision(0)), None);
         for main in 1..=100 {
             assert_eq!(history.newest_at(Revision(main)).map(IndexRow::main), Some(Revision(main)));
@@ -253,10 +253,10 @@ mod tests {
     }
 
     #[test]
-    fn a_history_is_compacted_at_any_revision_after_any_other() {
+    fn two_successive_compactions_drop_the_expected_rows() {
         for first in 1..200 {
             for second in [first, first + 1, first + 63, first + 64, first + 100] {
-                let mut history = of_length(200);
+                let mut history = history_with_length(200);
                 for at in [first, second] {
                     let gone = history.dropped_by(Revision(at));
                     let expected = history.rows().filter(|row| row.main < at.min(200)).count();
@@ -270,8 +270,8 @@ mod tests {
     }
 
     #[test]
-    fn a_long_history_is_copied_by_pieces() {
-        let mut history = of_length(1000);
+    fn push_to_a_cloned_history_shares_its_sealed_pieces() {
+        let mut history = history_with_length(1000);
         let snapshot = history.clone();
         history.push(put(1001));
         let (History::Many(old), History::Many(new)) = (&snapshot, &history) else {

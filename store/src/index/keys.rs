@@ -69,12 +69,12 @@ impl PackedKeys {
 
     /// Returns the number of keys less than `key`.
     pub(super) fn below(&self, key: &[u8]) -> usize {
-        self.search(key).unwrap_or_else(|place| place)
+        self.search(key).unwrap_or_else(|position| position)
     }
 
     /// Returns the number of keys less than or equal to `key`.
     pub(super) fn at_or_below(&self, key: &[u8]) -> usize {
-        self.search(key).map_or_else(|place| place, |place| place + 1)
+        self.search(key).map_or_else(|position| position, |position| position + 1)
     }
 
     /// Inserts a key at the position that [`PackedKeys::search`] returned.
@@ -87,7 +87,7 @@ impl PackedKeys {
         }
         let shared = common_prefix(self.prefix(), key);
         if shared < self.prefix as usize {
-            *self = self.rebuilt(0..self.len(), shared);
+            *self = self.copy_with_prefix(0..self.len(), shared);
         }
         let suffix = &key[self.prefix as usize..];
         let (start, old_end) = (self.start(at), self.bytes.len());
@@ -123,34 +123,34 @@ impl PackedKeys {
                 self.prefix().len() + common_prefix(first, last)
             }
         };
-        self.rebuilt(places, shared)
+        self.copy_with_prefix(places, shared)
     }
 
     /// Appends the keys of `above`, which must all be greater than the existing keys.
     pub(super) fn append(&mut self, above: &PackedKeys) {
-        for place in 0..above.len() {
-            self.insert(self.len(), &above.key(place));
+        for position in 0..above.len() {
+            self.insert(self.len(), &above.key(position));
         }
     }
 
     /// Returns a copy of the keys in `places` that uses their first `prefix` bytes as the shared
     /// prefix.
-    fn rebuilt(&self, places: Range<usize>, prefix: usize) -> Self {
+    fn copy_with_prefix(&self, places: Range<usize>, prefix: usize) -> Self {
         if places.is_empty() {
             return Self::default();
         }
         let old = self.prefix().len();
-        let suffixes: usize = places.clone().map(|place| self.suffix(place).len()).sum();
+        let suffixes: usize = places.clone().map(|position| self.suffix(position).len()).sum();
         let length = prefix + suffixes + places.len() * old - places.len() * prefix;
         let mut bytes = Vec::with_capacity(length);
         let mut ends = Vec::with_capacity(places.len());
         bytes.extend_from_slice(&self.key(places.start)[..prefix]);
-        for place in places {
+        for position in places {
             if prefix < old {
                 bytes.extend_from_slice(&self.prefix()[prefix..]);
-                bytes.extend_from_slice(self.suffix(place));
+                bytes.extend_from_slice(self.suffix(position));
             } else {
-                bytes.extend_from_slice(&self.suffix(place)[prefix - old..]);
+                bytes.extend_from_slice(&self.suffix(position)[prefix - old..]);
             }
             ends.push(offset(bytes.len()));
         }
@@ -185,7 +185,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn keys_of(packed: &PackedKeys) -> Vec<Vec<u8>> {
-        (0..packed.len()).map(|place| packed.key(place)).collect()
+        (0..packed.len()).map(|position| packed.key(position)).collect()
     }
 
     proptest! {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_prefix_is_kept_once() {
+    fn shared_prefix_is_stored_once() {
         let mut packed = PackedKeys::default();
         for number in 0..50_u32 {
             packed.insert(packed.len(), format!("/registry/pods/default/{number:04}").as_bytes());

@@ -36,7 +36,7 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    pub(super) fn of(history: &History) -> Self {
+    pub(super) fn from_history(history: &History) -> Self {
         Self {
             live: u64::from(history.is_live()),
             present: 1,
@@ -123,7 +123,7 @@ impl Child {
 
     fn new(node: IndexNode) -> Self {
         let counts = match &node {
-            IndexNode::Leaf(leaf) => leaf.histories.iter().map(Counts::of).fold_counts(),
+            IndexNode::Leaf(leaf) => leaf.histories.iter().map(Counts::from_history).fold_counts(),
             IndexNode::Branch(branch) => {
                 branch.children.iter().map(|child| child.counts).fold_counts()
             }
@@ -156,7 +156,7 @@ impl Child {
                 let place = branch.separators.at_or_below(key);
                 let mut appended = branch.children[place].append(key, next)?;
                 appended.split =
-                    appended.split.take().and_then(|split| branch.take_in(place, split));
+                    appended.split.take().and_then(|split| branch.insert_split(place, split));
                 appended
             }
         };
@@ -232,15 +232,15 @@ impl Leaf {
             Ok(place) => {
                 let history = &mut self.histories[place];
                 let row = next(Some(history.newest()))?;
-                let (before, previous) = (Counts::of(history), Some(*history.newest()));
+                let (before, previous) = (Counts::from_history(history), Some(*history.newest()));
                 history.push(row);
-                let after = Counts::of(history);
+                let after = Counts::from_history(history);
                 Some(AppendOutcome { before, after, split: None, previous, row })
             }
             Err(place) => {
                 let row = next(None)?;
                 let history = History::One(row);
-                let after = Counts::of(&history);
+                let after = Counts::from_history(&history);
                 let split = self.insert(place, key, history);
                 Some(AppendOutcome { before: Counts::default(), after, split, previous: None, row })
             }
@@ -279,7 +279,7 @@ impl Leaf {
 impl Branch {
     /// Inserts the upper half of the split child `place` after that child, and splits this branch
     /// if it overflows.
-    fn take_in(&mut self, place: usize, split: Split) -> Option<Split> {
+    fn insert_split(&mut self, place: usize, split: Split) -> Option<Split> {
         self.separators.insert(place, &split.separator);
         grow(&mut self.children, 1);
         self.children.insert(place + 1, split.above);
@@ -299,7 +299,7 @@ impl Branch {
     }
 
     /// Removes empty children, and merges neighbours that together fit in half a node.
-    pub(super) fn tidy(&mut self) {
+    pub(super) fn merge_small_children(&mut self) {
         let mut place = 0;
         while place < self.children.len() {
             if self.children[place].counts.present == 0 {
@@ -344,7 +344,7 @@ impl Branch {
                 below.children.extend_from_slice(&above.children);
                 // The last child of the lower branch and the first child of the upper branch are
                 // adjacent after the merge, and may be mergeable too.
-                below.tidy();
+                below.merge_small_children();
             }
             _ => unreachable!("all leaves are equally deep"),
         }

@@ -28,14 +28,14 @@ impl Bounds<'_> {
 
 impl Branch {
     /// Returns the positions of the first and last child that may contain keys within `bounds`.
-    fn places(&self, bounds: Bounds<'_>) -> (usize, usize) {
+    fn child_range(&self, bounds: Bounds<'_>) -> (usize, usize) {
         let first = bounds.from.map_or(0, |from| self.separators.at_or_below(from));
         let last = bounds.to.map_or(self.children.len() - 1, |to| self.separators.below(to));
         (first, last)
     }
 
     /// Returns the bounds that apply within child `place`.
-    fn inner<'a>(bounds: Bounds<'a>, place: usize, places: (usize, usize)) -> Bounds<'a> {
+    fn child_bounds<'a>(bounds: Bounds<'a>, place: usize, places: (usize, usize)) -> Bounds<'a> {
         Bounds {
             from: bounds.from.filter(|_| place == places.0),
             to: bounds.to.filter(|_| place == places.1),
@@ -44,7 +44,7 @@ impl Branch {
 }
 
 impl Leaf {
-    fn places(&self, bounds: Bounds<'_>) -> std::ops::Range<usize> {
+    fn key_positions(&self, bounds: Bounds<'_>) -> std::ops::Range<usize> {
         let first = bounds.from.map_or(0, |from| self.keys.below(from));
         let end = bounds.to.map_or(self.keys.len(), |to| self.keys.below(to));
         first..end.max(first)
@@ -90,15 +90,17 @@ impl Child {
         match &*self.node {
             IndexNode::Leaf(leaf) => {
                 let exists = |place: &usize| leaf.state(*place, at).is_some();
-                leaf.places(bounds).filter(exists).count() as u64
+                leaf.key_positions(bounds).filter(exists).count() as u64
             }
             IndexNode::Branch(branch) => {
-                let places = branch.places(bounds);
+                let places = branch.child_range(bounds);
                 let children = branch.children.iter().enumerate();
                 children
                     .take(places.1 + 1)
                     .skip(places.0)
-                    .map(|(place, child)| child.count(Branch::inner(bounds, place, places), at))
+                    .map(|(place, child)| {
+                        child.count(Branch::child_bounds(bounds, place, places), at)
+                    })
                     .sum()
             }
         }
@@ -138,15 +140,17 @@ impl Child {
         }
         match &*self.node {
             IndexNode::Leaf(leaf) => {
-                in_direction(leaf.places(bounds), direction, |place| match leaf.state(place, at) {
-                    Some(state) => visit.key(leaf, place, state),
-                    None => ControlFlow::Continue(()),
+                for_each_in_direction(leaf.key_positions(bounds), direction, |place| {
+                    match leaf.state(place, at) {
+                        Some(state) => visit.key(leaf, place, state),
+                        None => ControlFlow::Continue(()),
+                    }
                 })
             }
             IndexNode::Branch(branch) => {
-                let places = branch.places(bounds);
-                in_direction(places.0..places.1 + 1, direction, |place| {
-                    let inner = Branch::inner(bounds, place, places);
+                let places = branch.child_range(bounds);
+                for_each_in_direction(places.0..places.1 + 1, direction, |place| {
+                    let inner = Branch::child_bounds(bounds, place, places);
                     branch.children[place].scan(inner, at, direction, visit)
                 })
             }
@@ -167,7 +171,7 @@ impl Visit<'_> {
     }
 }
 
-fn in_direction(
+fn for_each_in_direction(
     mut places: std::ops::Range<usize>,
     direction: Direction,
     step: impl FnMut(usize) -> ControlFlow<()>,

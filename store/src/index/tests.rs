@@ -50,7 +50,7 @@ struct IndexPair {
 }
 
 impl IndexPair {
-    fn take(&mut self, action: &IndexAction) {
+    fn apply(&mut self, action: &IndexAction) {
         match action {
             IndexAction::Put(number) => {
                 self.revision += 1;
@@ -154,7 +154,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
-    fn tree_answers_as_the_model(
+    fn tree_returns_the_same_results_as_the_model(
         actions in prop::collection::vec(action(), 1..500),
         from in any::<u16>(),
         to in prop::option::of(any::<u16>()),
@@ -162,7 +162,7 @@ proptest! {
         let (from, to) = (key(from), to.map(key));
         let (mut pair, mut snapshots) = (IndexPair::default(), Vec::new());
         for action in &actions {
-            pair.take(action);
+            pair.apply(action);
             if matches!(action, IndexAction::Snapshot) {
                 snapshots.push(pair.clone());
             }
@@ -201,7 +201,7 @@ fn tree_shrinks_when_its_keys_are_compacted_away() {
 }
 
 #[test]
-fn a_compaction_step_is_bounded_by_leaves_read_too() {
+fn compaction_step_limits_the_number_of_leaves_it_inspects() {
     let mut tree = KeyIndex::new();
     for number in 0..10_000_i64 {
         let key = number.to_be_bytes();
@@ -218,7 +218,7 @@ fn a_compaction_step_is_bounded_by_leaves_read_too() {
 }
 
 #[test]
-fn a_restored_tombstone_may_stand_alone() {
+fn tombstone_can_be_restored_without_a_preceding_put() {
     let mut tree = KeyIndex::new();
     let at = RowRevision::new(7, 0);
     tree.restore(b"gone", super::HistoryRow { at, state: None });

@@ -143,7 +143,7 @@ impl KeyIndex {
         };
         self.root
             .compact(Some(&from).filter(|from| !from.is_empty()).map(Vec::as_slice), &mut step);
-        self.root.lower();
+        self.root.collapse_root();
         compaction.next = step.next;
         step.dropped
     }

@@ -19,7 +19,7 @@ pub(crate) enum KeyRange<'a> {
 
 impl<'a> KeyRange<'a> {
     /// Interprets the `key` and `range_end` of a request.
-    pub(crate) fn of(key: &'a [u8], range_end: &'a [u8]) -> Self {
+    pub(crate) fn new(key: &'a [u8], range_end: &'a [u8]) -> Self {
         match range_end {
             [] => Self::Point(key),
             [0] => Self::Span { from: key, to: None },
@@ -33,11 +33,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_makes_a_span_and_a_zero_end_an_open_one() {
-        assert_eq!(KeyRange::of(b"b", b""), KeyRange::Point(b"b"));
-        assert_eq!(KeyRange::of(b"b", b"\0"), KeyRange::Span { from: b"b", to: None });
+    fn range_end_selects_a_single_key_a_bounded_or_an_unbounded_span() {
+        assert_eq!(KeyRange::new(b"b", b""), KeyRange::Point(b"b"));
+        assert_eq!(KeyRange::new(b"b", b"\0"), KeyRange::Span { from: b"b", to: None });
         for end in [&b"c"[..], b"a", b"\0\0"] {
-            assert_eq!(KeyRange::of(b"b", end), KeyRange::Span { from: b"b", to: Some(end) });
+            assert_eq!(KeyRange::new(b"b", end), KeyRange::Span { from: b"b", to: Some(end) });
         }
     }
 }

@@ -27,44 +27,44 @@ pub(crate) fn range(
     view: &View<'_>,
     request: &RangeRequest,
 ) -> Result<spliced::RangeResponse, ViewError> {
-    let (_, at) = view.moment(request.revision)?;
-    let keys = KeyRange::of(&request.key, &request.range_end);
+    let (_, at) = view.resolve_revision(request.revision)?;
+    let keys = KeyRange::new(&request.key, &request.range_end);
     let header = Some(header(view.revision));
     if request.count_only {
         let count = count_keys(view, &keys, at);
         return Ok(spliced::RangeResponse { header, count, ..Default::default() });
     }
-    let page = select::select(view, &wanted(request, keys, at))?;
-    let count = page.all.unwrap_or_else(|| count_keys(view, &keys, at));
+    let page = select::select(view, &build_query(request, keys, at))?;
+    let count = page.total_count.unwrap_or_else(|| count_keys(view, &keys, at));
     Ok(spliced::RangeResponse { header, kvs: page.kvs, more: page.more, count })
 }
 
 /// Evaluates a range request without counting. Returns the key-values, and whether more keys exist
 /// beyond the limit.
-pub(crate) fn page(
+pub(crate) fn read_page(
     view: &View<'_>,
     request: &RangeRequest,
 ) -> Result<(Vec<EncodedKeyValue>, bool), ViewError> {
-    let (_, at) = view.moment(request.revision)?;
-    let keys = KeyRange::of(&request.key, &request.range_end);
-    let page = select::select(view, &wanted(request, keys, at))?;
+    let (_, at) = view.resolve_revision(request.revision)?;
+    let keys = KeyRange::new(&request.key, &request.range_end);
+    let page = select::select(view, &build_query(request, keys, at))?;
     Ok((page.kvs, page.more))
 }
 
-fn wanted<'a>(request: &RangeRequest, keys: KeyRange<'a>, at: At) -> RangeQuery<'a> {
+fn build_query<'a>(request: &RangeRequest, keys: KeyRange<'a>, at: At) -> RangeQuery<'a> {
     RangeQuery {
         keys,
         at,
-        order: Order::of(request),
-        filter: Filter::of(request),
+        order: Order::from_request(request),
+        filter: Filter::from_request(request),
         keys_only: request.keys_only,
     }
 }
 
 /// Counts the keys in a request's range at the requested revision.
 pub(crate) fn count(view: &View<'_>, request: &RangeRequest) -> Result<i64, ViewError> {
-    let (_, at) = view.moment(request.revision)?;
-    Ok(count_keys(view, &KeyRange::of(&request.key, &request.range_end), at))
+    let (_, at) = view.resolve_revision(request.revision)?;
+    Ok(count_keys(view, &KeyRange::new(&request.key, &request.range_end), at))
 }
 
 fn count_keys(view: &View<'_>, keys: &KeyRange<'_>, at: At) -> i64 {
@@ -84,5 +84,5 @@ pub(crate) fn header(revision: i64) -> ResponseHeader {
 ///
 /// Compat: etcd rejects other requests with `Unimplemented`.
 pub fn can_be_paged(request: &RangeRequest) -> bool {
-    validate::is_key_order(request) && !Filter::of(request).is_active()
+    validate::is_key_order(request) && !Filter::from_request(request).is_active()
 }

@@ -35,7 +35,7 @@ pub(crate) struct Order {
 impl Order {
     /// Returns the order that a request specifies. Unknown enum values, which the gRPC service
     /// rejects, are treated as 0.
-    pub(crate) fn of(request: &RangeRequest) -> Self {
+    pub(crate) fn from_request(request: &RangeRequest) -> Self {
         let order = SortOrder::try_from(request.sort_order).unwrap_or(SortOrder::None);
         let target = SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key);
         let limit = match usize::try_from(request.limit) {
@@ -50,7 +50,7 @@ impl Order {
         Self {
             direction: Direction::Ascending,
             limit,
-            stops_early: order == SortOrder::None && !Filter::of(request).is_active(),
+            stops_early: order == SortOrder::None && !Filter::from_request(request).is_active(),
             sort: Some(Sort { target, descending }),
         }
     }
@@ -66,11 +66,11 @@ impl Sort {
             SortTarget::Mod => left.modified.main.cmp(&right.modified.main),
             SortTarget::Key | SortTarget::Value => Ordering::Equal,
         };
-        self.directed(ordering)
+        self.apply_direction(ordering)
     }
 
     /// Reverses an ascending ordering if the sort is descending.
-    pub(crate) fn directed(&self, ascending: Ordering) -> Ordering {
+    pub(crate) fn apply_direction(&self, ascending: Ordering) -> Ordering {
         if self.descending { ascending.reverse() } else { ascending }
     }
 }
@@ -85,7 +85,7 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
-    pub(crate) fn of(request: &RangeRequest) -> Self {
+    pub(crate) fn from_request(request: &RangeRequest) -> Self {
         Self {
             min_mod: request.min_mod_revision,
             max_mod: request.max_mod_revision,
@@ -121,32 +121,34 @@ mod tests {
     }
 
     #[test]
-    fn key_order_walks_and_stops() {
+    fn key_order_needs_no_sort_and_stops_at_the_limit() {
         for (order, direction) in [
             (SortOrder::None, Direction::Ascending),
             (SortOrder::Ascend, Direction::Ascending),
             (SortOrder::Descend, Direction::Descending),
         ] {
-            let order = Order::of(&request(order, SortTarget::Key));
+            let order = Order::from_request(&request(order, SortTarget::Key));
             assert_eq!(order, Order { direction, limit: 3, stops_early: true, sort: None });
         }
     }
 
     #[test]
-    fn other_orders_see_everything_but_for_etcds_exception() {
-        let asked = Order::of(&request(SortOrder::Ascend, SortTarget::Mod));
-        assert!(!asked.stops_early && asked.sort.is_some());
-        let unasked = Order::of(&request(SortOrder::None, SortTarget::Mod));
-        assert!(unasked.stops_early && unasked.sort.is_some_and(|sort| !sort.descending));
+    fn non_key_sort_scans_all_keys_unless_sort_order_is_none_and_unfiltered() {
+        let explicit_order = Order::from_request(&request(SortOrder::Ascend, SortTarget::Mod));
+        assert!(!explicit_order.stops_early && explicit_order.sort.is_some());
+        let default_order = Order::from_request(&request(SortOrder::None, SortTarget::Mod));
+        assert!(
+            default_order.stops_early && default_order.sort.is_some_and(|sort| !sort.descending)
+        );
         let filtered =
             RangeRequest { min_mod_revision: 1, ..request(SortOrder::None, SortTarget::Mod) };
-        assert!(!Order::of(&filtered).stops_early);
+        assert!(!Order::from_request(&filtered).stops_early);
     }
 
     #[test]
-    fn no_positive_limit_is_no_limit() {
+    fn zero_or_negative_limit_means_unlimited() {
         for limit in [0, -1, i64::MIN] {
-            let order = Order::of(&RangeRequest { limit, ..RangeRequest::default() });
+            let order = Order::from_request(&RangeRequest { limit, ..RangeRequest::default() });
             assert_eq!(order.limit, usize::MAX);
         }
     }

@@ -30,7 +30,7 @@ pub(super) struct RangePage {
     pub(super) kvs: Vec<EncodedKeyValue>,
     pub(super) more: bool,
     /// The number of keys in the range, if the scan visited all of them.
-    pub(super) all: Option<i64>,
+    pub(super) total_count: Option<i64>,
 }
 
 /// A key that passed the filter. `key` is empty unless the response is built from the index alone.
@@ -40,58 +40,58 @@ struct MatchingKey {
 }
 
 /// Runs the query. The count is incomplete if the walk stopped early.
-pub(super) fn select(view: &View<'_>, wanted: &RangeQuery<'_>) -> Result<RangePage, ViewError> {
-    if wanted.order.sort.is_none() && !wanted.keys_only {
-        return in_key_order(view, wanted);
+pub(super) fn select(view: &View<'_>, query: &RangeQuery<'_>) -> Result<RangePage, ViewError> {
+    if query.order.sort.is_none() && !query.keys_only {
+        return select_in_key_order(view, query);
     }
-    let by_value = wanted.order.sort.is_some_and(|sort| sort.target == SortTarget::Value);
-    let from_index = wanted.keys_only && !by_value;
-    let (mut found, all) = walk(view, wanted, |key, state| {
+    let by_value = query.order.sort.is_some_and(|sort| sort.target == SortTarget::Value);
+    let from_index = query.keys_only && !by_value;
+    let (mut found, total_count) = walk(view, query, |key, state| {
         let key = if from_index { key.to_vec() } else { Vec::new() };
         MatchingKey { key, state }
     });
-    let more = found.len() > wanted.order.limit;
-    match wanted.order.sort {
+    let more = found.len() > query.order.limit;
+    match query.order.sort {
         Some(sort) if by_value => {
-            let kvs = sorted_by_value(view, &found, sort, wanted)?;
-            return Ok(RangePage { kvs, more, all });
+            let kvs = sorted_by_value(view, &found, sort, query)?;
+            return Ok(RangePage { kvs, more, total_count });
         }
         Some(sort) => found.sort_by(|left, right| sort.compare(&left.state, &right.state)),
         None => {}
     }
-    found.truncate(wanted.order.limit);
+    found.truncate(query.order.limit);
     let kvs = if from_index {
-        found.iter().map(|found| key_and_numbers(found).encode()).collect()
+        found.iter().map(|found| key_without_value(found).encode()).collect()
     } else {
         let rows: Vec<RowRevision> = found.iter().map(|found| found.state.modified).collect();
         view.rows(&rows)?.into_iter().map(EncodedKeyValue).collect()
     };
-    Ok(RangePage { kvs, more, all })
+    Ok(RangePage { kvs, more, total_count })
 }
 
 /// Handles the common case of a range in key order. It may match a million keys, so only the row
 /// revision of each key is collected.
-fn in_key_order(view: &View<'_>, wanted: &RangeQuery<'_>) -> Result<RangePage, ViewError> {
-    let (mut rows, all) = walk(view, wanted, |_, state| state.modified);
-    let more = rows.len() > wanted.order.limit;
-    rows.truncate(wanted.order.limit);
+fn select_in_key_order(view: &View<'_>, query: &RangeQuery<'_>) -> Result<RangePage, ViewError> {
+    let (mut rows, total_count) = walk(view, query, |_, state| state.modified);
+    let more = rows.len() > query.order.limit;
+    rows.truncate(query.order.limit);
     let kvs = view.rows(&rows)?.into_iter().map(EncodedKeyValue).collect();
-    Ok(RangePage { kvs, more, all })
+    Ok(RangePage { kvs, more, total_count })
 }
 
 /// Returns `keep` applied to each key that passes the filter, and the unfiltered key count if the
 /// scan did not stop early.
 fn walk<T>(
     view: &View<'_>,
-    wanted: &RangeQuery<'_>,
+    query: &RangeQuery<'_>,
     keep: impl Fn(&[u8], KeyState) -> T,
 ) -> (Vec<T>, Option<i64>) {
     let mut found = Vec::new();
     let mut seen = 0;
-    let stop_above = if wanted.order.stops_early { wanted.order.limit } else { usize::MAX };
-    let stopped = each(view, wanted, &mut |key, state| {
+    let stop_above = if query.order.stops_early { query.order.limit } else { usize::MAX };
+    let stopped = for_each_key(view, query, &mut |key, state| {
         seen += 1;
-        if wanted.filter.admits(&state) {
+        if query.filter.admits(&state) {
             found.push(keep(key, state));
             if found.len() > stop_above {
                 return ControlFlow::Break(());
@@ -103,20 +103,20 @@ fn walk<T>(
 }
 
 /// Visits the keys of the range that exist at the query's revision.
-fn each(
+fn for_each_key(
     view: &View<'_>,
-    wanted: &RangeQuery<'_>,
+    query: &RangeQuery<'_>,
     visit: &mut dyn FnMut(&[u8], KeyState) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
-    match wanted.keys {
-        KeyRange::Point(key) => match view.root.index.get(key, wanted.at) {
+    match query.keys {
+        KeyRange::Point(key) => match view.root.index.get(key, query.at) {
             Some(state) => visit(key, state),
             None => ControlFlow::Continue(()),
         },
         KeyRange::Span { from, to } => {
             let mut flow = ControlFlow::Continue(());
-            let direction: Direction = wanted.order.direction;
-            view.root.index.scan(from, to, wanted.at, direction, &mut |key, state| {
+            let direction: Direction = query.order.direction;
+            view.root.index.scan(from, to, query.at, direction, &mut |key, state| {
                 flow = visit(key, state);
                 flow
             });
@@ -127,7 +127,7 @@ fn each(
 
 /// Returns a key with its revisions and version. Compat: etcd 3.7 serves keys-only ranges from its
 /// index, which has no lease IDs.
-fn key_and_numbers(found: &MatchingKey) -> KeyValueView<'_> {
+fn key_without_value(found: &MatchingKey) -> KeyValueView<'_> {
     KeyValueView {
         key: &found.key,
         create_revision: found.state.created.0,
@@ -142,7 +142,7 @@ fn sorted_by_value(
     view: &View<'_>,
     found: &[MatchingKey],
     sort: Sort,
-    wanted: &RangeQuery<'_>,
+    query: &RangeQuery<'_>,
 ) -> Result<Vec<EncodedKeyValue>, ViewError> {
     let names: Vec<RowRevision> = found.iter().map(|found| found.state.modified).collect();
     let rows = view.rows(&names)?;
@@ -150,11 +150,11 @@ fn sorted_by_value(
     for row in &rows {
         read.push((key_value::read(row)?, row));
     }
-    read.sort_by(|(left, _), (right, _)| sort.directed(left.value.cmp(right.value)));
-    read.truncate(wanted.order.limit);
+    read.sort_by(|(left, _), (right, _)| sort.apply_direction(left.value.cmp(right.value)));
+    read.truncate(query.order.limit);
     Ok(read
         .into_iter()
-        .map(|(kv, row)| match wanted.keys_only {
+        .map(|(kv, row)| match query.keys_only {
             true => KeyValueView { value: b"", ..kv }.encode(),
             false => EncodedKeyValue(row.clone()),
         })

@@ -21,7 +21,7 @@ pub struct RangeCursor {
     /// The header and count to return with the last page.
     end: RangeResponse,
     /// The number of keys still to return, or `None` if there is no limit.
-    wanted: Option<i64>,
+    remaining_keys: Option<i64>,
     done: bool,
 }
 
@@ -38,8 +38,8 @@ impl Reader {
     /// *Errors*: those of [`Reader::range`]. Orders and filters are the caller's to refuse
     /// ([`range::can_be_paged`]); here they are left out.
     pub fn range_cursor(&self, request: &RangeRequest) -> Result<RangeCursor, ReadError> {
-        self.at_one_root(|view| {
-            let (revision, _) = view.moment(request.revision)?;
+        self.read_consistently(|view| {
+            let (revision, _) = view.resolve_revision(request.revision)?;
             let count = range::count(view, request)?;
             let header = Some(range::header(view.revision));
             let rest = RangeRequest {
@@ -55,7 +55,7 @@ impl Reader {
             Ok(RangeCursor {
                 rest,
                 end: RangeResponse { header, count, ..RangeResponse::default() },
-                wanted: (request.limit > 0).then_some(request.limit),
+                remaining_keys: (request.limit > 0).then_some(request.limit),
                 done: false,
             })
         })
@@ -79,14 +79,14 @@ impl Reader {
             return Ok(cursor.end.clone());
         }
         let keys_max = i64::try_from(keys_max.max(1)).unwrap_or(i64::MAX);
-        cursor.rest.limit = cursor.wanted.map_or(keys_max, |wanted| wanted.min(keys_max));
-        let (kvs, more) = self.at_one_root(|view| range::page(view, &cursor.rest))?;
-        let wanted = cursor.wanted.map(|wanted| wanted - kvs.len() as i64);
+        cursor.rest.limit = cursor.remaining_keys.map_or(keys_max, |wanted| wanted.min(keys_max));
+        let (kvs, more) = self.read_consistently(|view| range::read_page(view, &cursor.rest))?;
+        let wanted = cursor.remaining_keys.map(|wanted| wanted - kvs.len() as i64);
         if !more || wanted == Some(0) {
             cursor.done = true;
             return Ok(RangeResponse { kvs, more, ..cursor.end.clone() });
         }
-        cursor.wanted = wanted;
+        cursor.remaining_keys = wanted;
         cursor.rest.key = key_after(&kvs)?;
         Ok(RangeResponse { kvs, ..RangeResponse::default() })
     }

@@ -97,7 +97,7 @@ fn head(root: &Root) -> ExportedHead {
         compacted: Revision(root.compacted),
         finished: Revision(root.finished),
         leases: root.leases.all(),
-        alarms: root.alarms_of(0),
+        alarms: root.alarms_of_type(0),
         members: root.members.values().cloned().collect(),
         removed_members: root.removed.iter().copied().collect(),
         auth: root.auth.clone(),

@@ -26,7 +26,7 @@ pub(crate) fn events(
     let mut failed = None;
     let to = to.0.min(root.revision);
     let (first, end) = (first_name(from.0.max(0)), first_name(to.saturating_add(1)));
-    let mut visit = |name: &[u8], row: &[u8]| match collected.row(name, row, limits) {
+    let mut visit = |name: &[u8], row: &[u8]| match collected.add_row(name, row, limits) {
         Ok(flow) => flow,
         Err(error) => {
             failed = Some(error);
@@ -51,7 +51,7 @@ struct EventCollector {
 
 impl EventCollector {
     /// Adds a row's event, or breaks if the row starts a revision beyond the limits.
-    fn row(
+    fn add_row(
         &mut self,
         name: &[u8],
         row: &[u8],
@@ -90,7 +90,7 @@ impl EventCollector {
 fn event(at: RowRevision, tombstone: bool, row: &[u8]) -> Result<Event, StorageError> {
     let kv = key_value::read(row)?;
     if tombstone {
-        let encoded = key_value::deleted(kv.key, at.main.0);
+        let encoded = key_value::encode_deleted(kv.key, at.main.0);
         return Ok(Event {
             kind: EventKind::Delete,
             key: key_value::key_of(&encoded, kv.key),

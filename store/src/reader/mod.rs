@@ -20,7 +20,7 @@ use proto::log::{MemberAttributes, command};
 use proto::spliced;
 use proto::status::EtcdError;
 
-use crate::auth::{Asker, AuthState, Call, permit};
+use crate::auth::{AuthCaller, AuthState, Call, permit};
 use crate::compaction_hashes::HashKv;
 use crate::counters::OperationCounts;
 use crate::engine::Checkpoint;
@@ -115,17 +115,17 @@ impl Reader {
     pub fn permit_now(&self, username: &str, call: &Call<'_>) -> Result<u64, EtcdError> {
         let root = self.published.load();
         let auth_revision = root.auth.revision();
-        let asker = Asker { username, auth_revision };
-        permit(&root.auth, &root.leases, asker, call).map(|()| auth_revision)
+        let caller = AuthCaller { username, auth_revision };
+        permit(&root.auth, &root.leases, caller, call).map(|()| auth_revision)
     }
 
-    /// Checks that `asker` may make a call in the current state. Always succeeds while
+    /// Checks that `caller` may make a call in the current state. Always succeeds while
     /// authentication is disabled.
     ///
     /// *Errors*: etcd's auth errors, which its clients know how to handle.
-    pub fn permit(&self, asker: Asker<'_>, call: &Call<'_>) -> Result<(), EtcdError> {
+    pub fn permit(&self, caller: AuthCaller<'_>, call: &Call<'_>) -> Result<(), EtcdError> {
         let root = self.published.load();
-        permit(&root.auth, &root.leases, asker, call)
+        permit(&root.auth, &root.leases, caller, call)
     }
 
     /// Checks whether a raised alarm forbids this command, for all users.
@@ -139,8 +139,8 @@ impl Reader {
     ///
     /// *Errors*: [`ReadError::Compacted`], [`ReadError::FutureRevision`], and storage errors.
     pub fn range(&self, request: &RangeRequest) -> Result<spliced::RangeResponse, ReadError> {
-        self.published.load().counters.add(OperationCounts::of_ranges(1));
-        self.at_one_root(|view| range::range(view, request))
+        self.published.load().counters.add(OperationCounts::from_ranges(1));
+        self.read_consistently(|view| range::range(view, request))
     }
 
     /// Evaluates a read-only transaction (see [`crate::validate::is_read_only`]).
@@ -150,7 +150,7 @@ impl Reader {
         if !crate::validate::is_read_only(request) {
             return Err(ReadError::Writes);
         }
-        self.at_one_root(|view| read_txn::read_txn(view, request))
+        self.read_consistently(|view| read_txn::read_txn(view, request))
     }
 
     /// Returns the events of revisions `from..=to` up to the limits, but at least one revision if
@@ -165,10 +165,10 @@ impl Reader {
         to: Revision,
         limits: EventLimits,
     ) -> Result<Vec<RevisionEvents>, ReadError> {
-        self.refuse_compacted(from.0)?;
+        self.check_not_compacted(from.0)?;
         let events = self.read_root(|root| history::events(root, from, to, limits))?;
         // Check again, because a compaction may have removed rows during the read.
-        self.refuse_compacted(from.0)?;
+        self.check_not_compacted(from.0)?;
         Ok(events)
     }
 
@@ -177,8 +177,8 @@ impl Reader {
     ///
     /// *Errors*: [`ReadError::Compacted`], [`ReadError::FutureRevision`], and storage errors.
     pub fn value_at(&self, key: &[u8], revision: Revision) -> Result<Option<Bytes>, ReadError> {
-        self.at_one_root(|view| {
-            let (_, at) = view.moment(revision.0)?;
+        self.read_consistently(|view| {
+            let (_, at) = view.resolve_revision(revision.0)?;
             view.root.index.get(key, at).map(|state| view.row(state.modified)).transpose()
         })
     }
@@ -191,13 +191,13 @@ impl Reader {
         if let Some(hash) = self.hash_before_compaction(revision)? {
             return Ok(hash);
         }
-        self.at_one_root(|view| {
+        self.read_consistently(|view| {
             if revision.0 < 0 {
-                return Ok(hash::hash_of_nothing(view.root, revision));
+                return Ok(hash::empty_hash(view.root, revision));
             }
-            let (revision, _) = view.moment(revision.0)?;
+            let (revision, _) = view.resolve_revision(revision.0)?;
             // The hash covers the whole history, so any concurrent compaction invalidates it.
-            view.looks_back_to(view.root.compacted);
+            view.record_oldest_revision(view.root.compacted);
             Ok(hash::hash_kv(view.root, revision, view.root.compacted)?)
         })
     }
@@ -217,7 +217,9 @@ impl Reader {
         }
         let root = self.root();
         let known = root.hashes.known(revision);
-        let Some(before) = root.hashes.before(revision).filter(|_| known.is_none()) else {
+        let Some(before) =
+            root.hashes.previous_compacted_revision(revision).filter(|_| known.is_none())
+        else {
             return Ok(known);
         };
         let hash = hash::hash_kv(&root, revision.0, before);
@@ -233,8 +235,8 @@ impl Reader {
     /// *Errors*: the same as [`Reader::hash_kv`]. Reads everything, so do not call it on an async
     /// thread.
     pub fn hash(&self) -> Result<u32, ReadError> {
-        self.at_one_root(|view| {
-            view.looks_back_to(view.root.compacted);
+        self.read_consistently(|view| {
+            view.record_oldest_revision(view.root.compacted);
             Ok(hash::hash_state(view.root)?)
         })
     }
@@ -278,7 +280,7 @@ impl Reader {
 
     /// Returns the active alarms, sorted by member.
     pub fn alarms(&self) -> Vec<AlarmMember> {
-        self.published.load().alarms_of(0)
+        self.published.load().alarms_of_type(0)
     }
 
     /// Returns the target version of the downgrade in progress, if any.
@@ -328,7 +330,7 @@ impl Reader {
         dir: &Path,
     ) -> Result<(Box<dyn Checkpoint>, AppliedState), StorageError> {
         let checkpoint = self.read_root(|root| root.engine.checkpoint(dir))?;
-        let applied = open::applied_in(&*checkpoint)?;
+        let applied = open::checkpoint_applied_state(&*checkpoint)?;
         Ok((checkpoint, applied))
     }
 
@@ -348,23 +350,24 @@ impl Reader {
 
     /// Runs a read against a single root, and retries on a newer root if a concurrent compaction
     /// may have removed rows that it needed.
-    pub(crate) fn at_one_root<T>(
+    pub(crate) fn read_consistently<T>(
         &self,
         read: impl Fn(&View<'_>) -> Result<T, ViewError>,
     ) -> Result<T, ReadError> {
         let oldest = Cell::new(0);
         for _ in 0..READ_ATTEMPTS_MAX {
             let root = self.root();
-            let result = read(&View::of(&root, &oldest));
+            let result = read(&View::new(&root, &oldest));
             // Order: rows are removed only after a root with their compacted revision is published.
             // A compaction does not affect reads at or above its revision.
-            let unharmed = self.published.load().compacted <= oldest.get().max(root.compacted);
+            let unaffected_by_compaction =
+                self.published.load().compacted <= oldest.get().max(root.compacted);
             let failed = |error: StorageError| {
                 root.record_damage(&error);
                 ReadError::Storage(error)
             };
             match result {
-                Ok(answer) if unharmed => return Ok(answer),
+                Ok(response) if unaffected_by_compaction => return Ok(response),
                 Err(ViewError::FutureRevision) => {
                     return Err(ReadError::FutureRevision { current: Revision(root.revision) });
                 }
@@ -373,7 +376,7 @@ impl Reader {
                     return Err(ReadError::Compacted { compact_revision });
                 }
                 Err(ViewError::Storage(error)) => return Err(failed(error)),
-                Err(ViewError::Missing(at)) if unharmed => {
+                Err(ViewError::Missing(at)) if unaffected_by_compaction => {
                     return Err(failed(StorageError::Damaged(format!(
                         "the index names change {at}, the engine does not have it"
                     ))));
@@ -384,7 +387,7 @@ impl Reader {
         Err(ReadError::Compacted { compact_revision: self.compacted_revision() })
     }
 
-    fn refuse_compacted(&self, revision: i64) -> Result<(), ReadError> {
+    fn check_not_compacted(&self, revision: i64) -> Result<(), ReadError> {
         let compacted = self.published.load().compacted;
         match revision < compacted {
             true => Err(ReadError::Compacted { compact_revision: Revision(compacted) }),

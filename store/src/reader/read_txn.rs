@@ -7,7 +7,7 @@ use proto::spliced::response_op::Response;
 use proto::status::EtcdError;
 
 use crate::counters::OperationCounts;
-use crate::outcome::AnswerMode;
+use crate::outcome::ResponseMode;
 use crate::plan::TxnPlan;
 use crate::range;
 use crate::view::{View, ViewError};
@@ -18,14 +18,14 @@ pub(crate) fn read_txn(
     view: &View<'_>,
     txn: &TxnRequest,
 ) -> Result<spliced::TxnResponse, ViewError> {
-    let plan = TxnPlan::of(view, txn)?;
+    let plan = TxnPlan::build(view, txn)?;
     plan.check(view).map_err(|error| match error {
         EtcdError::FutureRevision => ViewError::FutureRevision,
         _ => ViewError::Compacted,
     })?;
     let mut response = run(view, &plan)?;
-    let comparisons = OperationCounts::of_ranges(plan.comparisons);
-    view.root.counters.add(comparisons.and_branches(&plan, AnswerMode::Materialise));
+    let comparisons = OperationCounts::from_ranges(plan.comparisons);
+    view.root.counters.add(comparisons.and_branches(&plan, ResponseMode::Materialise));
     response.header = Some(range::header(view.revision));
     Ok(response)
 }

@@ -8,7 +8,7 @@ use proto::log::{Batch, Command};
 use proto::spliced::RangeResponse;
 use store::engine::Engine;
 use store::{
-    AnswerMode, CompactProgress, Event, EventKind, EventLimits, LeaseId, LogId, ReadError,
+    CompactProgress, Event, EventKind, EventLimits, LeaseId, LogId, ReadError, ResponseMode,
     Revision, RevisionEvents, can_be_paged,
 };
 
@@ -68,12 +68,14 @@ impl ModelRun {
             TestAction::ReadTxn(txn) => {
                 let mut model = self.model.clone();
                 let expected = model.apply(&Request::Txn(txn.clone())).result;
-                let answer = self.session.reader().read_txn(txn);
-                match (answer, expected) {
-                    (Ok(answer), Ok(store::Response::Txn(expected))) => {
-                        assert_eq!(answer, expected);
+                let response = self.session.reader().read_txn(txn);
+                match (response, expected) {
+                    (Ok(response), Ok(store::Response::Txn(expected))) => {
+                        assert_eq!(response, expected);
                     }
-                    (Err(error), Err(expected)) => assert_eq!(error.etcd(), Some(expected.0)),
+                    (Err(error), Err(expected)) => {
+                        assert_eq!(error.to_etcd_error(), Some(expected.0))
+                    }
                     other => panic!("{other:?}"),
                 }
             }
@@ -177,9 +179,12 @@ impl ModelRun {
     }
 
     fn hash_kv(&self, revision: i64) {
-        let answer = self.session.reader().hash_kv(Revision(revision));
+        let response = self.session.reader().hash_kv(Revision(revision));
         if revision < 0 {
-            assert_eq!(answer.expect("a negative revision is valid").hash, crc32c::crc32c(b"key"));
+            assert_eq!(
+                response.expect("a negative revision is valid").hash,
+                crc32c::crc32c(b"key")
+            );
             return;
         }
         let remembered = &self.model.compactions[self.forgotten..];
@@ -187,7 +192,7 @@ impl ModelRun {
         if let Some(at) = newest.filter(|_| revision != 0) {
             // The hash of an older compaction may have been evicted.
             if remembered.len() - at <= COMPACTIONS_REMEMBERED {
-                let hash = answer.expect("the compaction hash is cached");
+                let hash = response.expect("the compaction hash is cached");
                 assert_eq!(hash.compact_revision.0, remembered[at].before);
                 if let Some(hashed) = &remembered[at].hashed {
                     assert_eq!(hash.hash, crc32c::crc32c(hashed));
@@ -197,10 +202,10 @@ impl ModelRun {
         }
         let revision = if revision == 0 { self.model.revision() } else { revision };
         if revision < self.model.compacted {
-            assert!(matches!(answer, Err(ReadError::Compacted { .. })));
+            assert!(matches!(response, Err(ReadError::Compacted { .. })));
             return;
         }
-        let hash = answer.expect("the revision is kept");
+        let hash = response.expect("the revision is kept");
         assert_eq!(hash.compact_revision.0, self.model.compacted);
         if let Some(hashed) = self.model.hashed(revision) {
             assert_eq!(hash.hash, crc32c::crc32c(&hashed));
@@ -221,7 +226,7 @@ impl ModelRun {
         self.forgotten = self.model.compactions.len();
         let replayed = self.entries.partition_point(|entry| entry.at <= survived);
         for entry in &self.entries[replayed..] {
-            self.session.store.apply(entry.at, &entry.batch, AnswerMode::Skip).expect("it works");
+            self.session.store.apply(entry.at, &entry.batch, ResponseMode::Skip).expect("it works");
         }
         if let Some(first) = self.entries.get(replayed) {
             self.forgotten = first.compactions;
@@ -266,12 +271,12 @@ impl ModelRun {
 }
 
 fn compare(
-    answer: Result<RangeResponse, ReadError>,
+    response: Result<RangeResponse, ReadError>,
     expected: Result<RangeResponse, proto::status::EtcdError>,
 ) {
-    match (answer, expected) {
-        (Ok(answer), Ok(expected)) => assert_eq!(answer, expected),
-        (Err(error), Err(expected)) => assert_eq!(error.etcd(), Some(expected)),
+    match (response, expected) {
+        (Ok(response), Ok(expected)) => assert_eq!(response, expected),
+        (Err(error), Err(expected)) => assert_eq!(error.to_etcd_error(), Some(expected)),
         other => panic!("{other:?}"),
     }
 }

@@ -44,7 +44,7 @@ pub struct Compaction {
 #[derive(Clone, Debug)]
 pub struct Model {
     /// The keys after each revision, starting with revision 1.
-    moments: Vec<ModelKeys>,
+    revisions: Vec<ModelKeys>,
     pub changes: Vec<ModelChange>,
     pub compacted: i64,
     pub compactions: Vec<Compaction>,
@@ -64,7 +64,7 @@ type ModelResult<T> = Result<T, EtcdError>;
 impl Model {
     pub fn new() -> Self {
         Self {
-            moments: vec![ModelKeys::new()],
+            revisions: vec![ModelKeys::new()],
             changes: Vec::new(),
             compacted: -1,
             compactions: Vec::new(),
@@ -73,12 +73,12 @@ impl Model {
     }
 
     pub fn revision(&self) -> i64 {
-        self.moments.len() as i64
+        self.revisions.len() as i64
     }
 
     /// Returns the keys at a retained revision.
     pub fn keys_at(&self, revision: i64) -> &ModelKeys {
-        &self.moments[usize::try_from(revision).expect("revisions are positive") - 1]
+        &self.revisions[usize::try_from(revision).expect("revisions are positive") - 1]
     }
 
     /// Returns the current keys.
@@ -97,7 +97,7 @@ impl Model {
             Work { keys: self.keys().clone(), changes: Vec::new(), main: self.revision() + 1 };
         let result = self.request(request, &mut work);
         if result.is_ok() && !work.changes.is_empty() {
-            self.moments.push(work.keys);
+            self.revisions.push(work.keys);
             self.changes.extend(work.changes);
         }
         Outcome { result: result.map_err(ApplyError), revision: Revision(self.revision()) }
@@ -239,7 +239,7 @@ impl Model {
             return Err(EtcdError::Compacted);
         }
         let keys = if revision == now { &work.keys } else { self.keys_at(revision) };
-        Ok(answer_range(request, keys, now))
+        Ok(evaluate_range(request, keys, now))
     }
 
     /// Returns the input bytes of `HashKV`: the names and values of the included changes, in order.
@@ -307,15 +307,15 @@ impl Work {
     }
 
     fn delete(&mut self, delete: &DeleteRangeRequest) -> spliced::DeleteRangeResponse {
-        let doomed: Vec<KeyValue> =
-            inside(&self.keys, &delete.key, &delete.range_end).cloned().collect();
-        for kv in &doomed {
+        let to_delete: Vec<KeyValue> =
+            keys_in_range(&self.keys, &delete.key, &delete.range_end).cloned().collect();
+        for kv in &to_delete {
             self.remove(&kv.key);
         }
-        let prev_kvs = if delete.prev_kv { doomed.iter() } else { [].iter() };
+        let prev_kvs = if delete.prev_kv { to_delete.iter() } else { [].iter() };
         spliced::DeleteRangeResponse {
             header: header(self.revision()),
-            deleted: doomed.len() as i64,
+            deleted: to_delete.len() as i64,
             prev_kvs: prev_kvs.map(EncodedKeyValue::encode).collect(),
         }
     }
@@ -346,7 +346,7 @@ fn branch<'t>(txn: &'t TxnRequest, before: &ModelKeys) -> &'t [RequestOp] {
     }
 }
 
-fn inside<'k>(
+fn keys_in_range<'k>(
     keys: &'k ModelKeys,
     key: &'k Bytes,
     end: &'k Bytes,
@@ -359,7 +359,7 @@ fn inside<'k>(
 }
 
 fn holds(compare: &Compare, keys: &ModelKeys) -> bool {
-    let all: Vec<&KeyValue> = inside(keys, &compare.key, &compare.range_end).collect();
+    let all: Vec<&KeyValue> = keys_in_range(keys, &compare.key, &compare.range_end).collect();
     let absent = KeyValue::default();
     match all.is_empty() {
         // Compare target 3 is VALUE, which never matches a missing key.
@@ -392,8 +392,9 @@ fn holds_for(compare: &Compare, kv: &KeyValue) -> bool {
 }
 
 /// Evaluates a range over all keys, filtering, sorting and truncating in the same order as etcd.
-fn answer_range(request: &RangeRequest, keys: &ModelKeys, now: i64) -> spliced::RangeResponse {
-    let mut kvs: Vec<KeyValue> = inside(keys, &request.key, &request.range_end).cloned().collect();
+fn evaluate_range(request: &RangeRequest, keys: &ModelKeys, now: i64) -> spliced::RangeResponse {
+    let mut kvs: Vec<KeyValue> =
+        keys_in_range(keys, &request.key, &request.range_end).cloned().collect();
     let count = kvs.len() as i64;
     if request.count_only {
         return spliced::RangeResponse { header: header(now), count, ..Default::default() };

@@ -32,7 +32,7 @@ use proto::log::{Batch, CommandHeader};
 use proto::spliced::EncodedKeyValue;
 use proto::status::EtcdError;
 use store::engine::{Engine, Memory};
-use store::{AnswerMode, CompactProgress, EventLimits, ReadError, Revision, validate};
+use store::{CompactProgress, EventLimits, ReadError, ResponseMode, Revision, validate};
 
 use super::script_auth;
 use super::script_show::{contents, leases, show_events, show_kv, show_outcome, show_range};
@@ -77,10 +77,10 @@ impl Runner {
         }
     }
 
-    fn line(&mut self, command: &Command, context: &Context) -> Out {
+    fn run_line(&mut self, command: &Command, context: &Context) -> Out {
         let mut args = command.consume_args();
         self.header.fence_term = number(&mut args, "fence")?;
-        self.asker(&mut args)?;
+        self.set_caller(&mut args)?;
         let checked = !context.tags.contains("unchecked");
         let output = match command.name.as_str() {
             "txn" => self.begin(OpenBlock::Txn(TxnRequest::default(), false)),
@@ -94,7 +94,9 @@ impl Runner {
             "leases" | "events" | "hashkv" | "value" | "stream" | "state" => {
                 self.read(&command.name, &mut args)
             }
-            "step" | "flush" | "restart" | "crash" => self.machinery(&command.name, &mut args),
+            "step" | "flush" | "restart" | "crash" => {
+                self.run_control_command(&command.name, &mut args)
+            }
             name => {
                 let request = match script_auth::request(name, &mut args)? {
                     Some(request) => request,
@@ -107,7 +109,7 @@ impl Runner {
         Ok(output)
     }
 
-    fn asker(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<(), Box<dyn Error>> {
+    fn set_caller(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<(), Box<dyn Error>> {
         let name = args.take_key("as").unwrap_or_default().to_owned();
         let revision: u64 = number(args, "auth_rev")?;
         self.header.auth_revision = match (name.is_empty(), revision) {
@@ -162,7 +164,7 @@ impl Runner {
                 Ok(String::new())
             }
             None => match check(&request) {
-                Err(error) if checked => Ok(refused(error)),
+                Err(error) if checked => Ok(format_error(error)),
                 _ => self.entry(vec![request]),
             },
         }
@@ -195,8 +197,8 @@ impl Runner {
             return Ok(String::new());
         }
         match validate::check_range(&request) {
-            Err(error) if checked => Ok(refused(error)),
-            _ => shown(self.session.reader().range(&request), show_range),
+            Err(error) if checked => Ok(format_error(error)),
+            _ => format_result(self.session.reader().range(&request), show_range),
         }
     }
 
@@ -212,13 +214,13 @@ impl Runner {
                     limit => limit,
                 };
                 let limits = EventLimits { revisions_max, bytes_max: usize::MAX };
-                shown(reader.events(Revision(from), Revision(to), limits), |out, events| {
+                format_result(reader.events(Revision(from), Revision(to), limits), |out, events| {
                     events.iter().try_for_each(|events| show_events(out, events))
                 })
             }
             "hashkv" => {
                 let revision = args.next_pos().map_or(Ok(0), str::parse)?;
-                shown(reader.hash_kv(Revision(revision)), |out, hash| {
+                format_result(reader.hash_kv(Revision(revision)), |out, hash| {
                     let (compacted, at) = (hash.compact_revision, hash.hash_revision);
                     writeln!(out, "hash={} compact_revision={compacted} at={at}", hash.hash)
                 })
@@ -226,9 +228,11 @@ impl Runner {
             "value" => {
                 let key = args.next_pos().ok_or("which key?")?;
                 let revision = position(args, "REV")?;
-                shown(reader.value_at(key.as_bytes(), Revision(revision)), |out, row| match row {
-                    Some(row) => show_kv(out, "", &EncodedKeyValue(row)),
-                    None => writeln!(out, "nothing"),
+                format_result(reader.value_at(key.as_bytes(), Revision(revision)), |out, row| {
+                    match row {
+                        Some(row) => show_kv(out, "", &EncodedKeyValue(row)),
+                        None => writeln!(out, "nothing"),
+                    }
                 })
             }
             "stream" => stream(&reader, args),
@@ -243,7 +247,7 @@ impl Runner {
         }
     }
 
-    fn machinery(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Out {
+    fn run_control_command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Out {
         match name {
             "step" => {
                 let rows = args.next_pos().map_or(Ok(usize::MAX), str::parse)?;
@@ -274,7 +278,7 @@ impl Runner {
         self.session.store = open(self.session.engine.clone());
         let survived = self.session.store.applied().log_id.unwrap_or_default();
         for (at, batch) in self.unflushed.iter().filter(|(at, _)| *at > survived) {
-            self.session.store.apply(*at, batch, AnswerMode::Skip)?;
+            self.session.store.apply(*at, batch, ResponseMode::Skip)?;
         }
         assert_eq!(self.session.store.applied(), before, "the same entries, the same state");
         Ok(format!("survived {}\n", survived.index))
@@ -285,7 +289,7 @@ impl goldenscript::Runner for Runner {
     type Command = Command;
 
     fn run(&mut self, command: &Command, context: &Context) -> Out {
-        self.line(command, context)
+        self.run_line(command, context)
     }
 
     /// Checks at the end of each script that neither a restart nor physical compaction changes the
@@ -309,39 +313,39 @@ fn stream(reader: &store::Reader, args: &mut ArgumentConsumer<'_>) -> Out {
     let request = range_request(args)?;
     let mut cursor = match reader.range_cursor(&request) {
         Ok(cursor) => cursor,
-        Err(error) => return read_refused(error),
+        Err(error) => return format_read_error(error),
     };
     let mut out = String::new();
     while !cursor.is_done() {
         match reader.range_page(&mut cursor, page) {
             Ok(page) => show_range(&mut out, page)?,
-            Err(error) => return read_refused(error),
+            Err(error) => return format_read_error(error),
         }
     }
     Ok(out)
 }
 
-fn refused(error: EtcdError) -> String {
+fn format_error(error: EtcdError) -> String {
     format!("error: {}\n", error.message())
 }
 
-fn read_refused(error: ReadError) -> Out {
-    match error.etcd() {
-        Some(known) => Ok(refused(known)),
+fn format_read_error(error: ReadError) -> Out {
+    match error.to_etcd_error() {
+        Some(known) => Ok(format_error(known)),
         None => Err(error.into()),
     }
 }
 
-fn shown<T>(
+fn format_result<T>(
     result: Result<T, ReadError>,
     show: impl FnOnce(&mut String, T) -> std::fmt::Result,
 ) -> Out {
     match result {
-        Ok(answer) => {
+        Ok(response) => {
             let mut out = String::new();
-            show(&mut out, answer)?;
+            show(&mut out, response)?;
             Ok(out)
         }
-        Err(error) => read_refused(error),
+        Err(error) => format_read_error(error),
     }
 }

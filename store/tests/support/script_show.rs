@@ -15,7 +15,8 @@ pub fn contents(store: &Store) -> String {
     let reader = store.reader();
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let mut out = leases(&reader) + &super::script_auth::users(&reader);
-    show_range(&mut out, reader.range(&all).expect("the latest revision exists")).expect("to a string");
+    show_range(&mut out, reader.range(&all).expect("the latest revision exists"))
+        .expect("to a string");
     out
 }
 
@@ -32,10 +33,10 @@ pub fn show_outcome(out: &mut String, outcome: &Outcome) -> std::fmt::Result {
             gone.prev_kvs.iter().try_for_each(|kv| show_kv(out, "  before: ", kv))
         }
         Ok(Response::Alarm(alarms)) => {
-            let shown = |alarm: &AlarmMember| {
+            let format_alarm = |alarm: &AlarmMember| {
                 format!(" {}:{}", alarm.member_id, alarm.alarm().as_str_name())
             };
-            let list: String = alarms.alarms.iter().map(shown).collect();
+            let list: String = alarms.alarms.iter().map(format_alarm).collect();
             writeln!(out, "alarms{list} at {}", revision(&alarms.header))
         }
         Ok(Response::LeaseGrant { id, ttl }) => writeln!(out, "lease {} for {ttl}s", id.0),

@@ -10,7 +10,7 @@ use proto::log::command::Request;
 use proto::log::{Batch, Command, CommandHeader};
 use store::engine::{Engine, Memory};
 use store::{
-    AnswerMode, AppliedBatch, CompactProgress, LogId, Outcome, Reader, Response, Store,
+    AppliedBatch, CompactProgress, LogId, Outcome, Reader, Response, ResponseMode, Store,
     StoreOptions,
 };
 
@@ -51,19 +51,19 @@ impl Session {
         let at = self.next;
         self.next.index += 1;
         let applied =
-            self.store.apply(at, &batch, AnswerMode::Materialise).expect("the engine works");
-        let skipped = self.twin.apply(at, &batch, AnswerMode::Skip).expect("memory works");
+            self.store.apply(at, &batch, ResponseMode::Materialise).expect("the engine works");
+        let skipped = self.twin.apply(at, &batch, ResponseMode::Skip).expect("memory works");
         assert_eq!(applied.digest, skipped.digest, "responses must not affect the digest");
         assert_eq!(applied.events, skipped.events, "responses must not affect the events");
         assert_eq!(applied.revision, skipped.revision);
         for (full, bare) in applied.outcomes.iter().zip(&skipped.outcomes) {
-            assert_eq!(without_answers(full), without_answers(bare));
+            assert_eq!(replicated_parts(full), replicated_parts(bare));
         }
         applied
     }
 
     /// Applies one request and returns its outcome.
-    pub fn one(&mut self, request: Request) -> Outcome {
+    pub fn apply_one(&mut self, request: Request) -> Outcome {
         self.apply(vec![request]).outcomes.pop().expect("one command has one outcome")
     }
 
@@ -91,7 +91,7 @@ pub fn open(engine: Arc<dyn Engine>) -> Store {
 }
 
 /// Returns the parts of an outcome that must be equal on every member.
-fn without_answers(outcome: &Outcome) -> (i64, Result<String, String>) {
+fn replicated_parts(outcome: &Outcome) -> (i64, Result<String, String>) {
     let shape = |response: &Response| match response {
         Response::Put(_) => "put".to_owned(),
         Response::DeleteRange(deleted) => format!("deleted {}", deleted.deleted),

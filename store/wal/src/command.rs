@@ -26,10 +26,10 @@ pub fn command(entry: &WalEntry) -> Result<Option<Command>, WalError> {
         entry_kind::NORMAL if entry.data.is_empty() => return Ok(None),
         entry_kind::NORMAL => {}
         entry_kind::CONF_CHANGE => return Ok(None),
-        other => return Err(odd(entry, &format!("has the unknown kind {other}"))),
+        other => return Err(invalid_entry(entry, &format!("has the unknown kind {other}"))),
     }
     let request = InternalRaftRequest::decode(entry.data.clone())
-        .map_err(|error| odd(entry, &format!("holds no request: {error}")))?;
+        .map_err(|error| invalid_entry(entry, &format!("holds no request: {error}")))?;
     let header = request.header.clone().unwrap_or_default();
     let header = CommandHeader {
         id: 0,
@@ -37,22 +37,22 @@ pub fn command(entry: &WalEntry) -> Result<Option<Command>, WalError> {
         auth_revision: header.auth_revision,
         fence_term: 0,
     };
-    if let Some(request) = change(&request) {
+    if let Some(request) = state_change(&request) {
         return Ok(Some(Command { header: Some(header), request: Some(request) }));
     }
     match changes_nothing(&request) {
         true => Ok(None),
-        false => Err(odd(entry, "holds a request that etcd 3.7 does not know")),
+        false => Err(invalid_entry(entry, "holds a request that etcd 3.7 does not know")),
     }
 }
 
-fn odd(entry: &WalEntry, what: &str) -> WalError {
+fn invalid_entry(entry: &WalEntry, what: &str) -> WalError {
     WalError::Entries(format!("entry {} {what}", entry.index))
 }
 
 /// Returns the state change in a request. Compat: if several fields are set, they are checked in
 /// the same order as in etcd.
-fn change(request: &InternalRaftRequest) -> Option<Request> {
+fn state_change(request: &InternalRaftRequest) -> Option<Request> {
     let InternalRaftRequest {
         put,
         delete_range,
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asked_goes_with_the_request() {
+    fn command_keeps_the_user_and_auth_revision_of_the_request() {
         let put = PutRequest { key: "k".into(), ..PutRequest::default() };
         let header = RequestHeader { id: 3, username: "ann".to_owned(), auth_revision: 7 };
         let request = InternalRaftRequest {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_lease_lives_as_long_as_etcd_lets_it() {
+    fn short_lease_ttl_is_raised_to_the_etcd_minimum() {
         let grant = LeaseGrantRequest { id: 1, ttl: 1 };
         let request =
             InternalRaftRequest { lease_grant: Some(grant), ..InternalRaftRequest::default() };
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused() {
+    fn unknown_or_malformed_entries_are_rejected() {
         let nothing = InternalRaftRequest { id: 7, ..InternalRaftRequest::default() };
         assert!(command(&entry(&nothing)).is_err());
         let other = WalEntry { kind: 2, ..entry(&nothing) };

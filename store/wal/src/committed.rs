@@ -37,20 +37,20 @@ pub fn committed(
         )));
     }
     for (place, entry) in entries.iter().enumerate() {
-        let alone = voters.iter().eq([&node_id]);
+        let is_sole_voter = voters.iter().eq([&node_id]);
         // The membership changes that bootstrap a cluster take effect before any member votes.
-        let founds = voters.is_empty() && entry.kind == entry_kind::CONF_CHANGE;
-        if entry.index > hard_state.commit && !alone && !founds {
+        let is_bootstrap = voters.is_empty() && entry.kind == entry_kind::CONF_CHANGE;
+        if entry.index > hard_state.commit && !is_sole_voter && !is_bootstrap {
             return Ok(place);
         }
         // Order: a sole voter persists a new term before it writes an entry in that term.
-        if alone && entry.term > hard_state.term {
+        if is_sole_voter && entry.term > hard_state.term {
             return Err(WalError::Entries(format!(
                 "entry {} has term {}, which the member never reached",
                 entry.index, entry.term
             )));
         }
-        change(&mut voters, entry)?;
+        apply_conf_change(&mut voters, entry)?;
     }
     Ok(entries.len())
 }
@@ -63,7 +63,7 @@ pub fn names(entries: &[WalEntry], node_id: u64) -> bool {
     changes.any(|change| change.node_id == node_id)
 }
 
-fn change(voters: &mut BTreeSet<u64>, entry: &WalEntry) -> Result<(), WalError> {
+fn apply_conf_change(voters: &mut BTreeSet<u64>, entry: &WalEntry) -> Result<(), WalError> {
     if entry.kind != entry_kind::CONF_CHANGE {
         return Ok(());
     }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_joins_must_agree_from_then_on() {
+    fn entries_after_a_second_voter_joins_count_only_if_known_committed() {
         let entries = [normal(5), conf_change(6, ADD_VOTER, 10), normal(7)];
         assert_eq!(count(&entries, 0, &[9]), 2);
         let entries = [normal(5), conf_change(6, ADD_LEARNER, 10), normal(7)];
@@ -115,20 +115,20 @@ mod tests {
     }
 
     #[test]
-    fn the_changes_that_found_a_cluster_count() {
+    fn bootstrap_membership_changes_count_as_committed() {
         let entries = [conf_change(5, ADD_VOTER, 9), conf_change(6, ADD_VOTER, 10), normal(7)];
         assert_eq!(count(&entries[..1], 0, &[]), 1);
         assert_eq!(count(&entries, 6, &[]), 2);
     }
 
     #[test]
-    fn more_committed_than_written_is_refused() {
+    fn commit_index_beyond_the_end_of_the_log_is_rejected() {
         let state = HardState { term: 1, commit: 7, ..HardState::default() };
         assert!(committed(&[normal(5), normal(6)], 4, &state, 9, [9]).is_err());
     }
 
     #[test]
-    fn an_entry_of_a_term_that_never_was_is_refused() {
+    fn entry_with_a_term_above_the_hard_state_is_rejected() {
         let state = HardState { term: 1, ..HardState::default() };
         let entry = WalEntry { term: 2, ..normal(5) };
         assert!(committed(&[entry], 4, &state, 9, [9]).is_err());

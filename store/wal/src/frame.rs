@@ -89,7 +89,7 @@ impl<R: Read> Frames<R> {
         }
         let framed = Bytes::from(framed);
         let end = usize::try_from(record_bytes).expect("shorter than the file");
-        match open(framed.slice(..end), *crc) {
+        match decode_record(framed.slice(..end), *crc) {
             Ok(record) => {
                 *crc = record.crc;
                 self.offset += LENGTH_BYTES + record_bytes + padding;
@@ -130,7 +130,7 @@ impl<R: Read> Frames<R> {
 }
 
 /// Decodes a record and verifies it against the rolling checksum.
-fn open(bytes: Bytes, crc: u32) -> Result<Record, String> {
+fn decode_record(bytes: Bytes, crc: u32) -> Result<Record, String> {
     let record = Record::decode(bytes).map_err(|error| format!("no record: {error}"))?;
     if record.kind == kind::CHECKSUM {
         // Compat: the first file that is read has no previous checksum to compare with.
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sector_is_counted_from_the_files_beginning() {
+    fn sector_boundaries_are_relative_to_the_start_of_the_file() {
         let mut bytes = vec![1; 1200];
         bytes[100..612].fill(0);
         assert!(has_empty_sector(&bytes, 412), "100 bytes, then a whole sector");

@@ -23,7 +23,7 @@ pub fn fuzz_read(data: &[u8]) {
     let Some((how, rest)) = data.split_first() else { return };
     let contents = match how % 2 {
         0 => vec![rest.to_vec()],
-        _ => sealed(rest),
+        _ => build_files(rest),
     };
     let length: usize = contents.iter().map(Vec::len).sum();
     let mut segments: Vec<_> = contents.into_iter().zip(0..).map(segment).collect();
@@ -45,7 +45,7 @@ pub fn fuzz_read(data: &[u8]) {
 
 fn segment((content, sequence): (Vec<u8>, u64)) -> Segment<Cursor<Vec<u8>>> {
     Segment {
-        shown: format!("{sequence}.wal"),
+        display_name: format!("{sequence}.wal"),
         name: SegmentName { sequence, first_index: 0 },
         bytes: content.len() as u64,
         content: Cursor::new(content),
@@ -53,7 +53,7 @@ fn segment((content, sequence): (Vec<u8>, u64)) -> Segment<Cursor<Vec<u8>>> {
 }
 
 /// Builds valid log files from the records encoded in the fuzzer's input.
-fn sealed(mut rest: &[u8]) -> Vec<Vec<u8>> {
+fn build_files(mut rest: &[u8]) -> Vec<Vec<u8>> {
     let (mut files, mut records, mut crc) = (Vec::new(), Vec::new(), 0);
     while let [kind, low, high, more @ ..] = rest {
         let length = usize::from(u16::from_le_bytes([*low, *high])).min(more.len());

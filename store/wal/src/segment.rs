@@ -32,7 +32,7 @@ impl SegmentName {
 #[derive(Debug)]
 pub struct Segment<S> {
     /// The file name to use in error messages.
-    pub shown: String,
+    pub display_name: String,
     /// The parsed file name.
     pub name: SegmentName,
     /// The length of the file. *Units*: bytes.
@@ -42,7 +42,7 @@ pub struct Segment<S> {
 }
 
 /// Sorts the files. *Errors*: there are no files, or one in the middle is missing.
-pub(crate) fn order<S>(segments: &mut [Segment<S>]) -> Result<(), WalError> {
+pub(crate) fn sort_segments<S>(segments: &mut [Segment<S>]) -> Result<(), WalError> {
     segments.sort_by_key(|segment| segment.name);
     if segments.is_empty() {
         return Err(WalError::Files("no log file was found".to_owned()));
@@ -51,7 +51,7 @@ pub(crate) fn order<S>(segments: &mut [Segment<S>]) -> Result<(), WalError> {
         if pair[0].name.sequence.checked_add(1) != Some(pair[1].name.sequence) {
             return Err(WalError::Files(format!(
                 "a file between {} and {} is missing",
-                pair[0].shown, pair[1].shown
+                pair[0].display_name, pair[1].display_name
             )));
         }
     }
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_etcd_writes_them() {
+    fn segment_names_are_parsed_in_the_etcd_format() {
         let name = SegmentName::parse("000000000000000a-0000000000001f40.wal");
         assert_eq!(name, Some(SegmentName { sequence: 10, first_index: 8000 }));
         for other in ["0.tmp", "a-b.wal", "000000000000000a.wal", "", ".wal", "-.wal"] {

@@ -13,7 +13,7 @@ use prost::Message;
 use crate::error::WalError;
 use crate::frame::{FrameError, Frames, Next};
 use crate::record::{HardState, Metadata, Record, SnapshotMark, WalEntry, record_kind as kind};
-use crate::segment::{Segment, order};
+use crate::segment::{Segment, sort_segments};
 
 /// The size of the read buffer. *Units*: bytes.
 const READ_BYTES: usize = 1 << 20;
@@ -67,7 +67,7 @@ pub fn survey<S: Read + Seek>(segments: &mut [Segment<S>]) -> Result<Survey, Wal
     survey.torn = walk(segments, &mut |record| {
         match record.kind {
             kind::METADATA => {
-                let new: Metadata = message(&record)?;
+                let new: Metadata = decode_message(&record)?;
                 match &metadata {
                     Some((known, _)) if *known != record.data => {
                         return Err("the log's files belong to different members".to_owned());
@@ -75,9 +75,9 @@ pub fn survey<S: Read + Seek>(segments: &mut [Segment<S>]) -> Result<Survey, Wal
                     _ => metadata = Some((record.data, new)),
                 }
             }
-            kind::STATE => survey.take(message(&record)?, entry_term)?,
-            kind::SNAPSHOT => marks.push(message::<SnapshotMark>(&record)?),
-            kind::ENTRY => entry_term = entry_term.max(message::<WalEntry>(&record)?.term),
+            kind::STATE => survey.set_hard_state(decode_message(&record)?, entry_term)?,
+            kind::SNAPSHOT => marks.push(decode_message::<SnapshotMark>(&record)?),
+            kind::ENTRY => entry_term = entry_term.max(decode_message::<WalEntry>(&record)?.term),
             kind::CHECKSUM => {}
             other => return Err(format!("a record of the unknown kind {other}")),
         }
@@ -96,7 +96,7 @@ pub fn survey<S: Read + Seek>(segments: &mut [Segment<S>]) -> Result<Survey, Wal
 impl Survey {
     /// Records a hard state. No checksum covers a record's kind, so a decreasing term, which a
     /// member never writes, is treated as corruption.
-    fn take(&mut self, state: HardState, entry_term: u64) -> Result<(), String> {
+    fn set_hard_state(&mut self, state: HardState, entry_term: u64) -> Result<(), String> {
         if state.term < self.hard_state.term || state.term < entry_term {
             let term = state.term;
             return Err(format!("the member's term falls to {term}, which no member's does"));
@@ -112,14 +112,14 @@ impl Survey {
 pub fn entries<S: Read + Seek>(segments: &mut [Segment<S>], after: u64) -> Result<Tail, WalError> {
     let mut tail = Tail::default();
     walk(segments, &mut |record| match record.kind {
-        kind::ENTRY => tail.take(message(&record)?, after),
+        kind::ENTRY => tail.add_entry(decode_message(&record)?, after),
         _ => Ok(()),
     })?;
     Ok(tail)
 }
 
 impl Tail {
-    fn take(&mut self, entry: WalEntry, after: u64) -> Result<(), String> {
+    fn add_entry(&mut self, entry: WalEntry, after: u64) -> Result<(), String> {
         self.last_index = entry.index;
         let Some(place) = entry.index.checked_sub(after).and_then(|place| place.checked_sub(1))
         else {
@@ -151,12 +151,12 @@ fn walk<S: Read + Seek>(
     segments: &mut [Segment<S>],
     visit: &mut dyn FnMut(Record) -> Result<(), String>,
 ) -> Result<Option<TornWrite>, WalError> {
-    order(segments)?;
+    sort_segments(segments)?;
     let files = segments.len();
     let mut crc = 0;
     for (number, segment) in segments.iter_mut().enumerate() {
-        let shown = &segment.shown;
-        let io = |error| WalError::Io { file: shown.clone(), error };
+        let display_name = &segment.display_name;
+        let io = |error| WalError::Io { file: display_name.clone(), error };
         segment.content.rewind().map_err(io)?;
         let is_last = number + 1 == files;
         let buffered = usize::try_from(segment.bytes).unwrap_or(READ_BYTES).min(READ_BYTES);
@@ -164,12 +164,12 @@ fn walk<S: Read + Seek>(
         let mut frames = Frames::new(content, segment.bytes, is_last);
         loop {
             let offset = frames.offset();
-            let damaged = |what| WalError::Record { file: shown.clone(), offset, what };
+            let damaged = |what| WalError::Record { file: display_name.clone(), offset, what };
             match frames.next(&mut crc) {
                 Ok(Next::Record(record)) => visit(record).map_err(damaged)?,
                 Ok(Next::End) => break,
                 Ok(Next::Torn(what)) if is_last => {
-                    return Ok(Some(TornWrite { file: shown.clone(), offset, what }));
+                    return Ok(Some(TornWrite { file: display_name.clone(), offset, what }));
                 }
                 Ok(Next::Torn(what)) | Err(FrameError::Damaged(what)) => {
                     return Err(damaged(what));
@@ -181,6 +181,6 @@ fn walk<S: Read + Seek>(
     Ok(None)
 }
 
-fn message<M: Message + Default>(record: &Record) -> Result<M, String> {
+fn decode_message<M: Message + Default>(record: &Record) -> Result<M, String> {
     M::decode(record.data.clone()).map_err(|error| format!("cannot be read: {error}"))
 }

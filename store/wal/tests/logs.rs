@@ -59,7 +59,7 @@ fn log() -> Vec<Vec<u8>> {
 
 fn segments(files: &[Vec<u8>]) -> Vec<Segment<Cursor<Vec<u8>>>> {
     let segment = |(sequence, bytes): (usize, &Vec<u8>)| Segment {
-        shown: format!("file {sequence}"),
+        display_name: format!("file {sequence}"),
         name: SegmentName { sequence: sequence as u64, first_index: 0 },
         bytes: bytes.len() as u64,
         content: Cursor::new(bytes.clone()),
@@ -79,7 +79,7 @@ fn texts(tail: &Tail) -> Vec<(u64, &str)> {
 }
 
 #[test]
-fn a_later_leader_replaces_what_an_earlier_one_wrote() {
+fn entries_of_a_later_leader_replace_earlier_entries_at_the_same_index() {
     let (survey, tail) = read(&log(), 1).expect("sound");
     assert_eq!(texts(&tail), [(2, "two"), (3, "three"), (4, "four"), (5, "five"), (6, "six")]);
     assert_eq!((tail.term_before, tail.last_index), (Some(1), 6));
@@ -90,7 +90,7 @@ fn a_later_leader_replaces_what_an_earlier_one_wrote() {
 }
 
 #[test]
-fn what_comes_after_the_end_is_nothing() {
+fn reading_past_the_last_entry_returns_no_entries() {
     for after in [6, 7, u64::MAX] {
         let (_, tail) = read(&log(), after).expect("sound");
         assert_eq!((tail.entries.len(), tail.last_index), (0, 6));
@@ -98,7 +98,7 @@ fn what_comes_after_the_end_is_nothing() {
 }
 
 #[test]
-fn zeros_that_are_written_ahead_end_a_file() {
+fn preallocated_zeros_mark_the_end_of_a_file() {
     let mut files = log();
     for file in &mut files {
         file.resize(file.len() + 4096, 0);
@@ -107,7 +107,7 @@ fn zeros_that_are_written_ahead_end_a_file() {
 }
 
 #[test]
-fn a_cut_end_loses_whole_entries_alone() {
+fn truncating_the_last_file_loses_only_whole_trailing_entries() {
     let files = log();
     let (_, whole) = read(&files, 0).expect("sound");
     for length in 0..files[1].len() {
@@ -121,7 +121,7 @@ fn a_cut_end_loses_whole_entries_alone() {
 }
 
 #[test]
-fn a_cut_in_the_middle_is_damage() {
+fn truncating_an_earlier_file_is_reported_as_corruption() {
     let files = log();
     let mut taken = 0;
     for length in 0..files[0].len() {
@@ -137,7 +137,7 @@ fn a_cut_in_the_middle_is_damage() {
 }
 
 #[test]
-fn a_length_that_was_zeroed_is_damage() {
+fn zeroed_record_length_is_reported_as_corruption() {
     let files = log();
     let mut crc = 0;
     let begin = file(&mut crc, &[]).len();
@@ -159,7 +159,7 @@ fn outcome(files: &[Vec<u8>]) -> Option<(Vec<WalEntry>, u64, u64)> {
 }
 
 #[test]
-fn no_flipped_bit_goes_unseen() {
+fn flipped_bit_never_silently_changes_the_entries() {
     let files = log();
     let sound = outcome(&files).expect("sound");
     for number in [0, 1] {
@@ -179,7 +179,7 @@ fn no_flipped_bit_goes_unseen() {
 }
 
 #[test]
-fn a_torn_sector_ends_the_last_file_alone() {
+fn torn_sector_is_tolerated_only_in_the_last_file() {
     let long = "x".repeat(3000);
     let mut crc = 0;
     let head = [(record_kind::SNAPSHOT, Bytes::new()), entry(1, 1, "one"), state(1, 1)];
@@ -205,7 +205,7 @@ fn error(files: &[Vec<u8>], after: u64) -> String {
 }
 
 #[test]
-fn gaps_are_named() {
+fn errors_identify_missing_entries_and_files() {
     let mut crc = 0;
     let first = file(&mut crc, &[entry(1, 1, "one"), entry(3, 1, "three")]);
     assert!(error(&[first], 0).contains("entry 3 comes where 2 is missing"));
@@ -221,7 +221,7 @@ fn gaps_are_named() {
 }
 
 #[test]
-fn files_of_others_are_refused() {
+fn files_from_another_log_or_member_are_rejected() {
     let mut other = log();
     // A file from another log has a different starting checksum.
     let mut crc = 7;
@@ -241,7 +241,7 @@ fn files_of_others_are_refused() {
 }
 
 #[test]
-fn terms_never_fall() {
+fn decreasing_entry_terms_are_rejected() {
     let mut crc = 0;
     let file = file(&mut crc, &[entry(1, 3, "one"), entry(2, 2, "two")]);
     assert!(error(&[file], 0).contains("earlier term"));

@@ -17,7 +17,7 @@ use store::{ReadError, Revision, RevisionEvents};
 use tokio::sync::oneshot;
 
 use super::WatchOutput;
-use crate::batch::{Encoder, EventBatch, Pick};
+use crate::batch::{Encoder, EventBatch, EventPosition};
 use crate::index::SpanIndex;
 use crate::interest::Interest;
 use crate::interval::GroupSlot;
@@ -27,7 +27,7 @@ use crate::stream::StreamState;
 use crate::watcher::{Mode, Serial};
 
 /// The number of waiting watchers that a round inspects for each watcher that it may serve.
-const LOOKED_AT_PER_SERVED: usize = 4;
+const WATCHERS_INSPECTED_PER_SERVED: usize = 4;
 
 /// A watcher that a round serves.
 struct RoundWatcher {
@@ -39,7 +39,7 @@ struct RoundWatcher {
     /// The revision up to which the watcher has received all events after the round.
     reached: Revision,
     /// Whether the round delivered any events to the watcher.
-    heard: bool,
+    received_events: bool,
 }
 
 /// The watchers and target revision of a catch-up round.
@@ -108,12 +108,12 @@ impl WatchOutput {
         let mut served: Vec<RoundWatcher> = Vec::new();
         let span = shared.limits.catch_up_revisions_max as i64;
         let watchers_max = shared.limits.catch_up_watchers_max;
-        for _ in 0..state.behind.len().min(watchers_max * LOOKED_AT_PER_SERVED) {
+        for _ in 0..state.behind.len().min(watchers_max * WATCHERS_INSPECTED_PER_SERVED) {
             if served.len() >= watchers_max {
                 break;
             }
             let Some((id, serial)) = state.behind.pop_front() else { break };
-            let Some(next) = behind_at(&state, id, serial) else { continue };
+            let Some(next) = next_revision_if_behind(&state, id, serial) else { continue };
             if next < compacted {
                 registry.remove(&stream, &mut state, id);
                 self.ready.push_back(response::compacted(id, compacted));
@@ -123,7 +123,7 @@ impl WatchOutput {
                 state.behind.push_back((id, serial));
                 continue;
             }
-            served.extend(RoundWatcher::of(&state, id, next));
+            served.extend(RoundWatcher::new(&state, id, next));
         }
         let leader = served.first()?.next;
         // These watchers lack only the revisions written during their last round. Make them live,
@@ -146,7 +146,7 @@ impl WatchOutput {
     ) -> Result<(), ReadError> {
         let shared = Arc::clone(&self.shared);
         let (interests, cohorts) = round.cohorts();
-        let picks = picks(&interests, revisions);
+        let picks = matching_events(&interests, revisions);
         let mut encoder = Encoder::new(revisions, shared.limits.response_bytes_max);
         let mut bytes = 0;
         for ((interest, next), places) in cohorts {
@@ -190,7 +190,7 @@ impl WatchOutput {
             *bytes += events.len();
             for place in places {
                 let one = &mut round.served[*place];
-                one.heard = true;
+                one.received_events = true;
                 self.emit(one.id, one.fragment, round.target, &events);
             }
             shared.counters.events_total.add(batch.events * places.len());
@@ -211,7 +211,7 @@ impl WatchOutput {
             if watcher.serial != one.serial {
                 continue;
             }
-            watcher.idle &= !one.heard;
+            watcher.idle &= !one.received_events;
             if finished {
                 continue;
             }
@@ -235,7 +235,7 @@ impl WatchOutput {
 }
 
 impl RoundWatcher {
-    fn of(state: &StreamState, id: i64, next: Revision) -> Option<Self> {
+    fn new(state: &StreamState, id: i64, next: Revision) -> Option<Self> {
         let watcher = state.watchers.get(&id)?;
         Some(Self {
             id,
@@ -244,7 +244,7 @@ impl RoundWatcher {
             fragment: watcher.fragment,
             next,
             reached: Revision(next.0 - 1),
-            heard: false,
+            received_events: false,
         })
     }
 }
@@ -265,7 +265,10 @@ impl Round {
 }
 
 /// Returns, for each interest, the positions of the matching events in order.
-fn picks(interests: &[Arc<Interest>], revisions: &[RevisionEvents]) -> Vec<Vec<Pick>> {
+fn matching_events(
+    interests: &[Arc<Interest>],
+    revisions: &[RevisionEvents],
+) -> Vec<Vec<EventPosition>> {
     let mut index = SpanIndex::default();
     for (slot, interest) in interests.iter().enumerate() {
         index.insert(&interest.span, slot as GroupSlot);
@@ -283,7 +286,7 @@ fn picks(interests: &[Arc<Interest>], revisions: &[RevisionEvents]) -> Vec<Vec<P
     picks
 }
 
-fn behind_at(state: &StreamState, id: i64, serial: Serial) -> Option<Revision> {
+fn next_revision_if_behind(state: &StreamState, id: i64, serial: Serial) -> Option<Revision> {
     let watcher = state.watchers.get(&id)?;
     (watcher.serial == serial && watcher.mode == Mode::Behind).then_some(watcher.next)
 }

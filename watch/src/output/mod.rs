@@ -60,8 +60,8 @@ impl WatchOutput {
     /// events. *Cancellation*: dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<WatchResponse> {
         loop {
-            if let Some(answer) = self.ready.pop_front() {
-                return Some(answer);
+            if let Some(response) = self.ready.pop_front() {
+                return Some(response);
             }
             if self.failure.is_some() {
                 return None;
@@ -70,7 +70,7 @@ impl WatchOutput {
                 Some(Ok(outcome)) => self.finish_scan(Some(outcome)),
                 Some(Err(TryRecvError::Closed)) => self.finish_scan(None),
                 Some(Err(TryRecvError::Empty)) | None => match self.next_step() {
-                    OutputStep::Answer(answer) => return Some(answer),
+                    OutputStep::Respond(response) => return Some(response),
                     OutputStep::Deliver(targets, batches) => self.deliver(&targets, &batches),
                     OutputStep::CatchUp => {
                         self.open_round();
@@ -126,7 +126,7 @@ impl WatchOutput {
 
     fn deliver(&mut self, targets: &[(i64, bool)], batches: &[Arc<EventBatch>]) {
         let Some(revision) = batches.last().map(|batch| batch.last) else { return };
-        match joined(batches, &*self.shared.history) {
+        match concatenate_batches(batches, &*self.shared.history) {
             Ok(events) => {
                 for (id, fragment) in targets {
                     self.emit(*id, *fragment, revision, &events);
@@ -166,7 +166,10 @@ impl Drop for WatchOutput {
 }
 
 /// Concatenates the encoded events of all batches.
-fn joined(batches: &[Arc<EventBatch>], history: &dyn History) -> Result<EncodedEvents, ReadError> {
+fn concatenate_batches(
+    batches: &[Arc<EventBatch>],
+    history: &dyn History,
+) -> Result<EncodedEvents, ReadError> {
     if let [single] = batches {
         return single.encoded(history);
     }

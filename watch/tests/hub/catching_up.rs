@@ -1,10 +1,12 @@
 //! Tests watchers that start in the past or fall behind, and must read history.
 
-use crate::support::{Op, StreamClient, TestHub, all_from, all_names, header, key, names, range};
+use crate::support::{
+    Op, StreamClient, TestHub, all_event_keys, all_from, event_keys, header, key, range,
+};
 use engram_watch::Limits;
 use proto::etcdserverpb::WatchCreateRequest;
 
-fn world_with_history(last: i64, limits: Limits) -> TestHub {
+fn hub_with_history(last: i64, limits: Limits) -> TestHub {
     let world = TestHub::new(limits);
     for revision in 2..=last {
         world.put(if revision % 2 == 0 { "even" } else { "odd" }, &revision.to_string());
@@ -12,20 +14,20 @@ fn world_with_history(last: i64, limits: Limits) -> TestHub {
     world
 }
 
-fn revisions(answers: &[proto::etcdserverpb::WatchResponse]) -> Vec<i64> {
-    all_names(answers).into_iter().map(|(revision, _)| revision).collect()
+fn revisions(responses: &[proto::etcdserverpb::WatchResponse]) -> Vec<i64> {
+    all_event_keys(responses).into_iter().map(|(revision, _)| revision).collect()
 }
 
 #[test]
-fn a_start_in_the_past_hears_everything_since_under_the_current_revision() {
-    let world = world_with_history(10, Limits::default());
+fn past_start_revision_replays_all_events_with_the_current_header_revision() {
+    let world = hub_with_history(10, Limits::default());
     let mut client = world.client();
     client.create(all_from(4));
-    let answers = client.read_all();
-    assert!(answers[0].created);
-    assert_eq!(header(&answers[0]), 10);
-    assert_eq!(revisions(&answers), (4..=10).collect::<Vec<_>>());
-    assert!(answers[1..].iter().all(|answer| header(answer) == 10));
+    let responses = client.read_all();
+    assert!(responses[0].created);
+    assert_eq!(header(&responses[0]), 10);
+    assert_eq!(revisions(&responses), (4..=10).collect::<Vec<_>>());
+    assert!(responses[1..].iter().all(|response| header(response) == 10));
     world.put("even", "11");
     let live = client.read_all();
     assert_eq!((revisions(&live), header(&live[0])), (vec![11], 11));
@@ -33,20 +35,20 @@ fn a_start_in_the_past_hears_everything_since_under_the_current_revision() {
 }
 
 #[test]
-fn an_answer_from_the_past_has_at_most_the_revisions_of_one_read() {
+fn catch_up_response_respects_the_revision_limit() {
     let limits = Limits { catch_up_revisions_max: 1000, ..Limits::default() };
-    let world = world_with_history(2501, limits);
+    let world = hub_with_history(2501, limits);
     let mut client = world.client();
     client.create(all_from(1));
-    let answers = client.read_all();
-    let sizes: Vec<usize> = answers[1..].iter().map(|answer| answer.events.len()).collect();
+    let responses = client.read_all();
+    let sizes: Vec<usize> = responses[1..].iter().map(|response| response.events.len()).collect();
     assert!(sizes.iter().all(|size| *size <= 1000), "{sizes:?}");
-    assert_eq!(revisions(&answers), (2..=2501).collect::<Vec<_>>());
+    assert_eq!(revisions(&responses), (2..=2501).collect::<Vec<_>>());
 }
 
 #[test]
 fn the_compact_revision_itself_can_be_watched() {
-    let world = world_with_history(10, Limits::default());
+    let world = hub_with_history(10, Limits::default());
     world.ledger.compact(6);
     let mut client = world.client();
     client.create(all_from(6));
@@ -54,16 +56,16 @@ fn the_compact_revision_itself_can_be_watched() {
 }
 
 #[test]
-fn a_compacted_start_is_created_then_canceled_without_reason_and_revision() {
-    let world = world_with_history(10, Limits::default());
+fn watch_from_a_compacted_revision_is_created_and_then_canceled() {
+    let world = hub_with_history(10, Limits::default());
     world.ledger.compact(6);
     let mut client = world.client();
     client.create(all_from(5));
-    let answers = client.read_all();
-    assert_eq!(answers.len(), 2);
-    assert!(answers[0].created && !answers[0].canceled);
-    assert_eq!((answers[0].watch_id, header(&answers[0])), (0, 10));
-    let canceled = &answers[1];
+    let responses = client.read_all();
+    assert_eq!(responses.len(), 2);
+    assert!(responses[0].created && !responses[0].canceled);
+    assert_eq!((responses[0].watch_id, header(&responses[0])), (0, 10));
+    let canceled = &responses[1];
     assert!(canceled.canceled && !canceled.created && canceled.cancel_reason.is_empty());
     assert_eq!((canceled.watch_id, canceled.compact_revision, header(canceled)), (0, 6, 0));
     client.cancel(0);
@@ -73,14 +75,14 @@ fn a_compacted_start_is_created_then_canceled_without_reason_and_revision() {
 
 #[test]
 fn a_compacted_watcher_does_not_disturb_others_of_its_stream() {
-    let world = world_with_history(10, Limits::default());
+    let world = hub_with_history(10, Limits::default());
     world.ledger.compact(6);
     let mut client = world.client();
     client.create(all_from(9));
     client.create(all_from(2));
     client.create(all_from(7));
-    let answers = client.read_all();
-    let of = |id| answers.iter().filter(move |answer| answer.watch_id == id).cloned();
+    let responses = client.read_all();
+    let of = |id| responses.iter().filter(move |response| response.watch_id == id).cloned();
     assert_eq!(revisions(&of(0).collect::<Vec<_>>()), [9, 10]);
     assert_eq!(of(1).next_back().expect("a response").compact_revision, 6);
     assert_eq!(revisions(&of(2).collect::<Vec<_>>()), [7, 8, 9, 10]);
@@ -88,7 +90,7 @@ fn a_compacted_watcher_does_not_disturb_others_of_its_stream() {
 
 #[test]
 fn a_start_at_the_next_revision_is_live_at_once() {
-    let world = world_with_history(5, Limits::default());
+    let world = hub_with_history(5, Limits::default());
     let mut client = world.client();
     client.create(all_from(6));
     assert_eq!(world.hub.counters().slow_watchers, 0);
@@ -98,31 +100,31 @@ fn a_start_at_the_next_revision_is_live_at_once() {
 }
 
 #[test]
-fn what_is_published_during_catch_up_follows_it() {
+fn events_published_during_catch_up_arrive_in_order_after_it() {
     let limits = Limits { catch_up_revisions_max: 3, ..Limits::default() };
-    let world = world_with_history(12, limits);
+    let world = hub_with_history(12, limits);
     let mut client = world.client();
     client.create(all_from(2));
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..60 {
-        answers.extend(client.read());
+        responses.extend(client.read());
         if world.ledger.current() < 30 {
             world.put("odd", "more");
         }
     }
-    answers.extend(client.read_all());
-    assert_eq!(revisions(&answers), (2..=30).collect::<Vec<_>>());
+    responses.extend(client.read_all());
+    assert_eq!(revisions(&responses), (2..=30).collect::<Vec<_>>());
 }
 
 #[test]
-fn many_watchers_share_one_read() {
-    let world = world_with_history(50, Limits::default());
+fn many_watchers_catch_up_with_a_bounded_number_of_history_reads() {
+    let world = hub_with_history(50, Limits::default());
     let mut client = world.client();
     for _ in 0..100 {
         client.create(all_from(2));
     }
-    let answers = client.read_all();
-    assert_eq!(all_names(&answers).len(), 100 * 49);
+    let responses = client.read_all();
+    assert_eq!(all_event_keys(&responses).len(), 100 * 49);
     assert!(world.ledger.reads() <= 101, "{} reads", world.ledger.reads());
     let mut idle = world.client();
     idle.create(all_from(2));
@@ -131,7 +133,7 @@ fn many_watchers_share_one_read() {
 }
 
 #[test]
-fn a_revision_larger_than_every_bound_is_not_split() {
+fn revision_larger_than_every_limit_is_sent_in_one_response() {
     let limits = Limits {
         catch_up_bytes_max: 64,
         response_bytes_max: 64,
@@ -148,22 +150,23 @@ fn a_revision_larger_than_every_bound_is_not_split() {
     let mut late = world.client();
     late.create(all_from(2));
     for client in [&mut live, &mut late] {
-        let answers = client.read_all();
-        let sizes: Vec<usize> = answers[1..].iter().map(|answer| answer.events.len()).collect();
+        let responses = client.read_all();
+        let sizes: Vec<usize> =
+            responses[1..].iter().map(|response| response.events.len()).collect();
         assert_eq!(sizes, [5, 5]);
     }
 }
 
 fn drain_slowly(client: &mut StreamClient) -> Vec<i64> {
-    let mut heard = Vec::new();
-    while let Some(answer) = client.read() {
-        heard.extend(names(&answer).into_iter().map(|(revision, _)| revision));
+    let mut received = Vec::new();
+    while let Some(response) = client.read() {
+        received.extend(event_keys(&response).into_iter().map(|(revision, _)| revision));
     }
-    heard
+    received
 }
 
 #[test]
-fn a_slow_reader_holds_a_bounded_queue_and_loses_nothing() {
+fn slow_client_has_a_bounded_queue_and_misses_no_events() {
     let limits = Limits { queue_bytes_max: 4096, ..Limits::default() };
     let world = TestHub::new(limits.clone());
     let mut client = world.client();
@@ -188,14 +191,14 @@ fn a_slow_reader_overtaken_by_compaction_is_canceled() {
         world.put("a", "v");
     }
     world.ledger.compact(11);
-    let answers = client.read_all();
-    assert!(answers[0].created);
-    assert!(answers[1].canceled && answers[1].compact_revision == 11);
-    assert_eq!(answers.len(), 2);
+    let responses = client.read_all();
+    assert!(responses[0].created);
+    assert!(responses[1].canceled && responses[1].compact_revision == 11);
+    assert_eq!(responses.len(), 2);
 }
 
 #[test]
-fn paused_watchers_lose_nothing_to_a_compaction_and_share_their_events() {
+fn queued_events_are_shared_between_streams_and_survive_compaction() {
     let world = TestHub::default();
     let mut clients: Vec<StreamClient> = (0..200).map(|_| world.client()).collect();
     clients.iter().for_each(|client| client.create(all_from(0)));
@@ -226,10 +229,10 @@ fn a_watcher_that_missed_nothing_survives_compaction() {
     // The queue overflows and both watchers fall behind. The quiet watcher resumes at this
     // revision, the first that it loses.
     let both = world.commit(&[Op::Put("noisy", vec![]), Op::Put("quiet", vec![])]);
-    let answers = client.read_all();
-    let quiet: Vec<_> = answers.iter().filter(|answer| answer.watch_id == 0).collect();
+    let responses = client.read_all();
+    let quiet: Vec<_> = responses.iter().filter(|response| response.watch_id == 0).collect();
     assert_eq!(quiet.len(), 1);
-    assert_eq!(names(quiet[0]), [(both, "quiet".into())]);
+    assert_eq!(event_keys(quiet[0]), [(both, "quiet".into())]);
 }
 
 #[test]
@@ -262,22 +265,22 @@ fn many_watchers_of_one_stream_are_all_served() {
     }
     world.put("a", "v");
     assert_eq!(world.hub.counters().pending_events, 1, "one queued batch serves all of them");
-    let answers = client.read_all();
-    assert_eq!(answers.len(), 1000);
+    let responses = client.read_all();
+    assert_eq!(responses.len(), 1000);
     assert_eq!(world.hub.counters().events_total, 1000);
 }
 
 #[test]
-fn catching_up_and_live_watchers_of_a_stream_take_turns() {
+fn catch_up_does_not_starve_live_watchers_on_the_same_stream() {
     let limits = Limits { catch_up_revisions_max: 2, ..Limits::default() };
-    let world = world_with_history(100, limits);
+    let world = hub_with_history(100, limits);
     let mut client = world.client();
     client.create(key("live"));
     client.create(WatchCreateRequest { start_revision: 2, ..key("even") });
     client.read();
     client.read();
     let live = world.put("live", "v");
-    let heard: Vec<i64> =
-        (0..4).flat_map(|_| client.read()).flat_map(|answer| revisions(&[answer])).collect();
-    assert!(heard.contains(&live), "{heard:?}");
+    let received: Vec<i64> =
+        (0..4).flat_map(|_| client.read()).flat_map(|response| revisions(&[response])).collect();
+    assert!(received.contains(&live), "{received:?}");
 }

@@ -62,7 +62,7 @@ fn revision() -> impl Strategy<Value = Vec<(usize, bool, u8)>> {
     prop::collection::vec((0..KEYS.len(), prop::bool::weighted(0.3), 0u8..120), 1..5)
 }
 
-fn ask() -> impl Strategy<Value = WatchSpec> {
+fn watch_spec() -> impl Strategy<Value = WatchSpec> {
     let start = prop_oneof![Just(None), (-16i64..6).prop_map(Some)];
     let filter = prop_oneof![4 => Just(None), 1 => Just(Some(0)), 1 => Just(Some(1))];
     (0..RANGES.len(), start, any::<bool>(), filter, any::<bool>()).prop_map(
@@ -84,7 +84,7 @@ fn step() -> impl Strategy<Value = HubStep> {
             .prop_map(|(all, publish_now)| HubStep::Commit(all, publish_now)),
         1 => revision().prop_map(HubStep::Install),
         1 => (0i64..6).prop_map(HubStep::Compact),
-        5 => (0..STREAMS, ask()).prop_map(|(stream, ask)| HubStep::Create(stream, ask)),
+        5 => (0..STREAMS, watch_spec()).prop_map(|(stream, spec)| HubStep::Create(stream, spec)),
         1 => (0..STREAMS, 0i64..4).prop_map(|(stream, id)| HubStep::Cancel(stream, id)),
         4 => (0..STREAMS, 1usize..6).prop_map(|(stream, count)| HubStep::Read(stream, count)),
         8 => (0..STREAMS, 1usize..6).prop_map(|(stream, count)| HubStep::Poll(stream, count)),
@@ -114,7 +114,7 @@ fn limits() -> impl Strategy<Value = Limits> {
 
 /// The client's record of which events a watcher should receive next.
 struct ExpectedEvents {
-    ask: WatchSpec,
+    spec: WatchSpec,
     start: i64,
     /// The first revision that has not been received yet.
     next: i64,
@@ -125,7 +125,7 @@ struct ModelStream {
     client: StreamClient,
     /// The create requests whose `created` response has not been read yet, in order, each with its
     /// effective start revision.
-    asked: Vec<(WatchSpec, i64)>,
+    pending_creates: Vec<(WatchSpec, i64)>,
     watchers: BTreeMap<i64, ExpectedEvents>,
     /// The watchers with a cancel request whose response has not been read yet.
     canceling: Vec<i64>,
@@ -135,58 +135,59 @@ impl ModelStream {
     fn new(world: &TestHub) -> Self {
         Self {
             client: world.client(),
-            asked: Vec::new(),
+            pending_creates: Vec::new(),
             watchers: BTreeMap::new(),
             canceling: Vec::new(),
         }
     }
 
-    fn create(&mut self, world: &TestHub, ask: WatchSpec) {
-        let start = match ask.start {
+    fn create(&mut self, world: &TestHub, spec: WatchSpec) {
+        let start = match spec.start {
             None => 0,
             Some(distance) => (world.ledger.current() + distance).max(1),
         };
-        let (key, end) = RANGES[ask.range];
+        let (key, end) = RANGES[spec.range];
         self.client.create(WatchCreateRequest {
             start_revision: start,
-            prev_kv: ask.prev_kv,
-            filters: ask.filter.into_iter().collect(),
-            fragment: ask.fragment,
+            prev_kv: spec.prev_kv,
+            filters: spec.filter.into_iter().collect(),
+            fragment: spec.fragment,
             progress_notify: true,
             ..support::range(key, end)
         });
         let published = world.hub.published().0;
         let next = if start == 0 { published + 1 } else { start };
-        self.asked.push((ask, next));
+        self.pending_creates.push((spec, next));
     }
 
-    fn hear(&mut self, ledger: &Ledger, answer: &WatchResponse) {
-        let id = answer.watch_id;
-        if answer.created {
-            let (ask, start) = self.asked.remove(0);
+    fn receive(&mut self, ledger: &Ledger, response: &WatchResponse) {
+        let id = response.watch_id;
+        if response.created {
+            let (spec, start) = self.pending_creates.remove(0);
             let pieces = Vec::new();
             let known =
-                self.watchers.insert(id, ExpectedEvents { ask, start, next: start, pieces });
+                self.watchers.insert(id, ExpectedEvents { spec, start, next: start, pieces });
             assert!(known.is_none(), "id {id} is used twice");
-        } else if answer.compact_revision != 0 {
+        } else if response.compact_revision != 0 {
             let expected = self.watchers.remove(&id).expect("a known watcher");
-            assert!(answer.canceled && header(answer) == 0);
-            assert!(expected.next < answer.compact_revision, "nothing it needs was compacted");
-            assert!(answer.compact_revision <= ledger.compacted());
-        } else if answer.canceled {
+            assert!(response.canceled && header(response) == 0);
+            assert!(expected.next < response.compact_revision, "nothing it needs was compacted");
+            assert!(response.compact_revision <= ledger.compacted());
+        } else if response.canceled {
             self.watchers.remove(&id).expect("a known watcher");
-            let place = self.canceling.iter().position(|own| *own == id).expect("cancel was requested");
+            let place =
+                self.canceling.iter().position(|own| *own == id).expect("cancel was requested");
             self.canceling.remove(place);
-        } else if answer.events.is_empty() {
-            self.hear_progress(ledger, answer);
+        } else if response.events.is_empty() {
+            self.receive_progress(ledger, response);
         } else {
-            self.watchers.get_mut(&id).expect("a known watcher").hear(ledger, answer);
+            self.watchers.get_mut(&id).expect("a known watcher").receive(ledger, response);
         }
     }
 
-    fn hear_progress(&mut self, ledger: &Ledger, answer: &WatchResponse) {
-        let revision = header(answer);
-        let concerned = |id: &i64| answer.watch_id == -1 || *id == answer.watch_id;
+    fn receive_progress(&mut self, ledger: &Ledger, response: &WatchResponse) {
+        let revision = header(response);
+        let concerned = |id: &i64| response.watch_id == -1 || *id == response.watch_id;
         for (id, expected) in &mut self.watchers {
             // A canceled watcher's events are dropped immediately, which its client expects.
             if !concerned(id) || self.canceling.contains(id) {
@@ -202,39 +203,40 @@ impl ModelStream {
 }
 
 impl ExpectedEvents {
-    fn hear(&mut self, ledger: &Ledger, answer: &WatchResponse) {
-        self.pieces.extend(answer.events.iter().cloned());
-        assert!(self.ask.fragment || !answer.fragment, "fragments were not requested");
-        if answer.fragment {
+    fn receive(&mut self, ledger: &Ledger, response: &WatchResponse) {
+        self.pieces.extend(response.events.iter().cloned());
+        assert!(self.spec.fragment || !response.fragment, "fragments were not requested");
+        if response.fragment {
             return;
         }
-        let heard = std::mem::take(&mut self.pieces);
-        let newest = heard.last().and_then(|event| event.kv.as_ref()).expect("a kv").mod_revision;
-        assert!((newest..=ledger.current()).contains(&header(answer)));
+        let received = std::mem::take(&mut self.pieces);
+        let newest =
+            received.last().and_then(|event| event.kv.as_ref()).expect("a kv").mod_revision;
+        assert!((newest..=ledger.current()).contains(&header(response)));
         let wanted = self.wanted(ledger, newest);
-        assert_eq!(heard.len(), wanted.len(), "got {heard:?} instead of {wanted:?}");
-        for (heard, (revision, wanted)) in heard.iter().zip(wanted) {
-            self.compare(ledger, heard, revision, &wanted);
+        assert_eq!(received.len(), wanted.len(), "got {received:?} instead of {wanted:?}");
+        for (received, (revision, wanted)) in received.iter().zip(wanted) {
+            self.compare(ledger, received, revision, &wanted);
         }
         self.next = newest + 1;
     }
 
-    fn compare(&self, ledger: &Ledger, heard: &Event, revision: i64, wanted: &store::Event) {
-        assert_eq!(heard.kv.as_ref().expect("a kv").encode_to_vec(), wanted.kv);
-        assert_eq!(heard.r#type, i32::from(wanted.kind == EventKind::Delete));
-        let previous: Option<KeyValue> = match self.ask.prev_kv && !wanted.created {
+    fn compare(&self, ledger: &Ledger, received: &Event, revision: i64, wanted: &store::Event) {
+        assert_eq!(received.kv.as_ref().expect("a kv").encode_to_vec(), wanted.kv);
+        assert_eq!(received.r#type, i32::from(wanted.kind == EventKind::Delete));
+        let previous: Option<KeyValue> = match self.spec.prev_kv && !wanted.created {
             true => ledger.value(&wanted.key, revision - 1),
             false => None,
         };
-        if heard.prev_kv.is_none() && revision - 1 < ledger.compacted() {
+        if received.prev_kv.is_none() && revision - 1 < ledger.compacted() {
             return;
         }
-        assert_eq!(heard.prev_kv, previous);
+        assert_eq!(received.prev_kv, previous);
     }
 
     /// Returns the events in `next..=to` that match this watcher, each with its revision.
     fn wanted(&self, ledger: &Ledger, to: i64) -> Vec<(i64, store::Event)> {
-        let (key, end) = RANGES[self.ask.range];
+        let (key, end) = RANGES[self.spec.range];
         let wants = |event: &store::Event| {
             let in_range = match end {
                 "" => event.key == key,
@@ -242,7 +244,7 @@ impl ExpectedEvents {
                 end => (key.as_bytes()..end.as_bytes()).contains(&&event.key[..]),
             };
             let kind = i32::from(event.kind == EventKind::Delete);
-            in_range && self.ask.filter != Some(kind)
+            in_range && self.spec.filter != Some(kind)
         };
         let all = ledger.all(self.next, to);
         let named = all.iter().flat_map(|revision| {
@@ -272,17 +274,17 @@ impl HubRun {
             HubStep::Commit(revisions, publish_now) => {
                 commit(&self.world.ledger, &revisions);
                 if publish_now {
-                    tell(&self.world.ledger, &self.world.hub);
+                    publish_pending(&self.world.ledger, &self.world.hub);
                 }
             }
             HubStep::Install(ops) => {
                 self.world.ledger.commit(&unique(&ops));
-                self.world.hub.installed(Revision(self.world.ledger.current()));
+                self.world.hub.snapshot_installed(Revision(self.world.ledger.current()));
             }
             HubStep::Compact(back) => {
                 self.world.ledger.compact(self.world.hub.published().0 - back);
             }
-            HubStep::Create(stream, ask) => self.streams[stream].create(&self.world, ask),
+            HubStep::Create(stream, spec) => self.streams[stream].create(&self.world, spec),
             HubStep::Cancel(stream, id) => {
                 let before = self.world.hub.counters().watchers;
                 self.streams[stream].client.cancel(id);
@@ -297,7 +299,7 @@ impl HubRun {
                 let stream = &mut self.streams[stream];
                 for _ in 0..count {
                     let Some(response) = stream.client.poll() else { break };
-                    stream.hear(&self.world.ledger, &response);
+                    stream.receive(&self.world.ledger, &response);
                 }
             }
             HubStep::Scan => {
@@ -311,8 +313,8 @@ impl HubRun {
                 let control = self.streams[stream].client.control.clone();
                 self.world.ledger.during_read(Box::new(move || {
                     commit(&ledger, &revisions);
-                    tell(&ledger, &hub);
-                    support::now(control.progress()).expect("a permit is free");
+                    publish_pending(&ledger, &hub);
+                    support::poll_until_blocked(control.progress()).expect("a permit is free");
                     if let Some(back) = back {
                         ledger.compact(hub.published().0 - back);
                     }
@@ -325,15 +327,15 @@ impl HubRun {
 
     fn read(&mut self, stream: usize) -> bool {
         let stream = &mut self.streams[stream];
-        let Some(answer) = stream.client.read() else { return false };
-        stream.hear(&self.world.ledger, &answer);
+        let Some(response) = stream.client.read() else { return false };
+        stream.receive(&self.world.ledger, &response);
         true
     }
 
     /// Lets all clients read until they are idle, then asserts that every expected event was
     /// received.
     fn finish(mut self) {
-        tell(&self.world.ledger, &self.world.hub);
+        publish_pending(&self.world.ledger, &self.world.hub);
         // Any read, even an empty one, can run a hook that commits revisions for other streams, so
         // repeat until nothing changes.
         let mut before = 0;
@@ -345,7 +347,7 @@ impl HubRun {
         assert_eq!(published, self.world.ledger.current());
         for place in 0..STREAMS {
             let stream = &mut self.streams[place];
-            assert!(stream.asked.is_empty() && stream.canceling.is_empty());
+            assert!(stream.pending_creates.is_empty() && stream.canceling.is_empty());
             for expected in stream.watchers.values() {
                 let missed = expected.wanted(&self.world.ledger, published);
                 assert!(missed.is_empty(), "never received {missed:?}");
@@ -371,7 +373,7 @@ fn commit(ledger: &Ledger, revisions: &[Vec<(usize, bool, u8)>]) {
 }
 
 /// Publishes all revisions that have not been published yet.
-fn tell(ledger: &Ledger, hub: &Hub) {
+fn publish_pending(ledger: &Ledger, hub: &Hub) {
     hub.publish(&ledger.all(hub.published().0 + 1, ledger.current()));
 }
 
@@ -389,7 +391,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_watcher_hears_exactly_what_it_wants(
+    fn every_watcher_receives_exactly_its_matching_events(
         limits in limits(),
         steps in prop::collection::vec(step(), 1..120),
     ) {

@@ -1,11 +1,11 @@
 //! Tests previous values, and the splitting and merging of responses.
 
-use crate::support::{self, Op, StreamClient, TestHub, all_from, all_names, key};
+use crate::support::{self, Op, StreamClient, TestHub, all_event_keys, all_from, key};
 use engram_watch::Limits;
 use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
-fn previous(answers: &[WatchResponse]) -> Vec<Option<Vec<u8>>> {
-    let events = answers.iter().flat_map(|answer| &answer.events);
+fn previous(responses: &[WatchResponse]) -> Vec<Option<Vec<u8>>> {
+    let events = responses.iter().flat_map(|response| &response.events);
     events.map(|event| event.prev_kv.as_ref().map(|kv| kv.value.to_vec())).collect()
 }
 
@@ -26,12 +26,12 @@ fn changes(world: &TestHub) {
 
 const PREVIOUS: [Option<&[u8]>; 4] = [None, Some(b"1"), Some(b"2"), None];
 
-fn heard_previous(client: &mut StreamClient) -> Vec<Option<Vec<u8>>> {
+fn received_previous_values(client: &mut StreamClient) -> Vec<Option<Vec<u8>>> {
     previous(&client.read_all())
 }
 
 #[test]
-fn previous_values_come_live_and_from_history() {
+fn previous_values_are_sent_for_both_live_and_past_events() {
     let world = TestHub::default();
     let mut live = world.client();
     live.create(with_previous(key("a")));
@@ -40,24 +40,24 @@ fn previous_values_come_live_and_from_history() {
     let mut late = world.client();
     late.create(with_previous(all_from(2)));
     let expected: Vec<_> = PREVIOUS.iter().map(|value| value.map(<[u8]>::to_vec)).collect();
-    assert_eq!(heard_previous(&mut late), expected);
-    let answers = live.read_all();
+    assert_eq!(received_previous_values(&mut late), expected);
+    let responses = live.read_all();
     let of = |id: i64| -> Vec<WatchResponse> {
-        answers.iter().filter(|answer| answer.watch_id == id).cloned().collect()
+        responses.iter().filter(|response| response.watch_id == id).cloned().collect()
     };
     assert_eq!(previous(&of(0)), expected);
     assert_eq!(previous(&of(1)), [None, None, None, None]);
 }
 
 #[test]
-fn a_previous_value_is_the_whole_key_value() {
+fn previous_value_includes_revisions_and_version() {
     let world = TestHub::default();
     let mut client = world.client();
     client.create(with_previous(key("a")));
     world.put("a", "1");
     world.put("a", "2");
-    let answers = client.read_all();
-    let kv = answers[2].events[0].prev_kv.as_ref().expect("a previous value");
+    let responses = client.read_all();
+    let kv = responses[2].events[0].prev_kv.as_ref().expect("a previous value");
     assert_eq!((kv.create_revision, kv.mod_revision, kv.version), (2, 2, 1));
 }
 
@@ -70,11 +70,11 @@ fn a_compacted_previous_value_is_left_out() {
     world.ledger.compact(3);
     // The value before revision 3 is compacted. The value before revision 4 is at the compacted
     // revision, so it is still available.
-    assert_eq!(heard_previous(&mut client), [None, None, Some(b"2".to_vec()), None]);
+    assert_eq!(received_previous_values(&mut client), [None, None, Some(b"2".to_vec()), None]);
 }
 
 #[test]
-fn small_deletes_of_large_values_stay_within_the_bound() {
+fn deletes_with_large_previous_values_stay_within_the_queue_limit() {
     let limits = Limits { queue_bytes_max: 64 * 1024, ..Limits::default() };
     let world = TestHub::new(limits.clone());
     let (mut reader, mut stalled) = (world.client(), world.client());
@@ -87,10 +87,10 @@ fn small_deletes_of_large_values_stay_within_the_bound() {
         assert!(world.hub.counters().pending_bytes <= 2 * limits.queue_bytes_max as u64);
         reader.read_all();
     }
-    let heard = heard_previous(&mut stalled);
-    assert_eq!(heard.len(), 80);
+    let received = received_previous_values(&mut stalled);
+    assert_eq!(received.len(), 80);
     assert!(
-        heard
+        received
             .iter()
             .skip(1)
             .step_by(2)
@@ -99,7 +99,7 @@ fn small_deletes_of_large_values_stay_within_the_bound() {
 }
 
 #[test]
-fn large_answers_are_split_for_those_who_asked() {
+fn large_responses_are_fragmented_only_for_watchers_that_request_it() {
     let limits = Limits { fragment_bytes_max: 600, ..Limits::default() };
     let world = TestHub::new(limits);
     let (mut live, mut late, mut whole) = (world.client(), world.client(), world.client());
@@ -110,35 +110,35 @@ fn large_answers_are_split_for_those_who_asked() {
     world.commit(&large);
     late.create(fragmented(all_from(2)));
     for client in [&mut live, &mut late] {
-        let answers = client.read_all();
-        let (last, others) = answers[1..].split_last().expect("several responses");
+        let responses = client.read_all();
+        let (last, others) = responses[1..].split_last().expect("several responses");
         assert!(others.len() >= 2);
-        assert!(others.iter().all(|answer| answer.fragment));
+        assert!(others.iter().all(|response| response.fragment));
         assert!(!last.fragment);
-        assert_eq!(all_names(&answers), keys.map(|key| (2, key.to_owned())));
-        for answer in &answers {
-            assert!(prost::Message::encoded_len(answer) < 600);
+        assert_eq!(all_event_keys(&responses), keys.map(|key| (2, key.to_owned())));
+        for response in &responses {
+            assert!(prost::Message::encoded_len(response) < 600);
         }
     }
-    let answers = whole.read_all();
-    assert_eq!(answers.len(), 2);
-    assert!(!answers[1].fragment);
+    let responses = whole.read_all();
+    assert_eq!(responses.len(), 2);
+    assert!(!responses[1].fragment);
 }
 
 #[test]
-fn a_single_event_above_the_bound_is_one_answer() {
+fn single_event_above_the_fragment_limit_is_not_split() {
     let limits = Limits { fragment_bytes_max: 100, ..Limits::default() };
     let world = TestHub::new(limits);
     let mut client = world.client();
     client.create(fragmented(all_from(0)));
     world.commit(&[Op::Put("a", vec![7; 500])]);
-    let answers = client.read_all();
-    assert_eq!(answers.len(), 2);
-    assert!(!answers[1].fragment);
+    let responses = client.read_all();
+    assert_eq!(responses.len(), 2);
+    assert!(!responses[1].fragment);
 }
 
 #[test]
-fn what_waits_for_a_late_client_comes_in_one_answer_to_each_watcher() {
+fn queued_events_are_merged_into_one_response_per_watcher() {
     let limits = Limits { response_bytes_max: 2048, ..Limits::default() };
     let world = TestHub::new(limits);
     let mut client = world.client();
@@ -148,24 +148,24 @@ fn what_waits_for_a_late_client_comes_in_one_answer_to_each_watcher() {
     for value in ["1", "2", "3"] {
         world.put("a", value);
     }
-    let answers = client.read_all();
-    let ids: Vec<i64> = answers.iter().map(|answer| answer.watch_id).collect();
+    let responses = client.read_all();
+    let ids: Vec<i64> = responses.iter().map(|response| response.watch_id).collect();
     assert_eq!(ids, [0, 1]);
-    for answer in &answers {
+    for response in &responses {
         let all = [2, 3, 4].map(|revision| (revision, "a".to_owned()));
-        assert_eq!((support::names(answer), support::header(answer)), (all.to_vec(), 4));
+        assert_eq!((support::event_keys(response), support::header(response)), (all.to_vec(), 4));
     }
     // Events beyond the size limit go into further responses.
     for _ in 0..4 {
         world.put("a", &"v".repeat(1000));
     }
-    let answers = client.read_all();
-    assert!(answers.len() > 2, "{} responses", answers.len());
-    assert_eq!(all_names(&answers).len(), 8);
+    let responses = client.read_all();
+    assert!(responses.len() > 2, "{} responses", responses.len());
+    assert_eq!(all_event_keys(&responses).len(), 8);
 }
 
 #[test]
-fn a_watcher_that_came_later_gets_its_part_of_what_waits() {
+fn newer_watcher_receives_only_events_queued_after_its_creation() {
     let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
@@ -173,23 +173,23 @@ fn a_watcher_that_came_later_gets_its_part_of_what_waits() {
     world.put("a", "1");
     client.create(key("a"));
     world.put("a", "2");
-    let answers = client.read_all();
+    let responses = client.read_all();
     let of = |id: i64| {
-        let own = answers.iter().filter(|answer| answer.watch_id == id);
-        own.flat_map(support::names).map(|(at, _)| at).collect::<Vec<_>>()
+        let own = responses.iter().filter(|response| response.watch_id == id);
+        own.flat_map(support::event_keys).map(|(at, _)| at).collect::<Vec<_>>()
     };
     assert_eq!((of(0), of(1)), (vec![2, 3], vec![3]));
 }
 
 #[test]
-fn several_revisions_of_one_entry_come_in_one_answer() {
+fn revisions_of_one_log_entry_arrive_in_one_response() {
     let world = TestHub::default();
     let mut client = world.client();
     client.create(key("a"));
     let put = |value: &str| world.ledger.commit(&[Op::Put("a", value.into())]).expect("a change");
     world.hub.publish(&[put("1"), put("2"), put("3")]);
-    let answers = client.read_all();
-    assert_eq!(answers.len(), 2);
-    assert_eq!(all_names(&answers).len(), 3);
-    assert_eq!(support::header(&answers[1]), 4);
+    let responses = client.read_all();
+    assert_eq!(responses.len(), 2);
+    assert_eq!(all_event_keys(&responses).len(), 3);
+    assert_eq!(support::header(&responses[1]), 4);
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::support::{StreamClient, all_from, all_names, key};
+use crate::support::{StreamClient, all_event_keys, all_from, key};
 use bytes::Bytes;
 use engram_watch::{Hub, Limits};
 use proto::etcdserverpb::{
@@ -11,7 +11,7 @@ use proto::etcdserverpb::{
 use proto::log::command::Request;
 use proto::log::{Batch, Command};
 use store::engine::Memory;
-use store::{AnswerMode, CompactProgress, LogId, Store, StoreOptions};
+use store::{CompactProgress, LogId, ResponseMode, Store, StoreOptions};
 
 struct WatchedStore {
     store: Store,
@@ -34,7 +34,7 @@ impl WatchedStore {
         let commands = requests.into_iter().map(command).collect();
         let batch = Batch { state_machine_version: 1, commands };
         let at = LogId { term: 1, index: self.index };
-        let applied = self.store.apply(at, &batch, AnswerMode::Skip).expect("memory works");
+        let applied = self.store.apply(at, &batch, ResponseMode::Skip).expect("memory works");
         self.hub.publish(&applied.events);
     }
 
@@ -63,12 +63,12 @@ fn with_previous(request: WatchCreateRequest) -> WatchCreateRequest {
     WatchCreateRequest { prev_kv: true, ..request }
 }
 
-fn events(answers: &[WatchResponse]) -> Vec<proto::mvccpb::Event> {
-    answers.iter().flat_map(|answer| answer.events.clone()).collect()
+fn events(responses: &[WatchResponse]) -> Vec<proto::mvccpb::Event> {
+    responses.iter().flat_map(|response| response.events.clone()).collect()
 }
 
 #[test]
-fn live_and_late_watchers_hear_the_same() {
+fn live_and_catching_up_watchers_receive_the_same_events() {
     let mut member = WatchedStore::new();
     let mut live = member.client();
     live.create(with_previous(all_from(0)));
@@ -85,7 +85,7 @@ fn live_and_late_watchers_hear_the_same() {
 }
 
 #[test]
-fn a_delete_at_the_compact_revision_is_heard_from_there() {
+fn watch_from_the_compacted_revision_receives_a_delete_at_that_revision() {
     let mut member = WatchedStore::new();
     member.apply(vec![put("a", "1"), put("b", "1")]);
     member.apply(vec![delete("a"), put("b", "2")]);
@@ -93,15 +93,16 @@ fn a_delete_at_the_compact_revision_is_heard_from_there() {
     let mut client = member.client();
     client.create(all_from(4));
     client.create(all_from(3));
-    let answers = client.read_all();
-    let heard: Vec<_> = answers.iter().filter(|answer| answer.watch_id == 0).cloned().collect();
-    assert_eq!(all_names(&heard), [(4, "a".into()), (5, "b".into())]);
-    let canceled = answers.iter().find(|answer| answer.watch_id == 1 && answer.canceled);
+    let responses = client.read_all();
+    let received: Vec<_> =
+        responses.iter().filter(|response| response.watch_id == 0).cloned().collect();
+    assert_eq!(all_event_keys(&received), [(4, "a".into()), (5, "b".into())]);
+    let canceled = responses.iter().find(|response| response.watch_id == 1 && response.canceled);
     assert_eq!(canceled.expect("3 is compacted").compact_revision, 4);
 }
 
 #[test]
-fn a_newer_generation_of_state_is_caught_up_with() {
+fn watchers_catch_up_after_a_snapshot_install() {
     let mut behind = WatchedStore::new();
     behind.apply(vec![put("a", "1")]);
     let mut client = behind.client();
@@ -113,13 +114,13 @@ fn a_newer_generation_of_state_is_caught_up_with() {
     for index in 1..=4 {
         let commands = vec![Command { header: None, request: Some(put("a", "again")) }];
         let batch = Batch { state_machine_version: 1, commands };
-        ahead.apply(LogId { term: 1, index }, &batch, AnswerMode::Skip).expect("memory works");
+        ahead.apply(LogId { term: 1, index }, &batch, ResponseMode::Skip).expect("memory works");
     }
     drop(ahead);
     behind.store.install(engine).expect("memory works");
-    behind.hub.installed(behind.store.reader().revision());
-    let answers = client.read_all();
-    assert!(answers.iter().all(|answer| answer.watch_id == 0));
-    let revisions: Vec<i64> = all_names(&answers).into_iter().map(|(at, _)| at).collect();
+    behind.hub.snapshot_installed(behind.store.reader().revision());
+    let responses = client.read_all();
+    assert!(responses.iter().all(|response| response.watch_id == 0));
+    let revisions: Vec<i64> = all_event_keys(&responses).into_iter().map(|(at, _)| at).collect();
     assert_eq!(revisions, [3, 4, 5]);
 }

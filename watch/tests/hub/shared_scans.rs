@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use engram_watch::Limits;
 use proto::etcdserverpb::WatchCreateRequest;
 
-use crate::support::{StreamClient, TestHub, all_names, key, names};
+use crate::support::{StreamClient, TestHub, all_event_keys, event_keys, key};
 
 /// One pass over the history of [`busy_hub`] takes this many reads.
 const READS_PER_PASS: usize = 51;
@@ -32,12 +32,12 @@ fn resume(world: &TestHub, name: &'static str, start_revision: i64) -> StreamCli
 
 fn assert_all_get_the_quiet_event(clients: &mut [StreamClient]) {
     for client in clients {
-        assert_eq!(all_names(&client.read_all()), [(QUIET_REVISION, "quiet".into())]);
+        assert_eq!(all_event_keys(&client.read_all()), [(QUIET_REVISION, "quiet".into())]);
     }
 }
 
 #[test]
-fn thousands_of_streams_share_one_pass() {
+fn thousands_of_streams_share_one_pass_over_history() {
     let world = busy_hub();
     let mut clients: Vec<_> = (0..2000).map(|_| resume(&world, "quiet", 2)).collect();
     assert_eq!(world.ledger.reads(), 0, "the tasks of streams do not read history");
@@ -47,7 +47,7 @@ fn thousands_of_streams_share_one_pass() {
 }
 
 #[test]
-fn streams_that_return_one_by_one_from_different_revisions_share_their_reads() {
+fn streams_resuming_from_different_revisions_share_history_reads() {
     let world = busy_hub();
     let mut clients = Vec::new();
     for number in 0..500 {
@@ -65,7 +65,7 @@ fn a_stream_that_is_nearly_up_to_date_does_not_wait_for_a_long_pass() {
     let world = busy_hub();
     let _far: Vec<_> = (0..20).map(|number| resume(&world, "quiet", 2 + number * 20)).collect();
     let mut near = resume(&world, "quiet", QUIET_REVISION - 1);
-    assert_eq!(names(&near.read().expect("the event")).len(), 1);
+    assert_eq!(event_keys(&near.read().expect("the event")).len(), 1);
     assert!(world.ledger.reads() <= 3, "{} reads", world.ledger.reads());
 }
 
@@ -79,7 +79,7 @@ fn new_streams_from_far_behind_do_not_starve_an_earlier_one() {
         world.hub.scan_step();
         earlier.poll()
     });
-    assert_eq!(names(&event.expect("the event")).len(), 1);
+    assert_eq!(event_keys(&event.expect("the event")).len(), 1);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn live_watchers_of_a_stream_are_served_during_its_scan() {
     client.create(key("live"));
     let revision = world.put("live", "v");
     assert!(client.poll().expect("a response").created);
-    assert_eq!(names(&client.poll().expect("the event")), [(revision, "live".into())]);
+    assert_eq!(event_keys(&client.poll().expect("the event")), [(revision, "live".into())]);
 }
 
 #[test]
@@ -100,11 +100,11 @@ fn a_scan_delivers_nothing_to_a_new_watcher_with_the_same_id() {
     while client.poll().is_some() {}
     client.cancel(7);
     client.create(WatchCreateRequest { watch_id: 7, ..key("other") });
-    assert_eq!(all_names(&client.read_all()), []);
+    assert_eq!(all_event_keys(&client.read_all()), []);
 }
 
 #[test]
-fn the_scan_of_a_closed_stream_ends() {
+fn closing_a_stream_cancels_its_history_scan() {
     let world = busy_hub();
     drop(resume(&world, "quiet", 2));
     assert!(!world.hub.scan_step());

@@ -26,7 +26,7 @@ pub enum Op {
 }
 
 #[derive(Default)]
-struct Book {
+struct LedgerState {
     revisions: Vec<RevisionEvents>,
     values: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
     compacted: i64,
@@ -36,7 +36,7 @@ struct Book {
 /// An in-memory history. Revision 1 is empty, as in a new store.
 #[derive(Default)]
 pub struct Ledger {
-    book: Mutex<Book>,
+    state: Mutex<LedgerState>,
     during_read: Mutex<Vec<DuringRead>>,
     /// Reads of events that start at this revision fail.
     pub broken_at: AtomicI64,
@@ -48,57 +48,57 @@ pub type DuringRead = Box<dyn FnOnce() + Send>;
 impl Ledger {
     /// Applies the operations as one revision. Deletes of missing keys change nothing.
     pub fn commit(&self, ops: &[Op]) -> Option<RevisionEvents> {
-        let mut book = self.book.lock().expect("the lock is not poisoned");
-        let revision = book.revisions.len() as i64 + 2;
-        let events: Vec<Event> = ops.iter().filter_map(|op| book.apply(op, revision)).collect();
+        let mut state = self.state.lock().expect("the lock is not poisoned");
+        let revision = state.revisions.len() as i64 + 2;
+        let events: Vec<Event> = ops.iter().filter_map(|op| state.apply(op, revision)).collect();
         if events.is_empty() {
             return None;
         }
         let events = RevisionEvents { revision: Revision(revision), events: events.into() };
-        book.revisions.push(events.clone());
+        state.revisions.push(events.clone());
         Some(events)
     }
 
     pub fn compact(&self, revision: i64) {
-        let mut book = self.book.lock().expect("the lock is not poisoned");
-        book.compacted = book.compacted.max(revision);
+        let mut state = self.state.lock().expect("the lock is not poisoned");
+        state.compacted = state.compacted.max(revision);
     }
 
     pub fn current(&self) -> i64 {
-        self.book.lock().expect("the lock is not poisoned").revisions.len() as i64 + 1
+        self.state.lock().expect("the lock is not poisoned").revisions.len() as i64 + 1
     }
 
     pub fn compacted(&self) -> i64 {
-        self.book.lock().expect("the lock is not poisoned").compacted
+        self.state.lock().expect("the lock is not poisoned").compacted
     }
 
     /// Registers a hook to run during the next read of events.
-    pub fn during_read(&self, meanwhile: DuringRead) {
-        self.during_read.lock().expect("the lock is not poisoned").push(meanwhile);
+    pub fn during_read(&self, hook: DuringRead) {
+        self.during_read.lock().expect("the lock is not poisoned").push(hook);
     }
 
     /// Returns the number of event reads so far.
     pub fn reads(&self) -> usize {
-        self.book.lock().expect("the lock is not poisoned").reads
+        self.state.lock().expect("the lock is not poisoned").reads
     }
 
     /// Returns all events of `from..=to`, ignoring compaction.
     pub fn all(&self, from: i64, to: i64) -> Vec<RevisionEvents> {
-        let book = self.book.lock().expect("the lock is not poisoned");
+        let state = self.state.lock().expect("the lock is not poisoned");
         let wanted = |events: &&RevisionEvents| (from..=to).contains(&events.revision.0);
-        book.revisions.iter().filter(wanted).cloned().collect()
+        state.revisions.iter().filter(wanted).cloned().collect()
     }
 
     /// Returns the value of a key at a revision, ignoring compaction.
     pub fn value(&self, key: &[u8], revision: i64) -> Option<KeyValue> {
-        let book = self.book.lock().expect("the lock is not poisoned");
-        let history = book.values.get(key)?;
+        let state = self.state.lock().expect("the lock is not poisoned");
+        let history = state.values.get(key)?;
         let (_, value) = history.iter().rev().find(|(at, _)| *at <= revision)?;
         value.clone()
     }
 }
 
-impl Book {
+impl LedgerState {
     fn apply(&mut self, op: &Op, revision: i64) -> Option<Event> {
         let key = match op {
             Op::Put(key, _) | Op::Delete(key) => Bytes::from_static(key.as_bytes()),
@@ -150,14 +150,13 @@ impl History for Ledger {
         to: Revision,
         limits: EventLimits,
     ) -> Result<Vec<RevisionEvents>, ReadError> {
-        self.book.lock().expect("the lock is not poisoned").reads += 1;
+        self.state.lock().expect("the lock is not poisoned").reads += 1;
         let compact_revision = self.compacted_revision();
         if from < compact_revision {
             return Err(ReadError::Compacted { compact_revision });
         }
-        let meanwhile =
-            std::mem::take(&mut *self.during_read.lock().expect("the lock is not poisoned"));
-        meanwhile.into_iter().for_each(|happens| happens());
+        let hook = std::mem::take(&mut *self.during_read.lock().expect("the lock is not poisoned"));
+        hook.into_iter().for_each(|happens| happens());
         if self.broken_at.load(Ordering::SeqCst) == from.0 {
             return Err(StorageError::Injected("a read of history").into());
         }
@@ -233,15 +232,15 @@ impl StreamClient {
     }
 
     pub fn create(&self, request: WatchCreateRequest) {
-        now(self.control.create(request)).expect("a response permit is free");
+        poll_until_blocked(self.control.create(request)).expect("a response permit is free");
     }
 
     pub fn cancel(&self, id: i64) {
-        now(self.control.cancel(id)).expect("a response permit is free");
+        poll_until_blocked(self.control.cancel(id)).expect("a response permit is free");
     }
 
     pub fn progress(&self) {
-        now(self.control.progress()).expect("a response permit is free");
+        poll_until_blocked(self.control.progress()).expect("a response permit is free");
     }
 
     /// Returns the next response, and runs the hub's scans for as long as that takes.
@@ -256,7 +255,7 @@ impl StreamClient {
 
     /// Returns the next response if it needs no further read of history.
     pub fn poll(&mut self) -> Option<WatchResponse> {
-        let spliced = now(self.output.next())??;
+        let spliced = poll_until_blocked(self.output.next())??;
         let bytes = spliced.encode_to_vec();
         assert_eq!(bytes.len(), spliced.encoded_len());
         Some(WatchResponse::decode(&bytes[..]).expect("a response is a plain WatchResponse"))
@@ -276,7 +275,7 @@ impl Wake for Flag {
 }
 
 /// Polls a future for as long as it wakes itself. Returns `None` if it is blocked on another task.
-pub fn now<T>(future: impl Future<Output = T>) -> Option<T> {
+pub fn poll_until_blocked<T>(future: impl Future<Output = T>) -> Option<T> {
     let flag = Arc::new(Flag(AtomicBool::new(true)));
     let waker = Waker::from(Arc::clone(&flag));
     let mut future = pin!(future);
@@ -304,17 +303,17 @@ pub fn all_from(start_revision: i64) -> WatchCreateRequest {
 }
 
 /// Returns the revision in the response header.
-pub fn header(answer: &WatchResponse) -> i64 {
-    answer.header.as_ref().expect("every response has a header").revision
+pub fn header(response: &WatchResponse) -> i64 {
+    response.header.as_ref().expect("every response has a header").revision
 }
 
 /// Returns the mod revision and key of each event in a response.
-pub fn names(answer: &WatchResponse) -> Vec<(i64, String)> {
-    let kvs = answer.events.iter().map(|event| event.kv.as_ref().expect("events have a kv"));
+pub fn event_keys(response: &WatchResponse) -> Vec<(i64, String)> {
+    let kvs = response.events.iter().map(|event| event.kv.as_ref().expect("events have a kv"));
     kvs.map(|kv| (kv.mod_revision, String::from_utf8_lossy(&kv.key).into_owned())).collect()
 }
 
 /// Returns the mod revision and key of each event in all responses.
-pub fn all_names(answers: &[WatchResponse]) -> Vec<(i64, String)> {
-    answers.iter().flat_map(names).collect()
+pub fn all_event_keys(responses: &[WatchResponse]) -> Vec<(i64, String)> {
+    responses.iter().flat_map(event_keys).collect()
 }

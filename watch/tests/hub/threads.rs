@@ -16,8 +16,8 @@ const DEADLINE: Duration = Duration::from_secs(60);
 async fn follow(mut output: WatchOutput, from: i64, pause_every: i64) {
     let mut next = from;
     while next <= REVISIONS {
-        let answer = output.next().await.expect("history can be read");
-        for event in answer.events.decode().expect("encoded events") {
+        let response = output.next().await.expect("history can be read");
+        for event in response.events.decode().expect("encoded events") {
             assert_eq!(event.kv.expect("a kv").mod_revision, next);
             next += 1;
             if next % pause_every == 0 {
@@ -28,7 +28,7 @@ async fn follow(mut output: WatchOutput, from: i64, pause_every: i64) {
 }
 
 /// Runs a future on a thread of its own, with a deadline.
-fn on_a_thread(task: impl Future<Output = ()> + Send + 'static) -> thread::JoinHandle<()> {
+fn spawn_with_deadline(task: impl Future<Output = ()> + Send + 'static) -> thread::JoinHandle<()> {
     thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("a runtime starts");
@@ -40,7 +40,7 @@ fn on_a_thread(task: impl Future<Output = ()> + Send + 'static) -> thread::JoinH
 
 fn follower(hub: &Hub, pause_every: i64) -> thread::JoinHandle<()> {
     let hub = hub.clone();
-    on_a_thread(async move {
+    spawn_with_deadline(async move {
         let (control, output) = hub.open_stream();
         control.create(all_from(2)).await;
         follow(output, 2, pause_every).await;
@@ -48,9 +48,9 @@ fn follower(hub: &Hub, pause_every: i64) -> thread::JoinHandle<()> {
 }
 
 /// Opens and drops streams until all revisions are published.
-fn restless(hub: &Hub) -> thread::JoinHandle<()> {
+fn churn_streams(hub: &Hub) -> thread::JoinHandle<()> {
     let hub = hub.clone();
-    on_a_thread(async move {
+    spawn_with_deadline(async move {
         while hub.published().0 < REVISIONS {
             let (control, mut output) = hub.open_stream();
             for start in [2, 0, REVISIONS] {
@@ -69,7 +69,7 @@ fn restless(hub: &Hub) -> thread::JoinHandle<()> {
 /// Runs the hub's scans until the sender of `stopped` is dropped.
 fn scanner(hub: &Hub, mut stopped: oneshot::Receiver<()>) -> thread::JoinHandle<()> {
     let hub = hub.clone();
-    on_a_thread(async move {
+    spawn_with_deadline(async move {
         loop {
             tokio::select! {
                 _ = &mut stopped => return,
@@ -80,7 +80,7 @@ fn scanner(hub: &Hub, mut stopped: oneshot::Receiver<()>) -> thread::JoinHandle<
 }
 
 #[test]
-fn nobody_misses_anything_and_nobody_waits_for_ever() {
+fn concurrent_watchers_miss_no_events_and_never_deadlock() {
     let ledger = Arc::new(Ledger::default());
     let limits = Limits {
         queue_bytes_max: 4096,
@@ -90,11 +90,11 @@ fn nobody_misses_anything_and_nobody_waits_for_ever() {
     };
     let hub = Hub::new(Arc::clone(&ledger) as Arc<dyn engram_watch::History>, limits);
     let mut threads: Vec<_> = [1, 7, 100, 5000].map(|pace| follower(&hub, pace)).into();
-    threads.push(restless(&hub));
+    threads.push(churn_streams(&hub));
     let (stop_scanner, stopped) = oneshot::channel();
     let scanner = scanner(&hub, stopped);
     let (stalled, stalled_output) = hub.open_stream();
-    support::now(stalled.create(all_from(2))).expect("a permit is free");
+    support::poll_until_blocked(stalled.create(all_from(2))).expect("a permit is free");
     while ledger.current() < REVISIONS {
         let events = ledger.commit(&[Op::Put("a", vec![1; 20])]).expect("a change");
         hub.publish(&[events]);

@@ -42,7 +42,7 @@ pub(super) fn run_on(machine: &str, commands: &str) -> String {
 }
 
 /// Makes a page's folder look like the repository's root.
-pub(super) fn furnish(root: &Path, folder: &Path) -> Result<()> {
+pub(super) fn link_repository(root: &Path, folder: &Path) -> Result<()> {
     for name in ["bin", "docs", "jepsen-like-tests"] {
         std::os::unix::fs::symlink(root.join(name), folder.join(name))?;
     }

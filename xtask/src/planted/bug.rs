@@ -60,7 +60,7 @@ impl PlantedBug {
         let (of_etcd, what): (Vec<&str>, Vec<&str>) =
             head.lines().partition(|line| line.starts_with("etcd: "));
         ensure!(what.iter().any(|line| line.ends_with('.')), "the bug has no description");
-        let places = parts.map(place).collect::<Result<Vec<_>>>()?;
+        let places = parts.map(parse_place).collect::<Result<Vec<_>>>()?;
         ensure!(!places.is_empty(), "it names no file");
         let is_switched = places.iter().all(|place| place.planted.contains(MARKER));
         ensure!(is_switched, "a text has no {MARKER}: it would be there all the time");
@@ -74,7 +74,7 @@ impl PlantedBug {
     }
 }
 
-fn place(part: &str) -> Result<PlantedPlace> {
+fn parse_place(part: &str) -> Result<PlantedPlace> {
     let (file, texts) = part.split_once('\n').context("a file without a text")?;
     let (lines, planted) = texts.split_once("\n+++\n").context("a text without +++ after it")?;
     let whole = |text: &str| format!("{}\n", text.trim_end_matches('\n'));
@@ -156,7 +156,7 @@ mod tests {
                        \x20   count(1);\n+++\n    count(1 + u64::from(PLANTED));\n";
 
     #[test]
-    fn a_bug_takes_the_place_of_whole_lines_that_occur_once() {
+    fn bug_replaces_whole_lines_that_occur_exactly_once() {
         let bug = PlantedBug::read("far", BUG).expect("it is one");
         assert_eq!(bug.of_etcd.as_deref(), Some("#1, mended in 3.6.9"));
         assert_eq!(bug.files().collect::<Vec<_>>(), ["store/src/a.rs"]);
@@ -168,13 +168,13 @@ mod tests {
     }
 
     #[test]
-    fn a_bug_without_a_switch_or_a_sentence_is_refused() {
+    fn bug_without_a_planted_marker_or_description_is_rejected() {
         assert!(PlantedBug::read("far", &BUG.replace("PLANTED", "true")).is_err());
         assert!(PlantedBug::read("far", &BUG.replace("far.", "far")).is_err());
     }
 
     #[test]
-    fn the_switch_asks_for_the_variable() {
+    fn switch_module_reads_the_environment_variable() {
         assert!(SWITCH.contains(VARIABLE));
     }
 }

@@ -31,12 +31,13 @@ pub(crate) struct SourceCopy {
 
 impl SourceCopy {
     /// Brings the copy up to date.
-    pub(crate) fn make(root: &Path, target: &Path, bugs: &[PlantedBug]) -> Result<Self> {
+    pub(crate) fn create(root: &Path, target: &Path, bugs: &[PlantedBug]) -> Result<Self> {
         let folder = target.join("planted/source");
         let mut changed = planted_files(root, bugs)?;
-        for (file, renamed) in
-            [("Cargo.toml", in_manifest as fn(&str) -> String), ("Cargo.lock", in_lock)]
-        {
+        for (file, renamed) in [
+            ("Cargo.toml", rewrite_manifest as fn(&str) -> String),
+            ("Cargo.lock", rewrite_lock_file),
+        ] {
             let text = std::fs::read_to_string(root.join(file)).context(file)?;
             changed.insert(file.to_owned(), renamed(&text));
         }
@@ -83,17 +84,17 @@ impl SourceCopy {
 const VERSION: &str = "version = \"0.0.0-planted\"";
 
 /// Rewrites the workspace manifest to use the copy's version.
-fn in_manifest(text: &str) -> String {
+fn rewrite_manifest(text: &str) -> String {
     let is_version = |line: &str| line.starts_with("version = ");
     let renamed = text.lines().map(|line| if is_version(line) { VERSION } else { line });
     renamed.flat_map(|line| [line, "\n"]).collect()
 }
 
 /// Rewrites the lock file to use the copy's version for all local packages.
-fn in_lock(text: &str) -> String {
+fn rewrite_lock_file(text: &str) -> String {
     let package = |text: &str| match text.contains("\nsource = ") {
         true => text.to_owned(),
-        false => in_manifest(text).trim_end_matches('\n').to_owned(),
+        false => rewrite_manifest(text).trim_end_matches('\n').to_owned(),
     };
     // Leave the first section alone, because it holds the version of the lock file format.
     let mut packages = text.split("\n\n");
@@ -158,19 +159,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_copys_crates_alone_have_another_version() {
+    fn only_workspace_crates_get_the_planted_version() {
         let manifest =
             "[workspace.package]\nversion = \"0.1.0\"\n[workspace.dependencies]\nurl = \"2\"\n";
-        assert_eq!(in_manifest(manifest), manifest.replace("version = \"0.1.0\"", VERSION));
+        assert_eq!(rewrite_manifest(manifest), manifest.replace("version = \"0.1.0\"", VERSION));
         let foreign = "[[package]]\nname = \"url\"\nversion = \"2.0.0\"\nsource = \"registry\"\n";
         let own =
             "[[package]]\nname = \"engram\"\nversion = \"0.1.0\"\ndependencies = [\n \"url\",\n]\n";
         let lock = |own: &str| format!("# Made by cargo.\nversion = 4\n\n{own}\n{foreign}");
-        assert_eq!(in_lock(&lock(own)), lock(&own.replace("version = \"0.1.0\"", VERSION)));
+        assert_eq!(
+            rewrite_lock_file(&lock(own)),
+            lock(&own.replace("version = \"0.1.0\"", VERSION))
+        );
     }
 
     #[test]
-    fn what_did_not_change_keeps_its_time() {
+    fn unchanged_files_keep_their_modification_time() {
         let (source, copy) = (tempfile::tempdir(), tempfile::tempdir());
         let (source, copy) = (source.expect("a folder"), copy.expect("a folder"));
         std::fs::write(source.path().join("a"), "1").expect("written");

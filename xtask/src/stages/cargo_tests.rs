@@ -64,7 +64,7 @@ impl TestGroup {
         }
         let mut stage = Stage::new(self.name(), Path::new("cargo"), &cargo);
         stage.limit = TIME_LIMIT;
-        let mut outcome = run::counted(root, &stage)?;
+        let mut outcome = run::run_counted(root, &stage)?;
         // `--skip` also hides a test of the same name in another crate.
         let skipped_count = skipped.not_run.len() as u64 + skipped.count.failed;
         if outcome.count.failed == 0 && outcome.count.filtered_out != skipped_count {
@@ -83,7 +83,8 @@ impl TestGroup {
             Self::Binary => return Ok(vec![format!("--test={BINARY_TESTS}")]),
             Self::InProcess => {}
         }
-        let json = run::printed(root, "cargo", &["metadata", "--no-deps", "--format-version=1"])?;
+        let json =
+            run::capture_output(root, "cargo", &["metadata", "--no-deps", "--format-version=1"])?;
         let metadata: serde_json::Value = serde_json::from_slice(&json)?;
         let packages = metadata["packages"].as_array().context("cargo lists no packages")?;
         let targets = packages.iter().filter_map(|package| package["targets"].as_array()).flatten();
@@ -99,7 +100,8 @@ impl TestGroup {
 /// Builds the tests, and returns the name and the needs of each ignored test.
 fn list_conditional_tests(root: &Path, cargo: &[&str]) -> Result<Vec<(String, String)>> {
     let libtest = |flags: &[&str]| {
-        let output = run::printed(root, "cargo", &[cargo, &["--quiet", "--"], flags].concat())?;
+        let output =
+            run::capture_output(root, "cargo", &[cargo, &["--quiet", "--"], flags].concat())?;
         anyhow::Ok(String::from_utf8_lossy(&output).into_owned())
     };
     let list = libtest(&["--list", "--ignored"])?;

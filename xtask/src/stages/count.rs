@@ -22,7 +22,7 @@ impl AddAssign for Count {
 }
 
 /// Parses the test count in a line; `None` if the line has no count.
-pub(crate) fn of_line(line: &str) -> Option<Count> {
+pub(crate) fn parse_count(line: &str) -> Option<Count> {
     let counts = line
         .strip_prefix("test result: ")
         .and_then(|rest| rest.split_once(". "))
@@ -47,17 +47,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_kinds_of_lines_are_counted() {
+    fn libtest_and_suite_summary_lines_are_parsed() {
         let libtest = "test result: ok. 12 passed; 3 failed; 0 ignored; 0 measured; 2 filtered out";
-        assert_eq!(of_line(libtest), Some(Count { passed: 12, failed: 3, filtered_out: 2 }));
+        assert_eq!(parse_count(libtest), Some(Count { passed: 12, failed: 3, filtered_out: 2 }));
         let suite = "suite crash rounds: 30 passed, 1 failed";
-        assert_eq!(of_line(suite), Some(Count { passed: 30, failed: 1, filtered_out: 0 }));
+        assert_eq!(parse_count(suite), Some(Count { passed: 30, failed: 1, filtered_out: 0 }));
     }
 
     #[test]
-    fn other_lines_are_not() {
+    fn lines_without_a_summary_have_no_count() {
         for line in ["", "running 12 tests", "test a_b ... ok", "suite x", "12 passed, 3 failed"] {
-            assert_eq!(of_line(line), None, "{line}");
+            assert_eq!(parse_count(line), None, "{line}");
             assert_eq!(not_run_reason(line), None, "{line}");
         }
     }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::Result;
 
-use super::run::{Stage, StageOutcome, counted_in_lane};
+use super::run::{Stage, StageOutcome, run_counted_in_lane};
 
 /// Runs the stages and returns their outcomes in the same order.
 pub(super) fn run(root: &Path, stages: &[Stage]) -> Vec<Result<StageOutcome>> {
@@ -19,11 +19,11 @@ pub(super) fn run(root: &Path, stages: &[Stage]) -> Vec<Result<StageOutcome>> {
         loop {
             let position = next.fetch_add(1, Ordering::Relaxed);
             let Some(stage) = stages.get(position) else { return outcomes };
-            let mut shown = Vec::new();
-            let outcome = counted_in_lane(root, stage, Some(lane), &mut shown);
+            let mut output = Vec::new();
+            let outcome = run_counted_in_lane(root, stage, Some(lane), &mut output);
             // Use `print!` because tests capture it, unlike `stdout()`. Otherwise the counts
             // printed by xtask's own tests would be added to the totals.
-            print!("{}", String::from_utf8_lossy(&shown));
+            print!("{}", String::from_utf8_lossy(&output));
             outcomes.push((position, outcome));
         }
     };

@@ -10,7 +10,7 @@ use std::process::{Child, Stdio};
 use anyhow::{Context, Result, bail};
 
 use super::Tier;
-use super::run::{command_for, printed};
+use super::run::{capture_output, command_for};
 use crate::machine::FEATURES;
 
 /// The exit status of `build/fetch.sh` when the machine lacks a toolchain or a permission.
@@ -41,7 +41,7 @@ impl Provider {
     /// Reads the table of `build/fetch.sh`.
     pub(crate) fn new(root: &Path, tier: Tier) -> Result<Self> {
         let script = root.join("build/fetch.sh");
-        let table = printed(root, &script.display().to_string(), &["--list"])?;
+        let table = capture_output(root, &script.display().to_string(), &["--list"])?;
         let parse_row = |line: &str| {
             let mut cells = line.split('\t');
             Some((cells.next()?.to_owned(), cells.next()? == "test"))

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_run_repeats_only_what_has_not_passed() {
+    fn resumed_run_repeats_only_the_stages_that_have_not_passed() {
         let root = tempfile::tempdir().unwrap();
         for is_first in [true, false] {
             assert_eq!(runs(root.path(), "passes", StageOutcome::default()), is_first);

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_shows_what_was_not_run_and_why() {
+    fn report_lists_skipped_tests_with_their_reasons() {
         let mut report = StageReport::start();
         report.check("formatting", || Ok(true));
         report.add("console", Ok(StageOutcome::not_run("no browser".to_owned())));

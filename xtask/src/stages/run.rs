@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::count::{Count, not_run_reason, of_line};
+use super::count::{Count, not_run_reason, parse_count};
 
 /// The report repeats at most this many lines of a stage that failed.
 const FAILURES_MAX: usize = 8;
@@ -94,13 +94,13 @@ pub(super) fn command_for(program: impl AsRef<OsStr>) -> Command {
 }
 
 /// Runs a program to completion with inherited output, and returns whether it succeeded.
-pub(crate) fn plain(root: &Path, program: &str, arguments: &[&str]) -> Result<bool> {
+pub(crate) fn run_program(root: &Path, program: &str, arguments: &[&str]) -> Result<bool> {
     let status = command_for(program).args(arguments).current_dir(root).status();
     Ok(status.with_context(|| format!("running {program}"))?.success())
 }
 
-/// Runs a program as [`plain`] does, with one variable set.
-pub(crate) fn with_env(
+/// Runs a program as [`run_program`] does, with one variable set.
+pub(crate) fn run_with_env(
     root: &Path,
     program: &str,
     arguments: &[&str],
@@ -114,7 +114,7 @@ pub(crate) fn with_env(
 
 /// Runs a program and returns its standard output. *Errors*: the program cannot start or exits with
 /// an error.
-pub(crate) fn printed(root: &Path, program: &str, arguments: &[&str]) -> Result<Vec<u8>> {
+pub(crate) fn capture_output(root: &Path, program: &str, arguments: &[&str]) -> Result<Vec<u8>> {
     let mut command = command_for(program);
     command.args(arguments).current_dir(root).stderr(Stdio::inherit());
     let output = command.output().with_context(|| format!("running {program}"))?;
@@ -124,18 +124,18 @@ pub(crate) fn printed(root: &Path, program: &str, arguments: &[&str]) -> Result<
 
 /// Runs a script of the repository.
 pub(crate) fn step(root: &Path, script: &str, arguments: &[&str]) -> Result<bool> {
-    plain(root, &root.join(script).display().to_string(), arguments)
+    run_program(root, &root.join(script).display().to_string(), arguments)
 }
 
 /// Runs a stage and counts its tests.
 ///
 /// A program that fails without a failed test, or that reports no test at all, counts as a failure.
-pub(crate) fn counted(root: &Path, stage: &Stage) -> Result<StageOutcome> {
-    counted_in_lane(root, stage, None, &mut std::io::stdout())
+pub(crate) fn run_counted(root: &Path, stage: &Stage) -> Result<StageOutcome> {
+    run_counted_in_lane(root, stage, None, &mut std::io::stdout())
 }
 
-/// Runs a stage as [`counted`] does, with the ports of a lane, and writes to `terminal`.
-pub(crate) fn counted_in_lane(
+/// Runs a stage as [`run_counted`] does, with the ports of a lane, and writes to `terminal`.
+pub(crate) fn run_counted_in_lane(
     root: &Path,
     stage: &Stage,
     lane: Option<&str>,
@@ -144,27 +144,27 @@ pub(crate) fn counted_in_lane(
     let started = Instant::now();
     writeln!(terminal, "\n== {}", stage.name)?;
     let mut log = log_file(root, stage.name)?;
-    let (mut outcome, mut shown) = (StageOutcome::default(), Vec::new());
+    let (mut outcome, mut displayed) = (StageOutcome::default(), Vec::new());
     let status = read_lines(spawn(root, stage, lane)?, |line| {
         writeln!(log, "{line}").context("writing the stage's log")?;
         if is_shown(&line) {
             writeln!(terminal, "{line}")?;
         }
-        if let Some(count) = of_line(&line) {
+        if let Some(count) = parse_count(&line) {
             outcome.count += count;
         } else if let Some(reason) = not_run_reason(&line) {
             outcome.not_run.push(reason.to_owned());
         } else if is_shown(&line) {
-            shown.push(line);
+            displayed.push(line);
         }
         Ok(())
     })?;
     outcome.took = started.elapsed();
     if !status.success() || outcome.count.failed > 0 {
-        let failed = shown.iter().filter(|line| line.contains("FAILED"));
+        let failed = displayed.iter().filter(|line| line.contains("FAILED"));
         outcome.failures = failed.take(FAILURES_MAX).cloned().collect();
         if outcome.failures.is_empty() {
-            outcome.failures = shown.split_off(shown.len().saturating_sub(FAILURES_MAX));
+            outcome.failures = displayed.split_off(displayed.len().saturating_sub(FAILURES_MAX));
         }
     }
     if !status.success() && outcome.took >= stage.limit {
@@ -241,7 +241,7 @@ mod tests {
     fn run_script(script: &str, limit: Duration) -> StageOutcome {
         let root = tempfile::tempdir().unwrap();
         let stage = Stage { limit, ..Stage::new("script", Path::new("sh"), &["-c", script]) };
-        counted_in_lane(root.path(), &stage, None, &mut Vec::new()).unwrap()
+        run_counted_in_lane(root.path(), &stage, None, &mut Vec::new()).unwrap()
     }
 
     fn counts(script: &str) -> (u64, u64, usize) {

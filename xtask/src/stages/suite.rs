@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::run::{Stage, plain, with_env};
+use super::run::{Stage, run_program, run_with_env};
 use super::{Tier, target};
 
 /// The program that runs a suite.
@@ -127,7 +127,7 @@ impl Suite {
             let folder = target(root).join("optimised");
             let script = root.join("build/binary.sh").display().to_string();
             let output = folder.display().to_string();
-            let is_built = with_env(root, &script, &["release"], "ENGRAM_BIN_DIR", &output)?;
+            let is_built = run_with_env(root, &script, &["release"], "ENGRAM_BIN_DIR", &output)?;
             ensure!(is_built, "the release build failed");
             stage.variables.push(("ENGRAM_BIN", folder.join("engram").into()));
         }
@@ -144,7 +144,7 @@ impl Runner {
             Self::TestBuild(name) => {
                 // With the features of `cargo test`, cargo reuses what it compiled for the tests.
                 let build = ["build", "-q", "--locked", "--workspace", "--tests", "--bin", name];
-                ensure!(plain(root, "cargo", &build)?, "{name} did not build");
+                ensure!(run_program(root, "cargo", &build)?, "{name} did not build");
                 Ok(target(root).join("debug").join(name))
             }
         }

@@ -164,17 +164,19 @@ pub(crate) fn with_parts() -> Vec<(u32, &'static Suite)> {
 /// Returns the suites that the arguments select, by part number or by name.
 ///
 /// *Errors*: an argument selects no suite.
-pub(crate) fn select(words: &[String]) -> anyhow::Result<Vec<&'static Suite>> {
+pub(crate) fn select(selectors: &[String]) -> anyhow::Result<Vec<&'static Suite>> {
     let matches = |word: &str, part: u32, suite: &Suite| match word.parse::<u32>() {
         Ok(number) => number == part,
         Err(_) => suite.name.to_lowercase().contains(&word.to_lowercase()),
     };
     let mut suites = with_parts();
-    for word in words {
+    for word in selectors {
         let is_known = suites.iter().any(|(part, suite)| matches(word, *part, suite));
         anyhow::ensure!(is_known, "{word:?} selects no suite; `make long PART=list` lists them");
     }
-    suites.retain(|(part, it)| words.is_empty() || words.iter().any(|w| matches(w, *part, it)));
+    suites.retain(|(part, it)| {
+        selectors.is_empty() || selectors.iter().any(|w| matches(w, *part, it))
+    });
     Ok(suites.into_iter().map(|(_, suite)| suite).collect())
 }
 
@@ -183,9 +185,9 @@ mod tests {
     use super::super::Tier;
     use super::*;
 
-    fn names(words: &[&str]) -> anyhow::Result<Vec<&'static str>> {
-        let words: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
-        Ok(select(&words)?.iter().map(|suite| suite.name).collect())
+    fn names(selectors: &[&str]) -> anyhow::Result<Vec<&'static str>> {
+        let selectors: Vec<String> = selectors.iter().map(|&word| word.to_owned()).collect();
+        Ok(select(&selectors)?.iter().map(|suite| suite.name).collect())
     }
 
     #[test]
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_hold_every_suite_once_and_keep_to_their_budget() {
+    fn every_suite_is_in_exactly_one_part_and_parts_fit_their_time_budget() {
         let mut all = Vec::new();
         for part in 1..=with_parts().last().unwrap().0 {
             let suites = select(&[part.to_string()]).unwrap();

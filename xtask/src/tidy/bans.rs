@@ -19,9 +19,9 @@ pub(crate) struct Ban {
     /// Files of those crates where it does not hold: the seams.
     pub(crate) seams: &'static [&'static str],
     /// Whether tests of those crates are free of it.
-    pub(crate) tests_are_free: bool,
+    pub(crate) allowed_in_tests: bool,
     /// The reason for the ban, and the alternative to use.
-    pub(crate) why: &'static str,
+    pub(crate) reason: &'static str,
 }
 
 /// Crates whose code runs inside a simulated member.
@@ -37,16 +37,16 @@ pub(crate) const BANS: &[Ban] = &[
         paths: &["std::time::Instant::now", "std::time::SystemTime", "std::time::UNIX_EPOCH"],
         // The last two measure how long something took, for metrics, and decide nothing by it.
         seams: &["server/src/clock.rs", "raft/src/log/drive.rs", "raft/src/apply/task.rs"],
-        tests_are_free: true,
-        why: "time is read through the Clock seam",
+        allowed_in_tests: true,
+        reason: "time is read through the Clock seam",
     },
     Ban {
         rule: Rule::Clock,
         crates: &["controller_runtime", "scheduler", "simulated_nodes", "controllers"],
         paths: &["jiff::Timestamp::now", "jiff::Zoned::now"],
         seams: &["objects/controller-runtime/src/clock.rs"],
-        tests_are_free: true,
-        why: "the date is read from the context's Clock, which tests control",
+        allowed_in_tests: true,
+        reason: "the date is read from the context's Clock, which tests control",
     },
     Ban {
         rule: Rule::Randomness,
@@ -63,16 +63,16 @@ pub(crate) const BANS: &[Ban] = &[
         ],
         // Secrets need real randomness and must not be derived from a seed.
         seams: &["server/src/random.rs"],
-        tests_are_free: false,
-        why: "randomness comes from the Rng seam, which is seeded",
+        allowed_in_tests: false,
+        reason: "randomness comes from the Rng seam, which is seeded",
     },
     Ban {
         rule: Rule::Environment,
         crates: &["proto", "store", "store_rocks", "raft", "raft_transport", "watch", "server"],
         paths: &["std::env"],
         seams: &[],
-        tests_are_free: true,
-        why: "arguments and the environment are read in engram/ and passed on",
+        allowed_in_tests: true,
+        reason: "arguments and the environment are read in engram/ and passed on",
     },
     Ban {
         rule: Rule::Disk,
@@ -87,24 +87,24 @@ pub(crate) const BANS: &[Ban] = &[
             "server/src/tls/self_signed.rs",
             "server/src/api/listeners/listen.rs",
         ],
-        tests_are_free: true,
-        why: "the disk is reached through Engine and LogFiles",
+        allowed_in_tests: true,
+        reason: "the disk is reached through Engine and LogFiles",
     },
     Ban {
         rule: Rule::Purity,
         crates: &["proto", "store"],
         paths: &["tokio", "std::thread", "std::net", "std::process", "futures", "rand"],
         seams: &[],
-        tests_are_free: true,
-        why: "the store is pure: it gets batches and readers, and starts nothing",
+        allowed_in_tests: true,
+        reason: "the store is pure: it gets batches and readers, and starts nothing",
     },
     Ban {
         rule: Rule::DefaultHash,
         crates: &["store"],
         paths: &["std::collections::HashMap", "std::collections::HashSet"],
         seams: &[],
-        tests_are_free: true,
-        why: "iteration order would differ between members: use BTreeMap, BTreeSet or a sorted Vec",
+        allowed_in_tests: true,
+        reason: "iteration order would differ between members: use BTreeMap, BTreeSet or a sorted Vec",
     },
     Ban {
         rule: Rule::Exit,
@@ -120,7 +120,7 @@ pub(crate) const BANS: &[Ban] = &[
         ],
         paths: &["std::process::exit", "std::process::abort"],
         seams: &[],
-        tests_are_free: true,
-        why: "only the binary may exit; return an error",
+        allowed_in_tests: true,
+        reason: "only the binary may exit; return an error",
     },
 ];

@@ -22,7 +22,7 @@ const FUNCTION_LINES_MAX: usize = 70;
 /// Crates that are tests as a whole.
 const TEST_CRATES: &[&str] = &["checkers", "sim", "harness", "kubernetes_harness"];
 /// The files that may wait: each for all the others of its crate, between two looks at a condition.
-const WAITING: &[&str] = &[
+const FILES_ALLOWED_TO_SLEEP: &[&str] = &[
     "jepsen-like-tests/programs/src/pause.rs",
     // These two files sleep in virtual time, which takes no real time.
     "jepsen-like-tests/sim/src/clock.rs",
@@ -57,7 +57,7 @@ pub(super) fn check(
     let crate_name = crate_of(path).map_or("", |krate| krate.name);
     let in_tests = is_test_file(path) || file.attrs.iter().any(is_test_attribute);
     skips::check(path, &file, in_tests, needs, findings);
-    let mut look = FileVisitor {
+    let mut visitor = FileVisitor {
         path,
         crate_name,
         names: BTreeMap::new(),
@@ -68,8 +68,8 @@ pub(super) fn check(
     };
     let mut names = Names::default();
     names.visit_file(&file);
-    look.names = names.0;
-    look.visit_file(&file);
+    visitor.names = names.0;
+    visitor.visit_file(&file);
 }
 
 fn is_test_file(path: &str) -> bool {
@@ -85,14 +85,14 @@ struct Names(BTreeMap<String, Vec<String>>);
 
 impl Visit<'_> for Names {
     fn visit_item_use(&mut self, item: &syn::ItemUse) {
-        leaves(&item.tree, &mut Vec::new(), &mut |name, path, _| {
+        for_each_import(&item.tree, &mut Vec::new(), &mut |name, path, _| {
             self.0.insert(name.to_owned(), path.to_vec());
         });
     }
 }
 
 /// Calls `leaf` with the name, full path and line of each item that a `use` imports.
-fn leaves(
+fn for_each_import(
     tree: &syn::UseTree,
     before: &mut Vec<String>,
     leaf: &mut dyn FnMut(&str, &[String], usize),
@@ -108,7 +108,7 @@ fn leaves(
     match tree {
         syn::UseTree::Path(part) => {
             before.push(part.ident.to_string());
-            leaves(&part.tree, before, leaf);
+            for_each_import(&part.tree, before, leaf);
             before.pop();
         }
         syn::UseTree::Name(part) => give(before, &part.ident, &part.ident),
@@ -116,7 +116,7 @@ fn leaves(
         syn::UseTree::Glob(part) => leaf("*", before, part.span().start().line),
         syn::UseTree::Group(group) => {
             for tree in &group.items {
-                leaves(tree, before, leaf);
+                for_each_import(tree, before, leaf);
             }
         }
     }
@@ -165,13 +165,13 @@ impl FileVisitor<'_> {
     }
 
     /// Resolves a path through the file's imports and checks it against the bans.
-    fn path(&mut self, segments: &[String], line: usize) {
+    fn check_path(&mut self, segments: &[String], line: usize) {
         self.record_import(segments, line);
         let mut full = segments.to_vec();
         if let Some(meant) = segments.first().and_then(|first| self.names.get(first)) {
             full.splice(0..1, meant.iter().cloned());
         }
-        self.full_path(&full.join("::"), line);
+        self.check_full_path(&full.join("::"), line);
     }
 
     fn record_import(&mut self, path: &[String], line: usize) {
@@ -189,15 +189,15 @@ impl FileVisitor<'_> {
         }
     }
 
-    fn full_path(&mut self, full: &str, line: usize) {
+    fn check_full_path(&mut self, full: &str, line: usize) {
         let below = |ban: &str| {
             full.strip_prefix(ban).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
         };
         let crate_name = self.crate_name;
         for ban in BANS.iter().filter(|ban| ban.crates.contains(&crate_name)) {
-            let free = ban.seams.contains(&self.path) || (self.in_tests && ban.tests_are_free);
+            let free = ban.seams.contains(&self.path) || (self.in_tests && ban.allowed_in_tests);
             if !free && ban.paths.iter().any(|path| below(path)) {
-                self.add(ban.rule, line, format!("`{full}`: {}", ban.why));
+                self.add(ban.rule, line, format!("`{full}`: {}", ban.reason));
             }
         }
         if !self.in_tests && kinds::uses_kinds(self.path, full) {
@@ -208,13 +208,13 @@ impl FileVisitor<'_> {
         }
         let sleeps = ["std::thread::sleep", "tokio::time::sleep", "tokio::time::sleep_until"];
         let in_tests = self.in_tests || TEST_CRATES.contains(&self.crate_name);
-        if in_tests && sleeps.contains(&full) && !WAITING.contains(&self.path) {
+        if in_tests && sleeps.contains(&full) && !FILES_ALLOWED_TO_SLEEP.contains(&self.path) {
             self.add(Rule::Sleep, line, "do not sleep: wait for a condition with a deadline");
         }
     }
 
     /// Checks that a string literal does not name a Kubernetes kind outside the allowed files.
-    fn text(&mut self, text: &str, line: usize) {
+    fn check_string(&mut self, text: &str, line: usize) {
         if !self.in_tests && kinds::is_foreign(self.path, text) {
             let message =
                 format!("{text:?} may appear only in `resources/`: use the kind's contract");
@@ -228,7 +228,7 @@ impl FileVisitor<'_> {
         }
     }
 
-    fn function(&mut self, signature: &syn::Signature, block: &syn::Block) {
+    fn check_function_length(&mut self, signature: &syn::Signature, block: &syn::Block) {
         let first = signature.fn_token.span().start().line;
         let lines = block.brace_token.span.close().end().line + 1 - first;
         if lines > FUNCTION_LINES_MAX {
@@ -239,13 +239,13 @@ impl FileVisitor<'_> {
     }
 
     /// Checks the paths, string literals and `unwrap` calls in a macro's tokens.
-    fn tokens(&mut self, tokens: TokenStream) {
+    fn check_tokens(&mut self, tokens: TokenStream) {
         let tokens: Vec<TokenTree> = tokens.into_iter().collect();
         let mut at = 0;
         while let Some(token) = tokens.get(at) {
             at += 1;
             match token {
-                TokenTree::Group(group) => self.tokens(group.stream()),
+                TokenTree::Group(group) => self.check_tokens(group.stream()),
                 TokenTree::Ident(first) => {
                     let line = first.span().start().line;
                     let mut segments = vec![first.to_string()];
@@ -253,7 +253,7 @@ impl FileVisitor<'_> {
                         segments.push(next);
                         at += 3;
                     }
-                    self.path(&segments, line);
+                    self.check_path(&segments, line);
                 }
                 TokenTree::Punct(dot) if dot.as_char() == '.' => {
                     if let Some(TokenTree::Ident(method)) = tokens.get(at) {
@@ -266,7 +266,7 @@ impl FileVisitor<'_> {
                 TokenTree::Literal(literal) => {
                     let line = literal.span().start().line;
                     if let syn::Lit::Str(text) = syn::Lit::new(literal.clone()) {
-                        self.text(&text.value(), line);
+                        self.check_string(&text.value(), line);
                     }
                 }
                 TokenTree::Punct(_) => {}
@@ -306,38 +306,38 @@ fn is_test_attribute(attribute: &syn::Attribute) -> bool {
 impl<'ast> Visit<'ast> for FileVisitor<'_> {
     fn visit_item_mod(&mut self, item: &'ast syn::ItemMod) {
         self.depth += 1;
-        self.within(&item.attrs, |look| visit::visit_item_mod(look, item));
+        self.within(&item.attrs, |visitor| visit::visit_item_mod(visitor, item));
         self.depth -= 1;
     }
 
     fn visit_item_fn(&mut self, item: &'ast syn::ItemFn) {
-        self.function(&item.sig, &item.block);
+        self.check_function_length(&item.sig, &item.block);
         self.check_error_type(&item.vis, &item.sig);
-        self.within(&item.attrs, |look| visit::visit_item_fn(look, item));
+        self.within(&item.attrs, |visitor| visit::visit_item_fn(visitor, item));
     }
 
     fn visit_impl_item_fn(&mut self, item: &'ast syn::ImplItemFn) {
-        self.function(&item.sig, &item.block);
+        self.check_function_length(&item.sig, &item.block);
         self.check_error_type(&item.vis, &item.sig);
-        self.within(&item.attrs, |look| visit::visit_impl_item_fn(look, item));
+        self.within(&item.attrs, |visitor| visit::visit_impl_item_fn(visitor, item));
     }
 
     fn visit_item_impl(&mut self, item: &'ast syn::ItemImpl) {
-        self.within(&item.attrs, |look| visit::visit_item_impl(look, item));
+        self.within(&item.attrs, |visitor| visit::visit_item_impl(visitor, item));
     }
 
     fn visit_item_use(&mut self, item: &'ast syn::ItemUse) {
-        self.within(&item.attrs, |look| {
-            leaves(&item.tree, &mut Vec::new(), &mut |_, path, line| {
-                look.record_import(path, line);
-                look.full_path(&path.join("::"), line);
+        self.within(&item.attrs, |visitor| {
+            for_each_import(&item.tree, &mut Vec::new(), &mut |_, path, line| {
+                visitor.record_import(path, line);
+                visitor.check_full_path(&path.join("::"), line);
             });
         });
     }
 
     fn visit_path(&mut self, path: &'ast syn::Path) {
         let segments: Vec<String> = path.segments.iter().map(|s| s.ident.to_string()).collect();
-        self.path(&segments, path.span().start().line);
+        self.check_path(&segments, path.span().start().line);
         visit::visit_path(self, path);
     }
 
@@ -349,11 +349,11 @@ impl<'ast> Visit<'ast> for FileVisitor<'_> {
     }
 
     fn visit_lit_str(&mut self, text: &'ast syn::LitStr) {
-        self.text(&text.value(), text.span().start().line);
+        self.check_string(&text.value(), text.span().start().line);
     }
 
     fn visit_macro(&mut self, body: &'ast syn::Macro) {
-        self.tokens(body.tokens.clone());
+        self.check_tokens(body.tokens.clone());
         visit::visit_macro(self, body);
     }
 

@@ -39,7 +39,7 @@ pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
             let message = format!("the crate {} lives in {}", krate.name, krate.folder);
             findings.add(Rule::Dependency, &place, 0, message);
         }
-        lints(manifest, &place, findings)?;
+        check_lints(manifest, &place, findings)?;
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let kind = match dependency["kind"].as_str() {
                 Some("dev") => DependencyKind::Test,
@@ -82,8 +82,8 @@ fn metadata(root: &Path) -> Result<Value> {
         .current_dir(root)
         .output()
         .context("running cargo metadata")?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "cargo metadata failed: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "cargo metadata failed: {stderr}");
     serde_json::from_slice(&output.stdout).context("reading cargo metadata")
 }
 
@@ -123,7 +123,7 @@ fn check_dependency(
 }
 
 /// Reports a crate that leaves out `[lints] workspace = true`: the shared lints would not check it.
-fn lints(manifest: &str, place: &str, findings: &mut Findings) -> Result<()> {
+fn check_lints(manifest: &str, place: &str, findings: &mut Findings) -> Result<()> {
     let text = std::fs::read_to_string(manifest).with_context(|| place.to_owned())?;
     let mut lines = text.lines().map(str::trim).skip_while(|line| *line != "[lints]").skip(1);
     if lines.next() != Some("workspace = true") {

@@ -29,9 +29,9 @@ pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
             Ok(_) => findings.add(Rule::Generated, path, 0, "is out of date: `make fix`"),
             Err(error) => findings.add(Rule::Generated, path, 0, format!("{error:#}")),
         }
-        links(root, path, text, findings);
+        check_links(root, path, text, findings);
     }
-    summary(&pages, findings);
+    check_summary(&pages, findings);
     Ok(())
 }
 
@@ -62,7 +62,7 @@ fn with_generated(path: &str, text: &str, pages: &[(String, String)]) -> Result<
         let part = match name {
             "crates" => dependencies::table(),
             "owners" => dependencies::owners(),
-            "adr" => decisions(path, pages),
+            "adr" => decision_table(path, pages),
             _ => anyhow::bail!("nothing generates `{name}`"),
         };
         fresh += &format!("{before}{BEGIN}{name} -->\n{part}{END}");
@@ -73,7 +73,7 @@ fn with_generated(path: &str, text: &str, pages: &[(String, String)]) -> Result<
 
 /// Builds a table of the decision records in the index page's directory, with the title and status
 /// of each.
-fn decisions(index: &str, pages: &[(String, String)]) -> String {
+fn decision_table(index: &str, pages: &[(String, String)]) -> String {
     let folder = Path::new(index).parent().unwrap_or(Path::new(""));
     let mut table = String::from("| decision | state |\n|---|---|\n");
     for (path, text) in pages.iter().filter(|(path, _)| path != index) {
@@ -93,7 +93,7 @@ fn decisions(index: &str, pages: &[(String, String)]) -> String {
 }
 
 /// Checks that each relative link on a page points to an existing file.
-fn links(root: &Path, path: &str, text: &str, findings: &mut Findings) {
+fn check_links(root: &Path, path: &str, text: &str, findings: &mut Findings) {
     let folder = Path::new(path).parent().unwrap_or(Path::new(""));
     let mut in_code = false;
     for (number, line) in text.lines().enumerate() {
@@ -113,14 +113,14 @@ fn links(root: &Path, path: &str, text: &str, findings: &mut Findings) {
 }
 
 /// Checks that `docs/SUMMARY.md`, the index of the manual, lists every page under `docs/`.
-fn summary(pages: &[(String, String)], findings: &mut Findings) {
+fn check_summary(pages: &[(String, String)], findings: &mut Findings) {
     const SUMMARY: &str = "docs/SUMMARY.md";
     let text = pages.iter().find(|(path, _)| path == SUMMARY).map_or("", |(_, text)| text);
     let named: Vec<PathBuf> = text
         .split("](")
         .skip(1)
         .filter_map(|rest| rest.split(')').next())
-        .map(|file| plain(&Path::new("docs").join(file)))
+        .map(|file| normalize_path(&Path::new("docs").join(file)))
         .collect();
     for (path, _) in pages.iter().filter(|(path, _)| path.starts_with("docs/")) {
         if path != SUMMARY && !named.contains(&PathBuf::from(path)) {
@@ -130,7 +130,7 @@ fn summary(pages: &[(String, String)], findings: &mut Findings) {
 }
 
 /// Normalizes a path by resolving `.` and `..`.
-fn plain(path: &Path) -> PathBuf {
+fn normalize_path(path: &Path) -> PathBuf {
     let mut plain = PathBuf::new();
     for part in path.components() {
         match part {

@@ -31,7 +31,7 @@ const MAY_NAME: &[&str] = &[
 /// Folders that may use the folder of the kinds. The second passes the kinds to the registry.
 const MAY_USE: &[&str] = &["resources/", "serve/"];
 
-static WORDS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
+static KIND_NAMES: LazyLock<HashSet<&str>> = LazyLock::new(|| {
     let resources = FACTS.lines().filter_map(|line| line.strip_prefix("resource "));
     // A line looks like `apps/v1 deployments deployment Deployment …`.
     let words = resources.flat_map(|line| {
@@ -48,7 +48,7 @@ fn is_outside(path: &str, folders: &[&str]) -> bool {
 
 /// Returns whether a string literal names a kind or resource that the file must not know.
 pub(super) fn is_foreign(path: &str, text: &str) -> bool {
-    is_outside(path, MAY_NAME) && WORDS.contains(text)
+    is_outside(path, MAY_NAME) && KIND_NAMES.contains(text)
 }
 
 /// Returns whether a file imports from `resources` without being allowed to.

@@ -15,7 +15,7 @@ pub(crate) fn check(sources: &[(String, String)], findings: &mut Findings) {
         for (number, line) in text.lines().enumerate() {
             // Take the text inside each pair of backticks.
             for word in line.split('`').skip(1).step_by(2) {
-                if let Some(wrong) = wrong(word, sources) {
+                if let Some(wrong) = check_citation(word, sources) {
                     findings.add(Rule::Proof, path, number + 1, wrong);
                 }
             }
@@ -23,7 +23,7 @@ pub(crate) fn check(sources: &[(String, String)], findings: &mut Findings) {
     }
 }
 
-fn wrong(word: &str, sources: &[(String, String)]) -> Option<String> {
+fn check_citation(word: &str, sources: &[(String, String)]) -> Option<String> {
     if let Some(suite) = word.strip_prefix("suite ").filter(|suite| *suite != "NAME") {
         let runs =
             |text: &str| ['"', ' '].iter().any(|it| text.contains(&format!(", \"{suite}{it}")));

@@ -34,7 +34,7 @@ impl KnownNeeds {
         Ok(Self(names))
     }
 
-    fn explain(&self, attribute: &syn::Attribute) -> bool {
+    fn accepts_reason(&self, attribute: &syn::Attribute) -> bool {
         let syn::Meta::NameValue(pair) = &attribute.meta else { return false };
         let syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(reason), .. }) = &pair.value else {
             return false;
@@ -122,7 +122,7 @@ impl<'ast> Visit<'ast> for SkipVisitor<'_> {
     }
 
     fn visit_attribute(&mut self, attribute: &'ast syn::Attribute) {
-        if attribute.path().is_ident("ignore") && !self.needs.explain(attribute) {
+        if attribute.path().is_ident("ignore") && !self.needs.accepts_reason(attribute) {
             let names = Vec::from_iter(self.needs.0.iter().map(String::as_str)).join(", ");
             let message = format!("write `#[ignore = \"needs A, B\"]` with names from: {names}");
             self.reject(attribute, message);

@@ -212,7 +212,7 @@ fn every_rule_has_a_seeded_violation() {
 }
 
 #[test]
-fn what_only_looks_like_a_violation_passes() {
+fn allowed_code_that_resembles_a_violation_passes() {
     let tree = clean_tree();
     let innocent = "\
 /// The clock's `Instant::now` is named in words alone, and so is `unwrap()`.

@@ -37,19 +37,19 @@ const NAMED_BY_OTHERS: &[&str] = &["cluster-tools/src/util.rs", "cluster-tools/s
 pub(crate) fn check(path: &str, text: &str, findings: &mut Findings) {
     let code = path.ends_with(".rs") || path.ends_with(".go");
     if code {
-        length(path, text, findings);
-        name(path, findings);
+        check_length(path, text, findings);
+        check_name(path, findings);
     }
     if path.ends_with(".rs") {
-        header(path, text, findings);
-        width(path, text, findings);
+        check_header(path, text, findings);
+        check_width(path, text, findings);
     }
     if code || path.ends_with(".sh") {
-        left_over(path, text, findings);
+        check_markers(path, text, findings);
     }
 }
 
-fn length(path: &str, text: &str, findings: &mut Findings) {
+fn check_length(path: &str, text: &str, findings: &mut Findings) {
     let lines = text.lines().count();
     if lines > FILE_LINES_MAX {
         let message =
@@ -60,29 +60,28 @@ fn length(path: &str, text: &str, findings: &mut Findings) {
     }
 }
 
-fn name(path: &str, findings: &mut Findings) {
+fn check_name(path: &str, findings: &mut Findings) {
     if NAMED_BY_OTHERS.iter().any(|named| path.starts_with(named)) {
         return;
     }
     for part in path.trim_end_matches(".rs").trim_end_matches(".go").split('/') {
         if EMPTY_NAMES.contains(&part) {
-            let message =
-                format!("`{part}` is too vague: name the module after what it contains");
+            let message = format!("`{part}` is too vague: name the module after what it contains");
             findings.add(Rule::Name, path, 0, message);
         }
     }
 }
 
-fn header(path: &str, text: &str, findings: &mut Findings) {
+fn check_header(path: &str, text: &str, findings: &mut Findings) {
     let first = text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
-    let says = first.strip_prefix("//!").is_some_and(|rest| !rest.trim().is_empty());
-    if !says {
+    let has_header = first.strip_prefix("//!").is_some_and(|rest| !rest.trim().is_empty());
+    if !has_header {
         let message = "begins without `//!`: what it is, its invariants, what it must not know";
         findings.add(Rule::Header, path, 1, message);
     }
 }
 
-fn width(path: &str, text: &str, findings: &mut Findings) {
+fn check_width(path: &str, text: &str, findings: &mut Findings) {
     for (number, line) in text.lines().enumerate() {
         let chars = line.chars().count();
         if chars > LINE_CHARS_MAX && !has_whole_text(line) {
@@ -99,7 +98,7 @@ fn has_whole_text(line: &str) -> bool {
     line.contains("://") || text_chars.is_some_and(|chars| chars >= WHOLE_TEXT_CHARS)
 }
 
-fn left_over(path: &str, text: &str, findings: &mut Findings) {
+fn check_markers(path: &str, text: &str, findings: &mut Findings) {
     for (number, line) in text.lines().enumerate() {
         for (head, tail) in MARKERS {
             if holds_word(line, &format!("{head}{tail}")) {

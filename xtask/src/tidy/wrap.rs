@@ -14,7 +14,7 @@ pub(crate) fn write(root: &Path) -> Result<Vec<String>> {
     let mut written = Vec::new();
     for (path, text) in super::sources(root)?.into_iter().filter(|(path, _)| path.ends_with(".rs"))
     {
-        let fresh = wrapped(&text);
+        let fresh = wrap_comments(&text);
         if fresh != text {
             std::fs::write(root.join(&path), fresh).with_context(|| path.clone())?;
             written.push(path);
@@ -32,7 +32,7 @@ struct Paragraph<'a> {
 }
 
 /// Returns the text with its overlong comments wrapped.
-fn wrapped(text: &str) -> String {
+fn wrap_comments(text: &str) -> String {
     let mut fresh = String::new();
     let mut open: Option<Paragraph<'_>> = None;
     let mut in_code = false;
@@ -48,7 +48,7 @@ fn wrapped(text: &str) -> String {
         }
         match (comment, &mut open) {
             (Some((lead, body)), None) if !breaks => {
-                open = Some(Paragraph { lead, hang: hang(body), lines: vec![body] });
+                open = Some(Paragraph { lead, hang: hanging_indent(body), lines: vec![body] });
             }
             (Some((_, body)), Some(paragraph)) => paragraph.lines.push(body),
             _ => fresh += &format!("{line}\n"),
@@ -85,7 +85,7 @@ fn starts_item(body: &str) -> bool {
 }
 
 /// Returns the hanging indent for a paragraph's continuation lines.
-fn hang(body: &str) -> String {
+fn hanging_indent(body: &str) -> String {
     let indent = body.len() - body.trim_start().len();
     let more =
         if starts_item(body) { body.trim_start().find(' ').map_or(0, |at| at + 1) } else { 0 };
@@ -134,17 +134,17 @@ mod tests {
     fn a_wide_paragraph_is_wrapped_and_its_neighbours_are_not() {
         let wide = "word ".repeat(30);
         let text = format!("//! Short,\n//! kept.\n//!\n//! {wide}\n//! end\n\nfn a() {{}}\n");
-        let fresh = wrapped(&text);
+        let fresh = wrap_comments(&text);
         assert!(fresh.starts_with("//! Short,\n//! kept.\n//!\n//! word word"), "{fresh}");
         assert!(fresh.ends_with("word end\n\nfn a() {}\n"), "{fresh}");
         assert!(fresh.lines().all(|line| line.len() <= LINE_CHARS_MAX), "{fresh}");
     }
 
     #[test]
-    fn items_hang_and_code_and_tables_stay() {
+    fn list_items_get_a_hanging_indent_and_code_and_tables_are_not_wrapped() {
         let wide = "word ".repeat(30);
         let text = format!("/// - {wide}\n/// ```\n/// {wide}\n/// ```\n/// | {wide}|\n");
-        let fresh = wrapped(&text);
+        let fresh = wrap_comments(&text);
         let lines: Vec<&str> = fresh.lines().collect();
         assert!(lines[1].starts_with("///   word"), "{fresh}");
         assert_eq!(lines.len(), 6, "{fresh}");

@@ -47,18 +47,19 @@ pub(super) async fn fetch(global: &Global, samples: &[Sample]) -> Vec<SeenCertif
         let expires_s = tokio::time::timeout(global.dialing.dial_timeout, handshake).await;
         Some(SeenCertificate { description, expires_s: expires_s.ok().flatten() })
     }));
-    let mut seen: Vec<_> = fetched.await.into_iter().flatten().collect();
+    let mut observed: Vec<_> = fetched.await.into_iter().flatten().collect();
     let files = &global.tls_files;
     for (flag, path) in [("--cert", &files.cert), ("--cacert", &files.cacert)] {
         let Some(path) = path else { continue };
         let all = tls::certificates(path).unwrap_or_default();
-        let ends = all.iter().filter_map(|der| expiry_s(der));
+        let expiries = all.iter().filter_map(|der| expiry_s(der));
         // A chain is valid until its first certificate expires, but a CA bundle may keep old
         // certificates, so its last expiry counts.
-        let expires_s = if flag == "--cert" { ends.min() } else { ends.max() };
-        seen.push(SeenCertificate { description: format!("the certificate of {flag}"), expires_s });
+        let expires_s = if flag == "--cert" { expiries.min() } else { expiries.max() };
+        observed
+            .push(SeenCertificate { description: format!("the certificate of {flag}"), expires_s });
     }
-    seen
+    observed
 }
 
 /// Returns the certificates that a member reports in its metrics, including its CAs.
@@ -83,30 +84,36 @@ fn expiry_s(der: &[u8]) -> Option<i64> {
 }
 
 /// Returns whether any of the observed certificates has expired.
-pub(super) fn any_expired(seen: &Examination, now_s: i64) -> bool {
-    seen.certificates.iter().any(|one| one.expires_s.is_some_and(|end_s| end_s < now_s))
+pub(super) fn any_expired(examination: &Examination, now_s: i64) -> bool {
+    examination
+        .certificates
+        .iter()
+        .any(|certificate| certificate.expires_s.is_some_and(|end_s| end_s < now_s))
 }
 
 /// Checks the expiry of all observed certificates.
-pub(super) fn check(seen: &Examination, now_s: i64, warn_days: u32) -> Finding {
-    if seen.certificates.is_empty() && seen.responding().next().is_some() {
-        return Finding::well(CHECK, "no member uses TLS".to_owned());
+pub(super) fn check(examination: &Examination, now_s: i64, warn_days: u32) -> Finding {
+    if examination.certificates.is_empty() && examination.responding().next().is_some() {
+        return Finding::ok(CHECK, "no member uses TLS".to_owned());
     }
     let is_known = |description: &str| {
-        seen.certificates.iter().any(|it| it.description == description && it.expires_s.is_some())
+        examination
+            .certificates
+            .iter()
+            .any(|it| it.description == description && it.expires_s.is_some())
     };
-    let distinct: BTreeSet<_> = seen.certificates.iter().collect();
+    let distinct: BTreeSet<_> = examination.certificates.iter().collect();
     let parts = distinct.into_iter().filter_map(|SeenCertificate { description, expires_s }| {
         let Some(expires_s) = expires_s else {
-            let unseen = Finding::skipped(CHECK, format!("{description} could not be fetched"));
-            return (!is_known(description)).then_some(unseen);
+            let skipped = Finding::skipped(CHECK, format!("{description} could not be fetched"));
+            return (!is_known(description)).then_some(skipped);
         };
-        Some(judge(description, expires_s.saturating_sub(now_s), warn_days))
+        Some(check_expiry(description, expires_s.saturating_sub(now_s), warn_days))
     });
     Finding::worst(CHECK, parts.collect(), format!("none expires within {warn_days} days"))
 }
 
-fn judge(description: &str, left_s: i64, warn_days: u32) -> Finding {
+fn check_expiry(description: &str, left_s: i64, warn_days: u32) -> Finding {
     let next = "issue a new certificate; members read their files again without a restart";
     let evidence = match left_s {
         ..0 => format!("{description} has expired"),
@@ -115,8 +122,10 @@ fn judge(description: &str, left_s: i64, warn_days: u32) -> Finding {
         _ => format!("{description} expires in {} days", left_s / DAY_S),
     };
     match left_s {
-        ..URGENT_S => Finding::bad(CHECK, evidence).next(next),
-        _ if left_s < i64::from(warn_days) * DAY_S => Finding::warning(CHECK, evidence).next(next),
-        _ => Finding::well(CHECK, evidence),
+        ..URGENT_S => Finding::bad(CHECK, evidence).with_next_step(next),
+        _ if left_s < i64::from(warn_days) * DAY_S => {
+            Finding::warning(CHECK, evidence).with_next_step(next)
+        }
+        _ => Finding::ok(CHECK, evidence),
     }
 }

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use proto::etcdserverpb as pb;
 use tonic::Code;
 
-use super::super::endpoint::hash_of;
+use super::super::endpoint::fetch_hash;
 use super::super::global::Global;
 use super::super::observe::{self, ObservedTarget, Sample};
 use super::certificates::{self, SeenCertificate};
@@ -63,17 +63,18 @@ impl From<ToolError> for TestFailure {
 
 impl Examination {
     /// Samples and tests all members of the cluster.
-    pub(super) async fn of(global: &Global) -> Self {
+    pub(super) async fn collect(global: &Global) -> Self {
         let (targets, list_error) = observe::targets(global).await;
-        let first = join_all(targets.iter().map(|target| reach(global, target, &targets))).await;
-        let (_, well, quorum) = observe::voters(&first);
-        let is_quorum_proven = well < quorum && list_error.is_none() && has_quorum(global).await;
+        let first =
+            join_all(targets.iter().map(|target| sample_member(global, target, &targets))).await;
+        let (_, healthy, quorum) = observe::count_voters(&first);
+        let is_quorum_proven = healthy < quorum && list_error.is_none() && has_quorum(global).await;
         let began = Instant::now();
         let statuses = || first.iter().filter_map(|sample| sample.status.as_ref().ok());
         let index = statuses().map(|status| status.raft_index).max().unwrap_or(0);
         let revisions = statuses().filter_map(|status| Some(status.header?.revision));
         let revision = revisions.min().filter(|_| statuses().count() > 1);
-        let tests = join_all(first.iter().map(|sample| test(global, sample, revision)));
+        let tests = join_all(first.iter().map(|sample| test_member(global, sample, revision)));
         let (tests, mut certificates) = futures::join!(tests, certificates::fetch(global, &first));
         let earlier = (index, began.elapsed());
         let samples = join_all(first.into_iter().map(async |sample| match sample.status {
@@ -102,7 +103,7 @@ impl Examination {
 /// Samples a member. If its first client URL fails, tries its other URLs and the user's endpoints
 /// that belong to no member, because a tunnel or a port mapping may be the only route to the
 /// member.
-async fn reach(global: &Global, target: &ObservedTarget, all: &[ObservedTarget]) -> Sample {
+async fn sample_member(global: &Global, target: &ObservedTarget, all: &[ObservedTarget]) -> Sample {
     let sample = observe::sample(global, target).await;
     let (Err(_), Some(member)) = (&sample.status, &target.member) else { return sample };
     let address = |url: &String| global.dialing.address(url).ok();
@@ -114,7 +115,7 @@ async fn reach(global: &Global, target: &ObservedTarget, all: &[ObservedTarget])
         let header = other.status.as_ref().ok().and_then(|status| status.header);
         header.is_some_and(|header| header.member_id == member.id)
     };
-    let others = observe::look(global, &others.collect::<Vec<_>>()).await;
+    let others = observe::sample_all(global, &others.collect::<Vec<_>>()).await;
     others.into_iter().find(is_member).unwrap_or(sample)
 }
 
@@ -124,7 +125,7 @@ async fn has_quorum(global: &Global) -> bool {
     !wire.lacks_leader().await && timed_read(global, wire).await.is_ok()
 }
 
-async fn test(global: &Global, sample: &Sample, revision: Option<i64>) -> MemberTests {
+async fn test_member(global: &Global, sample: &Sample, revision: Option<i64>) -> MemberTests {
     let (Some(endpoint), Ok(status)) = (&sample.target.endpoint, &sample.status) else {
         return MemberTests::default();
     };
@@ -139,7 +140,7 @@ async fn test(global: &Global, sample: &Sample, revision: Option<i64>) -> Member
         };
         // Order: computing a hash keeps the member busy, so it must not run during the timed read.
         let Some(revision) = revision else { return (Some(read), None) };
-        (Some(read), Some(hash_of(global, endpoint, revision).await.map_err(TestFailure::from)))
+        (Some(read), Some(fetch_hash(global, endpoint, revision).await.map_err(TestFailure::from)))
     };
     let urls = sample.target.member.iter().flat_map(|member| &member.peer_urls);
     let ((read, hash), ports) = futures::join!(calls, join_all(urls.map(|url| dial(global, url))));

@@ -7,16 +7,16 @@ use super::super::show::{Doc, MapBuilder};
 pub(super) enum DoctorVerdict {
     /// The check could not be run, which in itself does not indicate a problem in the cluster.
     Skipped,
-    Well,
+    Healthy,
     Warning,
     Bad,
 }
 
 impl DoctorVerdict {
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Skipped => "skipped",
-            Self::Well => "ok",
+            Self::Healthy => "ok",
             Self::Warning => "warning",
             Self::Bad => "bad",
         }
@@ -25,7 +25,7 @@ impl DoctorVerdict {
     /// Returns the exit code of `doctor` when this is its most severe verdict.
     pub(super) fn exit_code(self) -> u8 {
         match self {
-            Self::Skipped | Self::Well => 0,
+            Self::Skipped | Self::Healthy => 0,
             Self::Warning => 1,
             Self::Bad => 2,
         }
@@ -42,12 +42,12 @@ pub(super) struct Finding {
 }
 
 impl Finding {
-    pub(super) fn well(check: &'static str, evidence: String) -> Self {
-        Self { check, verdict: DoctorVerdict::Well, evidence, next: None }
+    pub(super) fn ok(check: &'static str, evidence: String) -> Self {
+        Self { check, verdict: DoctorVerdict::Healthy, evidence, next: None }
     }
 
     pub(super) fn skipped(check: &'static str, evidence: String) -> Self {
-        Self { verdict: DoctorVerdict::Skipped, ..Self::well(check, evidence) }
+        Self { verdict: DoctorVerdict::Skipped, ..Self::ok(check, evidence) }
     }
 
     /// Returns the finding for a check that could not reach any member.
@@ -56,32 +56,32 @@ impl Finding {
     }
 
     pub(super) fn warning(check: &'static str, evidence: String) -> Self {
-        Self { verdict: DoctorVerdict::Warning, ..Self::well(check, evidence) }
+        Self { verdict: DoctorVerdict::Warning, ..Self::ok(check, evidence) }
     }
 
     pub(super) fn bad(check: &'static str, evidence: String) -> Self {
-        Self { verdict: DoctorVerdict::Bad, ..Self::well(check, evidence) }
+        Self { verdict: DoctorVerdict::Bad, ..Self::ok(check, evidence) }
     }
 
     #[must_use]
-    pub(super) fn next(mut self, next: impl Into<String>) -> Self {
+    pub(super) fn with_next_step(mut self, next: impl Into<String>) -> Self {
         self.next = Some(next.into());
         self
     }
 
     pub(super) fn needs_attention(&self) -> bool {
-        self.verdict > DoctorVerdict::Well
+        self.verdict > DoctorVerdict::Healthy
     }
 
     /// Merges the findings for several members into one that has the worst verdict and the evidence
     /// of every part that is not OK. The result is OK only if at least one part is OK; its evidence
-    /// then starts with `well`.
-    pub(super) fn worst(check: &'static str, parts: Vec<Finding>, well: String) -> Self {
+    /// then starts with `ok_evidence`.
+    pub(super) fn worst(check: &'static str, parts: Vec<Finding>, ok_evidence: String) -> Self {
         let Some(verdict) = parts.iter().map(|part| part.verdict).max() else {
             return Self::unchecked(check);
         };
-        let others = parts.iter().filter(|part| part.verdict != DoctorVerdict::Well);
-        let summary = (verdict == DoctorVerdict::Well).then_some(well);
+        let others = parts.iter().filter(|part| part.verdict != DoctorVerdict::Healthy);
+        let summary = (verdict == DoctorVerdict::Healthy).then_some(ok_evidence);
         let evidence = summary.into_iter().chain(others.map(|part| part.evidence.clone()));
         let evidence = evidence.collect::<Vec<_>>().join("; ");
         let mut worst = parts.into_iter().filter(|part| part.verdict == verdict);
@@ -91,9 +91,9 @@ impl Finding {
     pub(super) fn document(&self) -> Doc {
         MapBuilder::new()
             .with("check", self.check)
-            .with("verdict", self.verdict.word())
+            .with("verdict", self.verdict.as_str())
             .with("evidence", &self.evidence)
-            .some("next", self.next.clone())
+            .with_nonempty("next", self.next.clone())
             .into()
     }
 }

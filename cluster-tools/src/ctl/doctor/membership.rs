@@ -6,7 +6,7 @@
 
 use tonic::Code;
 
-use super::super::observe::{Sample, voters};
+use super::super::observe::{Sample, count_voters};
 use super::certificates::any_expired;
 use super::examination::{Examination, MemberTests};
 use super::finding::Finding;
@@ -19,43 +19,45 @@ const UNUSABLE: &str =
     "the other members run but cannot be used: see the checks `members` and `links`";
 
 /// Checks that each member responds, and that the response carries that member's ID.
-pub(super) fn members(seen: &Examination) -> Finding {
-    let unlisted = seen.list_error.iter().map(|why| {
-        let finding = Finding::bad("members", format!("the member list cannot be read: {why}"));
-        let errors = seen.samples.iter().filter_map(|sample| sample.status.as_ref().err());
-        let advice = errors.chain([why]).find_map(|error| access_advice(error));
-        let otherwise = match seen.samples.iter().any(runs) {
+pub(super) fn check_members(examination: &Examination) -> Finding {
+    let unlisted = examination.list_error.iter().map(|reason| {
+        let finding = Finding::bad("members", format!("the member list cannot be read: {reason}"));
+        let errors = examination.samples.iter().filter_map(|sample| sample.status.as_ref().err());
+        let advice = errors.chain([reason]).find_map(|error| access_advice(error));
+        let default_advice = match examination.samples.iter().any(is_running) {
             true => SEE_QUORUM,
             false => "check --endpoints, and start the members",
         };
-        finding.next(advice.unwrap_or(otherwise))
+        finding.with_next_step(advice.unwrap_or(default_advice))
     });
-    let parts = unlisted.chain(seen.samples.iter().map(member));
-    let responding = seen.responding().map(|_| Finding::well("members", String::new()));
+    let parts = unlisted.chain(examination.samples.iter().map(check_member));
+    let responding = examination.responding().map(|_| Finding::ok("members", String::new()));
     let parts = responding.chain(parts).collect();
-    Finding::worst("members", parts, format!("all {} respond", seen.samples.len()))
+    Finding::worst("members", parts, format!("all {} respond", examination.samples.len()))
 }
 
-fn member(sample: &Sample) -> Finding {
+fn check_member(sample: &Sample) -> Finding {
     let name = sample.name();
     match &sample.status {
         Ok(status) if status.header.is_some_and(|it| Some(it.member_id) != sample.id()) => {
             Finding::bad("members", format!("another member responds at the client URL of {name}"))
-                .next("give each member its own --advertise-client-urls, and check its data")
+                .with_next_step(
+                    "give each member its own --advertise-client-urls, and check its data",
+                )
         }
         Ok(_) => match (sample.target.member.as_ref(), &sample.target.endpoint) {
             (Some(member), Some(used)) if !member.client_urls.contains(used) => {
                 let text = format!("this machine reaches {name} at {used}, not at its client URL");
                 Finding::skipped("members", text)
             }
-            _ => Finding::well("members", name),
+            _ => Finding::ok("members", name),
         },
         Err(error) if classify(error) == Id::Learner => {
             Finding::skipped("members", format!("{name} is a learner, which accepts no login"))
         }
         Err(error) if sample.reports_leader().is_some() => {
             Finding::warning("members", format!("{name} is running but does not respond ({error})"))
-                .next(access_advice(error).unwrap_or(SEE_QUORUM))
+                .with_next_step(access_advice(error).unwrap_or(SEE_QUORUM))
         }
         Err(error) => {
             let start = format!(
@@ -63,15 +65,15 @@ fn member(sample: &Sample) -> Finding {
                  replace {name} --name NAME --peer-urls URL`"
             );
             Finding::warning("members", format!("{name} does not respond ({error})"))
-                .next(access_advice(error).unwrap_or(&start))
+                .with_next_step(access_advice(error).unwrap_or(&start))
         }
     }
 }
 
 fn classify(error: &str) -> Id {
-    match catalogue::of_connection(error) {
+    match catalogue::classify_connection_error(error) {
         Id::Unreachable if error == Code::Unimplemented.description() => Id::PeerPort,
-        Id::Unreachable => catalogue::of_status(Code::Unavailable, error),
+        Id::Unreachable => catalogue::classify_status(Code::Unavailable, error),
         id => id,
     }
 }
@@ -85,7 +87,7 @@ fn access_advice(error: &str) -> Option<&'static str> {
 }
 
 /// Returns whether there is any evidence that the member's process is running.
-fn runs(sample: &Sample) -> bool {
+fn is_running(sample: &Sample) -> bool {
     let error = sample.status.as_ref().err();
     error.is_none_or(|error| access_advice(error).is_some() || sample.reports_leader().is_some())
 }
@@ -97,54 +99,58 @@ fn is_stalled(tests: &MemberTests) -> bool {
 }
 
 /// Checks whether enough voters are serving for a quorum, and how many more may fail.
-pub(super) fn quorum(seen: &Examination, now_s: i64) -> Finding {
-    let responds = seen.responding().next().is_some();
-    if seen.list_error.is_some() && responds {
+pub(super) fn check_quorum(examination: &Examination, now_s: i64) -> Finding {
+    let responds = examination.responding().next().is_some();
+    if examination.list_error.is_some() && responds {
         return Finding::skipped("quorum", "the voting members are not known".to_owned());
     }
-    if !responds && !seen.is_quorum_proven {
+    if !responds && !examination.is_quorum_proven {
         let finding = Finding::bad("quorum", "unknown: no member responds".to_owned());
-        return finding.next(recovery_steps(seen, now_s));
+        return finding.with_next_step(recovery_steps(examination, now_s));
     }
-    let (all, _, quorum) = voters(&seen.samples);
-    let serving = seen.responding().filter(|(it, _, tests)| it.votes() && !is_stalled(tests));
-    let well = serving.count().min(all);
-    let figures = format!("{well} of {all} voting members are healthy, {quorum} are needed");
-    match well.checked_sub(quorum) {
+    let (all, _, quorum) = count_voters(&examination.samples);
+    let serving =
+        examination.responding().filter(|(it, _, tests)| it.is_voter() && !is_stalled(tests));
+    let healthy = serving.count().min(all);
+    let counts = format!("{healthy} of {all} voting members are healthy, {quorum} are needed");
+    match healthy.checked_sub(quorum) {
         // A linearizable read proves a quorum, even if this machine does not reach its members.
-        None if well > 0 || seen.is_quorum_proven => {
-            Finding::bad("quorum", format!("{figures}, yet a quorum serves reads")).next(UNUSABLE)
+        None if healthy > 0 || examination.is_quorum_proven => {
+            Finding::bad("quorum", format!("{counts}, yet a quorum serves reads"))
+                .with_next_step(UNUSABLE)
         }
-        None => Finding::bad("quorum", format!("{figures}: no writes are possible"))
-            .next(recovery_steps(seen, now_s)),
-        Some(0) if all > well => Finding::warning("quorum", format!("{figures}: none may be lost"))
-            .next("bring back the members that the other checks report"),
-        Some(0) if all > 1 => Finding::warning("quorum", format!("{figures}: none may be lost"))
-            .next("add a member: `engram ctl member add NAME --learner --peer-urls URL`"),
-        Some(0) => Finding::well("quorum", format!("{figures}: a single-member cluster")),
+        None => Finding::bad("quorum", format!("{counts}: no writes are possible"))
+            .with_next_step(recovery_steps(examination, now_s)),
+        Some(0) if all > healthy => {
+            Finding::warning("quorum", format!("{counts}: none may be lost"))
+                .with_next_step("bring back the members that the other checks report")
+        }
+        Some(0) if all > 1 => Finding::warning("quorum", format!("{counts}: none may be lost"))
+            .with_next_step("add a member: `engram ctl member add NAME --learner --peer-urls URL`"),
+        Some(0) => Finding::ok("quorum", format!("{counts}: a single-member cluster")),
         Some(margin) if all % 2 == 0 => Finding::warning(
             "quorum",
-            format!("{figures}: {margin} may be lost, the same as with one member fewer"),
+            format!("{counts}: {margin} may be lost, the same as with one member fewer"),
         )
-        .next("an odd number of voting members is just as safe, and cheaper"),
-        Some(margin) => Finding::well("quorum", format!("{figures}: {margin} may be lost")),
+        .with_next_step("an odd number of voting members is just as safe, and cheaper"),
+        Some(margin) => Finding::ok("quorum", format!("{counts}: {margin} may be lost")),
     }
 }
 
 /// Returns the steps that bring a quorum back, from the least to the most destructive.
-fn recovery_steps(seen: &Examination, now_s: i64) -> String {
-    let (_, _, quorum) = voters(&seen.samples);
-    let voters = || seen.samples.iter().filter(|sample| sample.votes());
+fn recovery_steps(examination: &Examination, now_s: i64) -> String {
+    let (_, _, quorum) = count_voters(&examination.samples);
+    let voters = || examination.samples.iter().filter(|sample| sample.is_voter());
     let errors = || voters().filter_map(|sample| Some((sample, sample.status.as_ref().err()?)));
-    let down: Vec<_> = voters().filter(|sample| !runs(sample)).map(Sample::name).collect();
+    let down: Vec<_> = voters().filter(|sample| !is_running(sample)).map(Sample::name).collect();
     let access = errors().find_map(|(_, error)| access_advice(error));
     let has_leader = voters().any(|sample| sample.reports_leader() == Some(true));
     // Without the member list, the user's endpoints may cover only a minority of the voters.
-    let knows_voters = seen.list_error.is_none() || access.is_some();
+    let knows_voters = examination.list_error.is_none() || access.is_some();
     if has_leader || (knows_voters && voters().count() - down.len() >= quorum) {
         let network = "enough members run, so keep their data: check the network between their \
                        peer URLs, their peer certificates and their disks";
-        let step = if any_expired(seen, now_s) { RENEW } else { access.unwrap_or(network) };
+        let step = if any_expired(examination, now_s) { RENEW } else { access.unwrap_or(network) };
         return step.to_owned();
     }
     // A member with damaged files would not restart, so it cannot be the survivor.
@@ -170,49 +176,51 @@ fn committed_index(sample: &Sample) -> Option<u64> {
 }
 
 /// Checks that all members name the same leader.
-pub(super) fn leader(seen: &Examination) -> Finding {
-    let views = seen.responding().map(|(_, status, _)| (status.leader, status.raft_term));
+pub(super) fn check_leader(examination: &Examination) -> Finding {
+    let views = examination.responding().map(|(_, status, _)| (status.leader, status.raft_term));
     let mut views: Vec<_> = views.collect();
     views.sort_unstable();
     views.dedup();
     match views.as_slice() {
         [] => Finding::unchecked("leader"),
         [.., (0, term)] => Finding::bad("leader", format!("none in term {term}"))
-            .next("follow the steps of the check `quorum`"),
-        [(leader, term)] => {
-            Finding::well("leader", format!("{leader:x}, term {term} ({})", seen.name_of(*leader)))
-        }
+            .with_next_step("follow the steps of the check `quorum`"),
+        [(leader, term)] => Finding::ok(
+            "leader",
+            format!("{leader:x}, term {term} ({})", examination.name_of(*leader)),
+        ),
         _ => {
-            let each = seen.responding().map(|(sample, status, _)| match status.leader {
+            let each = examination.responding().map(|(sample, status, _)| match status.leader {
                 0 => format!("{} has none", sample.name()),
                 id => {
                     let (name, term) = (sample.name(), status.raft_term);
-                    format!("{name} reports leader {} in term {term}", seen.name_of(id))
+                    format!("{name} reports leader {} in term {term}", examination.name_of(id))
                 }
             });
             Finding::warning("leader", each.collect::<Vec<_>>().join(", "))
-                .next("run this again: an election may be in progress")
+                .with_next_step("run this again: an election may be in progress")
         }
     }
 }
 
 /// Reports learners that have not been promoted yet.
-pub(super) fn learners(seen: &Examination) -> Finding {
-    let learners = seen.samples.iter().filter(|sample| !sample.votes()).map(Sample::name);
+pub(super) fn check_learners(examination: &Examination) -> Finding {
+    let learners = examination.samples.iter().filter(|sample| !sample.is_voter()).map(Sample::name);
     let learners: Vec<_> = learners.collect();
     match learners.first() {
-        None if seen.list_error.is_some() => Finding::unchecked("learners"),
-        None => Finding::well("learners", "none".to_owned()),
+        None if examination.list_error.is_some() => Finding::unchecked("learners"),
+        None => Finding::ok("learners", "none".to_owned()),
         Some(first) => {
             Finding::warning("learners", format!("{} does not vote yet", learners.join(", ")))
-                .next(format!("engram ctl member promote {first}, when it is in sync"))
+                .with_next_step(format!("engram ctl member promote {first}, when it is in sync"))
         }
     }
 }
 
 /// Checks that all members run the same version. A skew of over one minor version is a fault.
-pub(super) fn versions(seen: &Examination) -> Finding {
-    let mut all: Vec<_> = seen.responding().map(|(_, status, _)| status.version.clone()).collect();
+pub(super) fn check_versions(examination: &Examination) -> Finding {
+    let mut all: Vec<_> =
+        examination.responding().map(|(_, status, _)| status.version.clone()).collect();
     all.sort();
     all.dedup();
     let minor = |version: &String| {
@@ -225,12 +233,12 @@ pub(super) fn versions(seen: &Examination) -> Finding {
     let next = "bring all members to the same version, one at a time";
     match minors.as_slice() {
         [] => Finding::unchecked("versions"),
-        [_] if all.len() == 1 => Finding::well("versions", text),
+        [_] if all.len() == 1 => Finding::ok("versions", text),
         [(a, b), (c, d)] if a != c || d.abs_diff(*b) > 1 => {
             Finding::bad("versions", format!("{text}: more than one minor version apart"))
-                .next(next)
+                .with_next_step(next)
         }
-        [_] | [_, _] => Finding::warning("versions", text).next(next),
-        _ => Finding::bad("versions", text).next(next),
+        [_] | [_, _] => Finding::warning("versions", text).with_next_step(next),
+        _ => Finding::bad("versions", text).with_next_step(next),
     }
 }

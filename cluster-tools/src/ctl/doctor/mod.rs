@@ -37,24 +37,26 @@ pub(crate) struct Doctor {
 }
 
 pub(crate) async fn run(global: &Global, doctor: Doctor) -> Result<(), ToolError> {
-    let mut brisk = global.clone();
-    brisk.command_timeout = global.command_timeout.min(Duration::from_secs(3));
-    brisk.dialing.request_timeout = Some(brisk.command_timeout);
-    let seen = Examination::of(&brisk).await;
-    let findings = judge(&seen, jiff::Timestamp::now().as_second(), doctor.certificate_days);
-    let worst = findings.iter().map(|finding| finding.verdict).fold(DoctorVerdict::Well, Ord::max);
-    let shown: Vec<_> =
+    let mut with_short_timeout = global.clone();
+    with_short_timeout.command_timeout = global.command_timeout.min(Duration::from_secs(3));
+    with_short_timeout.dialing.request_timeout = Some(with_short_timeout.command_timeout);
+    let examination = Examination::collect(&with_short_timeout).await;
+    let findings =
+        run_checks(&examination, jiff::Timestamp::now().as_second(), doctor.certificate_days);
+    let worst =
+        findings.iter().map(|finding| finding.verdict).fold(DoctorVerdict::Healthy, Ord::max);
+    let displayed: Vec<_> =
         findings.iter().filter(|found| !doctor.quiet || found.needs_attention()).collect();
     global.output.show(
         || {
             MapBuilder::new()
-                .with("verdict", worst.word())
-                .with("findings", Doc::list(shown.iter().copied(), Finding::document))
+                .with("verdict", worst.as_str())
+                .with("findings", Doc::list(displayed.iter().copied(), Finding::document))
                 .into()
         },
-        || shown.iter().map(|finding| finding.line()).collect::<String>().into(),
+        || displayed.iter().map(|finding| finding.line()).collect::<String>().into(),
         || {
-            let text: String = shown.iter().map(|finding| finding.text()).collect();
+            let text: String = displayed.iter().map(|finding| finding.text()).collect();
             format!("{text}\n{}\n", summary(&findings, worst))
         },
     )?;
@@ -73,31 +75,31 @@ fn summary(findings: &[Finding], worst: DoctorVerdict) -> String {
         skipped => format!(", {skipped} skipped"),
     };
     match worst {
-        DoctorVerdict::Well => format!("{all} checks: no problems found{skipped}"),
+        DoctorVerdict::Healthy => format!("{all} checks: no problems found{skipped}"),
         _ => format!("{all} checks: {bad} need urgent attention, {warnings} warnings{skipped}"),
     }
 }
 
 /// Runs all checks and returns their findings, in the order in which an operator would investigate.
-fn judge(seen: &Examination, now_s: i64, certificate_days: u32) -> Vec<Finding> {
+fn run_checks(examination: &Examination, now_s: i64, certificate_days: u32) -> Vec<Finding> {
     vec![
-        membership::members(seen),
-        membership::quorum(seen, now_s),
-        membership::leader(seen),
-        membership::learners(seen),
-        replication::reads(seen),
-        replication::links(seen),
-        replication::lag(seen),
-        storage::faults(seen),
-        storage::syncs(seen),
-        storage::space(seen),
-        replication::clocks(seen),
-        storage::quota(seen),
-        storage::fragments(seen),
-        membership::versions(seen),
-        storage::alarms(seen),
-        storage::hashes(seen),
-        certificates::check(seen, now_s, certificate_days),
+        membership::check_members(examination),
+        membership::check_quorum(examination, now_s),
+        membership::check_leader(examination),
+        membership::check_learners(examination),
+        replication::check_reads(examination),
+        replication::check_links(examination),
+        replication::check_lag(examination),
+        storage::check_faults(examination),
+        storage::check_syncs(examination),
+        storage::check_space(examination),
+        replication::check_clocks(examination),
+        storage::check_quota(examination),
+        storage::check_fragmentation(examination),
+        membership::check_versions(examination),
+        storage::check_alarms(examination),
+        storage::check_hashes(examination),
+        certificates::check(examination, now_s, certificate_days),
     ]
 }
 
@@ -105,7 +107,7 @@ impl Finding {
     /// Formats the finding for the `simple` output format: one line of tab-separated fields.
     fn line(&self) -> String {
         let next = self.next.as_deref().unwrap_or_default();
-        format!("{}\t{}\t{}\t{next}\n", self.verdict.word(), self.check, self.evidence)
+        format!("{}\t{}\t{}\t{next}\n", self.verdict.as_str(), self.check, self.evidence)
     }
 
     fn text(&self) -> String {
@@ -114,6 +116,6 @@ impl Finding {
             None => String::new(),
         };
         let evidence = show::text::safe_lines(self.evidence.as_bytes());
-        format!("{:<8}  {}: {evidence}{next}\n", self.verdict.word().to_uppercase(), self.check)
+        format!("{:<8}  {}: {evidence}{next}\n", self.verdict.as_str().to_uppercase(), self.check)
     }
 }

@@ -21,8 +21,8 @@ const QUOTA_BAD: u64 = 95;
 const FRAGMENTS_BYTES_MIN: i64 = 100 << 20;
 
 /// Reports members whose disk hangs or whose files are damaged.
-pub(super) fn faults(seen: &Examination) -> Finding {
-    let parts = seen.responding().map(|(sample, status, _)| {
+pub(super) fn check_faults(examination: &Examination) -> Finding {
+    let parts = examination.responding().map(|(sample, status, _)| {
         let name = sample.name();
         let fault =
             |reason| sample.metrics.as_ref()?.labelled("engram_storage_fault", "reason", reason);
@@ -34,16 +34,18 @@ pub(super) fn faults(seen: &Examination) -> Finding {
         match (fault("damaged"), fault("stalled")) {
             (Some(1.0..), _) => {
                 Finding::bad("storage", format!("{name} has damaged files{details}"))
-                    .next(replace(seen, sample))
+                    .with_next_step(replacement_advice(examination, sample))
             }
             (_, Some(1.0..)) => {
                 Finding::bad("storage", format!("the disk of {name} hangs{details}"))
-                    .next("check the disk; the member recovers by itself when the disk responds")
+                    .with_next_step(
+                        "check the disk; the member recovers by itself when the disk responds",
+                    )
             }
             _ if !errors.is_empty() => Finding::bad("storage", format!("{name} reports {errors}"))
-                .next(format!("read the log of {name}")),
+                .with_next_step(format!("read the log of {name}")),
             (None, None) => Finding::skipped("storage", format!("{name} has no such metric")),
-            _ => Finding::well("storage", name),
+            _ => Finding::ok("storage", name),
         }
     });
     Finding::worst("storage", parts.collect(), "no member reports a fault".to_owned())
@@ -57,13 +59,13 @@ pub(super) fn is_damaged(sample: &Sample) -> bool {
 
 /// Returns advice on how to replace a damaged member. Such a member still votes while it is
 /// running, but would not restart.
-fn replace(seen: &Examination, damaged: &Sample) -> String {
+fn replacement_advice(examination: &Examination, damaged: &Sample) -> String {
     let name = damaged.name();
     let command = format!("`engram ctl member replace {name} --name NAME --peer-urls URL`");
-    let (all, well, quorum) = observe::voters(&seen.samples);
-    if !damaged.votes() || (seen.list_error.is_none() && well > quorum) {
+    let (all, healthy, quorum) = observe::count_voters(&examination.samples);
+    if !damaged.is_voter() || (examination.list_error.is_none() && healthy > quorum) {
         format!("stop {name}, then run {command}")
-    } else if all == 1 && seen.list_error.is_none() {
+    } else if all == 1 && examination.list_error.is_none() {
         format!(
             "keep {name} running, because it may not start again: copy the keys that it can still \
              read, then restore a snapshot"
@@ -77,9 +79,9 @@ fn replace(seen: &Examination, damaged: &Sample) -> String {
 }
 
 /// Checks the duration of the log's fsyncs since each member started.
-pub(super) fn syncs(seen: &Examination) -> Finding {
+pub(super) fn check_syncs(examination: &Examination) -> Finding {
     const NAME: &str = "etcd_disk_wal_fsync_duration_seconds";
-    let parts = seen.responding().map(|(sample, ..)| {
+    let parts = examination.responding().map(|(sample, ..)| {
         // With few syncs, the 99th percentile is just the slowest sync, so the median is used
         // instead.
         let has_many = sample.metric(&format!("{NAME}_count")).is_some_and(|count| count >= 100.0);
@@ -93,22 +95,22 @@ pub(super) fn syncs(seen: &Examination) -> Finding {
         };
         let next = "put the log on a faster or dedicated disk with --wal-dir";
         match Duration::try_from_secs_f64(bound_s).unwrap_or(Duration::MAX) {
-            bound if bound > SYNC_BAD => Finding::bad("disk", text(SYNC_BAD)).next(next),
+            bound if bound > SYNC_BAD => Finding::bad("disk", text(SYNC_BAD)).with_next_step(next),
             bound if bound > SYNC_WARNING => {
-                Finding::warning("disk", text(SYNC_WARNING)).next(next)
+                Finding::warning("disk", text(SYNC_WARNING)).with_next_step(next)
             }
-            _ => Finding::well("disk", sample.name()),
+            _ => Finding::ok("disk", sample.name()),
         }
     });
-    let well = format!("syncs finish within {} ms", SYNC_WARNING.as_millis());
-    Finding::worst("disk", parts.collect(), well)
+    let ok_evidence = format!("syncs finish within {} ms", SYNC_WARNING.as_millis());
+    Finding::worst("disk", parts.collect(), ok_evidence)
 }
 
 /// Checks the free space on each member's volumes.
-pub(super) fn space(seen: &Examination) -> Finding {
-    let parts = seen.responding().flat_map(|(sample, ..)| {
+pub(super) fn check_space(examination: &Examination) -> Finding {
+    let parts = examination.responding().flat_map(|(sample, ..)| {
         let volumes = sample.metrics.iter().flat_map(|it| it.series("engram_disk_available_bytes"));
-        let mut parts: Vec<_> = volumes.filter_map(|free| volume(sample, free)).collect();
+        let mut parts: Vec<_> = volumes.filter_map(|free| check_volume(sample, free)).collect();
         if parts.is_empty() {
             parts.push(Finding::skipped("space", format!("{} has no such metric", sample.name())));
         }
@@ -117,7 +119,7 @@ pub(super) fn space(seen: &Examination) -> Finding {
     Finding::worst("space", parts.collect(), "all volumes have enough free space".to_owned())
 }
 
-fn volume(sample: &Sample, available: &Series) -> Option<Finding> {
+fn check_volume(sample: &Sample, available: &Series) -> Option<Finding> {
     let (volume, free) = (available.label("volume")?, available.value);
     let metric = |name| sample.metrics.as_ref()?.labelled(name, "volume", volume);
     let (size, reserve) = (metric("engram_disk_size_bytes")?, metric("engram_disk_reserve_bytes")?);
@@ -126,77 +128,81 @@ fn volume(sample: &Sample, available: &Series) -> Option<Finding> {
     let next = "enlarge the volume or delete other files; `engram ctl compaction REVISION` and \
                 `engram ctl defrag` free the space of old revisions";
     Some(if free < reserve {
-        Finding::bad("space", text).next(next)
+        Finding::bad("space", text).with_next_step(next)
     } else if free < 1.5 * reserve || free < size / 10.0 {
-        Finding::warning("space", text).next(next)
+        Finding::warning("space", text).with_next_step(next)
     } else {
-        Finding::well("space", text)
+        Finding::ok("space", text)
     })
 }
 
 /// Checks how much of its quota each member uses.
-pub(super) fn quota(seen: &Examination) -> Finding {
-    let mut most = 0;
-    let parts = seen.responding().map(|(sample, status, _)| {
+pub(super) fn check_quota(examination: &Examination) -> Finding {
+    let mut max_percent = 0;
+    let parts = examination.responding().map(|(sample, status, _)| {
         let quota = u64::try_from(status.db_size_quota).unwrap_or(0);
         let Some(percent) = sample.quota_used().saturating_mul(100).checked_div(quota) else {
             return Finding::skipped("quota", format!("{} reports no quota", sample.name()));
         };
-        most = most.max(percent);
+        max_percent = max_percent.max(percent);
         let text = format!("{} uses {percent} % of {}", sample.name(), bytes(quota));
         let next = "engram ctl compaction REVISION, engram ctl defrag --cluster; or a larger \
                     --quota-backend-bytes";
         match percent {
-            QUOTA_BAD.. => Finding::bad("quota", text).next(next),
-            QUOTA_WARNING.. => Finding::warning("quota", text).next(next),
-            _ => Finding::well("quota", text),
+            QUOTA_BAD.. => Finding::bad("quota", text).with_next_step(next),
+            QUOTA_WARNING.. => Finding::warning("quota", text).with_next_step(next),
+            _ => Finding::ok("quota", text),
         }
     });
     let parts = parts.collect();
-    Finding::worst("quota", parts, format!("at most {most} % is used"))
+    Finding::worst("quota", parts, format!("at most {max_percent} % is used"))
 }
 
 /// Reports large databases that consist mostly of unused space.
-pub(super) fn fragments(seen: &Examination) -> Finding {
-    let parts = seen.responding().map(|(sample, status, _)| {
+pub(super) fn check_fragmentation(examination: &Examination) -> Finding {
+    let parts = examination.responding().map(|(sample, status, _)| {
         let size = |size: i64| bytes(u64::try_from(size).unwrap_or(0));
         let (used, all) = (status.db_size_in_use, status.db_size);
         let text = format!("{} uses {} of {}", sample.name(), size(used), size(all));
         if all <= FRAGMENTS_BYTES_MIN || used >= all / 2 {
-            return Finding::well("fragments", text);
+            return Finding::ok("fragments", text);
         }
         let endpoint = sample.target.endpoint.as_deref().unwrap_or_default();
         Finding::warning("fragments", text)
-            .next(format!("engram ctl defrag --endpoints {endpoint}"))
+            .with_next_step(format!("engram ctl defrag --endpoints {endpoint}"))
     });
     Finding::worst("fragments", parts.collect(), "no database is mostly empty".to_owned())
 }
 
 /// Reports active alarms.
-pub(super) fn alarms(seen: &Examination) -> Finding {
-    if seen.responding().next().is_none() {
+pub(super) fn check_alarms(examination: &Examination) -> Finding {
+    if examination.responding().next().is_none() {
         return Finding::unchecked("alarms");
     }
-    let raised = observe::alarms(&seen.samples);
+    let raised = observe::alarms(&examination.samples);
     if raised.is_empty() {
-        return Finding::well("alarms", "no alarm is active".to_owned());
+        return Finding::ok("alarms", "no alarm is active".to_owned());
     }
-    let each = raised.iter().map(|(kind, id)| format!("{kind} of {id:x} ({})", seen.name_of(*id)));
+    let each =
+        raised.iter().map(|(kind, id)| format!("{kind} of {id:x} ({})", examination.name_of(*id)));
     let next = if raised.iter().any(|(kind, _)| *kind == "CORRUPT") {
         "engram ctl endpoint hashkv --cluster, then `member replace` the one that differs"
     } else {
         "free space as the checks `space` and `quota` advise, then run `engram ctl alarm disarm`"
     };
-    Finding::bad("alarms", each.collect::<Vec<_>>().join(", ")).next(next)
+    Finding::bad("alarms", each.collect::<Vec<_>>().join(", ")).with_next_step(next)
 }
 
 /// Compares the hashes of the members' histories.
-pub(super) fn hashes(seen: &Examination) -> Finding {
-    if seen.list_error.is_none() && seen.samples.len() == 1 && seen.responding().count() == 1 {
-        return Finding::well("hashes", "a single member has no peer to compare with".to_owned());
+pub(super) fn check_hashes(examination: &Examination) -> Finding {
+    if examination.list_error.is_none()
+        && examination.samples.len() == 1
+        && examination.responding().count() == 1
+    {
+        return Finding::ok("hashes", "a single member has no peer to compare with".to_owned());
     }
     let (mut found, mut parts) = (Vec::new(), Vec::new());
-    for (sample, _, tests) in seen.responding() {
+    for (sample, _, tests) in examination.responding() {
         let name = sample.name();
         match &tests.hash {
             None => {}
@@ -208,8 +214,10 @@ pub(super) fn hashes(seen: &Examination) -> Finding {
                 let harmless = [Id::Timeout, Id::NoLeader, Id::Compacted, Id::PermissionDenied];
                 parts.push(match harmless.contains(&failure.id) {
                     true => Finding::skipped("hashes", text),
-                    false => Finding::warning("hashes", text)
-                        .next(format!("read its log; if it is damaged, {}", replace(seen, sample))),
+                    false => Finding::warning("hashes", text).with_next_step(format!(
+                        "read its log; if it is damaged, {}",
+                        replacement_advice(examination, sample)
+                    )),
                 });
             }
         }
@@ -222,11 +230,11 @@ pub(super) fn hashes(seen: &Examination) -> Finding {
     parts.push(if found.iter().any(|(_, it)| it.compact_revision != first.compact_revision) {
         Finding::skipped("hashes", "not comparable while a compaction is in progress".to_owned())
     } else if found.iter().all(|(_, it)| it.hash == first.hash) {
-        Finding::well("hashes", String::new())
+        Finding::ok("hashes", String::new())
     } else {
         let each: Vec<_> = found.iter().map(|(name, it)| format!("{name} {}", it.hash)).collect();
         let text = format!("members differ at revision {revision}: {}", each.join(", "));
-        Finding::bad("hashes", text).next(
+        Finding::bad("hashes", text).with_next_step(
             "engram ctl snapshot save FILE from each, then `member replace` the one that differs",
         )
     });

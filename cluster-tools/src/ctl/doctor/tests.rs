@@ -77,7 +77,7 @@ impl Examination {
         self.samples[id - 1].status.as_mut().expect("it responds")
     }
 
-    fn report(&mut self, id: usize, series: &str) {
+    fn set_metrics(&mut self, id: usize, series: &str) {
         self.samples[id - 1].metrics = Some(metrics(id as u64, series));
     }
 
@@ -106,19 +106,19 @@ impl Examination {
 type FaultSetup = fn(&mut Examination);
 
 fn findings(fault: FaultSetup) -> Vec<Finding> {
-    let mut seen = healthy();
-    fault(&mut seen);
-    super::judge(&seen, NOW_S, 30)
+    let mut examination = healthy();
+    fault(&mut examination);
+    super::run_checks(&examination, NOW_S, 30)
 }
 
 /// Asserts, for each fault, which checks need attention (each written as `verdict check`), and that
 /// their output contains `text`.
-fn assert_reports(rows: &[(FaultSetup, &str, &str)]) {
-    for (fault, expected, text) in rows {
+fn assert_reports(cases: &[(FaultSetup, &str, &str)]) {
+    for (fault, expected, text) in cases {
         let mut found = findings(*fault);
         found.retain(Finding::needs_attention);
         let lines: String = found.iter().map(Finding::line).collect();
-        let checks = found.iter().map(|it| format!("{} {}", it.verdict.word(), it.check));
+        let checks = found.iter().map(|it| format!("{} {}", it.verdict.as_str(), it.check));
         assert_eq!(checks.collect::<Vec<_>>().join(", "), *expected, "{text}:\n{lines}");
         assert!(lines.contains(text), "{text}:\n{lines}");
         assert!(found.iter().all(|finding| finding.next.is_some()), "{lines}");
@@ -128,7 +128,7 @@ fn assert_reports(rows: &[(FaultSetup, &str, &str)]) {
 #[test]
 fn a_healthy_cluster_has_no_warning() {
     for finding in findings(|_| {}) {
-        assert_eq!(finding.verdict, DoctorVerdict::Well, "{finding:?}");
+        assert_eq!(finding.verdict, DoctorVerdict::Healthy, "{finding:?}");
     }
     assert_reports(&[
         (|it| it.samples.iter_mut().for_each(|sample| sample.metrics = None), "", ""),
@@ -149,13 +149,13 @@ fn a_healthy_cluster_has_no_warning() {
 }
 
 #[test]
-fn no_check_is_ok_if_it_reached_nobody() {
-    let nobody: FaultSetup = |it| {
+fn checks_that_reach_no_member_are_never_ok() {
+    let all_unreachable: FaultSetup = |it| {
         it.list_error = Some(REFUSED.to_owned());
         it.fail(&[1, 2, 3], REFUSED);
     };
-    for finding in findings(nobody) {
-        assert_ne!(finding.verdict, DoctorVerdict::Well, "{finding:?}");
+    for finding in findings(all_unreachable) {
+        assert_ne!(finding.verdict, DoctorVerdict::Healthy, "{finding:?}");
     }
     let without_metrics = findings(|it| it.samples.iter_mut().for_each(|it| it.metrics = None));
     let skipped = without_metrics.iter().filter(|it| it.verdict == DoctorVerdict::Skipped);
@@ -163,7 +163,7 @@ fn no_check_is_ok_if_it_reached_nobody() {
 }
 
 #[test]
-fn faults_of_members_and_links_are_named() {
+fn member_and_link_faults_are_reported() {
     let closed_leader_port: FaultSetup = |it| {
         it.tests[0].peer_port = failure(Id::Unreachable);
         (it.tests[1].read, it.tests[2].read) = (failure(Id::Timeout), failure(Id::Timeout));
@@ -174,7 +174,7 @@ fn faults_of_members_and_links_are_named() {
     };
     let cut_off: FaultSetup = |it| {
         it.lose_leader(&[3]);
-        it.report(1, "etcd_network_active_peers{Local=\"1\",Remote=\"3\"} 0");
+        it.set_metrics(1, "etcd_network_active_peers{Local=\"1\",Remote=\"3\"} 0");
     };
     let etcd_followers: FaultSetup = |it| {
         let series = "etcd_network_active_peers{Local=\"2\",Remote=\"3\"} 0";
@@ -202,25 +202,33 @@ fn faults_of_members_and_links_are_named() {
 }
 
 #[test]
-fn faults_of_disks_and_certificates_are_named() {
+fn disk_and_certificate_faults_are_reported() {
     let expiring_ca: FaultSetup = |it| {
         let series = "engram_certificate_expiration_timestamp_seconds";
-        it.report(1, &format!("{series}{{listener=\"peer\",usage=\"ca\"}} 1.001e9"));
+        it.set_metrics(1, &format!("{series}{{listener=\"peer\",usage=\"ca\"}} 1.001e9"));
         it.certificates = certificates::from_metrics(&it.samples[0]);
     };
     let slow_syncs: FaultSetup =
-        |it| it.report(2, "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.256\"} 110");
+        |it| it.set_metrics(2, "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.256\"} 110");
     let other_hash: FaultSetup =
         |it| it.tests[2].hash = Some(Ok(HashKvResponse { hash: 8, ..Default::default() }));
     let alarm: FaultSetup = |it| it.status(1).errors = vec!["memberID:2 alarm:NOSPACE ".into()];
     assert_reports(&[
-        (|it| it.report(1, "engram_storage_fault{reason=\"damaged\"} 1"), "bad storage", "stop m1"),
-        (|it| it.report(1, "engram_storage_fault{reason=\"stalled\"} 1"), "bad storage", "hangs"),
+        (
+            |it| it.set_metrics(1, "engram_storage_fault{reason=\"damaged\"} 1"),
+            "bad storage",
+            "stop m1",
+        ),
+        (
+            |it| it.set_metrics(1, "engram_storage_fault{reason=\"stalled\"} 1"),
+            "bad storage",
+            "hangs",
+        ),
         (|it| it.tests[0].hash = failure(Id::Server), "warning hashes", "m1 could not compute"),
         (other_hash, "bad hashes", "m1 0, m2 0, m3 8"),
         (slow_syncs, "warning disk", "m2: 1 in 100 syncs take over 128 ms"),
-        (|it| it.report(3, &format!("{FREE} 1.4e7")), "warning space", "of m3 has 14 MB free"),
-        (|it| it.report(3, &format!("{FREE} 1e6")), "bad space", "of m3 has 1 MB free"),
+        (|it| it.set_metrics(3, &format!("{FREE} 1.4e7")), "warning space", "of m3 has 14 MB free"),
+        (|it| it.set_metrics(3, &format!("{FREE} 1e6")), "bad space", "of m3 has 1 MB free"),
         (|it| it.status(2).db_size_in_use = 85, "warning quota", "m2 uses 85 %"),
         (|it| (it.samples[1].metrics, it.status(2).db_size) = (None, 99), "bad quota", "99 %"),
         (alarm, "bad alarms", "NOSPACE of 2 (m2)"),
@@ -236,7 +244,7 @@ fn quorum_advice(fault: FaultSetup) -> String {
 }
 
 #[test]
-fn the_steps_after_a_lost_majority_go_from_harmless_to_destructive() {
+fn quorum_recovery_steps_are_ordered_from_harmless_to_destructive() {
     let advice = quorum_advice(|it| {
         it.fail(&[1, 2], REFUSED);
         it.lose_leader(&[3]);
@@ -253,13 +261,13 @@ fn nothing_destructive_is_advised_while_a_majority_runs() {
     };
     let slow_logins: FaultSetup = |it| {
         it.fail(&[1, 2, 3], "Timeout expired");
-        it.report(1, "etcd_server_has_leader 1");
+        it.set_metrics(1, "etcd_server_has_leader 1");
     };
     let out_of_reach: FaultSetup = |it| {
         it.fail(&[1, 2, 3], REFUSED);
         it.is_quorum_proven = true;
     };
-    let rows: [(FaultSetup, &str); 7] = [
+    let cases: [(FaultSetup, &str); 7] = [
         (slow_logins, "enough members run"),
         (out_of_reach, "the other members run"),
         (expired, "renew the expired certificates"),
@@ -268,7 +276,7 @@ fn nothing_destructive_is_advised_while_a_majority_runs() {
         (|it| it.fail(&[1, 2, 3], "etcdserver: user name is empty"), "--user"),
         (|it| it.fail(&[2, 3], REFUSED), "the other members run"),
     ];
-    for (fault, step) in rows {
+    for (fault, step) in cases {
         let advice = quorum_advice(fault);
         assert!(advice.contains(step), "{step}: {advice}");
         assert!(!advice.contains("force") && !advice.contains("restore"), "{advice}");
@@ -276,37 +284,37 @@ fn nothing_destructive_is_advised_while_a_majority_runs() {
 }
 
 #[test]
-fn a_voter_that_has_no_vote_yet_is_not_needed_for_the_quorum() {
+fn pending_voter_does_not_count_toward_the_quorum() {
     let pending: FaultSetup = |it| {
         it.samples.truncate(2);
         it.fail(&[2], REFUSED);
-        it.report(1, "engram_raft_pending_voters 1");
+        it.set_metrics(1, "engram_raft_pending_voters 1");
     };
     assert_reports(&[(pending, "warning members", "m2 does not respond")]);
 }
 
 #[test]
-fn a_survivor_that_accepts_no_login_without_a_quorum_is_named_and_not_called_down() {
+fn member_whose_login_times_out_without_quorum_is_reported_as_survivor_not_down() {
     let advice = quorum_advice(|it| {
         it.list_error = Some("Timeout expired".to_owned());
         it.fail(&[1, 2], REFUSED);
         it.fail(&[3], "Timeout expired");
-        it.report(3, "etcd_server_has_leader 0\netcd_server_proposals_committed_total 9");
+        it.set_metrics(3, "etcd_server_has_leader 0\netcd_server_proposals_committed_total 9");
     });
     assert!(advice.contains("start m1, m2 and") && advice.contains("restart m3 once"), "{advice}");
 }
 
 #[test]
-fn a_damaged_member_is_kept_running_while_the_cluster_needs_it() {
+fn advises_keeping_a_damaged_member_running_while_the_quorum_needs_it() {
     const DAMAGED: &str = "engram_storage_fault{reason=\"damaged\"} 1";
     let one_is_down: FaultSetup = |it| {
-        it.report(1, DAMAGED);
+        it.set_metrics(1, DAMAGED);
         it.fail(&[3], REFUSED);
     };
     let checks = "warning members, warning quorum, bad storage";
     assert_reports(&[(one_is_down, checks, "keep m1 running, because the quorum needs")]);
     let advice = quorum_advice(|it| {
-        it.report(1, DAMAGED);
+        it.set_metrics(1, DAMAGED);
         it.fail(&[2, 3], REFUSED);
         it.lose_leader(&[1]);
     });

@@ -26,11 +26,11 @@ pub(crate) enum MemberVerb {
     /// Add a member, and print the environment variables to start it with.
     Add(Add),
     /// Remove a member.
-    Remove(OfMember),
+    Remove(MemberArg),
     /// Change a member's peer URLs.
     Update(Update),
     /// Promote a learner that has caught up to a voting member.
-    Promote(OfMember),
+    Promote(MemberArg),
     /// Replace a member with a new one without risking the quorum.
     ///
     /// Adds a learner, prints the command that starts it, waits until it is in sync, promotes it
@@ -64,7 +64,7 @@ pub(crate) struct Add {
 
 /// The argument of commands that take a member's ID or name.
 #[derive(Debug, Args)]
-pub(crate) struct OfMember {
+pub(crate) struct MemberArg {
     /// The member's name, or its ID in hexadecimal.
     member: String,
 }
@@ -73,7 +73,7 @@ pub(crate) struct OfMember {
 #[derive(Debug, Args)]
 pub(crate) struct Update {
     #[command(flatten)]
-    member: OfMember,
+    member: MemberArg,
     /// The member's new comma-separated peer URLs.
     #[arg(long, required = true, value_delimiter = ',')]
     peer_urls: Vec<String>,
@@ -86,48 +86,49 @@ pub(crate) async fn run(global: &Global, verb: MemberVerb) -> Result<(), ToolErr
     let wire = global.channel().await?;
     let mut client = ClusterClient::new(wire.clone());
     let output = &global.output;
-    let said = |verb: &str, id: u64, header: Option<&pb::ResponseHeader>, word: &str| {
-        let cluster = header.map_or(0, |header| header.cluster_id);
-        format!("Member {id:16x} {verb} {word} cluster {cluster:16x}")
-    };
+    let confirmation =
+        |verb: &str, id: u64, header: Option<&pb::ResponseHeader>, preposition: &str| {
+            let cluster = header.map_or(0, |header| header.cluster_id);
+            format!("Member {id:16x} {verb} {preposition} cluster {cluster:16x}")
+        };
     match verb {
         MemberVerb::List(list) => {
             let linearizable = list.consistency == Consistency::L;
-            let answer = client.member_list(pb::MemberListRequest { linearizable }).await?;
-            let answer = answer.into_inner();
+            let response = client.member_list(pb::MemberListRequest { linearizable }).await?;
+            let response = response.into_inner();
             output.show(
-                &answer,
+                &response,
                 || {
-                    answer
+                    response
                         .members
                         .iter()
                         .map(|member| line(member) + "\n")
                         .collect::<String>()
                         .into()
                 },
-                || table(&answer.members),
+                || table(&response.members),
             )
         }
         MemberVerb::Add(add) => self::add(global, &mut client, add).await,
-        MemberVerb::Remove(OfMember { member }) => {
+        MemberVerb::Remove(MemberArg { member }) => {
             let id = names::resolve(&wire, &member).await?;
-            let answer = client.member_remove(pb::MemberRemoveRequest { id }).await?.into_inner();
-            let header = answer.header.as_ref();
-            output.say(&answer, || said("removed", id, header, "from"))
+            let response = client.member_remove(pb::MemberRemoveRequest { id }).await?.into_inner();
+            let header = response.header.as_ref();
+            output.show_line(&response, || confirmation("removed", id, header, "from"))
         }
-        MemberVerb::Update(Update { member: OfMember { member }, peer_urls }) => {
+        MemberVerb::Update(Update { member: MemberArg { member }, peer_urls }) => {
             let id = names::resolve(&wire, &member).await?;
             let request = pb::MemberUpdateRequest { id, peer_urls };
-            let answer = client.member_update(request).await?.into_inner();
-            let header = answer.header.as_ref();
-            output.say(&answer, || said("updated", id, header, "in"))
+            let response = client.member_update(request).await?.into_inner();
+            let header = response.header.as_ref();
+            output.show_line(&response, || confirmation("updated", id, header, "in"))
         }
-        MemberVerb::Promote(OfMember { member }) => {
+        MemberVerb::Promote(MemberArg { member }) => {
             let id = names::resolve(&wire, &member).await?;
             let request = pb::MemberPromoteRequest { id };
-            let answer = client.member_promote(request).await?.into_inner();
-            let header = answer.header.as_ref();
-            output.say(&answer, || said("promoted", id, header, "in"))
+            let response = client.member_promote(request).await?.into_inner();
+            let header = response.header.as_ref();
+            output.show_line(&response, || confirmation("promoted", id, header, "in"))
         }
         MemberVerb::Replace(_) => Ok(()),
     }
@@ -140,22 +141,22 @@ async fn add(
 ) -> Result<(), ToolError> {
     let request =
         pb::MemberAddRequest { peer_urls: add.peer_urls.clone(), is_learner: add.learner };
-    let answer = client.member_add(request).await?.into_inner();
-    let added = answer.member.clone().unwrap_or_default();
-    let header = answer.header.unwrap_or_default();
+    let response = client.member_add(request).await?.into_inner();
+    let added = response.member.clone().unwrap_or_default();
+    let header = response.header.unwrap_or_default();
     let output = &global.output;
-    output.say(&answer, || {
+    output.show_line(&response, || {
         let learner = if added.is_learner { " as learner " } else { " " };
         format!("Member {:16x} added{learner}to cluster {:16x}", added.id, header.cluster_id)
     })?;
-    if output.format.is_whole() {
+    if output.format.is_machine_readable() {
         return Ok(());
     }
     show::line(format!(
         "\nETCD_NAME=\"{}\"\nETCD_INITIAL_CLUSTER=\"{}\"\nETCD_INITIAL_ADVERTISE_PEER_URLS=\"{}\"\n\
          ETCD_INITIAL_CLUSTER_STATE=\"existing\"",
         add.name,
-        initial_cluster(&answer.members, added.id, &add.name),
+        initial_cluster(&response.members, added.id, &add.name),
         add.peer_urls.join(",")
     ))
 }
@@ -207,7 +208,7 @@ mod tests {
     use proto::etcdserverpb::Member;
 
     #[test]
-    fn the_joining_member_is_named_in_the_initial_cluster() {
+    fn initial_cluster_includes_the_name_of_the_joining_member() {
         let one = Member {
             id: 1,
             name: "a".into(),

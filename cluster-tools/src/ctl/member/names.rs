@@ -21,7 +21,7 @@ impl MemberNames {
     /// Fetches the member names if the output is a table of `engram ctl`. On failure the names are
     /// left blank.
     pub(crate) async fn for_table(global: &Global) -> Self {
-        if global.called != CalledAs::Engram || !global.output.is_table() {
+        if global.invoked_as != CalledAs::Engram || !global.output.is_table() {
             return Self(None);
         }
         let members = async { list(&global.channel().await?, false).await };
@@ -63,7 +63,7 @@ pub(crate) async fn resolve(wire: &Wire, wanted: &str) -> Result<u64, ToolError>
     // replaced.
     let members = list(wire, true).await?;
     find(&members, wanted)?.map(|member| member.id).or(id).ok_or_else(|| {
-        ToolError::of(Id::MemberNotFound, format!("no member has the id or name {wanted:?}"))
+        ToolError::new(Id::MemberNotFound, format!("no member has the id or name {wanted:?}"))
     })
 }
 

@@ -19,7 +19,7 @@ use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Code;
 
-use super::super::endpoint::status_of;
+use super::super::endpoint::fetch_status;
 use super::super::global::Global;
 use super::super::observe;
 use super::super::show::figures::parse_duration;
@@ -31,7 +31,7 @@ use crate::ToolError;
 use crate::catalogue::Id;
 
 /// The interval at which the new member's progress is polled and failed steps are retried.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Options of `member replace`.
 #[derive(Debug, Clone, Args)]
@@ -58,7 +58,7 @@ pub(crate) struct Replace {
 
 /// The number of voting members, and how many of them are healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Margin {
+struct VoterHealth {
     voters: usize,
     healthy: usize,
 }
@@ -68,14 +68,14 @@ pub(crate) fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-impl Margin {
+impl VoterHealth {
     /// Checks that a quorum remains while a healthy voter is added and the old member is then
     /// removed.
     ///
     /// *Errors*: `QuorumAtRisk`, with the member counts in the message.
-    fn allows(self, old_is_healthy: bool) -> Result<(), ToolError> {
+    fn check_replacement(self, old_is_healthy: bool) -> Result<(), ToolError> {
         let Self { voters, healthy } = self;
-        let risk = |what: String| Err(ToolError::of(Id::QuorumAtRisk, what));
+        let risk = |message: String| Err(ToolError::new(Id::QuorumAtRisk, message));
         if healthy < quorum(voters) {
             return risk(format!(
                 "{healthy} of {voters} voting members respond and know a leader, {} are needed",
@@ -102,7 +102,7 @@ impl Margin {
     }
 }
 
-struct Drill<'a> {
+struct MemberReplacement<'a> {
     global: Global,
     replace: &'a Replace,
     deadline: Instant,
@@ -111,13 +111,13 @@ struct Drill<'a> {
 }
 
 pub(super) async fn run(global: &Global, replace: Replace) -> Result<(), ToolError> {
-    let mut drill = Drill {
+    let mut replacement = MemberReplacement {
         global: global.clone(),
         replace: &replace,
         deadline: Instant::now() + replace.timeout,
         client_urls: replace.client_urls.clone(),
     };
-    let members = drill.members().await?;
+    let members = replacement.members().await?;
     let mut old = find(&members, &replace.old)?;
     let mut new = members.iter().find(|member| same_urls(&member.peer_urls, &replace.peer_urls));
     if let Some(holder) = old.filter(|old| new.is_some_and(|new| new.id == old.id)) {
@@ -125,22 +125,21 @@ pub(super) async fn run(global: &Global, replace: Replace) -> Result<(), ToolErr
         // with the old member's name and address.
         let is_new = holder.is_learner
             && holder.name == replace.name
-            && (replace.rollback || drill.responds(holder).await);
+            && (replace.rollback || replacement.responds(holder).await);
         if is_new { old = None } else { new = None }
     }
     if replace.rollback {
-        return drill.roll_back(new).await;
+        return replacement.roll_back(new).await;
     }
     let Some(old) = old else {
-        let Some(new) = new.cloned() else { return Err(nobody(&replace)) };
+        let Some(new) = new.cloned() else { return Err(member_not_found_error(&replace)) };
         notice("the old member has already been removed");
-        drill.bring_in(&new).await?;
-        return drill.finish().await;
+        replacement.sync_and_promote(&new).await?;
+        return replacement.finish().await;
     };
-    if drill.takes_address_of(old) && drill.responds(old).await {
+    if replacement.takes_address_of(old) && replacement.responds(old).await {
         let old = &replace.old;
-        let text =
-            format!("{old} is still running at these peer URLs: stop it, or use other URLs");
+        let text = format!("{old} is still running at these peer URLs: stop it, or use other URLs");
         return Err(ToolError::Usage(text));
     }
     let old = old.clone();
@@ -149,23 +148,23 @@ pub(super) async fn run(global: &Global, replace: Replace) -> Result<(), ToolErr
             notice(format!("resuming: {:x} was added earlier", new.id));
             (new.clone(), false)
         }
-        None => drill.add(&members, &old).await?,
+        None => replacement.add(&members, &old).await?,
     };
-    drill.bring_in(&new).await?;
+    replacement.sync_and_promote(&new).await?;
     if !old_is_gone {
-        drill.remove(&old, new.id).await?;
+        replacement.remove(&old, new.id).await?;
     }
-    drill.finish().await
+    replacement.finish().await
 }
 
-fn nobody(replace: &Replace) -> ToolError {
+fn member_not_found_error(replace: &Replace) -> ToolError {
     let Replace { old, name, peer_urls, .. } = replace;
     let text = format!(
         "no member has the id or name {old:?}; if it was already removed, resume with `engram ctl \
          member add {name} --learner --peer-urls {}` and run this again",
         peer_urls.join(",")
     );
-    ToolError::of(Id::MemberNotFound, text)
+    ToolError::new(Id::MemberNotFound, text)
 }
 
 fn same_urls(one: &[String], other: &[String]) -> bool {
@@ -178,7 +177,7 @@ fn same_urls(one: &[String], other: &[String]) -> bool {
     sorted(one) == sorted(other)
 }
 
-impl Drill<'_> {
+impl MemberReplacement<'_> {
     /// Returns the current members and adds their client URLs to the endpoints, because the user's
     /// endpoint may be the member that is being removed.
     async fn members(&mut self) -> Result<Vec<pb::Member>, ToolError> {
@@ -198,33 +197,33 @@ impl Drill<'_> {
     }
 
     /// Counts the voters that respond and know a leader, and also returns their IDs.
-    async fn healthy(&self, members: &[pb::Member]) -> (Margin, Vec<u64>) {
+    async fn count_healthy_voters(&self, members: &[pb::Member]) -> (VoterHealth, Vec<u64>) {
         let voters: Vec<_> = members.iter().filter(|member| !member.is_learner).collect();
         let global = &self.global;
-        let asked = join_all(voters.iter().map(|member| async move {
+        let results = join_all(voters.iter().map(|member| async move {
             for url in &member.client_urls {
-                if status_of(global, url).await.is_ok_and(|status| status.leader != 0) {
+                if fetch_status(global, url).await.is_ok_and(|status| status.leader != 0) {
                     return Some(member.id);
                 }
             }
             None
         }))
         .await;
-        let well: Vec<u64> = asked.into_iter().flatten().collect();
-        (Margin { voters: voters.len(), healthy: well.len() }, well)
+        let healthy_ids: Vec<u64> = results.into_iter().flatten().collect();
+        (VoterHealth { voters: voters.len(), healthy: healthy_ids.len() }, healthy_ids)
     }
 
     /// Returns whether the member responds at one of its client URLs.
     async fn responds(&self, member: &pb::Member) -> bool {
         let urls = member.client_urls.iter();
-        let statuses = join_all(urls.map(|url| status_of(&self.global, url))).await;
+        let statuses = join_all(urls.map(|url| fetch_status(&self.global, url))).await;
         let mut headers = statuses.into_iter().flatten().filter_map(|status| status.header);
         headers.any(|header| header.member_id == member.id)
     }
 
     /// Returns whether the new member gets one of the old member's peer URLs.
     fn takes_address_of(&self, old: &pb::Member) -> bool {
-        self.replace.peer_urls.iter().any(|url| is_of(url, &old.peer_urls))
+        self.replace.peer_urls.iter().any(|url| matches_any_url(url, &old.peer_urls))
     }
 
     /// Removes the old member if the new one takes its address, and returns whether it did.
@@ -247,13 +246,13 @@ impl Drill<'_> {
         members: &[pb::Member],
         old: &pb::Member,
     ) -> Result<(pb::Member, bool), ToolError> {
-        let (margin, well) = self.healthy(members).await;
-        let old_is_well = well.contains(&old.id);
+        let (voter_health, healthy_ids) = self.count_healthy_voters(members).await;
+        let old_is_healthy = healthy_ids.contains(&old.id);
         // A learner does not count toward the quorum, so replacing one needs no check.
         if !old.is_learner {
-            margin.allows(old_is_well)?;
+            voter_health.check_replacement(old_is_healthy)?;
         }
-        let Margin { voters, healthy } = margin;
+        let VoterHealth { voters, healthy } = voter_health;
         notice(format!(
             "{healthy} of {voters} voting members respond and know a leader, quorum {}",
             quorum(voters)
@@ -265,37 +264,40 @@ impl Drill<'_> {
                 is_learner: true,
             };
             match self.client().await?.member_add(request).await {
-                Ok(answer) => {
-                    let added = answer.into_inner().member.unwrap_or_default();
+                Ok(response) => {
+                    let added = response.into_inner().member.unwrap_or_default();
                     notice(format!("added {:x} as a learner: it does not vote yet", added.id));
                     return Ok((added, old_is_gone));
                 }
-                Err(status) if is_passing(&status) && !old_is_well && !old_is_gone => {
-                    notice(format!("the old member is down, so adding failed: {}", status.message()));
+                Err(status) if is_transient(&status) && !old_is_healthy && !old_is_gone => {
+                    notice(format!(
+                        "adding failed ({}); removing the old member first, as it is down",
+                        status.message()
+                    ));
                     self.remove(old, 0).await?;
                     old_is_gone = true;
                 }
                 // Retry, because etcd requires that all members have been connected for five
                 // seconds.
-                Err(status) if is_passing(&status) => {}
+                Err(status) if is_transient(&status) => {}
                 Err(status) => return Err(status.into()),
             }
-            self.pause("no learner could be added".to_owned()).await?;
+            self.wait_before_retry("no learner could be added".to_owned()).await?;
         }
     }
 
     /// Promotes the new member to a voter, unless it already is one.
-    async fn bring_in(&mut self, new: &pb::Member) -> Result<(), ToolError> {
+    async fn sync_and_promote(&mut self, new: &pb::Member) -> Result<(), ToolError> {
         if !new.is_learner {
             return Ok(());
         }
-        self.tell_how_to_start(new.id).await?;
+        self.print_start_command(new.id).await?;
         self.promote_when_in_sync(new.id).await?;
         notice(format!("promoted {:x}: it votes now", new.id));
         Ok(())
     }
 
-    async fn tell_how_to_start(&mut self, id: u64) -> Result<(), ToolError> {
+    async fn print_start_command(&mut self, id: u64) -> Result<(), ToolError> {
         let members = self.members().await?;
         if members.iter().any(|member| member.id == id && !member.name.is_empty()) {
             return Ok(());
@@ -313,19 +315,19 @@ impl Drill<'_> {
     }
 
     async fn promote_when_in_sync(&mut self, id: u64) -> Result<(), ToolError> {
-        let mut said = String::new();
+        let mut last_reported = String::new();
         loop {
             let progress = self.progress(id).await;
-            if progress != said {
+            if progress != last_reported {
                 notice(format!("  {progress}"));
-                said = progress;
+                last_reported = progress;
             }
             let request = pb::MemberPromoteRequest { id };
             match self.client().await?.member_promote(request).await {
                 Ok(_) => return Ok(()),
                 Err(status)
                     if status.message().contains("only promote a learner member which is in")
-                        || is_passing(&status) => {}
+                        || is_transient(&status) => {}
                 // Another client has promoted the learner, or the response to an earlier request
                 // was lost.
                 Err(status) if status.message().ends_with("can only promote a learner member") => {
@@ -333,7 +335,11 @@ impl Drill<'_> {
                 }
                 Err(status) => return Err(status.into()),
             }
-            self.pause(format!("{id:x} is not in sync after {:?}", self.replace.timeout)).await?;
+            self.wait_before_retry(format!(
+                "{id:x} is not in sync after {:?}",
+                self.replace.timeout
+            ))
+            .await?;
         }
     }
 
@@ -343,54 +349,57 @@ impl Drill<'_> {
         let Some(new) = members.iter().find(|member| member.id == id) else {
             return "it is no longer a member".to_owned();
         };
-        let Some(url) = new.client_urls.first() else { return "waiting for the member to start".to_owned() };
-        let Ok(status) = status_of(&self.global, url).await else {
+        let Some(url) = new.client_urls.first() else {
+            return "waiting for the member to start".to_owned();
+        };
+        let Ok(status) = fetch_status(&self.global, url).await else {
             return format!("started, but {url} is not reachable from here");
         };
         let others = members.iter().filter(|member| member.id != id);
         let urls: Vec<_> = others.flat_map(|member| &member.client_urls).collect();
-        let asked = join_all(urls.iter().map(|url| status_of(&self.global, url))).await;
-        let newest = asked.into_iter().flatten().map(|status| status.raft_index).max().unwrap_or(0);
+        let results = join_all(urls.iter().map(|url| fetch_status(&self.global, url))).await;
+        let newest =
+            results.into_iter().flatten().map(|status| status.raft_index).max().unwrap_or(0);
         let percent = (status.raft_applied_index * 100).checked_div(newest).unwrap_or(0).min(100);
         format!("in sync {percent} %")
     }
 
-    async fn pause(&self, what: String) -> Result<(), ToolError> {
+    async fn wait_before_retry(&self, message: String) -> Result<(), ToolError> {
         if Instant::now() >= self.deadline {
-            return Err(ToolError::of(Id::ReplaceStopped, what));
+            return Err(ToolError::new(Id::ReplaceStopped, message));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         Ok(())
     }
 
     async fn remove(&mut self, old: &pb::Member, new: u64) -> Result<(), ToolError> {
         let members = self.members().await?;
-        let (margin, well) = self.healthy(&members).await;
-        let left = margin.healthy - usize::from(well.contains(&old.id));
-        if !old.is_learner && left < quorum(margin.voters - 1) {
-            return Err(ToolError::of(
+        let (voter_health, healthy_ids) = self.count_healthy_voters(&members).await;
+        let left = voter_health.healthy - usize::from(healthy_ids.contains(&old.id));
+        if !old.is_learner && left < quorum(voter_health.voters - 1) {
+            return Err(ToolError::new(
                 Id::QuorumAtRisk,
                 format!(
                     "after the removal of {:x} only {left} of {} voting members would be up, {} \
                      are needed; run this again when they are back",
                     old.id,
-                    margin.voters - 1,
-                    quorum(margin.voters - 1)
+                    voter_health.voters - 1,
+                    quorum(voter_health.voters - 1)
                 ),
             ));
         }
         self.move_leadership_off(old, new).await;
-        let gone: Vec<_> = old.client_urls.clone();
-        self.global.endpoints.retain(|endpoint| !is_of(endpoint, &gone));
+        let removed_urls: Vec<_> = old.client_urls.clone();
+        self.global.endpoints.retain(|endpoint| !matches_any_url(endpoint, &removed_urls));
         loop {
             let request = pb::MemberRemoveRequest { id: old.id };
             match self.client().await?.member_remove(request).await {
                 Ok(_) => break,
                 Err(status) if status.message().contains("member not found") => break,
-                Err(status) if is_passing(&status) => {}
+                Err(status) if is_transient(&status) => {}
                 Err(status) => return Err(status.into()),
             }
-            self.pause(format!("{:x} could not be removed", old.id)).await?;
+            self.wait_before_retry(format!("{:x} could not be removed", old.id)).await?;
         }
         notice(format!("removed {:x}: stop it and delete its data directory", old.id));
         Ok(())
@@ -400,7 +409,7 @@ impl Drill<'_> {
     /// leader would cause an election, so a failed transfer costs only that election.
     async fn move_leadership_off(&self, old: &pb::Member, new: u64) {
         for url in &old.client_urls {
-            let Ok(status) = status_of(&self.global, url).await else { continue };
+            let Ok(status) = fetch_status(&self.global, url).await else { continue };
             if status.leader != old.id {
                 return;
             }
@@ -447,11 +456,11 @@ impl Drill<'_> {
 
 /// Returns whether an error is transient, such as a missing leader or etcd's requirement that all
 /// members have been connected for five seconds.
-fn is_passing(status: &tonic::Status) -> bool {
+fn is_transient(status: &tonic::Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
 }
 
-fn is_of(endpoint: &str, urls: &[String]) -> bool {
+fn matches_any_url(endpoint: &str, urls: &[String]) -> bool {
     let bare = |text: &str| {
         let text = text.split_once("://").map_or(text, |(_, rest)| rest);
         text.trim_end_matches('/').to_owned()
@@ -461,12 +470,12 @@ fn is_of(endpoint: &str, urls: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Margin, is_of, quorum, same_urls};
+    use super::{VoterHealth, matches_any_url, quorum, same_urls};
 
     #[test]
-    fn a_step_that_could_lose_the_quorum_is_refused() {
+    fn replacement_that_could_lose_the_quorum_is_rejected() {
         let allows = |voters, healthy, old_is_healthy| {
-            Margin { voters, healthy }.allows(old_is_healthy).is_ok()
+            VoterHealth { voters, healthy }.check_replacement(old_is_healthy).is_ok()
         };
         assert!(allows(1, 1, true), "one member is replaced by another");
         assert!(allows(3, 3, true));
@@ -480,11 +489,11 @@ mod tests {
     }
 
     #[test]
-    fn urls_are_compared_as_what_they_mean() {
+    fn url_matching_ignores_order_trailing_slashes_and_a_missing_scheme() {
         assert!(same_urls(
             &["http://a:1/".into(), "http://b:1".into()],
             &["http://b:1".into(), "http://a:1".into()]
         ));
-        assert!(is_of("127.0.0.1:2379", &["http://127.0.0.1:2379".into()]));
+        assert!(matches_any_url("127.0.0.1:2379", &["http://127.0.0.1:2379".into()]));
     }
 }

@@ -13,13 +13,13 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use proto::mvccpb::KeyValue;
 
-use super::Work;
+use super::MigrationRun;
 use super::feed::{Feed, FeedReading, FeedUpdate, HistoryGap};
 use crate::ToolError;
 use crate::catalogue::Id;
 
 /// How long to wait for watch events between two pages.
-const SOON: Duration = Duration::from_millis(1);
+const EVENT_POLL_TIMEOUT: Duration = Duration::from_millis(1);
 /// The number of keys per page.
 const PAGE_KEYS: i64 = 500;
 /// The maximum number of operations in one transaction. etcd allows 128 by default.
@@ -28,7 +28,7 @@ pub(super) const OPS_MAX: usize = 100;
 /// *Units*: bytes.
 const OPS_BYTES_MAX: usize = 1 << 20;
 
-impl Work {
+impl MigrationRun {
     /// Copies all keys in the range from the source to the target.
     ///
     /// *Errors*: the target has keys that the source lacks, and `--replace` is not set.
@@ -46,11 +46,12 @@ impl Work {
             self.bar.inc(page.kvs.len() as u64);
             self.leases.renew_when_due(&self.from, &self.to).await?;
             if let Some(next) = &next {
-                self.ours_below = next.clone().max(std::mem::take(&mut self.ours_below));
+                self.reconciled_below =
+                    next.clone().max(std::mem::take(&mut self.reconciled_below));
             }
-            key = match (self.between_pages(feed, next.as_deref()).await?, next) {
-                (Some(forgotten), _) => {
-                    self.reopen(feed, forgotten).await?;
+            key = match (self.apply_pending_events(feed, next.as_deref()).await?, next) {
+                (Some(gap), _) => {
+                    self.reopen(feed, gap).await?;
                     self.bar.set_position(0);
                     self.range.first()
                 }
@@ -61,38 +62,38 @@ impl Work {
         // From here on, any key that only the target has was deleted in the source, so a repeated
         // copy may remove it.
         self.replace = true;
-        self.say(format_args!("copied {} keys", self.bar.position()));
+        self.print_line(format_args!("copied {} keys", self.bar.position()));
         Ok(())
     }
 
     /// Applies pending watch events between two pages, and returns a gap if the source compacted
     /// unread events. Only events for keys below the cursor are applied, because later pages will
     /// read the other keys at a newer revision.
-    async fn between_pages(
+    async fn apply_pending_events(
         &mut self,
         feed: &mut Feed,
         cursor: Option<&[u8]>,
     ) -> Result<Option<HistoryGap>, ToolError> {
         loop {
-            match feed.next(SOON).await? {
-                FeedReading::News(news) => self.take_behind(news, cursor).await?,
-                FeedReading::Nothing => return Ok(None),
-                FeedReading::Forgotten(forgotten) => return Ok(Some(forgotten)),
+            match feed.next(EVENT_POLL_TIMEOUT).await? {
+                FeedReading::Update(update) => self.apply_events_below(update, cursor).await?,
+                FeedReading::TimedOut => return Ok(None),
+                FeedReading::Compacted(gap) => return Ok(Some(gap)),
             }
         }
     }
 
     /// Applies the events for keys below the cursor, or for all keys if the cursor is `None`.
-    async fn take_behind(
+    async fn apply_events_below(
         &mut self,
-        mut news: FeedUpdate,
+        mut update: FeedUpdate,
         cursor: Option<&[u8]>,
     ) -> Result<(), ToolError> {
         if let Some(cursor) = cursor {
             let key = |event: &proto::mvccpb::Event| event.kv.as_ref().map(|kv| kv.key.clone());
-            news.events.retain(|event| key(event).is_some_and(|key| key[..] < *cursor));
+            update.events.retain(|event| key(event).is_some_and(|key| key[..] < *cursor));
         }
-        self.take(news).await
+        self.apply_update(update).await
     }
 
     /// Makes the target's keys from `key` to `end` equal to the page from the source.
@@ -102,11 +103,13 @@ impl Work {
         end: Vec<u8>,
         page: &[KeyValue],
     ) -> Result<(), ToolError> {
-        let mut theirs = self.target_keys(key, end).await?;
+        let mut target_kvs = self.target_keys(key, end).await?;
         let mut batch = CopyBatch::default();
         for kv in page {
-            let there = theirs.remove(&kv.key[..]);
-            if there.is_some_and(|there| there.value == kv.value && there.lease == kv.lease) {
+            let existing = target_kvs.remove(&kv.key[..]);
+            if existing
+                .is_some_and(|existing| existing.value == kv.value && existing.lease == kv.lease)
+            {
                 continue;
             }
             self.leases.ensure(kv.lease, &self.from, &self.to).await?;
@@ -115,16 +118,16 @@ impl Work {
                 self.to.write(batch.take()).await?;
             }
         }
-        let foreign = |key: &&Vec<u8>| !self.replace && **key >= self.ours_below;
-        if let Some(other) = theirs.keys().find(foreign) {
+        let is_foreign = |key: &&Vec<u8>| !self.replace && **key >= self.reconciled_below;
+        if let Some(other) = target_kvs.keys().find(is_foreign) {
             let text = format!(
                 "the target holds {:?}, which the source does not have, and {} more",
                 other.escape_ascii().to_string(),
-                theirs.keys().filter(foreign).count() - 1
+                target_kvs.keys().filter(is_foreign).count() - 1
             );
-            return Err(ToolError::of(Id::OtherData, text));
+            return Err(ToolError::new(Id::OtherData, text));
         }
-        for other in theirs.into_keys() {
+        for other in target_kvs.into_keys() {
             batch.add(delete(&other), other.len());
             if batch.is_full() {
                 self.to.write(batch.take()).await?;

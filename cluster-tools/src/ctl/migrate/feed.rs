@@ -20,7 +20,7 @@ use crate::catalogue::Id;
 
 /// The maximum number of attempts to reconnect, and the delay between attempts.
 const ATTEMPTS_MAX: u32 = 30;
-const PAUSE: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// The capacity of the queue of watch requests. Further requests would have to wait for the server
 /// anyway.
 const REQUESTS_QUEUED_MAX: usize = 16;
@@ -30,7 +30,7 @@ pub(super) struct Feed {
     from: MigrationSide,
     range: Prefix,
     requests: mpsc::Sender<pb::WatchRequest>,
-    answers: Streaming<pb::WatchResponse>,
+    responses: Streaming<pb::WatchResponse>,
     /// The first revision that has not been delivered yet.
     next: i64,
 }
@@ -57,8 +57,8 @@ pub(super) struct HistoryGap {
 }
 
 impl From<HistoryGap> for ToolError {
-    fn from(forgotten: HistoryGap) -> Self {
-        ToolError::of(Id::CopyDiffers, forgotten.to_string())
+    fn from(gap: HistoryGap) -> Self {
+        ToolError::new(Id::CopyDiffers, gap.to_string())
     }
 }
 
@@ -66,11 +66,11 @@ impl From<HistoryGap> for ToolError {
 #[derive(Debug)]
 pub(super) enum FeedReading {
     /// New events, or a progress notification.
-    News(FeedUpdate),
+    Update(FeedUpdate),
     /// No response arrived before the timeout.
-    Nothing,
+    TimedOut,
     /// The source compacted unread revisions, which ends this feed.
-    Forgotten(HistoryGap),
+    Compacted(HistoryGap),
 }
 
 impl Feed {
@@ -78,15 +78,15 @@ impl Feed {
     /// cannot invalidate its start.
     ///
     /// *Errors*: the source cannot be reached.
-    pub(super) async fn from_now_on(
+    pub(super) async fn open_at_current_revision(
         from: &MigrationSide,
         range: &Prefix,
     ) -> Result<Self, ToolError> {
         let mut feed = Self::open(from, range, 0).await?;
         while feed.next == 0 {
-            match feed.answers.message().await? {
-                Some(answer) if answer.created => feed.next = answer_revision(&answer) + 1,
-                Some(answer) => return Err(ended(&answer)),
+            match feed.responses.message().await? {
+                Some(response) if response.created => feed.next = header_revision(&response) + 1,
+                Some(response) => return Err(watch_canceled_error(&response)),
                 None => return Err(Status::unavailable("the watch ended").into()),
             }
         }
@@ -94,7 +94,7 @@ impl Feed {
     }
 
     /// Returns the revision up to which all events were delivered or precede the watch.
-    pub(super) fn seen(&self) -> i64 {
+    pub(super) fn delivered_revision(&self) -> i64 {
         self.next - 1
     }
 
@@ -104,67 +104,69 @@ impl Feed {
         range: &Prefix,
         revision: i64,
     ) -> Result<Self, ToolError> {
-        let (requests, answers) = begin(from, range, revision).await?;
-        Ok(Self { from: from.clone(), range: range.clone(), requests, answers, next: revision })
+        let (requests, responses) = start_watch(from, range, revision).await?;
+        Ok(Self { from: from.clone(), range: range.clone(), requests, responses, next: revision })
     }
 
     /// Requests a progress notification, so that the source reports its revision even if nothing
     /// changes.
-    pub(super) async fn ask_progress(&mut self) -> Result<(), ToolError> {
-        let ask = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+    pub(super) async fn request_progress(&mut self) -> Result<(), ToolError> {
+        let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
         // A send error is ignored, because the next read detects the lost connection.
-        let _ = self.requests.send(pb::WatchRequest { request_union: Some(ask) }).await;
+        let _ = self.requests.send(pb::WatchRequest { request_union: Some(request) }).await;
         Ok(())
     }
 
     /// Waits up to `wait` for the next watch response, and reconnects if the connection is lost.
     pub(super) async fn next(&mut self, wait: Duration) -> Result<FeedReading, ToolError> {
         loop {
-            let Ok(answer) = tokio::time::timeout(wait, self.answers.message()).await else {
-                return Ok(FeedReading::Nothing);
+            let Ok(response) = tokio::time::timeout(wait, self.responses.message()).await else {
+                return Ok(FeedReading::TimedOut);
             };
-            match answer {
-                Ok(Some(answer)) if answer.canceled && answer.compact_revision > 0 => {
-                    let compacted = answer.compact_revision;
-                    return Ok(FeedReading::Forgotten(HistoryGap { next: self.next, compacted }));
+            match response {
+                Ok(Some(response)) if response.canceled && response.compact_revision > 0 => {
+                    let compacted = response.compact_revision;
+                    return Ok(FeedReading::Compacted(HistoryGap { next: self.next, compacted }));
                 }
-                Ok(Some(answer)) if answer.canceled => return Err(ended(&answer)),
-                Ok(Some(answer)) if answer.created => {}
-                Ok(Some(answer)) => return Ok(FeedReading::News(self.news(answer))),
-                Ok(None) => self.again(Status::unavailable("the watch ended")).await?,
-                Err(status) => self.again(status).await?,
+                Ok(Some(response)) if response.canceled => {
+                    return Err(watch_canceled_error(&response));
+                }
+                Ok(Some(response)) if response.created => {}
+                Ok(Some(response)) => return Ok(FeedReading::Update(self.record_update(response))),
+                Ok(None) => self.reconnect(Status::unavailable("the watch ended")).await?,
+                Err(status) => self.reconnect(status).await?,
             }
         }
     }
 
-    fn news(&mut self, answer: pb::WatchResponse) -> FeedUpdate {
-        let last = answer.events.last().and_then(|event| event.kv.as_ref());
+    fn record_update(&mut self, response: pb::WatchResponse) -> FeedUpdate {
+        let last = response.events.last().and_then(|event| event.kv.as_ref());
         // Compat: the events in a response may lag behind the revision in its header. Only a
         // response without events guarantees that everything up to that revision was sent.
-        let up_to = last.map_or(answer_revision(&answer), |kv| kv.mod_revision);
+        let up_to = last.map_or(header_revision(&response), |kv| kv.mod_revision);
         self.next = self.next.max(up_to + 1);
-        FeedUpdate { events: answer.events, up_to }
+        FeedUpdate { events: response.events, up_to }
     }
 
-    async fn again(&mut self, mut why: Status) -> Result<(), ToolError> {
+    async fn reconnect(&mut self, mut last_error: Status) -> Result<(), ToolError> {
         for _ in 0..ATTEMPTS_MAX {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
             // The token may have expired while the watch was open. If logging in again fails, the
             // error surfaces when the watch is reopened.
             drop(self.from.channel().renew().await);
-            match begin(&self.from, &self.range, self.next).await {
-                Ok((requests, answers)) => {
-                    (self.requests, self.answers) = (requests, answers);
-                    return self.ask_progress().await;
+            match start_watch(&self.from, &self.range, self.next).await {
+                Ok((requests, responses)) => {
+                    (self.requests, self.responses) = (requests, responses);
+                    return self.request_progress().await;
                 }
-                Err(status) => why = status,
+                Err(status) => last_error = status,
             }
         }
-        Err(why.into())
+        Err(last_error.into())
     }
 }
 
-async fn begin(
+async fn start_watch(
     from: &MigrationSide,
     range: &Prefix,
     revision: i64,
@@ -180,14 +182,14 @@ async fn begin(
     let create = pb::WatchRequest { request_union: Some(create) };
     requests.send(create).await.map_err(|_| Status::internal("the watch's queue is closed"))?;
     let mut client = WatchClient::new(from.channel()).max_decoding_message_size(usize::MAX);
-    let answers = client.watch(ReceiverStream::new(queue)).await?.into_inner();
-    Ok((requests, answers))
+    let responses = client.watch(ReceiverStream::new(queue)).await?.into_inner();
+    Ok((requests, responses))
 }
 
-fn answer_revision(answer: &pb::WatchResponse) -> i64 {
-    answer.header.as_ref().map_or(0, |header| header.revision)
+fn header_revision(response: &pb::WatchResponse) -> i64 {
+    response.header.as_ref().map_or(0, |header| header.revision)
 }
 
-fn ended(answer: &pb::WatchResponse) -> ToolError {
-    ToolError::Rpc(Status::new(Code::Aborted, answer.cancel_reason.clone()))
+fn watch_canceled_error(response: &pb::WatchResponse) -> ToolError {
+    ToolError::Rpc(Status::new(Code::Aborted, response.cancel_reason.clone()))
 }

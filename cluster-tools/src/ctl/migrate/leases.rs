@@ -11,7 +11,7 @@ use proto::etcdserverpb as pb;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
 
-use super::BEAT;
+use super::POLL_INTERVAL;
 use super::side::MigrationSide;
 use crate::ToolError;
 
@@ -64,7 +64,7 @@ impl MigratedLeases {
         to: &MigrationSide,
     ) -> Result<(), ToolError> {
         match self.renewed {
-            Some(at) if at.elapsed() < BEAT => Ok(()),
+            Some(at) if at.elapsed() < POLL_INTERVAL => Ok(()),
             _ => self.renew(from, to).await,
         }
     }
@@ -73,11 +73,11 @@ impl MigratedLeases {
     /// ended there.
     async fn renew(&mut self, from: &MigrationSide, to: &MigrationSide) -> Result<(), ToolError> {
         self.renewed = Some(Instant::now());
-        let mut living: BTreeMap<i64, bool> = BTreeMap::new();
+        let mut liveness: BTreeMap<i64, bool> = BTreeMap::new();
         for id in &self.known {
-            living.insert(*id, time_to_live(from, *id, false).await?.ttl > 0);
+            liveness.insert(*id, time_to_live(from, *id, false).await?.ttl > 0);
         }
-        let ended = living.iter().filter(|(_, lives)| !**lives).map(|(id, _)| *id);
+        let ended = liveness.iter().filter(|(_, is_alive)| !**is_alive).map(|(id, _)| *id);
         for id in ended.collect::<Vec<_>>() {
             // If the lease still has keys, their deletion has not been replayed yet, so the lease
             // is revoked in a later round.
@@ -86,13 +86,13 @@ impl MigratedLeases {
                 self.known.remove(&id);
             }
         }
-        let alive: Vec<_> = living.into_iter().filter(|(_, lives)| *lives).collect();
+        let alive: Vec<_> = liveness.into_iter().filter(|(_, is_alive)| *is_alive).collect();
         if alive.is_empty() {
             return Ok(());
         }
         let requests = alive.into_iter().map(|(id, _)| pb::LeaseKeepAliveRequest { id });
         let requests: Vec<_> = requests.collect();
-        Ok(to.channel().again(async || keep_alive(to, requests.clone()).await).await?)
+        Ok(to.channel().call_with_retry(async || keep_alive(to, requests.clone()).await).await?)
     }
 }
 
@@ -101,9 +101,9 @@ async fn keep_alive(
     requests: Vec<pb::LeaseKeepAliveRequest>,
 ) -> Result<(), Status> {
     let requests = tokio_stream::iter(requests);
-    let mut answers = to.lease().lease_keep_alive(requests).await?.into_inner();
-    while let Some(answer) = answers.next().await {
-        answer?;
+    let mut responses = to.lease().lease_keep_alive(requests).await?.into_inner();
+    while let Some(response) = responses.next().await {
+        response?;
     }
     Ok(())
 }

@@ -35,7 +35,7 @@ use proto::mvccpb::Event;
 use self::feed::{Feed, FeedReading, HistoryGap};
 use self::leases::MigratedLeases;
 use self::side::MigrationSide;
-use super::flags::login;
+use super::flags::resolve_login;
 use super::global::Global;
 use crate::ToolError;
 use crate::wire::tls;
@@ -83,18 +83,18 @@ impl Migrate {
         };
         let mut source = global.clone();
         source.endpoints.clone_from(&self.from);
-        source.dialing.tls = files.any().then(|| files.config()).transpose()?;
-        source.dialing.tls_by_default = files.any();
-        source.login = login(self.from_user.clone(), self.from_password.clone(), None)?;
+        source.dialing.tls = files.has_any_file().then(|| files.config()).transpose()?;
+        source.dialing.tls_by_default = files.has_any_file();
+        source.login = resolve_login(self.from_user.clone(), self.from_password.clone(), None)?;
         Ok(source)
     }
 }
 
 /// The interval at which the source's progress is requested and leases are renewed.
-const BEAT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of consecutive restarts of a copy because the source compacted unread
 /// revisions.
-const ANEW_MAX: u32 = 10;
+const RESTARTS_MAX: u32 = 10;
 
 /// Runs a migration, including the final verification.
 ///
@@ -112,29 +112,36 @@ pub(crate) async fn run(global: &Global, migrate: Migrate) -> Result<(), ToolErr
         return Err(ToolError::Usage(text));
     }
     let range = side::Prefix::new(&migrate.prefix);
-    let exact = range.is_everything() && target.revision > 1 && same_past(&from, &to).await?;
-    let work = Work {
+    let exact = range.is_everything()
+        && target.revision > 1
+        && target_is_earlier_state_of_source(&from, &to).await?;
+    let migration = MigrationRun {
         leases: MigratedLeases::default(),
-        bar: bar(),
+        bar: progress_bar(),
         applied: if exact { target.revision } else { source.revision },
         exact,
         range,
         replace: migrate.replace,
-        ours_below: Vec::new(),
-        begun_anew: 0,
+        reconciled_below: Vec::new(),
+        restarts: 0,
         from,
         to,
     };
-    work.run(migrate.follow).await
+    migration.run(migrate.follow).await
 }
 
 /// Returns whether the target's contents equal the source's contents at the target's revision.
-async fn same_past(from: &MigrationSide, to: &MigrationSide) -> Result<bool, ToolError> {
+async fn target_is_earlier_state_of_source(
+    from: &MigrationSide,
+    to: &MigrationSide,
+) -> Result<bool, ToolError> {
     let revision = to.header().await?.revision;
     let everything = side::Prefix::new("");
     // HashKV cannot be used here, because the source may have been compacted since the snapshot.
-    match proof::held(from, &everything, revision, true).await {
-        Ok(theirs) => Ok(theirs == proof::held(to, &everything, revision, true).await?),
+    match proof::checksum_contents(from, &everything, revision, true).await {
+        Ok(source_contents) => {
+            Ok(source_contents == proof::checksum_contents(to, &everything, revision, true).await?)
+        }
         // The source has not reached that revision, or has compacted it.
         Err(status) if status.code() == tonic::Code::OutOfRange => Ok(false),
         Err(status) => Err(status.into()),
@@ -142,7 +149,7 @@ async fn same_past(from: &MigrationSide, to: &MigrationSide) -> Result<bool, Too
 }
 
 /// The state of a running migration.
-struct Work {
+struct MigrationRun {
     from: MigrationSide,
     to: MigrationSide,
     range: side::Prefix,
@@ -153,16 +160,16 @@ struct Work {
     replace: bool,
     /// The key below which the target holds only keys that this run has copied or found in the
     /// source.
-    ours_below: Vec<u8>,
+    reconciled_below: Vec<u8>,
     /// The number of times that the copy has restarted since the target last caught up.
-    begun_anew: u32,
+    restarts: u32,
     leases: MigratedLeases,
     bar: ProgressBar,
     /// The source revision up to which all changes have been applied to the target.
     applied: i64,
 }
 
-impl Work {
+impl MigrationRun {
     async fn run(mut self, follow: bool) -> Result<(), ToolError> {
         let mut feed = match self.exact {
             true => self.open_exact().await?,
@@ -172,13 +179,13 @@ impl Work {
         if follow {
             self.follow(&mut feed).await?;
         }
-        self.prove(&mut feed).await
+        self.verify(&mut feed).await
     }
 
     async fn open_exact(&mut self) -> Result<Feed, ToolError> {
         let feed = Feed::open(&self.from, &self.range, self.applied + 1).await?;
         self.leases.adopt(&self.to).await?;
-        self.say(format_args!(
+        self.print_line(format_args!(
             "the target equals the source at revision {}: replaying all later revisions",
             self.applied
         ));
@@ -186,9 +193,9 @@ impl Work {
     }
 
     async fn open_copy(&mut self) -> Result<Feed, ToolError> {
-        let mut feed = Feed::from_now_on(&self.from, &self.range).await?;
-        self.applied = feed.seen();
-        self.say(format_args!(
+        let mut feed = Feed::open_at_current_revision(&self.from, &self.range).await?;
+        self.applied = feed.delivered_revision();
+        self.print_line(format_args!(
             "copying what differs. The target is not an earlier state of the source, or the \
              source has compacted the history since: revisions will not match the source's"
         ));
@@ -199,14 +206,14 @@ impl Work {
     /// Reopens the feed after a compaction gap. The caller must then compare all keys again.
     ///
     /// *Errors*: the copy is exact and so needs every revision, or it has restarted too often.
-    async fn reopen(&mut self, feed: &mut Feed, forgotten: HistoryGap) -> Result<(), ToolError> {
-        if self.exact || self.begun_anew == ANEW_MAX {
-            return Err(forgotten.into());
+    async fn reopen(&mut self, feed: &mut Feed, gap: HistoryGap) -> Result<(), ToolError> {
+        if self.exact || self.restarts == RESTARTS_MAX {
+            return Err(gap.into());
         }
-        self.begun_anew += 1;
-        *feed = Feed::from_now_on(&self.from, &self.range).await?;
-        self.applied = feed.seen();
-        self.say(format_args!("{forgotten}: what differs is copied once more"));
+        self.restarts += 1;
+        *feed = Feed::open_at_current_revision(&self.from, &self.range).await?;
+        self.applied = feed.delivered_revision();
+        self.print_line(format_args!("{gap}: what differs is copied once more"));
         Ok(())
     }
 
@@ -214,25 +221,25 @@ impl Work {
     /// this call.
     async fn catch_up(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
         let goal = self.from.header().await?.revision;
-        feed.ask_progress().await?;
+        feed.request_progress().await?;
         while self.applied < goal {
             self.step(feed).await?;
-            self.show(goal);
+            self.show_progress(goal);
         }
-        self.begun_anew = 0;
+        self.restarts = 0;
         Ok(())
     }
 
     /// Applies changes until the user presses Ctrl-C.
     async fn follow(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
-        self.say(format_args!("both sides are equal; following until Ctrl-C"));
+        self.print_line(format_args!("both sides are equal; following until Ctrl-C"));
         // A step must not be canceled, so Ctrl-C is checked between steps, within one poll
         // interval.
-        let end = tokio::spawn(tokio::signal::ctrl_c());
-        while !end.is_finished() {
+        let ctrl_c = tokio::spawn(tokio::signal::ctrl_c());
+        while !ctrl_c.is_finished() {
             self.step(feed).await?;
             let goal = self.from.header().await?.revision;
-            self.show(goal);
+            self.show_progress(goal);
         }
         self.catch_up(feed).await
     }
@@ -243,33 +250,33 @@ impl Work {
     /// would be lost.
     async fn step(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
         self.leases.renew_when_due(&self.from, &self.to).await?;
-        match feed.next(BEAT).await? {
-            FeedReading::News(news) => self.take(news).await,
-            FeedReading::Nothing => feed.ask_progress().await,
-            FeedReading::Forgotten(forgotten) => {
-                self.reopen(feed, forgotten).await?;
+        match feed.next(POLL_INTERVAL).await? {
+            FeedReading::Update(update) => self.apply_update(update).await,
+            FeedReading::TimedOut => feed.request_progress().await,
+            FeedReading::Compacted(gap) => {
+                self.reopen(feed, gap).await?;
                 self.copy(feed).await
             }
         }
     }
 
     /// Applies the events of one watch response to the target.
-    async fn take(&mut self, news: feed::FeedUpdate) -> Result<(), ToolError> {
-        for revision in news.events.chunk_by(|one, next| revision_of(one) == revision_of(next)) {
-            replay::revision(self, revision).await?;
+    async fn apply_update(&mut self, update: feed::FeedUpdate) -> Result<(), ToolError> {
+        for revision in update.events.chunk_by(|one, next| revision_of(one) == revision_of(next)) {
+            replay::apply_revision(self, revision).await?;
         }
-        self.applied = self.applied.max(news.up_to);
+        self.applied = self.applied.max(update.up_to);
         Ok(())
     }
 
-    fn show(&self, goal: i64) {
+    fn show_progress(&self, goal: i64) {
         let lag = goal.saturating_sub(self.applied).max(0);
         self.bar.set_message(format!("source at revision {goal}, {lag} behind"));
         self.bar.tick();
     }
 
     /// Prints a permanent line of output, above the progress bar if one is visible.
-    fn say(&self, text: std::fmt::Arguments<'_>) {
+    fn print_line(&self, text: std::fmt::Arguments<'_>) {
         match self.bar.is_hidden() {
             true => eprintln!("{text}"),
             false => self.bar.println(text.to_string()),
@@ -282,7 +289,7 @@ fn revision_of(event: &Event) -> i64 {
 }
 
 /// Creates the progress bar, which is drawn only on a terminal.
-fn bar() -> ProgressBar {
+fn progress_bar() -> ProgressBar {
     let bar = ProgressBar::new(0);
     let style = ProgressStyle::with_template("{bar:30} {pos}/{len} keys  {msg}  {elapsed}");
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));

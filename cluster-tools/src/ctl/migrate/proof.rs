@@ -3,7 +3,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-use super::Work;
+use super::MigrationRun;
 use super::feed::Feed;
 use super::side::{MigrationSide, Prefix};
 use crate::ToolError;
@@ -22,15 +22,17 @@ pub(super) struct SideContents {
     sum: String,
 }
 
-impl Work {
+impl MigrationRun {
     /// Verifies that the source and the target have the same contents. *Errors*: they differ.
-    pub(super) async fn prove(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
+    pub(super) async fn verify(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
         for _ in 0..ATTEMPTS_MAX {
             let (source, target) = (self.applied, self.to.header().await?.revision);
-            let ours = held(&self.to, &self.range, target, self.exact).await;
-            let theirs = held(&self.from, &self.range, source, self.exact).await;
-            match (theirs, ours) {
-                (Ok(theirs), Ok(ours)) => return self.judge(&theirs, &ours, source, target).await,
+            let in_target = checksum_contents(&self.to, &self.range, target, self.exact).await;
+            let in_source = checksum_contents(&self.from, &self.range, source, self.exact).await;
+            match (in_source, in_target) {
+                (Ok(in_source), Ok(in_target)) => {
+                    return self.compare_contents(&in_source, &in_target, source, target).await;
+                }
                 (Err(status), _) | (_, Err(status)) if status.code() == tonic::Code::OutOfRange => {
                 }
                 (Err(status), _) | (_, Err(status)) => return Err(status.into()),
@@ -38,29 +40,29 @@ impl Work {
             self.catch_up(feed).await?;
         }
         let text = "the source compacts faster than it can be compared";
-        Err(ToolError::of(Id::CopyDiffers, text))
+        Err(ToolError::new(Id::CopyDiffers, text))
     }
 
-    async fn judge(
+    async fn compare_contents(
         &self,
-        theirs: &SideContents,
-        ours: &SideContents,
+        in_source: &SideContents,
+        in_target: &SideContents,
         source: i64,
         target: i64,
     ) -> Result<(), ToolError> {
         self.bar.finish_and_clear();
-        if theirs != ours {
+        if in_source != in_target {
             let text = format!(
                 "the clusters differ: the source has {} keys at revision {source}, the target {} at \
                  {target}. If no other client writes to the target, this is a bug",
-                theirs.keys, ours.keys
+                in_source.keys, in_target.keys
             );
-            return Err(ToolError::of(Id::CopyDiffers, text));
+            return Err(ToolError::new(Id::CopyDiffers, text));
         }
         println!(
             "equal: {} keys at revision {source} of the source and {target} of the target, \
              sha256 {}",
-            ours.keys, ours.sum
+            in_target.keys, in_target.sum
         );
         if self.exact {
             self.compare_hashes(source).await?;
@@ -71,30 +73,33 @@ impl Work {
     /// Compares the HashKV of both clusters after an exact copy. The hashes match only at the same
     /// compaction revision, so the source's compaction is repeated in the target first.
     async fn compare_hashes(&self, revision: i64) -> Result<(), ToolError> {
-        let theirs = match self.from.hash_kv(revision).await {
-            Ok(theirs) => theirs,
+        let in_source = match self.from.hash_kv(revision).await {
+            Ok(in_source) => in_source,
             Err(status) if status.code() == tonic::Code::OutOfRange => {
                 println!("HashKV is not compared: the source has compacted past {revision}");
                 return Ok(());
             }
             Err(status) => return Err(status.into()),
         };
-        let mut ours = self.to.hash_kv(revision).await?;
-        if ours.compact_revision < theirs.compact_revision {
-            self.to.compact(theirs.compact_revision).await?;
-            ours = self.to.hash_kv(revision).await?;
+        let mut in_target = self.to.hash_kv(revision).await?;
+        if in_target.compact_revision < in_source.compact_revision {
+            self.to.compact(in_source.compact_revision).await?;
+            in_target = self.to.hash_kv(revision).await?;
         }
-        match theirs.hash == ours.hash {
+        match in_source.hash == in_target.hash {
             true => {
-                println!("HashKV equal: {} at revision {revision}", ours.hash);
+                println!("HashKV equal: {} at revision {revision}", in_target.hash);
                 Ok(())
             }
-            false => Err(ToolError::of(
+            false => Err(ToolError::new(
                 Id::CopyDiffers,
                 format!(
                     "HashKV at revision {revision} is {} in the source, compacted at {}, and {} in \
                      the target, compacted at {}",
-                    theirs.hash, theirs.compact_revision, ours.hash, ours.compact_revision
+                    in_source.hash,
+                    in_source.compact_revision,
+                    in_target.hash,
+                    in_target.compact_revision
                 ),
             )),
         }
@@ -103,7 +108,7 @@ impl Work {
 
 /// Computes a checksum over all keys at a revision. It covers keys, values and leases, and for an
 /// exact copy also revisions and versions.
-pub(super) async fn held(
+pub(super) async fn checksum_contents(
     side: &MigrationSide,
     range: &Prefix,
     revision: i64,

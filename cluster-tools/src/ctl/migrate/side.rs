@@ -117,8 +117,8 @@ impl MigrationSide {
 
     pub(super) async fn write(&self, ops: Vec<pb::RequestOp>) -> Result<i64, ToolError> {
         let request = pb::TxnRequest { success: ops, ..Default::default() };
-        let answer = self.kv().txn(request).await?.into_inner();
-        Ok(answer.header.unwrap_or_default().revision)
+        let response = self.kv().txn(request).await?.into_inner();
+        Ok(response.header.unwrap_or_default().revision)
     }
 }
 
@@ -127,7 +127,7 @@ mod tests {
     use super::Prefix;
 
     #[test]
-    fn a_prefix_ends_before_the_next_key_without_it() {
+    fn prefix_range_ends_at_the_first_key_after_the_prefix() {
         assert_eq!(Prefix::new("a/").end(), b"a0");
         assert_eq!(Prefix::new("").end(), [0]);
         assert!(Prefix::new("").is_everything() && !Prefix::new("a").is_everything());

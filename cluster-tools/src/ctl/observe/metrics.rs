@@ -31,7 +31,7 @@ impl ScrapedMetrics {
     pub(crate) fn parse(text: &str) -> Self {
         let mut metrics = Self::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
-            let Some((name, series)) = sample(line) else { continue };
+            let Some((name, series)) = parse_line(line) else { continue };
             metrics.series.entry(name.to_owned()).or_default().push(series);
         }
         metrics
@@ -72,7 +72,7 @@ impl ScrapedMetrics {
 }
 
 /// Parses a line of the form `name{labels} value [time]`.
-fn sample(line: &str) -> Option<(&str, Series)> {
+fn parse_line(line: &str) -> Option<(&str, Series)> {
     let (name, labels, rest) = match line.find('{') {
         Some(open) => {
             let close = line.rfind('}').filter(|close| *close > open)?;
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quantile_is_the_bound_of_its_bucket() {
+    fn histogram_quantile_is_the_upper_bound_of_its_bucket() {
         let metrics = ScrapedMetrics::parse(SCRAPE);
         assert_eq!(metrics.quantile("sync", 0.5), Some(0.001));
         assert_eq!(metrics.quantile("sync", 0.99), Some(0.01));

@@ -68,16 +68,16 @@ pub(crate) async fn list(global: &Global) -> Result<Vec<pb::Member>, ToolError> 
     let wire = global.channel().await?;
     let mut client = ClusterClient::new(wire.clone());
     if !wire.lacks_leader().await
-        && let Ok(answer) = client.member_list(pb::MemberListRequest { linearizable: true }).await
+        && let Ok(response) = client.member_list(pb::MemberListRequest { linearizable: true }).await
     {
-        return Ok(answer.into_inner().members);
+        return Ok(response.into_inner().members);
     }
     let request = pb::MemberListRequest { linearizable: false };
     Ok(client.member_list(request).await?.into_inner().members)
 }
 
 /// Samples all targets concurrently.
-pub(crate) async fn look(global: &Global, targets: &[ObservedTarget]) -> Vec<Sample> {
+pub(crate) async fn sample_all(global: &Global, targets: &[ObservedTarget]) -> Vec<Sample> {
     join_all(targets.iter().map(|target| sample(global, target))).await
 }
 
@@ -121,16 +121,16 @@ async fn timed_status(
         Err(error) => return (Err(error), Duration::ZERO),
     };
     let began = Instant::now();
-    let answer = MaintenanceClient::new(wire).status(pb::StatusRequest {}).await;
-    (answer.map(tonic::Response::into_inner).map_err(ToolError::from), began.elapsed())
+    let response = MaintenanceClient::new(wire).status(pb::StatusRequest {}).await;
+    (response.map(tonic::Response::into_inner).map_err(ToolError::from), began.elapsed())
 }
 
 /// Returns how far the time in a `Date` header is ahead of the local clock. The header is truncated
 /// to whole seconds, so half a second is added.
 fn clock_ahead_s(date: &str) -> Option<f64> {
-    let theirs = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?;
-    let ours = jiff::Timestamp::now();
-    Some((theirs.as_millisecond() - ours.as_millisecond()) as f64 / 1000.0 + 0.5)
+    let member_time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?;
+    let local_time = jiff::Timestamp::now();
+    Some((member_time.as_millisecond() - local_time.as_millisecond()) as f64 / 1000.0 + 0.5)
 }
 
 impl Sample {
@@ -173,7 +173,7 @@ impl Sample {
 
     /// Returns whether the member is a voter. A member that is not known to be a learner counts as
     /// a voter.
-    pub(crate) fn votes(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         match &self.target.member {
             Some(member) => !member.is_learner,
             None => self.status.as_ref().map_or(true, |status| !status.is_learner),
@@ -181,7 +181,7 @@ impl Sample {
     }
 
     /// Returns whether the member responds and knows a leader.
-    pub(crate) fn is_well(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         self.status.as_ref().is_ok_and(|status| status.leader != 0)
     }
 }
@@ -190,14 +190,15 @@ impl Sample {
 ///
 /// Engram members report how many voters have been added but cannot vote yet. These pending voters
 /// do not count toward the quorum.
-pub(crate) fn voters(samples: &[Sample]) -> (usize, usize, usize) {
-    let voters = samples.iter().filter(|sample| sample.votes());
-    let (listed, well) =
-        voters.fold((0, 0), |(all, well), sample| (all + 1, well + usize::from(sample.is_well())));
+pub(crate) fn count_voters(samples: &[Sample]) -> (usize, usize, usize) {
+    let voters = samples.iter().filter(|sample| sample.is_voter());
+    let (listed, healthy) = voters.fold((0, 0), |(all, healthy), sample| {
+        (all + 1, healthy + usize::from(sample.is_healthy()))
+    });
     let metrics = samples.iter().filter_map(|sample| sample.metrics.as_ref());
     let pending = metrics.filter_map(|metrics| metrics.sum("engram_raft_pending_voters"));
     let all = listed - (pending.fold(0.0, f64::max) as usize).min(listed);
-    (all, well.min(all), super::member::quorum(all))
+    (all, healthy.min(all), super::member::quorum(all))
 }
 
 /// Returns the name of the member with this id, or else the id.
@@ -230,7 +231,7 @@ mod tests {
     use super::clock_ahead_s;
 
     #[test]
-    fn the_date_of_an_answer_is_a_clock() {
+    fn clock_offset_is_computed_from_the_date_header() {
         let ahead = clock_ahead_s("Fri, 01 Jan 2100 00:00:00 GMT").expect("a date");
         assert!(ahead > 3600.0, "{ahead}");
         assert!(clock_ahead_s("yesterday").is_none());

@@ -18,14 +18,14 @@ use super::{Doc, MapBuilder};
 pub(crate) fn header_fields(header: Option<&ResponseHeader>) -> MapBuilder {
     let header = header.copied().unwrap_or_default();
     MapBuilder::new()
-        .some("cluster_id", header.cluster_id)
-        .some("member_id", header.member_id)
-        .some("revision", header.revision)
-        .some("raft_term", header.raft_term)
+        .with_nonempty("cluster_id", header.cluster_id)
+        .with_nonempty("member_id", header.member_id)
+        .with_nonempty("revision", header.revision)
+        .with_nonempty("raft_term", header.raft_term)
 }
 
 /// Starts a document with a `header` field, which nearly all responses have.
-pub(crate) fn headed(header: Option<&ResponseHeader>) -> MapBuilder {
+pub(crate) fn with_header(header: Option<&ResponseHeader>) -> MapBuilder {
     match header {
         Some(header) => MapBuilder::new().with("header", header_fields(Some(header))),
         None => MapBuilder::new(),
@@ -35,79 +35,81 @@ pub(crate) fn headed(header: Option<&ResponseHeader>) -> MapBuilder {
 /// Returns the document for a key-value pair.
 pub(crate) fn key_value(kv: &KeyValue) -> Doc {
     MapBuilder::new()
-        .some("key", Doc::bytes(&kv.key))
-        .some("create_revision", kv.create_revision)
-        .some("mod_revision", kv.mod_revision)
-        .some("version", kv.version)
-        .some("value", Doc::bytes(&kv.value))
-        .some("lease", kv.lease)
+        .with_nonempty("key", Doc::bytes(&kv.key))
+        .with_nonempty("create_revision", kv.create_revision)
+        .with_nonempty("mod_revision", kv.mod_revision)
+        .with_nonempty("version", kv.version)
+        .with_nonempty("value", Doc::bytes(&kv.value))
+        .with_nonempty("lease", kv.lease)
         .into()
 }
 
 /// Returns the document for a range response.
-pub(crate) fn range(answer: &RangeResponse) -> Doc {
-    headed(answer.header.as_ref())
-        .some("kvs", Doc::list(&answer.kvs, key_value))
-        .some("more", answer.more)
-        .some("count", answer.count)
+pub(crate) fn range(response: &RangeResponse) -> Doc {
+    with_header(response.header.as_ref())
+        .with_nonempty("kvs", Doc::list(&response.kvs, key_value))
+        .with_nonempty("more", response.more)
+        .with_nonempty("count", response.count)
         .into()
 }
 
 /// Returns the document for a put response.
-pub(crate) fn put(answer: &PutResponse) -> Doc {
-    headed(answer.header.as_ref()).some("prev_kv", answer.prev_kv.as_ref().map(key_value)).into()
+pub(crate) fn put(response: &PutResponse) -> Doc {
+    with_header(response.header.as_ref())
+        .with_nonempty("prev_kv", response.prev_kv.as_ref().map(key_value))
+        .into()
 }
 
 /// Returns the document for a delete response.
-pub(crate) fn delete(answer: &DeleteRangeResponse) -> Doc {
-    headed(answer.header.as_ref())
-        .some("deleted", answer.deleted)
-        .some("prev_kvs", Doc::list(&answer.prev_kvs, key_value))
+pub(crate) fn delete(response: &DeleteRangeResponse) -> Doc {
+    with_header(response.header.as_ref())
+        .with_nonempty("deleted", response.deleted)
+        .with_nonempty("prev_kvs", Doc::list(&response.prev_kvs, key_value))
         .into()
 }
 
 /// Returns the document for a transaction response.
-pub(crate) fn txn(answer: &TxnResponse) -> Doc {
-    headed(answer.header.as_ref())
-        .some("succeeded", answer.succeeded)
-        .some("responses", Doc::list(&answer.responses, response_op))
+pub(crate) fn txn(response: &TxnResponse) -> Doc {
+    with_header(response.header.as_ref())
+        .with_nonempty("succeeded", response.succeeded)
+        .with_nonempty("responses", Doc::list(&response.responses, response_op))
         .into()
 }
 
 fn response_op(op: &ResponseOp) -> Doc {
     let inner = match &op.response {
-        Some(Response::ResponseRange(answer)) => {
-            MapBuilder::new().with("response_range", range(answer))
+        Some(Response::ResponseRange(result)) => {
+            MapBuilder::new().with("response_range", range(result))
         }
-        Some(Response::ResponsePut(answer)) => MapBuilder::new().with("response_put", put(answer)),
-        Some(Response::ResponseDeleteRange(answer)) => {
-            MapBuilder::new().with("response_delete_range", delete(answer))
+        Some(Response::ResponsePut(result)) => MapBuilder::new().with("response_put", put(result)),
+        Some(Response::ResponseDeleteRange(result)) => {
+            MapBuilder::new().with("response_delete_range", delete(result))
         }
-        Some(Response::ResponseTxn(answer)) => MapBuilder::new().with("response_txn", txn(answer)),
+        Some(Response::ResponseTxn(result)) => MapBuilder::new().with("response_txn", txn(result)),
         None => MapBuilder::new(),
     };
     MapBuilder::new().with("Response", inner).into()
 }
 
 /// Returns the document for a watch response and its events.
-pub(crate) fn watch(answer: &WatchResponse) -> Doc {
+pub(crate) fn watch(response: &WatchResponse) -> Doc {
     let events =
-        if answer.events.is_empty() { Doc::Null } else { Doc::list(&answer.events, event) };
+        if response.events.is_empty() { Doc::Null } else { Doc::list(&response.events, event) };
     MapBuilder::new()
-        .with("Header", header_fields(answer.header.as_ref()))
+        .with("Header", header_fields(response.header.as_ref()))
         .with("Events", events)
-        .with("CompactRevision", answer.compact_revision)
-        .with("Canceled", answer.canceled)
-        .with("Created", answer.created)
-        .with("CancelReason", answer.cancel_reason.as_str())
+        .with("CompactRevision", response.compact_revision)
+        .with("Canceled", response.canceled)
+        .with("Created", response.created)
+        .with("CancelReason", response.cancel_reason.as_str())
         .into()
 }
 
 fn event(event: &Event) -> Doc {
     MapBuilder::new()
-        .some("type", event.r#type)
-        .some("kv", event.kv.as_ref().map(key_value))
-        .some("prev_kv", event.prev_kv.as_ref().map(key_value))
+        .with_nonempty("type", event.r#type)
+        .with_nonempty("kv", event.kv.as_ref().map(key_value))
+        .with_nonempty("prev_kv", event.prev_kv.as_ref().map(key_value))
         .into()
 }
 
@@ -116,11 +118,11 @@ fn event(event: &Event) -> Doc {
 pub(crate) fn member(member: &Member, hex: bool) -> Doc {
     let id = if hex { Doc::from(format!("{:x}", member.id)) } else { Doc::from(member.id) };
     MapBuilder::new()
-        .some("ID", id)
-        .some("name", member.name.as_str())
-        .some("peerURLs", member.peer_urls.as_slice())
-        .some("clientURLs", member.client_urls.as_slice())
-        .some("isLearner", member.is_learner)
+        .with_nonempty("ID", id)
+        .with_nonempty("name", member.name.as_str())
+        .with_nonempty("peerURLs", member.peer_urls.as_slice())
+        .with_nonempty("clientURLs", member.client_urls.as_slice())
+        .with_nonempty("isLearner", member.is_learner)
         .into()
 }
 
@@ -137,78 +139,81 @@ pub(crate) fn members(
             MapBuilder::new()
                 .with("cluster_id", format!("{:x}", header.cluster_id))
                 .with("member_id", format!("{:x}", header.member_id))
-                .some("revision", header.revision)
-                .some("raft_term", header.raft_term),
+                .with_nonempty("revision", header.revision)
+                .with_nonempty("raft_term", header.raft_term),
         ),
-        header => headed(header),
+        header => with_header(header),
     };
-    head.some("member", added.map(|added| member(added, hex)))
-        .some("members", Doc::list(all, |one| member(one, hex)))
+    head.with_nonempty("member", added.map(|added| member(added, hex)))
+        .with_nonempty("members", Doc::list(all, |listed| member(listed, hex)))
         .into()
 }
 
 /// Returns the document for a member's status.
-pub(crate) fn status(answer: &StatusResponse) -> Doc {
-    let downgrade = answer.downgrade_info.as_ref().map(|info| {
+pub(crate) fn status(response: &StatusResponse) -> Doc {
+    let downgrade = response.downgrade_info.as_ref().map(|info| {
         MapBuilder::new()
-            .some("enabled", info.enabled)
-            .some("targetVersion", info.target_version.as_str())
+            .with_nonempty("enabled", info.enabled)
+            .with_nonempty("targetVersion", info.target_version.as_str())
     });
-    headed(answer.header.as_ref())
-        .some("version", answer.version.as_str())
-        .some("dbSize", answer.db_size)
-        .some("leader", answer.leader)
-        .some("raftIndex", answer.raft_index)
-        .some("raftTerm", answer.raft_term)
-        .some("raftAppliedIndex", answer.raft_applied_index)
-        .some("errors", answer.errors.as_slice())
-        .some("dbSizeInUse", answer.db_size_in_use)
-        .some("isLearner", answer.is_learner)
-        .some("storageVersion", answer.storage_version.as_str())
-        .some("dbSizeQuota", answer.db_size_quota)
-        .some("downgradeInfo", downgrade)
+    with_header(response.header.as_ref())
+        .with_nonempty("version", response.version.as_str())
+        .with_nonempty("dbSize", response.db_size)
+        .with_nonempty("leader", response.leader)
+        .with_nonempty("raftIndex", response.raft_index)
+        .with_nonempty("raftTerm", response.raft_term)
+        .with_nonempty("raftAppliedIndex", response.raft_applied_index)
+        .with_nonempty("errors", response.errors.as_slice())
+        .with_nonempty("dbSizeInUse", response.db_size_in_use)
+        .with_nonempty("isLearner", response.is_learner)
+        .with_nonempty("storageVersion", response.storage_version.as_str())
+        .with_nonempty("dbSizeQuota", response.db_size_quota)
+        .with_nonempty("downgradeInfo", downgrade)
         .into()
 }
 
 /// Returns the document for a HashKV response.
-pub(crate) fn hash_kv(answer: &HashKvResponse) -> Doc {
-    headed(answer.header.as_ref())
-        .some("hash", answer.hash)
-        .some("compact_revision", answer.compact_revision)
-        .some("hash_revision", answer.hash_revision)
+pub(crate) fn hash_kv(response: &HashKvResponse) -> Doc {
+    with_header(response.header.as_ref())
+        .with_nonempty("hash", response.hash)
+        .with_nonempty("compact_revision", response.compact_revision)
+        .with_nonempty("hash_revision", response.hash_revision)
         .into()
 }
 
 /// Returns the document for a list of alarms.
 pub(crate) fn alarms(header: Option<&ResponseHeader>, alarms: &[AlarmMember]) -> Doc {
-    let one = |alarm: &AlarmMember| {
-        MapBuilder::new().some("memberID", alarm.member_id).some("alarm", alarm.alarm).into()
+    let to_document = |alarm: &AlarmMember| {
+        MapBuilder::new()
+            .with_nonempty("memberID", alarm.member_id)
+            .with_nonempty("alarm", alarm.alarm)
+            .into()
     };
-    headed(header).some("alarms", Doc::list(alarms, one)).into()
+    with_header(header).with_nonempty("alarms", Doc::list(alarms, to_document)).into()
 }
 
 /// Returns the document for a role's permissions.
 pub(crate) fn permissions(header: Option<&ResponseHeader>, all: &[Permission]) -> Doc {
-    let one = |permission: &Permission| {
+    let to_document = |permission: &Permission| {
         MapBuilder::new()
-            .some("permType", permission.perm_type)
-            .some("key", Doc::bytes(&permission.key))
-            .some("range_end", Doc::bytes(&permission.range_end))
+            .with_nonempty("permType", permission.perm_type)
+            .with_nonempty("key", Doc::bytes(&permission.key))
+            .with_nonempty("range_end", Doc::bytes(&permission.range_end))
             .into()
     };
-    headed(header).some("perm", Doc::list(all, one)).into()
+    with_header(header).with_nonempty("perm", Doc::list(all, to_document)).into()
 }
 
 /// Returns the document for a lease's remaining time to live.
-pub(crate) fn time_to_live(answer: &LeaseTimeToLiveResponse) -> Doc {
-    let keys = match answer.keys.is_empty() {
+pub(crate) fn time_to_live(response: &LeaseTimeToLiveResponse) -> Doc {
+    let keys = match response.keys.is_empty() {
         true => Doc::Null,
-        false => Doc::list(&answer.keys, |key| Doc::bytes(key)),
+        false => Doc::list(&response.keys, |key| Doc::bytes(key)),
     };
-    header_fields(answer.header.as_ref())
-        .with("id", answer.id)
-        .with("ttl", answer.ttl)
-        .with("granted-ttl", answer.granted_ttl)
+    header_fields(response.header.as_ref())
+        .with("id", response.id)
+        .with("ttl", response.ttl)
+        .with("granted-ttl", response.granted_ttl)
         .with("keys", keys)
         .into()
 }

@@ -1,6 +1,7 @@
 //! A JSON-like document whose fields keep their order, like the fields of etcd's messages.
 //!
-//! Compat: [`MapBuilder::some`] omits the same values as Go's `omitempty`: zero, false and empty.
+//! Compat: [`MapBuilder::with_nonempty`] omits the same values as Go's `omitempty`: zero, false and
+//! empty.
 
 use base64::Engine as _;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
@@ -127,7 +128,7 @@ impl MapBuilder {
 
     /// Adds a field unless its value is zero or empty.
     #[must_use]
-    pub(crate) fn some(self, name: &'static str, value: impl Into<Doc>) -> Self {
+    pub(crate) fn with_nonempty(self, name: &'static str, value: impl Into<Doc>) -> Self {
         let value = value.into();
         if value.is_zero() { self } else { self.with(name, value) }
     }
@@ -138,14 +139,14 @@ mod tests {
     use super::{Doc, MapBuilder};
 
     #[test]
-    fn fields_keep_their_order_and_zeros_are_left_out() {
+    fn document_fields_keep_their_order_and_zero_values_are_omitted() {
         let object = MapBuilder::new()
-            .some("z", 1i64)
-            .some("nothing", 0u64)
-            .some("empty", "")
+            .with_nonempty("z", 1i64)
+            .with_nonempty("nothing", 0u64)
+            .with_nonempty("empty", "")
             .with("kept", 0i64)
-            .some("inner", Doc::from(MapBuilder::new()))
-            .some("a", Doc::bytes(b"foobar"));
+            .with_nonempty("inner", Doc::from(MapBuilder::new()))
+            .with_nonempty("a", Doc::bytes(b"foobar"));
         let text = serde_json::to_string(&Doc::from(object)).expect("a document");
         assert_eq!(text, r#"{"z":1,"kept":0,"inner":{},"a":"Zm9vYmFy"}"#);
     }

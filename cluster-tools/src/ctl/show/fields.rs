@@ -93,41 +93,41 @@ impl Fields {
         self.lease(&format!("{prefix}Lease"), kv.lease);
     }
 
-    pub(crate) fn range(&mut self, answer: &RangeResponse) {
-        self.header(answer.header.as_ref());
-        answer.kvs.iter().for_each(|kv| self.key_value("", kv));
-        self.value("More", answer.more);
-        self.value("Count", answer.count);
+    pub(crate) fn range(&mut self, response: &RangeResponse) {
+        self.header(response.header.as_ref());
+        response.kvs.iter().for_each(|kv| self.key_value("", kv));
+        self.value("More", response.more);
+        self.value("Count", response.count);
     }
 
-    pub(crate) fn put(&mut self, answer: &PutResponse) {
-        self.header(answer.header.as_ref());
-        answer.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
+    pub(crate) fn put(&mut self, response: &PutResponse) {
+        self.header(response.header.as_ref());
+        response.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
     }
 
-    pub(crate) fn delete(&mut self, answer: &DeleteRangeResponse) {
-        self.header(answer.header.as_ref());
-        self.value("Deleted", answer.deleted);
-        answer.prev_kvs.iter().for_each(|kv| self.key_value("Prev", kv));
+    pub(crate) fn delete(&mut self, response: &DeleteRangeResponse) {
+        self.header(response.header.as_ref());
+        self.value("Deleted", response.deleted);
+        response.prev_kvs.iter().for_each(|kv| self.key_value("Prev", kv));
     }
 
-    pub(crate) fn txn(&mut self, answer: &TxnResponse) {
-        self.header(answer.header.as_ref());
-        self.value("Succeeded", answer.succeeded);
-        for operation in &answer.responses {
+    pub(crate) fn txn(&mut self, result: &TxnResponse) {
+        self.header(result.header.as_ref());
+        self.value("Succeeded", result.succeeded);
+        for operation in &result.responses {
             match &operation.response {
-                Some(Response::ResponseRange(answer)) => self.range(answer),
-                Some(Response::ResponsePut(answer)) => self.put(answer),
-                Some(Response::ResponseDeleteRange(answer)) => self.delete(answer),
-                Some(Response::ResponseTxn(answer)) => self.txn(answer),
+                Some(Response::ResponseRange(result)) => self.range(result),
+                Some(Response::ResponsePut(result)) => self.put(result),
+                Some(Response::ResponseDeleteRange(result)) => self.delete(result),
+                Some(Response::ResponseTxn(result)) => self.txn(result),
                 None => {}
             }
         }
     }
 
-    pub(crate) fn watch(&mut self, answer: &WatchResponse) {
-        self.header(answer.header.as_ref());
-        for event in &answer.events {
+    pub(crate) fn watch(&mut self, response: &WatchResponse) {
+        self.header(response.header.as_ref());
+        for event in &response.events {
             let kind = EventType::try_from(event.r#type).map_or("?", |kind| kind.as_str_name());
             self.value("Type", kind);
             event.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
@@ -144,20 +144,20 @@ impl Fields {
         self.end();
     }
 
-    pub(crate) fn status(&mut self, endpoint: &str, answer: &StatusResponse) {
-        self.header(answer.header.as_ref());
-        self.quoted("Version", &answer.version);
-        self.quoted("StorageVersion", &answer.storage_version);
-        self.value("DBSize", answer.db_size);
-        self.value("DBSizeInUse", answer.db_size_in_use);
-        self.value("DBSizeQuota", answer.db_size_quota);
-        self.value("Leader", answer.leader);
-        self.value("IsLearner", answer.is_learner);
-        self.value("RaftIndex", answer.raft_index);
-        self.value("RaftAppliedIndex", answer.raft_applied_index);
-        self.value("Errors", format_args!("[{}]", answer.errors.join(" ")));
+    pub(crate) fn status(&mut self, endpoint: &str, response: &StatusResponse) {
+        self.header(response.header.as_ref());
+        self.quoted("Version", &response.version);
+        self.quoted("StorageVersion", &response.storage_version);
+        self.value("DBSize", response.db_size);
+        self.value("DBSizeInUse", response.db_size_in_use);
+        self.value("DBSizeQuota", response.db_size_quota);
+        self.value("Leader", response.leader);
+        self.value("IsLearner", response.is_learner);
+        self.value("RaftIndex", response.raft_index);
+        self.value("RaftAppliedIndex", response.raft_applied_index);
+        self.value("Errors", format_args!("[{}]", response.errors.join(" ")));
         self.quoted("Endpoint", endpoint);
-        let downgrade = answer.downgrade_info.clone().unwrap_or_default();
+        let downgrade = response.downgrade_info.clone().unwrap_or_default();
         self.quoted("DowngradeTargetVersion", &downgrade.target_version);
         self.value("DowngradeEnabled", downgrade.enabled);
         self.end();
@@ -236,8 +236,8 @@ mod tests {
     use crate::ctl::show::MapBuilder;
 
     #[test]
-    fn text_is_quoted_as_go_quotes_it() {
-        let rows: [(&[u8], &str); 8] = [
+    fn text_is_quoted_like_go_percent_q() {
+        let cases: [(&[u8], &str); 8] = [
             (b"plain 'text'", r#""plain 'text'""#),
             (b"\"\\", r#""\"\\""#),
             (b"\x00\x07\x08\x0b\x0c\n\r\t\x1b\x7f", r#""\x00\a\b\v\f\n\r\t\x1b\x7f""#),
@@ -247,13 +247,13 @@ mod tests {
             ("e\u{301}".as_bytes(), "\"e\u{301}\""),
             ("\u{e0001}".as_bytes(), r#""\U000e0001""#),
         ];
-        for (bytes, text) in rows {
+        for (bytes, text) in cases {
             assert_eq!(quoted(bytes), text);
         }
     }
 
     #[test]
-    fn a_document_has_a_line_for_each_field() {
+    fn fields_output_has_one_line_per_document_field() {
         let inner = MapBuilder::new().with("role", "leader").with("lag", 3i64);
         let whole =
             MapBuilder::new().with("members", Doc::List(vec![inner.into()])).with("ok", true);

@@ -39,8 +39,8 @@ mod tests {
     use super::{bytes, parse_duration};
 
     #[test]
-    fn sizes_are_written_as_etcdctl_writes_them() {
-        let rows: [(u64, &str); 6] = [
+    fn sizes_are_formatted_like_etcdctl() {
+        let cases: [(u64, &str); 6] = [
             (0, "0 B"),
             (9, "9 B"),
             (999, "999 B"),
@@ -48,14 +48,14 @@ mod tests {
             (1_150_976, "1.2 MB"),
             (2_147_483_648, "2.1 GB"),
         ];
-        for (size, text) in rows {
+        for (size, text) in cases {
             assert_eq!(bytes(size), text);
         }
     }
 
     #[test]
-    fn durations_are_gos() {
-        let rows = [
+    fn durations_are_formatted_and_parsed_like_go() {
+        let cases = [
             (2_613_314, "2.613314ms"),
             (1_500, "1.5µs"),
             (15, "15ns"),
@@ -63,7 +63,7 @@ mod tests {
             (62_500_000_000, "1m2.5s"),
             (3_600_000_000_000, "1h0m0s"),
         ];
-        for (nanos, text) in rows {
+        for (nanos, text) in cases {
             let duration = Duration::from_nanos(nanos);
             assert_eq!(go_text::duration::print_unsigned(duration), text);
             assert_eq!(parse_duration(text), Ok(duration));

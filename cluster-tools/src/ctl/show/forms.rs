@@ -10,7 +10,7 @@ use super::fields::Fields;
 use super::{Doc, MapBuilder, answers};
 
 /// A response that can be printed in the machine-readable output formats.
-pub(crate) trait PrintableAnswer: Sized {
+pub(crate) trait PrintableResponse: Sized {
     /// Returns the document for `-o json` and `-o yaml`. With `hex`, member IDs are hexadecimal.
     fn document(self, hex: bool) -> Doc;
 
@@ -26,7 +26,7 @@ pub(crate) trait PrintableAnswer: Sized {
 }
 
 /// Makes a closure that builds an Engram-specific document printable like a response.
-impl<F: FnOnce() -> Doc> PrintableAnswer for F {
+impl<F: FnOnce() -> Doc> PrintableResponse for F {
     fn document(self, _: bool) -> Doc {
         self()
     }
@@ -37,7 +37,7 @@ impl<F: FnOnce() -> Doc> PrintableAnswer for F {
 macro_rules! answer {
     ($($message:ident, $self:ident, $hex:ident => $document:expr,
         $fields:ident => $put:expr;)*) => {
-        $(impl PrintableAnswer for &pb::$message {
+        $(impl PrintableResponse for &pb::$message {
             fn document($self, $hex: bool) -> Doc {
                 $document
             }
@@ -56,7 +56,7 @@ macro_rules! answer {
 /// Makes responses printable that consist only of a header.
 macro_rules! header_alone {
     ($($message:ident),*) => {
-        answer!($($message, self, _hex => answers::headed(self.header.as_ref()).into(),
+        answer!($($message, self, _hex => answers::with_header(self.header.as_ref()).into(),
             fields => fields.header(self.header.as_ref());)*);
     };
 }
@@ -108,28 +108,29 @@ answer! {
     WatchResponse, self, _hex => answers::watch(self), fields => fields.watch(self);
     AlarmResponse, self, _hex => answers::alarms(self.header.as_ref(), &self.alarms),
         fields => alarms(fields, self);
-    DowngradeResponse, self, _hex => answers::headed(self.header.as_ref())
-        .some("version", self.version.as_str()).into(),
+    DowngradeResponse, self, _hex => answers::with_header(self.header.as_ref())
+        .with_nonempty("version", self.version.as_str()).into(),
         fields => {
             fields.header(self.header.as_ref());
             fields.quoted("Version", &self.version);
         };
-    AuthStatusResponse, self, _hex => answers::headed(self.header.as_ref())
-        .some("enabled", self.enabled).some("authRevision", self.auth_revision).into(),
+    AuthStatusResponse, self, _hex => answers::with_header(self.header.as_ref())
+        .with_nonempty("enabled", self.enabled)
+        .with_nonempty("authRevision", self.auth_revision).into(),
         fields => {
             fields.header(self.header.as_ref());
             fields.value("Enabled", self.enabled);
             fields.value("AuthRevision", self.auth_revision);
         };
-    AuthUserGetResponse, self, _hex => answers::headed(self.header.as_ref())
-        .some("roles", self.roles.as_slice()).into(),
-        fields => named(fields, self.header.as_ref(), "Roles", &self.roles);
-    AuthUserListResponse, self, _hex => answers::headed(self.header.as_ref())
-        .some("users", self.users.as_slice()).into(),
-        fields => named(fields, self.header.as_ref(), "Users", &self.users);
-    AuthRoleListResponse, self, _hex => answers::headed(self.header.as_ref())
-        .some("roles", self.roles.as_slice()).into(),
-        fields => named(fields, self.header.as_ref(), "Roles", &self.roles);
+    AuthUserGetResponse, self, _hex => answers::with_header(self.header.as_ref())
+        .with_nonempty("roles", self.roles.as_slice()).into(),
+        fields => put_names(fields, self.header.as_ref(), "Roles", &self.roles);
+    AuthUserListResponse, self, _hex => answers::with_header(self.header.as_ref())
+        .with_nonempty("users", self.users.as_slice()).into(),
+        fields => put_names(fields, self.header.as_ref(), "Users", &self.users);
+    AuthRoleListResponse, self, _hex => answers::with_header(self.header.as_ref())
+        .with_nonempty("roles", self.roles.as_slice()).into(),
+        fields => put_names(fields, self.header.as_ref(), "Roles", &self.roles);
     AuthRoleGetResponse, self, _hex => answers::permissions(self.header.as_ref(), &self.perm),
         fields => permissions(fields, self);
     LeaseGrantResponse, self, _hex => answers::header_fields(self.header.as_ref())
@@ -149,7 +150,7 @@ answer! {
         };
 }
 
-fn named(fields: &mut Fields, header: Option<&pb::ResponseHeader>, name: &str, all: &[String]) {
+fn put_names(fields: &mut Fields, header: Option<&pb::ResponseHeader>, name: &str, all: &[String]) {
     fields.header(header);
     fields.all_quoted(name, all);
 }
@@ -160,15 +161,15 @@ fn lease(fields: &mut Fields, header: Option<&pb::ResponseHeader>, id: i64, ttl:
     fields.value("TTL", ttl);
 }
 
-fn time_to_live(fields: &mut Fields, answer: &pb::LeaseTimeToLiveResponse) {
-    lease(fields, answer.header.as_ref(), answer.id, answer.ttl);
-    fields.value("GrantedTTL", answer.granted_ttl);
-    answer.keys.iter().for_each(|key| fields.quoted("Key", key));
+fn time_to_live(fields: &mut Fields, response: &pb::LeaseTimeToLiveResponse) {
+    lease(fields, response.header.as_ref(), response.id, response.ttl);
+    fields.value("GrantedTTL", response.granted_ttl);
+    response.keys.iter().for_each(|key| fields.quoted("Key", key));
 }
 
-fn alarms(fields: &mut Fields, answer: &pb::AlarmResponse) {
-    fields.header(answer.header.as_ref());
-    for alarm in &answer.alarms {
+fn alarms(fields: &mut Fields, response: &pb::AlarmResponse) {
+    fields.header(response.header.as_ref());
+    for alarm in &response.alarms {
         fields.id("MemberID", alarm.member_id);
         let kind = pb::AlarmType::try_from(alarm.alarm).map_or("?", |kind| kind.as_str_name());
         fields.value("AlarmType", kind);
@@ -176,9 +177,9 @@ fn alarms(fields: &mut Fields, answer: &pb::AlarmResponse) {
     }
 }
 
-fn permissions(fields: &mut Fields, answer: &pb::AuthRoleGetResponse) {
-    fields.header(answer.header.as_ref());
-    for permission in &answer.perm {
+fn permissions(fields: &mut Fields, response: &pb::AuthRoleGetResponse) {
+    fields.header(response.header.as_ref());
+    for permission in &response.perm {
         let kind = proto::authpb::permission::Type::try_from(permission.perm_type);
         // Compat: etcdctl prints an extra space before the permission type.
         let kind = kind.map_or("?", |kind| kind.as_str_name());

@@ -20,7 +20,7 @@ use clap::ValueEnum;
 
 pub(crate) use doc::{Doc, MapBuilder};
 use fields::Fields;
-pub(crate) use forms::PrintableAnswer;
+pub(crate) use forms::PrintableResponse;
 pub(crate) use table::Table;
 
 use crate::ToolError;
@@ -48,7 +48,7 @@ pub(crate) enum Format {
 
 impl Format {
     /// Returns whether the format is machine-readable and contains the complete response.
-    pub(crate) fn is_whole(self) -> bool {
+    pub(crate) fn is_machine_readable(self) -> bool {
         !matches!(self, Self::Table | Self::Simple)
     }
 }
@@ -64,49 +64,52 @@ impl Output {
     /// Prints a response in the selected format. Only the closure for that format is called.
     pub(crate) fn show(
         &self,
-        answer: impl PrintableAnswer,
+        response: impl PrintableResponse,
         simple: impl FnOnce() -> Vec<u8>,
         table: impl FnOnce() -> String,
     ) -> Result<(), ToolError> {
         match self.format {
             Format::Table => write(table().as_bytes()),
             Format::Simple => write(&simple()),
-            _ => self.whole(answer),
+            _ => self.show_machine_readable(response),
         }
     }
 
     /// Prints a response whose `table` and `simple` output is the same single line.
-    pub(crate) fn say(
+    pub(crate) fn show_line(
         &self,
-        answer: impl PrintableAnswer,
+        response: impl PrintableResponse,
         line: impl FnOnce() -> String,
     ) -> Result<(), ToolError> {
         match self.format {
             Format::Table | Format::Simple => write(format!("{}\n", line()).as_bytes()),
             // Compat: a result that is not an etcd message is printed as its plain line.
-            Format::Protobuf => match answer.protobuf() {
+            Format::Protobuf => match response.protobuf() {
                 Some(bytes) => write(&bytes),
                 None => write(format!("{}\n", line()).as_bytes()),
             },
-            _ => self.whole(answer),
+            _ => self.show_machine_readable(response),
         }
     }
 
     /// Prints a complete response in a machine-readable format.
     ///
     /// *Errors*: `NotOffered` if the format is protobuf and the response is not an etcd message.
-    pub(crate) fn whole(&self, answer: impl PrintableAnswer) -> Result<(), ToolError> {
+    pub(crate) fn show_machine_readable(
+        &self,
+        response: impl PrintableResponse,
+    ) -> Result<(), ToolError> {
         match self.format {
             Format::Fields => {
                 let mut fields = Fields::new(self.hex);
-                answer.fields(&mut fields, self.hex);
+                response.fields(&mut fields, self.hex);
                 write(fields.text().as_bytes())
             }
-            Format::Protobuf => match answer.protobuf() {
+            Format::Protobuf => match response.protobuf() {
                 Some(bytes) => write(&bytes),
-                None => Err(ToolError::of(Id::NotOffered, NO_MESSAGE)),
+                None => Err(ToolError::new(Id::NotOffered, NO_MESSAGE)),
             },
-            _ => self.document(&answer.document(self.hex)),
+            _ => self.document(&response.document(self.hex)),
         }
     }
 
@@ -135,7 +138,7 @@ impl Output {
 
     /// Appends a key or value as a line of `simple` output: raw bytes, escaped text on a terminal,
     /// or `\xNN` with `--hex`.
-    pub(crate) fn raw(&self, bytes: &[u8], into: &mut Vec<u8>) {
+    pub(crate) fn push_simple_line(&self, bytes: &[u8], into: &mut Vec<u8>) {
         if self.hex {
             into.extend_from_slice(text::hex_escaped(bytes).as_bytes());
         } else if std::io::stdout().is_terminal() {

@@ -21,10 +21,10 @@ impl Table {
         self.rows.push(cells);
     }
 
-    /// Renders the table, or the message `nothing` if it has no rows.
-    pub(crate) fn text(&self, nothing: &str) -> String {
+    /// Renders the table, or the message `empty_message` if it has no rows.
+    pub(crate) fn text(&self, empty_message: &str) -> String {
         if self.rows.is_empty() {
-            return format!("{nothing}\n");
+            return format!("{empty_message}\n");
         }
         let width = |column: usize| {
             let cells = self.rows.iter().map(|row| row[column].chars().count());

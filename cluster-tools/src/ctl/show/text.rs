@@ -8,12 +8,12 @@ use std::fmt::Write as _;
 /// Converts bytes to one line of text. Unprintable bytes become `\n`, `\t`, `\r`, `\xNN` or
 /// `\u{…}`.
 pub(crate) fn printable(bytes: &[u8]) -> String {
-    escaped(bytes, |_| false)
+    escape(bytes, |_| false)
 }
 
 /// Escapes bytes like [`printable`], but keeps newlines and tabs.
 pub(crate) fn safe_lines(bytes: &[u8]) -> String {
-    escaped(bytes, |character| matches!(character, '\n' | '\t'))
+    escape(bytes, |character| matches!(character, '\n' | '\t'))
 }
 
 /// Formats every byte as `\xNN`, as etcdctl's `--hex` does for keys and values.
@@ -25,7 +25,7 @@ pub(crate) fn hex_escaped(bytes: &[u8]) -> String {
     text
 }
 
-fn escaped(bytes: &[u8], keep: impl Fn(char) -> bool) -> String {
+fn escape(bytes: &[u8], keep: impl Fn(char) -> bool) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
@@ -50,9 +50,9 @@ fn escaped(bytes: &[u8], keep: impl Fn(char) -> bool) -> String {
     text
 }
 
-fn push(text: &mut String, what: std::fmt::Arguments<'_>) {
+fn push(text: &mut String, arguments: std::fmt::Arguments<'_>) {
     // Writing to a String cannot fail.
-    let _ = text.write_fmt(what);
+    let _ = text.write_fmt(arguments);
 }
 
 /// Returns whether a character must be escaped: non-ASCII control characters, invisible characters,
@@ -65,7 +65,7 @@ fn is_unsafe(character: char) -> bool {
 
 /// Truncates text to `characters_max` characters and, if it was longer, appends its full size in
 /// bytes.
-pub(crate) fn shortened(text: String, characters_max: usize, bytes: usize) -> String {
+pub(crate) fn truncate(text: String, characters_max: usize, bytes: usize) -> String {
     if text.chars().count() <= characters_max {
         return text;
     }
@@ -75,10 +75,10 @@ pub(crate) fn shortened(text: String, characters_max: usize, bytes: usize) -> St
 
 #[cfg(test)]
 mod tests {
-    use super::{hex_escaped, printable, safe_lines, shortened};
+    use super::{hex_escaped, printable, safe_lines, truncate};
 
     #[test]
-    fn data_cannot_drive_the_terminal() {
+    fn terminal_control_characters_are_escaped() {
         assert_eq!(printable(b"\x1b[2Jhi\x07\x00"), "\\x1b[2Jhi\\x07\\x00");
         assert_eq!(printable("a\u{202e}b\u{9b}".as_bytes()), "a\\u{202e}b\\u{9b}");
         assert_eq!(printable(b"\xff\xfe"), "\\xff\\xfe");
@@ -87,13 +87,13 @@ mod tests {
     }
 
     #[test]
-    fn hex_is_etcdctls() {
+    fn hex_output_matches_etcdctl() {
         assert_eq!(hex_escaped(b"a2"), "\\x61\\x32");
     }
 
     #[test]
-    fn a_cut_says_how_much_there_is() {
-        assert_eq!(shortened("abcdef".into(), 3, 6), "abc… (6 bytes)");
-        assert_eq!(shortened("abc".into(), 3, 3), "abc");
+    fn truncated_text_shows_its_full_size() {
+        assert_eq!(truncate("abcdef".into(), 3, 6), "abc… (6 bytes)");
+        assert_eq!(truncate("abc".into(), 3, 3), "abc");
     }
 }

@@ -3,7 +3,7 @@
 //! Must not know: terminals.
 
 use super::super::endpoint::role;
-use super::super::observe::{self, Sample, ScrapedMetrics, voters};
+use super::super::observe::{self, Sample, ScrapedMetrics, count_voters};
 use super::super::show::figures::bytes;
 use super::super::show::{Doc, MapBuilder, Table};
 
@@ -32,7 +32,7 @@ pub(super) struct MemberRow {
 
 /// The statistics of the whole cluster for one refresh of `top`.
 #[derive(Debug)]
-pub(super) struct TopFigures {
+pub(super) struct TopStats {
     pub(super) rows: Vec<MemberRow>,
     notes: Vec<String>,
     /// The warnings to show on a terminal. Alarms come first, one line per type with the members'
@@ -43,9 +43,13 @@ pub(super) struct TopFigures {
     voters: (usize, usize, usize),
 }
 
-impl TopFigures {
+impl TopStats {
     /// Computes the statistics from the current samples. Rates also need the previous samples.
-    pub(super) fn of(before: Option<&[Sample]>, now: &[Sample], mut notes: Vec<String>) -> Self {
+    pub(super) fn from_samples(
+        before: Option<&[Sample]>,
+        now: &[Sample],
+        mut notes: Vec<String>,
+    ) -> Self {
         let statuses = || now.iter().filter_map(|sample| sample.status.as_ref().ok());
         let newest = statuses().map(|status| status.raft_index).max().unwrap_or(0);
         let headers = || statuses().filter_map(|status| status.header.as_ref());
@@ -62,20 +66,20 @@ impl TopFigures {
             warnings,
             cluster: headers().map(|header| header.cluster_id).next().unwrap_or(0),
             revision: headers().map(|header| header.revision).max().unwrap_or(0),
-            voters: voters(now),
+            voters: count_voters(now),
         }
     }
 
     /// Returns two summary lines: the cluster's ID and revision, and the state of its quorum.
     pub(super) fn summary(&self) -> [String; 2] {
-        let (all, well, quorum) = self.voters;
-        let margin = match well.checked_sub(quorum) {
+        let (all, healthy, quorum) = self.voters;
+        let margin = match healthy.checked_sub(quorum) {
             None => "NO QUORUM".to_owned(),
             Some(margin) => format!("can lose {margin}"),
         };
         [
             format!("cluster {:x}  revision {}", self.cluster, self.revision),
-            format!("{well} of {all} voters healthy, quorum {quorum}, {margin}"),
+            format!("{healthy} of {all} voters healthy, quorum {quorum}, {margin}"),
         ]
     }
 
@@ -101,12 +105,12 @@ impl TopFigures {
 
     /// Returns the statistics as a document, with the units in the field names.
     pub(super) fn document(&self) -> Doc {
-        let (all, well, quorum) = self.voters;
+        let (all, healthy, quorum) = self.voters;
         MapBuilder::new()
             .with("cluster_id", format!("{:x}", self.cluster))
             .with("revision", self.revision)
             .with("voters", all)
-            .with("voters_answering", well)
+            .with("voters_answering", healthy)
             .with("quorum", quorum)
             .with("notes", self.notes.as_slice())
             .with("members", Doc::list(&self.rows, MemberRow::document))
@@ -126,7 +130,7 @@ impl MemberRow {
         if self.error.is_some() {
             return vec![self.name.clone(), self.id.clone(), "DOWN".to_owned()];
         }
-        let figure = |value: Option<f64>, unit: &str| match value {
+        let format_number = |value: Option<f64>, unit: &str| match value {
             Some(value) if value >= 100.0 => format!("{value:.0}{unit}"),
             Some(value) => format!("{value:.1}{unit}"),
             None => "-".to_owned(),
@@ -139,14 +143,14 @@ impl MemberRow {
             self.name.clone(),
             self.id.clone(),
             self.role.to_owned(),
-            figure(self.latency_ms, " ms"),
+            format_number(self.latency_ms, " ms"),
             self.term.to_string(),
             self.index.to_string(),
             self.lag.to_string(),
-            figure(self.puts_per_s, ""),
-            figure(self.reads_per_s, ""),
-            figure(self.txns_per_s, ""),
-            figure(self.sync_p99_ms, " ms"),
+            format_number(self.puts_per_s, ""),
+            format_number(self.reads_per_s, ""),
+            format_number(self.txns_per_s, ""),
+            format_number(self.sync_p99_ms, " ms"),
             bytes(self.db_bytes),
             quota,
         ]
@@ -223,9 +227,9 @@ fn rate(before: Option<&[Sample]>, now: &Sample, name: &str) -> Option<f64> {
     let endpoint = &now.target.endpoint;
     let before = before?.iter().find(|sample| sample.target.endpoint == *endpoint)?;
     let (then, later) = (before.metrics.as_ref()?.sum(name)?, now.metrics.as_ref()?.sum(name)?);
-    let passed_s = now.at.duration_since(before.at).as_secs_f64();
+    let elapsed_s = now.at.duration_since(before.at).as_secs_f64();
     // If the counter decreased, the member has restarted and there is no valid rate.
-    (passed_s > 0.0 && later >= then).then(|| (later - then) / passed_s)
+    (elapsed_s > 0.0 && later >= then).then(|| (later - then) / elapsed_s)
 }
 
 #[cfg(test)]
@@ -235,7 +239,7 @@ mod tests {
     use proto::etcdserverpb::{ResponseHeader, StatusResponse};
 
     use super::super::super::observe::{ObservedTarget, Sample, ScrapedMetrics};
-    use super::TopFigures;
+    use super::TopStats;
 
     fn sample(at: Instant, puts: u64, applied: u64) -> Sample {
         let header = ResponseHeader { cluster_id: 1, member_id: 7, revision: 9, raft_term: 2 };
@@ -259,26 +263,29 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_what_changed_between_two_looks() {
+    fn rates_are_computed_from_the_difference_between_two_samples() {
         let began = Instant::now();
         let before = [sample(began, 10, 100)];
         let now = [sample(began + Duration::from_secs(2), 30, 97)];
-        let picture = TopFigures::of(Some(&before), &now, Vec::new());
-        assert_eq!(picture.rows[0].puts_per_s, Some(10.0));
-        assert_eq!(picture.rows[0].lag, 3);
-        assert_eq!(picture.rows[0].role, "leader");
-        assert!(picture.headline().contains("1 of 1 voters healthy, quorum 1, can lose 0"));
+        let stats = TopStats::from_samples(Some(&before), &now, Vec::new());
+        assert_eq!(stats.rows[0].puts_per_s, Some(10.0));
+        assert_eq!(stats.rows[0].lag, 3);
+        assert_eq!(stats.rows[0].role, "leader");
+        assert!(stats.headline().contains("1 of 1 voters healthy, quorum 1, can lose 0"));
         let restarted = [sample(began + Duration::from_secs(4), 1, 100)];
-        assert_eq!(TopFigures::of(Some(&now), &restarted, Vec::new()).rows[0].puts_per_s, None);
+        assert_eq!(
+            TopStats::from_samples(Some(&now), &restarted, Vec::new()).rows[0].puts_per_s,
+            None
+        );
     }
 
     #[test]
-    fn a_member_that_is_down_has_a_row_with_the_reason() {
+    fn down_member_is_listed_with_its_error() {
         let down =
             Sample { status: Err("refused".into()), metrics: None, ..sample(Instant::now(), 0, 0) };
-        let picture = TopFigures::of(None, &[down], vec!["ALARM NOSPACE of 7".into()]);
-        assert!(picture.table().text("").contains("DOWN"));
-        assert_eq!(picture.reasons(), ["a:1: refused"]);
-        assert!(picture.headline().contains("NO QUORUM") && picture.headline().contains("NOSPACE"));
+        let stats = TopStats::from_samples(None, &[down], vec!["ALARM NOSPACE of 7".into()]);
+        assert!(stats.table().text("").contains("DOWN"));
+        assert_eq!(stats.reasons(), ["a:1: refused"]);
+        assert!(stats.headline().contains("NO QUORUM") && stats.headline().contains("NOSPACE"));
     }
 }

@@ -7,10 +7,10 @@
 
 use super::super::show::Table;
 use super::super::show::text::printable;
-use super::figures::{HEADERS, MemberRow, TopFigures};
+use super::figures::{HEADERS, MemberRow, TopStats};
 
 /// The columns that are hidden when the table is too wide, in that order.
-const DISPENSABLE: [&str; 11] = [
+const HIDEABLE_COLUMNS: [&str; 11] = [
     "ID", "TERM", "INDEX", "TXN/S", "DB SIZE", "LATENCY", "READ/S", "SYNC P99", "PUT/S", "QUOTA",
     "LAG",
 ];
@@ -28,24 +28,27 @@ pub(super) enum LineStyle {
 }
 
 /// Lays out the output of `top` in at most `height` lines of at most `width` characters.
-pub(super) fn lines(picture: &TopFigures, width: usize, height: usize) -> Vec<(String, LineStyle)> {
+pub(super) fn lines(stats: &TopStats, width: usize, height: usize) -> Vec<(String, LineStyle)> {
     let paragraph = |text: &str, style| {
         wrap(&printable(text.as_bytes()), width).into_iter().map(move |line| (line, style))
     };
     let mut lines = Vec::new();
-    lines.extend(picture.warnings.iter().flat_map(|text| paragraph(text, LineStyle::Fault)));
-    let [cluster, mut quorum] = picture.summary();
-    if picture.warnings.is_empty() {
+    lines.extend(stats.warnings.iter().flat_map(|text| paragraph(text, LineStyle::Fault)));
+    let [cluster, mut quorum] = stats.summary();
+    if stats.warnings.is_empty() {
         quorum.push_str("  no alarms");
     }
     lines.extend([quorum, cluster].iter().flat_map(|text| paragraph(text, LineStyle::Heading)));
     lines.push((String::new(), LineStyle::Plain));
-    let (table, hidden) = fit_table(&picture.rows, width);
-    let styles = std::iter::once(LineStyle::Heading).chain(picture.rows.iter().map(style));
+    let (table, hidden) = fit_table(&stats.rows, width);
+    let styles = std::iter::once(LineStyle::Heading).chain(stats.rows.iter().map(style));
     lines.extend(table.lines().map(|line| shorten(line, width)).zip(styles));
-    lines.extend(picture.reasons().iter().flat_map(|text| paragraph(text, LineStyle::Fault)));
+    lines.extend(stats.reasons().iter().flat_map(|text| paragraph(text, LineStyle::Fault)));
     if !hidden.is_empty() {
-        lines.extend(paragraph(&format!("… hidden columns: {}", hidden.join(", ")), LineStyle::Hint));
+        lines.extend(paragraph(
+            &format!("… hidden columns: {}", hidden.join(", ")),
+            LineStyle::Hint,
+        ));
     }
     if lines.len() > height && height > 1 {
         let more = format!("… {} more lines", lines.len() + 1 - height);
@@ -70,19 +73,19 @@ fn fit_table(rows: &[MemberRow], width: usize) -> (String, &'static [&'static st
     if fits(&whole) {
         return (whole, &[]);
     }
-    let tables = (0..DISPENSABLE.len()).map(|count| &DISPENSABLE[..count]);
+    let tables = (0..HIDEABLE_COLUMNS.len()).map(|count| &HIDEABLE_COLUMNS[..count]);
     let mut tables = tables.map(|hidden| (table(rows, hidden, NAME_WIDTH), hidden));
-    let narrowest = || (table(rows, &DISPENSABLE, NAME_WIDTH), &DISPENSABLE[..]);
+    let narrowest = || (table(rows, &HIDEABLE_COLUMNS, NAME_WIDTH), &HIDEABLE_COLUMNS[..]);
     tables.find(|(text, _)| fits(text)).unwrap_or_else(narrowest)
 }
 
 fn table(rows: &[MemberRow], hidden: &[&str], name_width: usize) -> String {
-    let shown: Vec<_> = HEADERS.into_iter().filter(|header| !hidden.contains(header)).collect();
-    let mut table = Table::new(&shown);
+    let visible: Vec<_> = HEADERS.into_iter().filter(|header| !hidden.contains(header)).collect();
+    let mut table = Table::new(&visible);
     for row in rows {
         let mut cells = row.cells();
         cells[0] = shorten_name(&printable(row.name.as_bytes()), name_width);
-        let cells = cells.into_iter().zip(HEADERS).filter(|(_, header)| shown.contains(header));
+        let cells = cells.into_iter().zip(HEADERS).filter(|(_, header)| visible.contains(header));
         table.row(cells.map(|(cell, _)| cell).collect());
     }
     table.text("no members")
@@ -127,7 +130,7 @@ mod tests {
     use proto::etcdserverpb::{Member, StatusResponse};
 
     use super::super::super::observe::{ObservedTarget, Sample};
-    use super::{TopFigures, lines};
+    use super::{TopStats, lines};
 
     fn screen(width: usize, height: usize) -> Vec<String> {
         let sample = |id: u64| Sample {
@@ -152,12 +155,12 @@ mod tests {
             metrics: None,
             clock_ahead_s: None,
         };
-        let picture = TopFigures::of(None, &[1, 2, 3].map(sample), Vec::new());
-        lines(&picture, width, height).into_iter().map(|(text, _)| text).collect()
+        let stats = TopStats::from_samples(None, &[1, 2, 3].map(sample), Vec::new());
+        lines(&stats, width, height).into_iter().map(|(text, _)| text).collect()
     }
 
     #[test]
-    fn eighty_columns_show_whole_numbers_and_mark_what_is_left_out() {
+    fn narrow_terminal_shows_complete_numbers_and_lists_hidden_columns() {
         let text = screen(80, 24).join("\n");
         assert!(text.starts_with("ALARM NOSPACE of control-plane-of-production-2\n"), "{text}");
         for part in ["control…uction-3  follower", " 1234567890 ", "50 % of 2.1 GB", "columns: ID"]
@@ -168,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn every_size_shows_the_alarm_and_is_not_exceeded() {
+    fn output_fits_every_terminal_size_and_shows_the_alarm_first() {
         for (width, height) in (14..200).flat_map(|width| [1, 2, 5, 24].map(|rows| (width, rows))) {
             let lines = screen(width, height);
             assert!(lines[0].starts_with("ALARM NOSPACE"), "{lines:?}");

@@ -20,7 +20,7 @@ use super::global::Global;
 use super::observe::{self, Sample};
 use super::show::figures::parse_duration;
 use crate::ToolError;
-use figures::TopFigures;
+use figures::TopStats;
 
 /// Options of `top`.
 #[derive(Debug, Args)]
@@ -40,11 +40,15 @@ pub(crate) async fn run(global: &Global, top: Top) -> Result<(), ToolError> {
     let interval = top.interval.max(INTERVAL_MIN);
     // Cap the timeout, so that an unresponsive member delays a refresh by at most two default
     // intervals.
-    let mut brisk = global.clone();
-    brisk.command_timeout = global.command_timeout.min(Duration::from_secs(2));
-    brisk.dialing.request_timeout = Some(brisk.command_timeout);
+    let mut with_short_timeout = global.clone();
+    with_short_timeout.command_timeout = global.command_timeout.min(Duration::from_secs(2));
+    with_short_timeout.dialing.request_timeout = Some(with_short_timeout.command_timeout);
     let wants_once = top.once || !std::io::IsTerminal::is_terminal(&std::io::stdout());
-    if wants_once { once(&brisk, interval).await } else { live(&brisk, interval).await }
+    if wants_once {
+        print_once(&with_short_timeout, interval).await
+    } else {
+        run_live(&with_short_timeout, interval).await
+    }
 }
 
 /// Returns the number of columns, if standard output is a terminal that has a size.
@@ -54,53 +58,53 @@ fn terminal_width() -> Option<usize> {
     (columns > 0).then_some(usize::from(columns))
 }
 
-async fn once(global: &Global, interval: Duration) -> Result<(), ToolError> {
-    let before = look(global).await?;
+async fn print_once(global: &Global, interval: Duration) -> Result<(), ToolError> {
+    let before = sample_cluster(global).await?;
     tokio::time::sleep(interval).await;
-    let now = look(global).await?;
-    let picture = TopFigures::of(Some(&before.0), &now.0, now.1);
+    let now = sample_cluster(global).await?;
+    let stats = TopStats::from_samples(Some(&before.0), &now.0, now.1);
     global.output.show(
-        || picture.document(),
-        || picture.table().text("").into(),
+        || stats.document(),
+        || stats.table().text("").into(),
         || {
             if let Some(width) = terminal_width() {
-                let lines = layout::lines(&picture, width, usize::MAX);
+                let lines = layout::lines(&stats, width, usize::MAX);
                 return lines.into_iter().map(|(text, _)| text + "\n").collect();
             }
             let reasons: String =
-                picture.reasons().iter().map(|reason| format!("{reason}\n")).collect();
-            let table = picture.table().text("no members");
-            format!("{}\n\n{table}{reasons}", picture.headline())
+                stats.reasons().iter().map(|reason| format!("{reason}\n")).collect();
+            let table = stats.table().text("no members");
+            format!("{}\n\n{table}{reasons}", stats.headline())
         },
     )
 }
 
 /// Samples all members. Also returns a note if the members could not be listed.
-async fn look(global: &Global) -> Result<(Vec<Sample>, Vec<String>), ToolError> {
-    let (targets, unlisted) = observe::targets(global).await;
-    let samples = observe::look(global, &targets).await;
+async fn sample_cluster(global: &Global) -> Result<(Vec<Sample>, Vec<String>), ToolError> {
+    let (targets, list_error) = observe::targets(global).await;
+    let samples = observe::sample_all(global, &targets).await;
     if samples.iter().all(|sample| sample.status.is_err()) {
         let reason = samples.iter().find_map(|sample| sample.status.as_ref().err().cloned());
-        let reason = unlisted.or(reason).unwrap_or_default();
+        let reason = list_error.or(reason).unwrap_or_default();
         return Err(ToolError::Unhealthy(format!("no member responds: {reason}")));
     }
-    let notes = unlisted.map(|why| format!("members unknown: {why}")).into_iter().collect();
+    let notes = list_error.map(|error| format!("members unknown: {error}")).into_iter().collect();
     Ok((samples, notes))
 }
 
-async fn live(global: &Global, interval: Duration) -> Result<(), ToolError> {
+async fn run_live(global: &Global, interval: Duration) -> Result<(), ToolError> {
     let (mut interrupt, mut terminate) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     // This takes over the terminal. ratatui restores it on a panic too.
     let mut terminal = ratatui::try_init()?;
-    let mut keys = quitting_keys();
+    let mut keys = spawn_quit_key_reader();
     let outcome = async {
         let mut before: Option<Vec<Sample>> = None;
         loop {
-            match look(global).await {
+            match sample_cluster(global).await {
                 Ok((samples, notes)) => {
-                    let picture = TopFigures::of(before.as_deref(), &samples, notes);
-                    terminal.draw(|frame| screen::draw(frame, &picture))?;
+                    let stats = TopStats::from_samples(before.as_deref(), &samples, notes);
+                    terminal.draw(|frame| screen::draw(frame, &stats))?;
                     before = Some(samples);
                 }
                 Err(error) => {
@@ -111,7 +115,7 @@ async fn live(global: &Global, interval: Duration) -> Result<(), ToolError> {
         }
     };
     let outcome = tokio::select! {
-        ended = outcome => ended,
+        result = outcome => result,
         _ = keys.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
@@ -122,7 +126,7 @@ async fn live(global: &Global, interval: Duration) -> Result<(), ToolError> {
 
 /// Returns a channel that signals when q, Esc or Ctrl-C is pressed. The keys are read on a separate
 /// thread, because reading from a terminal blocks.
-fn quitting_keys() -> mpsc::Receiver<()> {
+fn spawn_quit_key_reader() -> mpsc::Receiver<()> {
     let (quit, pressed) = mpsc::channel(1);
     std::thread::spawn(move || {
         while let Ok(event) = event::read() {

@@ -7,15 +7,15 @@ use ratatui::style::{Color, Style};
 use ratatui::text::Line;
 use ratatui::widgets::{Paragraph, Wrap};
 
-use super::figures::TopFigures;
+use super::figures::TopStats;
 use super::layout::{self, LineStyle};
 
 const KEYS: &str = "q quits";
 
 /// Draws the statistics, and below them a hint about the available keys.
-pub(super) fn draw(frame: &mut Frame<'_>, picture: &TopFigures) {
+pub(super) fn draw(frame: &mut Frame<'_>, stats: &TopStats) {
     let area = frame.area();
-    let mut lines = layout::lines(picture, area.width.into(), area.height.into());
+    let mut lines = layout::lines(stats, area.width.into(), area.height.into());
     lines.push((KEYS.to_owned(), LineStyle::Hint));
     let lines = lines.into_iter().map(|(text, kind)| Line::styled(text, style(kind)));
     frame.render_widget(Paragraph::new(lines.collect::<Vec<_>>()), area);

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_must_be_held_by_a_process_outside_pods() {
+    fn socket_is_admitted_only_if_a_process_outside_any_pod_holds_it() {
         let folder = tempfile::tempdir().expect("a folder");
         let add_process = |name: &str, cgroups: &str| {
             let process = folder.path().join(name);

@@ -45,7 +45,7 @@ impl SocketOwner {
         // The read never needs to block, because the kernel queues the response before `send`
         // returns.
         kernel.set_nonblocking(true)?;
-        kernel.send(&request(client, server))?;
+        kernel.send(&encode_request(client, server))?;
         let mut response = [0; 1024];
         let length = kernel.read(&mut response)?;
         let word = |at: usize| [0, 1, 2, 3].map(|byte| response[at + byte]);
@@ -65,7 +65,7 @@ impl SocketOwner {
 }
 
 /// Encodes a `nlmsghdr` and an `inet_diag_req_v2` for one socket.
-fn request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
+fn encode_request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     let mut bytes = REQUEST_BYTES.to_ne_bytes().to_vec();
     bytes.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
     bytes.extend(NLM_F_REQUEST.to_ne_bytes());

@@ -39,7 +39,7 @@ async fn nothing_is_generated_or_trusted_when_the_flags_provide_everything() {
 }
 
 #[tokio::test]
-async fn an_operators_ca_is_kept_in_its_last_days_and_issues_what_is_missing() {
+async fn operator_ca_near_expiry_is_kept_and_issues_missing_certificates() {
     let rig = Rig::start().await;
     let ca = Issuer::valid_during("cluster", now() - DAY..now() + 20 * DAY);
     rig.write_pair("pki/ca", &ca.pair);
@@ -127,7 +127,7 @@ async fn certificates_of_the_first_releases_are_renewed_under_the_same_ca() {
 }
 
 #[tokio::test]
-async fn a_generated_folder_works_without_the_key_of_its_ca() {
+async fn generated_cert_dir_works_without_the_ca_key() {
     let rig = Rig::start().await;
     rig.apiserver("").await.kill().await;
     std::fs::remove_file(rig.path("pki/ca.key")).expect("removed");

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
 use super::rig::{Client, Rig, dial, eventually, read_kubeconfig};
-use crate::support::{PATIENCE, Process};
+use crate::support::{Process, TIMEOUT};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 
@@ -42,7 +42,7 @@ async fn list(client: &mut Client, path: &str, pointer: &str) -> BTreeSet<String
 }
 
 #[tokio::test]
-async fn writes_of_clients_that_hang_up_are_whole_and_audited() {
+async fn writes_of_disconnected_clients_are_all_or_nothing_and_audited() {
     let rig = Rig::start().await;
     let mut server = start_with_audit(&rig).await;
     let (_, user) = read_kubeconfig(&rig.path("pki/admin.kubeconfig"));
@@ -61,7 +61,7 @@ async fn writes_of_clients_that_hang_up_are_whole_and_audited() {
         delay.tick().await;
     }
     // A stopping server first finishes these writes and their audit events.
-    assert!(server.end(Signal::TERM).await.0.success());
+    assert!(server.stop(Signal::TERM).await.0.success());
     let _server = rig.apiserver("").await;
     let mut admin = rig.admin().await;
     let stored = list(&mut admin, SERVICES, "/metadata/name").await;
@@ -104,7 +104,7 @@ async fn an_escaped_path_does_not_evade_the_audit_policy() {
 }
 
 #[tokio::test]
-async fn a_client_beyond_the_limit_on_connections_waits_for_a_free_one() {
+async fn client_over_the_connection_limit_waits_for_a_connection_to_close() {
     let rig = Rig::start().await;
     let _server = rig.apiserver("--max-connections=2").await;
     let (mut first, second) = (rig.admin().await, rig.admin().await);
@@ -114,7 +114,7 @@ async fn a_client_beyond_the_limit_on_connections_waits_for_a_free_one() {
     }
     assert!(!third.is_finished());
     drop(second);
-    let mut third = tokio::time::timeout(PATIENCE, third).await.expect("accepted").expect("TLS");
+    let mut third = tokio::time::timeout(TIMEOUT, third).await.expect("accepted").expect("TLS");
     assert_eq!(third.get("/version").await.0, 200);
 }
 

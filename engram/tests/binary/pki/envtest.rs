@@ -70,6 +70,6 @@ async fn envtest_starts_engram_under_the_names_etcd_and_kube_apiserver() {
         Client::connect(secure_port, Some(&servers.pair.certificate), Some(&admin)).await;
     assert_eq!(admin.get("/api/v1/namespaces/default").await.0, 200);
     assert_eq!(std::fs::read_dir(&certs).expect("a folder").count(), files.len());
-    assert!(apiserver.end(Signal::TERM).await.0.success());
-    etcd.end(Signal::TERM).await;
+    assert!(apiserver.stop(Signal::TERM).await.0.success());
+    etcd.stop(Signal::TERM).await;
 }

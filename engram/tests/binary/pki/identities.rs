@@ -140,7 +140,7 @@ async fn a_certificate_that_expires_during_its_connection_gets_401() {
 }
 
 #[tokio::test]
-async fn headers_that_name_users_are_read_as_utf8_or_rejected() {
+async fn identity_headers_are_read_as_utf8_or_rejected() {
     let (rig, proxies) = (Rig::start().await, Issuer::new("proxies"));
     rig.write("proxies.crt", &proxies.pair.certificate);
     rig.write("tokens", "sécret,ann,1\n");

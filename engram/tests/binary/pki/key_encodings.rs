@@ -138,7 +138,7 @@ async fn an_encrypted_key_is_reported_as_encrypted() {
 }
 
 #[tokio::test]
-async fn certificates_of_version_1_work_for_every_client_but_sign_no_others() {
+async fn x509_v1_certificates_authenticate_clients_but_cannot_sign_other_certs() {
     let (rig, ca) = (Rig::start().await, Issuer::version_1("ca", p521_key()));
     let (folder, port) = (rig.folder.path().display(), free_ports());
     let user = Issuer::version_1("joe", p521_key());

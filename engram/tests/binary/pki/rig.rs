@@ -18,7 +18,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::x509::{Pair, from_base64};
-use crate::support::{PATIENCE, Process, command, engram, free_ports};
+use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 
 pub(super) type Headers<'a> = &'a [(&'a str, &'a [u8])];
 
@@ -71,7 +71,7 @@ impl Rig {
 
     /// Runs a command to completion, and returns whether it succeeded and its standard error.
     pub(super) async fn run(&self, line: &str) -> (bool, String) {
-        let output = tokio::time::timeout(PATIENCE, self.command(line).output()).await;
+        let output = tokio::time::timeout(TIMEOUT, self.command(line).output()).await;
         let output = output.unwrap_or_else(|_| panic!("{line} keeps running")).expect("it runs");
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     }
@@ -100,7 +100,7 @@ pub(super) async fn dial(port: u16, ca: Option<&str>, user: Option<&Pair>) -> Tl
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let trust = match ca.map(|ca| pem::certificates(ca.as_bytes()).expect("PEM")) {
         None => ServerTrust::anyone(Arc::clone(&provider)),
-        Some(cas) => ServerTrust::of_cas(Arc::clone(&provider), TrustedCertificates::new(&cas)),
+        Some(cas) => ServerTrust::from_cas(Arc::clone(&provider), TrustedCertificates::new(&cas)),
     };
     let builder =
         ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(trust));
@@ -162,7 +162,7 @@ impl Client {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         self.0.ready().await.expect("the connection is open");
         let response = self.0.send_request(request.body(body).expect("a request"));
-        let response = tokio::time::timeout(PATIENCE, response).await;
+        let response = tokio::time::timeout(TIMEOUT, response).await;
         let response = response.expect("a response in time").expect("a response");
         let code = response.status().as_u16();
         let body = response.collect().await.expect("a whole body").to_bytes();
@@ -190,14 +190,14 @@ impl Client {
             Err(code) => return code.to_string(),
         };
         let groups = user["groups"].as_array().into_iter().flatten();
-        let words = [&user["username"]].into_iter().chain(groups).filter_map(Value::as_str);
-        words.filter(|it| *it != "system:authenticated").collect::<Vec<_>>().join(" ")
+        let names = [&user["username"]].into_iter().chain(groups).filter_map(Value::as_str);
+        names.filter(|it| *it != "system:authenticated").collect::<Vec<_>>().join(" ")
     }
 }
 
 /// Repeats an attempt until it returns a value, and panics after a timeout.
 pub(super) async fn eventually<T>(claim: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut pulse = tokio::time::interval(Duration::from_millis(100));
     loop {
         pulse.tick().await;

@@ -29,7 +29,7 @@ async fn expiries(port: u16, user: &Pair) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_new_serving_pair_is_served_and_half_of_one_is_not() {
+async fn a_new_serving_certificate_is_used_only_once_its_key_is_also_replaced() {
     let (rig, ca, later_ca) = (Rig::start().await, Issuer::new("first"), Issuer::new("later"));
     let (old, new) = (ca.issue(&[cn("old")]), later_ca.issue(&[cn("new")]));
     rig.write_pair("server", &old);
@@ -92,7 +92,7 @@ async fn a_removed_ca_is_not_trusted_even_on_an_open_connection() {
 }
 
 #[tokio::test]
-async fn every_file_is_reloaded_and_reports_the_expiry_of_what_is_in_use() {
+async fn every_certificate_file_is_reloaded_and_its_expiry_metric_is_updated() {
     let rig = Rig::start().await;
     let write = |end: i64| {
         let ca = Issuer::valid_during("ca", now() - DAY..end);
@@ -132,7 +132,7 @@ async fn every_file_is_reloaded_and_reports_the_expiry_of_what_is_in_use() {
 }
 
 #[tokio::test]
-async fn the_controllers_follow_the_certificates_in_their_kubeconfig() {
+async fn the_controllers_reload_the_certificates_in_their_kubeconfig() {
     let (rig, old, new) = (Rig::start().await, Issuer::new("old"), Issuer::new("new"));
     let switch_to = |ca: &Issuer| {
         let user = ca.issue(&[org("system:masters"), cn("controllers")]);
@@ -195,7 +195,7 @@ fn own_certificate(ca: &Issuer, name: &str, due_at: i64) -> Pair {
 }
 
 #[tokio::test]
-async fn only_own_certificates_that_are_due_are_renewed_while_the_server_runs() {
+async fn a_running_server_renews_only_self_issued_certificates_that_are_due() {
     let (rig, ca) = (Rig::start().await, Issuer::new("engram-ca"));
     rig.write_pair("pki/ca", &ca.pair);
     let operators = ca.issue_during(&[cn("api")], (now() - 300 * DAY) | 1..now() + DAY);
@@ -218,7 +218,7 @@ async fn only_own_certificates_that_are_due_are_renewed_while_the_server_runs() 
 }
 
 #[tokio::test]
-async fn a_ca_that_is_put_into_the_folder_of_a_running_server_grants_nothing() {
+async fn a_ca_copied_into_the_cert_dir_of_a_running_server_is_not_trusted() {
     let (rig, company) = (Rig::start().await, Issuer::new("company"));
     let [old, new] = ["old", "new"].map(Issuer::new);
     rig.write("users.crt", &old.pair.certificate);
@@ -252,7 +252,7 @@ async fn a_certificate_file_that_hangs_delays_no_request() {
     })
     .await;
     let user = async { rig.admin().await.whoami(&[]).await };
-    let user = tokio::time::timeout(crate::support::PATIENCE, user).await;
+    let user = tokio::time::timeout(crate::support::TIMEOUT, user).await;
     assert_eq!(user.expect("a response in time"), "engram-admin system:masters");
 }
 

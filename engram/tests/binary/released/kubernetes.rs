@@ -132,7 +132,7 @@ impl ControlPlane {
 pub(super) async fn send(client: &Client, method: &str, path: &str, body: &str) -> Result<Value> {
     let media = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
     let headers = [("content-type", media)];
-    let response = client.ask(method, path, &headers, body.to_owned().into()).await?;
+    let response = client.send(method, path, &headers, body.to_owned().into()).await?;
     let text = String::from_utf8_lossy(&response.body);
     ensure!(response.status.is_success(), "{method} {path}: {} {text}", response.status);
     Ok(serde_json::from_str(&text).unwrap_or_else(|_| text.as_ref().into()))
@@ -169,7 +169,7 @@ async fn record(release: &Release, binary: &Path) {
     let paths = encrypting.create(ENCRYPTED_OBJECTS).await;
     release.write("dev-encrypted.txt", &encrypting.get_all(&paths).await);
     encrypting.process.kill().await;
-    dev.process.end(Signal::TERM).await;
+    dev.process.stop(Signal::TERM).await;
     release.pack("dev.tgz", folder.path(), &["dev"]).await;
 }
 

@@ -108,8 +108,8 @@ async fn start(binary: &Path, folder: &Path, name: &str, more: &str) -> Process 
          --advertise-client-urls {client} --listen-peer-urls {peer} \
          --initial-advertise-peer-urls {peer} --strict-reconfig-check=false --bcrypt-cost 4 {more}"
     );
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let child = command(binary, &words).current_dir(folder).spawn().expect("it starts");
+    let args: Vec<&str> = line.split_whitespace().collect();
+    let child = command(binary, &args).current_dir(folder).spawn().expect("it starts");
     Process::once_logged(child, port, "ready to serve client requests").await
 }
 
@@ -146,7 +146,7 @@ async fn record_member(release: &Release, binary: &Path) {
     let flags = format!("--initial-cluster data={}", peer_url("data"));
     let mut member = start(binary, folder.path(), "data", &flags).await;
     replay(&member, history().0).await;
-    member.end(Signal::TERM).await;
+    member.stop(Signal::TERM).await;
     let mut member = start(binary, folder.path(), "data", "").await;
     replay(&member, history().1).await;
     release.write("member.txt", &query_all(&member).await);
@@ -166,10 +166,10 @@ async fn record_member(release: &Release, binary: &Path) {
 async fn record_cluster(release: &Release, binary: &Path) {
     let folder = temporary_folder();
     for member in grow_cluster(binary, folder.path(), "").await.iter_mut().rev() {
-        member.end(Signal::TERM).await;
+        member.stop(Signal::TERM).await;
     }
     let mut members = restart_cluster(binary, folder.path()).await;
-    members[2].end(Signal::TERM).await;
+    members[2].stop(Signal::TERM).await;
     query(&members[0], r#"kv/range {"key":"AA=="}"#, "").await;
     replay(&members[0], history().1).await;
     release.write("cluster.txt", &query_all(&members[0]).await);

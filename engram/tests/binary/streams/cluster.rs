@@ -20,7 +20,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 use super::mock::{MockServer, TestBody, repeated};
 use crate::certificates::{Ca, CertificateSpec};
 use crate::kubernetes::ApiServer;
-use crate::support::{PATIENCE, Process, free_ports};
+use crate::support::{Process, TIMEOUT, free_ports};
 
 pub(super) const PODS: &str = "/api/v1/namespaces/default/pods";
 pub(super) const SPDY: HeaderList<'_> = &[("connection", "Upgrade"), ("upgrade", "SPDY/3.1")];
@@ -104,8 +104,9 @@ impl MockCluster {
         let media =
             if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let body = repeated(object.to_string(), 1);
-        let answer = shown(self.send(method, path, &[("content-type", media)], body).await).await;
-        assert!(answer.starts_with("20"), "{path}: {answer}");
+        let response =
+            format_response(self.send(method, path, &[("content-type", media)], body).await).await;
+        assert!(response.starts_with("20"), "{path}: {response}");
     }
 
     /// Sends a request on a new connection, as `admin` unless the headers name another user.
@@ -130,7 +131,7 @@ impl MockCluster {
         {
             request.headers_mut().insert(*name, value.parse().expect("a value"));
         }
-        tokio::time::timeout(PATIENCE, sender.send_request(request)).await.expect(path).expect(path)
+        tokio::time::timeout(TIMEOUT, sender.send_request(request)).await.expect(path).expect(path)
     }
 
     pub(super) async fn get(&self, path: &str, headers: HeaderList<'_>) -> Response<Incoming> {
@@ -138,23 +139,28 @@ impl MockCluster {
     }
 
     /// Repeats a GET request until the response's status code and text contain `wanted`.
-    pub(super) async fn answers(&self, path: &str, headers: HeaderList<'_>, wanted: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        let mut pulse = tokio::time::interval(Duration::from_millis(50));
+    pub(super) async fn wait_for_response(
+        &self,
+        path: &str,
+        headers: HeaderList<'_>,
+        wanted: &str,
+    ) {
+        let deadline = Instant::now() + TIMEOUT;
+        let mut ticker = tokio::time::interval(Duration::from_millis(50));
         loop {
-            let answer = shown(self.get(path, headers).await).await;
-            if answer.contains(wanted) {
+            let response = format_response(self.get(path, headers).await).await;
+            if response.contains(wanted) {
                 return;
             }
-            assert!(Instant::now() < deadline, "{path} has no {wanted:?}:\n{answer}");
-            pulse.tick().await;
+            assert!(Instant::now() < deadline, "{path} has no {wanted:?}:\n{response}");
+            ticker.tick().await;
         }
     }
 
     pub(super) async fn upgraded(&self, path: &str, headers: HeaderList<'_>) -> TokioIo<Upgraded> {
-        let answer = self.get(path, headers).await;
-        assert!(answer.status() == 101, "{path}: {}", shown(answer).await);
-        TokioIo::new(hyper::upgrade::on(answer).await.expect("upgraded"))
+        let response = self.get(path, headers).await;
+        assert!(response.status() == 101, "{path}: {}", format_response(response).await);
+        TokioIo::new(hyper::upgrade::on(response).await.expect("upgraded"))
     }
 
     pub(super) async fn websocket(
@@ -196,20 +202,20 @@ fn tls(ca: &Ca, hosts: &'static [&'static str]) -> (ClientConfig, ServerConfig) 
 }
 
 /// Formats a response as its status code, followed by the error message or else the body.
-pub(super) async fn shown(answer: Response<Incoming>) -> String {
-    let code = answer.status().as_u16();
-    let body = answer.collect().await.expect("a whole body").to_bytes();
+pub(super) async fn format_response(response: Response<Incoming>) -> String {
+    let code = response.status().as_u16();
+    let body = response.collect().await.expect("a whole body").to_bytes();
     let status: Value = serde_json::from_slice(&body).unwrap_or_default();
     format!("{code} {}", status["message"].as_str().unwrap_or(&String::from_utf8_lossy(&body)))
 }
 
 /// Polls every 200 ms until a condition holds.
 pub(super) async fn until(claim: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    let mut pulse = tokio::time::interval(Duration::from_millis(200));
+    let deadline = Instant::now() + TIMEOUT;
+    let mut ticker = tokio::time::interval(Duration::from_millis(200));
     while !holds() {
         assert!(Instant::now() < deadline, "not in time: {claim}");
-        pulse.reset();
-        pulse.tick().await;
+        ticker.reset();
+        ticker.tick().await;
     }
 }

@@ -9,14 +9,14 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
-use super::cluster::{MIB, MockCluster, PODS, SPDY, shown, until};
+use super::cluster::{MIB, MockCluster, PODS, SPDY, format_response, until};
 use super::mock::repeated;
-use crate::support::PATIENCE;
+use crate::support::TIMEOUT;
 
 const LOOPBACK: &[&str; 1] = &["127.0.0.1"];
 
 #[tokio::test]
-async fn a_log_comes_from_the_kubelet_or_the_refusal_names_the_cause() {
+async fn log_requests_reach_the_kubelet_or_fail_with_a_clear_error() {
     let cluster = MockCluster::start(LOOPBACK).await;
     cluster
         .create(PODS, "new", json!({"spec": {"containers": [{"name": "c", "image": "i"}]}}))
@@ -39,7 +39,7 @@ async fn a_log_comes_from_the_kubelet_or_the_refusal_names_the_cause() {
         ("new/attach", "400 pod new does not have a host assigned"),
         ("none/log", "404 pods \"none\" not found"),
     ] {
-        cluster.answers(&format!("{PODS}/{path}"), &[], wanted).await;
+        cluster.wait_for_response(&format!("{PODS}/{path}"), &[], wanted).await;
     }
     let (log, port) = (format!("{PODS}/p/log?container=c"), cluster.kubelet.port);
     let mute = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -49,13 +49,15 @@ async fn a_log_comes_from_the_kubelet_or_the_refusal_names_the_cause() {
         ("localhost", port, "tls: failed to verify certificate"),
     ] {
         cluster.move_node(host, port).await;
-        cluster.answers(&log, &[], wanted).await;
+        cluster.wait_for_response(&log, &[], wanted).await;
     }
-    cluster.answers(&format!("{log}&insecureSkipTLSVerifyBackend=true"), &[], "200 GET").await;
+    cluster
+        .wait_for_response(&format!("{log}&insecureSkipTLSVerifyBackend=true"), &[], "200 GET")
+        .await;
 }
 
 #[tokio::test]
-async fn a_command_needs_the_right_to_create_passes_admission_and_is_audited_to_its_end() {
+async fn exec_needs_create_permission_passes_admission_and_is_audited_until_it_ends() {
     let cluster = MockCluster::start(LOOPBACK).await;
     let exec = format!("{PODS}/p/exec?container=c&command=ls&command=a%26b&stdin=true&error=1");
     let mut lines = BufReader::new(cluster.upgraded(&exec, SPDY).await).lines();
@@ -83,7 +85,7 @@ async fn a_command_needs_the_right_to_create_passes_admission_and_is_audited_to_
     let joe = [SPDY, &[("authorization", "Bearer joe")]].concat();
     for name in ["exec", "attach", "portforward"] {
         let wanted = format!("User \"joe\" cannot create resource \"pods/{name}\"");
-        cluster.answers(&format!("{PODS}/p/{name}?container=c"), &joe, &wanted).await;
+        cluster.wait_for_response(&format!("{PODS}/p/{name}?container=c"), &joe, &wanted).await;
     }
 
     let policies = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolic";
@@ -97,14 +99,14 @@ async fn a_command_needs_the_right_to_create_passes_admission_and_is_audited_to_
     cluster.create(&format!("{policies}ies"), "ls", policy).await;
     let binding = json!({"spec": {"policyName": "ls", "validationActions": ["Deny"]}});
     cluster.create(&format!("{policies}ybindings"), "ls", binding).await;
-    cluster.answers(&exec, SPDY, "no listing").await;
+    cluster.wait_for_response(&exec, SPDY, "no listing").await;
     cluster.upgraded(&exec.replace("=ls", "=id"), SPDY).await;
     let moved = format!("{PODS}/p/attach?container=moved");
-    cluster.answers(&moved, SPDY, "invalid upgrade response: status code 302").await;
+    cluster.wait_for_response(&moved, SPDY, "invalid upgrade response: status code 302").await;
 }
 
 #[tokio::test]
-async fn a_gigabyte_slow_readers_and_dropped_connections_cost_bounded_memory() {
+async fn large_streams_slow_readers_and_dropped_connections_use_bounded_memory() {
     let mut cluster = MockCluster::start(LOOPBACK).await;
     let log = |container: &str| format!("{PODS}/p/log?container={container}&timeout=1ms");
     assert!(cluster.get(&log("broken"), &[]).await.collect().await.is_err());
@@ -116,10 +118,14 @@ async fn a_gigabyte_slow_readers_and_dropped_connections_cost_bounded_memory() {
         cluster.upgraded(&format!("{PODS}/p/attach?container=endless"), SPDY).await,
     );
     until("the kubelet must wait", || cluster.kubelet.sent.swap(0, SeqCst) == 0).await;
-    cluster.answers("/metrics", &[], "apiserver_longrunning_requests{verb=\"CONNECT\"} 4").await;
+    cluster
+        .wait_for_response("/metrics", &[], "apiserver_longrunning_requests{verb=\"CONNECT\"} 4")
+        .await;
     drop(unread);
     until("the kubelet's connections end", || cluster.kubelet.open() == 0).await;
-    cluster.answers("/metrics", &[], "apiserver_longrunning_requests{verb=\"CONNECT\"} 0").await;
+    cluster
+        .wait_for_response("/metrics", &[], "apiserver_longrunning_requests{verb=\"CONNECT\"} 0")
+        .await;
 
     let (mut endless, mut count) = (cluster.get(&log("endless"), &[]).await, 0);
     while count < 1024 * MIB {
@@ -129,7 +135,7 @@ async fn a_gigabyte_slow_readers_and_dropped_connections_cost_bounded_memory() {
     let growth = cluster.memory_peak().saturating_sub(before);
     assert!(growth < 48 * MIB, "{} MiB", growth / MIB);
     let (rest, (status, _)) =
-        tokio::join!(endless.collect(), cluster.api.process.end(Signal::TERM));
+        tokio::join!(endless.collect(), cluster.api.process.stop(Signal::TERM));
     assert!(rest.is_err() && status.success(), "a server that stops breaks the log off");
 }
 
@@ -147,7 +153,7 @@ async fn logs_and_watches_come_over_websocket() {
     }
     let mut watch = cluster.websocket(&format!("{PODS}?watch=true"), "any").await;
     for (event, label) in [("ADDED", "a"), ("MODIFIED", "b")] {
-        let message = tokio::time::timeout(PATIENCE, watch.next()).await.expect("in time");
+        let message = tokio::time::timeout(TIMEOUT, watch.next()).await.expect("in time");
         let message = message.expect("an event").expect("valid");
         assert!(message.is_text());
         let message: serde_json::Value =
@@ -161,7 +167,9 @@ async fn logs_and_watches_come_over_websocket() {
             .await;
     }
     drop(watch);
-    cluster.answers("/metrics", &[], "apiserver_longrunning_requests{verb=\"WATCH\"} 0").await;
+    cluster
+        .wait_for_response("/metrics", &[], "apiserver_longrunning_requests{verb=\"WATCH\"} 0")
+        .await;
 }
 
 #[tokio::test]
@@ -176,10 +184,11 @@ async fn an_extension_server_gets_bodies_of_any_size_and_upgraded_connections() 
     }});
     cluster.create("/apis/apiregistration.k8s.io/v1/apiservices", "v1.a.test", registration).await;
     let path = "/apis/a.test/v1/disks/d/content";
-    cluster.answers(path, &[], "200 GET").await;
+    cluster.wait_for_response(path, &[], "200 GET").await;
     let before = cluster.memory_peak();
-    let answer = shown(cluster.send("PUT", path, &[], repeated(vec![0; MIB], 128)).await).await;
-    assert!(answer.ends_with("\n134217728 bytes"), "{answer}");
+    let response =
+        format_response(cluster.send("PUT", path, &[], repeated(vec![0; MIB], 128)).await).await;
+    assert!(response.ends_with("\n134217728 bytes"), "{response}");
     assert!(cluster.memory_peak() < before + 48 * MIB);
     let mut lines = BufReader::new(cluster.upgraded(path, SPDY).await).lines();
     assert_eq!(lines.next_line().await.expect("read"), Some(format!("GET {path}")));

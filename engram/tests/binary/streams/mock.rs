@@ -50,8 +50,9 @@ impl MockServer {
                     None => Ok(Either::Right(socket)),
                 };
                 let (Ok(socket), server) = (socket, Arc::clone(&server)) else { continue };
-                let service =
-                    hyper::service::service_fn(move |it| answer(Arc::clone(&server.sent), it));
+                let service = hyper::service::service_fn(move |it| {
+                    handle_request(Arc::clone(&server.sent), it)
+                });
                 tokio::spawn(
                     http1::Builder::new()
                         .serve_connection(TokioIo::new(socket), service)
@@ -68,16 +69,16 @@ impl MockServer {
     }
 }
 
-async fn answer(
+async fn handle_request(
     sent: Arc<AtomicUsize>,
     mut request: Request<Incoming>,
 ) -> io::Result<Response<TestBody>> {
     let mut head = format!("{} {}\n{:?}\n", request.method(), request.uri(), request.headers());
     let last = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
-    let answer = Response::builder().header("access-control-allow-origin", "*");
-    let answer = match (last.as_str(), request.headers().get("upgrade").cloned()) {
-        ("waiting", _) => answer.status(400).body(repeated("it is waiting to start", 1)),
-        ("moved", _) => answer.status(302).header("location", "/new").body(repeated("", 0)),
+    let response = Response::builder().header("access-control-allow-origin", "*");
+    let response = match (last.as_str(), request.headers().get("upgrade").cloned()) {
+        ("waiting", _) => response.status(400).body(repeated("it is waiting to start", 1)),
+        ("moved", _) => response.status(302).header("location", "/new").body(repeated("", 0)),
         (_, Some(protocol)) => {
             let is_endless = last == "endless";
             tokio::spawn(async move {
@@ -90,7 +91,7 @@ async fn answer(
                 let (mut from, mut to) = tokio::io::split(socket);
                 tokio::io::copy(&mut from, &mut to).await
             });
-            answer
+            response
                 .status(101)
                 .header("connection", "Upgrade")
                 .header("upgrade", protocol)
@@ -101,19 +102,19 @@ async fn answer(
             let chunks = repeated(&CHUNK[..], times).chain(stream::pending()).inspect(move |_| {
                 sent.fetch_add(CHUNK.len(), SeqCst);
             });
-            answer.body(StreamBody::new(chunks.boxed()))
+            response.body(StreamBody::new(chunks.boxed()))
         }
         ("broken", _) => {
             let chunks =
                 repeated(&CHUNK[..], 200).chain(stream::iter([Err(io::Error::other("cut"))]));
-            answer.body(StreamBody::new(chunks.boxed()))
+            response.body(StreamBody::new(chunks.boxed()))
         }
         ("page", _) => {
             let mut page = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
             page.write_all(b"<a href=\"/next\">next</a>")?;
-            let answer =
-                answer.header("content-type", "text/html").header("content-encoding", "gzip");
-            answer.body(repeated(page.finish()?, 1))
+            let response =
+                response.header("content-type", "text/html").header("content-encoding", "gzip");
+            response.body(repeated(page.finish()?, 1))
         }
         _ => {
             let mut count = 0;
@@ -121,8 +122,8 @@ async fn answer(
                 count += frame.data_ref().map_or(0, Bytes::len);
             }
             head += &format!("{count} bytes");
-            answer.body(repeated(head, 1))
+            response.body(repeated(head, 1))
         }
     };
-    answer.map_err(io::Error::other)
+    response.map_err(io::Error::other)
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use serde_json::json;
 
-use super::cluster::{MIB, MockCluster, PODS, SPDY, shown};
+use super::cluster::{MIB, MockCluster, PODS, SPDY, format_response};
 use super::mock::{MockServer, repeated};
 
 const INSIDE: &str = "ENGRAM_TEST_HAS_OWN_NETWORK";
@@ -72,18 +72,19 @@ async fn check_forwarding() {
         ("services/web:81/proxy/", "503 no service port 81 found for service \"web\""),
         ("services/web/proxy/", "503 no endpoints available for service \"web\""),
     ] {
-        cluster.answers(&format!("{DEFAULT}/{path}"), &[], wanted).await;
+        cluster.wait_for_response(&format!("{DEFAULT}/{path}"), &[], wanted).await;
     }
-    cluster.answers("/api/v1/nodes/n/proxy/metrics", &[], "200 GET /metrics").await;
-    cluster.answers("/api/v1/nodes/n:8080/proxy/", &[], "200 GET /").await;
+    cluster.wait_for_response("/api/v1/nodes/n/proxy/metrics", &[], "200 GET /metrics").await;
+    cluster.wait_for_response("/api/v1/nodes/n:8080/proxy/", &[], "200 GET /").await;
     let proxy = format!("{PODS}/web/proxy");
     for (from, to) in [("?a=b", "/?a=b"), ("/moved", "/new")] {
-        let answer = cluster.send("HEAD", &format!("{proxy}{from}"), &[], repeated("", 0)).await;
-        assert_eq!(answer.headers()["location"], format!("{proxy}{to}"));
-        assert!(!answer.headers().contains_key("access-control-allow-origin"));
+        let response = cluster.send("HEAD", &format!("{proxy}{from}"), &[], repeated("", 0)).await;
+        assert_eq!(response.headers()["location"], format!("{proxy}{to}"));
+        assert!(!response.headers().contains_key("access-control-allow-origin"));
     }
-    let answer = shown(cluster.send("POST", &proxy, &[], repeated(vec![0; MIB], 8)).await).await;
-    assert!(answer.ends_with("\n8388608 bytes") && !answer.contains("Bearer"), "{answer}");
+    let response =
+        format_response(cluster.send("POST", &proxy, &[], repeated(vec![0; MIB], 8)).await).await;
+    assert!(response.ends_with("\n8388608 bytes") && !response.contains("Bearer"), "{response}");
     cluster.upgraded(&proxy, SPDY).await;
 }
 
@@ -112,7 +113,7 @@ async fn check_rejected_addresses() {
         ("namespaces/default/pods/local", "400 address not allowed"),
         ("namespaces/default/services/local:www", "503 no endpoints available"),
     ] {
-        cluster.answers(&format!("/api/v1/{path}/proxy/"), &[], wanted).await;
+        cluster.wait_for_response(&format!("/api/v1/{path}/proxy/"), &[], wanted).await;
     }
     let webhook = json!({"webhooks": [{
         "name": "in.sim.test", "sideEffects": "None", "admissionReviewVersions": ["v1"],
@@ -124,6 +125,6 @@ async fn check_rejected_addresses() {
     }]});
     let webhooks = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
     cluster.create(webhooks, "sim", webhook).await;
-    cluster.answers(&format!("{PODS}/p/attach"), &[], "its pods are simulated").await;
+    cluster.wait_for_response(&format!("{PODS}/p/attach"), &[], "its pods are simulated").await;
     assert_eq!(bystander.connections.load(SeqCst), 0);
 }

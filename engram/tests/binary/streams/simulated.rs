@@ -5,7 +5,7 @@ use crate::support::{Process, free_ports};
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_simulated_pod_has_a_log_and_answers_simple_commands() {
+async fn a_simulated_pod_has_a_log_and_runs_simple_commands() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
     let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
@@ -33,7 +33,7 @@ async fn a_simulated_pod_has_a_log_and_answers_simple_commands() {
         ("annotate node node-1 engram.dev/kubelet=stopped", 0, "annotated"),
         ("logs web", 1, "the simulated node \"node-1\" is stopped"),
     ] {
-        let answer = kubectl.run(line).await;
-        assert!(answer.0 == code && answer.1.contains(wanted), "kubectl {line}: {answer:?}");
+        let output = kubectl.run(line).await;
+        assert!(output.0 == code && output.1.contains(wanted), "kubectl {line}: {output:?}");
     }
 }

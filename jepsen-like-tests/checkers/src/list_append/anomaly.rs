@@ -72,18 +72,18 @@ impl Anomaly {
     ) -> Self {
         let describe = |(number, transaction): (usize, &&ListTransaction)| {
             let ListTransaction { client, invoked_ns, outcome, steps } = transaction;
-            let shown = steps.iter().filter(|step| keys.contains(&step.key()));
-            let mut shown: Vec<String> = shown.map(ToString::to_string).collect();
-            if shown.len() < steps.len() {
-                shown.push("…".to_owned());
+            let step_texts = steps.iter().filter(|step| keys.contains(&step.key()));
+            let mut step_texts: Vec<String> = step_texts.map(ToString::to_string).collect();
+            if step_texts.len() < steps.len() {
+                step_texts.push("…".to_owned());
             }
-            let (sent, shown) = (Seconds(*invoked_ns), shown.join(", "));
-            format!("T{number}: {sent} client {client}: {shown}; {outcome}")
+            let (sent, step_texts) = (Seconds(*invoked_ns), step_texts.join(", "));
+            format!("T{number}: {sent} client {client}: {step_texts}; {outcome}")
         };
         let finding = Finding {
             promise: Promise::StrictlySerializable,
             text: format!("{}: {explanation}", kind.name()),
-            shown_by: (1..).zip(transactions).map(describe).collect(),
+            evidence: (1..).zip(transactions).map(describe).collect(),
         };
         Self { kind, finding }
     }

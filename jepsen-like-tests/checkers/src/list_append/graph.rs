@@ -242,7 +242,7 @@ impl<'a> DependencyGraph<'a> {
         let mut keys = Vec::new();
         for (first, (_, reason)) in (1..).zip(cycle) {
             let second = first % cycle.len() + 1;
-            let (key, why) = match *reason {
+            let (key, explanation) = match *reason {
                 Precedence::WriteWrite { key, earlier, later } => {
                     (Some(key), format!("{earlier} was appended to {key:?} before {later}"))
                 }
@@ -255,7 +255,7 @@ impl<'a> DependencyGraph<'a> {
                 Precedence::RealTime => (None, format!("it committed before T{second} was sent")),
             };
             keys.extend(key);
-            text += &format!(" T{first} precedes T{second}, because {why}.");
+            text += &format!(" T{first} precedes T{second}, because {explanation}.");
         }
         let transactions: Vec<_> = cycle.iter().map(|(index, _)| &self.history[*index]).collect();
         Anomaly::new(classify(cycle), &text, &transactions, &keys)

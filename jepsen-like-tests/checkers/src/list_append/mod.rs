@@ -136,7 +136,7 @@ struct ListTail<'a>(&'a [u64]);
 impl fmt::Display for ListTail<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hidden = self.0.len().saturating_sub(SHOWN_ELEMENTS_MAX);
-        let shown: Vec<String> = self.0[hidden..].iter().map(u64::to_string).collect();
-        write!(out, "[{}{}]", if hidden > 0 { "…, " } else { "" }, shown.join(", "))
+        let elements: Vec<String> = self.0[hidden..].iter().map(u64::to_string).collect();
+        write!(out, "[{}{}]", if hidden > 0 { "…, " } else { "" }, elements.join(", "))
     }
 }

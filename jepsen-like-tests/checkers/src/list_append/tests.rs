@@ -79,7 +79,7 @@ fn a_read_must_see_the_commits_that_ended_before_it_was_sent() {
 }
 
 #[test]
-fn an_unknown_transaction_commits_late_or_never_but_as_a_whole() {
+fn transaction_with_unknown_outcome_may_commit_late_or_never_but_atomically() {
     let unknown = || transaction(10, Unknown, "z= x+1 y+1");
     let read = |at_ns, steps| transaction(at_ns, Committed(at_ns + 1), steps);
     assert_eq!(kinds(&[unknown(), read(20, "x= y=")]), []);
@@ -93,7 +93,7 @@ fn an_unknown_transaction_commits_late_or_never_but_as_a_whole() {
 }
 
 #[test]
-fn a_counterexample_is_a_short_cycle_in_sentences() {
+fn counterexample_describes_a_short_cycle_in_sentences() {
     const SECOND: u64 = 1_000_000_000;
     let at = |s: u64, steps: &str| transaction(s * SECOND, Committed(s * SECOND + 1), steps);
     let mut history: Vec<_> = (1..=50).map(|n| at(n, &format!("x+{n}"))).collect();
@@ -106,15 +106,15 @@ fn a_counterexample_is_a_short_cycle_in_sentences() {
          T2, because it committed before T2 was sent. T2 precedes T1, because it read \"x\" \
          without T1's 8."
     );
-    let shown = [
+    let evidence = [
         "T1: 8.000 s client 0: append 8 to \"x\"; 8.000 s committed",
         "T2: 70.000 s client 0: read \"x\" = […, 2, 3, 4, 5, 6, 7]; 70.000 s committed",
     ];
-    assert_eq!(anomaly.finding.shown_by, shown);
+    assert_eq!(anomaly.finding.evidence, evidence);
 }
 
 #[test]
-fn the_graph_is_linear_where_all_readers_precede_all_writers() {
+fn edge_count_stays_linear_when_all_readers_precede_all_writers() {
     const HALF: u64 = 10_000;
     let reads = (0..HALF).map(|n| transaction(2 * n, Committed(2 * n + 1), "x="));
     let append = |n| transaction(2 * n, Committed(2 * n + 1), &format!("x+{n}"));

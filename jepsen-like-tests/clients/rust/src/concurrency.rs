@@ -39,9 +39,9 @@ async fn waiting(
         own.lock(lock_name(), Some(LockOptions::new().with_lease(lease))).await
     });
     let key = format!("{}/{lease:x}", lock_name());
-    let mut look = tokio::time::interval(Duration::from_millis(20));
+    let mut poll = tokio::time::interval(Duration::from_millis(20));
     while client.get(key.as_str(), Some(GetOptions::new().with_count_only())).await?.count() == 0 {
-        look.tick().await;
+        poll.tick().await;
     }
     Ok(waits)
 }
@@ -89,15 +89,15 @@ async fn lock_refusals(mut client: Client) -> StepText {
 }
 
 async fn heard(stream: &mut ObserveStream) -> StepText {
-    let answer = stream.message().await?.ok_or("the stream ended")?;
-    Ok(text(answer.kv().ok_or("no key")?.value()))
+    let response = stream.message().await?.ok_or("the stream ended")?;
+    Ok(text(response.kv().ok_or("no key")?.value()))
 }
 
 async fn election(mut client: Client) -> StepText {
     let name = format!("{PREFIX}election");
     let (one, two) = (lease(&mut client).await?, lease(&mut client).await?);
-    let answer = client.campaign(name.as_str(), "one", one).await?;
-    let leader = answer.leader().ok_or("no leader")?.clone();
+    let response = client.campaign(name.as_str(), "one", one).await?;
+    let leader = response.leader().ok_or("no leader")?.clone();
     holds(leader.key_str()? == format!("{name}/{one:x}"), "the key names the lease")?;
     let mut observer = client.observe(name.as_str()).await?;
     let mut seen = vec![heard(&mut observer).await?];

@@ -20,12 +20,12 @@ pub(crate) struct Cut {
 impl Cut {
     /// Starts a proxy that forwards to `to`, which is given as `host:port`.
     pub(crate) async fn new(to: &str) -> std::io::Result<Self> {
-        let door = TcpListener::bind("127.0.0.1:0").await?;
-        let endpoint = door.local_addr()?.to_string();
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let endpoint = listener.local_addr()?.to_string();
         let open = Arc::new(Mutex::new(Vec::new()));
         let (to, all) = (to.to_owned(), Arc::clone(&open));
-        let door = tokio::spawn(async move {
-            while let Ok((mut client, _)) = door.accept().await {
+        let listener = tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
                 let to = to.clone();
                 let one = tokio::spawn(async move {
                     if let Ok(mut server) = TcpStream::connect(to).await {
@@ -36,7 +36,7 @@ impl Cut {
                 all.lock().expect("nothing panics under it").push(one);
             }
         });
-        Ok(Self { endpoint, open, door })
+        Ok(Self { endpoint, open, door: listener })
     }
 
     /// Returns the address that clients connect to.

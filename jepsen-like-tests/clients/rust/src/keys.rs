@@ -23,16 +23,16 @@ pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
 
 /// Puts a key and returns the new revision.
 pub(crate) async fn put(client: &mut Client, name: &str, value: &str) -> Result<i64, Failure> {
-    let answer = client.put(format!("{PREFIX}{name}"), value, None).await?;
-    Ok(answer.header().ok_or("no header")?.revision())
+    let response = client.put(format!("{PREFIX}{name}"), value, None).await?;
+    Ok(response.header().ok_or("no header")?.revision())
 }
 
 async fn put_and_get(mut client: Client) -> StepText {
     let key = format!("{PREFIX}a");
     let first = put(&mut client, "a", "one").await?;
     let options = PutOptions::new().with_prev_key();
-    let answer = client.put(key.as_str(), "two", Some(options)).await?;
-    let before = answer.prev_key().ok_or("no previous value")?.value_str()?.to_owned();
+    let response = client.put(key.as_str(), "two", Some(options)).await?;
+    let before = response.prev_key().ok_or("no previous value")?.value_str()?.to_owned();
     let now = client.get(key.as_str(), None).await?;
     let now = now.kvs().first().ok_or("no key")?;
     holds(now.create_revision() == first && now.mod_revision() == first + 1, "revisions")?;
@@ -82,12 +82,12 @@ async fn stream(mut client: Client) -> StepText {
         put(&mut client, &format!("stream/{number:03}"), &"x".repeat(1_000)).await?;
     }
     let options = GetOptions::new().with_prefix();
-    let mut answers =
+    let mut responses =
         client.kv_client().get_stream(format!("{PREFIX}stream/"), Some(options)).await?;
     let (mut keys, mut count) = (0, 0);
-    while let Some(answer) = answers.message().await? {
-        keys += answer.kvs().len();
-        count = count.max(answer.count());
+    while let Some(response) = responses.message().await? {
+        keys += response.kvs().len();
+        count = count.max(response.count());
     }
     Ok(format!("{keys} of {count}"))
 }
@@ -107,12 +107,12 @@ async fn transaction(mut client: Client) -> StepText {
     ]);
     let third = client.txn(no).await?;
     let mut seen = vec![format!("{} {}", first.succeeded(), second.succeeded())];
-    for answer in first.op_responses().iter().chain(&second.op_responses()) {
-        seen.push(match answer {
+    for response in first.op_responses().iter().chain(&second.op_responses()) {
+        seen.push(match response {
             TxnOpResponse::Put(_) => "put".to_owned(),
-            TxnOpResponse::Get(answer) => answer.kvs()[0].value_str()?.to_owned(),
-            TxnOpResponse::Delete(answer) => format!("{} deleted", answer.deleted()),
-            TxnOpResponse::Txn(answer) => format!("{} inside", answer.op_responses().len()),
+            TxnOpResponse::Get(response) => response.kvs()[0].value_str()?.to_owned(),
+            TxnOpResponse::Delete(response) => format!("{} deleted", response.deleted()),
+            TxnOpResponse::Txn(response) => format!("{} inside", response.op_responses().len()),
         });
     }
     Ok(format!("{} {}", seen.join(", "), third.succeeded()))

@@ -58,8 +58,8 @@ async fn runs_out(mut client: Client) -> StepText {
     put(&mut client, "short", 1).await?;
     let mut kinds = Vec::new();
     while kinds.last() != Some(&EventType::Delete) {
-        let answer = stream.message().await?.ok_or("the stream ended")?;
-        kinds.extend(answer.events().iter().map(|event| event.event_type()));
+        let response = stream.message().await?.ok_or("the stream ended")?;
+        kinds.extend(response.events().iter().map(|event| event.event_type()));
     }
     Ok(format!("{kinds:?}"))
 }

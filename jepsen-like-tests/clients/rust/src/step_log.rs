@@ -44,9 +44,9 @@ impl StepLog {
         };
         match seen {
             Ok(seen) => println!("ok {name} {}", seen.replace('\n', " ")),
-            Err(Failure(why)) => {
+            Err(Failure(reason)) => {
                 self.failed = true;
-                println!("FAIL {name} {}", why.replace('\n', " "));
+                println!("FAIL {name} {}", reason.replace('\n', " "));
             }
         }
     }
@@ -59,8 +59,8 @@ impl StepLog {
 
 /// Expects a call to fail, and returns its gRPC code and message, or the client crate's own error
 /// text.
-pub(crate) fn refused<T>(answer: Result<T, Error>) -> StepText {
-    match answer {
+pub(crate) fn refused<T>(result: Result<T, Error>) -> StepText {
+    match result {
         Ok(_) => Err("not refused".into()),
         Err(Error::GRpcStatus(status)) => Ok(format!("{:?}: {}", status.code(), status.message())),
         Err(error) => Ok(error.to_string()),

@@ -74,8 +74,8 @@ async fn login(endpoint: &str) -> StepText {
     let mut stream = anna.watch(key(), None).await?;
     stream.message().await?;
     anna.put(key(), "1", None).await?;
-    let answer = stream.message().await?.ok_or("the stream ended")?;
-    let kv = answer.events().first().and_then(|event| event.kv()).ok_or("no event")?;
+    let response = stream.message().await?.ok_or("the stream ended")?;
+    let kv = response.events().first().and_then(|event| event.kv()).ok_or("no event")?;
     Ok(text(kv.value()))
 }
 
@@ -91,13 +91,13 @@ async fn login_refused(mut client: Client, endpoint: &str) -> StepText {
 async fn denied(endpoint: &str) -> StepText {
     let mut anna = client_of(endpoint, "anna", "word").await?;
     let mut stream = anna.watch("zzz", None).await?;
-    let answer = stream.message().await?.ok_or("the stream ended")?;
-    holds(answer.created() && answer.canceled(), "made and ended at once")?;
+    let response = stream.message().await?.ok_or("the stream ended")?;
+    holds(response.created() && response.canceled(), "made and ended at once")?;
     Ok([
         refused(anna.put(format!("{PREFIX}other"), "x", None).await)?,
         refused(anna.get(PREFIX, Some(GetOptions::new().with_prefix())).await)?,
         refused(anna.user_list().await)?,
-        answer.cancel_reason().to_owned(),
+        response.cancel_reason().to_owned(),
     ]
     .join(" | "))
 }
@@ -109,10 +109,10 @@ async fn invalid(endpoint: &str) -> StepText {
     let mut anna = client_of(endpoint, "anna", "word").await?;
     anna.put(key(), "before", None).await?;
     root.user_change_password("anna", "word").await?;
-    let answer = refused(anna.put(key(), "refused", None).await)?;
+    let response = refused(anna.put(key(), "refused", None).await)?;
     anna.refresh_token().await?;
     anna.put(key(), "after", None).await?;
-    Ok(format!("{answer} | {}", text(anna.get(key(), None).await?.kvs()[0].value())))
+    Ok(format!("{response} | {}", text(anna.get(key(), None).await?.kvs()[0].value())))
 }
 
 async fn renewed(endpoint: &str) -> StepText {

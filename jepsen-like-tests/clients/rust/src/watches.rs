@@ -71,9 +71,9 @@ async fn of_one_stream(mut client: Client) -> StepText {
     Ok(seen.join(" | "))
 }
 
-fn state(answer: &WatchResponse) -> String {
-    let (id, reason) = (answer.watch_id(), answer.cancel_reason());
-    format!("{id} {} {} {reason}", answer.created(), answer.canceled())
+fn state(response: &WatchResponse) -> String {
+    let (id, reason) = (response.watch_id(), response.cancel_reason());
+    format!("{id} {} {} {reason}", response.created(), response.canceled())
 }
 
 async fn past(mut client: Client) -> StepText {
@@ -91,10 +91,10 @@ async fn progress(mut client: Client) -> StepText {
     message(&mut stream).await?;
     let revision = put(&mut client, "other", "1").await?;
     stream.request_progress().await?;
-    let answer = message(&mut stream).await?;
-    let header = answer.header().ok_or("no header")?;
+    let response = message(&mut stream).await?;
+    let header = response.header().ok_or("no header")?;
     holds(header.revision() >= revision, "the revision is not older")?;
-    Ok(format!("{} {}", answer.watch_id(), answer.events().len()))
+    Ok(format!("{} {}", response.watch_id(), response.events().len()))
 }
 
 async fn compacted(mut client: Client) -> StepText {
@@ -104,27 +104,27 @@ async fn compacted(mut client: Client) -> StepText {
     let options = WatchOptions::new().with_start_revision(first);
     let mut stream = client.watch(format!("{PREFIX}watch-compacted"), Some(options)).await?;
     let mut seen = vec![state(&message(&mut stream).await?)];
-    let answer = message(&mut stream).await?;
-    holds(answer.compact_revision() == second, "the revision to go on from")?;
-    seen.push(state(&answer));
+    let response = message(&mut stream).await?;
+    holds(response.compact_revision() == second, "the revision to go on from")?;
+    seen.push(state(&response));
     Ok(seen.join(" | "))
 }
 
 /// Tests resuming a watch after a dropped connection. The crate does not resume it, so the caller
 /// does, from the revision after the last one seen.
 async fn after_a_cut(mut client: Client, endpoint: &str) -> StepText {
-    let way = Cut::new(endpoint).await?;
-    let mut far = Client::connect([way.endpoint()], None).await?;
+    let proxy = Cut::new(endpoint).await?;
+    let mut proxied = Client::connect([proxy.endpoint()], None).await?;
     let key = format!("{PREFIX}cut");
-    let mut stream = far.watch(key.as_str(), None).await?;
+    let mut stream = proxied.watch(key.as_str(), None).await?;
     message(&mut stream).await?;
     let seen = put(&mut client, "cut", "before").await?;
     let mut all = events(&mut stream, 1).await?;
-    way.cut();
+    proxy.cut();
     holds(stream.message().await.is_err(), "a cut is an error")?;
     put(&mut client, "cut", "while").await?;
     let options = WatchOptions::new().with_start_revision(seen + 1);
-    let mut stream = far.watch(key.as_str(), Some(options)).await?;
+    let mut stream = proxied.watch(key.as_str(), Some(options)).await?;
     put(&mut client, "cut", "after").await?;
     all.extend(events(&mut stream, 2).await?);
     Ok(format!("{all:?}"))

@@ -50,7 +50,7 @@ pub(super) enum AuthCall {
 /// One call, with its caller and the member that receives it.
 #[derive(Debug, Clone)]
 pub(super) struct AuthStep {
-    pub(super) who: CallerKind,
+    pub(super) caller: CallerKind,
     pub(super) member: usize,
-    pub(super) ask: AuthCall,
+    pub(super) call: AuthCall,
 }

@@ -28,7 +28,7 @@ pub(super) struct AuthPeer {
     channels: Vec<Channel>,
     tokens: BTreeMap<&'static str, String>,
     /// Every token that the cluster has issued.
-    given: Vec<String>,
+    issued: Vec<String>,
 }
 
 macro_rules! answered {
@@ -46,12 +46,12 @@ impl AuthPeer {
         for member in members {
             channels.push(process::dial(member.client_url()).await?);
         }
-        Ok(AuthPeer { channels, tokens: BTreeMap::new(), given: Vec::new() })
+        Ok(AuthPeer { channels, tokens: BTreeMap::new(), issued: Vec::new() })
     }
 
     /// Returns every token that the cluster has issued.
     pub(super) fn tokens(&self) -> &[String] {
-        &self.given
+        &self.issued
     }
 
     /// Returns whether there are several members.
@@ -67,9 +67,9 @@ impl AuthPeer {
         Ok(())
     }
 
-    fn request<T>(&self, who: CallerKind, message: T) -> Request<T> {
+    fn request<T>(&self, caller: CallerKind, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        let token = match who {
+        let token = match caller {
             CallerKind::Nobody => None,
             CallerKind::Forged => Some(FORGED_TOKEN),
             // This suite keeps no older tokens, and the runner has no token of its own.
@@ -83,9 +83,9 @@ impl AuthPeer {
     }
 
     /// Sends the step's call and returns the response as text.
-    pub(super) async fn answer(&mut self, step: &AuthStep) -> Result<String> {
+    pub(super) async fn send(&mut self, step: &AuthStep) -> Result<String> {
         let channel = self.channels[step.member].clone();
-        Ok(match &step.ask {
+        Ok(match &step.call {
             AuthCall::Authenticate(name, password) => {
                 self.authenticate(channel, name, password).await
             }
@@ -110,7 +110,7 @@ impl AuthPeer {
             | AuthCall::LeaseKeepAlive(_)
             | AuthCall::LeaseTimeToLive(..)
             | AuthCall::LeaseLeases => self.leases(LeaseClient::new(channel), step).await,
-            AuthCall::Watch(create) => self.watch(channel, step.who, create).await,
+            AuthCall::Watch(create) => self.watch(channel, step.caller, create).await,
             AuthCall::Status
             | AuthCall::MemberList
             | AuthCall::MemberRemove
@@ -130,99 +130,101 @@ impl AuthPeer {
     ) -> String {
         let request =
             pb::AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-        let answer = AuthClient::new(channel).authenticate(request).await;
-        if let Ok(answer) = &answer {
-            let token = answer.get_ref().token.clone();
+        let response = AuthClient::new(channel).authenticate(request).await;
+        if let Ok(response) = &response {
+            let token = response.get_ref().token.clone();
             self.tokens.insert(name, token.clone());
-            self.given.push(token);
+            self.issued.push(token);
         }
-        answered!(answer, |answer| {
-            mask::header(&mut answer.header);
-            answer.token = form(&answer.token);
+        answered!(response, |response| {
+            mask::header(&mut response.header);
+            response.token = form(&response.token);
         })
     }
 
     async fn users(&self, mut auth: AuthClient<Channel>, step: &AuthStep) -> String {
-        let who = step.who;
-        match &step.ask {
+        let caller = step.caller;
+        match &step.call {
             AuthCall::AuthEnable => {
-                answered!(auth.auth_enable(self.request(who, pb::AuthEnableRequest {})).await)
+                answered!(auth.auth_enable(self.request(caller, pb::AuthEnableRequest {})).await)
             }
             AuthCall::AuthDisable => {
-                answered!(auth.auth_disable(self.request(who, pb::AuthDisableRequest {})).await)
+                answered!(auth.auth_disable(self.request(caller, pb::AuthDisableRequest {})).await)
             }
             AuthCall::UserAdd(request) => {
-                answered!(auth.user_add(self.request(who, request.clone())).await)
+                answered!(auth.user_add(self.request(caller, request.clone())).await)
             }
             AuthCall::UserGet(name) => {
                 let request = pb::AuthUserGetRequest { name: (*name).to_owned() };
-                answered!(auth.user_get(self.request(who, request)).await)
+                answered!(auth.user_get(self.request(caller, request)).await)
             }
             AuthCall::UserList => {
-                answered!(auth.user_list(self.request(who, pb::AuthUserListRequest {})).await)
+                answered!(auth.user_list(self.request(caller, pb::AuthUserListRequest {})).await)
             }
             AuthCall::UserDelete(name) => {
                 let request = pb::AuthUserDeleteRequest { name: (*name).to_owned() };
-                answered!(auth.user_delete(self.request(who, request)).await)
+                answered!(auth.user_delete(self.request(caller, request)).await)
             }
             AuthCall::UserChangePassword(request) => {
-                answered!(auth.user_change_password(self.request(who, request.clone())).await)
+                answered!(auth.user_change_password(self.request(caller, request.clone())).await)
             }
             AuthCall::UserGrantRole(user, role) => {
                 let (user, role) = ((*user).to_owned(), (*role).to_owned());
                 let request = pb::AuthUserGrantRoleRequest { user, role };
-                answered!(auth.user_grant_role(self.request(who, request)).await)
+                answered!(auth.user_grant_role(self.request(caller, request)).await)
             }
             AuthCall::UserRevokeRole(name, role) => {
                 let (name, role) = ((*name).to_owned(), (*role).to_owned());
                 let request = pb::AuthUserRevokeRoleRequest { name, role };
-                answered!(auth.user_revoke_role(self.request(who, request)).await)
+                answered!(auth.user_revoke_role(self.request(caller, request)).await)
             }
-            _ => answered!(auth.auth_status(self.request(who, pb::AuthStatusRequest {})).await),
+            _ => answered!(auth.auth_status(self.request(caller, pb::AuthStatusRequest {})).await),
         }
     }
 
     async fn roles(&self, mut auth: AuthClient<Channel>, step: &AuthStep) -> String {
-        let who = step.who;
-        match &step.ask {
+        let caller = step.caller;
+        match &step.call {
             AuthCall::RoleAdd(name) => {
                 let request = pb::AuthRoleAddRequest { name: (*name).to_owned() };
-                answered!(auth.role_add(self.request(who, request)).await)
+                answered!(auth.role_add(self.request(caller, request)).await)
             }
             AuthCall::RoleGet(role) => {
                 let request = pb::AuthRoleGetRequest { role: (*role).to_owned() };
-                answered!(auth.role_get(self.request(who, request)).await)
+                answered!(auth.role_get(self.request(caller, request)).await)
             }
             AuthCall::RoleDelete(role) => {
                 let request = pb::AuthRoleDeleteRequest { role: (*role).to_owned() };
-                answered!(auth.role_delete(self.request(who, request)).await)
+                answered!(auth.role_delete(self.request(caller, request)).await)
             }
             AuthCall::RoleGrantPermission(request) => {
-                answered!(auth.role_grant_permission(self.request(who, request.clone())).await)
+                answered!(auth.role_grant_permission(self.request(caller, request.clone())).await)
             }
             AuthCall::RoleRevokePermission(request) => {
-                answered!(auth.role_revoke_permission(self.request(who, request.clone())).await)
+                answered!(auth.role_revoke_permission(self.request(caller, request.clone())).await)
             }
-            _ => answered!(auth.role_list(self.request(who, pb::AuthRoleListRequest {})).await),
+            _ => answered!(auth.role_list(self.request(caller, pb::AuthRoleListRequest {})).await),
         }
     }
 
     async fn keys(&self, mut kv: KvClient<Channel>, step: &AuthStep) -> String {
-        let who = step.who;
-        match &step.ask {
-            AuthCall::Put(request) => answered!(kv.put(self.request(who, request.clone())).await),
+        let caller = step.caller;
+        match &step.call {
+            AuthCall::Put(request) => {
+                answered!(kv.put(self.request(caller, request.clone())).await)
+            }
             AuthCall::Delete(request) => {
-                answered!(kv.delete_range(self.request(who, request.clone())).await)
+                answered!(kv.delete_range(self.request(caller, request.clone())).await)
             }
             AuthCall::Txn(request) => {
-                answered!(kv.txn(self.request(who, request.clone())).await, mask::txn)
+                answered!(kv.txn(self.request(caller, request.clone())).await, mask::txn)
             }
             AuthCall::Compact(revision) => {
                 let request = pb::CompactionRequest { revision: *revision, physical: false };
-                answered!(kv.compact(self.request(who, request)).await)
+                answered!(kv.compact(self.request(caller, request)).await)
             }
             AuthCall::RangeStream(request) => {
-                let pieces = kv.range_stream(self.request(who, request.clone())).await;
+                let pieces = kv.range_stream(self.request(caller, request.clone())).await;
                 let first = match pieces {
                     Ok(pieces) => pieces.into_inner().message().await,
                     Err(status) => Err(status),
@@ -231,70 +233,70 @@ impl AuthPeer {
                 answered!(first.map(|piece| Response::new(piece.unwrap_or_default())))
             }
             AuthCall::Range(request) => {
-                answered!(kv.range(self.request(who, request.clone())).await)
+                answered!(kv.range(self.request(caller, request.clone())).await)
             }
             other => format!("{other:?} is no call on keys"),
         }
     }
 
     async fn leases(&self, mut lease: LeaseClient<Channel>, step: &AuthStep) -> String {
-        let who = step.who;
-        match step.ask {
+        let caller = step.caller;
+        match step.call {
             AuthCall::LeaseGrant(id) => {
                 let request = pb::LeaseGrantRequest { id, ttl: 6000 };
-                answered!(lease.lease_grant(self.request(who, request)).await)
+                answered!(lease.lease_grant(self.request(caller, request)).await)
             }
             AuthCall::LeaseRevoke(id) => {
                 let request = pb::LeaseRevokeRequest { id };
-                answered!(lease.lease_revoke(self.request(who, request)).await)
+                answered!(lease.lease_revoke(self.request(caller, request)).await)
             }
             AuthCall::LeaseKeepAlive(id) => {
                 let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
-                let stream = lease.lease_keep_alive(self.request(who, requests)).await;
+                let stream = lease.lease_keep_alive(self.request(caller, requests)).await;
                 let first = first_of(stream).await;
                 answered!(first)
             }
             AuthCall::LeaseTimeToLive(id, keys) => {
                 let request = pb::LeaseTimeToLiveRequest { id, keys };
-                let answer = lease.lease_time_to_live(self.request(who, request)).await;
-                answered!(answer, mask::time_to_live)
+                let response = lease.lease_time_to_live(self.request(caller, request)).await;
+                answered!(response, mask::time_to_live)
             }
             _ => {
-                let request = self.request(who, pb::LeaseLeasesRequest {});
+                let request = self.request(caller, pb::LeaseLeasesRequest {});
                 answered!(lease.lease_leases(request).await, mask::leases)
             }
         }
     }
 
     async fn members(&self, channel: Channel, step: &AuthStep) -> String {
-        let who = step.who;
+        let caller = step.caller;
         let mut maintenance = MaintenanceClient::new(channel.clone());
         let mut cluster = ClusterClient::new(channel);
-        match &step.ask {
+        match &step.call {
             AuthCall::Status => {
-                summary(maintenance.status(self.request(who, pb::StatusRequest {})).await)
+                summary(maintenance.status(self.request(caller, pb::StatusRequest {})).await)
             }
             AuthCall::MemberList => {
                 let request = pb::MemberListRequest { linearizable: true };
-                summary(cluster.member_list(self.request(who, request)).await)
+                summary(cluster.member_list(self.request(caller, request)).await)
             }
             AuthCall::MemberRemove => {
-                let request = self.request(who, pb::MemberRemoveRequest { id: 12_345 });
-                kept_out(cluster.member_remove(request).await)
+                let request = self.request(caller, pb::MemberRemoveRequest { id: 12_345 });
+                auth_outcome(cluster.member_remove(request).await)
             }
             AuthCall::Alarm(request) => {
-                answered!(maintenance.alarm(self.request(who, *request)).await)
+                answered!(maintenance.alarm(self.request(caller, *request)).await)
             }
             AuthCall::HashKv => {
-                let request = self.request(who, pb::HashKvRequest { revision: 0 });
+                let request = self.request(caller, pb::HashKvRequest { revision: 0 });
                 answered!(maintenance.hash_kv(request).await)
             }
-            AuthCall::Defragment => {
-                summary(maintenance.defragment(self.request(who, pb::DefragmentRequest {})).await)
-            }
+            AuthCall::Defragment => summary(
+                maintenance.defragment(self.request(caller, pb::DefragmentRequest {})).await,
+            ),
             _ => {
                 let request = pb::MoveLeaderRequest { target_id: 12_345 };
-                kept_out(maintenance.move_leader(self.request(who, request)).await)
+                auth_outcome(maintenance.move_leader(self.request(caller, request)).await)
             }
         }
     }
@@ -302,7 +304,7 @@ impl AuthPeer {
     async fn watch(
         &self,
         channel: Channel,
-        who: CallerKind,
+        caller: CallerKind,
         create: &pb::WatchCreateRequest,
     ) -> String {
         let union = Some(pb::watch_request::RequestUnion::CreateRequest(create.clone()));
@@ -311,7 +313,7 @@ impl AuthPeer {
         // the client has closed.
         let requests =
             tokio_stream::StreamExt::chain(tokio_stream::once(request), tokio_stream::pending());
-        let stream = WatchClient::new(channel).watch(self.request(who, requests)).await;
+        let stream = WatchClient::new(channel).watch(self.request(caller, requests)).await;
         let first = first_of(stream).await;
         answered!(first)
     }
@@ -321,14 +323,14 @@ async fn first_of<T>(
     stream: Result<Response<tonic::Streaming<T>>, Status>,
 ) -> Result<Response<T>, Status> {
     match stream?.into_inner().message().await? {
-        Some(answer) => Ok(Response::new(answer)),
+        Some(response) => Ok(Response::new(response)),
         None => Err(Status::unknown("the stream ended without an answer")),
     }
 }
 
 /// Reports only whether a call succeeded, because the content of the response is server-specific.
-fn summary<T>(answer: Result<Response<T>, Status>) -> String {
-    match answer {
+fn summary<T>(response: Result<Response<T>, Status>) -> String {
+    match response {
         Ok(_) => "answered".to_owned(),
         Err(status) => mask::error_text(&status),
     }
@@ -336,11 +338,11 @@ fn summary<T>(answer: Result<Response<T>, Status>) -> String {
 
 /// Reports only whether the caller passed authentication and authorization, for a call that fails
 /// in any case.
-fn kept_out<T>(answer: Result<Response<T>, Status>) -> String {
-    let message = answer.err().map(|status| mask::error_text(&status)).unwrap_or_default();
-    let refusals =
+fn auth_outcome<T>(response: Result<Response<T>, Status>) -> String {
+    let message = response.err().map(|status| mask::error_text(&status)).unwrap_or_default();
+    let auth_errors =
         ["user name", "auth token", "permission denied", "auth store", mask::NO_RESPONSE];
-    match refusals.iter().any(|refusal| message.contains(refusal)) {
+    match auth_errors.iter().any(|auth_error| message.contains(auth_error)) {
         true => message,
         false => "let in".to_owned(),
     }

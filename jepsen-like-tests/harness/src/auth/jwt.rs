@@ -57,7 +57,7 @@ pub async fn run(programs: &Programs, folder: &Path, short: bool) -> Result<(u64
         }
         let folder = folder.join(method);
         std::fs::create_dir_all(&folder)?;
-        let key = Key::make(&folder, key)?;
+        let key = Key::generate(&folder, key)?;
         let etcd = start(programs, ServerKind::Etcd, &folder.join("etcd"), method, &key).await?;
         let engram =
             start(programs, ServerKind::Engram, &folder.join("engram"), method, &key).await?;
@@ -76,7 +76,7 @@ struct Key {
 }
 
 impl Key {
-    fn make(folder: &Path, arguments: &[&str]) -> Result<Self> {
+    fn generate(folder: &Path, arguments: &[&str]) -> Result<Self> {
         let private = folder.join("key.pem");
         if arguments.is_empty() {
             std::fs::write(&private, SECRET)?;
@@ -98,12 +98,12 @@ impl Key {
 }
 
 fn openssl(arguments: &[&str]) -> Result<()> {
-    let made =
+    let output =
         Command::new("openssl").args(arguments).output().context("openssl makes the keys")?;
     ensure!(
-        made.status.success(),
+        output.status.success(),
         "openssl {arguments:?}: {}",
-        String::from_utf8_lossy(&made.stderr)
+        String::from_utf8_lossy(&output.stderr)
     );
     Ok(())
 }
@@ -154,17 +154,17 @@ impl JwtSide {
     }
 
     /// Sends a put and a user list request with this token, and returns both responses as text.
-    async fn answers(&self, token: &str) -> Result<String> {
+    async fn responses(&self, token: &str) -> Result<String> {
         let put = pb::PutRequest { key: "a".into(), ..Default::default() };
-        let put = KvClient::new(self.channel.clone()).put(with(token, put)?).await;
+        let put = KvClient::new(self.channel.clone()).put(with_token(token, put)?).await;
         let mut auth = AuthClient::new(self.channel.clone());
-        let users = auth.user_list(with(token, pb::AuthUserListRequest {})?).await;
+        let users = auth.user_list(with_token(token, pb::AuthUserListRequest {})?).await;
         let put = text(put, |answer| header(&mut answer.header));
         Ok(format!("{put}; {}", text(users, |answer| header(&mut answer.header))))
     }
 }
 
-fn with<T>(token: &str, message: T) -> Result<Request<T>> {
+fn with_token<T>(token: &str, message: T) -> Result<Request<T>> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("token", token.parse()?);
     Ok(request)
@@ -172,17 +172,18 @@ fn with<T>(token: &str, message: T) -> Result<Request<T>> {
 
 async fn compare([etcd, engram]: &[JwtSide; 2], key: &Key) -> Result<(u64, Vec<String>)> {
     let mut findings = Vec::new();
-    let (theirs, ours) = (parts(&etcd.token)?, parts(&engram.token)?);
-    let (their_form, our_form) = (form(&theirs)?, form(&ours)?);
-    if their_form != our_form {
-        findings.push(format!("the tokens: etcd {their_form}, engram {our_form}"));
+    let (from_etcd, from_engram) = (parts(&etcd.token)?, parts(&engram.token)?);
+    let (etcd_form, engram_form) = (form(&from_etcd)?, form(&from_engram)?);
+    if etcd_form != engram_form {
+        findings.push(format!("the tokens: etcd {etcd_form}, engram {engram_form}"));
     }
     let mut compared = 1;
-    for (name, token, is_good) in tokens(&theirs, &ours, key)? {
-        let (theirs, ours) = (etcd.answers(&token).await?, engram.answers(&token).await?);
+    for (name, token, is_good) in tokens(&from_etcd, &from_engram, key)? {
+        let (from_etcd, from_engram) =
+            (etcd.responses(&token).await?, engram.responses(&token).await?);
         compared += 1;
-        if theirs != ours || theirs.contains("error") == is_good {
-            findings.push(format!("{name}:\n    etcd:   {theirs}\n    engram: {ours}"));
+        if from_etcd != from_engram || from_etcd.contains("error") == is_good {
+            findings.push(format!("{name}:\n    etcd:   {from_etcd}\n    engram: {from_engram}"));
         }
     }
     Ok((compared, findings))
@@ -211,7 +212,7 @@ fn form([head, claims, signature]: &[String; 3]) -> Result<String> {
 /// Returns the tokens to present to both servers, each with whether it is valid.
 fn tokens(
     [head, claims, signature]: &[String; 3],
-    ours: &[String; 3],
+    from_engram: &[String; 3],
     key: &Key,
 ) -> Result<Vec<(&'static str, String, bool)>> {
     let other_claims = BASE64.encode(br#"{"username":"root","revision":1000,"exp":99999999999}"#);
@@ -226,7 +227,7 @@ fn tokens(
     let is_secret = key.public.is_none() && *head == hmac_head(head)?;
     Ok(vec![
         ("etcd's own token", format!("{head}.{claims}.{signature}"), true),
-        ("Engram's own token", ours.join("."), true),
+        ("Engram's own token", from_engram.join("."), true),
         ("with a bit changed", format!("{head}.{claims}.{}", BASE64.encode(changed)), false),
         ("with other claims", format!("{head}.{other_claims}.{signature}"), false),
         ("unsigned", format!("{unsigned}.{claims}."), false),
@@ -262,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_forged_signature_is_an_hmac() {
+    fn hmac_sha256_matches_the_rfc_test_vector() {
         // The expected value is from RFC 4231, test case 2.
         let digest = hmac_sha256(b"Jefe", b"what do ya want for nothing?");
         assert_eq!(digest[..4], [0x5b, 0xdc, 0xc1, 0x46]);

@@ -63,8 +63,8 @@ pub async fn run(
         start(programs, ServerKind::Engram, &folder.join("engram"), members, &flags).await?;
     let mut peers = [AuthPeer::open(&etcd).await?, AuthPeer::open(&engram).await?];
     let mut outcome = AuthOutcome::default();
-    let mut drawer = StepGenerator::new(ChaCha8Rng::seed_from_u64(seed), members);
-    let random = (0..random_calls).map(|_| drawer.step());
+    let mut generator = StepGenerator::new(ChaCha8Rng::seed_from_u64(seed), members);
+    let random = (0..random_calls).map(|_| generator.step());
     for step in script::steps(members).into_iter().chain(random).chain(script::last()) {
         outcome.calls += 1;
         if let Some(finding) = compare(&mut peers, &step, outcome.calls).await? {
@@ -74,7 +74,7 @@ pub async fn run(
         }
     }
     let [_, engram_peer] = &peers;
-    outcome.findings.extend(secrets::found(&folder.join("engram"), engram_peer.tokens())?);
+    outcome.findings.extend(secrets::find_leaks(&folder.join("engram"), engram_peer.tokens())?);
     Ok(outcome)
 }
 
@@ -127,7 +127,7 @@ async fn compare(
         etcd.catch_up(step.member).await.with_context(at)?;
         engram.catch_up(step.member).await.with_context(at)?;
     }
-    let (reference, actual) = tokio::join!(etcd.answer(step), engram.answer(step));
+    let (reference, actual) = tokio::join!(etcd.send(step), engram.send(step));
     let (reference, actual) = (reference.with_context(at)?, actual.with_context(at)?);
     let differs = !crate::diff::mask::agree(&reference, &actual);
     Ok(differs.then(|| format!("{}\n    etcd:   {reference}\n    engram: {actual}", at())))

@@ -36,17 +36,17 @@ impl StepGenerator {
         self.since_login += 1;
         if self.since_login > 12 {
             self.since_login = 0;
-            let ask = AuthCall::Authenticate("root", password("root"));
-            return AuthStep { who: CallerKind::Nobody, member, ask };
+            let call = AuthCall::Authenticate("root", password("root"));
+            return AuthStep { caller: CallerKind::Nobody, member, call };
         }
-        let (who, ask) = match self.below(10) {
+        let (caller, call) = match self.below(10) {
             0..=2 => (self.administrator(), self.administration()),
             3 => (self.anybody(), self.maintenance()),
             4 => (CallerKind::Nobody, self.login()),
             5 => (self.anybody(), self.lease()),
             _ => (self.anybody(), self.data()),
         };
-        AuthStep { who, member, ask }
+        AuthStep { caller, member, call }
     }
 
     fn below(&mut self, bound: usize) -> usize {

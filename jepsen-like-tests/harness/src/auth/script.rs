@@ -17,30 +17,31 @@ const ANN: CallerKind = User("ann");
 /// Returns the scripted steps, distributed round-robin over the members.
 pub(super) fn steps(members: usize) -> Vec<AuthStep> {
     let parts = [
-        while_off(),
+        while_disabled(),
         switched_on(),
         users_and_roles(),
         permissions(),
-        trees(),
+        transactions(),
         leases(),
         watches(),
         administration(),
         tokens(),
     ];
     let all = parts.into_iter().flatten().enumerate();
-    all.map(|(number, (who, ask))| AuthStep { who, member: number % members, ask }).collect()
+    all.map(|(number, (caller, call))| AuthStep { caller, member: number % members, call })
+        .collect()
 }
 
 /// Returns the steps with which every run ends.
 pub(super) fn last() -> Vec<AuthStep> {
-    let asks = [
+    let calls = [
         AuthCall::Authenticate("root", password("root")),
         AuthCall::UserList,
         AuthCall::RoleList,
         AuthCall::AuthStatus,
         AuthCall::HashKv,
     ];
-    asks.into_iter().map(|ask| AuthStep { who: ROOT, member: 0, ask }).collect()
+    calls.into_iter().map(|call| AuthStep { caller: ROOT, member: 0, call }).collect()
 }
 
 type Script = Vec<(CallerKind, AuthCall)>;
@@ -112,8 +113,8 @@ fn watch(key: &str, range_end: &str, start_revision: i64) -> AuthCall {
     AuthCall::Watch(pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() })
 }
 
-fn while_off() -> Script {
-    let asks = vec![
+fn while_disabled() -> Script {
+    let calls = vec![
         AuthCall::AuthStatus,
         AuthCall::AuthDisable,
         AuthCall::AuthEnable,
@@ -146,7 +147,7 @@ fn while_off() -> Script {
         AuthCall::Put(put("before")),
         AuthCall::AuthStatus,
     ];
-    let mut script: Script = asks.into_iter().map(|ask| (Nobody, ask)).collect();
+    let mut script: Script = calls.into_iter().map(|call| (Nobody, call)).collect();
     // Tokens are not checked while authentication is disabled.
     script.extend([(Forged, AuthCall::Put(put("before"))), (Forged, AuthCall::UserList)]);
     script
@@ -205,7 +206,7 @@ fn users_and_roles() -> Script {
         AuthCall::AuthStatus,
     ]
     .into_iter()
-    .map(|ask| (ROOT, ask))
+    .map(|call| (ROOT, call))
     .collect();
     script.extend([
         (Nobody, login("ann")),
@@ -286,7 +287,7 @@ fn permissions() -> Script {
         AuthCall::AuthStatus,
     ]
     .into_iter()
-    .map(|ask| (ROOT, ask))
+    .map(|call| (ROOT, call))
     .collect();
     script.push((Nobody, login("ann")));
     for (key, range_end) in SPANS {
@@ -306,7 +307,7 @@ fn permissions() -> Script {
 
 /// Returns transactions with each operation on its own, nested, and in the branch that is not
 /// taken.
-fn trees() -> Script {
+fn transactions() -> Script {
     let mut script = Script::new();
     let operations = || {
         let previous = |key| pb::PutRequest { prev_kv: true, ..put(key) };
@@ -403,9 +404,9 @@ fn watches() -> Script {
 
 fn administration() -> Script {
     let mut script = Script::new();
-    for who in [Nobody, Forged, ANN, ROOT] {
+    for caller in [Nobody, Forged, ANN, ROOT] {
         let disarm = pb::AlarmRequest { action: 2, member_id: 0, alarm: 1 };
-        for ask in [
+        for call in [
             AuthCall::Status,
             AuthCall::MemberList,
             AuthCall::MemberRemove,
@@ -416,7 +417,7 @@ fn administration() -> Script {
             AuthCall::MoveLeader,
             AuthCall::Compact(2),
         ] {
-            script.push((who, ask));
+            script.push((caller, call));
         }
     }
     script

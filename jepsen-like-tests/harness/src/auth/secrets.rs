@@ -11,7 +11,7 @@ use super::ask::PASSWORD_MARK;
 ///
 /// Tokens are searched for only in logs, because the Raft entry that issues a simple token contains
 /// the token's prefix, as in etcd.
-pub(super) fn found(top: &Path, tokens: &[String]) -> Result<Vec<String>> {
+pub(super) fn find_leaks(top: &Path, tokens: &[String]) -> Result<Vec<String>> {
     let mut findings = Vec::new();
     let mut folders = vec![top.to_owned()];
     let mut files = 0;
@@ -26,11 +26,11 @@ pub(super) fn found(top: &Path, tokens: &[String]) -> Result<Vec<String>> {
             }
             files += 1;
             let content = std::fs::read(&path)?;
-            if holds(&content, PASSWORD_MARK) {
+            if contains_secret(&content, PASSWORD_MARK) {
                 findings.push(format!("a password is in {}", path.display()));
             }
             let is_log = path.parent() == Some(top) && path.is_file();
-            if is_log && letters.iter().any(|letters| holds(&content, letters)) {
+            if is_log && letters.iter().any(|letters| contains_secret(&content, letters)) {
                 findings.push(format!("a token is in {}", path.display()));
             }
         }
@@ -42,7 +42,7 @@ pub(super) fn found(top: &Path, tokens: &[String]) -> Result<Vec<String>> {
 }
 
 /// Returns whether the content contains the secret. Most bytes are examined only once.
-fn holds(content: &[u8], secret: &str) -> bool {
+fn contains_secret(content: &[u8], secret: &str) -> bool {
     let Some(&first) = secret.as_bytes().first() else { return false };
     let mut rest = content;
     while let Some(at) = rest.iter().position(|byte| *byte == first) {

@@ -66,7 +66,7 @@ enum MemberChoice {
 }
 
 /// The ID of a member that has never existed.
-const NOBODY: u64 = 0x1234;
+const UNKNOWN_MEMBER_ID: u64 = 0x1234;
 /// No server listens at this URL.
 const LEARNER_URL: &str = "http://127.0.0.1:1";
 
@@ -281,26 +281,26 @@ pub(super) async fn run(etcd: &str, engram: &str, outcome: &mut BadInputOutcome)
         }
         side.lease.lease_grant(pb::LeaseGrantRequest { id: 78, ttl: 6000 }).await?;
     }
-    for (row, name, ask, expected) in CASES {
+    for (row, name, request, expected) in CASES {
         for side in &mut sides {
             let before = side.state().await?;
-            let reply = side.answer(*ask).await;
+            let reply = side.send(*request).await;
             let reply = reply.map_or_else(|error| error_text(&error), |()| OK.to_owned());
             let unchanged = *expected == OK || side.state().await? == before;
-            let held = if reply != *expected {
+            let result = if reply != *expected {
                 Err(format!("{}: expected {expected}, got {reply}", side.name))
             } else if unchanged {
                 Ok(())
             } else {
                 Err(format!("{}: it was refused and changed something", side.name))
             };
-            outcome.check(*row, name, held);
+            outcome.check(*row, name, result);
         }
     }
     for side in &mut sides {
-        let held = side.cancelled_snapshots().await;
-        let held = held.map_err(|error| format!("{}: {error:#}", side.name));
-        outcome.check(31, "a snapshot given up in its midst, twenty times", held);
+        let result = side.cancelled_snapshots().await;
+        let result = result.map_err(|error| format!("{}: {error:#}", side.name));
+        outcome.check(31, "a snapshot given up in its midst, twenty times", result);
     }
     Ok(())
 }
@@ -349,48 +349,48 @@ impl AdminSide {
         ))
     }
 
-    fn id(&self, whom: MemberChoice) -> u64 {
-        match whom {
+    fn id(&self, choice: MemberChoice) -> u64 {
+        match choice {
             MemberChoice::Own => self.own.id,
             MemberChoice::Learner => self.learner,
-            MemberChoice::Nobody => NOBODY,
+            MemberChoice::Nobody => UNKNOWN_MEMBER_ID,
         }
     }
 
     async fn revision(&mut self) -> Result<i64, Status> {
-        let answer = self.kv.range(pb::RangeRequest { key: "a".into(), ..Default::default() });
-        Ok(answer.await?.into_inner().header.map_or(0, |header| header.revision))
+        let response = self.kv.range(pb::RangeRequest { key: "a".into(), ..Default::default() });
+        Ok(response.await?.into_inner().header.map_or(0, |header| header.revision))
     }
 
-    async fn answer(&mut self, ask: AdminRequest) -> Result<(), Status> {
-        match ask {
+    async fn send(&mut self, request: AdminRequest) -> Result<(), Status> {
+        match request {
             AdminRequest::Enable
             | AdminRequest::AddUser(_)
             | AdminRequest::DeleteUser(_)
             | AdminRequest::AddRole(_)
             | AdminRequest::DeleteRole(_)
             | AdminRequest::Grant(..)
-            | AdminRequest::GrantRole(..) => self.ask_auth(ask).await,
+            | AdminRequest::GrantRole(..) => self.send_auth(request).await,
             AdminRequest::AddMember(..)
             | AdminRequest::AddOwnUrl
             | AdminRequest::Remove(_)
             | AdminRequest::Promote(_)
             | AdminRequest::Update(..)
-            | AdminRequest::UpdateToOwnUrl(_) => self.ask_cluster(ask).await,
+            | AdminRequest::UpdateToOwnUrl(_) => self.send_cluster(request).await,
             AdminRequest::Lock(..)
             | AdminRequest::Unlock(_)
             | AdminRequest::Campaign(..)
             | AdminRequest::Proclaim
             | AdminRequest::Resign
             | AdminRequest::ResignNothing
-            | AdminRequest::Leader(_) => self.ask_coordination(ask).await,
-            _ => self.ask_maintenance(ask).await,
+            | AdminRequest::Leader(_) => self.send_coordination(request).await,
+            _ => self.send_maintenance(request).await,
         }
     }
 
-    async fn ask_auth(&mut self, ask: AdminRequest) -> Result<(), Status> {
+    async fn send_auth(&mut self, request: AdminRequest) -> Result<(), Status> {
         let text = str::to_owned;
-        match ask {
+        match request {
             AdminRequest::Enable => self.auth.auth_enable(pb::AuthEnableRequest {}).await.map(drop),
             AdminRequest::AddUser(name) => {
                 let password = if name.is_empty() { String::new() } else { text("a password") };
@@ -423,9 +423,9 @@ impl AdminSide {
         }
     }
 
-    async fn ask_cluster(&mut self, ask: AdminRequest) -> Result<(), Status> {
+    async fn send_cluster(&mut self, request: AdminRequest) -> Result<(), Status> {
         let own_urls = self.own.peer_urls.clone();
-        match ask {
+        match request {
             AdminRequest::AddMember(url, is_learner) => {
                 let peer_urls = if url.is_empty() { Vec::new() } else { vec![url.to_owned()] };
                 let add = pb::MemberAddRequest { peer_urls, is_learner };
@@ -437,31 +437,33 @@ impl AdminSide {
                 let add = pb::MemberAddRequest { peer_urls: own_urls, is_learner: false };
                 self.cluster.member_add(add).await.map(drop)
             }
-            AdminRequest::Remove(whom) => {
-                let remove = pb::MemberRemoveRequest { id: self.id(whom) };
+            AdminRequest::Remove(choice) => {
+                let remove = pb::MemberRemoveRequest { id: self.id(choice) };
                 self.cluster.member_remove(remove).await.map(drop)
             }
-            AdminRequest::Promote(whom) => {
-                let promote = pb::MemberPromoteRequest { id: self.id(whom) };
+            AdminRequest::Promote(choice) => {
+                let promote = pb::MemberPromoteRequest { id: self.id(choice) };
                 self.cluster.member_promote(promote).await.map(drop)
             }
-            AdminRequest::Update(whom, url) => {
-                let update =
-                    pb::MemberUpdateRequest { id: self.id(whom), peer_urls: vec![url.to_owned()] };
+            AdminRequest::Update(choice, url) => {
+                let update = pb::MemberUpdateRequest {
+                    id: self.id(choice),
+                    peer_urls: vec![url.to_owned()],
+                };
                 self.cluster.member_update(update).await.map(drop)
             }
-            AdminRequest::UpdateToOwnUrl(whom) => {
-                let update = pb::MemberUpdateRequest { id: self.id(whom), peer_urls: own_urls };
+            AdminRequest::UpdateToOwnUrl(choice) => {
+                let update = pb::MemberUpdateRequest { id: self.id(choice), peer_urls: own_urls };
                 self.cluster.member_update(update).await.map(drop)
             }
             other => Err(Status::unknown(format!("{other:?} is asked elsewhere"))),
         }
     }
 
-    async fn ask_maintenance(&mut self, ask: AdminRequest) -> Result<(), Status> {
-        match ask {
-            AdminRequest::MoveLeader(whom) => {
-                let move_to = pb::MoveLeaderRequest { target_id: self.id(whom) };
+    async fn send_maintenance(&mut self, request: AdminRequest) -> Result<(), Status> {
+        match request {
+            AdminRequest::MoveLeader(choice) => {
+                let move_to = pb::MoveLeaderRequest { target_id: self.id(choice) };
                 self.maintenance.move_leader(move_to).await.map(drop)
             }
             AdminRequest::Compact(ahead) => {
@@ -492,9 +494,9 @@ impl AdminSide {
         }
     }
 
-    async fn ask_coordination(&mut self, ask: AdminRequest) -> Result<(), Status> {
+    async fn send_coordination(&mut self, request: AdminRequest) -> Result<(), Status> {
         let leader = || self.leader.clone();
-        match ask {
+        match request {
             AdminRequest::Lock(name, lease) => {
                 let lock = v3lockpb::LockRequest { name: name.into(), lease };
                 self.lock.lock(lock).await.map(drop)
@@ -511,8 +513,9 @@ impl AdminSide {
                 Ok(())
             }
             AdminRequest::Proclaim => {
-                let word = v3electionpb::ProclaimRequest { leader: leader(), value: "y".into() };
-                self.election.proclaim(word).await.map(drop)
+                let proclaim =
+                    v3electionpb::ProclaimRequest { leader: leader(), value: "y".into() };
+                self.election.proclaim(proclaim).await.map(drop)
             }
             AdminRequest::Resign => {
                 let resign = v3electionpb::ResignRequest { leader: leader() };
@@ -523,8 +526,8 @@ impl AdminSide {
                 self.election.resign(resign).await.map(drop)
             }
             AdminRequest::Leader(name) => {
-                let ask = v3electionpb::LeaderRequest { name: name.into() };
-                self.election.leader(ask).await.map(drop)
+                let request = v3electionpb::LeaderRequest { name: name.into() };
+                self.election.leader(request).await.map(drop)
             }
             other => Err(Status::unknown(format!("{other:?} is asked elsewhere"))),
         }

@@ -19,7 +19,7 @@ use services::etcdserverpb::lease_client::LeaseClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::{BadInputOutcome, guard};
-use crate::http_client::ask;
+use crate::http_client::send_request;
 use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
 /// The name of each case and the Unix time at which its member starts. In the last two cases, the
@@ -44,22 +44,22 @@ pub(super) async fn run(
     std::fs::create_dir_all(folder)?;
     let runs = CLOCKS.iter().map(|(name, second)| {
         let folder = folder.join(second.to_string());
-        async move { (*name, lives(programs, &folder, *second).await) }
+        async move { (*name, check_with_clock(programs, &folder, *second).await) }
     });
-    for (name, held) in futures::future::join_all(runs).await {
-        outcome.check(58, name, held);
+    for (name, result) in futures::future::join_all(runs).await {
+        outcome.check(58, name, result);
     }
     Ok(())
 }
 
-async fn lives(programs: &Programs, folder: &Path, second: u64) -> Result<()> {
+async fn check_with_clock(programs: &Programs, folder: &Path, second: u64) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let shift = i64::try_from(second)? - i64::try_from(now)?;
     let flags = ["--auto-compaction-retention=1h", "--log-level=debug"];
-    let mut sound = cluster(programs, ServerKind::Engram, folder, 1, &flags)?.remove(0);
-    let arguments = sound.arguments().to_vec();
-    let url = sound.client_url().to_owned();
+    let mut normal_member = cluster(programs, ServerKind::Engram, folder, 1, &flags)?.remove(0);
+    let arguments = normal_member.arguments().to_vec();
+    let url = normal_member.client_url().to_owned();
     let mut member = Member::new(programs.engram.clone(), arguments, folder.join("log"), url);
     member.attach_clock()?;
     member.shift_clock(shift)?;
@@ -69,18 +69,18 @@ async fn lives(programs: &Programs, folder: &Path, second: u64) -> Result<()> {
     let year = ["1970-01-01T", "2038-01-19T", "2262-04-11T"];
     ensure!(year.iter().any(|year| log.contains(year)), "the clock is not wrong: {log}");
     let before = guard::before(&member).await?;
-    uses(&member).await?;
+    exercise(&member).await?;
     guard::after(&member, before.with_pairs_of(&member).await?, 64 << 20).await?;
     let held = guard::before(&member).await?;
     member.terminate().await?;
-    sound.start()?;
-    sound.ready().await?;
-    guard::after(&sound, held, 256 << 20).await?;
-    sound.kill()
+    normal_member.start()?;
+    normal_member.ready().await?;
+    guard::after(&normal_member, held, 256 << 20).await?;
+    normal_member.kill()
 }
 
 /// Exercises the member with puts, an expiring lease, a snapshot and the HTTP endpoints.
-async fn uses(member: &Member) -> Result<()> {
+async fn exercise(member: &Member) -> Result<()> {
     let channel = dial(member.client_url()).await?;
     let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
     lease.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: LEASE_SECONDS }).await?;
@@ -97,8 +97,8 @@ async fn uses(member: &Member) -> Result<()> {
         MaintenanceClient::new(channel).snapshot(pb::SnapshotRequest {}).await?.into_inner();
     while pieces.message().await?.is_some() {}
     for page in ["/metrics", "/health", "/version"] {
-        let answer = ask(member.client_url(), "GET", page, "", b"").await?;
-        ensure!(answer.code == 200, "{page}: {answer:?}");
+        let response = send_request(member.client_url(), "GET", page, "", b"").await?;
+        ensure!(response.code == 200, "{page}: {response:?}");
     }
     loop {
         let range = pb::RangeRequest { key: "leased".into(), ..Default::default() };

@@ -16,7 +16,7 @@ use proto::etcdserverpb as pb;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::{BadInputOutcome, BadInputPlan, fresh};
+use super::{BadInputOutcome, BadInputPlan, start_fresh};
 use crate::process::{Member, POLL, Programs, ServerKind, dial};
 
 /// The number of bits flipped in each kind of file, per unit of the plan's scale.
@@ -27,16 +27,16 @@ const DECIDED_WITHIN: Duration = Duration::from_secs(30);
 
 /// The hash and key-value pairs that a member returned while its files were intact.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct IntactAnswers {
+struct IntactData {
     hash: u32,
     pairs: Vec<(Vec<u8>, i64)>,
 }
 
 /// The acceptable outcomes of starting a member on damaged files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Must {
-    Refuse,
-    RefuseOrServeAll,
+enum RequiredOutcome {
+    Exit,
+    ExitOrServeAll,
     /// The member must not serve. It may exit, or wait for peers that never come.
     NotServe,
 }
@@ -45,7 +45,7 @@ enum Must {
 #[derive(Debug)]
 enum DamageOutcome {
     /// The member exited with this message.
-    Refused(String),
+    Exited(String),
     /// The member serves all its data unchanged.
     Same,
     /// The member keeps running but serves no client.
@@ -57,7 +57,7 @@ struct IntactMember<'a> {
     member: Member,
     data: PathBuf,
     kept: PathBuf,
-    held: IntactAnswers,
+    expected: IntactData,
     outcome: &'a mut BadInputOutcome,
 }
 
@@ -68,7 +68,7 @@ pub(super) async fn run(
     plan: &BadInputPlan,
     outcome: &mut BadInputOutcome,
 ) -> Result<()> {
-    let mut member = fresh(programs, ServerKind::Engram, &folder.join("own"), &[]).await?;
+    let mut member = start_fresh(programs, ServerKind::Engram, &folder.join("own"), &[]).await?;
     write(&member, 0).await?;
     member.terminate().await?;
     let (data, kept) = (folder.join("own/m0"), folder.join("kept"));
@@ -78,16 +78,19 @@ pub(super) async fn run(
     member.start()?;
     member.ready().await?;
     write(&member, 1000).await?;
-    let held = held(&member).await?;
+    let held = read_data(&member).await?;
     member.terminate().await?;
     copy(&data, &kept)?;
-    let mut stranger = fresh(programs, ServerKind::Engram, &folder.join("stranger"), &[]).await?;
+    let mut stranger =
+        start_fresh(programs, ServerKind::Engram, &folder.join("stranger"), &[]).await?;
     stranger.terminate().await?;
-    let mut sound = IntactMember { member, data, kept, held, outcome };
+    let mut intact = IntactMember { member, data, kept, expected: held, outcome };
     let flips = FLIPS * plan.scale as usize;
-    sound.flipped(53, "bits turned in the log", "member/raft", ".log", flips).await?;
-    sound.flipped(56, "bits turned in the tables", "member/state", ".sst", flips).await?;
-    sound.flipped(54, "bits turned in the manifest", "member/state", "MANIFEST", flips).await?;
+    intact.check_bit_flips(53, "bits turned in the log", "member/raft", ".log", flips).await?;
+    intact.check_bit_flips(56, "bits turned in the tables", "member/state", ".sst", flips).await?;
+    intact
+        .check_bit_flips(54, "bits turned in the manifest", "member/state", "MANIFEST", flips)
+        .await?;
     for (row, name, what) in [
         (53, "the log's file lost", "member/raft/0000000000000001.log"),
         (53, "the log's folder lost", "member/raft"),
@@ -96,23 +99,29 @@ pub(super) async fn run(
         (54, "the state lost", "member/state/1"),
         (54, "the manifest's pointer lost", "member/state/1/CURRENT"),
     ] {
-        let path = sound.data.join(what);
+        let path = intact.data.join(what);
         let removed = match path.is_dir() {
             true => std::fs::remove_dir_all(&path),
             false => std::fs::remove_file(&path),
         };
         removed.with_context(|| what.to_owned())?;
-        sound.starts(row, name, Must::Refuse).await?;
+        intact.check_start(row, name, RequiredOutcome::Exit).await?;
     }
     let others = folder.join("stranger/m0");
     for (row, name, from, what, must) in [
-        (53, "another member's log", &others, "member/raft", Must::NotServe),
-        (54, "an older state", &older, "member/state", Must::RefuseOrServeAll),
-        (55, "an older log, with its votes", &older, "member/raft", Must::RefuseOrServeAll),
+        (53, "another member's log", &others, "member/raft", RequiredOutcome::NotServe),
+        (54, "an older state", &older, "member/state", RequiredOutcome::ExitOrServeAll),
+        (
+            55,
+            "an older log, with its votes",
+            &older,
+            "member/raft",
+            RequiredOutcome::ExitOrServeAll,
+        ),
     ] {
-        std::fs::remove_dir_all(sound.data.join(what))?;
-        copy(&from.join(what), &sound.data.join(what))?;
-        sound.starts(row, name, must).await?;
+        std::fs::remove_dir_all(intact.data.join(what))?;
+        copy(&from.join(what), &intact.data.join(what))?;
+        intact.check_start(row, name, must).await?;
     }
     Ok(())
 }
@@ -120,7 +129,7 @@ pub(super) async fn run(
 impl IntactMember<'_> {
     /// Flips one bit at a time, at positions spread over the files, and starts the member after
     /// each flip.
-    async fn flipped(
+    async fn check_bit_flips(
         &mut self,
         row: u8,
         name: &str,
@@ -128,8 +137,8 @@ impl IntactMember<'_> {
         files: &str,
         flips: usize,
     ) -> Result<()> {
-        let found = found(&self.data.join(folder), files)?;
-        let lengths = found.iter().map(|file| used(file));
+        let found = find_files(&self.data.join(folder), files)?;
+        let lengths = found.iter().map(|file| used_length(file));
         let lengths = lengths.collect::<Result<Vec<_>>>()?;
         let total: usize = lengths.iter().sum();
         ensure!(total > flips, "{name}: {total} bytes in {} files", found.len());
@@ -144,51 +153,54 @@ impl IntactMember<'_> {
             let mut bytes = std::fs::read(file)?;
             bytes[at] ^= 1 << (flip % 8);
             std::fs::write(file, bytes)?;
-            self.starts(row, name, Must::RefuseOrServeAll).await?;
+            self.check_start(row, name, RequiredOutcome::ExitOrServeAll).await?;
         }
         Ok(())
     }
 
     /// Starts the member on its current files and checks the outcome, then restores the intact
     /// files.
-    async fn starts(&mut self, row: u8, name: &str, must: Must) -> Result<()> {
+    async fn check_start(&mut self, row: u8, name: &str, must: RequiredOutcome) -> Result<()> {
         let log = self.member.log().to_owned();
         drop(std::fs::remove_file(&log));
-        let end = self.end(must).await;
+        let end = self.await_outcome(must).await;
         let output = std::fs::read(&log).unwrap_or_default();
         let output = String::from_utf8_lossy(&output);
-        let held = match end {
+        let result = match end {
             _ if output.contains("panicked") => Err(format!("a panic: {output}")),
-            Ok(DamageOutcome::Same) if must != Must::RefuseOrServeAll => {
+            Ok(DamageOutcome::Same) if must != RequiredOutcome::ExitOrServeAll => {
                 Err("it serves as if nothing were lost".to_owned())
             }
-            Ok(DamageOutcome::Refused(message)) if !message.starts_with("engram: ") => {
+            Ok(DamageOutcome::Exited(message)) if !message.starts_with("engram: ") => {
                 Err(format!("it ended without a clear line: {message}"))
             }
             Ok(_) => Ok(()),
             Err(error) => Err(format!("{error:#}")),
         };
-        self.outcome.check(row, name, held);
+        self.outcome.check(row, name, result);
         drop(self.member.kill());
         std::fs::remove_dir_all(&self.data)?;
         copy(&self.kept, &self.data)
     }
 
-    async fn end(&mut self, must: Must) -> Result<DamageOutcome> {
+    async fn await_outcome(&mut self, must: RequiredOutcome) -> Result<DamageOutcome> {
         self.member.start()?;
         let began = Instant::now();
         let deadline = began + DECIDED_WITHIN;
         loop {
-            if must == Must::NotServe && began.elapsed() > SILENT_FOR {
+            if must == RequiredOutcome::NotServe && began.elapsed() > SILENT_FOR {
                 return Ok(DamageOutcome::Waits);
             }
-            if let Some(end) = self.refusal()? {
+            if let Some(end) = self.exit_outcome()? {
                 return Ok(end);
             }
             let served = self.served().await;
             match served {
-                Ok(Some(held)) if held == self.held => return Ok(DamageOutcome::Same),
-                Ok(Some(held)) => bail!("it serves something else: {}", shown(&held, &self.held)),
+                Ok(Some(held)) if held == self.expected => return Ok(DamageOutcome::Same),
+                Ok(Some(held)) => bail!(
+                    "it serves something else: {}",
+                    describe_difference(&held, &self.expected)
+                ),
                 // A read that hits the damage either stops the member or is rejected.
                 Ok(None) => {}
                 Err(error) if Instant::now() > deadline => return Err(error),
@@ -200,23 +212,23 @@ impl IntactMember<'_> {
     }
 
     /// Returns the member's last line on standard error if it has exited.
-    fn refusal(&mut self) -> Result<Option<DamageOutcome>> {
+    fn exit_outcome(&mut self) -> Result<Option<DamageOutcome>> {
         let Some(status) = self.member.status()? else { return Ok(None) };
         let tail = self.member.tail();
         ensure!(status.code().is_some_and(|code| code != 0), "{status}: {tail}");
-        Ok(Some(DamageOutcome::Refused(tail.lines().last().unwrap_or_default().to_owned())))
+        Ok(Some(DamageOutcome::Exited(tail.lines().last().unwrap_or_default().to_owned())))
     }
 
     /// Returns all of the member's data, or `None` if it does not accept connections.
-    async fn served(&self) -> Result<Option<IntactAnswers>> {
+    async fn served(&self) -> Result<Option<IntactData>> {
         if dial(self.member.client_url()).await.is_err() {
             return Ok(None);
         }
-        held(&self.member).await.map(Some)
+        read_data(&self.member).await.map(Some)
     }
 }
 
-fn shown(found: &IntactAnswers, wanted: &IntactAnswers) -> String {
+fn describe_difference(found: &IntactData, wanted: &IntactData) -> String {
     let (found, wanted) = (found.pairs.len(), wanted.pairs.len());
     format!("{found} pairs instead of {wanted}, or others")
 }
@@ -229,8 +241,8 @@ async fn write(member: &Member, from: u32) -> Result<()> {
         let value = vec![u8::try_from(number % 251)?; 2000].into();
         let key = format!("k{}", number % 40).into();
         let put = pb::PutRequest { key, value, ..Default::default() };
-        let answer = kv.put(put).await?.into_inner();
-        revision = answer.header.map_or(0, |header| header.revision);
+        let response = kv.put(put).await?.into_inner();
+        revision = response.header.map_or(0, |header| header.revision);
     }
     kv.delete_range(pb::DeleteRangeRequest { key: "k7".into(), ..Default::default() }).await?;
     let compact = pb::CompactionRequest { revision: revision - 5, physical: true };
@@ -239,7 +251,7 @@ async fn write(member: &Member, from: u32) -> Result<()> {
 }
 
 /// Reads all key-value pairs and the hash of their history.
-async fn held(member: &Member) -> Result<IntactAnswers> {
+async fn read_data(member: &Member) -> Result<IntactData> {
     let channel = dial(member.client_url()).await?;
     let range = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let mut kv = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
@@ -249,12 +261,12 @@ async fn held(member: &Member) -> Result<IntactAnswers> {
         .map(|pair| ([pair.key.as_ref(), b"=", pair.value.as_ref()].concat(), pair.mod_revision));
     let pairs = pairs.collect();
     let mut maintenance = MaintenanceClient::new(channel);
-    let answer = maintenance.hash_kv(pb::HashKvRequest { revision: 0 }).await?.into_inner();
-    Ok(IntactAnswers { hash: answer.hash, pairs })
+    let response = maintenance.hash_kv(pb::HashKvRequest { revision: 0 }).await?.into_inner();
+    Ok(IntactData { hash: response.hash, pairs })
 }
 
 /// Returns the sorted paths of the non-empty files under a folder whose names contain `name`.
-pub(super) fn found(folder: &Path, name: &str) -> Result<Vec<PathBuf>> {
+pub(super) fn find_files(folder: &Path, name: &str) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
@@ -263,7 +275,7 @@ pub(super) fn found(folder: &Path, name: &str) -> Result<Vec<PathBuf>> {
             let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if path.is_dir() {
                 folders.push(path);
-            } else if file.contains(name) && used(&path)? > 0 {
+            } else if file.contains(name) && used_length(&path)? > 0 {
                 found.push(path);
             }
         }
@@ -273,7 +285,7 @@ pub(super) fn found(folder: &Path, name: &str) -> Result<Vec<PathBuf>> {
 }
 
 /// Returns the length of a file without its trailing zeros.
-fn used(file: &Path) -> Result<usize> {
+fn used_length(file: &Path) -> Result<usize> {
     let bytes = std::fs::read(file)?;
     Ok(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1))
 }

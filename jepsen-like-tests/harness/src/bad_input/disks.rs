@@ -30,18 +30,18 @@ const PUTS_BEFORE: u64 = 5;
 /// into its preallocated log.
 const PUTS_MAX: u64 = 20;
 const VALUE_BYTES: usize = 200_000;
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-const ENDED_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The size of the private file system, which fits a member's log and some state.
 const DISK: &str = "200M";
 
 const MOUNTED: &str = "a full file system";
-const NO_ROOM: &str = "No space left on device";
+const NO_SPACE: &str = "No space left on device";
 
 /// The name of a check, the fault for the preloaded library, and the cause the member must report.
 const CASES: &[(&str, &str, &str)] = &[
-    ("a disk that gets full", "grow", NO_ROOM),
-    ("a disk without room for the log", "log", NO_ROOM),
+    ("a disk that gets full", "grow", NO_SPACE),
+    ("a disk without room for the log", "log", NO_SPACE),
     ("a disk that fails a sync", "sync", "Input/output error"),
 ];
 
@@ -69,21 +69,21 @@ pub(super) async fn run(
     std::fs::create_dir_all(folder)?;
     let folder = &folder.canonicalize()?;
     let shim = &build_library(folder, "room", include_str!("room.c"))?;
-    let runs = CASES.iter().map(|(name, says, cause)| async move {
-        let disk = preloaded(programs, &folder.join(says), shim, says)?;
-        anyhow::Ok((*name, fails(disk, cause).await))
+    let runs = CASES.iter().map(|(name, fault, cause)| async move {
+        let disk = preloaded(programs, &folder.join(fault), shim, fault)?;
+        anyhow::Ok((*name, check_failure(disk, cause).await))
     });
     let runs = futures::future::join_all(runs);
     let start = folder.join("start");
-    let (runs, started) = tokio::join!(runs, starts_full(programs, &start, shim));
+    let (runs, started) = tokio::join!(runs, check_start_on_full_disk(programs, &start, shim));
     for run in runs {
-        let (name, held) = run?;
-        outcome.check(50, name, held);
+        let (name, result) = run?;
+        outcome.check(50, name, result);
     }
     outcome.check(50, "a start on a full disk", started);
     match own_disk(programs, &folder.join("own"))? {
-        Ok(disk) => outcome.check(50, MOUNTED, fails(disk, NO_ROOM).await),
-        Err(why) => outcome.skip(50, MOUNTED, &why),
+        Ok(disk) => outcome.check(50, MOUNTED, check_failure(disk, NO_SPACE).await),
+        Err(reason) => outcome.skip(50, MOUNTED, &reason),
     }
     Ok(())
 }
@@ -93,7 +93,7 @@ fn preloaded(
     programs: &Programs,
     folder: &Path,
     shim: &Path,
-    says: &'static str,
+    fault: &'static str,
 ) -> Result<FaultyDisk> {
     std::fs::create_dir_all(folder)?;
     let healed = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
@@ -104,15 +104,15 @@ fn preloaded(
         format!("ROOM_UNDER={}", folder.join("m0/").display()),
     ];
     let failing = run_by("env", before, programs, &healed);
-    Ok(FaultyDisk { failing, healed, fails: DiskFault::ByControlFile(control, says) })
+    Ok(FaultyDisk { failing, healed, fails: DiskFault::ByControlFile(control, fault) })
 }
 
 /// Returns the same member, launched through a wrapper program.
-fn run_by(program: &str, mut before: Vec<String>, programs: &Programs, sound: &Member) -> Member {
+fn run_by(program: &str, mut before: Vec<String>, programs: &Programs, healthy: &Member) -> Member {
     before.push(programs.engram.display().to_string());
-    before.extend(sound.arguments().iter().cloned());
-    let url = sound.client_url().to_owned();
-    Member::new(program.into(), before, sound.log().to_owned(), url)
+    before.extend(healthy.arguments().iter().cloned());
+    let url = healthy.client_url().to_owned();
+    Member::new(program.into(), before, healthy.log().to_owned(), url)
 }
 
 /// Builds a member on a private, file-backed file system that only its process sees. The inner
@@ -128,28 +128,28 @@ fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk, Str
         );
         vec!["--mount".to_owned(), "sh".to_owned(), "-c".to_owned(), script]
     };
-    let made = format!(
+    let created = format!(
         "PATH=$PATH:/usr/sbin:/sbin; truncate -s {DISK} {0} && mkfs.ext4 -q -F -m 0 {0}",
         image.display()
     );
-    let made = Command::new("sh").args(["-c", &made]).output()?;
+    let created = Command::new("sh").args(["-c", &created]).output()?;
     let tried = Command::new("unshare").args(shell("true".to_owned())).output();
-    match (made, tried) {
-        (made, Ok(tried)) if made.status.success() && tried.status.success() => {}
-        (made, tried) => {
+    match (created, tried) {
+        (created, Ok(tried)) if created.status.success() && tried.status.success() => {}
+        (created, tried) => {
             let tried = tried.map(|tried| tried.stderr).unwrap_or_default();
-            let complaint = [made.stderr, tried].concat();
+            let complaint = [created.stderr, tried].concat();
             return Ok(Err(String::from_utf8_lossy(&complaint).trim().to_owned()));
         }
     }
-    let mut sound = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
+    let mut healthy = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
     // Use a subfolder, because the root of the file system contains `lost+found`.
-    sound.add_argument(format!("--data-dir={}", mounted.join("data").display()));
+    healthy.add_argument(format!("--data-dir={}", mounted.join("data").display()));
     // The write must reach the full disk, so the check of free space is off.
-    sound.add_argument("--min-free-disk-bytes=-1".to_owned());
+    healthy.add_argument("--min-free-disk-bytes=-1".to_owned());
     let ballast = mounted.join("ballast");
     let started = |script: &str| {
-        run_by("unshare", shell(format!("{script} exec \"$0\" \"$@\"")), programs, &sound)
+        run_by("unshare", shell(format!("{script} exec \"$0\" \"$@\"")), programs, &healthy)
     };
     let (failing, healed) = (started(""), started(&format!("rm {};", ballast.display())));
     Ok(Ok(FaultyDisk { failing, healed, fails: DiskFault::Filled(ballast) }))
@@ -159,7 +159,7 @@ impl DiskFault {
     /// Starts the disk fault.
     fn begin(&self, member: &Member) -> Result<()> {
         let ballast = match self {
-            DiskFault::ByControlFile(control, says) => return Ok(std::fs::write(control, says)?),
+            DiskFault::ByControlFile(control, fault) => return Ok(std::fs::write(control, fault)?),
             DiskFault::Filled(ballast) => format!("of={}", ballast.display()),
         };
         let pid = member.pid().context("it runs")?.to_string();
@@ -167,15 +167,15 @@ impl DiskFault {
         fill.args(["--mount", "--target", &pid, "dd", "if=/dev/zero", &ballast, "bs=64k"]);
         let filled = fill.output()?;
         let complaint = String::from_utf8_lossy(&filled.stderr);
-        ensure!(complaint.contains(NO_ROOM), "there is still space: {complaint}");
+        ensure!(complaint.contains(NO_SPACE), "there is still space: {complaint}");
         Ok(())
     }
 
     /// Ends a fault that a control file triggered, and checks that a failed sync was not retried.
     fn end(&self) -> Result<()> {
-        let DiskFault::ByControlFile(control, says) = self else { return Ok(()) };
+        let DiskFault::ByControlFile(control, fault) = self else { return Ok(()) };
         std::fs::remove_file(control)?;
-        if *says == "sync" {
+        if *fault == "sync" {
             let tries = std::fs::read_to_string(control.with_extension("syncs"))?.lines().count();
             ensure!(tries == 1, "the sync that failed was tried {tries} times");
         }
@@ -194,7 +194,7 @@ fn key(number: u64) -> String {
     format!("k{number:03}")
 }
 
-async fn fails(mut disk: FaultyDisk, cause: &str) -> Result<()> {
+async fn check_failure(mut disk: FaultyDisk, cause: &str) -> Result<()> {
     let member = &mut disk.failing;
     member.start()?;
     member.ready().await?;
@@ -208,7 +208,7 @@ async fn fails(mut disk: FaultyDisk, cause: &str) -> Result<()> {
         }
         let (key, value) = (key(acknowledged).into(), value(acknowledged).into());
         let put = kv.put(pb::PutRequest { key, value, ..Default::default() });
-        match tokio::time::timeout(ANSWER_WITHIN, put).await.context("a put hangs")? {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, put).await.context("a put hangs")? {
             Ok(_) => acknowledged += 1,
             Err(_) => break,
         }
@@ -221,7 +221,7 @@ async fn fails(mut disk: FaultyDisk, cause: &str) -> Result<()> {
         }
     }
     ensure!(acknowledged >= PUTS_BEFORE, "put {acknowledged}: {}", member.tail());
-    one_line(member, cause).await?;
+    expect_error_exit(member, cause).await?;
     disk.fails.end()?;
     let member = &mut disk.healed;
     member.start()?;
@@ -235,16 +235,16 @@ async fn fails(mut disk: FaultyDisk, cause: &str) -> Result<()> {
         ensure!(same, "put {number} of {acknowledged} was acknowledged, and is not there");
     }
     kv.put(pb::PutRequest { key: "a".into(), value: "b".into(), ..Default::default() }).await?;
-    guard::quiet_log(member)?;
+    guard::check_no_panic(member)?;
     member.kill()
 }
 
 /// Checks that a fresh member fails to start on a full disk, and starts once there is space.
-async fn starts_full(programs: &Programs, folder: &Path, shim: &Path) -> Result<()> {
+async fn check_start_on_full_disk(programs: &Programs, folder: &Path, shim: &Path) -> Result<()> {
     let mut disk = preloaded(programs, folder, shim, "grow")?;
     disk.fails.begin(&disk.failing)?;
     disk.failing.start()?;
-    one_line(&mut disk.failing, NO_ROOM).await?;
+    expect_error_exit(&mut disk.failing, NO_SPACE).await?;
     disk.fails.end()?;
     disk.healed.start()?;
     disk.healed.ready().await.context("with room again")?;
@@ -253,8 +253,8 @@ async fn starts_full(programs: &Programs, folder: &Path, shim: &Path) -> Result<
 
 /// Checks that the member exits by itself with code 1 and prints one line that names the file and
 /// the cause.
-async fn one_line(member: &mut Member, cause: &str) -> Result<()> {
-    let deadline = Instant::now() + ENDED_WITHIN;
+async fn expect_error_exit(member: &mut Member, cause: &str) -> Result<()> {
+    let deadline = Instant::now() + EXIT_TIMEOUT;
     let status = loop {
         if let Some(status) = member.status()? {
             break status;
@@ -262,7 +262,7 @@ async fn one_line(member: &mut Member, cause: &str) -> Result<()> {
         ensure!(Instant::now() < deadline, "the member does not end: {}", member.tail());
         crate::pause::pause(POLL).await;
     };
-    guard::quiet_log(member)?;
+    guard::check_no_panic(member)?;
     let output = String::from_utf8_lossy(&std::fs::read(member.log())?).into_owned();
     let lines: Vec<_> = output.lines().filter(|line| line.starts_with("engram: ")).collect();
     let [line] = lines.as_slice() else { bail!("{} lines instead of one: {output}", lines.len()) };

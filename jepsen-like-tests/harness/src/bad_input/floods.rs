@@ -46,13 +46,13 @@ pub(super) async fn run(
 ) -> Result<()> {
     let url = member.client_url().to_owned();
     for flood in floods(&url, plan.scale) {
-        let held = under(member, &url, &flood).await;
-        outcome.check(22, flood.name, held);
+        let result = check_flood(member, &url, &flood).await;
+        outcome.check(22, flood.name, result);
     }
-    let held = zero_windows(member, &url).await;
-    outcome.check(22, "a hundred answers that no window lets through", held);
-    let held = unread_watches(member, &url).await;
-    outcome.check(21, "twenty watches whose client never reads", held);
+    let result = zero_windows(member, &url).await;
+    outcome.check(22, "a hundred answers that no window lets through", result);
+    let result = unread_watches(member, &url).await;
+    outcome.check(21, "twenty watches whose client never reads", result);
     Ok(())
 }
 
@@ -97,7 +97,7 @@ fn floods(url: &str, scale: u32) -> Vec<Flood> {
 }
 
 /// Sends a flood and checks the member during and after it.
-async fn under(member: &Member, url: &str, flood: &Flood) -> Result<()> {
+async fn check_flood(member: &Member, url: &str, flood: &Flood) -> Result<()> {
     let before = guard::before(member).await?;
     let mut raw = RawConnection::open(url, &[]).await?;
     let deadline = Instant::now() + FLOOD_WITHIN;

@@ -17,22 +17,22 @@ use hyper::body::Frame;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use super::{BadInputOutcome, guard};
-use crate::diff::gateway::frames::decoded;
+use crate::diff::gateway::frames::percent_decode;
 use crate::http_client::address;
 use crate::process::Member;
 
 /// The maximum memory growth per case, which is less than the unpacked size of any compression
 /// bomb.
 const CASE_BYTES_MAX: u64 = 48 << 20;
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time without a response after which a server is assumed to be waiting for more input.
 const SILENT_FOR: Duration = Duration::from_secs(1);
-const TOO_LATE: &str = "200 4 context deadline exceeded";
+const DEADLINE_EXCEEDED: &str = "200 4 context deadline exceeded";
 /// The status with which etcd ends a health watch.
 const ENDED: &str = "200 1 Stream has ended.";
 /// hyper's error text for RST_STREAM with CANCEL.
-const TAKEN_BACK: &str = "stream error received: stream no longer needed";
-const NO_ANSWER: &str = "no answer";
+const STREAM_CANCELLED: &str = "stream error received: stream no longer needed";
+const NO_RESPONSE: &str = "no answer";
 
 /// One test call, with its request headers, its body and the expected reply.
 struct FrameCall {
@@ -84,41 +84,54 @@ pub(super) async fn run(
     outcome: &mut BadInputOutcome,
 ) -> Result<()> {
     for call in calls() {
-        let held = one(etcd, engram, &call).await;
-        outcome.check(call.row, call.name, held);
+        let result = check_call(etcd, engram, &call).await;
+        outcome.check(call.row, call.name, result);
     }
     Ok(())
 }
 
-async fn one(etcd: &str, engram: &Member, call: &FrameCall) -> Result<()> {
+async fn check_call(etcd: &str, engram: &Member, call: &FrameCall) -> Result<()> {
     let before = guard::before(engram).await?;
-    let patience = match call.expected {
+    let timeout = match call.expected {
         ExpectedReply::AtOnce(_) => SILENT_FOR,
-        _ => ANSWER_WITHIN,
+        _ => RESPONSE_TIMEOUT,
     };
-    let ask = |url| ask(url, call, patience);
-    let (theirs, ours) = tokio::join!(ask(etcd), ask(engram.client_url()));
-    let ours = ours.context("engram")?;
-    let theirs = theirs.unwrap_or_else(|error| format!("{error:#}"));
-    let both = || format!("etcd says {theirs:?}, engram {ours:?}");
+    let send = |url| send_with_timeout(url, call, timeout);
+    let (from_etcd, from_engram) = tokio::join!(send(etcd), send(engram.client_url()));
+    let from_engram = from_engram.context("engram")?;
+    let from_etcd = from_etcd.unwrap_or_else(|error| format!("{error:#}"));
+    let both = || format!("etcd says {from_etcd:?}, engram {from_engram:?}");
     match call.expected {
         ExpectedReply::Both(expected) => {
-            ensure!(theirs == expected && ours == expected, "expected {expected:?}: {}", both());
+            ensure!(
+                from_etcd == expected && from_engram == expected,
+                "expected {expected:?}: {}",
+                both()
+            );
         }
         ExpectedReply::Code(code) => {
-            let alike = [&theirs, &ours].iter().all(|reply| reply.starts_with(code));
+            let alike = [&from_etcd, &from_engram].iter().all(|reply| reply.starts_with(code));
             ensure!(alike, "expected {code:?}: {}", both());
         }
         ExpectedReply::Each(etcds, own) => {
-            ensure!(theirs == etcds && ours == own, "expected {etcds:?}, {own:?}: {}", both());
+            ensure!(
+                from_etcd == etcds && from_engram == own,
+                "expected {etcds:?}, {own:?}: {}",
+                both()
+            );
         }
         ExpectedReply::Deadline => {
-            let ended = [TOO_LATE, ENDED].contains(&theirs.as_str()) || theirs.contains(TAKEN_BACK);
-            ensure!(ended && ours == TOO_LATE, "expected {TOO_LATE:?}: {}", both());
+            let ended = [DEADLINE_EXCEEDED, ENDED].contains(&from_etcd.as_str())
+                || from_etcd.contains(STREAM_CANCELLED);
+            ensure!(
+                ended && from_engram == DEADLINE_EXCEEDED,
+                "expected {DEADLINE_EXCEEDED:?}: {}",
+                both()
+            );
         }
         ExpectedReply::AtOnce(own) => {
-            let waits = theirs.starts_with(NO_ANSWER);
-            ensure!(waits && ours == own, "expected {own:?}: {}", both());
+            let waits = from_etcd.starts_with(NO_RESPONSE);
+            ensure!(waits && from_engram == own, "expected {own:?}: {}", both());
         }
     }
     guard::after(engram, before, CASE_BYTES_MAX).await
@@ -148,13 +161,13 @@ fn call(row: u8, name: &'static str, body: Vec<u8>, expected: ExpectedReply) -> 
 }
 
 /// Adds headers to a call.
-fn said(mut call: FrameCall, headers: &[(&'static str, &'static str)]) -> FrameCall {
+fn add_headers(mut call: FrameCall, headers: &[(&'static str, &'static str)]) -> FrameCall {
     call.headers.extend(headers);
     call
 }
 
 /// Replaces the headers of a call.
-fn instead(call: FrameCall, headers: &[(&'static str, &'static str)]) -> FrameCall {
+fn replace_headers(call: FrameCall, headers: &[(&'static str, &'static str)]) -> FrameCall {
     FrameCall { headers: headers.to_vec(), ..call }
 }
 
@@ -162,7 +175,7 @@ fn calls() -> Vec<FrameCall> {
     let groups = [
         compressed(),
         framed_wrongly(),
-        not_asked_as_grpc(),
+        invalid_http_requests(),
         deadlines(),
         unknown_health(),
         undecodable(),
@@ -176,10 +189,13 @@ fn compressed() -> Vec<FrameCall> {
     const GZIP: [(&str, &str); 1] = [("grpc-encoding", "gzip")];
     let bomb = zeros_in_gzip(1 << 20);
     vec![
-        said(call(23, "gzip that unpacks to 165 MB", whole(1, &bomb), Code("200 8 ")), &GZIP),
-        said(call(23, "invalid gzip", whole(1, b"nonsense"), Code("200 13")), &GZIP),
-        said(call(23, "gzip that is cut off", whole(1, &bomb[..40]), Code("200 13")), &GZIP),
-        said(
+        add_headers(
+            call(23, "gzip that unpacks to 165 MB", whole(1, &bomb), Code("200 8 ")),
+            &GZIP,
+        ),
+        add_headers(call(23, "invalid gzip", whole(1, b"nonsense"), Code("200 13")), &GZIP),
+        add_headers(call(23, "gzip that is cut off", whole(1, &bomb[..40]), Code("200 13")), &GZIP),
+        add_headers(
             call(23, "an encoding that nobody knows", whole(1, RANGE), Code("200 12 ")),
             &[("grpc-encoding", "snappy")],
         ),
@@ -229,11 +245,11 @@ fn framed_wrongly() -> Vec<FrameCall> {
 }
 
 /// Returns the cases with unusual HTTP methods and content types (row 24).
-fn not_asked_as_grpc() -> Vec<FrameCall> {
+fn invalid_http_requests() -> Vec<FrameCall> {
     use ExpectedReply::Both;
     let range = |name, expected| call(24, name, whole(0, RANGE), expected);
     let typed = |name, headers: &[(&'static str, &'static str)], expected| {
-        instead(range(name, expected), headers)
+        replace_headers(range(name, expected), headers)
     };
     vec![
         typed(
@@ -279,7 +295,7 @@ fn not_asked_as_grpc() -> Vec<FrameCall> {
 fn deadlines() -> Vec<FrameCall> {
     use ExpectedReply::{Both, Deadline};
     let until = |name, value, expected| {
-        said(call(24, name, whole(0, RANGE), expected), &[("grpc-timeout", value)])
+        add_headers(call(24, name, whole(0, RANGE), expected), &[("grpc-timeout", value)])
     };
     vec![
         until(
@@ -310,7 +326,7 @@ fn deadlines() -> Vec<FrameCall> {
             ),
         ),
         until("a deadline in 11,000 years", "99999999H", Both("200 0 ")),
-        until("a deadline that is over", "0n", Both(TOO_LATE)),
+        until("a deadline that is over", "0n", Both(DEADLINE_EXCEEDED)),
         FrameCall {
             path: WATCH_PATH,
             body: whole(0, WATCH),
@@ -323,12 +339,16 @@ fn deadlines() -> Vec<FrameCall> {
 /// deadline.
 fn unknown_health() -> Vec<FrameCall> {
     use ExpectedReply::{Both, Deadline};
-    let asked =
+    let health_call =
         |name, path, expected| FrameCall { path, ..call(24, name, whole(0, NAME), expected) };
     vec![
-        asked("the health of nobody", HEALTH_PATH, Both("200 5 unknown service")),
-        said(
-            asked("a watch of the health of nobody", "/grpc.health.v1.Health/Watch", Deadline),
+        health_call("the health of nobody", HEALTH_PATH, Both("200 5 unknown service")),
+        add_headers(
+            health_call(
+                "a watch of the health of nobody",
+                "/grpc.health.v1.Health/Watch",
+                Deadline,
+            ),
             &[("grpc-timeout", "300m")],
         ),
     ]
@@ -367,11 +387,11 @@ fn undecodable() -> Vec<FrameCall> {
 
 /// Sends a call and returns its HTTP status, gRPC status and message. If there is no gRPC status,
 /// returns the HTTP status and the body.
-async fn ask(url: &str, call: &FrameCall, patience: Duration) -> Result<String> {
-    tokio::time::timeout(patience, answered(url, call)).await.context(NO_ANSWER)?
+async fn send_with_timeout(url: &str, call: &FrameCall, timeout: Duration) -> Result<String> {
+    tokio::time::timeout(timeout, send_call(url, call)).await.context(NO_RESPONSE)?
 }
 
-async fn answered(url: &str, call: &FrameCall) -> Result<String> {
+async fn send_call(url: &str, call: &FrameCall) -> Result<String> {
     let stream = tokio::net::TcpStream::connect(address(url)).await?;
     let http2 = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
     let (mut sender, connection) = http2.await?;
@@ -395,7 +415,7 @@ async fn answered(url: &str, call: &FrameCall) -> Result<String> {
     driving.abort();
     let meta = |name: &str| {
         let value = trailers.get(name).or_else(|| head.headers.get(name));
-        value.map(|value| decoded(value.as_bytes()))
+        value.map(|value| percent_decode(value.as_bytes()))
     };
     let page = String::from_utf8_lossy(&body.to_bytes()).trim().to_owned();
     Ok(match meta("grpc-status") {
@@ -412,13 +432,13 @@ async fn answered(url: &str, call: &FrameCall) -> Result<String> {
 /// last byte.
 fn zeros_in_gzip(bytes: usize) -> Vec<u8> {
     let mut stream = vec![0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3];
-    let (mut held, mut bits) = (0_u64, 0);
+    let (mut buffer, mut bits) = (0_u64, 0);
     let mut push = |stream: &mut Vec<u8>, code: u64, length: u32| {
-        held |= code << bits;
+        buffer |= code << bits;
         bits += length;
         while bits >= 8 {
-            stream.push((held & 0xff) as u8);
-            held >>= 8;
+            stream.push((buffer & 0xff) as u8);
+            buffer >>= 8;
             bits -= 8;
         }
     };

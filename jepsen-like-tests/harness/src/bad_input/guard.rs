@@ -42,7 +42,7 @@ impl Before {
 /// Checks the member against its earlier state. *Errors*: the first check that fails.
 pub(super) async fn after(member: &Member, before: Before, growth_bytes_max: u64) -> Result<()> {
     let resident = member.resident_bytes();
-    quiet_log(member)?;
+    check_no_panic(member)?;
     ensure!(resident > 0, "the member has ended; its output: {}", member.tail());
     let grown = resident.saturating_sub(before.resident_bytes);
     ensure!(
@@ -58,7 +58,7 @@ pub(super) async fn after(member: &Member, before: Before, growth_bytes_max: u64
 }
 
 /// Checks the member's log. *Errors*: the log contains a panic.
-pub(super) fn quiet_log(member: &Member) -> Result<()> {
+pub(super) fn check_no_panic(member: &Member) -> Result<()> {
     let log = std::fs::read(member.log()).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
     let panic = log.lines().find(|line| line.contains("panicked"));
@@ -78,6 +78,6 @@ pub(super) async fn read(member: &Member) -> Result<Duration> {
 /// Returns the hash of all keys and the revision at which it was computed.
 async fn hash(member: &Member) -> Result<(u32, i64)> {
     let mut client = MaintenanceClient::new(dial(member.client_url()).await?);
-    let answer = client.hash_kv(HashKvRequest { revision: 0 }).await?.into_inner();
-    Ok((answer.hash, answer.hash_revision))
+    let response = client.hash_kv(HashKvRequest { revision: 0 }).await?.into_inner();
+    Ok((response.hash, response.hash_revision))
 }

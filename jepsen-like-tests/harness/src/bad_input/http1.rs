@@ -14,7 +14,7 @@ use super::{BadInputOutcome, guard};
 use crate::http_client::address;
 use crate::process::Member;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CASE_BYTES_MAX: u64 = 32 << 20;
 
 /// The smuggled second request: a put of a key that no other request writes.
@@ -31,21 +31,21 @@ const CASES: &[(&str, &str, &str)] = &[
 /// Runs all cases against Engram only. Go's HTTP server is equally strict.
 pub(super) async fn run(member: &Member, outcome: &mut BadInputOutcome) -> Result<()> {
     for (name, headers, body) in CASES {
-        let held = one(member, headers, body).await;
-        outcome.check(38, name, held);
+        let result = check_case(member, headers, body).await;
+        outcome.check(38, name, result);
     }
     Ok(())
 }
 
-async fn one(member: &Member, headers: &str, body: &str) -> Result<()> {
+async fn check_case(member: &Member, headers: &str, body: &str) -> Result<()> {
     let before = guard::before(member).await?;
     let mut stream = TcpStream::connect(address(member.client_url())).await?;
     let request = format!("POST /v3/kv/range HTTP/1.1\r\nHost: a\r\n{headers}\r\n{body}{SMUGGLED}");
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    let read = tokio::time::timeout(ANSWER_WITHIN, stream.read_to_end(&mut answer)).await;
+    let mut response = Vec::new();
+    let read = tokio::time::timeout(RESPONSE_TIMEOUT, stream.read_to_end(&mut response)).await;
     read.context("the connection stays open")?.context("the answer")?;
-    let answer = String::from_utf8_lossy(&answer);
-    ensure!(answer.matches("HTTP/1.1 200").count() <= 1, "two responses: {answer}");
+    let response = String::from_utf8_lossy(&response);
+    ensure!(response.matches("HTTP/1.1 200").count() <= 1, "two responses: {response}");
     guard::after(member, before, CASE_BYTES_MAX).await
 }

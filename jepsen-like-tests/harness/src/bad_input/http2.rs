@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_and_lengths_are_those_of_the_standards() {
+    fn frame_and_length_encodings_match_the_standards() {
         assert_eq!(frame(kind::PING, 1, 2, b"ab"), [0, 0, 2, 6, 1, 0, 0, 0, 2, b'a', b'b']);
         assert_eq!(literal("a", "bc"), [0, 1, b'a', 2, b'b', b'c']);
         // RFC 7541, C.1.2 encodes 1337 with a five-bit prefix as 31, 154, 10. Here the prefix has

@@ -20,8 +20,8 @@ use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::Channel;
 
-use super::data_files::{copy, found};
-use super::{BadInputOutcome, BadInputPlan, fresh, guard};
+use super::data_files::{copy, find_files};
+use super::{BadInputOutcome, BadInputPlan, guard, start_fresh};
 use crate::process::{Member, POLL, Programs, ServerKind, dial};
 
 /// The number of members to corrupt, per unit of the plan's scale.
@@ -34,9 +34,9 @@ const KEYS: u64 = 120;
 const PUTS: u64 = 240;
 const VALUE_BYTES: usize = 3000;
 /// How long reads continue while the other operations run.
-const ASKED_FOR: Duration = Duration::from_millis(400);
-const ENDED_WITHIN: Duration = Duration::from_secs(20);
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const READ_DURATION: Duration = Duration::from_millis(400);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The keys and values that every successful read must return.
 type Pairs = BTreeMap<Bytes, Bytes>;
@@ -56,23 +56,27 @@ pub(super) async fn run(
     plan: &BadInputPlan,
     outcome: &mut BadInputOutcome,
 ) -> Result<()> {
-    let mut member = fresh(programs, ServerKind::Engram, &folder.join("own"), &[]).await?;
+    let mut member = start_fresh(programs, ServerKind::Engram, &folder.join("own"), &[]).await?;
     let pairs = write(&member).await?;
     member.terminate().await?;
     let (data, kept) = (folder.join("own/m0"), folder.join("kept"));
     copy(&data, &kept)?;
-    let mut met = DamageCounts::default();
+    let mut detected = DamageCounts::default();
     for number in 0..MEMBERS * u64::from(plan.scale) {
         drop(std::fs::remove_file(member.log()));
-        let held = damaged(&mut member, &data, &pairs, number, &mut met).await;
-        outcome.check(56, "bits turned in the tables of a member that runs", held);
+        let result = corrupt_and_check(&mut member, &data, &pairs, number, &mut detected).await;
+        outcome.check(56, "bits turned in the tables of a member that runs", result);
         drop(member.kill());
         std::fs::remove_dir_all(&data)?;
         copy(&kept, &data)?;
     }
-    println!("  damage: {met:?}");
-    let reported = (met.refusals > 0 && met.snapshots_refused > 0).then_some(());
-    outcome.check(56, "damage that is met is told", reported.ok_or("the corruption was never detected"));
+    println!("  damage: {detected:?}");
+    let reported = (detected.refusals > 0 && detected.snapshots_refused > 0).then_some(());
+    outcome.check(
+        56,
+        "damage that is met is told",
+        reported.ok_or("the corruption was never detected"),
+    );
     Ok(())
 }
 
@@ -94,19 +98,19 @@ async fn write(member: &Member) -> Result<Pairs> {
     Ok(pairs)
 }
 
-async fn damaged(
+async fn corrupt_and_check(
     member: &mut Member,
     data: &Path,
     pairs: &Pairs,
     number: u64,
-    met: &mut DamageCounts,
+    detected: &mut DamageCounts,
 ) -> Result<()> {
     member.start()?;
     member.ready().await?;
     let channel = dial(member.client_url()).await?;
     // Defragment to get new files, of which nothing is cached in memory yet.
     ensure!(defragment(&channel).await, "defragmenting an intact member failed");
-    turn_bits(data, number)?;
+    flip_bits(data, number)?;
     let work = async {
         let snapshot = async { snapshot(&channel, pairs).await };
         let (read, compacted, defragmented, snapshot) = tokio::join!(
@@ -117,25 +121,25 @@ async fn damaged(
         );
         anyhow::Ok((read?, compacted, defragmented, snapshot?))
     };
-    let (refused, compacted, defragmented, snapshot) = work.await?;
-    met.refusals += refused + u64::from(!compacted) + u64::from(!defragmented);
-    met.snapshots_refused += u64::from(!snapshot);
-    guard::quiet_log(member)?;
+    let (failed_reads, compacted, defragmented, snapshot) = work.await?;
+    detected.refusals += failed_reads + u64::from(!compacted) + u64::from(!defragmented);
+    detected.snapshots_refused += u64::from(!snapshot);
+    guard::check_no_panic(member)?;
     // If the log announces that the member stops, the member must exit.
     if std::fs::read_to_string(member.log())?.contains("the member stops") {
-        ended(member).await?;
-        met.ended += 1;
+        wait_for_exit(member).await?;
+        detected.ended += 1;
     } else if let Some(status) = member.status()? {
         bail!("{status}, without a reason: {}", member.tail());
     } else {
         member.kill()?;
     }
-    restarted(member, pairs).await
+    check_restart(member, pairs).await
 }
 
 /// Flips bits at random positions across the table files, which the member has open.
-fn turn_bits(data: &Path, number: u64) -> Result<()> {
-    let files = found(&data.join("member/state"), ".sst")?;
+fn flip_bits(data: &Path, number: u64) -> Result<()> {
+    let files = find_files(&data.join("member/state"), ".sst")?;
     let lengths =
         files.iter().map(|file| Ok(file.metadata()?.len())).collect::<Result<Vec<_>>>()?;
     let total: u64 = lengths.iter().sum();
@@ -161,8 +165,8 @@ fn turn_bits(data: &Path, number: u64) -> Result<()> {
 /// Repeatedly reads keys, individually and as one range. Returns the number of reads that failed.
 async fn reads(channel: &Channel, pairs: &Pairs) -> Result<u64> {
     let mut kv = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
-    let (began, mut refused) = (Instant::now(), 0);
-    while began.elapsed() < ASKED_FOR {
+    let (began, mut failed_reads) = (Instant::now(), 0);
+    while began.elapsed() < READ_DURATION {
         let all = pb::RangeRequest {
             key: "k".into(),
             range_end: "l".into(),
@@ -176,19 +180,26 @@ async fn reads(channel: &Channel, pairs: &Pairs) -> Result<u64> {
         });
         for request in std::iter::once(all.clone()).chain(singly) {
             let whole = !request.range_end.is_empty();
-            match tokio::time::timeout(ANSWER_WITHIN, kv.range(request.clone())).await {
-                Ok(Ok(answer)) => right(&answer.into_inner().kvs, &request.key, whole, pairs)?,
-                Ok(Err(_)) => refused += 1,
+            match tokio::time::timeout(RESPONSE_TIMEOUT, kv.range(request.clone())).await {
+                Ok(Ok(response)) => {
+                    check_pairs(&response.into_inner().kvs, &request.key, whole, pairs)?
+                }
+                Ok(Err(_)) => failed_reads += 1,
                 Err(_) => bail!("a read hangs"),
             }
         }
     }
-    Ok(refused)
+    Ok(failed_reads)
 }
 
 /// Checks the result of a read. *Errors*: a key or value differs from what was written, or the
 /// number of keys is wrong.
-fn right(found: &[proto::mvccpb::KeyValue], key: &Bytes, whole: bool, pairs: &Pairs) -> Result<()> {
+fn check_pairs(
+    found: &[proto::mvccpb::KeyValue],
+    key: &Bytes,
+    whole: bool,
+    pairs: &Pairs,
+) -> Result<()> {
     let wanted = if whole { pairs.len() } else { 1 };
     ensure!(found.len() == wanted, "{} pairs instead of {wanted}", found.len());
     for pair in found {
@@ -240,8 +251,8 @@ async fn snapshot(channel: &Channel, pairs: &Pairs) -> Result<bool> {
 }
 
 /// Waits for the announced exit, which must have one clear error line and exit code 1.
-async fn ended(member: &mut Member) -> Result<()> {
-    let deadline = Instant::now() + ENDED_WITHIN;
+async fn wait_for_exit(member: &mut Member) -> Result<()> {
+    let deadline = Instant::now() + EXIT_TIMEOUT;
     let status = loop {
         if let Some(status) = member.status()? {
             break status;
@@ -261,12 +272,12 @@ async fn ended(member: &mut Member) -> Result<()> {
 
 /// Restarts the member on the damaged data. It must return every key, fail the read, or exit with a
 /// clear error.
-async fn restarted(member: &mut Member, pairs: &Pairs) -> Result<()> {
+async fn check_restart(member: &mut Member, pairs: &Pairs) -> Result<()> {
     member.start()?;
-    let deadline = Instant::now() + ENDED_WITHIN;
+    let deadline = Instant::now() + EXIT_TIMEOUT;
     loop {
         if member.status()?.is_some() {
-            guard::quiet_log(member)?;
+            guard::check_no_panic(member)?;
             let tail = member.tail();
             let is_clear = tail.lines().last().is_some_and(|line| line.starts_with("engram: "));
             ensure!(is_clear, "the member exited without a clear error: {tail}");
@@ -276,7 +287,9 @@ async fn restarted(member: &mut Member, pairs: &Pairs) -> Result<()> {
         if let Ok(channel) = dial(member.client_url()).await {
             let mut kv = KvClient::new(channel).max_decoding_message_size(usize::MAX);
             match kv.range(all).await {
-                Ok(answer) => return right(&answer.into_inner().kvs, &Bytes::new(), true, pairs),
+                Ok(response) => {
+                    return check_pairs(&response.into_inner().kvs, &Bytes::new(), true, pairs);
+                }
                 // The member has no leader yet, or is about to exit.
                 Err(status) if status.code() == tonic::Code::Unavailable => {}
                 Err(_) => return Ok(()),

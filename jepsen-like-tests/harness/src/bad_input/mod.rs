@@ -40,8 +40,8 @@ use anyhow::Result;
 use crate::process::{self, Member, Programs, ServerKind};
 
 pub use page::page;
-pub use services::OURS_ALONE;
-pub use start_cases::ANSWERED_ANOTHER_WAY;
+pub use services::ENGRAM_ONLY_CASES;
+pub use start_cases::START_DIFFERENCES;
 
 /// The size and selection of a bad-input run.
 #[derive(Debug, Clone)]
@@ -66,15 +66,15 @@ pub struct BadInputOutcome {
 
 impl BadInputOutcome {
     /// Records a check that cannot run on this machine, and reports it as not run.
-    fn skip(&mut self, row: u8, name: &str, why: &str) {
-        programs::not_run(&format!("bad input, row {row}, {name}"), why);
+    fn skip(&mut self, row: u8, name: &str, reason: &str) {
+        programs::not_run(&format!("bad input, row {row}, {name}"), reason);
         self.ran.insert((row, name.to_owned()));
     }
 
     /// Records the result of a check for a table row.
-    fn check(&mut self, row: u8, name: &str, held: Result<(), impl std::fmt::Display>) {
+    fn check(&mut self, row: u8, name: &str, result: Result<(), impl std::fmt::Display>) {
         self.ran.insert((row, name.to_owned()));
-        match held {
+        match result {
             Ok(()) => self.passed += 1,
             Err(wrong) => self.findings.push(format!("row {row}, {name}: {wrong:#}")),
         }
@@ -130,7 +130,7 @@ pub async fn run(
     outcome.findings.extend(other.findings);
     outcome.ran.extend(other.ran);
     if plan.only.is_none() {
-        for (row, name) in rows::of_this_suite() {
+        for (row, name) in rows::suite_checks() {
             if !outcome.ran.contains(&(row, name.to_owned())) {
                 outcome
                     .findings
@@ -149,30 +149,30 @@ async fn services_part(
     plan: &BadInputPlan,
     outcome: &mut BadInputOutcome,
 ) -> Result<()> {
-    let [mut etcd, mut engram] = pair(programs, folder, &[]).await?;
-    let (theirs, ours) = (etcd.client_url().to_owned(), engram.client_url().to_owned());
-    services::run(&theirs, &ours, outcome).await?;
-    frames::run(&theirs, &mut engram, outcome).await?;
+    let [mut etcd, mut engram] = start_pair(programs, folder, &[]).await?;
+    let (etcd_url, engram_url) = (etcd.client_url().to_owned(), engram.client_url().to_owned());
+    services::run(&etcd_url, &engram_url, outcome).await?;
+    frames::run(&etcd_url, &mut engram, outcome).await?;
     http1::run(&engram, outcome).await?;
     floods::run(&mut engram, plan, outcome).await?;
-    administration::run(&theirs, &ours, outcome).await?;
-    guard::quiet_log(&engram)?;
+    administration::run(&etcd_url, &engram_url, outcome).await?;
+    guard::check_no_panic(&engram)?;
     engram.kill()?;
     etcd.kill()
 }
 
 /// Starts a fresh etcd member and a fresh Engram member, and waits until both are ready.
-async fn pair(programs: &Programs, folder: &Path, flags: &[&str]) -> Result<[Member; 2]> {
-    let (theirs, ours) = (folder.join("etcd"), folder.join("engram"));
+async fn start_pair(programs: &Programs, folder: &Path, flags: &[&str]) -> Result<[Member; 2]> {
+    let (etcd_folder, engram_folder) = (folder.join("etcd"), folder.join("engram"));
     let (etcd, engram) = tokio::join!(
-        fresh(programs, ServerKind::Etcd, &theirs, flags),
-        fresh(programs, ServerKind::Engram, &ours, flags)
+        start_fresh(programs, ServerKind::Etcd, &etcd_folder, flags),
+        start_fresh(programs, ServerKind::Engram, &engram_folder, flags)
     );
     Ok([etcd?, engram?])
 }
 
 /// Starts a fresh member, and waits until it is ready.
-async fn fresh(
+async fn start_fresh(
     programs: &Programs,
     kind: ServerKind,
     folder: &Path,

@@ -33,7 +33,7 @@ pub fn page() -> String {
             page.push_str(&format!("\n## {heading}\n\n"));
             page.push_str("| input | response | unchanged or bounded |\n|---|---|---|\n");
         }
-        let cells = [row.input, row.answer, row.unchanged].map(|cell| cell.replace('|', "\\|"));
+        let cells = [row.input, row.response, row.unchanged].map(|cell| cell.replace('|', "\\|"));
         page.push_str(&format!("| {} |\n", cells.join(" | ")));
     }
     page
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn every_number_has_its_row_and_every_row_its_checks() {
+    fn table_has_rows_1_to_60_and_all_their_checks_exist() {
         let numbers: Vec<u8> = rows::all().map(|row| row.number).collect();
         assert_eq!(numbers, (1..=60).collect::<Vec<u8>>());
         let (sources, names) = (own_sources(), services::names());
@@ -78,9 +78,9 @@ mod tests {
                     }
                     BadInputCheck::Suite(name) => sources.contains(&format!("\"{name}\"")),
                     BadInputCheck::Test(file, name) => text(file).contains(&format!("fn {name}(")),
-                    BadInputCheck::Case(suite, file, words) => {
+                    BadInputCheck::Case(suite, file, needle) => {
                         text("xtask/src/stages/suites.rs").contains(suite)
-                            && text(file).contains(words)
+                            && text(file).contains(needle)
                     }
                 };
                 assert!(exists, "row {}: {check:?} does not exist", row.number);

@@ -16,15 +16,15 @@ use hyper::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use proto::peer::{self, snapshot_chunk::Part};
 
-use super::peers::{Stranger, put, term};
-use super::{BadInputOutcome, fresh, guard};
-use crate::diff::gateway::frames::decoded;
+use super::peers::{FakePeer, put, term};
+use super::{BadInputOutcome, guard, start_fresh};
+use crate::diff::gateway::frames::percent_decode;
 use crate::http_client::address;
 use crate::process::{Member, POLL, Programs, ServerKind};
 
 /// The maximum memory growth that one case may cause.
 const CASE_BYTES_MAX: u64 = 64 << 20;
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time within which the member must serve again. A member that heard from another leader waits
 /// for that leader before it starts an election.
 const SERVES_WITHIN: Duration = Duration::from_secs(20);
@@ -66,7 +66,7 @@ pub(super) async fn run(
     folder: &Path,
     outcome: &mut BadInputOutcome,
 ) -> Result<()> {
-    let mut member = fresh(programs, ServerKind::Engram, &folder.join("one"), &[]).await?;
+    let mut member = start_fresh(programs, ServerKind::Engram, &folder.join("one"), &[]).await?;
     put(&member).await?;
     member.terminate().await?;
     let state = folder.join("one/m0/member/state");
@@ -77,15 +77,15 @@ pub(super) async fn run(
         put(&member).await?;
     }
     for (path, expected) in ANNOUNCED_TO {
-        let held = announced(&member, path, expected).await;
-        outcome.check(57, "an append announced with a gigabyte", held);
+        let result = check_oversized_message(&member, path, expected).await;
+        outcome.check(57, "an append announced with a gigabyte", result);
     }
     for (name, term, leads, index, expected) in SNAPSHOTS {
-        let held = snapshot(&member, &older, (*term, *leads, *index), *expected).await;
-        let held = held.and_then(|()| nothing_left(&state));
-        outcome.check(57, name, held);
+        let result = snapshot(&member, &older, (*term, *leads, *index), *expected).await;
+        let result = result.and_then(|()| check_no_leftovers(&state));
+        outcome.check(57, name, result);
     }
-    guard::quiet_log(&member)?;
+    guard::check_no_panic(&member)?;
     member.kill()
 }
 
@@ -118,7 +118,7 @@ async fn snapshot(
 ) -> Result<()> {
     let before = guard::before(member).await?;
     let term = term(member).await?;
-    let mut stranger = Stranger::of(member, 0x5742).await?;
+    let mut stranger = FakePeer::connect(member, 0x5742).await?;
     let announced = files.iter().map(|file| peer::SnapshotFile {
         name: file.name.clone(),
         size_bytes: file.content.len() as u64,
@@ -147,11 +147,11 @@ async fn snapshot(
     parts.push(Part::End(peer::SnapshotEnd { total_bytes }));
     let chunks = parts.into_iter().map(|part| peer::SnapshotChunk { part: Some(part) });
     let sending = stranger.client.snapshot(tokio_stream::iter(chunks.collect::<Vec<_>>()));
-    let answer = tokio::time::timeout(ANSWER_WITHIN, sending).await.context("no response")?;
-    match (answer, expected) {
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, sending).await.context("no response")?;
+    match (response, expected) {
         (Ok(_), None) => {}
-        (Err(refused), Some(expected)) if refused.message().ends_with(expected) => {}
-        (answer, _) => ensure!(false, "expected {expected:?}, got {answer:?}"),
+        (Err(status), Some(expected)) if status.message().ends_with(expected) => {}
+        (response, _) => ensure!(false, "expected {expected:?}, got {response:?}"),
     }
     let began = Instant::now();
     while let Err(error) = put_once(member).await {
@@ -166,12 +166,12 @@ async fn snapshot(
 }
 
 async fn put_once(member: &Member) -> Result<()> {
-    tokio::time::timeout(ANSWER_WITHIN, put(member)).await?
+    tokio::time::timeout(RESPONSE_TIMEOUT, put(member)).await?
 }
 
 /// Checks that the state directory has no leftovers of the sent snapshot, and that the old state
 /// was not replaced.
-fn nothing_left(state: &Path) -> Result<()> {
+fn check_no_leftovers(state: &Path) -> Result<()> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(state)? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
@@ -183,7 +183,7 @@ fn nothing_left(state: &Path) -> Result<()> {
 
 /// Checks that a message that announces one gigabyte is rejected immediately, and that the bytes
 /// actually sent are not retained.
-async fn announced(member: &Member, path: &str, expected: &str) -> Result<()> {
+async fn check_oversized_message(member: &Member, path: &str, expected: &str) -> Result<()> {
     let before = guard::before(member).await?;
     let urls = member.arguments().iter();
     let url = urls.filter_map(|flag| flag.strip_prefix("--listen-peer-urls=")).next();
@@ -199,17 +199,19 @@ async fn announced(member: &Member, path: &str, expected: &str) -> Result<()> {
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(Full::new(Bytes::from(body)))?;
-    let answer = async {
+    let response = async {
         let (head, body) = sender.send_request(request).await?.into_parts();
         let trailers = body.collect().await?.trailers().cloned().unwrap_or_default();
         let lookup = |name: &str| trailers.get(name).or_else(|| head.headers.get(name)).cloned();
         let values = ["grpc-status", "grpc-message"].map(lookup);
-        let texts = values.map(|raw| raw.map(|raw| decoded(raw.as_bytes())).unwrap_or_default());
+        let texts =
+            values.map(|raw| raw.map(|raw| percent_decode(raw.as_bytes())).unwrap_or_default());
         anyhow::Ok(texts.join(" "))
     };
-    let answer = tokio::time::timeout(ANSWER_WITHIN, answer).await.context("no response")??;
+    let response =
+        tokio::time::timeout(RESPONSE_TIMEOUT, response).await.context("no response")??;
     driving.abort();
-    ensure!(programs::glob(expected, &answer), "unexpected response: {answer}");
+    ensure!(programs::glob(expected, &response), "unexpected response: {response}");
     guard::after(member, before, CASE_BYTES_MAX).await
 }
 
@@ -225,7 +227,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_checksum_is_the_standards() {
+    fn crc32c_matches_the_standard_check_value() {
         assert_eq!(super::crc32c(b"123456789"), 0xe306_9283);
     }
 }

@@ -21,7 +21,7 @@ use services::peer::peer_client::PeerClient;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::{BadInputOutcome, fresh, guard};
+use super::{BadInputOutcome, guard, start_fresh};
 use crate::process::{Member, POLL, Programs, ServerKind, cluster, dial};
 
 /// The maximum memory growth that one case may cause. It is less than the size of the largest
@@ -33,7 +33,7 @@ const BUSY_FOR: Duration = Duration::from_secs(10);
 
 /// The kind of invalid peer request to send.
 #[derive(Debug, Clone, Copy)]
-enum Send {
+enum InvalidPeerRequest {
     NoHeader,
     OtherCluster,
     OtherMember,
@@ -55,78 +55,90 @@ enum Send {
     ProposeNothing,
 }
 
-const CASES: &[(&str, Send, &str)] = &[
-    ("a call without a header", Send::NoHeader, "FailedPrecondition: *no header"),
+const CASES: &[(&str, InvalidPeerRequest, &str)] = &[
+    ("a call without a header", InvalidPeerRequest::NoHeader, "FailedPrecondition: *no header"),
     (
         "a call of another cluster",
-        Send::OtherCluster,
+        InvalidPeerRequest::OtherCluster,
         "FailedPrecondition: *call for cluster 1 reached cluster *",
     ),
-    ("a call for another member", Send::OtherMember, "FailedPrecondition: *"),
+    ("a call for another member", InvalidPeerRequest::OtherMember, "FailedPrecondition: *"),
     (
         "a call in the member's own name",
-        Send::FromItself,
+        InvalidPeerRequest::FromItself,
         "FailedPrecondition: *a second member * is running",
     ),
     (
         "a call without a data directory",
-        Send::ShortIdentity,
+        InvalidPeerRequest::ShortIdentity,
         "FailedPrecondition: *names no data directory",
     ),
     (
         "a vote in the last term there is",
-        Send::VoteOfLastTerm,
+        InvalidPeerRequest::VoteOfLastTerm,
         "Aborted: *malformed message: the term 18446744073709551615 is out of range",
     ),
     (
         "a leader of the last term there is",
-        Send::LeaderOfLastTerm,
+        InvalidPeerRequest::LeaderOfLastTerm,
         "Aborted: *malformed message: the term 18446744073709551615 is out of range",
     ),
     (
         "entries behind the last index there is",
-        Send::AfterLastIndex,
-        "Aborted: *malformed message: the index 18446744073709551615 is in no log",
+        InvalidPeerRequest::AfterLastIndex,
+        "Aborted: *malformed message: the index 18446744073709551615 is out of range",
     ),
     (
         "a commit of the last index there is",
-        Send::CommitOfLastIndex,
-        "Aborted: *malformed message: the index 18446744073709551615 is in no log",
+        InvalidPeerRequest::CommitOfLastIndex,
+        "Aborted: *malformed message: the index 18446744073709551615 is out of range",
     ),
     (
         "an entry at the last index there is",
-        Send::EntryOfLastIndex,
+        InvalidPeerRequest::EntryOfLastIndex,
         "Aborted: *malformed message: entries that do not follow one another",
     ),
     (
         "entries with a gap",
-        Send::EntriesWithGap,
+        InvalidPeerRequest::EntriesWithGap,
         "Aborted: *malformed message: entries that do not follow one another",
     ),
     (
         "an entry of no kind",
-        Send::EntryWithoutKind,
+        InvalidPeerRequest::EntryWithoutKind,
         "Aborted: *malformed message: an entry of an unknown kind",
     ),
-    ("an append of 120 MiB", Send::TooLarge, "OutOfRange: *"),
+    ("an append of 120 MiB", InvalidPeerRequest::TooLarge, "OutOfRange: *"),
     (
         "a snapshot without a beginning",
-        Send::SnapshotWithoutBegin,
+        InvalidPeerRequest::SnapshotWithoutBegin,
         "Aborted: *malformed message: a snapshot without a beginning",
     ),
-    ("a snapshot with a file outside of its folder", Send::SnapshotOutside, "Aborted: *"),
+    (
+        "a snapshot with a file outside of its folder",
+        InvalidPeerRequest::SnapshotOutside,
+        "Aborted: *",
+    ),
     (
         "a snapshot with a piece of no file",
-        Send::SnapshotOfNoFile,
+        InvalidPeerRequest::SnapshotOfNoFile,
         "Aborted: *malformed message: a piece of no file",
     ),
     (
         "a snapshot with an altered piece",
-        Send::SnapshotAltered,
+        InvalidPeerRequest::SnapshotAltered,
         "Aborted: *a piece was altered on its way",
     ),
-    ("a snapshot that breaks off", Send::SnapshotBrokenOff, "Aborted: *snapshot broken off"),
-    ("a proposal of nothing", Send::ProposeNothing, "Aborted: *malformed message: no command"),
+    (
+        "a snapshot that breaks off",
+        InvalidPeerRequest::SnapshotBrokenOff,
+        "Aborted: *snapshot broken off",
+    ),
+    (
+        "a proposal of nothing",
+        InvalidPeerRequest::ProposeNothing,
+        "Aborted: *malformed message: no command",
+    ),
 ];
 
 /// Runs all peer port cases.
@@ -135,27 +147,33 @@ pub(super) async fn run(
     folder: &Path,
     outcome: &mut BadInputOutcome,
 ) -> Result<()> {
-    let mut member = fresh(programs, ServerKind::Engram, &folder.join("one"), &[]).await?;
-    let mut stranger = Stranger::of(&member, 0x5742).await?;
+    let mut member = start_fresh(programs, ServerKind::Engram, &folder.join("one"), &[]).await?;
+    let mut fake_peer = FakePeer::connect(&member, 0x5742).await?;
     for (name, send, expected) in CASES {
-        let held = one(&member, &mut stranger, *send, expected).await;
-        outcome.check(57, name, held);
+        let result = run_case(&member, &mut fake_peer, *send, expected).await;
+        outcome.check(57, name, result);
     }
     let left = std::fs::read_dir(folder)?.count();
-    let held = (left == 1).then_some(()).ok_or(format!("{left} files beside the member's folder"));
-    outcome.check(57, "nothing is written outside of the member's folder", held);
+    let result =
+        (left == 1).then_some(()).ok_or(format!("{left} files beside the member's folder"));
+    outcome.check(57, "nothing is written outside of the member's folder", result);
     member.kill()?;
-    let held = removed_member(programs, &folder.join("three")).await;
-    outcome.check(57, "a vote for a member that was removed", held);
+    let result = removed_member(programs, &folder.join("three")).await;
+    outcome.check(57, "a vote for a member that was removed", result);
     Ok(())
 }
 
-async fn one(member: &Member, stranger: &mut Stranger, send: Send, expected: &str) -> Result<()> {
+async fn run_case(
+    member: &Member,
+    fake_peer: &mut FakePeer,
+    send: InvalidPeerRequest,
+    expected: &str,
+) -> Result<()> {
     let before = guard::before(member).await?;
     let term = term(member).await?;
     let deadline = Instant::now() + BUSY_FOR;
     let reply = loop {
-        let reply = stranger.send(send).await;
+        let reply = fake_peer.send(send).await;
         let reply = reply.err().map_or_else(
             || "it was accepted".to_owned(),
             |status| format!("{:?}: {}", status.code(), status.message()),
@@ -187,14 +205,14 @@ pub(super) async fn put(member: &Member) -> Result<()> {
 }
 
 /// A client that knows a member's cluster and poses as one of its peers.
-pub(super) struct Stranger {
+pub(super) struct FakePeer {
     pub(super) client: PeerClient<Channel>,
     pub(super) header: peer::PeerHeader,
     pub(super) leader: peer::Vote,
 }
 
-impl Stranger {
-    pub(super) async fn of(member: &Member, id: u64) -> Result<Self> {
+impl FakePeer {
+    pub(super) async fn connect(member: &Member, id: u64) -> Result<Self> {
         let url =
             member.arguments().iter().find_map(|flag| flag.strip_prefix("--listen-peer-urls="));
         let channel = dial(url.context("a peer URL")?).await?;
@@ -224,39 +242,41 @@ impl Stranger {
     }
 
     /// Sends an invalid request. *Errors*: the status with which the member rejects it.
-    async fn send(&mut self, send: Send) -> Result<(), Status> {
+    async fn send(&mut self, send: InvalidPeerRequest) -> Result<(), Status> {
         match send {
-            Send::NoHeader
-            | Send::OtherCluster
-            | Send::OtherMember
-            | Send::FromItself
-            | Send::ShortIdentity => self.send_as_another(send).await,
-            Send::VoteOfLastTerm => {
+            InvalidPeerRequest::NoHeader
+            | InvalidPeerRequest::OtherCluster
+            | InvalidPeerRequest::OtherMember
+            | InvalidPeerRequest::FromItself
+            | InvalidPeerRequest::ShortIdentity => self.send_as_another(send).await,
+            InvalidPeerRequest::VoteOfLastTerm => {
                 let vote = peer::Vote { term: u64::MAX, committed: false, ..self.leader };
-                let ask = peer::VoteRequest { vote: Some(vote), ..self.vote() };
-                self.client.vote(ask).await.map(drop)
+                let request = peer::VoteRequest { vote: Some(vote), ..self.vote() };
+                self.client.vote(request).await.map(drop)
             }
-            Send::ProposeNothing => {
+            InvalidPeerRequest::ProposeNothing => {
                 let header = Some(self.header.clone());
                 let propose = peer::ProposeRequest { header, ..Default::default() };
                 self.client.propose(propose).await.map(drop)
             }
-            Send::SnapshotWithoutBegin
-            | Send::SnapshotOutside
-            | Send::SnapshotOfNoFile
-            | Send::SnapshotAltered
-            | Send::SnapshotBrokenOff => self.send_snapshot(send).await,
+            InvalidPeerRequest::SnapshotWithoutBegin
+            | InvalidPeerRequest::SnapshotOutside
+            | InvalidPeerRequest::SnapshotOfNoFile
+            | InvalidPeerRequest::SnapshotAltered
+            | InvalidPeerRequest::SnapshotBrokenOff => self.send_snapshot(send).await,
             _ => self.client.heartbeat(self.wrong_append(send)).await.map(drop),
         }
     }
 
-    async fn send_as_another(&mut self, send: Send) -> Result<(), Status> {
+    async fn send_as_another(&mut self, send: InvalidPeerRequest) -> Result<(), Status> {
         let own = self.header.clone();
         let header = match send {
-            Send::OtherCluster => Some(peer::PeerHeader { cluster_id: 1, ..own }),
-            Send::OtherMember => Some(peer::PeerHeader { to_member_id: 1, ..own }),
-            Send::FromItself => Some(peer::PeerHeader { from_member_id: own.to_member_id, ..own }),
-            Send::ShortIdentity => {
+            InvalidPeerRequest::OtherCluster => Some(peer::PeerHeader { cluster_id: 1, ..own }),
+            InvalidPeerRequest::OtherMember => Some(peer::PeerHeader { to_member_id: 1, ..own }),
+            InvalidPeerRequest::FromItself => {
+                Some(peer::PeerHeader { from_member_id: own.to_member_id, ..own })
+            }
+            InvalidPeerRequest::ShortIdentity => {
                 Some(peer::PeerHeader { from_identity: Bytes::from_static(b"x"), ..own })
             }
             _ => None,
@@ -264,26 +284,32 @@ impl Stranger {
         self.client.heartbeat(peer::AppendRequest { header, ..self.append() }).await.map(drop)
     }
 
-    fn wrong_append(&self, send: Send) -> peer::AppendRequest {
+    fn wrong_append(&self, send: InvalidPeerRequest) -> peer::AppendRequest {
         let last = peer::LogId { term: 1, index: u64::MAX };
         let blank = || Some(entry::Payload::Blank(Blank {}));
         let at = |index, payload| Entry { term: 1, index, payload };
         let usual = self.append();
         match send {
-            Send::LeaderOfLastTerm => {
+            InvalidPeerRequest::LeaderOfLastTerm => {
                 let vote = peer::Vote { term: u64::MAX, ..self.leader };
                 peer::AppendRequest { vote: Some(vote), ..usual }
             }
-            Send::AfterLastIndex => peer::AppendRequest { prev_log_id: Some(last), ..usual },
-            Send::CommitOfLastIndex => peer::AppendRequest { leader_commit: Some(last), ..usual },
-            Send::EntryOfLastIndex => {
+            InvalidPeerRequest::AfterLastIndex => {
+                peer::AppendRequest { prev_log_id: Some(last), ..usual }
+            }
+            InvalidPeerRequest::CommitOfLastIndex => {
+                peer::AppendRequest { leader_commit: Some(last), ..usual }
+            }
+            InvalidPeerRequest::EntryOfLastIndex => {
                 peer::AppendRequest { entries: vec![at(u64::MAX, blank())], ..usual }
             }
-            Send::EntriesWithGap => {
+            InvalidPeerRequest::EntriesWithGap => {
                 let entries = vec![at(0, blank()), at(2, blank())];
                 peer::AppendRequest { entries, ..usual }
             }
-            Send::EntryWithoutKind => peer::AppendRequest { entries: vec![at(0, None)], ..usual },
+            InvalidPeerRequest::EntryWithoutKind => {
+                peer::AppendRequest { entries: vec![at(0, None)], ..usual }
+            }
             _ => {
                 let batch = Bytes::from(vec![7; 1 << 20]);
                 let payload = Some(entry::Payload::Batch(batch));
@@ -293,11 +319,11 @@ impl Stranger {
         }
     }
 
-    async fn send_snapshot(&mut self, send: Send) -> Result<(), Status> {
+    async fn send_snapshot(&mut self, send: InvalidPeerRequest) -> Result<(), Status> {
         let file =
             |name: &str| peer::SnapshotFile { name: name.to_owned(), size_bytes: 4, crc32c: 0 };
         let name = match send {
-            Send::SnapshotOutside => "../../../../outside",
+            InvalidPeerRequest::SnapshotOutside => "../../../../outside",
             _ => "000001.sst",
         };
         // An encoded membership with one voter.
@@ -311,14 +337,18 @@ impl Stranger {
             is_offer: false,
         };
         let piece = peer::SnapshotData {
-            file: if matches!(send, Send::SnapshotOfNoFile) { 9 } else { 0 },
+            file: if matches!(send, InvalidPeerRequest::SnapshotOfNoFile) { 9 } else { 0 },
             offset_bytes: 0,
             data: Bytes::from_static(b"abcd"),
             // The CRC-32C of `abcd`, or a wrong checksum for the altered case.
-            crc32c: if matches!(send, Send::SnapshotAltered) { 1 } else { 0x92c8_0a31 },
+            crc32c: if matches!(send, InvalidPeerRequest::SnapshotAltered) {
+                1
+            } else {
+                0x92c8_0a31
+            },
         };
         let mut parts = Vec::new();
-        if !matches!(send, Send::SnapshotWithoutBegin) {
+        if !matches!(send, InvalidPeerRequest::SnapshotWithoutBegin) {
             parts.push(Part::Begin(begin));
         }
         parts.push(Part::Data(piece));
@@ -338,11 +368,11 @@ async fn removed_member(programs: &Programs, folder: &Path) -> Result<()> {
     for member in &mut members {
         member.ready().await?;
     }
-    let mut ask = ClusterClient::new(dial(members[0].client_url()).await?);
-    let gone = Stranger::of(&members[2], 1).await?.header;
+    let mut client = ClusterClient::new(dial(members[0].client_url()).await?);
+    let gone = FakePeer::connect(&members[2], 1).await?.header;
     let id = gone.to_member_id;
-    ask.member_remove(pb::MemberRemoveRequest { id }).await?;
-    members[2].ended().await.context("the removed member")?;
+    client.member_remove(pb::MemberRemoveRequest { id }).await?;
+    members[2].wait_for_exit().await.context("the removed member")?;
     for member in &members[..2] {
         while term_of(member).await.is_none() {
             crate::pause::pause(POLL).await;
@@ -350,7 +380,7 @@ async fn removed_member(programs: &Programs, folder: &Path) -> Result<()> {
     }
     let before = term(&members[0]).await?;
     for member in &members[..2] {
-        let mut removed = Stranger::of(member, id).await?;
+        let mut removed = FakePeer::connect(member, id).await?;
         removed.header.from_identity = gone.to_identity.clone();
         removed.leader.term += 5;
         let reply = removed.client.vote(removed.vote()).await.context("a vote")?.into_inner();
@@ -359,7 +389,7 @@ async fn removed_member(programs: &Programs, folder: &Path) -> Result<()> {
     }
     ensure!(term(&members[0]).await? == before, "the term has changed");
     for member in &mut members[..2] {
-        guard::quiet_log(member)?;
+        guard::check_no_panic(member)?;
         member.kill()?;
     }
     Ok(())

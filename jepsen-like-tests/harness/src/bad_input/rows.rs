@@ -13,7 +13,7 @@ pub(super) struct BadInputRow {
     pub(super) number: u8,
     pub(super) input: &'static str,
     /// The expected response: the exact error message and code, or the result that is served.
-    pub(super) answer: &'static str,
+    pub(super) response: &'static str,
     /// The state that must not change, or the resource that must not grow.
     pub(super) unchanged: &'static str,
     pub(super) checks: &'static [BadInputCheck],
@@ -39,11 +39,11 @@ use BadInputCheck::{Case, Services, Suite, Test};
 pub(super) const fn row(
     number: u8,
     input: &'static str,
-    answer: &'static str,
+    response: &'static str,
     unchanged: &'static str,
     checks: &'static [BadInputCheck],
 ) -> BadInputRow {
-    BadInputRow { number, input, answer, unchanged, checks }
+    BadInputRow { number, input, response, unchanged, checks }
 }
 
 /// Returns all rows in order.
@@ -52,7 +52,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static BadInputRow> {
 }
 
 /// Returns the row number and name of each check of this suite that a row names.
-pub(super) fn of_this_suite() -> Vec<(u8, &'static str)> {
+pub(super) fn suite_checks() -> Vec<(u8, &'static str)> {
     let mut named = services::names();
     for row in all() {
         named.extend(row.checks.iter().filter_map(|check| match check {
@@ -87,7 +87,7 @@ const GRPC: &[BadInputRow] = &[
             Services,
             Test(
                 "server/tests/services/auth_advisories.rs",
-                "a_watch_without_an_end_needs_all_that_follows",
+                "an_open_ended_watch_needs_read_permission_on_the_whole_range",
             ),
             Case("authentication", AUTH_SCRIPT, "(\"x\", \"\\0\")"),
         ],
@@ -142,7 +142,10 @@ const GRPC: &[BadInputRow] = &[
         PAIRS,
         &[
             Services,
-            Test("store/src/validate.rs", "nesting_is_bounded_before_a_decoder_would_refuse_it"),
+            Test(
+                "store/src/validate.rs",
+                "txn_nesting_limit_stays_within_the_protobuf_decoder_limit",
+            ),
             Test(
                 "proto/messages/tests/nesting.rs",
                 "a_request_beyond_prosts_limit_is_an_error_and_not_a_crash",
@@ -199,8 +202,8 @@ const GRPC: &[BadInputRow] = &[
         PAIRS,
         &[
             Services,
-            Test(HUB, "cancel_of_an_unknown_id_is_silent"),
-            Test(HUB, "an_id_used_again_does_not_get_the_events_of_the_first"),
+            Test(HUB, "cancel_of_an_unknown_id_gets_no_response"),
+            Test(HUB, "reused_watch_id_does_not_receive_events_of_the_canceled_watcher"),
         ],
     ),
     row(
@@ -222,7 +225,7 @@ const GRPC: &[BadInputRow] = &[
         "10,000 watches on one stream; one over the limit",
         "served; refused with its reason",
         "other streams",
-        &[Services, Test(HUB, "one_watcher_too_many_is_refused")],
+        &[Services, Test(HUB, "watcher_beyond_the_per_stream_limit_is_rejected")],
     ),
     row(
         21,
@@ -250,7 +253,10 @@ const GRPC: &[BadInputRow] = &[
             Suite("settings"),
             Suite("headers of a megabyte"),
             Suite("a hundred answers that no window lets through"),
-            Test("server/tests/services/watch.rs", "watches_of_a_half_closed_stream_go_on"),
+            Test(
+                "server/tests/services/watch.rs",
+                "watches_continue_after_the_client_half_closes_the_stream",
+            ),
         ],
     ),
     row(
@@ -340,7 +346,10 @@ const GRPC: &[BadInputRow] = &[
             Suite("a JWT without a revision"),
             Suite("a JWT for nobody"),
             Suite("a sound token afterwards"),
-            Test("server/tests/services/auth.rs", "tokens_end_by_time_and_with_their_user"),
+            Test(
+                "server/tests/services/auth.rs",
+                "tokens_expire_when_idle_and_on_password_change_or_user_deletion",
+            ),
         ],
     ),
     row(
@@ -355,7 +364,10 @@ const GRPC: &[BadInputRow] = &[
             Suite("a range of nothing granted"),
             Suite("a role that is no role given to a user"),
             Suite("a role made twice"),
-            Test("server/tests/services/auth.rs", "root_cannot_be_taken_away_while_it_guards"),
+            Test(
+                "server/tests/services/auth.rs",
+                "root_user_and_role_cannot_be_removed_while_auth_is_enabled",
+            ),
             Case("authentication", AUTH_SCRIPT, "AuthCall::UserDelete(\"root\")"),
         ],
     ),
@@ -375,10 +387,13 @@ const GRPC: &[BadInputRow] = &[
             Suite("one learner too many"),
             Suite("nobody removed"),
             Suite("a removed member removed again"),
-            Test("server/tests/services/members.rs", "refusals_have_etcds_words_and_codes"),
+            Test(
+                "server/tests/services/members.rs",
+                "membership_errors_have_etcd_messages_and_codes",
+            ),
             Test(
                 "raft/tests/consensus/membership.rs",
-                "changes_that_would_end_the_quorum_are_refused",
+                "membership_changes_that_would_lose_the_quorum_are_rejected",
             ),
         ],
     ),
@@ -408,7 +423,10 @@ const GRPC: &[BadInputRow] = &[
         "download slots and open files",
         &[
             Suite("a snapshot given up in its midst, twenty times"),
-            Test("server/tests/services/snapshot.rs", "a_client_that_goes_away_frees_its_turn"),
+            Test(
+                "server/tests/services/snapshot.rs",
+                "a_disconnected_client_frees_its_snapshot_slot",
+            ),
         ],
     ),
     row(
@@ -426,7 +444,7 @@ const GRPC: &[BadInputRow] = &[
         &[
             Suite("leadership moved to a learner"),
             Suite("leadership moved to nobody"),
-            Test("server/tests/services/maintenance.rs", "a_lone_leader_cannot_move_its_office"),
+            Test("server/tests/services/maintenance.rs", "move_leader_rejects_an_unknown_target"),
         ],
     ),
     row(

@@ -1,7 +1,7 @@
 //! Sends invalid requests to the KV, lease and watch services.
 //!
 //! Invariants: the expected results listed here apply to etcd too, except for the cases in
-//! [`OURS_ALONE`], which give the reason. A rejected request leaves HashKV and the revision
+//! [`ENGRAM_ONLY_CASES`], which give the reason. A rejected request leaves HashKV and the revision
 //! unchanged.
 //!
 //! Must not know: how a server decodes.
@@ -20,11 +20,11 @@ use proto::etcdserverpb::{
 
 use super::BadInputOutcome;
 use crate::diff::generate::{DiffStep, STREAMS};
-use crate::diff::{DiffPeer, PeerAnswer};
+use crate::diff::{DiffPeer, DiffResponse};
 use crate::process::POLL;
 
 /// The cases to which etcd responds differently, each with the reason for Engram's behavior.
-pub const OURS_ALONE: &[(&str, &str)] = &[(
+pub const ENGRAM_ONLY_CASES: &[(&str, &str)] = &[(
     "a transaction nested 101 deep",
     "Engram's decoder stops at 100 levels of messages, and each transaction takes two \
          levels. etcd's decoder accepts 10,000.",
@@ -32,13 +32,13 @@ pub const OURS_ALONE: &[(&str, &str)] = &[(
 
 /// The expected response to a case.
 #[derive(Debug, Clone, Copy)]
-enum ExpectedAnswer {
+enum ExpectedServiceResponse {
     /// Exactly this error. The state must not change.
     Error(&'static str),
     /// An error that ends with this text. The decoder puts the whole field path before it.
     ErrorEnding(&'static str),
     /// A response that contains this text.
-    Answer(&'static str),
+    Contains(&'static str),
 }
 
 /// One bad-input request with its expected response.
@@ -46,7 +46,7 @@ struct ServiceCase {
     row: u8,
     name: &'static str,
     step: DiffStep,
-    expected: ExpectedAnswer,
+    expected: ExpectedServiceResponse,
 }
 
 /// Runs every case on both servers.
@@ -59,26 +59,26 @@ pub(super) async fn run(
         [("etcd", DiffPeer::open(etcd_url).await?), ("engram", DiffPeer::open(engram_url).await?)];
     for (name, peer) in &mut peers {
         for step in preparation() {
-            let answer = peer.answer(&step).await?;
-            ensure!(answer.succeeded, "{name}: preparing with {step:?}: {}", answer.text);
+            let response = peer.send_step(&step).await?;
+            ensure!(response.succeeded, "{name}: preparing with {step:?}: {}", response.text);
         }
     }
-    for (name, _) in OURS_ALONE {
+    for (name, _) in ENGRAM_ONLY_CASES {
         let is_used = cases().iter().any(|case| case.name == *name);
         ensure!(is_used, "this exception matched nothing: {name}");
     }
     for case in cases() {
-        let ours_alone = OURS_ALONE.iter().any(|(name, _)| *name == case.name);
-        let mut held = Ok(());
+        let is_engram_only = ENGRAM_ONLY_CASES.iter().any(|(name, _)| *name == case.name);
+        let mut result = Ok(());
         for (name, peer) in &mut peers {
-            if *name == "etcd" && ours_alone {
+            if *name == "etcd" && is_engram_only {
                 continue;
             }
             if let Some(finding) = run_case(peer, &case).await? {
-                held = Err(format!("{name}: {finding}"));
+                result = Err(format!("{name}: {finding}"));
             }
         }
-        outcome.check(case.row, case.name, held);
+        outcome.check(case.row, case.name, result);
     }
     let [(_, etcd), (_, engram)] = &mut peers;
     watches(etcd, engram, outcome).await
@@ -88,11 +88,11 @@ pub(super) async fn run(
 pub(super) fn names() -> Vec<(u8, &'static str)> {
     let named = cases().into_iter().map(|case| (case.row, case.name));
     let watches = watch_cases().into_iter().map(|(row, name, ..)| (row, name));
-    named.chain(watches).chain(LAST.iter().copied()).collect()
+    named.chain(watches).chain(MULTI_REQUEST_CASES.iter().copied()).collect()
 }
 
 /// The cases that consist of more than one request.
-const LAST: [(u8, &str); 3] = [
+const MULTI_REQUEST_CASES: [(u8, &str); 3] = [
     (19, "a progress request before any watch"),
     (20, "10,000 watches on one stream"),
     (5, "the last byte that fits"),
@@ -100,17 +100,21 @@ const LAST: [(u8, &str); 3] = [
 
 async fn run_case(peer: &mut DiffPeer, case: &ServiceCase) -> Result<Option<String>> {
     let before = state(peer).await?;
-    let text = shown(&case.step, peer.answer(&case.step).await?)?;
+    let text = format_response(&case.step, peer.send_step(&case.step).await?)?;
     let unchanged = state(peer).await? == before;
     let wrong = match case.expected {
-        ExpectedAnswer::Error(expected) if text != format!("error {expected}") => Some(expected),
-        ExpectedAnswer::Answer(expected) if !text.contains(expected) => Some(expected),
-        ExpectedAnswer::ErrorEnding(expected)
+        ExpectedServiceResponse::Error(expected) if text != format!("error {expected}") => {
+            Some(expected)
+        }
+        ExpectedServiceResponse::Contains(expected) if !text.contains(expected) => Some(expected),
+        ExpectedServiceResponse::ErrorEnding(expected)
             if !(text.starts_with("error Internal: ") && text.ends_with(expected)) =>
         {
             Some(expected)
         }
-        ExpectedAnswer::Error(_) | ExpectedAnswer::ErrorEnding(_) if !unchanged => {
+        ExpectedServiceResponse::Error(_) | ExpectedServiceResponse::ErrorEnding(_)
+            if !unchanged =>
+        {
             Some("an unchanged state")
         }
         _ => None,
@@ -119,14 +123,14 @@ async fn run_case(peer: &mut DiffPeer, case: &ServiceCase) -> Result<Option<Stri
 }
 
 /// Formats a response with the `Debug` output of its message type.
-fn shown(step: &DiffStep, answer: PeerAnswer) -> Result<String> {
-    let Some(message) = answer.message else { return Ok(answer.text) };
+fn format_response(step: &DiffStep, response: DiffResponse) -> Result<String> {
+    let Some(message) = response.message else { return Ok(response.text) };
     Ok(match step {
         DiffStep::Range(_) => format!("{:?}", RangeResponse::decode(message)?),
         DiffStep::Put(_) => format!("{:?}", PutResponse::decode(message)?),
         DiffStep::Txn(_) => format!("{:?}", TxnResponse::decode(message)?),
         DiffStep::Grant(_) => format!("{:?}", LeaseGrantResponse::decode(message)?),
-        _ => answer.text,
+        _ => response.text,
     })
 }
 
@@ -136,7 +140,7 @@ fn clip(text: &str) -> &str {
 
 /// Returns the revision and the hash of all key-value pairs.
 async fn state(peer: &mut DiffPeer) -> Result<String> {
-    Ok(peer.answer(&DiffStep::HashKv(0)).await?.text)
+    Ok(peer.send_step(&DiffStep::HashKv(0)).await?.text)
 }
 
 fn preparation() -> Vec<DiffStep> {
@@ -211,10 +215,10 @@ fn cases() -> Vec<ServiceCase> {
 /// How much the encoded length of the request ID in etcd's log entries varies.
 const ID_LENGTH_VARIES_BYTES: usize = 1;
 
-type Add<'a> = &'a mut dyn FnMut(u8, &'static str, DiffStep, ExpectedAnswer);
+type Add<'a> = &'a mut dyn FnMut(u8, &'static str, DiffStep, ExpectedServiceResponse);
 
 fn keys_and_sizes(case: Add<'_>) {
-    use ExpectedAnswer::{Answer, Error};
+    use ExpectedServiceResponse::{Contains, Error};
     case(1, "put with an empty key", DiffStep::Put(put(b"", b"x")), Error(EMPTY_KEY));
     case(
         1,
@@ -222,16 +226,21 @@ fn keys_and_sizes(case: Add<'_>) {
         DiffStep::Delete(DeleteRangeRequest::default()),
         Error(EMPTY_KEY),
     );
-    case(2, "range end before the key", DiffStep::Range(range(b"b", b"a")), Answer("count: 0"));
-    case(3, "range end of one zero byte", DiffStep::Range(range(b"b", b"\0")), Answer("count: 1"));
-    case(4, "a key of 64 KiB", DiffStep::Put(put(&[b'k'; 65_536], b"x")), Answer("PutResponse"));
+    case(2, "range end before the key", DiffStep::Range(range(b"b", b"a")), Contains("count: 0"));
+    case(
+        3,
+        "range end of one zero byte",
+        DiffStep::Range(range(b"b", b"\0")),
+        Contains("count: 1"),
+    );
+    case(4, "a key of 64 KiB", DiffStep::Put(put(&[b'k'; 65_536], b"x")), Contains("PutResponse"));
     case(4, "a key of 1.5 MiB", DiffStep::Put(put(&[b'k'; 1_572_864], b"x")), Error(TOO_LARGE));
     // The limit applies to the log entry, whose header length differs between the servers.
     case(
         5,
         "a request near the limit",
         DiffStep::Put(put(b"v", &[0; 1_572_800])),
-        Answer("PutResponse"),
+        Contains("PutResponse"),
     );
     case(
         5,
@@ -242,16 +251,16 @@ fn keys_and_sizes(case: Add<'_>) {
 }
 
 fn numbers_and_leases(case: Add<'_>) {
-    use ExpectedAnswer::{Answer, Error};
+    use ExpectedServiceResponse::{Contains, Error};
     let limited = |limit| RangeRequest { limit, ..range(b"a", b"\0") };
     let at = |revision| RangeRequest { revision, ..range(b"a", b"") };
     let leased = |lease| PutRequest { lease, ..put(b"a", b"x") };
     let grant = |id, ttl| DiffStep::Grant(LeaseGrantRequest { id, ttl });
-    case(6, "a negative limit", DiffStep::Range(limited(-1)), Answer("more: false"));
-    case(6, "a negative revision", DiffStep::Range(at(-1)), Answer("count: 1"));
+    case(6, "a negative limit", DiffStep::Range(limited(-1)), Contains("more: false"));
+    case(6, "a negative revision", DiffStep::Range(at(-1)), Contains("count: 1"));
     case(6, "a negative lease id", DiffStep::Put(leased(-3)), Error(NO_LEASE));
-    case(6, "a negative time to live", grant(701, -5), Answer("ttl: 2,"));
-    case(7, "a time to live of zero", grant(702, 0), Answer("ttl: 2,"));
+    case(6, "a negative time to live", grant(701, -5), Contains("ttl: 2,"));
+    case(7, "a time to live of zero", grant(702, 0), Contains("ttl: 2,"));
     let too_large = "OutOfRange: etcdserver: too large lease TTL";
     case(7, "the largest time to live", grant(703, i64::MAX), Error(too_large));
     let taken = "FailedPrecondition: etcdserver: lease already exists";
@@ -268,24 +277,24 @@ fn numbers_and_leases(case: Add<'_>) {
 }
 
 fn transactions(case: Add<'_>) {
-    use ExpectedAnswer::{Answer, Error, ErrorEnding};
+    use ExpectedServiceResponse::{Contains, Error, ErrorEnding};
     let many = |count: usize| {
         let puts = (0..count).map(|number| put(format!("m{number}").as_bytes(), b"x"));
         DiffStep::Txn(txn_of(puts.map(Op::RequestPut).collect()))
     };
     case(9, "a transaction of 129 operations", many(129), Error(TOO_MANY));
-    case(9, "a transaction of 128 operations", many(128), Answer("succeeded: true"));
+    case(9, "a transaction of 128 operations", many(128), Contains("succeeded: true"));
     case(
         9,
         "an empty transaction",
         DiffStep::Txn(TxnRequest::default()),
-        Answer("succeeded: true"),
+        Contains("succeeded: true"),
     );
     let empty = TxnRequest { success: vec![RequestOp { request: None }], ..TxnRequest::default() };
     let not_found = "InvalidArgument: etcdserver: key not found";
     case(9, "an operation without a request", DiffStep::Txn(empty), Error(not_found));
     for (name, depth) in [("nested 2 deep", 2), ("nested 8 deep", 8), ("nested 9 deep", 9)] {
-        case(10, name, DiffStep::Txn(nested(depth)), Answer("succeeded: true"));
+        case(10, name, DiffStep::Txn(nested(depth)), Contains("succeeded: true"));
     }
     case(10, "a transaction nested 101 deep", DiffStep::Txn(nested(101)), ErrorEnding(TOO_DEEP));
     let twice = txn_of(vec![Op::RequestPut(put(b"d", b"1")), Op::RequestPut(put(b"d", b"2"))]);
@@ -307,25 +316,25 @@ fn transactions(case: Add<'_>) {
         12,
         "a compare with another target's value",
         compare(CompareTarget::Mod, version, b""),
-        Answer("succeeded: false"),
+        Contains("succeeded: false"),
     );
     case(
         12,
         "a compare without a value",
         compare(CompareTarget::Create, None, b""),
-        Answer("succeeded: false"),
+        Contains("succeeded: false"),
     );
     let two = Some(TargetUnion::Version(2));
     case(
         12,
         "a compare of a range",
         compare(CompareTarget::Version, two, b"\0"),
-        Answer("succeeded: false"),
+        Contains("succeeded: false"),
     );
 }
 
 fn ranges_and_options(case: Add<'_>) {
-    use ExpectedAnswer::{Answer, Error};
+    use ExpectedServiceResponse::{Contains, Error};
     let sorted = |sort_order, sort_target| {
         DiffStep::Range(RangeRequest { sort_order, sort_target, ..range(b"a", b"\0") })
     };
@@ -337,10 +346,15 @@ fn ranges_and_options(case: Add<'_>) {
         14,
         "count only, keys only and a limit",
         DiffStep::Range(all),
-        Answer("kvs: [], more: false, count: 2"),
+        Contains("kvs: [], more: false, count: 2"),
     );
     let crossed = RangeRequest { min_mod_revision: 9, max_mod_revision: 3, ..range(b"a", b"c") };
-    case(14, "crossed filters", DiffStep::Range(crossed), Answer("kvs: [], more: false, count: 2"));
+    case(
+        14,
+        "crossed filters",
+        DiffStep::Range(crossed),
+        Contains("kvs: [], more: false, count: 2"),
+    );
     let keep_value = |key: &[u8], value: &[u8]| {
         DiffStep::Put(PutRequest { ignore_value: true, ..put(key, value) })
     };
@@ -399,9 +413,9 @@ async fn watches(
                 stream.create(create.clone()).await?;
             }
         }
-        let said = said_by_both(etcd, engram, expected).await;
-        let agree = said[0] == said[1] && said[1].contains(expected);
-        let finding = || format!("etcd {}, engram {}", said[0], said[1]);
+        let outputs = collect_watch_output(etcd, engram, expected).await;
+        let agree = outputs[0] == outputs[1] && outputs[1].contains(expected);
+        let finding = || format!("etcd {}, engram {}", outputs[0], outputs[1]);
         outcome.check(row, name, agree.then_some(()).ok_or_else(finding));
     }
     let found = [
@@ -409,7 +423,7 @@ async fn watches(
         ten_thousand_watches(engram).await?,
         largest_request(etcd, engram).await?,
     ];
-    for ((row, name), found) in LAST.into_iter().zip(found) {
+    for ((row, name), found) in MULTI_REQUEST_CASES.into_iter().zip(found) {
         outcome.check(row, name, found.map_or(Ok(()), Err));
     }
     Ok(())
@@ -417,7 +431,7 @@ async fn watches(
 
 /// Returns the messages of both watch streams once they are equal and contain `expected`, or after
 /// a timeout.
-async fn said_by_both(etcd: &DiffPeer, engram: &DiffPeer, expected: &str) -> [String; 2] {
+async fn collect_watch_output(etcd: &DiffPeer, engram: &DiffPeer, expected: &str) -> [String; 2] {
     let deadline = Instant::now() + Duration::from_secs(5);
     let mut lines = [const { Vec::<String>::new() }; 2];
     loop {
@@ -437,19 +451,19 @@ async fn said_by_both(etcd: &DiffPeer, engram: &DiffPeer, expected: &str) -> [St
 /// Checks row 19: a progress request before any watch is not an error, is handled as by etcd, and
 /// leaves the stream usable.
 async fn progress_before_any_watch(etcd: &DiffPeer, engram: &DiffPeer) -> Result<Option<String>> {
-    let mut said = Vec::new();
+    let mut outputs = Vec::new();
     for peer in [etcd, engram] {
         let stream = peer.stream_without_watches();
         stream.progress().await?;
         let create = WatchCreateRequest { key: b"w".as_slice().into(), ..Default::default() };
         stream.create(create).await?;
-        let before = stream.progress_answers();
-        stream.quiet(1).await?;
-        said.push(format!("{before} answers before the watch, then {:?}", stream.take()));
+        let before = stream.progress_responses();
+        stream.wait_until_quiet(1).await?;
+        outputs.push(format!("{before} answers before the watch, then {:?}", stream.take()));
     }
-    let right = said[0] == said[1] && said[1].contains("created");
-    let finding = || format!("etcd {}, engram {}", said[0], said[1]);
-    Ok((!right).then(finding))
+    let is_correct = outputs[0] == outputs[1] && outputs[1].contains("created");
+    let finding = || format!("etcd {}, engram {}", outputs[0], outputs[1]);
+    Ok((!is_correct).then(finding))
 }
 
 /// Checks row 20: one stream can create 10,000 watches.
@@ -480,8 +494,8 @@ async fn largest_request(etcd: &mut DiffPeer, engram: &mut DiffPeer) -> Result<O
         let (mut fits, mut too_large) = (1_572_700, 1_572_865);
         while too_large - fits > 1 {
             let middle = fits + (too_large - fits) / 2;
-            let PeerAnswer { text, .. } =
-                peer.answer(&DiffStep::Put(put(b"v", &vec![0; middle]))).await?;
+            let DiffResponse { text, .. } =
+                peer.send_step(&DiffStep::Put(put(b"v", &vec![0; middle]))).await?;
             match text.starts_with("error ") {
                 false => fits = middle,
                 true if text == format!("error {TOO_LARGE}") => too_large = middle,

@@ -14,7 +14,7 @@ use proto::etcdserverpb as pb;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::{BadInputOutcome, BadInputPlan, fresh};
+use super::{BadInputOutcome, BadInputPlan, start_fresh};
 use crate::process::{Member, Programs, ServerKind, dial};
 
 const PAGE: usize = 4096;
@@ -34,42 +34,43 @@ pub(super) async fn run(
 ) -> Result<()> {
     for kind in [ServerKind::Etcd, ServerKind::Engram] {
         let place = folder.join(format!("{kind:?}"));
-        let mut member = fresh(programs, kind, &place, &[]).await?;
-        let file = saved(&member).await?;
+        let mut member = start_fresh(programs, kind, &place, &[]).await?;
+        let file = save_snapshot(&member).await?;
         member.kill()?;
         let tool = Tool { programs, folder: &place };
         let cut = (0..file.len()).step_by(PAGE).collect::<Vec<_>>();
         let most = PLACES * plan.scale as usize;
         let (step, seen) = (cut.len().div_ceil(most).max(1), cut.len());
-        let held = cut.iter().step_by(step).try_for_each(|length| {
-            tool.refuses(&file[..*length], &[]).with_context(|| format!("cut at {length}"))
+        let result = cut.iter().step_by(step).try_for_each(|length| {
+            tool.check_rejected(&file[..*length], &[]).with_context(|| format!("cut at {length}"))
         });
-        outcome.check(52, "a snapshot cut at its pages", held);
+        outcome.check(52, "a snapshot cut at its pages", result);
         ensure!(seen > 4, "the snapshot has {seen} pages");
-        let held = cut.iter().step_by(step).try_for_each(|at| {
+        let result = cut.iter().step_by(step).try_for_each(|at| {
             let mut file = file.clone();
             file[at + 20] ^= 0x10;
-            tool.refuses(&file, &[]).with_context(|| format!("altered at {at}"))
+            tool.check_rejected(&file, &[]).with_context(|| format!("altered at {at}"))
         });
-        outcome.check(52, "a snapshot with a bit turned", held);
+        outcome.check(52, "a snapshot with a bit turned", result);
         let pages = &file[..file.len() - TRAILER];
-        let held = tool.refuses(pages, &[]);
-        outcome.check(52, "a snapshot without its checksum", held);
-        let held = circular(pages).and_then(|file| tool.refuses(&file, &["--skip-hash-check"]));
-        outcome.check(52, "a snapshot whose pages go in a circle", held);
-        let held = tool.restore(&file, &[]).and_then(|(code, printed)| {
+        let result = tool.check_rejected(pages, &[]);
+        outcome.check(52, "a snapshot without its checksum", result);
+        let result = with_page_cycle(pages)
+            .and_then(|file| tool.check_rejected(&file, &["--skip-hash-check"]));
+        outcome.check(52, "a snapshot whose pages go in a circle", result);
+        let result = tool.restore(&file, &[]).and_then(|(code, printed)| {
             ensure!(code == Some(0), "code {code:?}: {printed}");
             Ok(())
         });
-        outcome.check(52, "a sound snapshot", held);
-        let held = tool.restore_onto_files(&file);
-        outcome.check(51, "a restore into a directory with files", held);
+        outcome.check(52, "a sound snapshot", result);
+        let result = tool.restore_onto_files(&file);
+        outcome.check(51, "a restore into a directory with files", result);
     }
     Ok(())
 }
 
 /// Writes some keys, and returns a snapshot of the member.
-async fn saved(member: &Member) -> Result<Vec<u8>> {
+async fn save_snapshot(member: &Member) -> Result<Vec<u8>> {
     let channel = dial(member.client_url()).await?;
     let mut kv = KvClient::new(channel.clone());
     for number in 0..60 {
@@ -92,7 +93,7 @@ async fn saved(member: &Member) -> Result<Vec<u8>> {
 /// *Source*: bbolt's page format. In a meta page, the root follows the magic, version, page size
 /// and flags. A leaf has entries of flags, position, key length and value length. A bucket's value
 /// begins with its root.
-fn circular(pages: &[u8]) -> Result<Vec<u8>> {
+fn with_page_cycle(pages: &[u8]) -> Result<Vec<u8>> {
     let mut file = pages.to_vec();
     let number = |file: &[u8], at: usize, bytes: usize| -> Result<usize> {
         let bytes = file.get(at..at + bytes).context("beyond the end")?;
@@ -158,14 +159,14 @@ impl Tool<'_> {
             command.args(first).args(["snapshot", "restore"]).arg(&file);
             let output = command.arg("--data-dir").arg(&data).output()?;
             let printed = String::from_utf8_lossy(&output.stderr);
-            let words = format!("data-dir {:?} not empty or could not be read", data.display());
-            ensure!(output.status.code() == Some(1) && printed.contains(&words), "{printed}");
+            let expected = format!("data-dir {:?} not empty or could not be read", data.display());
+            ensure!(output.status.code() == Some(1) && printed.contains(&expected), "{printed}");
             ensure!(std::fs::read_dir(&data)?.count() == 1, "the tool left files in the directory");
         }
         Ok(())
     }
 
-    fn refuses(&self, bytes: &[u8], flags: &[&str]) -> Result<()> {
+    fn check_rejected(&self, bytes: &[u8], flags: &[&str]) -> Result<()> {
         let (code, printed) = self.restore(bytes, flags)?;
         ensure!(!printed.contains("panicked"), "a panic: {printed}");
         ensure!(code.is_some_and(|code| code != 0), "code {code:?}: {printed}");

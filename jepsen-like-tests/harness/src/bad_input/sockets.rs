@@ -35,7 +35,7 @@ const FILES: u64 = 256;
 /// The number of puts, each of one megabyte.
 const PUTS: u8 = 140;
 /// The timeout for operations that should take the member only a moment.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const READ_WITHIN: Duration = Duration::from_secs(3);
 
 /// Runs all socket cases, each on its own member.
@@ -45,14 +45,14 @@ pub(super) async fn run(
     plan: &BadInputPlan,
     outcome: &mut BadInputOutcome,
 ) -> Result<()> {
-    let held = short_connections(programs, &folder.join("short"), plan).await;
-    outcome.check(59, "thousands of short TLS connections", held);
-    for (name, whose) in [
+    let result = short_connections(programs, &folder.join("short"), plan).await;
+    outcome.check(59, "thousands of short TLS connections", result);
+    for (name, flooded_port) in [
         ("no files left for clients", Port::Client),
         ("no files left because of the peers' port", Port::Peer),
     ] {
-        let held = without_files(programs, &folder.join(name), whose).await;
-        outcome.check(60, name, held);
+        let result = exhaust_file_descriptors(programs, &folder.join(name), flooded_port).await;
+        outcome.check(60, name, result);
     }
     Ok(())
 }
@@ -69,21 +69,21 @@ fn certificate(folder: &Path) -> Result<(Vec<String>, Arc<rustls::ClientConfig>)
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.der().clone())?;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let mut rules = rustls::ClientConfig::builder_with_provider(provider)
+    let mut tls_config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();
-    rules.alpn_protocols = vec![b"h2".to_vec()];
+    tls_config.alpn_protocols = vec![b"h2".to_vec()];
     let flags = vec![
         format!("--cert-file={}", cert_file.display()),
         format!("--key-file={}", key_file.display()),
     ];
-    Ok((flags, Arc::new(rules)))
+    Ok((flags, Arc::new(tls_config)))
 }
 
 async fn short_connections(programs: &Programs, folder: &Path, plan: &BadInputPlan) -> Result<()> {
     std::fs::create_dir_all(folder)?;
-    let (flags, rules) = certificate(folder)?;
+    let (flags, tls_config) = certificate(folder)?;
     let tls_port = free_ports(1)?[0];
     let mut member = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
     flags.into_iter().for_each(|flag| member.add_argument(flag));
@@ -92,17 +92,18 @@ async fn short_connections(programs: &Programs, folder: &Path, plan: &BadInputPl
     member.start()?;
     member.ready().await?;
     let (before, files) = (guard::before(&member).await?, open_files(&member));
-    let (made, began) = (Arc::new(AtomicU64::new(0)), Instant::now());
+    let (connections, began) = (Arc::new(AtomicU64::new(0)), Instant::now());
     let until = began + SHORT_FOR * plan.scale;
     let mut workers = JoinSet::new();
     for _ in 0..SHORT_AT_A_TIME {
-        let (connector, made) = (TlsConnector::from(Arc::clone(&rules)), Arc::clone(&made));
+        let (connector, connections) =
+            (TlsConnector::from(Arc::clone(&tls_config)), Arc::clone(&connections));
         workers.spawn(async move {
             while Instant::now() < until {
                 let stream = TcpStream::connect(("127.0.0.1", tls_port)).await?;
                 let name = ServerName::try_from("127.0.0.1")?;
                 drop(connector.connect(name, stream).await.context("a handshake")?);
-                made.fetch_add(1, Ordering::Relaxed);
+                connections.fetch_add(1, Ordering::Relaxed);
             }
             anyhow::Ok(())
         });
@@ -115,11 +116,15 @@ async fn short_connections(programs: &Programs, folder: &Path, plan: &BadInputPl
     while let Some(ended) = workers.join_next().await {
         ended??;
     }
-    let (made, seconds) = (made.load(Ordering::Relaxed), began.elapsed().as_secs_f64());
-    println!("  {made} TLS connections in {seconds:.1} s; the slowest read {slowest:?}");
-    ensure!(made as f64 / seconds > SHORT_PER_SECOND_MIN as f64, "only {made} connections");
+    let (connections, seconds) =
+        (connections.load(Ordering::Relaxed), began.elapsed().as_secs_f64());
+    println!("  {connections} TLS connections in {seconds:.1} s; the slowest read {slowest:?}");
+    ensure!(
+        connections as f64 / seconds > SHORT_PER_SECOND_MIN as f64,
+        "only {connections} connections"
+    );
     ensure!(slowest <= READ_WITHIN, "a read took {slowest:?}");
-    few_files(&member, files + 8).await?;
+    wait_for_files_to_close(&member, files + 8).await?;
     guard::after(&member, before, GROWTH_BYTES_MAX).await
 }
 
@@ -129,8 +134,8 @@ fn open_files(member: &Member) -> usize {
     folder.and_then(|folder| std::fs::read_dir(folder).ok()).map_or(0, Iterator::count)
 }
 
-async fn few_files(member: &Member, most: usize) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+async fn wait_for_files_to_close(member: &Member, most: usize) -> Result<()> {
+    let deadline = Instant::now() + TIMEOUT;
     while open_files(member) > most {
         let open = open_files(member);
         ensure!(Instant::now() < deadline, "{open} files are open, {most} are expected");
@@ -148,7 +153,11 @@ enum Port {
 
 /// Opens more connections than a member with a low file limit can accept, while a client writes.
 /// Once the connections are closed, the member must serve as before.
-async fn without_files(programs: &Programs, folder: &Path, whose: Port) -> Result<()> {
+async fn exhaust_file_descriptors(
+    programs: &Programs,
+    folder: &Path,
+    flooded_port: Port,
+) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let member = &cluster(programs, ServerKind::Engram, folder, 1, &[])?[0];
     let url = member.client_url().to_owned();
@@ -162,7 +171,7 @@ async fn without_files(programs: &Programs, folder: &Path, whose: Port) -> Resul
     let mut member = Member::new("sh".into(), arguments, folder.join("log"), url);
     member.start()?;
     member.ready().await?;
-    let port = if whose == Port::Client { client_port } else { peer_port };
+    let port = if flooded_port == Port::Client { client_port } else { peer_port };
     let port = port.context("a port")?;
     // A client that connects before the flood.
     let mut kv = KvClient::new(dial(member.client_url()).await?);
@@ -181,18 +190,18 @@ async fn without_files(programs: &Programs, folder: &Path, whose: Port) -> Resul
     for number in 0..PUTS {
         let value = vec![number; 1 << 20].into();
         let put = pb::PutRequest { key: "a".into(), value, ..Default::default() };
-        let put = tokio::time::timeout(PATIENCE, kv.put(put)).await;
+        let put = tokio::time::timeout(TIMEOUT, kv.put(put)).await;
         put.context("a put hangs")?.with_context(|| format!("put {number}: {}", member.tail()))?;
     }
     drop(open);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while guard::read(&member).await.is_err() {
         ensure!(Instant::now() < deadline, "no client is served afterwards");
         crate::pause::pause(POLL).await;
     }
     let grown = member.resident_bytes().saturating_sub(resident);
     ensure!(grown <= 4 * GROWTH_BYTES_MAX, "its memory grew by {} MiB", grown >> 20);
-    guard::quiet_log(&member)?;
+    guard::check_no_panic(&member)?;
     let range = pb::RangeRequest { key: "a".into(), ..Default::default() };
     let read = kv.range(range).await?.into_inner();
     let value = read.kvs.first().map(|pair| pair.value.clone()).unwrap_or_default();

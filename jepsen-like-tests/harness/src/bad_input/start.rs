@@ -16,10 +16,10 @@ use programs::Process;
 
 use super::BadInputOutcome;
 use super::start_cases::{CASES, ExpectedStart, StartCase, StartSetup, TOOLS, prepare};
-use crate::process::{POLL, Programs, ServerKind, answers, free_ports};
+use crate::process::{POLL, Programs, ServerKind, free_ports, serves_reads};
 
 /// The time within which a server must either exit or serve.
-const DECIDED_WITHIN: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The limit on a starting server's data segment, in KiB. It proves that a one-gigabyte
 /// configuration file is not read whole.
 const DATA_KIB_MAX: u64 = 900 * 1024;
@@ -28,7 +28,7 @@ const DATA_KIB_MAX: u64 = 900 * 1024;
 #[derive(Debug, PartialEq, Eq)]
 enum StartOutcome {
     /// The server exited with this code and error message.
-    Refused(i32, String),
+    Rejected(i32, String),
     Serves,
 }
 
@@ -40,24 +40,24 @@ pub(super) async fn run(
 ) -> Result<()> {
     let ports = free_ports(4)?;
     for case in CASES {
-        if let Some(why) = cannot(case.prepared) {
+        if let Some(why) = skip_reason(case.prepared) {
             outcome.skip(case.row, case.name, &why);
             continue;
         }
-        let held = compare(programs, folder, &ports, case).await;
-        outcome.check(case.row, case.name, held);
+        let result = compare(programs, folder, &ports, case).await;
+        outcome.check(case.row, case.name, result);
         let cleared = std::fs::remove_dir_all(folder);
         cleared.context("the folder of a case")?;
     }
-    for (row, name, words, code, text) in TOOLS {
-        let held = tools(programs, folder, words, *code, text);
-        outcome.check(*row, name, held);
+    for (row, name, args, code, text) in TOOLS {
+        let result = tools(programs, folder, args, *code, text);
+        outcome.check(*row, name, result);
     }
     Ok(())
 }
 
 /// Returns the reason why a case's setup is impossible on this machine, if any.
-fn cannot(prepared: StartSetup) -> Option<String> {
+fn skip_reason(prepared: StartSetup) -> Option<String> {
     let StartSetup::ReadOnly = prepared else { return None };
     let tried = Command::new("unshare").args(["--mount", "mount", "--bind", "/", "/"]).output();
     match tried {
@@ -74,7 +74,7 @@ async fn compare(
     case: &StartCase,
 ) -> Result<()> {
     let sides = [(ServerKind::Etcd, &ports[..2]), (ServerKind::Engram, &ports[2..])];
-    let [theirs, ours] = sides.map(|(kind, ports)| {
+    let [etcd, engram] = sides.map(|(kind, ports)| {
         let folder = folder.join(format!("{kind:?}"));
         let ports = [ports[0], ports[1]];
         async move {
@@ -84,29 +84,33 @@ async fn compare(
             if let StartSetup::Yaml(text) = case.prepared
                 && let Ok(text) = str::from_utf8(text)
             {
-                std::fs::write(place.folder.join("etcd.yaml"), place.filled(text))?;
+                std::fs::write(place.folder.join("etcd.yaml"), place.expand_placeholders(text))?;
             }
             place.start(programs, case).await
         }
     });
     match case.expected {
         ExpectedStart::Both(code, text) => {
-            let (theirs, ours) = tokio::join!(theirs, ours);
-            agree("etcd", &theirs?, code, text)?;
-            agree("engram", &ours?, code, text)
+            let (etcd, engram) = tokio::join!(etcd, engram);
+            check_rejection("etcd", &etcd?, code, text)?;
+            check_rejection("engram", &engram?, code, text)
         }
-        ExpectedStart::Ours(code, text) => agree("engram", &ours.await?, code, text),
+        ExpectedStart::EngramOnly(code, text) => {
+            check_rejection("engram", &engram.await?, code, text)
+        }
         ExpectedStart::Served => {
-            let ours = ours.await?;
-            ensure!(ours == StartOutcome::Serves, "engram: {ours:?} instead of serving");
+            let engram = engram.await?;
+            ensure!(engram == StartOutcome::Serves, "engram: {engram:?} instead of serving");
             Ok(())
         }
     }
 }
 
-fn agree(side: &str, end: &StartOutcome, code: i32, text: &str) -> Result<()> {
+fn check_rejection(side: &str, end: &StartOutcome, code: i32, text: &str) -> Result<()> {
     match end {
-        StartOutcome::Refused(found, message) if *found == code && message.contains(text) => Ok(()),
+        StartOutcome::Rejected(found, message) if *found == code && message.contains(text) => {
+            Ok(())
+        }
         end => bail!("{side}: expected code {code} and {text:?}, got {end:?}"),
     }
 }
@@ -120,7 +124,7 @@ struct StartSite {
 
 impl StartSite {
     /// Replaces the placeholders in a case's text with this server's folder and URLs.
-    fn filled(&self, word: &str) -> String {
+    fn expand_placeholders(&self, word: &str) -> String {
         let folder = self.folder.display().to_string();
         word.replace("{dir}", &folder)
             .replace("{client}", &format!("http://127.0.0.1:{}", self.ports[0]))
@@ -129,10 +133,10 @@ impl StartSite {
 
     /// Returns a wrapper command that prevents the server from writing to its data directory if the
     /// case requires that, even when it runs as root.
-    fn confined(&self, prepared: StartSetup) -> Command {
+    fn confinement_command(&self, prepared: StartSetup) -> Command {
         let data = self.folder.join("data").display().to_string();
         match prepared {
-            StartSetup::Forbidding if rustix::process::geteuid().is_root() => {
+            StartSetup::Unwritable if rustix::process::geteuid().is_root() => {
                 let mut command = Command::new("setpriv");
                 command.args(["--bounding-set", "-dac_override,-dac_read_search", "--"]);
                 command
@@ -151,7 +155,7 @@ impl StartSite {
     }
 
     fn command(&self, programs: &Programs, case: &StartCase) -> Command {
-        let mut command = self.confined(case.prepared);
+        let mut command = self.confinement_command(case.prepared);
         // Use a shell, so that the limits apply only to the server.
         command.arg("sh");
         let limits = format!("ulimit -d {DATA_KIB_MAX}; exec \"$0\" \"$@\"");
@@ -163,8 +167,8 @@ impl StartSite {
                 command.args(["-c", &limits]).arg(&programs.engram).arg("server");
             }
         }
-        let usual = ["--name=a", "--data-dir={dir}/data", "--listen-client-urls={client}"];
-        let usual = usual.into_iter().chain([
+        let defaults = ["--name=a", "--data-dir={dir}/data", "--listen-client-urls={client}"];
+        let defaults = defaults.into_iter().chain([
             "--advertise-client-urls={client}",
             "--listen-peer-urls={peer}",
             "--initial-advertise-peer-urls={peer}",
@@ -172,14 +176,15 @@ impl StartSite {
         ]);
         // A configuration file replaces all default flags, and a case's flag replaces the default
         // flag of the same name.
-        let alone = case.words.iter().any(|word| word.starts_with("--config-file"));
+        let alone = case.args.iter().any(|word| word.starts_with("--config-file"));
         let given = |word: &str| {
             let flag = word.split('=').next().unwrap_or_default();
-            case.words.iter().any(|word| word.split('=').next() == Some(flag))
+            case.args.iter().any(|word| word.split('=').next() == Some(flag))
         };
-        let usual = usual.filter(|word| !alone && !given(word));
-        let words = usual.chain(case.words.iter().copied()).map(|word| self.filled(word));
-        command.args(words).env_clear().envs(case.environment.iter().copied());
+        let defaults = defaults.filter(|word| !alone && !given(word));
+        let args =
+            defaults.chain(case.args.iter().copied()).map(|word| self.expand_placeholders(word));
+        command.args(args).env_clear().envs(case.environment.iter().copied());
         command.current_dir(&self.folder);
         command
     }
@@ -188,7 +193,7 @@ impl StartSite {
         let (log, data) = (self.folder.join("output"), self.folder.join("data"));
         let before = listing(&data);
         let mut process = Process::start("server", self.command(programs, case), &log)?;
-        let deadline = Instant::now() + DECIDED_WITHIN;
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
             if let Some(status) = process.status()? {
                 let output = std::fs::read(&log)?;
@@ -206,10 +211,10 @@ impl StartSite {
                     });
                     ensure!(after == before, "it changed the data directory: {after:?}");
                 }
-                return Ok(StartOutcome::Refused(code, reason(&output, self.kind)));
+                return Ok(StartOutcome::Rejected(code, reason(&output, self.kind)));
             }
             let url = format!("http://127.0.0.1:{}", self.ports[0]);
-            if answers(&url).await {
+            if serves_reads(&url).await {
                 process.kill()?;
                 return Ok(StartOutcome::Serves);
             }
@@ -261,7 +266,7 @@ fn listing(top: &Path) -> BTreeMap<PathBuf, u64> {
 
 /// Runs one command line with both offline tools, etcdutl and `engram util`, and checks that both
 /// fail.
-fn tools(programs: &Programs, folder: &Path, words: &[&str], code: i32, text: &str) -> Result<()> {
+fn tools(programs: &Programs, folder: &Path, args: &[&str], code: i32, text: &str) -> Result<()> {
     let etcdutl = programs.peer("etcdutl");
     for (side, program, first) in
         [("etcdutl", &etcdutl, &[][..]), ("engram", &programs.engram, &["util"][..])]
@@ -272,7 +277,7 @@ fn tools(programs: &Programs, folder: &Path, words: &[&str], code: i32, text: &s
         let before = listing(&folder);
         let output = Command::new(program)
             .args(first)
-            .args(words)
+            .args(args)
             .current_dir(&folder)
             .env_clear()
             .output()

@@ -16,7 +16,7 @@ pub(super) struct StartCase {
     pub(super) row: u8,
     pub(super) name: &'static str,
     /// The flags that are added to the default flags, or replace them.
-    pub(super) words: &'static [&'static str],
+    pub(super) args: &'static [&'static str],
     pub(super) environment: &'static [(&'static str, &'static str)],
     pub(super) prepared: StartSetup,
     pub(super) expected: ExpectedStart,
@@ -28,8 +28,8 @@ pub(super) enum ExpectedStart {
     /// Both servers exit with this code and message.
     Both(i32, &'static str),
     /// Only Engram is checked for this code and message. etcd behaves differently (see
-    /// [`ANSWERED_ANOTHER_WAY`]), or reports the same error with a Go-specific message.
-    Ours(i32, &'static str),
+    /// [`START_DIFFERENCES`]), or reports the same error with a Go-specific message.
+    EngramOnly(i32, &'static str),
     /// Engram serves.
     Served,
 }
@@ -49,18 +49,18 @@ pub(super) enum StartSetup {
     /// A symbolic link to another directory in place of the data directory.
     Link,
     /// A data directory that etcd created.
-    EtcdsData,
+    EtcdData,
     /// Certificates and keys.
     Certificates,
     /// A data directory without write permission.
-    Forbidding,
+    Unwritable,
     /// A data directory on a read-only file system.
     ReadOnly,
 }
 
 /// The start cases in which Engram behaves differently from etcd, each with a description of the
 /// difference.
-pub const ANSWERED_ANOTHER_WAY: &[(&str, &str)] = &[
+pub const START_DIFFERENCES: &[(&str, &str)] = &[
     ("a negative duration", "Engram does not start. etcd accepts the value."),
     (
         "`--max-request-bytes` above 64 MiB",
@@ -95,17 +95,17 @@ pub const ANSWERED_ANOTHER_WAY: &[(&str, &str)] = &[
 const fn case(
     row: u8,
     name: &'static str,
-    words: &'static [&'static str],
+    args: &'static [&'static str],
     expected: ExpectedStart,
 ) -> StartCase {
-    StartCase { row, name, words, environment: &[], prepared: StartSetup::Nothing, expected }
+    StartCase { row, name, args, environment: &[], prepared: StartSetup::Nothing, expected }
 }
 
 const fn with(prepared: StartSetup, case: StartCase) -> StartCase {
     StartCase { prepared, ..case }
 }
 
-use ExpectedStart::{Both, Ours, Served};
+use ExpectedStart::{Both, EngramOnly, Served};
 
 const YAML: &[&str] = &["--config-file={dir}/etcd.yaml"];
 const SHORT: &str = "should be at least as 5 times as --heartbeat-interval";
@@ -175,7 +175,7 @@ pub(super) const CASES: &[StartCase] = &[
         46,
         "an interval below zero",
         &["--watch-progress-notify-interval=-1s"],
-        Ours(2, "invalid value \"-1s\" for flag -watch-progress-notify-interval: parse error"),
+        EngramOnly(2, "invalid value \"-1s\" for flag -watch-progress-notify-interval: parse error"),
     ),
     case(
         46,
@@ -187,7 +187,7 @@ pub(super) const CASES: &[StartCase] = &[
         46,
         "a retention below zero",
         &["--auto-compaction-retention=-1h"],
-        Ours(1, "error parsing CompactionRetention: time: invalid duration \"-1h\""),
+        EngramOnly(1, "error parsing CompactionRetention: time: invalid duration \"-1h\""),
     ),
     case(
         46,
@@ -217,7 +217,7 @@ pub(super) const CASES: &[StartCase] = &[
         46,
         "an unknown log level",
         &["--log-level=loud"],
-        Ours(2, "unrecognized level: \"loud\""),
+        EngramOnly(2, "unrecognized level: \"loud\""),
     ),
     case(
         46,
@@ -287,7 +287,7 @@ pub(super) const CASES: &[StartCase] = &[
         46,
         "a port above 65535",
         &["--listen-client-urls=http://127.0.0.1:99999"],
-        Ours(2, "listen tcp: address 99999: invalid port"),
+        EngramOnly(2, "listen tcp: address 99999: invalid port"),
     ),
     with(
         StartSetup::Yaml(
@@ -297,33 +297,36 @@ pub(super) const CASES: &[StartCase] = &[
     ),
     with(
         StartSetup::Yaml(b"name: \xff\n"),
-        case(47, "bytes that are no UTF-8", YAML, Ours(1, "it is not UTF-8")),
+        case(47, "bytes that are no UTF-8", YAML, EngramOnly(1, "it is not UTF-8")),
     ),
     with(
         StartSetup::Yaml(b"- a\n"),
-        case(47, "a list", YAML, Ours(1, "the file must be a map of keys")),
+        case(47, "a list", YAML, EngramOnly(1, "the file must be a map of keys")),
     ),
     with(
         StartSetup::Yaml(b"name: [\n"),
-        case(47, "a list that does not end", YAML, Ours(1, "error converting YAML")),
+        case(47, "a list that does not end", YAML, EngramOnly(1, "error converting YAML")),
     ),
     with(
         StartSetup::Yaml(
             b"a: &a [x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b]\nd: &d [*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d]\nf: &f [*e,*e,*e,*e,*e,*e,*e,*e]\ng: &g [*f,*f,*f,*f,*f,*f,*f,*f]\nname: *g\n",
         ),
-        case(47, "aliases that multiply", YAML, Ours(1, "error converting YAML")),
+        case(47, "aliases that multiply", YAML, EngramOnly(1, "error converting YAML")),
     ),
     with(
         StartSetup::Yaml(b"heartbeat-interval: fast\n"),
-        case(47, "a word for a number", YAML, Ours(1, "heartbeat-interval must be a number")),
+        case(47, "a word for a number", YAML, EngramOnly(1, "heartbeat-interval must be a number")),
     ),
-    with(StartSetup::LargeYaml, case(47, "a file of a gigabyte", YAML, Ours(1, "at most 1 MiB"))),
+    with(
+        StartSetup::LargeYaml,
+        case(47, "a file of a gigabyte", YAML, EngramOnly(1, "at most 1 MiB")),
+    ),
     case(47, "a file that is not there", YAML, Both(1, "etcd.yaml: no such file or directory")),
     case(
         48,
         "a cluster that names its member twice",
         &["--initial-cluster=a={peer},a={peer}"],
-        Ours(1, "has duplicate url"),
+        EngramOnly(1, "has duplicate url"),
     ),
     case(
         48,
@@ -351,7 +354,7 @@ pub(super) const CASES: &[StartCase] = &[
         48,
         "a member without a URL",
         &["--initial-cluster=a"],
-        Ours(1, "empty URL given for \"a\""),
+        EngramOnly(1, "empty URL given for \"a\""),
     ),
     case(
         48,
@@ -404,7 +407,7 @@ pub(super) const CASES: &[StartCase] = &[
                 "--key-file={dir}/one.key",
                 "--listen-client-urls=https://127.0.0.1:1",
             ],
-            Ours(1, "tls: failed to find any PEM data in certificate input"),
+            EngramOnly(1, "tls: failed to find any PEM data in certificate input"),
         ),
     ),
     with(
@@ -418,7 +421,7 @@ pub(super) const CASES: &[StartCase] = &[
                 "--trusted-ca-file={dir}/one.key",
                 "--listen-client-urls=https://127.0.0.1:1",
             ],
-            Ours(1, "there is no CA certificate in it"),
+            EngramOnly(1, "there is no CA certificate in it"),
         ),
     ),
     with(
@@ -427,7 +430,7 @@ pub(super) const CASES: &[StartCase] = &[
             50,
             "a file in the place of the data directory",
             &[],
-            Ours(1, "cannot access data directory"),
+            EngramOnly(1, "cannot access data directory"),
         ),
     ),
     with(
@@ -436,7 +439,7 @@ pub(super) const CASES: &[StartCase] = &[
             50,
             "a data directory below a file",
             &["--data-dir={dir}/data/x"],
-            Ours(1, "cannot access data directory"),
+            EngramOnly(1, "cannot access data directory"),
         ),
     ),
     with(
@@ -451,7 +454,7 @@ pub(super) const CASES: &[StartCase] = &[
     ),
     with(StartSetup::Link, case(50, "a link to a directory", &[], Served)),
     with(
-        StartSetup::Forbidding,
+        StartSetup::Unwritable,
         case(
             50,
             "a data directory that nobody may write in",
@@ -469,8 +472,8 @@ pub(super) const CASES: &[StartCase] = &[
         ),
     ),
     with(
-        StartSetup::EtcdsData,
-        case(50, "a data directory of etcd", &[], Ours(1, "is a data directory of etcd")),
+        StartSetup::EtcdData,
+        case(50, "a data directory of etcd", &[], EngramOnly(1, "is a data directory of etcd")),
     ),
 ];
 
@@ -526,13 +529,13 @@ pub(super) fn prepare(case: &StartCase, folder: &Path) -> Result<()> {
             std::fs::create_dir_all(folder.join("elsewhere"))?;
             std::os::unix::fs::symlink(folder.join("elsewhere"), data)?;
         }
-        StartSetup::EtcdsData => {
+        StartSetup::EtcdData => {
             std::fs::create_dir_all(data.join("member/wal"))?;
             std::fs::create_dir_all(data.join("member/snap"))?;
             std::fs::write(data.join("member/snap/db"), b"pages")?;
         }
         StartSetup::Certificates => certificates(folder)?,
-        StartSetup::Forbidding => {
+        StartSetup::Unwritable => {
             std::fs::create_dir_all(&data)?;
             std::fs::set_permissions(data, PermissionsExt::from_mode(0o500))?;
         }
@@ -555,13 +558,16 @@ fn certificates(folder: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::ANSWERED_ANOTHER_WAY;
+    use super::START_DIFFERENCES;
 
     #[test]
-    fn the_page_of_differences_lists_the_starts_that_end_another_way() {
+    fn differences_page_lists_all_startup_differences_from_etcd() {
         let page = include_str!("../../../../docs/compatibility/differences.md");
-        for (what, why) in ANSWERED_ANOTHER_WAY {
-            assert!(page.contains(&format!("| {what} | {why} |")), "the page lacks {what}");
+        for (input, difference) in START_DIFFERENCES {
+            assert!(
+                page.contains(&format!("| {input} | {difference} |")),
+                "the page lacks {input}"
+            );
         }
     }
 }

@@ -18,7 +18,7 @@ use services::etcdserverpb::kv_client::KvClient;
 use tonic::Request;
 use tonic::transport::Channel;
 
-use super::{BadInputOutcome, pair};
+use super::{BadInputOutcome, start_pair};
 use crate::diff::gateway::spell::base64;
 use crate::process::{Member, Programs, dial};
 
@@ -30,7 +30,7 @@ const INVALID: &str = "Unauthenticated: etcdserver: invalid auth token";
 
 /// How a test token is constructed.
 #[derive(Debug, Clone, Copy)]
-enum Wrong {
+enum TokenVariant {
     /// A correctly signed JWT with these claims. `{exp}` stands for a time in the future.
     Claims(&'static str),
     /// A JWT with this header and an empty signature.
@@ -40,55 +40,63 @@ enum Wrong {
     /// This literal text.
     Text(&'static str),
     /// A valid token with this prefix.
-    Behind(&'static str),
+    Prefixed(&'static str),
 }
 
-const JWTS: &[(&str, Wrong, &str)] = &[
-    ("a JWT that is an empty text", Wrong::Text(""), INVALID),
-    ("a JWT that is no JWT", Wrong::Text("nonsense"), INVALID),
-    ("a JWT of three dots", Wrong::Text("..."), INVALID),
-    ("a sound JWT behind `Bearer `", Wrong::Behind("Bearer "), "ok"),
-    ("a JWT with alg none", Wrong::Unsigned("{\"alg\":\"none\",\"typ\":\"JWT\"}"), INVALID),
+const JWTS: &[(&str, TokenVariant, &str)] = &[
+    ("a JWT that is an empty text", TokenVariant::Text(""), INVALID),
+    ("a JWT that is no JWT", TokenVariant::Text("nonsense"), INVALID),
+    ("a JWT of three dots", TokenVariant::Text("..."), INVALID),
+    ("a sound JWT behind `Bearer `", TokenVariant::Prefixed("Bearer "), "ok"),
+    ("a JWT with alg none", TokenVariant::Unsigned("{\"alg\":\"none\",\"typ\":\"JWT\"}"), INVALID),
     (
         "a JWT without its signature",
-        Wrong::Unsigned("{\"alg\":\"HS256\",\"typ\":\"JWT\"}"),
+        TokenVariant::Unsigned("{\"alg\":\"HS256\",\"typ\":\"JWT\"}"),
         INVALID,
     ),
-    ("a JWT of another algorithm", Wrong::Unsigned("{\"alg\":\"RS256\",\"typ\":\"JWT\"}"), INVALID),
-    ("a JWT signed with another key", Wrong::OtherKey, INVALID),
+    (
+        "a JWT of another algorithm",
+        TokenVariant::Unsigned("{\"alg\":\"RS256\",\"typ\":\"JWT\"}"),
+        INVALID,
+    ),
+    ("a JWT signed with another key", TokenVariant::OtherKey, INVALID),
     (
         "a JWT past its end",
-        Wrong::Claims("{\"username\":\"root\",\"revision\":5,\"exp\":1000}"),
+        TokenVariant::Claims("{\"username\":\"root\",\"revision\":5,\"exp\":1000}"),
         INVALID,
     ),
-    ("a JWT without a user", Wrong::Claims("{\"revision\":5,\"exp\":{exp}}"), INVALID),
+    ("a JWT without a user", TokenVariant::Claims("{\"revision\":5,\"exp\":{exp}}"), INVALID),
     (
         "a JWT whose user is a number",
-        Wrong::Claims("{\"username\":7,\"revision\":5,\"exp\":{exp}}"),
+        TokenVariant::Claims("{\"username\":7,\"revision\":5,\"exp\":{exp}}"),
         INVALID,
     ),
-    ("a JWT without a revision", Wrong::Claims("{\"username\":\"root\",\"exp\":{exp}}"), INVALID),
+    (
+        "a JWT without a revision",
+        TokenVariant::Claims("{\"username\":\"root\",\"exp\":{exp}}"),
+        INVALID,
+    ),
     (
         "a JWT with a revision below zero",
-        Wrong::Claims("{\"username\":\"root\",\"revision\":-1,\"exp\":{exp}}"),
+        TokenVariant::Claims("{\"username\":\"root\",\"revision\":-1,\"exp\":{exp}}"),
         "InvalidArgument: etcdserver: revision of auth store is old",
     ),
     (
         "a JWT for nobody",
-        Wrong::Claims("{\"username\":\"nobody\",\"revision\":{revision},\"exp\":{exp}}"),
+        TokenVariant::Claims("{\"username\":\"nobody\",\"revision\":{revision},\"exp\":{exp}}"),
         "PermissionDenied: etcdserver: permission denied",
     ),
-    ("a JWT whose claims are a list", Wrong::Claims("[]"), INVALID),
+    ("a JWT whose claims are a list", TokenVariant::Claims("[]"), INVALID),
 ];
 
-const SIMPLE: &[(&str, Wrong, &str)] = &[
-    ("an empty token", Wrong::Text(""), INVALID),
-    ("an invalid token", Wrong::Text("nonsense"), INVALID),
-    ("a token without its index", Wrong::Text("abcdefghijklmnop."), INVALID),
-    ("a token with an index that is no number", Wrong::Text("abcdefghijklmnop.x"), INVALID),
-    ("a token that nobody gave", Wrong::Text("abcdefghijklmnop.1"), INVALID),
-    ("a sound token behind `Bearer `", Wrong::Behind("Bearer "), "ok"),
-    ("a sound token behind other words", Wrong::Behind("Basic "), INVALID),
+const SIMPLE: &[(&str, TokenVariant, &str)] = &[
+    ("an empty token", TokenVariant::Text(""), INVALID),
+    ("an invalid token", TokenVariant::Text("nonsense"), INVALID),
+    ("a token without its index", TokenVariant::Text("abcdefghijklmnop."), INVALID),
+    ("a token with an index that is no number", TokenVariant::Text("abcdefghijklmnop.x"), INVALID),
+    ("a token that nobody gave", TokenVariant::Text("abcdefghijklmnop.1"), INVALID),
+    ("a sound token behind `Bearer `", TokenVariant::Prefixed("Bearer "), "ok"),
+    ("a sound token behind other words", TokenVariant::Prefixed("Basic "), INVALID),
 ];
 
 /// Runs all token cases on two pairs of members: one pair with JWTs and one with simple tokens.
@@ -104,51 +112,55 @@ pub(super) async fn run(
     let (jwt_folder, simple_folder) = (folder.join("jwt"), folder.join("simple"));
     let jwt_flags = ["--bcrypt-cost=4", &jwt];
     let pairs = tokio::join!(
-        pair(programs, &jwt_folder, &jwt_flags),
-        pair(programs, &simple_folder, &["--bcrypt-cost=4"])
+        start_pair(programs, &jwt_folder, &jwt_flags),
+        start_pair(programs, &simple_folder, &["--bcrypt-cost=4"])
     );
     let (jwts, simple) = (pairs.0?, pairs.1?);
     for (members, table) in [(&jwts, JWTS), (&simple, SIMPLE)] {
-        let mut guests = Vec::new();
+        let mut clients = Vec::new();
         for (side, member) in ["etcd", "engram"].into_iter().zip(members) {
-            guests.push((side, Guest::switch_on(member).await?));
+            clients.push((side, RootTokenClient::enable_auth(member).await?));
         }
-        for (name, wrong, expected) in table {
-            for (side, guest) in &mut guests {
-                let reply = guest.read_with(*wrong).await;
-                let held = reply.and_then(|reply| {
+        for (name, variant, expected) in table {
+            for (side, client) in &mut clients {
+                let reply = client.read_with(*variant).await;
+                let result = reply.and_then(|reply| {
                     ensure!(reply == *expected, "{side}: expected {expected}, got {reply}");
                     Ok(())
                 });
-                outcome.check(26, name, held);
+                outcome.check(26, name, result);
             }
         }
-        let foreign = guests[0].1.token.clone();
-        let (_, ours) = &mut guests[1];
+        let foreign = clients[0].1.token.clone();
+        let (_, engram) = &mut clients[1];
         if table.len() == SIMPLE.len() {
-            let reply = ours.read(Some(&foreign)).await;
-            let held = (reply == INVALID).then_some(()).ok_or(reply);
-            outcome.check(26, "a token of another cluster", held);
+            let reply = engram.read(Some(&foreign)).await;
+            let result = (reply == INVALID).then_some(()).ok_or(reply);
+            outcome.check(26, "a token of another cluster", result);
         }
-        let nobody = ours.read(None).await;
-        outcome.check(26, "no token", (nobody == EMPTY).then_some(()).ok_or(nobody));
-        let own = ours.token.clone();
-        let sound = ours.read(Some(&own)).await;
-        outcome.check(26, "a sound token afterwards", (sound == "ok").then_some(()).ok_or(sound));
+        let without_token = engram.read(None).await;
+        outcome.check(26, "no token", (without_token == EMPTY).then_some(()).ok_or(without_token));
+        let own = engram.token.clone();
+        let with_valid_token = engram.read(Some(&own)).await;
+        outcome.check(
+            26,
+            "a sound token afterwards",
+            (with_valid_token == "ok").then_some(()).ok_or(with_valid_token),
+        );
     }
     Ok(())
 }
 
 /// A client with a valid token for root.
-struct Guest {
+struct RootTokenClient {
     kv: KvClient<Channel>,
     token: String,
     auth_revision: u64,
 }
 
-impl Guest {
+impl RootTokenClient {
     /// Creates the root user and enables authentication.
-    async fn switch_on(member: &Member) -> Result<Self> {
+    async fn enable_auth(member: &Member) -> Result<Self> {
         let channel = dial(member.client_url()).await?;
         let mut auth = AuthClient::new(channel.clone());
         let (name, password) = ("root".to_owned(), PASSWORD.to_owned());
@@ -162,37 +174,37 @@ impl Guest {
         let token = given.into_inner().token;
         let status = auth.auth_status(pb::AuthStatusRequest {}).await?.into_inner();
         let kv = KvClient::new(channel);
-        Ok(Guest { kv, token, auth_revision: status.auth_revision })
+        Ok(RootTokenClient { kv, token, auth_revision: status.auth_revision })
     }
 
-    async fn read_with(&mut self, wrong: Wrong) -> Result<String> {
-        let token = match wrong {
-            Wrong::Text(text) => text.to_owned(),
-            Wrong::Behind(words) => format!("{words}{}", self.token),
-            Wrong::Claims(claims) => self.signed(claims, SECRET)?,
-            Wrong::OtherKey => {
+    async fn read_with(&mut self, variant: TokenVariant) -> Result<String> {
+        let token = match variant {
+            TokenVariant::Text(text) => text.to_owned(),
+            TokenVariant::Prefixed(prefix) => format!("{prefix}{}", self.token),
+            TokenVariant::Claims(claims) => self.sign_jwt(claims, SECRET)?,
+            TokenVariant::OtherKey => {
                 let claims = "{\"username\":\"root\",\"revision\":{revision},\"exp\":{exp}}";
-                self.signed(claims, "another secret")?
+                self.sign_jwt(claims, "another secret")?
             }
-            Wrong::Unsigned(header) => {
+            TokenVariant::Unsigned(header) => {
                 let claims = "{\"username\":\"root\",\"revision\":{revision},\"exp\":{exp}}";
-                let claims = self.filled(claims)?;
+                let claims = self.expand_claims(claims)?;
                 format!("{}.{}.", base64url(header.as_bytes()), base64url(claims.as_bytes()))
             }
         };
         Ok(self.read(Some(&token)).await)
     }
 
-    fn filled(&self, claims: &str) -> Result<String> {
+    fn expand_claims(&self, claims: &str) -> Result<String> {
         let end = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() + 1000;
         let claims = claims.replace("{exp}", &end.to_string());
         Ok(claims.replace("{revision}", &self.auth_revision.to_string()))
     }
 
     /// Returns a JWT with these claims and a valid signature for `secret`.
-    fn signed(&self, claims: &str, secret: &str) -> Result<String> {
+    fn sign_jwt(&self, claims: &str, secret: &str) -> Result<String> {
         let head = base64url(b"{\"alg\":\"HS256\",\"typ\":\"JWT\"}");
-        let text = format!("{head}.{}", base64url(self.filled(claims)?.as_bytes()));
+        let text = format!("{head}.{}", base64url(self.expand_claims(claims)?.as_bytes()));
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let suite = provider.cipher_suites.iter().find_map(|suite| match suite {
             SupportedCipherSuite::Tls13(suite) if suite.common.hash_provider.output_len() == 32 => {

@@ -30,7 +30,7 @@ impl BenchCall {
             seconds: plan.seconds,
             warms_up: true,
             keys: plan.few_keys(),
-            more: &[],
+            extra_args: &[],
         }
     }
 }
@@ -49,7 +49,7 @@ macro_rules! call {
     };
 }
 
-const ALONE: &[BenchCall] = &[
+const SINGLE_MEMBER: &[BenchCall] = &[
     call!("put", 64 on 8, "put, 64 clients", 2.0, 0.33, floor: true),
     call!("put", 256 on 16, "put, 256 clients", 2.0, 0.33, floor: true),
     call!("put", 1 on 1, "put, 1 client", 1.5, 1.0, floor: true),
@@ -59,21 +59,21 @@ const ALONE: &[BenchCall] = &[
     call!("renew", 1 on 1, "lease renewals, one stream", 1.0, 1.0, floor: false),
 ];
 
-const THREE: &[BenchCall] = &[
+const THREE_MEMBERS: &[BenchCall] = &[
     call!("put", 1 on 1, "three members: put, 1 client", 1.3, 1.0, floor: false),
     call!("put", 64 on 9, "three members: put, 64 clients", 2.0, 1.0, floor: false),
     call!("get", 64 on 9, "three members: get, 64 clients", 1.5, 1.0, floor: false),
 ];
 
 /// Measures single-member clusters of etcd and Engram.
-pub(super) async fn alone(bench: &mut Bench<'_>) -> Result<()> {
-    measure(bench, ALONE, 1).await
+pub(super) async fn single_member(bench: &mut Bench<'_>) -> Result<()> {
+    measure(bench, SINGLE_MEMBER, 1).await
 }
 
 /// Measures three-member clusters of etcd and Engram. The members share the machine, and the
 /// clients are spread over them.
 pub(super) async fn three_members(bench: &mut Bench<'_>) -> Result<()> {
-    measure(bench, THREE, 3).await
+    measure(bench, THREE_MEMBERS, 3).await
 }
 
 async fn measure(bench: &mut Bench<'_>, calls: &'static [BenchCall], size: usize) -> Result<()> {
@@ -92,16 +92,20 @@ async fn measure(bench: &mut Bench<'_>, calls: &'static [BenchCall], size: usize
     };
     for call in wanted {
         let load = call.load(bench.plan);
-        let mut of_floor = Vec::new();
+        let mut floor_rates = Vec::new();
         let mut windows = PerServer::default();
         for _ in 0..bench.plan.rounds.max(1) {
             windows.extend(pair.load(1, load).await?);
             if let Some(floor) = floor.as_ref().filter(|_| call.has_floor) {
                 let window = load.run(bench.programs, std::slice::from_ref(floor))?;
-                of_floor.push(window.operations_per_second);
+                floor_rates.push(window.operations_per_second);
             }
         }
-        bench.add_beside(&call.rate, windows.map(|window| window.operations_per_second), of_floor);
+        bench.add_with_floor(
+            &call.rate,
+            windows.map(|window| window.operations_per_second),
+            floor_rates,
+        );
         bench.add(&call.cpu, windows.map(|window| window.server_cpu_us_per_operation));
     }
     Ok(())

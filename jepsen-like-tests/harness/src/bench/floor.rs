@@ -20,10 +20,10 @@ use crate::process::{Member, free_ports};
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
-struct EmptyAnswers;
+struct NoopKv;
 
 #[tonic::async_trait]
-impl Kv for EmptyAnswers {
+impl Kv for NoopKv {
     async fn range(&self, _: Request<RangeRequest>) -> RpcResult<spliced::RangeResponse> {
         Ok(Response::new(spliced::RangeResponse::default()))
     }
@@ -58,7 +58,7 @@ impl Kv for EmptyAnswers {
 pub async fn serve(port: u16) -> Result<()> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut server = tonic::transport::Server::builder().tcp_nodelay(true);
-    Ok(server.add_service(KvServer::new(EmptyAnswers)).serve(address).await?)
+    Ok(server.add_service(KvServer::new(NoopKv)).serve(address).await?)
 }
 
 /// Starts the baseline server as a separate process, with its log in `folder`.

@@ -20,7 +20,7 @@ const LARGE: BenchLoad = BenchLoad {
     seconds: 0.0,
     warms_up: true,
     keys: 80,
-    more: &["--prefix=/large/", "--value-bytes=1000000"],
+    extra_args: &["--prefix=/large/", "--value-bytes=1000000"],
 };
 
 pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
@@ -40,21 +40,21 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
         seconds: bench.plan.seconds,
         warms_up: true,
         keys: bench.plan.few_keys(),
-        more: &[],
+        extra_args: &[],
     };
-    // Measures the p99 latency of small reads from `asked` while `members` send large responses.
-    let p99_ms = |members: &[Member], asked: &[Member]| {
+    // Measures the p99 latency of small reads from `targets` while `members` send large responses.
+    let p99_ms = |members: &[Member], targets: &[Member]| {
         let _background = large.start(programs, members)?;
-        anyhow::Ok(small.run(programs, asked)?.p99_us as f64 / 1e3)
+        anyhow::Ok(small.run(programs, targets)?.p99_us as f64 / 1e3)
     };
     let floor = [floor::start(&folder).await?];
-    let (mut windows, mut of_floor) = (PerServer::default(), Vec::new());
+    let (mut windows, mut floor_latencies) = (PerServer::default(), Vec::new());
     for _ in 0..bench.plan.rounds.max(1) {
         windows.extend(pair.alternate(1, async |members| p99_ms(members, members)).await?);
         // The large responses use most of the machine. The no-op server under the same load shows
         // the best latency that any server could reach.
-        of_floor.push(p99_ms(pair.engram(), &floor)?);
+        floor_latencies.push(p99_ms(pair.engram(), &floor)?);
     }
-    bench.add_beside(&GET, windows, of_floor);
+    bench.add_with_floor(&GET, windows, floor_latencies);
     Ok(())
 }

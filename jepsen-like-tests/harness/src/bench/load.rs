@@ -23,7 +23,7 @@ pub(super) struct BenchLoad {
     /// The number of distinct keys.
     pub(super) keys: u64,
     /// Additional arguments for `engram bench`.
-    pub(super) more: &'static [&'static str],
+    pub(super) extra_args: &'static [&'static str],
 }
 
 /// The results that `engram bench --json` prints.
@@ -78,7 +78,7 @@ impl BenchLoad {
             .arg(format!("--warmup-seconds={warmup_seconds}"))
             .arg(format!("--keys={}", self.keys))
             .arg(format!("--server-pids={}", pids.join(",")))
-            .args(self.more);
+            .args(self.extra_args);
         command
     }
 }

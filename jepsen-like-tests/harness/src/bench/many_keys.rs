@@ -31,7 +31,7 @@ const RESTART: BenchRow =
     BenchRow { name: "restart of a large store", unit: "s", goal: Goal::AtMost(0.33) };
 
 /// Measures memory after each key was overwritten one and a half times on average.
-pub(super) async fn overwritten(bench: &mut Bench<'_>) -> Result<()> {
+pub(super) async fn measure_overwrites(bench: &mut Bench<'_>) -> Result<()> {
     if !bench.wants(&[&OVERWRITTEN]) {
         return Ok(());
     }
@@ -47,7 +47,7 @@ pub(super) async fn overwritten(bench: &mut Bench<'_>) -> Result<()> {
 }
 
 /// Runs all benchmarks of a large store.
-pub(super) async fn large(bench: &mut Bench<'_>) -> Result<()> {
+pub(super) async fn measure_large_store(bench: &mut Bench<'_>) -> Result<()> {
     let rows = [&MEMORY, &PAGE, &LIST, &LIST_MEMORY, &SNAPSHOT, &RESTART];
     if !bench.wants(&rows) {
         return Ok(());
@@ -67,9 +67,9 @@ pub(super) async fn large(bench: &mut Bench<'_>) -> Result<()> {
         // The window must be long enough for the slower server to complete some lists.
         let load = one_client("list", plan.seconds + plan.keys as f64 / 50e3, plan.keys);
         let windows = pair.alternate(plan.rounds, async |members| {
-            forget_peak(&members[0])?;
+            reset_peak_memory(&members[0])?;
             let report = load.run(programs, members)?;
-            Ok((report.p50_us as f64 / 1e6, peak(&members[0])?))
+            Ok((report.p50_us as f64 / 1e6, peak_memory(&members[0])?))
         });
         let windows = windows.await?;
         bench.add(&LIST, windows.map(|(seconds, _)| *seconds));
@@ -90,7 +90,7 @@ pub(super) async fn large(bench: &mut Bench<'_>) -> Result<()> {
 
 fn one_client(workload: &'static str, seconds: f64, keys: u64) -> BenchLoad {
     let warms_up = false;
-    BenchLoad { workload, clients: 1, connections: 1, seconds, warms_up, keys, more: &[] }
+    BenchLoad { workload, clients: 1, connections: 1, seconds, warms_up, keys, extra_args: &[] }
 }
 
 fn mebibytes(bytes: u64) -> f64 {
@@ -98,13 +98,13 @@ fn mebibytes(bytes: u64) -> f64 {
 }
 
 /// Resets the member's peak resident memory (proc(5), `clear_refs`).
-fn forget_peak(member: &Member) -> Result<()> {
+fn reset_peak_memory(member: &Member) -> Result<()> {
     let pid = member.pid().context("the member is not running")?;
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5").context("its /proc/PID/clear_refs")
 }
 
 /// Returns the member's peak resident memory in MiB.
-fn peak(member: &Member) -> Result<f64> {
+fn peak_memory(member: &Member) -> Result<f64> {
     let pid = member.pid().context("the member is not running")?;
     let text = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"));

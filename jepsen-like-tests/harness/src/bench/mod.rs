@@ -71,12 +71,12 @@ impl Bench<'_> {
 
     /// Records and prints a result row, if it is selected.
     fn add(&mut self, row: &'static BenchRow, figures: PerServer<Vec<f64>>) {
-        self.add_beside(row, figures, Vec::new());
+        self.add_with_floor(row, figures, Vec::new());
     }
 
     /// Records a result row like [`Bench::add`], together with the results of the no-op baseline
     /// server.
-    fn add_beside(
+    fn add_with_floor(
         &mut self,
         row: &'static BenchRow,
         figures: PerServer<Vec<f64>>,
@@ -102,11 +102,11 @@ pub async fn run(programs: &Programs, folder: &Path, plan: &BenchPlan) -> Result
     );
     println!("{}", table::head());
     let mut bench = Bench { programs, folder, plan, table: Vec::new() };
-    calls::alone(&mut bench).await?;
+    calls::single_member(&mut bench).await?;
     calls::three_members(&mut bench).await?;
     written::measure(&mut bench).await?;
-    many_keys::overwritten(&mut bench).await?;
-    many_keys::large(&mut bench).await?;
+    many_keys::measure_overwrites(&mut bench).await?;
+    many_keys::measure_large_store(&mut bench).await?;
     watchers::measure(&mut bench).await?;
     large_answers::measure(&mut bench).await?;
     ensure!(!bench.table.is_empty(), "no row has {:?} in its name", plan.rows.as_deref());

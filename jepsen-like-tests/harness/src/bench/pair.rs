@@ -97,7 +97,7 @@ impl<'a> ClusterPair<'a> {
             seconds: 0.0,
             warms_up: false,
             keys,
-            more: &[],
+            extra_args: &[],
         };
         self.load(1, load).await.map(drop)
     }

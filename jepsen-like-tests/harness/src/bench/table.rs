@@ -8,7 +8,7 @@
 use super::pair::PerServer;
 
 /// The fraction of the no-op baseline server's performance at which a row's goal counts as reached.
-const FLOOR_PART: f64 = 0.8;
+const FLOOR_FRACTION: f64 = 0.8;
 
 /// The target for Engram's result in a benchmark.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -55,7 +55,7 @@ impl MeasuredRow {
 
     /// Returns Engram's performance as a fraction of the no-op baseline server's. 1 means equally
     /// good.
-    fn of_floor(&self) -> Option<f64> {
+    fn fraction_of_floor(&self) -> Option<f64> {
         if self.floor.is_empty() {
             return None;
         }
@@ -89,7 +89,7 @@ impl MeasuredRow {
     /// server.
     #[must_use]
     pub fn reached(&self) -> bool {
-        if self.of_floor().is_some_and(|part| part >= FLOOR_PART) {
+        if self.fraction_of_floor().is_some_and(|part| part >= FLOOR_FRACTION) {
             return true;
         }
         match self.row.goal {
@@ -110,11 +110,12 @@ impl MeasuredRow {
             "| {:<36} | {:<4} | {:>8} | {:>8} | {:>6.2} | {goal:<8} | {:<7} | {:>7} | {:>4.0} % |",
             self.row.name,
             self.row.unit,
-            figure(median(&self.etcd)),
-            figure(median(&self.engram)),
+            format_value(median(&self.etcd)),
+            format_value(median(&self.engram)),
             self.ratio(),
             if self.reached() { "reached" } else { "" },
-            self.of_floor().map_or_else(String::new, |part| format!("{:.0} %", part * 100.0)),
+            self.fraction_of_floor()
+                .map_or_else(String::new, |part| format!("{:.0} %", part * 100.0)),
             spread(&self.etcd) * 100.0,
         )
     }
@@ -153,7 +154,7 @@ fn spread(figures: &[f64]) -> f64 {
 }
 
 /// Formats a value with at least three digits, and with no more decimals than that requires.
-fn figure(value: f64) -> String {
+fn format_value(value: f64) -> String {
     match value {
         100.0.. => format!("{value:.0}"),
         10.0.. => format!("{value:.1}"),
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_goal_is_judged_by_the_medians() {
+    fn goal_is_checked_against_the_medians() {
         let fast = measured(&RATE, &[10.0, 12.0], &[20.0, 25.0]);
         assert!(fast.reached() && (fast.ratio() - 22.5 / 11.0).abs() < 1e-9);
         assert!(!measured(&RATE, &[10.0, 12.0], &[20.0, 21.0]).reached());
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_near_the_floor_is_done() {
+    fn result_near_the_no_op_baseline_counts_as_reaching_the_goal() {
         let figures = PerServer { etcd: vec![30.0], engram: vec![40.0] };
         assert!(MeasuredRow::new(&RATE, figures.clone(), vec![50.0]).reached());
         assert!(!MeasuredRow::new(&RATE, figures.clone(), vec![51.0]).reached());
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_as_wide_as_the_head() {
+    fn table_row_is_as_wide_as_the_header() {
         let line = measured(&RATE, &[12_700.0], &[25_500.0]).line();
         let head = head();
         let width = |text: &str| text.chars().count();

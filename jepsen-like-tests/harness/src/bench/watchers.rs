@@ -26,7 +26,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
         seconds: bench.plan.seconds,
         warms_up: true,
         keys: bench.plan.few_keys(),
-        more: &["--watchers=1000"],
+        extra_args: &["--watchers=1000"],
     };
     let windows = pair.load(bench.plan.rounds, load).await?;
     bench.add(&EVENTS, windows.map(|window| window.events_per_second));

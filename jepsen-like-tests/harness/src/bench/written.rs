@@ -29,12 +29,12 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
         seconds: bench.plan.seconds,
         warms_up: false,
         keys: bench.plan.few_keys(),
-        more: &[],
+        extra_args: &[],
     };
     let figures = pair.alternate(1, async |members| {
         let before = written_bytes(&members[0])?;
         let report = load.run(programs, members)?;
-        at_rest(&members[0], rest).await?;
+        wait_until_idle(&members[0], rest).await?;
         Ok((written_bytes(&members[0])? - before) as f64 / report.operations as f64)
     });
     let figures = figures.await?;
@@ -52,14 +52,14 @@ fn written_bytes(member: &Member) -> Result<u64> {
 }
 
 /// Waits until the member has written almost nothing for the duration `rest`.
-async fn at_rest(member: &Member, rest: Duration) -> Result<()> {
+async fn wait_until_idle(member: &Member, rest: Duration) -> Result<()> {
     /// The number of written bytes that still counts as idle rather than as deferred work.
-    const LITTLE: u64 = 64 << 10;
+    const IDLE_BYTES_MAX: u64 = 64 << 10;
     let (mut before, mut since) = (written_bytes(member)?, Instant::now());
     while since.elapsed() < rest {
         pause::pause(Duration::from_millis(200)).await;
         let written = written_bytes(member)?;
-        if written > before + LITTLE {
+        if written > before + IDLE_BYTES_MAX {
             (before, since) = (written, Instant::now());
         }
     }

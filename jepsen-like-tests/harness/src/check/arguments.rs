@@ -89,15 +89,15 @@ pub struct CheckArguments {
 
 impl CheckArguments {
     /// Returns the arguments for checking a running cluster below a prefix.
-    pub(super) fn of_endpoint(url: &str, prefix: &str) -> Self {
+    pub(super) fn for_endpoint(url: &str, prefix: &str) -> Self {
         Self { endpoints: vec![url.to_owned()], prefix: Some(prefix.to_owned()), ..Self::default() }
     }
 
     /// Returns the command line that repeats this check, without the password.
-    pub(super) fn again(&self) -> String {
-        let mut words = vec!["engram-harness check".to_owned()];
+    pub(super) fn repeat_command(&self) -> String {
+        let mut args = vec!["engram-harness check".to_owned()];
         let mut add = |flag: &str, value: Option<String>| {
-            words.extend(value.map(|value| format!("{flag} {}", quoted(&value))));
+            args.extend(value.map(|value| format!("{flag} {}", quoted(&value))));
         };
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         add("--binary", path(&self.binary));
@@ -114,13 +114,13 @@ impl CheckArguments {
         add("--cert", path(&self.cert));
         add("--key", path(&self.key));
         if self.insecure_skip_tls_verify {
-            words.push("--insecure-skip-tls-verify".to_owned());
+            args.push("--insecure-skip-tls-verify".to_owned());
         }
         if !self.flags.is_empty() {
-            words.push("--".to_owned());
-            words.extend(self.flags.iter().map(|flag| quoted(flag)));
+            args.push("--".to_owned());
+            args.extend(self.flags.iter().map(|flag| quoted(flag)));
         }
-        words.join(" ")
+        args.join(" ")
     }
 }
 
@@ -149,13 +149,13 @@ mod tests {
         check: CheckArguments,
     }
 
-    fn parse(words: &str) -> Result<CheckArguments, String> {
-        let words = ["check"].into_iter().chain(words.split_whitespace());
-        CommandLine::try_parse_from(words).map(|line| line.check).map_err(|error| error.to_string())
+    fn parse(args: &str) -> Result<CheckArguments, String> {
+        let args = ["check"].into_iter().chain(args.split_whitespace());
+        CommandLine::try_parse_from(args).map(|line| line.check).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn either_a_program_or_endpoints_are_checked() {
+    fn binary_and_endpoint_options_are_mutually_exclusive() {
         assert!(parse("").is_err());
         assert!(parse("--binary etcd --endpoints http://a").is_err());
         assert!(parse("--endpoints http://a --members 5").is_err());
@@ -166,16 +166,16 @@ mod tests {
     }
 
     #[test]
-    fn the_command_that_does_it_again_has_no_password() {
+    fn repeat_command_omits_the_password() {
         let line = "--endpoints http://a --user root:secret --seconds 5";
-        let again = parse(line).expect("it parses").again();
+        let command = parse(line).expect("it parses").repeat_command();
         let text = "engram-harness check --endpoints http://a --seed 1 --seconds 5 --user root";
-        assert_eq!(again, text);
+        assert_eq!(command, text);
         let line = "--binary /a/etcd --faults kill,cut --seed 7 -- --log-level=error";
-        let again = parse(line).expect("it parses").again();
+        let command = parse(line).expect("it parses").repeat_command();
         let text = "engram-harness check --binary /a/etcd --faults kill,cut --seed 7 -- \
                     --log-level=error";
-        assert_eq!(again, text);
+        assert_eq!(command, text);
         assert_eq!(quoted("it's"), r"'it'\''s'");
     }
 }

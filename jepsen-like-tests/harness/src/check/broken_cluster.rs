@@ -24,7 +24,7 @@ use super::report::{CheckReport, RoundReport};
 use super::traffic::{Evidence, Traffic, TrafficPlan};
 use crate::pause;
 use crate::process::POLL;
-use crate::rounds::acknowledged;
+use crate::rounds::wait_for_acknowledged;
 
 /// The number of clients that read and write.
 const CLIENTS: usize = 6;
@@ -35,7 +35,7 @@ const ROUND_MIN: Duration = Duration::from_secs(4);
 
 /// The cluster to start and the faults to inject into it.
 #[derive(Debug, Clone)]
-pub(super) struct BreakingPlan {
+pub(super) struct FaultInjectionPlan {
     pub(super) cluster: ClusterPlan,
     pub(super) seed: u64,
     pub(super) rounds: Option<u64>,
@@ -43,15 +43,15 @@ pub(super) struct BreakingPlan {
     pub(super) faults: Vec<ClusterFault>,
 }
 
-impl BreakingPlan {
+impl FaultInjectionPlan {
     /// Returns the faults that are injected one per round, in the order of the first rounds.
-    fn in_turn(&self) -> Vec<ClusterFault> {
+    fn round_faults(&self) -> Vec<ClusterFault> {
         let chosen = |fault: &&ClusterFault| match self.faults.is_empty() {
             true => !fault.is_of_machine(),
             false => self.faults.contains(fault),
         };
         let all = ClusterFault::value_variants().iter().filter(chosen).copied();
-        all.filter(|fault| !fault.lasts() && fault.fits(self.cluster.size)).collect()
+        all.filter(|fault| !fault.is_continuous() && fault.fits(self.cluster.size)).collect()
     }
 
     /// Starts members that have the disks and clocks that the faults need.
@@ -73,7 +73,7 @@ impl BreakingPlan {
 ///
 /// *Errors*: the cluster did not start.
 pub(super) async fn run(
-    plan: &BreakingPlan,
+    plan: &FaultInjectionPlan,
     folder: &Path,
     report: &mut CheckReport,
     observe: &mut dyn FnMut(&Evidence),
@@ -84,17 +84,17 @@ pub(super) async fn run(
     let members = if size == 1 { "1 member".to_owned() } else { format!("{size} members") };
     report.subject = format!("{program}, version {}: {members}", cluster.version);
     println!("{}", report.subject);
-    let in_turn = plan.in_turn();
-    let rounds = plan.rounds.unwrap_or_else(|| in_turn.len().max(1) as u64);
+    let faults = plan.round_faults();
+    let rounds = plan.rounds.unwrap_or_else(|| faults.len().max(1) as u64);
     let mut random = ChaCha8Rng::seed_from_u64(plan.seed);
     let clock = Instant::now();
     let leaders = LeaderTrack::start(cluster.sites().to_vec(), clock);
     for number in 0..rounds {
-        let fault = usize::try_from(number).ok().and_then(|number| in_turn.get(number));
+        let fault = usize::try_from(number).ok().and_then(|number| faults.get(number));
         let fault = match fault {
             Some(fault) => *fault,
-            None if in_turn.is_empty() => ClusterFault::Compact,
-            None => in_turn[random.random_range(0..in_turn.len())],
+            None if faults.is_empty() => ClusterFault::Compact,
+            None => faults[random.random_range(0..faults.len())],
         };
         let traffic = TrafficPlan {
             sites: cluster.sites().to_vec(),
@@ -103,22 +103,22 @@ pub(super) async fn run(
             seed: plan.seed,
             round: number,
             clients: (CLIENTS, Duration::ZERO),
-            is_alone: true,
+            is_exclusive: true,
             compacts: plan.compacts(),
         };
         let name = format!("round {}", number + 1);
         let began_ns = u64::try_from(clock.elapsed().as_nanos())?;
         let mut round = RoundReport { name, ..RoundReport::default() };
         let outcome =
-            one_round(&mut cluster, fault, &mut random, traffic, (&mut round, report), observe)
+            run_round(&mut cluster, fault, &mut random, traffic, (&mut round, report), observe)
                 .await;
         round.span_ns = (began_ns, u64::try_from(clock.elapsed().as_nanos())?);
         let (findings, goes_on) = match outcome {
             Ok(findings) => (findings, true),
             Err(error) => {
-                round.what = format!("{} did not end well", fault.name());
+                round.action = format!("{} did not end well", fault.name());
                 round.fault_ns = (round.fault_ns.0.max(began_ns), round.span_ns.1);
-                (vec![does_not_serve(fault, &error)], false)
+                (vec![unavailability_finding(fault, &error)], false)
             }
         };
         round.findings = findings.len();
@@ -134,7 +134,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-async fn one_round(
+async fn run_round(
     cluster: &mut OwnCluster,
     fault: ClusterFault,
     random: &mut ChaCha8Rng,
@@ -146,12 +146,14 @@ async fn one_round(
     let mut traffic = Traffic::start(traffic).await?;
     let load = Arc::clone(&traffic.load);
     let injected = async {
-        acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "before the fault").await?;
+        wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "before the fault")
+            .await?;
         round.fault_ns.0 = load.now_ns();
         let findings;
-        (round.what, findings) = fault.strike(cluster, random, &load).await?;
+        (round.action, findings) = fault.inject_and_heal(cluster, random, &load).await?;
         round.fault_ns.1 = load.now_ns();
-        acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "after the fault").await?;
+        wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "after the fault")
+            .await?;
         Ok(findings)
     };
     let mut findings = match injected.await {
@@ -171,7 +173,7 @@ async fn one_round(
     let evidence = evidence?;
     observe(&evidence);
     round.gap_ns = report.count(&evidence);
-    let differ = judge::disagreement(cluster.sites(), evidence.last_revision).await?;
+    let differ = judge::check_agreement(cluster.sites(), evidence.last_revision).await?;
     findings.extend(judge::findings(evidence));
     findings.extend(differ);
     report.checked.extend(judge::checked_promises().chain(fault.own_promise()));
@@ -180,14 +182,14 @@ async fn one_round(
     Ok(findings)
 }
 
-fn does_not_serve(fault: ClusterFault, error: &anyhow::Error) -> Finding {
+fn unavailability_finding(fault: ClusterFault, error: &anyhow::Error) -> Finding {
     let text = format!("{error:#}");
     let mut lines = text.lines();
     let first = lines.next().unwrap_or_default();
     Finding {
         promise: Promise::Serves,
         text: format!("After the fault `{}` the cluster did not work: {first}", fault.name()),
-        shown_by: lines.map(str::to_owned).collect(),
+        evidence: lines.map(str::to_owned).collect(),
     }
 }
 
@@ -195,19 +197,19 @@ fn does_not_serve(fault: ClusterFault, error: &anyhow::Error) -> Finding {
 mod tests {
     use super::*;
 
-    fn plan(size: usize, faults: &[ClusterFault]) -> BreakingPlan {
+    fn plan(size: usize, faults: &[ClusterFault]) -> FaultInjectionPlan {
         let cluster = ClusterPlan { program: "etcd".into(), flags: Vec::new(), size };
-        BreakingPlan { cluster, seed: 1, rounds: None, faults: faults.to_vec() }
+        FaultInjectionPlan { cluster, seed: 1, rounds: None, faults: faults.to_vec() }
     }
 
     #[test]
-    fn each_chosen_fault_that_fits_has_its_turn() {
+    fn each_selected_fault_that_suits_the_cluster_size_gets_a_round() {
         use ClusterFault::{Compact, Cut, Kill, MoveLeader, Pause, PowerLoss, Restart, Snapshot};
-        assert_eq!(plan(3, &[]).in_turn(), [Kill, Pause, Restart, Cut, MoveLeader, Snapshot]);
-        assert_eq!(plan(1, &[PowerLoss, Kill]).in_turn(), [Kill, PowerLoss]);
-        assert_eq!(plan(1, &[]).in_turn(), [Kill, Pause, Restart]);
+        assert_eq!(plan(3, &[]).round_faults(), [Kill, Pause, Restart, Cut, MoveLeader, Snapshot]);
+        assert_eq!(plan(1, &[PowerLoss, Kill]).round_faults(), [Kill, PowerLoss]);
+        assert_eq!(plan(1, &[]).round_faults(), [Kill, Pause, Restart]);
         let chosen = plan(3, &[Compact, Cut]);
-        assert_eq!(chosen.in_turn(), [Cut]);
+        assert_eq!(chosen.round_faults(), [Cut]);
         assert!(chosen.compacts() && !plan(3, &[Cut]).compacts());
     }
 }

@@ -108,8 +108,8 @@ impl Chart<'_> {
         let fault = |round: &RoundReport| ChartPeriod {
             class: "box fault".to_owned(),
             span_ns: round.fault_ns,
-            title: format!("{}, {}", round.name, round.what),
-            captions: vec![round.what.clone(), round.name.clone(), number(round)],
+            title: format!("{}, {}", round.name, round.action),
+            captions: vec![round.action.clone(), round.name.clone(), number(round)],
         };
         let violation = |round: &RoundReport| ChartPeriod {
             class: "violation".to_owned(),
@@ -241,7 +241,7 @@ mod tests {
     fn the_chart_shows_faults_violations_leaders_and_outcomes() {
         let round = RoundReport {
             name: "round 1".into(),
-            what: "killed <m1>".into(),
+            action: "killed <m1>".into(),
             fault_ns: (SECOND_NS, 2 * SECOND_NS),
             span_ns: (0, 3 * SECOND_NS),
             findings: 2,

@@ -22,7 +22,7 @@ use super::site::Site;
 use crate::pause;
 use crate::process::{Member, POLL};
 use crate::rounds::client::RoundLoad;
-use crate::rounds::{acknowledged, writes_again};
+use crate::rounds::{wait_for_acknowledged, wait_for_new_write};
 
 /// The duration of a fault that leaves the cluster without a quorum.
 const WITHOUT_QUORUM: Duration = Duration::from_millis(700);
@@ -78,7 +78,7 @@ impl ClusterFault {
     }
 
     /// Returns whether the fault stays active throughout the run, alongside the other faults.
-    pub(super) fn lasts(self) -> bool {
+    pub(super) fn is_continuous(self) -> bool {
         self == Self::Compact
     }
 
@@ -115,14 +115,14 @@ impl ClusterFault {
     }
 
     fn to_findings(self, texts: Vec<String>) -> Vec<Finding> {
-        let promise = self.own_promise().unwrap_or(Promise::AnswersFit);
-        texts.into_iter().map(|text| Finding { promise, text, shown_by: Vec::new() }).collect()
+        let promise = self.own_promise().unwrap_or(Promise::ResponsesMatchRevision);
+        texts.into_iter().map(|text| Finding { promise, text, evidence: Vec::new() }).collect()
     }
 
     /// Injects the fault into a member chosen with `random`, waits for writes to succeed despite
     /// it, and heals it. Returns a description of the action, and the findings of the fault's own
     /// requests.
-    pub(super) async fn strike(
+    pub(super) async fn inject_and_heal(
         self,
         cluster: &mut OwnCluster,
         random: &mut ChaCha8Rng,
@@ -132,7 +132,7 @@ impl ClusterFault {
         let follower = (leader + random.random_range(1..cluster.size().max(2))) % cluster.size();
         let at = if random.random_bool(0.6) { leader } else { follower };
         let name = cluster.sites()[at].name.clone();
-        let whom = if at == leader { format!("{name}, the leader") } else { name };
+        let target = if at == leader { format!("{name}, the leader") } else { name };
         let mut found = Vec::new();
         let done = match self {
             Self::Kill if random.random_bool(0.3) => {
@@ -142,29 +142,29 @@ impl ClusterFault {
             }
             Self::Kill => {
                 cluster.kill(at)?;
-                go_on(cluster, load).await?;
+                run_degraded(cluster, load).await?;
                 cluster.start_member(at)?;
-                format!("killed {whom}")
+                format!("killed {target}")
             }
             Self::Restart => {
                 cluster.stop(at).await?;
-                go_on(cluster, load).await?;
+                run_degraded(cluster, load).await?;
                 cluster.start_member(at)?;
-                format!("restarted {whom}")
+                format!("restarted {target}")
             }
             Self::Pause => {
                 cluster.freeze(at)?;
-                let went_on = go_on(cluster, load).await;
+                let result = run_degraded(cluster, load).await;
                 cluster.thaw(at)?;
-                went_on?;
-                format!("paused {whom}")
+                result?;
+                format!("paused {target}")
             }
             Self::Cut => {
                 cluster.cut_off(Some(Cut::Silent(at)));
-                let went_on = go_on(cluster, load).await;
+                let result = run_degraded(cluster, load).await;
                 cluster.cut_off(None);
-                went_on?;
-                format!("cut off {whom}")
+                result?;
+                format!("cut off {target}")
             }
             Self::MoveLeader => {
                 cluster.move_leader(leader, follower).await?;
@@ -185,7 +185,7 @@ impl ClusterFault {
             cluster.refresh_members().await?;
         }
         cluster.all_ready().await?;
-        writes_again(load).await?;
+        wait_for_new_write(load).await?;
         Ok((done, self.to_findings(found)))
     }
 }
@@ -201,13 +201,14 @@ async fn force_snapshot(cluster: &OwnCluster, follower: usize) -> Result<String>
 }
 
 /// Lets the load run for a while with one member unavailable.
-async fn go_on(cluster: &OwnCluster, load: &RoundLoad) -> Result<()> {
+async fn run_degraded(cluster: &OwnCluster, load: &RoundLoad) -> Result<()> {
     if cluster.size() < 3 {
         pause::pause(WITHOUT_QUORUM).await;
         return Ok(());
     }
-    writes_again(load).await?;
-    acknowledged(load, load.acknowledged() + WRITES_MEANWHILE, "with one member less").await
+    wait_for_new_write(load).await?;
+    wait_for_acknowledged(load, load.acknowledged() + WRITES_MEANWHILE, "with one member less")
+        .await
 }
 
 /// Forces a snapshot: partitions a follower, writes until the other members have truncated the
@@ -224,7 +225,7 @@ pub(super) async fn send_snapshot<T>(
     let other = others.map(|(_, site)| site).next();
     let prepared = async {
         if let Some(other) = other {
-            write_much(other).await?;
+            overflow_log(other).await?;
         }
         meanwhile().await
     };
@@ -242,7 +243,7 @@ pub(super) async fn send_snapshot<T>(
 }
 
 /// Writes more data than a member's Raft log retains.
-async fn write_much(site: &Site) -> Result<()> {
+async fn overflow_log(site: &Site) -> Result<()> {
     for ((count, at_once), bytes) in [(SMALL, SMALL_BYTES), (LARGE, LARGE_BYTES)] {
         let kv = KvClient::new(site.access.dial().await?);
         let value = bytes::Bytes::from(vec![b'x'; bytes]);
@@ -255,9 +256,9 @@ async fn write_much(site: &Site) -> Result<()> {
         });
         let mut written = futures::stream::iter(writes).buffer_unordered(at_once);
         let mut acknowledged = 0;
-        while let Some(answer) = written.next().await {
+        while let Some(response) = written.next().await {
             // Some writes are rejected during a leader election.
-            acknowledged += usize::from(answer.is_ok());
+            acknowledged += usize::from(response.is_ok());
         }
         ensure!(acknowledged * 20 > count * 19, "{acknowledged} of {count} writes were accepted");
     }

@@ -14,7 +14,7 @@ use checkers::finding::Promise;
 use checkers::list_append::{self, AnomalyKind};
 use checkers::revision;
 
-use super::broken_cluster::{self, BreakingPlan};
+use super::broken_cluster::{self, FaultInjectionPlan};
 use super::faults::ClusterFault;
 use super::own_cluster::{ClusterPlan, OwnCluster};
 use super::peer_lines::Cut;
@@ -50,7 +50,7 @@ pub async fn run(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
         let folder = folder.path().join(name);
         let cluster = ClusterPlan { program, flags: Vec::new(), size: 3 };
         let faults = vec![ClusterFault::Kill, ClusterFault::Cut];
-        let plan = BreakingPlan { cluster, seed, rounds: Some(rounds), faults };
+        let plan = FaultInjectionPlan { cluster, seed, rounds: Some(rounds), faults };
         results.push((name, record_and_compare(&plan, &folder, &porcupine).await));
         let cluster = OwnCluster::start(&plan.cluster, &folder.join("controls")).await?;
         for (isolation, expected) in CONTROLS {
@@ -72,7 +72,11 @@ pub async fn run(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
 }
 
 /// Runs rounds of `check`, which must pass, and gives their histories to Porcupine.
-async fn record_and_compare(plan: &BreakingPlan, folder: &Path, porcupine: &Path) -> Result<()> {
+async fn record_and_compare(
+    plan: &FaultInjectionPlan,
+    folder: &Path,
+    porcupine: &Path,
+) -> Result<()> {
     let (mut report, mut histories) = (CheckReport::default(), Vec::new());
     let mut record = |evidence: &Evidence| {
         // If the changes are out of order, skip this history: the round itself reports that.
@@ -118,7 +122,8 @@ async fn catch_control(
     }
     let (started, mut attempt) = (Instant::now(), 0);
     loop {
-        let load = Arc::new(RoundLoad::below(&format!("{isolation:?}/"), seed, attempt, started));
+        let load =
+            Arc::new(RoundLoad::with_prefix(&format!("{isolation:?}/"), seed, attempt, started));
         let clients = ListClients::start(&load, &endpoints, isolation)?;
         let committed = pause::until("commits", RECOVERY_DEADLINE, async || {
             let commits = clients.commits();
@@ -131,7 +136,7 @@ async fn catch_control(
         attempt += 1;
         if let Some(anomaly) = anomalies.iter().find(|anomaly| anomaly.kind == expected) {
             println!("  {isolation:?} is caught in attempt {attempt}. {}", anomaly.finding.text);
-            anomaly.finding.shown_by.iter().for_each(|line| println!("    {line}"));
+            anomaly.finding.evidence.iter().for_each(|line| println!("    {line}"));
             return Ok(());
         }
         ensure!(started.elapsed() < CONTROL_TIMEOUT, "{isolation:?} caused no {expected:?}");

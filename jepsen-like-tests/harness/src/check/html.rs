@@ -42,7 +42,7 @@ pub(super) fn page(report: &CheckReport) -> String {
          <title>Check of {subject}</title>\n\
          <style>{STYLE}</style>\n</head>\n<body>\n<h1>Check of {subject}</h1>\n"
     );
-    let again = clipped(&report.again, PARAGRAPH_CHARS_MAX);
+    let again = clipped(&report.repeat_command, PARAGRAPH_CHARS_MAX);
     let tail = format!("<h2>Repeat this run</h2>\n<pre>{again}</pre>\n</body>\n</html>\n");
     let parts = [summary, verdicts, timeline, counterexamples, rounds, errors];
     head + &parts.map(|part| part(report)).concat() + &tail
@@ -63,7 +63,8 @@ fn summary(report: &CheckReport) -> String {
         add("broken", &format!("The check did not finish: {}", line(error)));
     }
     if report.counts != CheckCounts::default() {
-        let (keys, transactions) = (report.counts.says(), report.counts.describe_transactions());
+        let (keys, transactions) =
+            (report.counts.describe(), report.counts.describe_transactions());
         let _ = writeln!(part, "<p>Checked: {keys}.<br>Transactions: {transactions}.</p>");
     }
     part
@@ -78,7 +79,7 @@ fn verdicts(report: &CheckReport) -> String {
             None if report.checked.contains(&promise) => ("right", "passed".to_owned()),
             None => ("unchecked", "not checked".to_owned()),
         };
-        let name = line(promise.says());
+        let name = line(promise.description());
         let _ = writeln!(part, "<tr><td>{name}</td><td class=\"{class}\">{verdict}</td></tr>");
     }
     part + "</table>\n"
@@ -92,7 +93,7 @@ fn timeline(report: &CheckReport) -> String {
 fn counterexamples(report: &CheckReport) -> String {
     let mut part = String::new();
     for (promise, findings) in report.by_promise() {
-        let name = line(promise.says());
+        let name = line(promise.description());
         let _ = writeln!(part, "<h2 class=\"broken\" id=\"{promise:?}\">Violated: {name}</h2>");
         for (number, (round, finding)) in findings.iter().take(FINDINGS_MAX).enumerate() {
             if number == 1 {
@@ -102,10 +103,10 @@ fn counterexamples(report: &CheckReport) -> String {
             }
             let text = clipped(&finding.text, PARAGRAPH_CHARS_MAX);
             let _ = writeln!(part, "<p>{text} <em>({})</em></p>", line(round));
-            let lines = finding.shown_by.iter().take(LINES_MAX);
+            let lines = finding.evidence.iter().take(LINES_MAX);
             let mut lines: Vec<String> = lines.map(|text| line(text)).collect();
-            if finding.shown_by.len() > LINES_MAX {
-                lines.push(format!("… and {} more lines", finding.shown_by.len() - LINES_MAX));
+            if finding.evidence.len() > LINES_MAX {
+                lines.push(format!("… and {} more lines", finding.evidence.len() - LINES_MAX));
             }
             if !lines.is_empty() {
                 let _ = writeln!(part, "<pre>{}</pre>", lines.join("\n"));
@@ -123,7 +124,7 @@ fn rounds(report: &CheckReport) -> String {
                     <th>Action</th><th>Longest time without a write</th><th>Violations</th></tr>\n"
         .to_owned();
     let (mut passed, mut failed, mut omitted) = (0, 0, 0);
-    for RoundReport { name, what, span_ns, gap_ns, findings, .. } in &report.rounds {
+    for RoundReport { name, action: what, span_ns, gap_ns, findings, .. } in &report.rounds {
         let (class, listed) =
             if *findings == 0 { ("right", &mut passed) } else { ("broken", &mut failed) };
         if *listed == ROUNDS_MAX {
@@ -196,25 +197,33 @@ mod tests {
     fn report_of(text: &str, rounds: u64) -> CheckReport {
         const ROUND_NS: u64 = 5_000_000_000;
         let (subject, again, error) = (text.into(), text.into(), Some(text.into()));
-        let mut report = CheckReport { subject, again, error, ..CheckReport::default() };
+        let mut report =
+            CheckReport { subject, repeat_command: again, error, ..CheckReport::default() };
         for (number, promise) in (0..rounds).zip(Promise::ALL.into_iter().cycle()) {
             let (at_ns, is_odd) = (number * ROUND_NS, number % 2 == 1);
             let span_ns = (at_ns, at_ns + ROUND_NS);
             let (name, what, findings) = (text.into(), text.into(), usize::from(!is_odd));
             let fault_ns = span_ns;
-            report.rounds.push(RoundReport { name, what, fault_ns, span_ns, gap_ns: 1, findings });
+            report.rounds.push(RoundReport {
+                name,
+                action: what,
+                fault_ns,
+                span_ns,
+                gap_ns: 1,
+                findings,
+            });
             report.leaders.push((at_ns, Some(text.into())));
             report.timeline.add_response(at_ns, at_ns + number);
             let message = format!("{text} {number}");
             report.timeline.add_error(&RequestError { at_ns, is_outcome_unknown: is_odd, message });
-            let finding = Finding { promise, text: text.into(), shown_by: vec![text.into(); 2] };
+            let finding = Finding { promise, text: text.into(), evidence: vec![text.into(); 2] };
             report.findings.push((text.into(), finding));
         }
         report
     }
 
     #[test]
-    fn keys_values_commands_and_errors_stay_text() {
+    fn markup_in_report_fields_is_escaped() {
         let markup = "</title><b x='&lt;'>\"";
         let escaped = "&lt;/title&gt;&lt;b x=&#39;&amp;lt;&#39;&gt;&quot;";
         // A harmless text of the same length gives the same layout.
@@ -251,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_loads_nothing() {
+    fn html_report_references_no_external_resources() {
         let page = page(&report_of("x", 2));
         for reference in ["//", "src=", "url(", "<script", "<link", "@import"] {
             assert!(!page.contains(reference), "{reference} is in {page}");

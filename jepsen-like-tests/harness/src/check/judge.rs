@@ -17,7 +17,7 @@ use crate::process::POLL;
 use crate::rounds::verdict;
 
 /// How long members may take to converge on the same data after writes have stopped.
-const AGREEMENT_PATIENCE: Duration = Duration::from_secs(20);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the guarantees that [`findings`] checks.
 pub(super) fn checked_promises() -> impl Iterator<Item = Promise> {
@@ -38,12 +38,12 @@ pub(super) fn findings(evidence: Evidence) -> Vec<Finding> {
         findings.push(Finding {
             promise: Promise::WatchComplete,
             text: format!("No watch on any member was told of revision {lost}."),
-            shown_by: Vec::new(),
+            evidence: Vec::new(),
         });
     }
     findings.extend(watches.iter().filter_map(|watch| watch_record::check(&changes, watch)));
-    for held in &leases {
-        findings.extend(lease::check(held, order.delete_of(&held.key)));
+    for lease_record in &leases {
+        findings.extend(lease::check(lease_record, order.delete_of(&lease_record.key)));
     }
     match revision::Order::of_some_keys(&changes) {
         Ok(order) => {
@@ -53,15 +53,15 @@ pub(super) fn findings(evidence: Evidence) -> Vec<Finding> {
         Err(text) => findings.push(Finding {
             promise: Promise::RevisionRises,
             text: format!("The store's changes are not in order: {text}."),
-            shown_by: Vec::new(),
+            evidence: Vec::new(),
         }),
     }
     findings
 }
 
 /// Returns a finding if the members' data still differs at `revision` after writes have stopped.
-pub(super) async fn disagreement(sites: &[Site], revision: i64) -> Result<Option<Finding>> {
-    let until = Instant::now() + AGREEMENT_PATIENCE;
+pub(super) async fn check_agreement(sites: &[Site], revision: i64) -> Result<Option<Finding>> {
+    let until = Instant::now() + AGREEMENT_TIMEOUT;
     loop {
         let mut hashes = Vec::new();
         for site in sites {
@@ -71,7 +71,7 @@ pub(super) async fn disagreement(sites: &[Site], revision: i64) -> Result<Option
             return Ok(None);
         }
         if Instant::now() > until {
-            let shown = sites.iter().zip(&hashes).map(|(site, hash)| match hash {
+            let details = sites.iter().zip(&hashes).map(|(site, hash)| match hash {
                 Ok((hash, compacted)) => {
                     format!("{}: hash {hash:08x}, compacted at revision {compacted}", site.name)
                 }
@@ -82,9 +82,9 @@ pub(super) async fn disagreement(sites: &[Site], revision: i64) -> Result<Option
                 text: format!(
                     "The members' data still differs at revision {revision}, {} s after the last \
                      write.",
-                    AGREEMENT_PATIENCE.as_secs()
+                    AGREEMENT_TIMEOUT.as_secs()
                 ),
-                shown_by: shown.collect(),
+                evidence: details.collect(),
             }));
         }
         pause::pause(POLL).await;
@@ -94,6 +94,6 @@ pub(super) async fn disagreement(sites: &[Site], revision: i64) -> Result<Option
 /// Returns a member's HashKV and the compaction revision from which the hash is computed.
 async fn hash(site: &Site, revision: i64) -> Result<(u32, i64)> {
     let mut client = MaintenanceClient::new(site.access.dial().await?);
-    let answer = client.hash_kv(HashKvRequest { revision }).await?.into_inner();
-    Ok((answer.hash, answer.compact_revision))
+    let response = client.hash_kv(HashKvRequest { revision }).await?.into_inner();
+    Ok((response.hash, response.compact_revision))
 }

@@ -14,7 +14,7 @@ use services::etcdserverpb::kv_client::KvClient;
 use tokio::sync::watch;
 
 use super::arguments::CheckArguments;
-use super::broken_cluster::{self, BreakingPlan};
+use super::broken_cluster::{self, FaultInjectionPlan};
 use super::faults::ClusterFault;
 use super::own_cluster::{ClusterPlan, OwnCluster};
 use super::report::CheckReport;
@@ -58,14 +58,14 @@ fn old_etcd() -> Result<PathBuf> {
 /// Runs the scenarios on the old etcd, the current etcd and Engram. Also checks an Engram cluster
 /// with injected faults, and a running member without faults.
 pub async fn run(programs: &Programs, folder: &Path, short: bool) -> Result<KnownFaults> {
-    let (old, new, ours) = (old_etcd()?, programs.peer("etcd"), &programs.engram);
+    let (old, new, engram) = (old_etcd()?, programs.peer("etcd"), &programs.engram);
     let mut outcome = KnownFaults::default();
     for scenario in if short { &SHORT[..] } else { &ALL[..] } {
         let folder = folder.join(scenario.name());
         let played = try_join_all([
-            play(*scenario, "old-etcd", &old, &folder, true),
-            play(*scenario, "etcd", &new, &folder, false),
-            play(*scenario, "engram", ours, &folder, false),
+            run_scenario(*scenario, "old-etcd", &old, &folder, true),
+            run_scenario(*scenario, "etcd", &new, &folder, false),
+            run_scenario(*scenario, "engram", engram, &folder, false),
         ]);
         for wrong in played.await? {
             // A bug that the current etcd has not fully fixed is printed, but does not fail the
@@ -81,8 +81,10 @@ pub async fn run(programs: &Programs, folder: &Path, short: bool) -> Result<Know
         }
     }
     let (broken, running) = (folder.join("broken"), folder.join("running"));
-    let (report, alone) =
-        tokio::join!(break_cluster(ours, &broken, short), leaves_others_alone(ours, &running));
+    let (report, alone) = tokio::join!(
+        break_cluster(engram, &broken, short),
+        check_prefix_isolation(engram, &running)
+    );
     let report = report?;
     outcome.passed += report.rounds.iter().filter(|round| round.findings == 0).count() as u64;
     let wrong = report.findings.iter().map(|(round, finding)| format!("{round}: {finding}"));
@@ -96,7 +98,7 @@ pub async fn run(programs: &Programs, folder: &Path, short: bool) -> Result<Know
 
 /// Runs a scenario on one server. If the result is unexpected, returns the server's name and the
 /// result.
-async fn play(
+async fn run_scenario(
     scenario: Scenario,
     on: &'static str,
     program: &Path,
@@ -108,10 +110,10 @@ async fn play(
     let (version, findings) = played.with_context(|| format!("{} on {on}", scenario.name()))?;
     let verdict = if findings.is_empty() { "nothing wrong" } else { "a broken promise" };
     println!("{} on {on} {version}: {verdict}", scenario.name());
-    let is_found = findings.iter().any(|finding| finding.promise == scenario.breaks());
+    let is_found = findings.iter().any(|finding| finding.promise == scenario.violated_promise());
     let is_right = if has_fault { is_found } else { findings.is_empty() };
-    let shown = || findings.first().map_or_else(|| "nothing".to_owned(), ToString::to_string);
-    Ok((!is_right).then(|| (on, shown())))
+    let describe = || findings.first().map_or_else(|| "nothing".to_owned(), ToString::to_string);
+    Ok((!is_right).then(|| (on, describe())))
 }
 
 /// Runs fault injection rounds of `check` on three members.
@@ -119,7 +121,7 @@ async fn break_cluster(program: &Path, folder: &Path, short: bool) -> Result<Che
     let (rounds, faults) =
         if short { (1, vec![ClusterFault::Kill, ClusterFault::Compact]) } else { (20, Vec::new()) };
     let cluster = ClusterPlan { program: program.to_owned(), flags: Vec::new(), size: 3 };
-    let plan = BreakingPlan { cluster, seed: 1, rounds: Some(rounds), faults };
+    let plan = FaultInjectionPlan { cluster, seed: 1, rounds: Some(rounds), faults };
     let mut report = CheckReport::default();
     broken_cluster::run(&plan, folder, &mut report, &mut |_| ()).await?;
     Ok(report)
@@ -127,19 +129,19 @@ async fn break_cluster(program: &Path, folder: &Path, short: bool) -> Result<Che
 
 /// Verifies that checking a running member removes only the keys that the check wrote, and that a
 /// prefix in use is rejected.
-async fn leaves_others_alone(program: &Path, folder: &Path) -> Result<()> {
+async fn check_prefix_isolation(program: &Path, folder: &Path) -> Result<()> {
     const PREFIX: &str = "checked/";
     let plan = ClusterPlan { program: program.to_owned(), flags: Vec::new(), size: 1 };
     let cluster = OwnCluster::start(&plan, folder).await?;
     let site = &cluster.sites()[0];
     let mut kv = KvClient::new(site.access.dial().await?);
     client::write(&mut kv, "checked", "theirs".to_owned()).await?;
-    let arguments = CheckArguments::of_endpoint(site.access.url(), PREFIX);
+    let arguments = CheckArguments::for_endpoint(site.access.url(), PREFIX);
     let (sites, prefix) = running_cluster::prepare(&arguments).await?;
     let (_never, interrupted) = watch::channel(false);
     let mut report = CheckReport::default();
-    running_cluster::use_and_remove(&sites, &prefix, (1, 2), interrupted, &mut report).await?;
-    ensure!(report.counts.answered > 0, "no client got a response");
+    running_cluster::run_and_clean_up(&sites, &prefix, (1, 2), interrupted, &mut report).await?;
+    ensure!(report.counts.completed > 0, "no client got a response");
     ensure!(report.findings.is_empty(), "{}", report.summary());
     ensure!(running_cluster::count(site, PREFIX).await? == 0, "the prefix was not removed");
     ensure!(running_cluster::count(site, "checked").await? == 1, "an unrelated key was deleted");

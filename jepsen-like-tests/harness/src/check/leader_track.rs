@@ -13,9 +13,9 @@ use super::site::Site;
 use crate::pause;
 
 /// The interval at which the members are polled.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a member may take to respond.
-const ANSWER_DEADLINE: Duration = Duration::from_millis(300);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The leader changes: the time at which each was observed, in nanoseconds, and the new leader's
 /// name.
@@ -30,7 +30,7 @@ pub(super) struct LeaderTrack {
 impl LeaderTrack {
     pub(super) fn start(sites: Vec<Site>, clock: Instant) -> Self {
         let changes = Changes::default();
-        Self { task: tokio::spawn(look(sites, clock, Arc::clone(&changes))), changes }
+        Self { task: tokio::spawn(poll_leader(sites, clock, Arc::clone(&changes))), changes }
     }
 
     pub(super) fn changes(&self) -> Vec<(u64, Option<String>)> {
@@ -44,20 +44,21 @@ impl Drop for LeaderTrack {
     }
 }
 
-async fn look(sites: Vec<Site>, clock: Instant, changes: Changes) {
+async fn poll_leader(sites: Vec<Site>, clock: Instant, changes: Changes) {
     let mut names = BTreeMap::new();
     loop {
         // Use a timeout, because a paused member accepts the request but never responds.
-        let asked = sites.iter().map(|site| tokio::time::timeout(ANSWER_DEADLINE, site.status()));
-        let answers = join_all(asked).await;
+        let requests =
+            sites.iter().map(|site| tokio::time::timeout(RESPONSE_TIMEOUT, site.status()));
+        let responses = join_all(requests).await;
         let mut leaders = Vec::new();
-        for (site, answer) in sites.iter().zip(answers) {
-            if let Ok(Ok(status)) = answer {
+        for (site, response) in sites.iter().zip(responses) {
+            if let Ok(Ok(status)) = response {
                 names.insert(status.id, site.name.clone());
                 leaders.push(status.leader);
             }
         }
-        if let Some(leader) = most_named(&leaders) {
+        if let Some(leader) = majority_leader(&leaders) {
             let leader = names.get(&leader).cloned();
             let at_ns = u64::try_from(clock.elapsed().as_nanos()).unwrap_or(u64::MAX);
             let mut changes = changes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -65,25 +66,25 @@ async fn look(sites: Vec<Site>, clock: Instant, changes: Changes) {
                 changes.push((at_ns, leader));
             }
         }
-        pause::pause(LOOK).await;
+        pause::pause(POLL_INTERVAL).await;
     }
 }
 
 /// Returns the leader that most of the responding members report. 0 means no leader.
-fn most_named(leaders: &[u64]) -> Option<u64> {
+fn majority_leader(leaders: &[u64]) -> Option<u64> {
     let votes = |leader: &u64| leaders.iter().filter(|named| *named == leader).count();
     leaders.iter().copied().max_by_key(|leader| (votes(leader), *leader))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::most_named;
+    use super::majority_leader;
 
     #[test]
-    fn the_leader_is_whom_most_members_name() {
-        assert_eq!(most_named(&[]), None);
-        assert_eq!(most_named(&[7, 0, 7]), Some(7));
-        assert_eq!(most_named(&[0, 0, 7]), Some(0));
-        assert_eq!(most_named(&[0, 7]), Some(7));
+    fn leader_is_the_member_that_most_members_report() {
+        assert_eq!(majority_leader(&[]), None);
+        assert_eq!(majority_leader(&[7, 0, 7]), Some(7));
+        assert_eq!(majority_leader(&[0, 0, 7]), Some(0));
+        assert_eq!(majority_leader(&[0, 7]), Some(7));
     }
 }

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tonic::Request;
 
 use super::site::Site;
-use crate::access::ClientLine;
+use crate::access::ClientChannel;
 use crate::pause;
 use crate::rounds::client::RoundLoad;
 
@@ -28,9 +28,9 @@ const LEASES: usize = 6;
 /// The requested TTL. A server may grant a longer TTL.
 const TTL_S: i64 = 2;
 /// How long a client waits for a response.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of renewals by a client that then lets its lease expire.
-const RENEWALS_OF_THE_SHORT: usize = 1;
+const RENEWALS_BEFORE_EXPIRY: usize = 1;
 
 /// Starts the clients. Each client finishes soon after the load has stopped.
 pub(super) fn start(sites: &[Site], load: &Arc<RoundLoad>) -> Vec<JoinHandle<Option<LeaseRecord>>> {
@@ -39,9 +39,9 @@ pub(super) fn start(sites: &[Site], load: &Arc<RoundLoad>) -> Vec<JoinHandle<Opt
             let sites: Vec<_> =
                 sites.iter().cycle().skip(number).take(sites.len()).cloned().collect();
             let (load, key) = (Arc::clone(load), format!("{}lease{number}", load.prefix()));
-            let renewals = if number % 2 == 0 { usize::MAX } else { RENEWALS_OF_THE_SHORT };
+            let renewals = if number % 2 == 0 { usize::MAX } else { RENEWALS_BEFORE_EXPIRY };
             tokio::spawn(async move {
-                let mut client = LeaseUser { sites, load, asked: 0 };
+                let mut client = LeaseUser { sites, load, site_index: 0 };
                 // If the client got no lease, there is nothing to check.
                 client.hold(key, renewals).await.ok()
             })
@@ -52,16 +52,16 @@ pub(super) fn start(sites: &[Site], load: &Arc<RoundLoad>) -> Vec<JoinHandle<Opt
 struct LeaseUser {
     sites: Vec<Site>,
     load: Arc<RoundLoad>,
-    asked: usize,
+    site_index: usize,
 }
 
 impl LeaseUser {
     /// Grants a lease, puts a key with it, and renews it up to `renewals` times.
     async fn hold(&mut self, key: String, renewals: usize) -> Result<LeaseRecord> {
         let sent_ns = self.load.now_ns();
-        let line = self.line()?;
-        let grant = timed(LeaseGrantRequest { ttl: TTL_S, id: 0 });
-        let granted = LeaseClient::new(line.clone()).lease_grant(grant).await?.into_inner();
+        let connection = self.next_connection()?;
+        let grant = with_timeout(LeaseGrantRequest { ttl: TTL_S, id: 0 });
+        let granted = LeaseClient::new(connection.clone()).lease_grant(grant).await?.into_inner();
         let (id, ttl_s) = (granted.id, u64::try_from(granted.ttl)?);
         let returned_ns = self.load.now_ns();
         let renewal = LeaseRenewal { sent_ns, returned_ns, ttl_s };
@@ -69,7 +69,7 @@ impl LeaseUser {
             LeaseRecord { id, key: key.clone(), renewals: vec![renewal], revoked_ns: None };
         let put =
             PutRequest { key: key.into(), value: "held".into(), lease: id, ..Default::default() };
-        KvClient::new(line).put(timed(put)).await?;
+        KvClient::new(connection).put(with_timeout(put)).await?;
         let between = Duration::from_secs(ttl_s) / 3;
         let mut last = Instant::now();
         while !self.load.is_stopped() && record.renewals.len() <= renewals {
@@ -83,9 +83,9 @@ impl LeaseUser {
         }
         if self.load.is_stopped() {
             record.revoked_ns = Some(self.load.now_ns());
-            let revoke = timed(LeaseRevokeRequest { id });
+            let revoke = with_timeout(LeaseRevokeRequest { id });
             // Ignore errors: the lease has either expired already or will expire.
-            let _ = LeaseClient::new(self.line()?).lease_revoke(revoke).await;
+            let _ = LeaseClient::new(self.next_connection()?).lease_revoke(revoke).await;
         }
         Ok(record)
     }
@@ -93,32 +93,33 @@ impl LeaseUser {
     /// Renews the lease. Returns `None` if the lease is gone.
     async fn renew(&mut self, id: i64) -> Result<Option<LeaseRenewal>> {
         let sent_ns = self.load.now_ns();
-        let ttl = renew(self.line()?, id).await?;
+        let ttl = renew(self.next_connection()?, id).await?;
         let returned_ns = self.load.now_ns();
         let ttl_s = u64::try_from(ttl).unwrap_or(0);
         Ok((ttl_s > 0).then_some(LeaseRenewal { sent_ns, returned_ns, ttl_s }))
     }
 
     /// Returns a connection to the next member, in round-robin order.
-    fn line(&mut self) -> Result<ClientLine> {
-        self.asked += 1;
-        self.sites[self.asked % self.sites.len()].access.line_when_asked()
+    fn next_connection(&mut self) -> Result<ClientChannel> {
+        self.site_index += 1;
+        self.sites[self.site_index % self.sites.len()].access.connect_lazily()
     }
 }
 
 /// Renews a lease once, and returns the TTL from the response, in seconds.
-pub(super) async fn renew(line: ClientLine, id: i64) -> Result<i64> {
-    let asked = async {
+pub(super) async fn renew(connection: ClientChannel, id: i64) -> Result<i64> {
+    let renewal = async {
         let request = tokio_stream::once(LeaseKeepAliveRequest { id });
-        let mut answers = LeaseClient::new(line).lease_keep_alive(request).await?.into_inner();
-        let answer = answers.message().await?.context("no response to a renewal")?;
-        anyhow::Ok(answer.ttl)
+        let mut responses =
+            LeaseClient::new(connection).lease_keep_alive(request).await?.into_inner();
+        let response = responses.message().await?.context("no response to a renewal")?;
+        anyhow::Ok(response.ttl)
     };
-    tokio::time::timeout(ANSWER_DEADLINE, asked).await?
+    tokio::time::timeout(RESPONSE_TIMEOUT, renewal).await?
 }
 
-fn timed<T>(message: T) -> Request<T> {
+fn with_timeout<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.set_timeout(ANSWER_DEADLINE);
+    request.set_timeout(RESPONSE_TIMEOUT);
     request
 }

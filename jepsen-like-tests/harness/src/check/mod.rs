@@ -43,12 +43,12 @@ use tokio::signal::unix::{SignalKind, signal};
 
 pub use arguments::{CHECK_HELP, CheckArguments};
 
-use broken_cluster::BreakingPlan;
+use broken_cluster::FaultInjectionPlan;
 use own_cluster::ClusterPlan;
 use report::{CheckReport, RoundReport};
 
 /// The exit status when a guarantee was violated.
-const FOUND: u8 = 1;
+const VIOLATION_FOUND: u8 = 1;
 /// The exit status when the check could not run.
 const COULD_NOT_RUN: u8 = 2;
 /// The default number of members.
@@ -58,7 +58,8 @@ const MEMBERS_MAX: usize = 7;
 
 /// Runs a check and reports what it found.
 pub async fn run(arguments: &CheckArguments) -> ExitCode {
-    let mut report = CheckReport { again: arguments.again(), ..CheckReport::default() };
+    let mut report =
+        CheckReport { repeat_command: arguments.repeat_command(), ..CheckReport::default() };
     let outcome = match &arguments.binary {
         Some(binary) => with_binary(arguments, binary, &mut report).await,
         None => running_cluster::run(arguments, &mut report).await,
@@ -75,7 +76,7 @@ pub async fn run(arguments: &CheckArguments) -> ExitCode {
             COULD_NOT_RUN.into()
         }
         Ok(()) if report.findings.is_empty() => ExitCode::SUCCESS,
-        Ok(()) => FOUND.into(),
+        Ok(()) => VIOLATION_FOUND.into(),
     }
 }
 
@@ -106,21 +107,21 @@ async fn with_binary(
     {
         bail!("--report {}: there is no such folder", path.display());
     }
-    let program = found(binary)?;
+    let program = find_program(binary)?;
     let cluster = ClusterPlan { program, flags: arguments.flags.clone(), size };
     let folder = tempfile::Builder::new().prefix("engram-check-").tempdir()?;
     let work = async {
         if !arguments.scenario.is_empty() {
-            return play(arguments, &cluster, folder.path(), report).await;
+            return run_scenarios(arguments, &cluster, folder.path(), report).await;
         }
         let (seed, rounds) = (arguments.seed, arguments.rounds);
-        let plan = BreakingPlan { cluster, seed, rounds, faults: arguments.faults.clone() };
+        let plan = FaultInjectionPlan { cluster, seed, rounds, faults: arguments.faults.clone() };
         broken_cluster::run(&plan, folder.path(), report, &mut |_| ()).await
     };
     // Dropping the `work` future stops the members.
     let outcome = tokio::select! {
         outcome = work => outcome,
-        stopped = asked_to_stop() => stopped.and_then(|()| bail!("stopped")),
+        stopped = wait_for_stop_signal() => stopped.and_then(|()| bail!("stopped")),
     };
     if outcome.is_err() || !report.findings.is_empty() {
         println!("\nThe members' data and logs are kept in {}", folder.keep().display());
@@ -128,7 +129,7 @@ async fn with_binary(
     outcome
 }
 
-async fn play(
+async fn run_scenarios(
     arguments: &CheckArguments,
     cluster: &ClusterPlan,
     folder: &Path,
@@ -143,16 +144,16 @@ async fn play(
             println!("{subject}");
             report.subject = subject;
         }
-        let (what, count) = (scenario.says(), findings.len());
-        let round = RoundReport { name, what, findings: count, ..RoundReport::default() };
-        report.checked.insert(scenario.breaks());
+        let (what, count) = (scenario.description(), findings.len());
+        let round = RoundReport { name, action: what, findings: count, ..RoundReport::default() };
+        report.checked.insert(scenario.violated_promise());
         report.add(round, findings);
     }
     Ok(())
 }
 
 /// Resolves a program, given as a path or as a name on the `PATH`.
-fn found(program: &Path) -> Result<PathBuf> {
+fn find_program(program: &Path) -> Result<PathBuf> {
     if program.is_file() {
         return Ok(std::path::absolute(program)?);
     }
@@ -163,7 +164,7 @@ fn found(program: &Path) -> Result<PathBuf> {
 }
 
 /// Waits for Ctrl-C or SIGTERM.
-async fn asked_to_stop() -> Result<()> {
+async fn wait_for_stop_signal() -> Result<()> {
     let (mut int, mut term) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
         _ = int.recv() => {}

@@ -139,7 +139,7 @@ impl OwnCluster {
     /// Reads the process ids and member ids again, because a fault may have replaced members.
     pub(super) async fn refresh_members(&mut self) -> Result<()> {
         for (at, member) in self.members.iter().enumerate() {
-            self.lines.know(at, member.pid());
+            self.lines.set_pid(at, member.pid());
         }
         self.read_statuses().await
     }
@@ -173,7 +173,7 @@ impl OwnCluster {
 
     pub(super) fn start_member(&mut self, at: usize) -> Result<()> {
         self.members[at].start()?;
-        self.lines.know(at, self.members[at].pid());
+        self.lines.set_pid(at, self.members[at].pid());
         Ok(())
     }
 
@@ -225,7 +225,9 @@ impl OwnCluster {
     pub(super) async fn snapshots_sent(&self) -> Result<u64> {
         let mut sent = 0.0;
         for site in &self.sites {
-            let page = http_client::ask(site.access.url(), "GET", "/metrics", "", &[]).await?.body;
+            let page = http_client::send_request(site.access.url(), "GET", "/metrics", "", &[])
+                .await?
+                .body;
             let values = page.lines().filter(|line| line.starts_with(SNAPSHOTS_SENT));
             let values = values.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
             sent += values.sum::<f64>();

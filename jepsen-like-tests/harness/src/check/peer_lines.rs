@@ -47,7 +47,7 @@ type ConnectionEnds = [Option<usize>; 2];
 
 impl Cut {
     /// Returns whether this fault blocks the bytes for `receiver` on a connection.
-    fn holds_back(self, ends: ConnectionEnds, receiver: Option<usize>) -> bool {
+    fn blocks(self, ends: ConnectionEnds, receiver: Option<usize>) -> bool {
         match self {
             Self::Silent(member) | Self::Refused(member) => ends.contains(&Some(member)),
             Self::PortSilent(member) | Self::PortRefused(member) => ends[1] == Some(member),
@@ -58,7 +58,7 @@ impl Cut {
     }
 
     fn closes(self, ends: ConnectionEnds) -> bool {
-        matches!(self, Self::Refused(_) | Self::PortRefused(_)) && self.holds_back(ends, None)
+        matches!(self, Self::Refused(_) | Self::PortRefused(_)) && self.blocks(ends, None)
     }
 }
 
@@ -92,7 +92,7 @@ impl PeerLines {
     }
 
     /// Records a member's current process id.
-    pub(crate) fn know(&self, member: usize, pid: Option<u32>) {
+    pub(crate) fn set_pid(&self, member: usize, pid: Option<u32>) {
         self.ends.pids.send_modify(|pids| pids[member] = pid);
     }
 
@@ -121,18 +121,18 @@ async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<LineEn
         }
         let mut pids = ends.pids.subscribe();
         let Ok(called) = stream.local_addr() else { continue };
-        let from = member_with((caller.port(), called.port()), &pids.borrow_and_update());
+        let from = find_socket_owner((caller.port(), called.port()), &pids.borrow_and_update());
         let members = [from, Some(to)];
         let cut_off = ends.cut_off.subscribe();
         // Errors on a proxied connection are ignored, because the members reconnect.
         connections.spawn(async move {
             tokio::select! {
                 biased;
-                () = refused(cut_off.clone(), members) => {}
+                () = wait_until_refused(cut_off.clone(), members) => {}
                 // A partition would miss a connection from an unknown process. Close it when the
                 // PIDs change, so that the process reconnects and is identified.
                 Ok(()) = pids.changed(), if members[0].is_none() => {}
-                result = pass(stream, to_port, members, cut_off) => drop(result),
+                result = forward(stream, to_port, members, cut_off) => drop(result),
             }
         });
         while connections.try_join_next().is_some() {}
@@ -140,7 +140,7 @@ async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<LineEn
 }
 
 /// Waits until connections between these members are refused.
-async fn refused(mut cut_off: watch::Receiver<Option<Cut>>, members: ConnectionEnds) {
+async fn wait_until_refused(mut cut_off: watch::Receiver<Option<Cut>>, members: ConnectionEnds) {
     let refuses = |cut: &Option<Cut>| cut.is_some_and(|cut| cut.closes(members));
     if cut_off.wait_for(refuses).await.is_err() {
         // The sender is dropped with the cluster, which also stops this task.
@@ -149,7 +149,7 @@ async fn refused(mut cut_off: watch::Receiver<Option<Cut>>, members: ConnectionE
 }
 
 /// Forwards bytes in both directions, pausing while a partition blocks them.
-async fn pass(
+async fn forward(
     from: TcpStream,
     to_port: u16,
     members: ConnectionEnds,
@@ -161,13 +161,13 @@ async fn pass(
     to.set_nodelay(true)?;
     let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
     tokio::try_join!(
-        pass_one_way(from_read, to_write, (members, members[1]), cut_off.clone()),
-        pass_one_way(to_read, from_write, (members, members[0]), cut_off),
+        forward_one_way(from_read, to_write, (members, members[1]), cut_off.clone()),
+        forward_one_way(to_read, from_write, (members, members[0]), cut_off),
     )?;
     Ok(())
 }
 
-async fn pass_one_way(
+async fn forward_one_way(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     (members, receiver): (ConnectionEnds, Option<usize>),
@@ -189,12 +189,12 @@ async fn wait_for_line(
     members: ConnectionEnds,
     receiver: Option<usize>,
 ) -> io::Result<()> {
-    let is_there = |cut: &Option<Cut>| cut.is_none_or(|cut| !cut.holds_back(members, receiver));
+    let is_there = |cut: &Option<Cut>| cut.is_none_or(|cut| !cut.blocks(members, receiver));
     cut_off.wait_for(is_there).await.map(drop).map_err(io::Error::other)
 }
 
 /// Returns the member whose process owns the socket with these local and remote ports.
-fn member_with(ports: (u16, u16), pids: &[Option<u32>]) -> Option<usize> {
+fn find_socket_owner(ports: (u16, u16), pids: &[Option<u32>]) -> Option<usize> {
     let inode = (0..TABLE_READS_MAX).find_map(|_| {
         let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
         find_inode(&table, ports).map(str::to_owned)
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_with_the_same_local_port_are_told_apart() {
+    fn sockets_with_the_same_local_port_are_distinguished() {
         let table = "0: 0100007F:A000 0100007F:0001 06 0:0 03:0 0 0 0 0 3\n\
                      1: 0100007F:A000 0100007F:0002 01 0:0 00:0 0 0 0 4711 1";
         assert_eq!(find_inode(table, (0xA000, 2)), Some("4711"));
@@ -236,15 +236,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_line_is_silent_while_one_of_its_ends_is_cut_off() {
+    async fn proxy_forwards_nothing_while_a_member_is_partitioned() {
         let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let listens = server.local_addr().expect("bound").port();
         let called = programs::free_ports(1).expect("a port")[0];
         let lines = PeerLines::open(&[(called, listens), (0, 1)]).await.expect("open");
         // The test process acts as the second member.
-        lines.know(1, Some(std::process::id()));
+        lines.set_pid(1, Some(std::process::id()));
         lines.cut_off(Some(Cut::Silent(1)));
-        let mut client = TcpStream::connect(("127.0.0.1", called)).await.expect("the proxy accepts");
+        let mut client =
+            TcpStream::connect(("127.0.0.1", called)).await.expect("the proxy accepts");
         client.write_all(b"a").await.expect("written");
         let mut accept = std::pin::pin!(server.accept());
         assert!(futures::poll!(&mut accept).is_pending());
@@ -258,7 +259,8 @@ mod tests {
         assert_eq!(stream.read_u8().await.expect("read"), b'b');
         lines.cut_off(Some(Cut::Refused(1)));
         assert_eq!(stream.read(&mut [0]).await.expect("its other end closes it"), 0);
-        let mut refused = TcpStream::connect(("127.0.0.1", called)).await.expect("the proxy accepts");
+        let mut refused =
+            TcpStream::connect(("127.0.0.1", called)).await.expect("the proxy accepts");
         assert_eq!(refused.read(&mut [0]).await.unwrap_or(0), 0);
     }
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use checkers::history::{ClientAction, Operation, ReadValue, SwapOutcome};
-use checkers::linear::{self, HistoryRefusal};
+use checkers::linear::{self, LinearizabilityError};
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde::Serialize;
@@ -62,8 +62,8 @@ pub(super) async fn compare(
             writeln!(output)?;
             own_verdicts.push(match linear::check(&history) {
                 Ok(()) => "linearizable",
-                Err(HistoryRefusal::Illegal { .. }) => "illegal",
-                Err(HistoryRefusal::Undecided) => "undecided",
+                Err(LinearizabilityError::Illegal { .. }) => "illegal",
+                Err(LinearizabilityError::Undecided) => "undecided",
             });
         }
     }
@@ -107,7 +107,7 @@ fn encode(operation: &Operation) -> PorcupineOperation<'_> {
             value,
             expected: expected.as_deref().unwrap_or_default(),
             found: match outcome {
-                Some(SwapOutcome::Refused(found)) => text(found.as_ref()),
+                Some(SwapOutcome::Mismatch(found)) => text(found.as_ref()),
                 Some(SwapOutcome::Done) | None => "",
             },
             success: *outcome == Some(SwapOutcome::Done),
@@ -171,7 +171,7 @@ fn falsify_response(action: &mut ClientAction, neighbor: ClientAction) {
         ClientAction::Swap { outcome: None, .. } => {}
         ClientAction::Swap { outcome: Some(outcome), .. } => {
             let is_done = *outcome == SwapOutcome::Done;
-            *outcome = if is_done { SwapOutcome::Refused(other) } else { SwapOutcome::Done };
+            *outcome = if is_done { SwapOutcome::Mismatch(other) } else { SwapOutcome::Done };
         }
     }
 }

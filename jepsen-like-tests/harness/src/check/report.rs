@@ -26,7 +26,7 @@ pub(super) struct CheckReport {
     /// A description of the checked cluster, such as `etcd 3.4.23, 3 members on this machine`.
     pub(super) subject: String,
     /// The command that repeats the check.
-    pub(super) again: String,
+    pub(super) repeat_command: String,
     pub(super) rounds: Vec<RoundReport>,
     /// Each leader with the time from which it led; `None` means no leader.
     pub(super) leaders: Vec<(u64, Option<String>)>,
@@ -45,7 +45,7 @@ pub(super) struct CheckReport {
 pub(super) struct RoundReport {
     pub(super) name: String,
     /// A description of the action performed on the cluster.
-    pub(super) what: String,
+    pub(super) action: String,
     /// The start and the end of the fault, in nanoseconds.
     pub(super) fault_ns: (u64, u64),
     /// The beginning and the end of the whole round, in nanoseconds.
@@ -58,8 +58,8 @@ pub(super) struct RoundReport {
 /// The numbers of operations, watches, leases and transactions that were checked.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct CheckCounts {
-    pub(super) answered: usize,
-    pub(super) unanswered: usize,
+    pub(super) completed: usize,
+    pub(super) incomplete: usize,
     pub(super) watches: usize,
     pub(super) events: usize,
     pub(super) progress: usize,
@@ -77,9 +77,9 @@ impl CheckReport {
     pub(super) fn count(&mut self, evidence: &Evidence) -> u64 {
         self.plot_responses(&evidence.operations);
         let counts = &mut self.counts;
-        let answered = evidence.operations.iter().filter(|it| it.returned_ns.is_some()).count();
-        counts.answered += answered;
-        counts.unanswered += evidence.operations.len() - answered;
+        let completed = evidence.operations.iter().filter(|it| it.returned_ns.is_some()).count();
+        counts.completed += completed;
+        counts.incomplete += evidence.operations.len() - completed;
         for transaction in &evidence.transactions {
             let (count, returned_ns) = match transaction.outcome {
                 ListOutcome::Committed(at_ns) => (&mut counts.committed, Some(at_ns)),
@@ -129,7 +129,7 @@ impl CheckReport {
             0 => String::new(),
             gap_ms => format!(", up to {gap_ms} ms without a write"),
         };
-        println!("  {}: {}{gap}: {verdict}", round.name, round.what);
+        println!("  {}: {}{gap}: {verdict}", round.name, round.action);
         self.findings.extend(findings.into_iter().map(|finding| (round.name.clone(), finding)));
         self.rounds.push(round);
     }
@@ -148,7 +148,7 @@ impl CheckReport {
         let mut text = "\n".to_owned();
         // Scenarios run only a few sequential steps and record no counts.
         if self.counts != CheckCounts::default() {
-            let _ = writeln!(text, "Checked: {}.", self.counts.says());
+            let _ = writeln!(text, "Checked: {}.", self.counts.describe());
             let _ = writeln!(text, "Transactions: {}.", self.counts.describe_transactions());
         }
         let by_promise = self.by_promise();
@@ -158,28 +158,28 @@ impl CheckReport {
         for (number, (promise, findings)) in by_promise.iter().enumerate() {
             let (round, first) = findings[0];
             let count = findings.len();
-            let _ = write!(text, "\n{}. Broken: {}", number + 1, promise.says());
+            let _ = write!(text, "\n{}. Broken: {}", number + 1, promise.description());
             let _ = match count {
                 1 => writeln!(text, " ({round}).\n"),
                 _ => writeln!(text, " ({count} times; the first: {round}).\n"),
             };
             text += &wrapped(&first.text, "   ");
-            for line in first.shown_by.iter().take(SHOWN_LINES_MAX) {
+            for line in first.evidence.iter().take(SHOWN_LINES_MAX) {
                 let _ = writeln!(text, "     {line}");
             }
         }
-        let _ = write!(text, "\nAgain: {}\n", self.again);
+        let _ = write!(text, "\nAgain: {}\n", self.repeat_command);
         text
     }
 }
 
 impl CheckCounts {
     /// Describes the counts in a phrase without a final period.
-    pub(super) fn says(&self) -> String {
-        let Self { answered, unanswered, watches, events, progress, compactions, leases, .. } =
+    pub(super) fn describe(&self) -> String {
+        let Self { completed, incomplete, watches, events, progress, compactions, leases, .. } =
             self;
         format!(
-            "{answered} answers ({unanswered} requests without one), {events} events and \
+            "{completed} answers ({incomplete} requests without one), {events} events and \
              {progress} progress notifications on {watches} watches, {leases} leases, \
              {compactions} compactions"
         )
@@ -230,12 +230,12 @@ mod tests {
 
     fn finding(promise: Promise) -> Finding {
         let shown_by = vec!["what was told".to_owned()];
-        Finding { promise, text: "Something happened.".into(), shown_by }
+        Finding { promise, text: "Something happened.".into(), evidence: shown_by }
     }
 
     #[test]
-    fn findings_are_told_once_for_each_promise() {
-        let mut report = CheckReport { again: "do it".into(), ..CheckReport::default() };
+    fn summary_reports_each_violated_guarantee_once() {
+        let mut report = CheckReport { repeat_command: "do it".into(), ..CheckReport::default() };
         let round = |name: &str| RoundReport { name: name.into(), ..RoundReport::default() };
         report.add(round("round 1"), Vec::new());
         assert!(report.summary().contains("Nothing is wrong."));

@@ -22,7 +22,7 @@ use super::leader_track::LeaderTrack;
 use super::report::{CheckReport, RoundReport};
 use super::site::Site;
 use super::traffic::{Traffic, TrafficPlan};
-use super::watch_stream::{below, range_bytes};
+use super::watch_stream::{prefix_range, range_bytes};
 use crate::access::ClientAccess;
 use crate::pause;
 use crate::trust::Trust;
@@ -35,9 +35,9 @@ const SECONDS: u64 = 10;
 /// The maximum duration of one round.
 const ROUND_SECONDS_MAX: u64 = 10;
 /// How long the removal of the prefix is retried.
-const REMOVAL_PATIENCE: Duration = Duration::from_secs(15);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout of the setup and cleanup requests.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after a client has stopped its last request may still take effect.
 const LATE_REQUEST: Duration = Duration::from_secs(3);
 
@@ -54,7 +54,7 @@ pub(super) async fn run(arguments: &CheckArguments, report: &mut CheckReport) ->
         report.subject
     );
     let interrupted = interrupts(&prefix)?;
-    use_and_remove(&sites, &prefix, (arguments.seed, seconds), interrupted, report).await
+    run_and_clean_up(&sites, &prefix, (arguments.seed, seconds), interrupted, report).await
 }
 
 /// Connects to the endpoints, and returns them with a prefix that no key uses.
@@ -65,7 +65,7 @@ pub(super) async fn prepare(arguments: &CheckArguments) -> Result<(Vec<Site>, St
     });
     ensure!(!prefix.is_empty(), "--prefix is empty: all keys would be below it");
     ensure!(prefix.is_ascii(), "--prefix must contain only ASCII characters");
-    let sites = reach(arguments).await?;
+    let sites = connect_endpoints(arguments).await?;
     let present = count(&sites[0], &prefix).await?;
     ensure!(
         present == 0,
@@ -76,14 +76,14 @@ pub(super) async fn prepare(arguments: &CheckArguments) -> Result<(Vec<Site>, St
 }
 
 /// Runs clients against the cluster for some seconds or until interrupted, then removes the prefix.
-pub(super) async fn use_and_remove(
+pub(super) async fn run_and_clean_up(
     sites: &[Site],
     prefix: &str,
     (seed, seconds): (u64, u64),
     mut interrupted: watch::Receiver<bool>,
     report: &mut CheckReport,
 ) -> Result<()> {
-    let used = use_for(sites, prefix, (seed, seconds), &mut interrupted, report).await;
+    let used = run_clients(sites, prefix, (seed, seconds), &mut interrupted, report).await;
     if used.is_err() {
         pause::pause(LATE_REQUEST).await;
     }
@@ -92,7 +92,7 @@ pub(super) async fn use_and_remove(
     removed
 }
 
-async fn use_for(
+async fn run_clients(
     sites: &[Site],
     prefix: &str,
     (seed, seconds): (u64, u64),
@@ -113,7 +113,7 @@ async fn use_for(
             seed,
             round: number,
             clients: CLIENTS,
-            is_alone: false,
+            is_exclusive: false,
             compacts: false,
         })
         .await?;
@@ -129,7 +129,7 @@ async fn use_for(
         let findings = judge::findings(evidence);
         let round = RoundReport {
             name: format!("part {}", number + 1),
-            what: "clients at work".to_owned(),
+            action: "clients at work".to_owned(),
             span_ns: (began_ns, load.now_ns()),
             gap_ns,
             findings: findings.len(),
@@ -160,7 +160,7 @@ fn interrupts(prefix: &str) -> Result<watch::Receiver<bool>> {
 }
 
 /// Connects to each endpoint, and logs in if a user is given.
-async fn reach(arguments: &CheckArguments) -> Result<Vec<Site>> {
+async fn connect_endpoints(arguments: &CheckArguments) -> Result<Vec<Site>> {
     let trust = trust(arguments);
     let mut accesses = Vec::new();
     for endpoint in &arguments.endpoints {
@@ -200,8 +200,8 @@ fn unreachable(endpoint: &str, error: &anyhow::Error) -> anyhow::Error {
 
 async fn log_in(access: &ClientAccess, name: &str, password: &str) -> Result<String> {
     let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-    match AuthClient::new(access.dial().await?).authenticate(timed(request)).await {
-        Ok(answer) => Ok(answer.into_inner().token),
+    match AuthClient::new(access.dial().await?).authenticate(with_timeout(request)).await {
+        Ok(response) => Ok(response.into_inner().token),
         Err(status) => bail!("{} rejected the user {name}: {}", access.url(), status.message()),
     }
 }
@@ -217,10 +217,10 @@ fn trust(arguments: &CheckArguments) -> Trust {
 
 /// Returns the number of keys with this prefix.
 pub(super) async fn count(site: &Site, prefix: &str) -> Result<i64> {
-    let (key, range_end) = range_bytes(&below(prefix));
+    let (key, range_end) = range_bytes(&prefix_range(prefix));
     let request = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
-    match KvClient::new(site.access.dial().await?).range(timed(request)).await {
-        Ok(answer) => Ok(answer.into_inner().count),
+    match KvClient::new(site.access.dial().await?).range(with_timeout(request)).await {
+        Ok(response) => Ok(response.into_inner().count),
         Err(status) => {
             bail!("{} rejected a read below {prefix:?}: {}", site.name, status.message())
         }
@@ -229,9 +229,9 @@ pub(super) async fn count(site: &Site, prefix: &str) -> Result<i64> {
 
 /// Removes all keys below the prefix.
 async fn remove(sites: &[Site], prefix: &str) -> Result<()> {
-    let (key, range_end) = range_bytes(&below(prefix));
+    let (key, range_end) = range_bytes(&prefix_range(prefix));
     let request = DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() };
-    let removed = pause::until("the removal", REMOVAL_PATIENCE, async || {
+    let removed = pause::until("the removal", REMOVAL_TIMEOUT, async || {
         let mut last = String::new();
         for site in sites {
             match delete(site, request.clone()).await {
@@ -246,12 +246,12 @@ async fn remove(sites: &[Site], prefix: &str) -> Result<()> {
 }
 
 async fn delete(site: &Site, request: DeleteRangeRequest) -> Result<()> {
-    KvClient::new(site.access.dial().await?).delete_range(timed(request)).await?;
+    KvClient::new(site.access.dial().await?).delete_range(with_timeout(request)).await?;
     Ok(())
 }
 
-fn timed<T>(message: T) -> tonic::Request<T> {
+fn with_timeout<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.set_timeout(ANSWER_DEADLINE);
+    request.set_timeout(RESPONSE_TIMEOUT);
     request
 }

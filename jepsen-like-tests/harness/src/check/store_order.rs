@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_is_complete_up_to_its_first_gap() {
+    fn change_history_is_complete_up_to_the_first_missing_revision() {
         let order = StoreOrder::of_all_keys(5);
         order.add(1, &[change(4, None), change(5, Some("a")), change(7, Some("b"))]);
         assert_eq!(order.complete_to(), 5);

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use super::lease_clients;
 use super::site::Site;
 use super::store_order::StoreOrder;
-use super::watch_stream::below;
+use super::watch_stream::prefix_range;
 use super::watches::{self, WatchEnd, WatchPlan};
 use crate::pause;
 use crate::rounds::client::{self, RoundLoad};
@@ -35,9 +35,9 @@ const BETWEEN_COMPACTIONS: Duration = Duration::from_millis(150);
 /// The maximum number of revisions by which a compaction trails the latest revision.
 const COMPACTED_BEHIND_MAX: i64 = 100;
 /// How long watches may take to receive a round's last revision.
-const WATCH_PATIENCE: Duration = Duration::from_secs(20);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a member may take to accept a write when a round is over.
-const WRITE_PATIENCE: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The configuration of a round's traffic.
 pub(super) struct TrafficPlan {
@@ -52,7 +52,7 @@ pub(super) struct TrafficPlan {
     pub(super) clients: (usize, Duration),
     /// Whether the harness is the cluster's only user, so that all keys are watched and history is
     /// compacted.
-    pub(super) is_alone: bool,
+    pub(super) is_exclusive: bool,
     pub(super) compacts: bool,
 }
 
@@ -97,14 +97,14 @@ impl Traffic {
     pub(super) async fn start(plan: TrafficPlan) -> Result<Self> {
         let TrafficPlan { sites, clock, prefix, seed, round, .. } = plan;
         let (count, between) = plan.clients;
-        let load = RoundLoad::below(&prefix, seed, round, clock).with_pauses(between);
+        let load = RoundLoad::with_prefix(&prefix, seed, round, clock).with_pauses(between);
         let load = Arc::new(load);
         let settled = format!("{}begun", load.prefix());
         let first = write_through_all(&sites, &settled).await? + 1;
-        let (keys, order) = if plan.is_alone {
+        let (keys, order) = if plan.is_exclusive {
             (KeyRange { from: String::new(), to: None }, StoreOrder::of_all_keys(first))
         } else {
-            (below(load.prefix()), StoreOrder::of_some_keys(first))
+            (prefix_range(load.prefix()), StoreOrder::of_some_keys(first))
         };
         let order = Arc::new(order);
         let (end, ends) = watch::channel(WatchEnd::Open);
@@ -113,7 +113,7 @@ impl Traffic {
             clock,
             keys: keys.clone(),
             start_revision: first,
-            asks_progress: true,
+            requests_progress: true,
             reads_slowly: false,
             order: Some(Arc::clone(&order)),
         };
@@ -166,7 +166,7 @@ impl Traffic {
         let settled = format!("{}settled", self.load.prefix());
         let last_revision = write_through_all(&self.sites, &settled).await?;
         self.end.send_replace(WatchEnd::AtRevision(last_revision));
-        let until = Instant::now() + WATCH_PATIENCE;
+        let until = Instant::now() + WATCH_TIMEOUT;
         while Instant::now() < until && tasks.iter().any(|task| !task.is_finished()) {
             pause::pause(crate::process::POLL).await;
         }
@@ -193,7 +193,7 @@ pub(super) async fn write_through_all(sites: &[Site], key: &str) -> Result<i64> 
     let mut last = 0;
     for site in sites {
         let what = format!("a write through {}", site.name);
-        let (revision, _) = pause::until(&what, WRITE_PATIENCE, async || {
+        let (revision, _) = pause::until(&what, WRITE_TIMEOUT, async || {
             let line = site.access.dial().await.map_err(|error| format!("{error:#}"))?;
             let written = client::write(&mut KvClient::new(line), key, site.name.clone()).await;
             written.map_err(|status| status.to_string())

@@ -19,7 +19,7 @@ use services::etcdserverpb::watch_client::WatchClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::access::ClientLine;
+use crate::access::ClientChannel;
 
 /// The maximum number of requests waiting to be sent on the stream.
 const REQUESTS_MAX: usize = 64;
@@ -42,16 +42,16 @@ impl WatchStream {
     /// A `start_revision` of 0 watches from the current revision. Recorded times are measured from
     /// `clock`.
     pub(crate) async fn open(
-        line: ClientLine,
+        line: ClientChannel,
         member: &str,
         clock: Instant,
         (keys, start_revision): (KeyRange, i64),
-        asks_progress: bool,
+        requests_progress: bool,
     ) -> Result<Self> {
         let (requests, outgoing) = mpsc::channel(REQUESTS_MAX);
         // Queue the request first: a server need not respond before it has received a request.
-        requests.send(creation(&keys, start_revision, 1)).await?;
-        if asks_progress {
+        requests.send(create_request(&keys, start_revision, 1)).await?;
+        if requests_progress {
             requests.send(progress()).await?;
         }
         let mut client = WatchClient::new(line).max_decoding_message_size(usize::MAX);
@@ -65,13 +65,13 @@ impl WatchStream {
     /// Requests another watch on the same stream.
     pub(crate) async fn watch(&mut self, keys: KeyRange, start_revision: i64) -> Result<()> {
         let id = i64::try_from(self.records.len() + 1)?;
-        self.requests.send(creation(&keys, start_revision, id)).await?;
+        self.requests.send(create_request(&keys, start_revision, id)).await?;
         self.add(keys, start_revision);
         Ok(())
     }
 
     /// Sends a progress request for the stream's watches.
-    pub(crate) async fn ask_progress(&self) -> Result<()> {
+    pub(crate) async fn request_progress(&self) -> Result<()> {
         Ok(self.requests.send(progress()).await?)
     }
 
@@ -108,7 +108,7 @@ impl WatchStream {
 }
 
 /// Returns the range of all keys with a prefix.
-pub(crate) fn below(prefix: &str) -> KeyRange {
+pub(crate) fn prefix_range(prefix: &str) -> KeyRange {
     // The harness's keys are ASCII, so the next character is one byte higher.
     let to = prefix.char_indices().next_back().map(|(at, last)| {
         let next = char::from_u32(u32::from(last) + 1).unwrap_or(char::MAX);
@@ -142,7 +142,7 @@ fn note(records: &mut [WatchRecord], watch_id: i64, response: &ResponseRecord) {
     }
 }
 
-fn creation(keys: &KeyRange, start_revision: i64, watch_id: i64) -> WatchRequest {
+fn create_request(keys: &KeyRange, start_revision: i64, watch_id: i64) -> WatchRequest {
     let (key, range_end) = range_bytes(keys);
     let create =
         WatchCreateRequest { key, range_end, start_revision, watch_id, ..Default::default() };
@@ -175,12 +175,12 @@ fn change(event: &Event) -> Option<StoreChange> {
     Some(StoreChange {
         revision: kv.mod_revision,
         key: String::from_utf8_lossy(&kv.key).into_owned(),
-        value: (!deleted).then(|| noted_value(&kv.value)),
+        value: (!deleted).then(|| recorded_value(&kv.value)),
     })
 }
 
 /// Formats a value for a record. A long value is reduced to its beginning and its length.
-pub(crate) fn noted_value(value: &[u8]) -> String {
+pub(crate) fn recorded_value(value: &[u8]) -> String {
     match value.get(..NOTED_BYTES_MAX) {
         Some(beginning) if value.len() > NOTED_BYTES_MAX => {
             format!("{}… {} bytes", String::from_utf8_lossy(beginning), value.len())
@@ -194,18 +194,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_is_a_range_up_to_the_next_one() {
-        let keys = below("a/b/");
+    fn prefix_range_ends_at_the_next_prefix() {
+        let keys = prefix_range("a/b/");
         assert_eq!(keys.to.as_deref(), Some("a/b0"));
-        assert!(keys.holds("a/b/x") && !keys.holds("a/b") && !keys.holds("a/c"));
-        assert_eq!(range_bytes(&below("")), ("\0".into(), "\0".into()));
+        assert!(keys.contains("a/b/x") && !keys.contains("a/b") && !keys.contains("a/c"));
+        assert_eq!(range_bytes(&prefix_range("")), ("\0".into(), "\0".into()));
     }
 
     #[test]
-    fn progress_of_a_stream_is_for_the_watches_that_were_created() {
+    fn stream_progress_is_recorded_only_for_already_created_watches() {
         let watch = WatchRecord {
             member: "m1".into(),
-            keys: below(""),
+            keys: prefix_range(""),
             start_revision: 0,
             responses: Vec::new(),
             complete_to: 0,
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_is_read_by_what_it_says() {
+    fn watch_responses_are_classified_by_their_flags() {
         let of = |response: WatchResponse| kind(&response).ok();
         let plain = WatchResponse::default;
         assert_eq!(of(WatchResponse { created: true, ..plain() }), Some(ResponseKind::Created));

@@ -31,7 +31,7 @@ const BETWEEN_OPENED: Duration = Duration::from_millis(120);
 /// How long a slow reader waits before reading the next response.
 const SLOW_READER: Duration = Duration::from_millis(30);
 /// The number of responses with events between two progress requests.
-const ANSWERS_PER_REQUEST: u32 = 8;
+const RESPONSES_PER_PROGRESS_REQUEST: u32 = 8;
 /// The maximum number of revisions after the latest revision at which a watch may start.
 const AHEAD_MAX: i64 = 60;
 /// The maximum number of revisions before the latest revision at which a watch may start.
@@ -55,7 +55,7 @@ pub(super) struct WatchPlan {
     pub(super) keys: KeyRange,
     /// The revision at which the watch starts; 0 means the current revision.
     pub(super) start_revision: i64,
-    pub(super) asks_progress: bool,
+    pub(super) requests_progress: bool,
     pub(super) reads_slowly: bool,
     /// If set, the changes that the watch receives are added to the store's order.
     pub(super) order: Option<Arc<StoreOrder>>,
@@ -90,8 +90,9 @@ impl WatchPlan {
 
     async fn open(&self) -> Result<WatchStream> {
         let Site { access, name } = &self.site;
-        let asked = (self.keys.clone(), self.start_revision);
-        WatchStream::open(access.dial().await?, name, self.clock, asked, self.asks_progress).await
+        let requested = (self.keys.clone(), self.start_revision);
+        WatchStream::open(access.dial().await?, name, self.clock, requested, self.requests_progress)
+            .await
     }
 
     /// Reads until the round ends or the stream breaks. If the round ended, returns the revision
@@ -101,7 +102,7 @@ impl WatchPlan {
         stream: &mut WatchStream,
         end: &mut watch::Receiver<WatchEnd>,
     ) -> Option<i64> {
-        let mut answers = 0;
+        let mut responses = 0;
         loop {
             let now = *end.borrow_and_update();
             let record = &stream.records()[0];
@@ -124,9 +125,10 @@ impl WatchPlan {
                             if let Some(order) = &self.order {
                                 order.add(response.at_ns, changes);
                             }
-                            answers += 1;
-                            if self.asks_progress && answers % ANSWERS_PER_REQUEST == 0 {
-                                stream.ask_progress().await.ok()?;
+                            responses += 1;
+                            if self.requests_progress
+                                && responses % RESPONSES_PER_PROGRESS_REQUEST == 0 {
+                                stream.request_progress().await.ok()?;
                             }
                         }
                         ResponseKind::Created | ResponseKind::Progress => {}
@@ -178,13 +180,13 @@ pub(super) async fn open_many(
         };
         // Watch only some keys, but always include the key that is written last.
         let from = format!("{}k{}", load.prefix(), random.random_range(0..9));
-        let all = super::watch_stream::below(load.prefix());
+        let all = super::watch_stream::prefix_range(load.prefix());
         let plan = WatchPlan {
             site: sites[random.random_range(0..sites.len())].clone(),
             clock,
             keys: KeyRange { from, to: all.to },
             start_revision,
-            asks_progress: random.random_bool(0.5),
+            requests_progress: random.random_bool(0.5),
             reads_slowly: random.random_bool(0.3),
             order: None,
         };

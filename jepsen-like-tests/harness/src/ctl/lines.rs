@@ -7,26 +7,26 @@
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CtlLine {
     /// The arguments, separated by spaces. `''` stands for an empty argument.
-    pub(super) words: &'static str,
+    pub(super) arguments: &'static str,
     /// The text passed on standard input.
     pub(super) input: &'static str,
     /// Whether etcdctl prints a sentence in every output format, while `engram ctl` prints the
     /// response in the requested format.
-    pub(super) better: bool,
+    pub(super) etcdctl_ignores_format: bool,
 }
 
-const fn line(words: &'static str) -> CtlLine {
-    CtlLine { words, input: "", better: false }
+const fn line(arguments: &'static str) -> CtlLine {
+    CtlLine { arguments, input: "", etcdctl_ignores_format: false }
 }
 
-const fn typed(words: &'static str, input: &'static str) -> CtlLine {
-    CtlLine { words, input, better: false }
+const fn with_input(arguments: &'static str, input: &'static str) -> CtlLine {
+    CtlLine { arguments, input, etcdctl_ignores_format: false }
 }
 
 /// Creates a line for which etcdctl prints a sentence regardless of the format, while `engram ctl`
 /// honors the format.
-const fn better(words: &'static str) -> CtlLine {
-    CtlLine { words, input: "", better: true }
+const fn format_ignored_by_etcdctl(arguments: &'static str) -> CtlLine {
+    CtlLine { arguments, input: "", etcdctl_ignores_format: true }
 }
 
 const BRANCHES: &str =
@@ -41,7 +41,7 @@ pub(super) const LINES: &[CtlLine] = &[
     line("put b ''"),
     line("put dir/x 10"),
     line("put dir/y 20"),
-    typed("put typed", "from standard input"),
+    with_input("put typed", "from standard input"),
     line("put dir/x --ignore-value"),
     line("put none --ignore-value"),
     line("put '' nokey"),
@@ -64,11 +64,11 @@ pub(super) const LINES: &[CtlLine] = &[
     line("del none"),
     line("del b --prev-kv"),
     line("del dir/ dir/y --range"),
-    typed("txn", BRANCHES),
-    typed("txn", BRANCHES),
-    typed("txn", COMPARES),
-    typed("txn", "nonsense\n\n\n\n"),
-    typed("txn", "\ndrop k\n\n\n"),
+    with_input("txn", BRANCHES),
+    with_input("txn", BRANCHES),
+    with_input("txn", COMPARES),
+    with_input("txn", "nonsense\n\n\n\n"),
+    with_input("txn", "\ndrop k\n\n\n"),
     line("lease grant 300"),
     line("lease timetolive $LEASE"),
     line("put leased v --lease $LEASE"),
@@ -95,7 +95,7 @@ pub(super) const LINES: &[CtlLine] = &[
     line("alarm list"),
     line("alarm disarm"),
     line("move-leader 123"),
-    better("defrag"),
+    format_ignored_by_etcdctl("defrag"),
     line("downgrade validate 3.6"),
     line("downgrade validate 3.5"),
     line("downgrade cancel"),
@@ -113,8 +113,8 @@ pub(super) const LINES: &[CtlLine] = &[
     line("user add ann:secret"),
     line("user add ann:secret"),
     line("user add bob --no-password"),
-    typed("user add cyn --interactive=false", "typed\n"),
-    typed("user passwd cyn --interactive=false", "other\n"),
+    with_input("user add cyn --interactive=false", "typed\n"),
+    with_input("user passwd cyn --interactive=false", "other\n"),
     line("user grant-role ann reader"),
     line("user get ann"),
     line("user list"),
@@ -123,23 +123,23 @@ pub(super) const LINES: &[CtlLine] = &[
     line("user get bob"),
     line("role delete reader"),
     line("user add root:root"),
-    better("auth enable"),
+    format_ignored_by_etcdctl("auth enable"),
     line("get a"),
     line("get a --user root:wrong"),
     line("get a --user root:root"),
     line("get a --user ann:secret"),
     line("user list --user ann:secret"),
-    better("auth disable --user root:root"),
-    better("auth disable"),
+    format_ignored_by_etcdctl("auth disable --user root:root"),
+    format_ignored_by_etcdctl("auth disable"),
     line("user delete root"),
     line("user delete ann"),
     line("user delete cyn"),
     line("role delete root"),
-    better("compaction 5"),
+    format_ignored_by_etcdctl("compaction 5"),
     line("compaction 5"),
     line("get a --rev 2"),
     // A value with special characters, which must be quoted as Go quotes them.
-    typed("put quoted", "\"a\\b\"\t\u{1b}[1m\u{a0}grün\u{202e}\n東e\u{301}\u{7f}\u{0}"),
+    with_input("put quoted", "\"a\\b\"\t\u{1b}[1m\u{a0}grün\u{202e}\n東e\u{301}\u{7f}\u{0}"),
     line("get quoted"),
     line("get quoted --hex"),
 ];

@@ -3,30 +3,30 @@
 
 /// Returns a command's output with IDs, addresses, times and log positions replaced by
 /// placeholders.
-pub(super) fn mask(words: &str, text: &str) -> String {
+pub(super) fn mask(arguments: &str, text: &str) -> String {
     // The hash covers lease ids, which differ.
-    let figures: &[usize] = match words {
-        _ if words.starts_with("endpoint status") => &[4, 5, 6, 11, 12],
-        _ if words.starts_with("endpoint hashkv") => &[1],
+    let figures: &[usize] = match arguments {
+        _ if arguments.starts_with("endpoint status") => &[4, 5, 6, 11, 12],
+        _ if arguments.starts_with("endpoint hashkv") => &[1],
         _ => &[],
     };
     let lines = text.lines().map(|line| {
         let is_json = line.starts_with(['[', '{']);
-        let line = if is_json { line.to_owned() } else { without(figures, line) };
-        tokens(&ports(&line), words.starts_with("lease timetolive"))
+        let line = if is_json { line.to_owned() } else { mask_fields(figures, line) };
+        mask_tokens(&mask_ports(&line), arguments.starts_with("lease timetolive"))
     });
     lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Masks the fields at the given positions in a comma-separated line.
-fn without(figures: &[usize], line: &str) -> String {
+fn mask_fields(figures: &[usize], line: &str) -> String {
     let fields = line.split(", ").enumerate();
     let fields = fields.map(|(at, field)| if figures.contains(&at) { "<figure>" } else { field });
     fields.collect::<Vec<_>>().join(", ")
 }
 
 /// Returns the line with each loopback address and port masked.
-fn ports(line: &str) -> String {
+fn mask_ports(line: &str) -> String {
     const HOST: &str = "127.0.0.1:";
     let mut parts = line.split(HOST);
     let mut masked = parts.next().unwrap_or_default().to_owned();
@@ -42,7 +42,8 @@ const FIGURES: [&str; 6] =
     ["raftIndex", "raftAppliedIndex", "dbSize", "dbSizeInUse", "took", "hash"];
 
 /// The fields of `-w fields` output whose numbers are specific to each server.
-const SHOWN: [&str; 6] = ["RaftIndex", "RaftAppliedIndex", "DBSize", "DBSizeInUse", "Hash", "Took"];
+const FIELDS_FIGURES: [&str; 6] =
+    ["RaftIndex", "RaftAppliedIndex", "DBSize", "DBSizeInUse", "Hash", "Took"];
 
 /// Formats a protobuf message as text, with its IDs masked. Returns `None` if the bytes are not a
 /// valid message.
@@ -75,7 +76,7 @@ pub(super) fn message(bytes: &[u8]) -> Option<String> {
 const ID_MIN: u64 = 1 << 40;
 
 fn quoted(bytes: &[u8]) -> String {
-    format!("\"{}\"", ports(&bytes.escape_ascii().to_string()))
+    format!("\"{}\"", mask_ports(&bytes.escape_ascii().to_string()))
 }
 
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
@@ -92,7 +93,7 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 /// Masks each word of a line. A TTL is masked only if it is the remaining time of a lease.
-fn tokens(line: &str, ttl_counts_down: bool) -> String {
+fn mask_tokens(line: &str, ttl_counts_down: bool) -> String {
     let mut masked = String::new();
     let mut rest = line;
     while let Some(first) = rest.chars().next() {
@@ -100,8 +101,11 @@ fn tokens(line: &str, ttl_counts_down: bool) -> String {
         let end = rest.find(|c| is_word(c) != is_word(first)).unwrap_or(rest.len());
         let (token, after) = rest.split_at(end);
         let is_ttl = masked.ends_with("\"ttl\":") || masked.ends_with("\"TTL\" : ");
-        let token =
-            if is_ttl && ttl_counts_down { "<figure>".to_owned() } else { one(&masked, token) };
+        let token = if is_ttl && ttl_counts_down {
+            "<figure>".to_owned()
+        } else {
+            mask_token(&masked, token)
+        };
         // An ID is padded to sixteen characters, and one ID in sixteen has a leading zero, so
         // remove the padding.
         if token == "<id>" {
@@ -125,14 +129,14 @@ const ID_FIELDS: [&str; 6] = [
     "\"ID\":\"",
 ];
 
-fn one(before: &str, token: &str) -> String {
+fn mask_token(before: &str, token: &str) -> String {
     let in_id_field = || ID_FIELDS.iter().any(|field| before.ends_with(field));
     let is_long = token.len() >= 15 || (token.len() >= 12 && in_id_field());
     let is_id = is_long && token.chars().all(|c| c.is_ascii_hexdigit());
     let in_figure = FIGURES.iter().any(|name| {
         before.ends_with(&format!("\"{name}\":")) || before.ends_with(&format!("\"{name}\":\""))
     });
-    let in_fields = SHOWN.iter().any(|name| before.ends_with(&format!("\"{name}\" : ")));
+    let in_fields = FIELDS_FIGURES.iter().any(|name| before.ends_with(&format!("\"{name}\" : ")));
     let is_time =
         before.ends_with("took = ") || before.ends_with("took ") || before.ends_with("remaining(");
     if is_id {
@@ -149,7 +153,7 @@ mod tests {
     use super::{mask, message};
 
     #[test]
-    fn a_message_is_told_field_by_field_without_its_ids() {
+    fn protobuf_message_is_formatted_by_field_with_ids_masked() {
         let bytes = b"\x0a\x0c\x08\x80\x80\x80\x80\x80\x80\x80\x80\x01\x18\x05\x12\x05hello";
         assert_eq!(message(bytes).as_deref(), Some(r#"{1:{1:<id> 3:5} 2:"hello"}"#));
         assert_eq!(message(b"compacted revision 5\n"), None);
@@ -186,8 +190,8 @@ mod tests {
                 "a, b, 3.7.3, 3.7.0, <figure>, <figure>, <figure>, 2.1 GB, true, false, 2, <figure>, <figure>, , , false",
             ),
         ];
-        for (words, text, expected) in rows {
-            assert_eq!(mask(words, text), expected);
+        for (arguments, text, expected) in rows {
+            assert_eq!(mask(arguments, text), expected);
         }
     }
 }

@@ -59,7 +59,8 @@ impl UnusedExceptions {
     /// Starts with every row of `ACCEPTED`, and every line that is marked as `better`.
     #[must_use]
     pub fn all() -> Self {
-        let lines = LINES.iter().filter(|line| line.better).map(|line| line.words);
+        let lines =
+            LINES.iter().filter(|line| line.etcdctl_ignores_format).map(|line| line.arguments);
         Self(ACCEPTED.iter().map(|(what, _)| *what).chain(lines).collect())
     }
 
@@ -84,11 +85,11 @@ pub async fn run(
         lease: "7f".to_owned(),
         member: "7f".to_owned(),
     };
-    let (mut theirs, mut ours) = (side(etcdctl), side(engram));
+    let (mut etcdctl_side, mut engram_side) = (side(etcdctl), side(engram));
     let (mut passed, mut findings) = (0, Vec::new());
     for line in LINES {
-        let expected = theirs.run(line, format).await?;
-        let found = ours.run(line, format).await?;
+        let expected = etcdctl_side.run(line, format).await?;
+        let found = engram_side.run(line, format).await?;
         if expected == found && found.code.is_some() {
             passed += 1;
             continue;
@@ -96,14 +97,14 @@ pub async fn run(
         if let Some(row) = accepted_by(line, format, &expected, &found) {
             unused.0.remove(row);
             if row == DOCUMENT {
-                unused.0.remove(line.words);
+                unused.0.remove(line.arguments);
             }
             passed += 1;
             continue;
         }
         findings.push(format!(
             "{} -w {format}\n    etcdctl:    {:?} {}\n    engram ctl: {:?} {}",
-            line.words, expected.code, expected.text, found.code, found.text
+            line.arguments, expected.code, expected.text, found.code, found.text
         ));
     }
     Ok((passed, findings))
@@ -126,10 +127,10 @@ fn accepted_by(
         return None;
     }
     let adds_to_header = format == "protobuf"
-        && line.words.starts_with("lease ")
+        && line.arguments.starts_with("lease ")
         && found.text.starts_with(&format!("{{1:{}", expected.text));
     match expected.code? {
-        0 if line.better => Some(DOCUMENT),
+        0 if line.etcdctl_ignores_format => Some(DOCUMENT),
         0 if adds_to_header => Some(LEASES),
         BAD_FEATURE if format != "json" => Some(FORMAT),
         _ => None,
@@ -141,7 +142,7 @@ const BAD_FEATURE: i32 = 4;
 
 impl CtlSide<'_> {
     async fn run(&mut self, line: &CtlLine, format: &str) -> Result<CtlOutcome> {
-        let words = line.words.split(' ').map(|word| match word {
+        let arguments = line.arguments.split(' ').map(|word| match word {
             "''" => String::new(),
             "$LEASE" => self.lease.clone(),
             "$MEMBER" => self.member.clone(),
@@ -150,8 +151,11 @@ impl CtlSide<'_> {
         // When invoked under the name `etcdctl`, the Engram binary acts as etcdctl.
         let mut child = Command::new(self.program)
             .arg0("etcdctl")
-            .args(words)
-            .args(["-w", if teaches(line) && format == "protobuf" { "json" } else { format }])
+            .args(arguments)
+            .args([
+                "-w",
+                if prints_needed_id(line) && format == "protobuf" { "json" } else { format },
+            ])
             .env_clear()
             .env("ETCDCTL_ENDPOINTS", self.endpoint)
             .stdin(Stdio::piped())
@@ -166,18 +170,18 @@ impl CtlSide<'_> {
         }
         let output = tokio::time::timeout(DEADLINE, child.wait_with_output())
             .await
-            .with_context(|| format!("{} does not end", line.words))??;
+            .with_context(|| format!("{} does not end", line.arguments))??;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        self.learn(line, &text);
+        self.save_ids(line, &text);
         let text = match mask::message(&output.stdout).filter(|_| format == "protobuf") {
             Some(message) => message,
-            None => mask::mask(line.words, &text),
+            None => mask::mask(line.arguments, &text),
         };
         Ok(CtlOutcome { code: output.status.code(), text })
     }
 
     /// Saves the lease and member IDs from a command's output, for use in later lines.
-    fn learn(&mut self, line: &CtlLine, text: &str) {
+    fn save_ids(&mut self, line: &CtlLine, text: &str) {
         let in_fields = text.split_once("\"ID\" : ");
         let found = if let Some((_, after)) = in_fields.or(text.split_once("\"ID\":")) {
             let digits: String = after.chars().take_while(char::is_ascii_digit).collect();
@@ -187,7 +191,7 @@ impl CtlSide<'_> {
                 |word: &&str| word.len() > 12 && word.chars().all(|c| c.is_ascii_hexdigit());
             text.split([' ', ',']).find(is_id).map(str::to_owned)
         };
-        match (found, line.words) {
+        match (found, line.arguments) {
             (Some(id), "lease grant 300") => self.lease = id,
             (Some(id), "member list") => self.member = id,
             _ => {}
@@ -196,8 +200,8 @@ impl CtlSide<'_> {
 }
 
 /// Returns whether this line prints an ID that later lines use.
-fn teaches(line: &CtlLine) -> bool {
-    matches!(line.words, "lease grant 300" | "member list")
+fn prints_needed_id(line: &CtlLine) -> bool {
+    matches!(line.arguments, "lease grant 300" | "member list")
 }
 
 #[cfg(test)]
@@ -205,12 +209,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_are_enough_lines() {
+    fn comparison_has_at_least_60_command_lines() {
         assert!(LINES.len() >= 60, "{}", LINES.len());
     }
 
     #[test]
-    fn the_page_of_differences_lists_every_exception() {
+    fn differences_doc_lists_every_accepted_ctl_difference() {
         let page = include_str!("../../../../docs/testing/etcd.md");
         for (what, how) in ACCEPTED {
             assert!(page.contains(&format!("| {what} | {how} |")), "the page lacks {what}");

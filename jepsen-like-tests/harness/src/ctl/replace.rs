@@ -29,7 +29,7 @@ pub async fn run(programs: &Programs, folder: &Path) -> Result<Vec<String>> {
     }
     let mut findings = Vec::new();
     let ctl = Ctl { program: &programs.engram };
-    ctl.well(members[0].client_url(), &["put", "kept", "v"]).await?;
+    ctl.run_ok(members[0].client_url(), &["put", "kept", "v"]).await?;
     // Replace a different member each time: first a dead member, then the leader.
     members[2].kill()?;
     let new = ctl.replace(programs, folder, &members[..2], "m2", "new-a").await?;
@@ -38,7 +38,7 @@ pub async fn run(programs: &Programs, folder: &Path) -> Result<Vec<String>> {
     let leader = ctl.leader(&urls).await?;
     let new = ctl.replace(programs, folder, &members, &leader, "new-b").await?;
     members.push(new);
-    let list = ctl.well(&endpoints(&members), &["member", "list", "-o", "simple"]).await?;
+    let list = ctl.run_ok(&endpoints(&members), &["member", "list", "-o", "simple"]).await?;
     let voters = list.lines().filter(|line| line.contains("started") && line.ends_with("false"));
     if voters.count() != 3 || list.lines().count() != 3 {
         findings.push(format!("not three voters behind two replacements:\n{list}"));
@@ -48,7 +48,8 @@ pub async fn run(programs: &Programs, folder: &Path) -> Result<Vec<String>> {
             findings.push(format!("{wanted} is not among the members:\n{list}"));
         }
     }
-    let kept = ctl.well(&endpoints(&members[2..]), &["get", "kept", "--print-value-only"]).await?;
+    let kept =
+        ctl.run_ok(&endpoints(&members[2..]), &["get", "kept", "--print-value-only"]).await?;
     if kept != "v\n" {
         findings.push(format!("what was written is {kept:?}"));
     }
@@ -64,17 +65,17 @@ struct Ctl<'a> {
 }
 
 impl Ctl<'_> {
-    fn command(&self, endpoints: &str, words: &[&str]) -> Command {
+    fn command(&self, endpoints: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.program);
-        command.arg("ctl").args(["--endpoints", endpoints]).args(words);
+        command.arg("ctl").args(["--endpoints", endpoints]).args(arguments);
         command.env_clear().stdin(Stdio::null()).kill_on_drop(true);
         command
     }
 
-    async fn well(&self, endpoints: &str, words: &[&str]) -> Result<String> {
-        let output = self.command(endpoints, words).output().await?;
+    async fn run_ok(&self, endpoints: &str, arguments: &[&str]) -> Result<String> {
+        let output = self.command(endpoints, arguments).output().await?;
         if !output.status.success() {
-            bail!("{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+            bail!("{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
@@ -83,7 +84,7 @@ impl Ctl<'_> {
     async fn leader(&self, endpoints: &str) -> Result<String> {
         let began = Instant::now();
         loop {
-            let table = self.well(endpoints, &["endpoint", "status"]).await?;
+            let table = self.run_ok(endpoints, &["endpoint", "status"]).await?;
             let row = table.lines().find(|line| line.contains(" leader "));
             if let Some(id) = row.and_then(|row| row.split_whitespace().nth(1)) {
                 return Ok(id.to_owned());
@@ -124,8 +125,8 @@ impl Ctl<'_> {
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()?;
-        let mut said = BufReader::new(child.stderr.take().context("piped")?).lines();
-        let initial = tokio::time::timeout(DEADLINE, initial_cluster(&mut said)).await??;
+        let mut stderr = BufReader::new(child.stderr.take().context("piped")?).lines();
+        let initial = tokio::time::timeout(DEADLINE, initial_cluster(&mut stderr)).await??;
         let data = folder.join(name);
         let arguments = vec![
             format!("--name={name}"),
@@ -143,7 +144,7 @@ impl Ctl<'_> {
         new.start()?;
         let rest = async {
             let mut text = String::new();
-            while let Some(line) = said.next_line().await? {
+            while let Some(line) = stderr.next_line().await? {
                 text.push_str(&line);
                 text.push('\n');
             }

@@ -15,7 +15,7 @@ use crate::pause::pause;
 use crate::process::{self, Programs, ServerKind};
 
 /// The flag that sets the servers' token lifetime; `IDLE` is longer than that lifetime.
-const FORGETFUL: [&str; 2] = ["--auth-token-ttl", "2"];
+const SHORT_TOKEN_TTL: [&str; 2] = ["--auth-token-ttl", "2"];
 const IDLE: Duration = Duration::from_secs(5);
 /// The number of session scenarios.
 pub const COUNT: u64 = 5;
@@ -24,13 +24,13 @@ const DEADLINE: Duration = Duration::from_secs(15);
 
 /// Runs all session scenarios against a server of the given kind, and returns the failures.
 pub async fn run(programs: &Programs, folder: &Path, kind: ServerKind) -> Result<Vec<String>> {
-    let mut server = process::cluster(programs, kind, folder, 1, &FORGETFUL)?.remove(0);
+    let mut server = process::cluster(programs, kind, folder, 1, &SHORT_TOKEN_TTL)?.remove(0);
     server.start()?;
     server.ready().await?;
     let ctl = Ctl { program: &programs.engram, endpoint: server.client_url() };
-    for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
+    for arguments in ["user add root:secret", "user grant-role root root", "auth enable"] {
         // Ignore failures: the `root` role is only created when authentication is enabled.
-        let _ = ctl.words(words).output().await?;
+        let _ = ctl.command_from_line(arguments).output().await?;
     }
     let (locked, led, renewed, watched, mirrored) =
         tokio::join!(lock(&ctl), election(&ctl), renewals(&ctl), watch(&ctl), mirror(&ctl));
@@ -53,13 +53,16 @@ struct Ctl<'a> {
 }
 
 impl Ctl<'_> {
-    fn words(&self, words: &str) -> Command {
-        self.command(&words.split(' ').collect::<Vec<_>>())
+    fn command_from_line(&self, arguments: &str) -> Command {
+        self.command(&arguments.split(' ').collect::<Vec<_>>())
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.program);
-        command.args(["ctl", "-o", "simple", "--endpoints", self.endpoint]).args(words).env_clear();
+        command
+            .args(["ctl", "-o", "simple", "--endpoints", self.endpoint])
+            .args(arguments)
+            .env_clear();
         command.env("ETCDCTL_USER", "root").env("ETCDCTL_PASSWORD", "secret");
         command.env("PATH", "/usr/bin:/bin").kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -76,8 +79,8 @@ impl Ctl<'_> {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    fn open(&self, words: &str) -> Result<OpenCommand> {
-        OpenCommand::of(self.words(words))
+    fn open(&self, arguments: &str) -> Result<OpenCommand> {
+        OpenCommand::of(self.command_from_line(arguments))
     }
 }
 
@@ -116,7 +119,7 @@ impl OpenCommand {
 async fn lock(ctl: &Ctl<'_>) -> Result<()> {
     let idle = IDLE.as_secs().to_string();
     ctl.well(ctl.command(&["lock", "m", "--ttl", "9", "--", "sleep", &idle])).await?;
-    match ctl.well(ctl.words("get m/ --prefix --keys-only")).await?.as_str() {
+    match ctl.well(ctl.command_from_line("get m/ --prefix --keys-only")).await?.as_str() {
         "" => Ok(()),
         left => bail!("left behind: {left}"),
     }
@@ -131,7 +134,7 @@ async fn election(ctl: &Ctl<'_>) -> Result<()> {
 }
 
 async fn renewals(ctl: &Ctl<'_>) -> Result<()> {
-    let granted = ctl.well(ctl.words("lease grant 9")).await?;
+    let granted = ctl.well(ctl.command_from_line("lease grant 9")).await?;
     let lease = granted.split(' ').nth(1).context("a lease")?.to_owned();
     // The renewals arrive three seconds apart.
     let mut renewal = ctl.open(&format!("lease keep-alive {lease}"))?;
@@ -145,7 +148,7 @@ async fn renewals(ctl: &Ctl<'_>) -> Result<()> {
 /// start on the same stream.
 async fn watch(ctl: &Ctl<'_>) -> Result<()> {
     let mut watch = ctl.open("watch w")?;
-    let mut typed = ctl.words("watch -i");
+    let mut typed = ctl.command_from_line("watch -i");
     typed.stdin(Stdio::piped());
     let mut typed = OpenCommand::of(typed)?;
     let mut input = typed.child.stdin.take().context("a pipe")?;
@@ -153,22 +156,22 @@ async fn watch(ctl: &Ctl<'_>) -> Result<()> {
     pause(IDLE).await;
     input.write_all(b"watch w\n").await?;
     // The second watch misses writes made before it exists, so its key is written repeatedly.
-    let heard = async {
-        ctl.well(ctl.words("put v here")).await?;
+    let received = async {
+        ctl.well(ctl.command_from_line("put v here")).await?;
         typed.until("here").await?;
         typed.until("again").await
     };
     tokio::select! {
-        heard = heard => heard?,
-        failed = write_on(ctl) => return failed,
+        received = received => received?,
+        failed = write_repeatedly(ctl) => return failed,
     }
-    ctl.well(ctl.words("put w here")).await?;
+    ctl.well(ctl.command_from_line("put w here")).await?;
     watch.until("here").await
 }
 
-async fn write_on(ctl: &Ctl<'_>) -> Result<()> {
+async fn write_repeatedly(ctl: &Ctl<'_>) -> Result<()> {
     loop {
-        ctl.well(ctl.words("put w again")).await?;
+        ctl.well(ctl.command_from_line("put w again")).await?;
     }
 }
 

@@ -16,48 +16,48 @@ pub(super) const HIDDEN: &[&str] =
 /// Compares the two command trees. Returns the number of subcommands and flags present, and a list
 /// of the missing ones.
 pub async fn run(etcdctl: &Path, engram: &Path) -> Result<(u64, Vec<String>)> {
-    let (mut there, mut missing) = (0, Vec::new());
+    let (mut present, mut missing) = (0, Vec::new());
     let mut open = vec![Vec::<String>::new()];
     while let Some(verb) = open.pop() {
-        let theirs = help(etcdctl, &[], &verb).await?;
-        let ours = help(engram, &["ctl"], &verb).await?;
+        let etcdctl_help = help(etcdctl, &[], &verb).await?;
+        let engram_help = help(engram, &["ctl"], &verb).await?;
         let name = verb.join(" ");
-        let is_there = ours.contains(format!("Usage: engram ctl {name}").trim_end());
+        let is_there = engram_help.contains(format!("Usage: engram ctl {name}").trim_end());
         if !is_there {
             missing.push(format!("etcdctl {name}"));
             continue;
         }
-        there += 1;
-        for flag in flags(&theirs, "Flags:") {
-            note(&name, &flag, &ours, &mut there, &mut missing);
+        present += 1;
+        for flag in flags(&etcdctl_help, "Flags:") {
+            note(&name, &flag, &engram_help, &mut present, &mut missing);
         }
-        for inner in verbs(&theirs) {
+        for inner in verbs(&etcdctl_help) {
             open.push(verb.iter().cloned().chain([inner]).collect());
         }
     }
     let global = Command::new(etcdctl).arg("options").output().await?;
     let global = String::from_utf8_lossy(&global.stdout).into_owned();
-    let ours = help(engram, &["ctl"], &["get".to_owned()]).await?;
+    let engram_help = help(engram, &["ctl"], &["get".to_owned()]).await?;
     let options = flags(&global, "The following options can be passed to any command:");
     ensure!(options.len() > 10, "the options of etcdctl are not where they were");
     for flag in options {
-        note("options", &flag, &ours, &mut there, &mut missing);
+        note("options", &flag, &engram_help, &mut present, &mut missing);
     }
-    ensure!(there > 100, "only {there} verbs and flags were found in the help of etcdctl");
+    ensure!(present > 100, "only {present} verbs and flags were found in the help of etcdctl");
     for flag in HIDDEN {
         match missing.iter().position(|it| it == flag) {
             Some(at) => drop(missing.remove(at)),
             None => bail!("this exception matched nothing: {flag}"),
         }
     }
-    Ok((there, missing))
+    Ok((present, missing))
 }
 
-fn note(verb: &str, flag: &str, help: &str, there: &mut u64, missing: &mut Vec<String>) {
+fn note(verb: &str, flag: &str, help: &str, present: &mut u64, missing: &mut Vec<String>) {
     let line = format!("{verb} --{flag}");
-    let shown = help.split([' ', '\n', ',', '=', '[']).any(|word| word == format!("--{flag}"));
-    match shown {
-        true => *there += 1,
+    let is_listed = help.split([' ', '\n', ',', '=', '[']).any(|word| word == format!("--{flag}"));
+    match is_listed {
+        true => *present += 1,
         false => missing.push(line),
     }
 }
@@ -115,10 +115,10 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_that_is_not_shown_is_missing() {
-        let (mut there, mut missing) = (0, Vec::new());
-        note("get", "b", "  -b, --b <B>", &mut there, &mut missing);
-        note("get", "bb", "  -b, --b <B>", &mut there, &mut missing);
-        assert_eq!((there, missing), (1, vec!["get --bb".to_owned()]));
+    fn flag_absent_from_the_help_is_reported_as_missing() {
+        let (mut present, mut missing) = (0, Vec::new());
+        note("get", "b", "  -b, --b <B>", &mut present, &mut missing);
+        note("get", "bb", "  -b, --b <B>", &mut present, &mut missing);
+        assert_eq!((present, missing), (1, vec!["get --bb".to_owned()]));
     }
 }

@@ -35,10 +35,10 @@ pub struct DiffCall {
 
 impl fmt::Debug for DiffCall {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = method(self.rpc)
-            .and_then(|method| decoded(method.input(), &self.request))
+        let formatted = method(self.rpc)
+            .and_then(|method| decode_dynamic(method.input(), &self.request))
             .and_then(|message| value(&message));
-        match shown {
+        match formatted {
             Ok(value) => write!(formatter, "{} {value}", self.rpc),
             Err(error) => write!(formatter, "{} {error:#}", self.rpc),
         }
@@ -76,7 +76,10 @@ pub(crate) fn rpcs() -> Vec<String> {
     services.flat_map(of).collect()
 }
 
-pub(crate) fn decoded(descriptor: MessageDescriptor, bytes: &[u8]) -> Result<DynamicMessage> {
+pub(crate) fn decode_dynamic(
+    descriptor: MessageDescriptor,
+    bytes: &[u8],
+) -> Result<DynamicMessage> {
     Ok(DynamicMessage::decode(descriptor, bytes)?)
 }
 

@@ -123,26 +123,26 @@ pub async fn converse(
     let urls = |members: &'_ [Member]| -> Vec<String> {
         members.iter().map(|member| member.client_url().to_owned()).collect()
     };
-    let (theirs, ours) = (urls(&etcd), urls(&engram));
-    let theirs: Vec<&str> = theirs.iter().map(String::as_str).collect();
-    let ours: Vec<&str> = ours.iter().map(String::as_str).collect();
+    let (etcd_urls, engram_urls) = (urls(&etcd), urls(&engram));
+    let etcd_urls: Vec<&str> = etcd_urls.iter().map(String::as_str).collect();
+    let engram_urls: Vec<&str> = engram_urls.iter().map(String::as_str).collect();
     let cell = arguments(plan);
     let again =
         format!("engram-harness diff {cell} --seed {seed} --conversations 1 --requests {requests}");
-    let outcome = match run(&theirs, &ours, plan, (seed, requests)).await {
+    let outcome = match run(&etcd_urls, &engram_urls, plan, (seed, requests)).await {
         Ok(outcome) => outcome,
         Err(error) => {
             println!("diff {cell}, seed {seed}: {error:#}\n  again:  {again}");
-            tails(&engram);
+            print_log_tails(&engram);
             return Ok(false);
         }
     };
     let ConversationOutcome { requests, rpcs, watch_lines, hashes, difference } = outcome;
     let agree = difference.is_none();
     let all = super::call::rpcs();
-    let asked = all.iter().filter(|rpc| rpcs.contains(rpc.as_str())).count();
+    let covered = all.iter().filter(|rpc| rpcs.contains(rpc.as_str())).count();
     println!(
-        "diff {cell}, seed {seed}: {requests} requests of {asked} of {} RPCs, {watch_lines} watch \
+        "diff {cell}, seed {seed}: {requests} requests of {covered} of {} RPCs, {watch_lines} watch \
          lines, {hashes} hashes compared",
         all.len()
     );
@@ -150,12 +150,12 @@ pub async fn converse(
         println!("  step {}: {}", difference.step, difference.request);
         println!("  etcd:   {}\n  engram: {}", difference.etcd, difference.engram);
         println!("  again:  {again}");
-        tails(&engram);
+        print_log_tails(&engram);
     }
     Ok(agree)
 }
 
-fn tails(engram: &[Member]) {
+fn print_log_tails(engram: &[Member]) {
     for (number, member) in engram.iter().enumerate() {
         println!("  the log of engram's member {number}: {}", member.tail());
     }
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_without_arguments_is_every_cell_and_keys_alone_are_one() {
+    fn default_filter_selects_all_cells_and_keys_selects_one() {
         let mut wanted =
             CellFilter { members: None, auth: None, wire: None, rpcs: Rpcs::All, trace: false };
         assert_eq!(wanted.plans().len(), 8);

@@ -12,15 +12,15 @@ use proto::etcdserverpb::{PutRequest, StatusResponse};
 use tokio::time::timeout;
 
 use super::generate::{ConversationPosition, DiffStep, STREAMS};
-use super::peer::{DiffPeer, PeerAnswer};
+use super::peer::{DiffPeer, DiffResponse};
 use super::queue;
 use super::streams::DeliveredLines;
-use super::talk::{ConversationPlan, Talk, Turn};
+use super::talk::{ConversationPlan, Turn, TurnGenerator};
 use super::who::CallerKind;
 use crate::process;
 
 /// The timeout for a response. Exceeding it counts as a difference.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
+const RESPONSE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// How long etcd may take after startup to allow membership changes and to write its storage
 /// version.
@@ -72,12 +72,12 @@ pub async fn run(
         DiffPeer::of_members(etcd_urls, json).await?,
         DiffPeer::of_members(engram_urls, json).await?,
     ];
-    let mut talk = Talk::new(seed, plan);
+    let mut talk = TurnGenerator::new(seed, plan);
     let mut at = ConversationPosition { revision: 1, compacted: 0 };
     let mut outcome = ConversationOutcome::default();
     for number in 0..steps {
         let turn = talk.turn(at);
-        let difference = match is_at_rest(&turn.step) || number % QUIET_EVERY == 0 {
+        let difference = match needs_quiet_watches(&turn.step) || number % QUIET_EVERY == 0 {
             true => settle(&mut peers, at, number, &mut outcome).await?,
             false => None,
         };
@@ -114,7 +114,7 @@ fn is_put(step: &DiffStep) -> bool {
 
 /// Returns whether the watches must be caught up before this step. That applies to compactions and
 /// hashes, whose effect on a lagging watch is unspecified, and to steps that reopen the streams.
-fn is_at_rest(step: &DiffStep) -> bool {
+fn needs_quiet_watches(step: &DiffStep) -> bool {
     match step {
         DiffStep::Compact(_) | DiffStep::HashKv(_) => true,
         DiffStep::Other(call) => {
@@ -130,36 +130,36 @@ async fn take_turn(
     turn: &Turn,
     number: u64,
     at: &mut ConversationPosition,
-    talk: &mut Talk,
+    talk: &mut TurnGenerator,
 ) -> Result<Option<Difference>> {
     for peer in peers.iter() {
         peer.catch_up(turn.member).await?;
     }
-    let Some([theirs, ours]) = ask_both(peers, turn).await? else { return Ok(None) };
+    let Some([from_etcd, from_engram]) = send_to_both(peers, turn).await? else { return Ok(None) };
     if talk.traces() {
-        println!("  {number}: {turn:?}\n    {}", theirs.text);
+        println!("  {number}: {turn:?}\n    {}", from_etcd.text);
     }
-    if !super::mask::agree(&theirs.text, &ours.text) {
+    if !super::mask::agree(&from_etcd.text, &from_engram.text) {
         let request = format!("{turn:?}");
         return Ok(Some(Difference {
             step: number,
             request,
-            etcd: theirs.text,
-            engram: ours.text,
+            etcd: from_etcd.text,
+            engram: from_engram.text,
         }));
     }
-    at.revision = at.revision.max(theirs.revision);
-    if let (DiffStep::Compact(request), true) = (&turn.step, theirs.succeeded) {
+    at.revision = at.revision.max(from_etcd.revision);
+    if let (DiffStep::Compact(request), true) = (&turn.step, from_etcd.succeeded) {
         at.compacted = request.revision;
     }
-    talk.heard(&turn.step, theirs.message.as_ref());
+    talk.record_response(&turn.step, from_etcd.message.as_ref());
     Ok(None)
 }
 
 /// Returns the responses of both servers, or `None` if the turn cannot be compared now.
-async fn ask_both(peers: &mut [DiffPeer; 2], turn: &Turn) -> Result<Option<[PeerAnswer; 2]>> {
+async fn send_to_both(peers: &mut [DiffPeer; 2], turn: &Turn) -> Result<Option<[DiffResponse; 2]>> {
     match &turn.step {
-        DiffStep::Queue(call, place) => return queue::ask(peers, turn, call, place).await,
+        DiffStep::Queue(call, place) => return queue::send_queued(peers, turn, call, place).await,
         // Skip Observe on an election without a leader, because it would block.
         DiffStep::Observe(request) => {
             let queue = [request.name.as_ref(), b"/"].concat();
@@ -168,54 +168,56 @@ async fn ask_both(peers: &mut [DiffPeer; 2], turn: &Turn) -> Result<Option<[Peer
             }
         }
         step if step.rpc().starts_with("etcdserverpb.Cluster/Member") => {
-            let early = |answer: &PeerAnswer| answer.text.contains("unhealthy cluster");
-            return ask_settled(peers, turn, early).await.map(Some);
+            let early = |response: &DiffResponse| response.text.contains("unhealthy cluster");
+            return send_until_settled(peers, turn, early).await.map(Some);
         }
         step if step.rpc() == "etcdserverpb.Maintenance/Status" => {
-            let early = |answer: &PeerAnswer| answer.message.as_ref().is_some_and(is_of_the_start);
-            return ask_settled(peers, turn, early).await.map(Some);
+            let early = |response: &DiffResponse| {
+                response.message.as_ref().is_some_and(has_stale_storage_version)
+            };
+            return send_until_settled(peers, turn, early).await.map(Some);
         }
         _ => {}
     }
     let [etcd, engram] = peers;
     let limit = |peer: &'static str| move |_| anyhow!("{peer} did not respond");
-    let (theirs, ours) = tokio::join!(
-        timeout(ANSWER_DEADLINE, etcd.take(turn)),
-        timeout(ANSWER_DEADLINE, engram.take(turn))
+    let (from_etcd, from_engram) = tokio::join!(
+        timeout(RESPONSE_DEADLINE, etcd.take(turn)),
+        timeout(RESPONSE_DEADLINE, engram.take(turn))
     );
-    Ok(Some([theirs.map_err(limit("etcd"))??, ours.map_err(limit("engram"))??]))
+    Ok(Some([from_etcd.map_err(limit("etcd"))??, from_engram.map_err(limit("engram"))??]))
 }
 
 /// In the first seconds both servers report an unhealthy cluster, and etcd reports an older storage
 /// version. Repeats the request to each server until that phase is over.
-async fn ask_settled(
+async fn send_until_settled(
     peers: &mut [DiffPeer; 2],
     turn: &Turn,
-    is_early: impl Fn(&PeerAnswer) -> bool,
-) -> Result<[PeerAnswer; 2]> {
+    is_early: impl Fn(&DiffResponse) -> bool,
+) -> Result<[DiffResponse; 2]> {
     let deadline = Instant::now() + SETTLED_DEADLINE;
     let [etcd, engram] = peers;
-    let theirs = take_settled(etcd, turn, &is_early, deadline).await?;
-    Ok([theirs, take_settled(engram, turn, &is_early, deadline).await?])
+    let from_etcd = take_settled(etcd, turn, &is_early, deadline).await?;
+    Ok([from_etcd, take_settled(engram, turn, &is_early, deadline).await?])
 }
 
 async fn take_settled(
     peer: &mut DiffPeer,
     turn: &Turn,
-    is_early: impl Fn(&PeerAnswer) -> bool,
+    is_early: impl Fn(&DiffResponse) -> bool,
     deadline: Instant,
-) -> Result<PeerAnswer> {
-    let mut answer = peer.take(turn).await?;
-    while is_early(&answer) && Instant::now() < deadline {
+) -> Result<DiffResponse> {
+    let mut response = peer.take(turn).await?;
+    while is_early(&response) && Instant::now() < deadline {
         crate::pause::pause(process::POLL).await;
-        answer = peer.take(turn).await?;
+        response = peer.take(turn).await?;
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Returns whether the status reports a storage version that does not yet match the server's
 /// version.
-fn is_of_the_start(status: &Bytes) -> bool {
+fn has_stale_storage_version(status: &Bytes) -> bool {
     let status = StatusResponse::decode(status.clone()).unwrap_or_default();
     let written = status.storage_version.rsplit_once('.').map_or("", |(minor, _)| minor);
     written.is_empty() || !status.version.starts_with(written)
@@ -237,15 +239,16 @@ async fn settle(
             // response.
             if stream + 1 < STREAMS {
                 let context = || format!("{name}, stream {stream}, step {number}");
-                peer.streams[stream].quiet(revision).await.with_context(context)?;
+                peer.streams[stream].wait_until_quiet(revision).await.with_context(context)?;
             }
         }
         if stream + 1 == STREAMS {
             continue;
         }
-        let (theirs, ours) = (peers[0].streams[stream].take(), peers[1].streams[stream].take());
-        outcome.watch_lines += theirs.values().map(|lines| lines.len() as u64).sum::<u64>();
-        if let Some((etcd, engram)) = first_difference(&theirs, &ours) {
+        let (from_etcd, from_engram) =
+            (peers[0].streams[stream].take(), peers[1].streams[stream].take());
+        outcome.watch_lines += from_etcd.values().map(|lines| lines.len() as u64).sum::<u64>();
+        if let Some((etcd, engram)) = first_difference(&from_etcd, &from_engram) {
             let request = format!("watch stream {stream}");
             return Ok(Some(Difference { step: number, request, etcd, engram }));
         }
@@ -260,7 +263,7 @@ async fn settle_future(
     number: u64,
     outcome: &mut ConversationOutcome,
 ) -> Result<Option<Difference>> {
-    let deadline = Instant::now() + ANSWER_DEADLINE;
+    let deadline = Instant::now() + RESPONSE_DEADLINE;
     let mut lines = [DeliveredLines::new(), DeliveredLines::new()];
     loop {
         for (peer, lines) in peers.iter().zip(&mut lines) {
@@ -284,17 +287,21 @@ async fn settle_future(
     }
 }
 
-fn first_difference(theirs: &DeliveredLines, ours: &DeliveredLines) -> Option<(String, String)> {
-    let watches: BTreeSet<_> = theirs.keys().chain(ours.keys()).collect();
+fn first_difference(
+    from_etcd: &DeliveredLines,
+    from_engram: &DeliveredLines,
+) -> Option<(String, String)> {
+    let watches: BTreeSet<_> = from_etcd.keys().chain(from_engram.keys()).collect();
     let none = Vec::new();
     for watch in watches {
-        let (theirs, ours) = (theirs.get(watch).unwrap_or(&none), ours.get(watch).unwrap_or(&none));
-        if theirs != ours {
-            let at = theirs.iter().zip(ours).take_while(|(a, b)| a == b).count();
+        let (from_etcd, from_engram) =
+            (from_etcd.get(watch).unwrap_or(&none), from_engram.get(watch).unwrap_or(&none));
+        if from_etcd != from_engram {
+            let at = from_etcd.iter().zip(from_engram).take_while(|(a, b)| a == b).count();
             let show = |lines: &[String]| {
                 format!("watch {watch}, line {at} of {}: {:#?}", lines.len(), lines.get(at))
             };
-            return Some((show(theirs), show(ours)));
+            return Some((show(from_etcd), show(from_engram)));
         }
     }
     None

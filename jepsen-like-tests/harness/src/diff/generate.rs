@@ -57,7 +57,7 @@ impl Generator {
             560..640 => DiffStep::Delete(self.delete()),
             640..860 => {
                 let mut txn = self.txn(at, 0);
-                spare_etcd(&mut txn);
+                avoid_etcd_panic(&mut txn);
                 DiffStep::Txn(txn)
             }
             860..872 => DiffStep::Compact(self.compact(at)),
@@ -335,9 +335,9 @@ impl Generator {
 /// Clears `ignore_value` and `ignore_lease` in a transaction that contains a delete. Compat: etcd
 /// 3.7.3 panics if a put keeps the value or lease of a key that the same transaction deleted
 /// earlier. See `MASKS`.
-fn spare_etcd(txn: &mut TxnRequest) {
+fn avoid_etcd_panic(txn: &mut TxnRequest) {
     if deletes(txn) {
-        keep_nothing(txn);
+        clear_ignore_flags(txn);
     }
 }
 
@@ -349,14 +349,14 @@ fn deletes(txn: &TxnRequest) -> bool {
     })
 }
 
-fn keep_nothing(txn: &mut TxnRequest) {
+fn clear_ignore_flags(txn: &mut TxnRequest) {
     for operation in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut operation.request {
             Some(Op::RequestPut(put)) => {
                 put.ignore_value = false;
                 put.ignore_lease = false;
             }
-            Some(Op::RequestTxn(nested)) => keep_nothing(nested),
+            Some(Op::RequestTxn(nested)) => clear_ignore_flags(nested),
             _ => {}
         }
     }
@@ -367,7 +367,7 @@ mod tests {
     use super::{ConversationPosition, Generator};
 
     #[test]
-    fn the_same_seed_draws_the_same_steps() {
+    fn same_seed_generates_the_same_steps() {
         let draw = |seed| {
             let mut generator = Generator::new(seed);
             let at = ConversationPosition { revision: 40, compacted: 10 };

@@ -123,10 +123,10 @@ pub const MASKS: &[(&str, &str)] = &[
 /// Formats a masked response or an error as text that is equal exactly when the responses are
 /// equal.
 pub fn text<T: std::fmt::Debug>(
-    answer: Result<Response<T>, Status>,
+    result: Result<Response<T>, Status>,
     mask: impl FnOnce(&mut T),
 ) -> String {
-    match answer {
+    match result {
         Ok(response) => {
             let mut message = response.into_inner();
             mask(&mut message);
@@ -147,8 +147,8 @@ pub(crate) fn error_text(status: &Status) -> String {
 }
 
 /// Returns whether both servers responded, and with the same text.
-pub(crate) fn agree(theirs: &str, ours: &str) -> bool {
-    theirs == ours && !theirs.starts_with(NO_RESPONSE)
+pub(crate) fn agree(etcd: &str, engram: &str) -> bool {
+    etcd == engram && !etcd.starts_with(NO_RESPONSE)
 }
 
 /// Masks all fields of a response header except the revision.
@@ -162,9 +162,9 @@ pub fn header(header: &mut Option<ResponseHeader>) {
 
 /// Masks the headers in a transaction response. Its ranges need no masking, because the generator
 /// never sorts them.
-pub fn txn(answer: &mut TxnResponse) {
-    header(&mut answer.header);
-    for operation in &mut answer.responses {
+pub fn txn(result: &mut TxnResponse) {
+    header(&mut result.header);
+    for operation in &mut result.responses {
         match &mut operation.response {
             Some(OpResponse::ResponseRange(range)) => header(&mut range.header),
             Some(OpResponse::ResponsePut(put)) => header(&mut put.header),
@@ -176,25 +176,26 @@ pub fn txn(answer: &mut TxnResponse) {
 }
 
 /// Masks the remaining TTL, which depends on wall-clock time, and sorts the keys.
-pub fn time_to_live(answer: &mut LeaseTimeToLiveResponse) {
-    header(&mut answer.header);
-    answer.ttl = answer.ttl.signum();
-    answer.keys.sort();
+pub fn time_to_live(result: &mut LeaseTimeToLiveResponse) {
+    header(&mut result.header);
+    result.ttl = result.ttl.signum();
+    result.keys.sort();
 }
 
 /// Sorts the leases by ID, because their order depends on wall-clock time.
-pub fn leases(answer: &mut LeaseLeasesResponse) {
-    header(&mut answer.header);
-    answer.leases.sort_by_key(|lease| lease.id);
+pub fn leases(result: &mut LeaseLeasesResponse) {
+    header(&mut result.header);
+    result.leases.sort_by_key(|lease| lease.id);
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_page_of_differences_lists_every_mask() {
+    fn differences_doc_lists_every_mask() {
         let comparison = include_str!("../../../../docs/testing/etcd.md");
         let differences = include_str!("../../../../docs/compatibility/differences.md");
-        let tables = [(comparison, super::MASKS), (differences, crate::bad_input::OURS_ALONE)];
+        let tables =
+            [(comparison, super::MASKS), (differences, crate::bad_input::ENGRAM_ONLY_CASES)];
         for (page, rows) in tables {
             for (subject, reason) in rows {
                 let row = format!("| {subject} | {reason} |");

@@ -109,9 +109,9 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_is_counted_is_masked_in_its_own_rpc_only() {
-        let answer = json!({"header": {"cluster_id": "5", "revision": "7"}, "TTL": "9"});
-        let (mut one, mut other) = (answer.clone(), answer);
+    fn ttl_is_masked_in_time_to_live_but_not_in_grant_responses() {
+        let response = json!({"header": {"cluster_id": "5", "revision": "7"}, "TTL": "9"});
+        let (mut one, mut other) = (response.clone(), response);
         mask("etcdserverpb.Lease/LeaseTimeToLive", &mut one);
         mask("etcdserverpb.Lease/LeaseGrant", &mut other);
         assert_eq!(one, json!({"header": {"cluster_id": 1, "revision": "7"}, "TTL": 1}));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn pairs_of_one_rank_have_no_order_and_others_have() {
+    fn order_is_ignored_only_among_keys_with_equal_sort_values() {
         let request =
             RangeRequest { sort_target: SortTarget::Version as i32, ..RangeRequest::default() };
         let pair = |key: &str, version: &str| json!({"key": key, "version": version});
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unsorted_answer_in_another_order_is_a_difference() {
+    fn key_order_of_a_range_without_a_sort_option_is_compared() {
         let ranged = |keys: [&str; 2]| {
             let mut value = json!({ "kvs": keys.map(|key| json!({"key": key})) });
             range(&RangeRequest::default(), &mut value);

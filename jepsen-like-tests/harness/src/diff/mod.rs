@@ -29,7 +29,7 @@ pub mod talk;
 pub mod who;
 
 pub use conversation::{ConversationOutcome, Difference, run};
-pub(crate) use peer::{DiffPeer, PeerAnswer};
+pub(crate) use peer::{DiffPeer, DiffResponse};
 pub use talk::ConversationPlan;
 
 /// The default seed of a differential run.

@@ -13,7 +13,7 @@ use prost_reflect::Value as Field;
 use proto::etcdserverpb::{Member, MemberAddResponse};
 use serde_json::Value;
 
-use super::call::{ADDED, DiffCall, MEMBER, MEMBER_FIELDS, decoded, method};
+use super::call::{ADDED, DiffCall, MEMBER, MEMBER_FIELDS, decode_dynamic, method};
 
 /// The mapping between one cluster's IDs and addresses and their placeholders.
 #[derive(Debug, Default)]
@@ -43,13 +43,13 @@ impl Names {
     }
 
     /// Returns the request with placeholders replaced by this cluster's member IDs.
-    pub(crate) fn own(&self, call: &DiffCall) -> Result<Bytes> {
+    pub(crate) fn localize_request(&self, call: &DiffCall) -> Result<Bytes> {
         let Ok(method) = method(call.rpc) else { return Ok(call.request.clone()) };
         let input = method.input();
         if !MEMBER_FIELDS.iter().any(|field| input.get_field_by_name(field).is_some()) {
             return Ok(call.request.clone());
         }
-        let mut message = decoded(input, &call.request)?;
+        let mut message = decode_dynamic(input, &call.request)?;
         let mut changed = false;
         for field in MEMBER_FIELDS {
             let Some(Field::U64(id)) =
@@ -57,15 +57,15 @@ impl Names {
             else {
                 continue;
             };
-            if let Some(real) = self.real(id) {
-                message.set_field_by_name(field, Field::U64(real));
+            if let Some(member_id) = self.resolve_id(id) {
+                message.set_field_by_name(field, Field::U64(member_id));
                 changed = true;
             }
         }
         Ok(if changed { message.encode_to_vec().into() } else { call.request.clone() })
     }
 
-    fn real(&self, id: u64) -> Option<u64> {
+    fn resolve_id(&self, id: u64) -> Option<u64> {
         if id == ADDED {
             return self.added;
         }
@@ -74,8 +74,8 @@ impl Names {
     }
 
     /// Records the new member's ID from a MemberAdd response.
-    pub(crate) fn added(&mut self, answer: &Bytes) {
-        let added = MemberAddResponse::decode(answer.clone()).ok();
+    pub(crate) fn record_added(&mut self, response: &Bytes) {
+        let added = MemberAddResponse::decode(response.clone()).ok();
         self.added = added.and_then(|added| added.member).map(|member| member.id);
     }
 
@@ -89,15 +89,17 @@ impl Names {
     }
 
     /// Replaces all member IDs and addresses in a JSON value with placeholders.
-    pub(crate) fn put(&self, value: &mut Value) {
+    pub(crate) fn anonymize(&self, value: &mut Value) {
         match value {
-            Value::Array(elements) => elements.iter_mut().for_each(|element| self.put(element)),
+            Value::Array(elements) => {
+                elements.iter_mut().for_each(|element| self.anonymize(element))
+            }
             Value::Object(fields) => {
                 for (name, field) in fields.iter_mut() {
                     let id = field.as_str().filter(|_| MEMBER_FIELDS.contains(&name.as_str()));
                     match id.and_then(|id| self.name(id)) {
                         Some(name) => *field = Value::String(name),
-                        None => self.put(field),
+                        None => self.anonymize(field),
                     }
                 }
             }
@@ -127,32 +129,32 @@ mod tests {
     }
 
     #[test]
-    fn a_request_gets_the_ids_of_its_side_and_an_answer_loses_them() {
+    fn member_ids_are_filled_into_requests_and_replaced_by_names_in_responses() {
         let names = names();
         let call = DiffCall::new(
             "etcdserverpb.Cluster/MemberRemove",
             &MemberRemoveRequest { id: MEMBER + 1 },
         );
-        let own = MemberRemoveRequest::decode(names.own(&call).expect("it is read"));
+        let own = MemberRemoveRequest::decode(names.localize_request(&call).expect("it is read"));
         assert_eq!(own.expect("a request").id, 77);
-        let mut answer =
+        let mut response =
             serde_json::json!({"members": [{"ID": "99", "clientURLs": ["http://127.0.0.1:1"]}]});
-        names.put(&mut answer);
+        names.anonymize(&mut response);
         let expected =
             serde_json::json!({"members": [{"ID": "member 0", "clientURLs": ["client 0"]}]});
-        assert_eq!(answer, expected);
+        assert_eq!(response, expected);
     }
 
     #[test]
-    fn ids_that_are_no_members_stay() {
+    fn ids_that_are_not_member_ids_are_left_unchanged() {
         let names = names();
         let call = DiffCall::new(
             "etcdserverpb.Cluster/MemberPromote",
             &MemberPromoteRequest { id: 12_345 },
         );
-        assert_eq!(names.own(&call).expect("it is read"), call.request);
-        let mut answer = serde_json::json!({"ID": "5", "lease": "77"});
-        names.put(&mut answer);
-        assert_eq!(answer, serde_json::json!({"ID": "5", "lease": "77"}));
+        assert_eq!(names.localize_request(&call).expect("it is read"), call.request);
+        let mut response = serde_json::json!({"ID": "5", "lease": "77"});
+        names.anonymize(&mut response);
+        assert_eq!(response, serde_json::json!({"ID": "5", "lease": "77"}));
     }
 }

@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use super::call::{self, ADDED, DiffCall};
 use super::generate::{DiffStep, Move, STREAMS};
 use super::names::Names;
-use super::send::{DecodedAnswer, Letter, Reply, To};
+use super::send::{CallDestination, DecodedResponse, PreparedCall, Reply};
 use super::streams::{DiffStream, StreamSource};
 use super::talk::Turn;
 use super::who::{CallerKind, FORGED_TOKEN, KEEPER, password};
@@ -39,7 +39,7 @@ struct MemberChannel {
 
 /// A response as comparable text, with the data needed to advance the conversation.
 #[derive(Debug)]
-pub(crate) struct PeerAnswer {
+pub(crate) struct DiffResponse {
     pub(crate) text: String,
     pub(crate) revision: i64,
     pub(crate) succeeded: bool,
@@ -49,7 +49,7 @@ pub(crate) struct PeerAnswer {
 
 /// One of the two servers or clusters being compared.
 pub(crate) struct DiffPeer {
-    doors: Vec<MemberChannel>,
+    channels: Vec<MemberChannel>,
     /// The encoder of JSON requests, if the JSON gateway is used.
     speller: Option<Speller>,
     names: Names,
@@ -68,14 +68,15 @@ impl DiffPeer {
     /// Connects to all members of a cluster. With `json_seed`, requests are sent as JSON, in
     /// spellings chosen by that seed.
     pub(crate) async fn of_members(urls: &[&str], json_seed: Option<u64>) -> Result<Self> {
-        let mut doors = Vec::new();
+        let mut channels = Vec::new();
         for &url in urls {
-            doors.push(MemberChannel { url: url.to_owned(), channel: process::dial(url).await? });
+            channels
+                .push(MemberChannel { url: url.to_owned(), channel: process::dial(url).await? });
         }
-        let mut cluster = ClusterClient::new(doors[0].channel.clone());
+        let mut cluster = ClusterClient::new(channels[0].channel.clone());
         let list = cluster.member_list(pb::MemberListRequest { linearizable: true }).await?;
         let mut peer = Self {
-            doors,
+            channels,
             speller: json_seed.map(Speller::new),
             names: Names::new(&list.into_inner().members),
             tokens: BTreeMap::new(),
@@ -91,7 +92,7 @@ impl DiffPeer {
     async fn open_streams(&mut self) -> Result<()> {
         self.streams.clear();
         for number in 0..STREAMS {
-            let url = &self.doors[number % self.doors.len()].url;
+            let url = &self.channels[number % self.channels.len()].url;
             let source = match self.speller {
                 Some(_) => StreamSource::Json(url.clone()),
                 None => StreamSource::Grpc(process::dial(url).await?),
@@ -102,14 +103,14 @@ impl DiffPeer {
     }
 
     pub(crate) fn stream_without_watches(&self) -> DiffStream {
-        DiffStream::without_watches(StreamSource::Grpc(self.doors[0].channel.clone()), None)
+        DiffStream::without_watches(StreamSource::Grpc(self.channels[0].channel.clone()), None)
     }
 
     /// In a multi-member cluster, waits until a member has applied all acknowledged writes, by
     /// sending a request that goes through the log.
     pub(crate) async fn catch_up(&self, member: usize) -> Result<()> {
-        if self.doors.len() > 1 {
-            let mut auth = AuthClient::new(self.doors[member].channel.clone());
+        if self.channels.len() > 1 {
+            let mut auth = AuthClient::new(self.channels[member].channel.clone());
             auth.auth_status(pb::AuthStatusRequest {}).await?;
         }
         Ok(())
@@ -129,49 +130,49 @@ impl DiffPeer {
     /// Prepares a call for this side, with its own member IDs, token and protocol.
     ///
     /// *Errors*: the request does not match its RPC.
-    pub(super) fn letter(
+    pub(super) fn prepare_call(
         &mut self,
         who: CallerKind,
         member: usize,
         call: &DiffCall,
-    ) -> Result<Letter> {
-        let call = DiffCall { rpc: call.rpc, request: self.names.own(call)? };
-        let door = &self.doors[member];
-        let mut to = To::Grpc(door.url.clone(), door.channel.clone());
+    ) -> Result<PreparedCall> {
+        let call = DiffCall { rpc: call.rpc, request: self.names.localize_request(call)? };
+        let target = &self.channels[member];
+        let mut to = CallDestination::Grpc(target.url.clone(), target.channel.clone());
         // The health RPC is not in etcd's descriptors, and the gateway does not serve it, so it
         // always uses gRPC.
         if let (Some(speller), Ok(method)) = (&mut self.speller, call::method(call.rpc)) {
-            let message = call::decoded(method.input(), &call.request)?;
+            let message = call::decode_dynamic(method.input(), &call.request)?;
             if let Some((path, body)) = speller.request(call.rpc, &message)? {
-                to = To::Json(door.url.clone(), path, body);
+                to = CallDestination::Json(target.url.clone(), path, body);
             }
         }
-        Ok(Letter { call, to, token: self.token(who) })
+        Ok(PreparedCall { call, to, token: self.token(who) })
     }
 
     /// Decodes the reply to a call, and records the state that later turns need.
-    pub(super) async fn read(&mut self, call: &DiffCall, reply: Reply) -> Result<PeerAnswer> {
+    pub(super) async fn read(&mut self, call: &DiffCall, reply: Reply) -> Result<DiffResponse> {
         if call.rpc == "etcdserverpb.Cluster/MemberAdd" {
             // Record the new member first, so that its ID is replaced in this response too.
-            if let Some(message) = DecodedAnswer::new(call, reply.clone(), &self.names)?.message {
-                self.names.added(&message);
+            if let Some(message) = DecodedResponse::new(call, reply.clone(), &self.names)?.message {
+                self.names.record_added(&message);
             }
         }
-        let read = DecodedAnswer::new(call, reply, &self.names)?;
+        let read = DecodedResponse::new(call, reply, &self.names)?;
         let succeeded = read.message.is_some();
-        let answer = PeerAnswer {
+        let response = DiffResponse {
             text: read.text,
             revision: read.revision,
             succeeded,
             message: read.message,
         };
         if !succeeded {
-            return Ok(answer);
+            return Ok(response);
         }
         if call.rpc == "etcdserverpb.Auth/AuthEnable" {
             self.log_in_again().await?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Logs in again and reopens the streams after authentication was enabled, which invalidates
@@ -179,56 +180,56 @@ impl DiffPeer {
     async fn log_in_again(&mut self) -> Result<()> {
         let request =
             pb::AuthenticateRequest { name: KEEPER.to_owned(), password: password(KEEPER) };
-        let mut auth = AuthClient::new(self.doors[0].channel.clone());
+        let mut auth = AuthClient::new(self.channels[0].channel.clone());
         self.keeper = Some(auth.authenticate(request).await?.into_inner().token);
-        for member in 0..self.doors.len() {
+        for member in 0..self.channels.len() {
             self.catch_up(member).await?;
         }
         self.open_streams().await
     }
 
     /// Sends a step that uses no stream, as a caller without a token, and returns the response.
-    pub(crate) async fn answer(&mut self, step: &DiffStep) -> Result<PeerAnswer> {
+    pub(crate) async fn send_step(&mut self, step: &DiffStep) -> Result<DiffResponse> {
         let turn = Turn { who: CallerKind::Nobody, member: 0, step: step.clone() };
         self.take(&turn).await
     }
 
     /// Executes one turn and returns the response.
-    pub(super) async fn take(&mut self, turn: &Turn) -> Result<PeerAnswer> {
+    pub(super) async fn take(&mut self, turn: &Turn) -> Result<DiffResponse> {
         match &turn.step {
             DiffStep::Watch(stream, create) => {
                 self.streams[*stream].create(create.clone()).await?;
-                return Ok(nothing());
+                return Ok(empty_response());
             }
             DiffStep::Cancel(stream, watch_id) => {
                 // How far a watch at an old revision has progressed depends on timing; see `MASKS`.
                 let now = self.revision().await?;
-                self.streams[*stream].quiet(now).await?;
+                self.streams[*stream].wait_until_quiet(now).await?;
                 self.streams[*stream].cancel(*watch_id).await?;
                 // Canceling an unknown ID gets no response, so wait for a progress response to know
                 // that the cancel was read.
-                self.streams[*stream].quiet(1).await?;
-                return Ok(nothing());
+                self.streams[*stream].wait_until_quiet(1).await?;
+                return Ok(empty_response());
             }
-            DiffStep::MoveLeader(asked) => return self.move_leader(turn.who, *asked).await,
+            DiffStep::MoveLeader(requested) => return self.move_leader(turn.who, *requested).await,
             _ => {}
         }
         let call = turn.step.call().context("a step that is one call")?;
-        let reply = self.letter(turn.who, turn.member, &call)?.send().await;
-        let answer = self.read(&call, reply).await?;
-        if let (DiffStep::Login(name, _), Some(message)) = (&turn.step, &answer.message) {
+        let reply = self.prepare_call(turn.who, turn.member, &call)?.send().await;
+        let response = self.read(&call, reply).await?;
+        if let (DiffStep::Login(name, _), Some(message)) = (&turn.step, &response.message) {
             let token = pb::AuthenticateResponse::decode(message.clone())?.token;
             let tokens = self.tokens.entry(name).or_insert_with(|| [token.clone(), token.clone()]);
             tokens[0] = token;
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    async fn move_leader(&mut self, who: CallerKind, asked: Move) -> Result<PeerAnswer> {
+    async fn move_leader(&mut self, who: CallerKind, requested: Move) -> Result<DiffResponse> {
         let leader = self.leader(0).await?.context("there is no leader")?;
-        let next = (leader + 1) % self.doors.len();
+        let next = (leader + 1) % self.channels.len();
         let member = |number| super::call::MEMBER + number as u64;
-        let (to, target_id) = match asked {
+        let (to, target_id) = match requested {
             Move::NotLeading => (next, member(leader)),
             Move::ToItself => (leader, member(leader)),
             Move::ToNobody => (leader, 12_345),
@@ -237,24 +238,25 @@ impl DiffPeer {
         };
         let request = pb::MoveLeaderRequest { target_id };
         let call = DiffCall::new("etcdserverpb.Maintenance/MoveLeader", &request);
-        let reply = self.letter(who, to, &call)?.send().await;
-        let answer = self.read(&call, reply).await?;
-        if answer.succeeded && asked == Move::ToNext {
-            self.led_by(next).await?;
+        let reply = self.prepare_call(who, to, &call)?.send().await;
+        let response = self.read(&call, reply).await?;
+        if response.succeeded && requested == Move::ToNext {
+            self.wait_for_leader(next).await?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Returns the number of the member that `member` considers the leader.
     async fn leader(&self, member: usize) -> Result<Option<usize>> {
-        let mut maintenance = MaintenanceClient::new(self.doors[member].channel.clone());
-        let status = maintenance.status(self.by_keeper(pb::StatusRequest {})).await?.into_inner();
+        let mut maintenance = MaintenanceClient::new(self.channels[member].channel.clone());
+        let status =
+            maintenance.status(self.with_keeper_token(pb::StatusRequest {})).await?.into_inner();
         Ok(self.names.members.iter().position(|id| *id == status.leader))
     }
 
-    async fn led_by(&self, leader: usize) -> Result<()> {
+    async fn wait_for_leader(&self, leader: usize) -> Result<()> {
         let deadline = Instant::now() + LEADER_DEADLINE;
-        for member in 0..self.doors.len() {
+        for member in 0..self.channels.len() {
             while self.leader(member).await? != Some(leader) {
                 if Instant::now() > deadline {
                     bail!("member {member} does not report the new leader {leader}");
@@ -266,7 +268,7 @@ impl DiffPeer {
         Ok(())
     }
 
-    fn by_keeper<T>(&self, message: T) -> Request<T> {
+    fn with_keeper_token<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Some(token) = self.keeper.as_ref().and_then(|token| token.parse().ok()) {
             request.metadata_mut().insert("token", token);
@@ -277,9 +279,9 @@ impl DiffPeer {
     /// Returns the store's current revision.
     pub(super) async fn revision(&self) -> Result<i64> {
         let request = pb::RangeRequest { key: "revision".into(), ..Default::default() };
-        let mut kv = KvClient::new(self.doors[0].channel.clone());
-        let answer = kv.range(self.by_keeper(request)).await?.into_inner();
-        Ok(answer.header.map_or(0, |header| header.revision))
+        let mut kv = KvClient::new(self.channels[0].channel.clone());
+        let response = kv.range(self.with_keeper_token(request)).await?.into_inner();
+        Ok(response.header.map_or(0, |header| header.revision))
     }
 
     /// Returns the keys of a lock or election queue, in creation order.
@@ -291,20 +293,20 @@ impl DiffPeer {
             sort_order: pb::range_request::SortOrder::Ascend as i32,
             ..Default::default()
         };
-        let mut kv = KvClient::new(self.doors[0].channel.clone());
-        let answer = kv.range(self.by_keeper(request)).await?.into_inner();
-        Ok(answer.kvs.into_iter().map(|kv| kv.key.to_vec()).collect())
+        let mut kv = KvClient::new(self.channels[0].channel.clone());
+        let response = kv.range(self.with_keeper_token(request)).await?.into_inner();
+        Ok(response.kvs.into_iter().map(|kv| kv.key.to_vec()).collect())
     }
 
     /// Deletes a key as the runner's own user.
     pub(super) async fn remove(&self, key: &[u8]) -> Result<()> {
         let request = pb::DeleteRangeRequest { key: key.to_vec().into(), ..Default::default() };
-        let mut kv = KvClient::new(self.doors[0].channel.clone());
-        kv.delete_range(self.by_keeper(request)).await?;
+        let mut kv = KvClient::new(self.channels[0].channel.clone());
+        kv.delete_range(self.with_keeper_token(request)).await?;
         Ok(())
     }
 }
 
-fn nothing() -> PeerAnswer {
-    PeerAnswer { text: String::new(), revision: 0, succeeded: true, message: None }
+fn empty_response() -> DiffResponse {
+    DiffResponse { text: String::new(), revision: 0, succeeded: true, message: None }
 }

@@ -14,7 +14,7 @@ use proto::etcdserverpb as pb;
 
 use super::call::DiffCall;
 use super::generate::DiffStep;
-use super::talk::Talk;
+use super::talk::TurnGenerator;
 use super::who::{CallerKind, KEEPER, USERS, password};
 
 const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
@@ -35,12 +35,12 @@ fn role(name: &str) -> DiffStep {
     DiffStep::Other(DiffCall::new("etcdserverpb.Auth/RoleAdd", &request))
 }
 
-fn give(user: &str, role: &str) -> DiffStep {
+fn grant_role(user: &str, role: &str) -> DiffStep {
     let request = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
     DiffStep::Other(DiffCall::new("etcdserverpb.Auth/UserGrantRole", &request))
 }
 
-fn permit(role: &str, kind: i32, key: &str, range_end: &str) -> DiffStep {
+fn grant_permission(role: &str, kind: i32, key: &str, range_end: &str) -> DiffStep {
     let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
     let perm = Some(Permission { perm_type: kind, key, range_end });
     let request = pb::AuthRoleGrantPermissionRequest { name: role.to_owned(), perm };
@@ -58,20 +58,20 @@ pub(super) fn prelude() -> VecDeque<(CallerKind, DiffStep)> {
     let mut steps: Vec<DiffStep> = USERS.into_iter().chain([KEEPER]).map(user).collect();
     steps.extend(ROLES.into_iter().map(role));
     steps.extend([
-        give("root", "root"),
-        give(KEEPER, "root"),
-        give("ann", "r1"),
-        give("bob", "r2"),
-        permit("r1", Type::Readwrite as i32, "b", "h"),
-        permit("r2", Type::Read as i32, "\0", "\0"),
-        permit("r2", Type::Write as i32, "c", ""),
+        grant_role("root", "root"),
+        grant_role(KEEPER, "root"),
+        grant_role("ann", "r1"),
+        grant_role("bob", "r2"),
+        grant_permission("r1", Type::Readwrite as i32, "b", "h"),
+        grant_permission("r2", Type::Read as i32, "\0", "\0"),
+        grant_permission("r2", Type::Write as i32, "c", ""),
         enable(),
     ]);
     steps.into_iter().map(|step| (CallerKind::Nobody, step)).collect()
 }
 
 /// Generates one auth management request. The user `root` is involved only if `with_root` is set.
-pub(super) fn administration(talk: &mut Talk, with_root: bool) -> DiffStep {
+pub(super) fn administration(talk: &mut TurnGenerator, with_root: bool) -> DiffStep {
     let name = if with_root { talk.pick(&USERS) } else { talk.pick(&USERS[1..]) };
     let role_name = talk.pick(&ROLES);
     let (key, range_end) = talk.pick(&GRANTS);
@@ -96,7 +96,7 @@ pub(super) fn administration(talk: &mut Talk, with_root: bool) -> DiffStep {
             };
             DiffCall::new("etcdserverpb.Auth/UserChangePassword", &request)
         }
-        5..8 if role_name != "root" || is_root => return give(name, role_name),
+        5..8 if role_name != "root" || is_root => return grant_role(name, role_name),
         8 | 9 if !is_root => {
             let request = pb::AuthUserRevokeRoleRequest { name: user_name, role: role_text };
             DiffCall::new("etcdserverpb.Auth/UserRevokeRole", &request)
@@ -108,7 +108,7 @@ pub(super) fn administration(talk: &mut Talk, with_root: bool) -> DiffStep {
         }
         12..15 => {
             let kind = talk.pick(&[0, 1, 2, 2]);
-            return permit(role_name, kind, key, range_end);
+            return grant_permission(role_name, kind, key, range_end);
         }
         15 | 16 => {
             let (key, range_end) = (key.into(), range_end.into());

@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 
 use super::call::DiffCall;
 use super::generate::WaiterPlace;
-use super::peer::{DiffPeer, PeerAnswer};
+use super::peer::{DiffPeer, DiffResponse};
 use super::talk::Turn;
 
 /// How long a call may take to join the queue or to return.
@@ -19,34 +19,34 @@ const DEADLINE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(2);
 
 /// The error prefixes that etcd returns when it rejects its internal watch for a waiting caller.
-const REFUSED_WATCHES: [&str; 2] =
+const REJECTED_WATCHES: [&str; 2] =
     ["rpc error: code = Unauthenticated", "rpc error: code = PermissionDenied"];
 
 /// Sends a Lock or Campaign call to both servers and returns their responses. Returns `None`
 /// without calling if the caller is already queued behind others, because the result would depend
 /// on timing. Also returns `None` if etcd authorized the wait with another waiter's token; see
 /// `MASKS`.
-pub(super) async fn ask(
+pub(super) async fn send_queued(
     peers: &mut [DiffPeer; 2],
     turn: &Turn,
     call: &DiffCall,
     place: &WaiterPlace,
-) -> Result<Option<[PeerAnswer; 2]>> {
+) -> Result<Option<[DiffResponse; 2]>> {
     let keys = peers[0].queue(&place.queue).await?;
     let before: Vec<_> = keys.iter().take_while(|key| **key != place.key).cloned().collect();
     if !before.is_empty() && before.len() < keys.len() {
         return Ok(None);
     }
     let [etcd, engram] = &mut *peers;
-    let theirs = etcd.letter(turn.who, turn.member, call)?;
-    let ours = engram.letter(turn.who, turn.member, call)?;
-    let calls = [tokio::spawn(theirs.send()), tokio::spawn(ours.send())];
+    let etcd_call = etcd.prepare_call(turn.who, turn.member, call)?;
+    let engram_call = engram.prepare_call(turn.who, turn.member, call)?;
+    let calls = [tokio::spawn(etcd_call.send()), tokio::spawn(engram_call.send())];
     let mut etcd_waits = false;
     if !before.is_empty() {
         let deadline = Instant::now() + DEADLINE;
-        for (peer, made) in peers.iter().zip(&calls) {
+        for (peer, task) in peers.iter().zip(&calls) {
             // Wait until the call is either rejected or queued behind the other waiters.
-            while !made.is_finished() && !peer.queue(&place.queue).await?.contains(&place.key) {
+            while !task.is_finished() && !peer.queue(&place.queue).await?.contains(&place.key) {
                 if Instant::now() > deadline {
                     bail!("{call:?} neither waits nor returns");
                 }
@@ -62,16 +62,16 @@ pub(super) async fn ask(
             }
         }
     }
-    let mut answers = Vec::new();
-    for (peer, made) in peers.iter_mut().zip(calls) {
-        let reply = tokio::time::timeout(DEADLINE, made).await??;
-        answers.push(peer.read(call, reply).await?);
+    let mut responses = Vec::new();
+    for (peer, task) in peers.iter_mut().zip(calls) {
+        let reply = tokio::time::timeout(DEADLINE, task).await??;
+        responses.push(peer.read(call, reply).await?);
     }
-    let refused = |refusal: &&str| answers[0].text.contains(*refusal);
+    let is_rejected = |prefix: &&str| responses[0].text.contains(*prefix);
     // Skip the comparison only if Engram granted the lock, as it must once the earlier waiters are
     // gone.
-    if etcd_waits && answers[1].succeeded && REFUSED_WATCHES.iter().any(refused) {
+    if etcd_waits && responses[1].succeeded && REJECTED_WATCHES.iter().any(is_rejected) {
         return Ok(None);
     }
-    Ok(<[PeerAnswer; 2]>::try_from(answers).ok())
+    Ok(<[DiffResponse; 2]>::try_from(responses).ok())
 }

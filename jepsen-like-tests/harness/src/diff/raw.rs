@@ -58,7 +58,7 @@ impl Decoder for RawCodec {
 }
 
 /// Makes one gRPC call and returns the wanted response messages.
-pub(crate) async fn ask(
+pub(crate) async fn call_raw(
     channel: Channel,
     rpc: &'static str,
     request: Bytes,
@@ -69,19 +69,19 @@ pub(crate) async fn ask(
     grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
     let path = format!("/{rpc}").parse().map_err(|_| Status::internal("no path"))?;
     if wanted == WantedMessages::One {
-        let answer = grpc.unary(with_token(request, token), path, RawCodec).await?;
-        return Ok(vec![answer.into_inner()]);
+        let response = grpc.unary(with_token(request, token), path, RawCodec).await?;
+        return Ok(vec![response.into_inner()]);
     }
     // Keep a watch's request stream open until the response arrives, because etcd ends a stream
     // that its client has closed.
     let open = usize::from(rpc == "etcdserverpb.Watch/Watch");
     let rest = tokio_stream::StreamExt::take(tokio_stream::pending(), open);
     let requests = tokio_stream::StreamExt::chain(tokio_stream::once(request), rest);
-    let answers = grpc.streaming(with_token(requests, token), path, RawCodec).await?;
-    let mut answers: Streaming<Bytes> = answers.into_inner();
+    let responses = grpc.streaming(with_token(requests, token), path, RawCodec).await?;
+    let mut responses: Streaming<Bytes> = responses.into_inner();
     let mut all = Vec::new();
-    while let Some(answer) = answers.message().await? {
-        all.push(answer);
+    while let Some(response) = responses.message().await? {
+        all.push(response);
         if wanted == WantedMessages::First {
             return Ok(all);
         }

@@ -23,7 +23,7 @@ use crate::process;
 
 /// The destination and protocol of a call.
 #[derive(Debug)]
-pub(super) enum To {
+pub(super) enum CallDestination {
     /// A gRPC call to the member with this URL.
     Grpc(String, Channel),
     /// A JSON request with this path and body to the member with this URL.
@@ -32,9 +32,9 @@ pub(super) enum To {
 
 /// A call that is ready to be sent to one member.
 #[derive(Debug)]
-pub(super) struct Letter {
+pub(super) struct PreparedCall {
     pub(super) call: DiffCall,
-    pub(super) to: To,
+    pub(super) to: CallDestination,
     pub(super) token: Option<String>,
 }
 
@@ -42,19 +42,19 @@ pub(super) struct Letter {
 #[derive(Debug, Clone)]
 pub(super) enum Reply {
     Grpc(Result<Vec<Bytes>, Status>),
-    Json(http_client::GatewayAnswer),
+    Json(http_client::GatewayResponse),
     /// The first line of a stream, if the server sent one before it closed the stream.
     Line(Option<String>),
     /// The call failed without an HTTP response.
     Broken(String),
 }
 
-impl Letter {
+impl PreparedCall {
     /// Sends the call and waits for the reply.
     pub(super) async fn send(self) -> Reply {
         let wanted = wanted(self.call.rpc);
         let (url, path, body) = match self.to {
-            To::Grpc(url, mut channel) => {
+            CallDestination::Grpc(url, mut channel) => {
                 if wanted == WantedMessages::First {
                     // Use a new connection. The rest of the stream is never read, and the HTTP/2
                     // client counts such streams: the hundredth would close the shared connection.
@@ -64,10 +64,11 @@ impl Letter {
                     };
                 }
                 let (rpc, request) = (self.call.rpc, self.call.request);
-                let answer = raw::ask(channel, rpc, request, self.token.as_deref(), wanted).await;
-                return Reply::Grpc(answer);
+                let response =
+                    raw::call_raw(channel, rpc, request, self.token.as_deref(), wanted).await;
+                return Reply::Grpc(response);
             }
-            To::Json(url, path, body) => (url, path, body),
+            CallDestination::Json(url, path, body) => (url, path, body),
         };
         let headers =
             self.token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
@@ -78,8 +79,8 @@ impl Letter {
                 Err(error) => Reply::Broken(format!("{error:#}")),
             };
         }
-        match http_client::ask(&url, "POST", path, &headers, body.as_bytes()).await {
-            Ok(answer) => Reply::Json(answer),
+        match http_client::send_request(&url, "POST", path, &headers, body.as_bytes()).await {
+            Ok(response) => Reply::Json(response),
             Err(error) => Reply::Broken(format!("{error:#}")),
         }
     }
@@ -104,13 +105,13 @@ fn wanted(rpc: &str) -> WantedMessages {
 
 /// A response as comparable text, with its encoded message if the call succeeded.
 #[derive(Debug)]
-pub(super) struct DecodedAnswer {
+pub(super) struct DecodedResponse {
     pub(super) text: String,
     pub(super) message: Option<Bytes>,
     pub(super) revision: i64,
 }
 
-impl DecodedAnswer {
+impl DecodedResponse {
     fn only(text: String) -> Self {
         Self { text, message: None, revision: 0 }
     }
@@ -122,11 +123,11 @@ impl DecodedAnswer {
             Reply::Grpc(Ok(messages)) if call.rpc == "etcdserverpb.Maintenance/Snapshot" => {
                 Self::snapshot(&messages)
             }
-            Reply::Grpc(Ok(messages)) => Self::message(call, merged(messages), names),
+            Reply::Grpc(Ok(messages)) => Self::message(call, merge_chunks(messages), names),
             Reply::Broken(error) => Ok(Self::only(format!("{NO_RESPONSE}{error}"))),
             Reply::Line(Some(line)) => Self::line(call, &line, names),
             Reply::Line(None) => Ok(Self::only("a stream without a line".to_owned())),
-            Reply::Json(answer) => Self::json(call, &answer, names),
+            Reply::Json(response) => Self::json(call, &response, names),
         }
     }
 
@@ -134,27 +135,31 @@ impl DecodedAnswer {
         let Ok(method) = call::method(call.rpc) else {
             return Ok(Self { text: format!("{message:?}"), message: Some(message), revision: 0 });
         };
-        let value = call::value(&call::decoded(method.output(), &message)?)?;
+        let value = call::value(&call::decode_dynamic(method.output(), &message)?)?;
         let at = revision(&value);
         Ok(Self { text: text(call, value, names)?, message: Some(message), revision: at })
     }
 
     /// Decodes the gateway's response to a unary call or to a stream that has ended.
-    fn json(call: &DiffCall, answer: &http_client::GatewayAnswer, names: &Names) -> Result<Self> {
+    fn json(
+        call: &DiffCall,
+        response: &http_client::GatewayResponse,
+        names: &Names,
+    ) -> Result<Self> {
         let is_stream = wanted(call.rpc) != WantedMessages::One;
-        if is_stream && answer.code == 200 && call.rpc.ends_with("/Snapshot") {
-            let lines: Vec<_> = answer.body.lines().map(|line| of_line(call, line)).collect();
+        if is_stream && response.code == 200 && call.rpc.ends_with("/Snapshot") {
+            let lines: Vec<_> = response.body.lines().map(|line| decode_line(call, line)).collect();
             let read = Self::snapshot(&lines.into_iter().collect::<Result<Vec<_>>>()?)?;
-            return Ok(Self { text: format!("{} {}", head(answer), read.text), ..read });
+            return Ok(Self { text: format!("{} {}", head(response), read.text), ..read });
         }
-        let mut texts = vec![head(answer)];
+        let mut texts = vec![head(response)];
         let (mut message, mut at) = (None, 0);
-        for line in answer.body.lines() {
+        for line in response.body.lines() {
             let Ok(value) = serde_json::from_str::<Value>(line) else {
                 texts.push(line.to_owned());
                 continue;
             };
-            if answer.code == 200 {
+            if response.code == 200 {
                 let result = if is_stream { &value["result"] } else { &value };
                 at = revision(result);
                 message = read(call, result).ok();
@@ -191,7 +196,7 @@ impl DecodedAnswer {
     }
 }
 
-fn of_line(call: &DiffCall, line: &str) -> Result<Bytes> {
+fn decode_line(call: &DiffCall, line: &str) -> Result<Bytes> {
     let value: Value = serde_json::from_str(line)?;
     read(call, &value["result"])
 }
@@ -202,7 +207,7 @@ fn read(call: &DiffCall, value: &Value) -> Result<Bytes> {
 }
 
 /// Merges the chunks of a streamed message by concatenating their encodings.
-fn merged(messages: Vec<Bytes>) -> Bytes {
+fn merge_chunks(messages: Vec<Bytes>) -> Bytes {
     match <[Bytes; 1]>::try_from(messages) {
         Ok([only]) => only,
         Err(messages) => {
@@ -220,7 +225,7 @@ fn revision(value: &Value) -> i64 {
 }
 
 fn text(call: &DiffCall, mut value: Value, names: &Names) -> Result<String> {
-    names.put(&mut value);
+    names.anonymize(&mut value);
     masked::mask(call.rpc, &mut value);
     if call.rpc == "etcdserverpb.KV/Range" {
         let request = RangeRequest::decode(call.request.clone()).context("decoding the request")?;

@@ -60,7 +60,7 @@ struct StreamRecord {
     /// The number of responses to create requests so far.
     created: usize,
     progress_revision: i64,
-    progress_answers: usize,
+    progress_responses: usize,
     ended: Option<String>,
 }
 
@@ -88,13 +88,13 @@ impl DiffStream {
     }
 
     /// Returns the number of progress responses received so far.
-    pub(crate) fn progress_answers(&self) -> usize {
-        self.look(|collected| collected.progress_answers)
+    pub(crate) fn progress_responses(&self) -> usize {
+        self.with_record(|collected| collected.progress_responses)
     }
 
     /// Creates a watch and waits for the server's confirmation.
     pub(crate) async fn create(&self, create: WatchCreateRequest) -> Result<()> {
-        let before = self.look(|collected| collected.created);
+        let before = self.with_record(|collected| collected.created);
         self.send(RequestUnion::CreateRequest(create)).await?;
         self.until("a response to a watch request", |collected| collected.created > before).await
     }
@@ -109,14 +109,14 @@ impl DiffStream {
     }
 
     /// Waits until everything up to `revision` is delivered.
-    pub(crate) async fn quiet(&self, revision: i64) -> Result<()> {
-        self.look(|collected| collected.progress_revision = 0);
+    pub(crate) async fn wait_until_quiet(&self, revision: i64) -> Result<()> {
+        self.with_record(|collected| collected.progress_revision = 0);
         let deadline = Instant::now() + QUIET_DEADLINE;
         while Instant::now() < deadline {
             self.progress().await?;
             let again = Instant::now() + PROGRESS_AGAIN;
             while Instant::now() < again {
-                if self.look(|collected| collected.progress_revision >= revision) {
+                if self.with_record(|collected| collected.progress_revision >= revision) {
                     return Ok(());
                 }
                 crate::pause::pause(Duration::from_millis(1)).await;
@@ -127,12 +127,12 @@ impl DiffStream {
 
     /// Takes the output delivered since the previous call.
     pub(crate) fn take(&self) -> DeliveredLines {
-        self.look(|collected| std::mem::take(&mut collected.delivered))
+        self.with_record(|collected| std::mem::take(&mut collected.delivered))
     }
 
     async fn until(&self, what: &str, mut met: impl FnMut(&StreamRecord) -> bool) -> Result<()> {
         let deadline = Instant::now() + QUIET_DEADLINE;
-        while !self.look(|collected| met(collected)) {
+        while !self.with_record(|collected| met(collected)) {
             if Instant::now() > deadline {
                 bail!("{what} did not come within {QUIET_DEADLINE:?}");
             }
@@ -142,13 +142,13 @@ impl DiffStream {
     }
 
     async fn send(&self, request: RequestUnion) -> Result<()> {
-        if let Some(end) = self.look(|collected| collected.ended.clone()) {
+        if let Some(end) = self.with_record(|collected| collected.ended.clone()) {
             bail!("the watch stream ended: {end}");
         }
         Ok(self.requests.send(WatchRequest { request_union: Some(request) }).await?)
     }
 
-    fn look<T>(&self, read: impl FnOnce(&mut StreamRecord) -> T) -> T {
+    fn with_record<T>(&self, read: impl FnOnce(&mut StreamRecord) -> T) -> T {
         read(&mut self.collected.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
     }
 }
@@ -184,15 +184,15 @@ async fn over_grpc(
     if let Some(token) = token.and_then(|token| token.parse().ok()) {
         requests.metadata_mut().insert("token", token);
     }
-    let mut answers = match client.watch(requests).await {
-        Ok(answers) => answers.into_inner(),
+    let mut responses = match client.watch(requests).await {
+        Ok(responses) => responses.into_inner(),
         Err(status) => return status,
     };
     loop {
-        match answers.message().await {
-            Ok(Some(answer)) => {
-                let events = answer.events.iter().map(|event| format!("{event:?}")).collect();
-                note(&mut lock(collected), &answer, events);
+        match responses.message().await {
+            Ok(Some(response)) => {
+                let events = response.events.iter().map(|event| format!("{event:?}")).collect();
+                note(&mut lock(collected), &response, events);
             }
             Ok(None) => return Status::ok("the server closed it"),
             Err(status) => return status,
@@ -213,41 +213,41 @@ async fn over_json(
             request = requests.recv() => {
                 let Some(request) = request else { return Ok(()) };
                 let call = DiffCall::new("etcdserverpb.Watch/Watch", &request);
-                let request = call::value(&call::decoded(method.input(), &call.request)?)?;
+                let request = call::value(&call::decode_dynamic(method.input(), &call.request)?)?;
                 websocket::send(&mut socket, request.to_string()).await?;
             }
             line = websocket::next(&mut socket) => {
                 let line: serde_json::Value = serde_json::from_str(&line?)?;
                 let result = line.get("result").with_context(|| line.to_string())?;
                 let message = call::read(method.output(), result)?;
-                let answer: WatchResponse = message.transcode_to()?;
+                let response: WatchResponse = message.transcode_to()?;
                 // Keep the events as raw JSON, so that details that protobuf does not preserve are
                 // compared too.
                 let events = result["events"].as_array().map(Vec::as_slice).unwrap_or_default();
                 let events = events.iter().map(serde_json::Value::to_string).collect();
-                note(&mut lock(collected), &answer, events);
+                note(&mut lock(collected), &response, events);
             }
         }
     }
 }
 
-fn note(collected: &mut StreamRecord, answer: &WatchResponse, events: Vec<String>) {
-    let bare = answer.events.is_empty() && !answer.created && !answer.canceled;
-    if bare && answer.watch_id == -1 {
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
+fn note(collected: &mut StreamRecord, response: &WatchResponse, events: Vec<String>) {
+    let bare = response.events.is_empty() && !response.created && !response.canceled;
+    if bare && response.watch_id == -1 {
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
         collected.progress_revision = revision;
-        collected.progress_answers += 1;
+        collected.progress_responses += 1;
         return;
     }
-    let lines = collected.delivered.entry(answer.watch_id).or_default();
-    if answer.created {
+    let lines = collected.delivered.entry(response.watch_id).or_default();
+    if response.created {
         collected.created += 1;
         lines.push("created".to_owned());
     }
-    if answer.canceled {
+    if response.canceled {
         lines.push(format!(
             "canceled, compact_revision {}, reason {:?}",
-            answer.compact_revision, answer.cancel_reason
+            response.compact_revision, response.cancel_reason
         ));
     }
     lines.extend(events);

@@ -54,7 +54,7 @@ pub struct Turn {
 
 /// Generates random turns from a seed.
 #[derive(Debug)]
-pub struct Talk {
+pub struct TurnGenerator {
     plan: ConversationPlan,
     generator: Generator,
     pub(super) random: ChaCha8Rng,
@@ -72,7 +72,7 @@ pub struct Talk {
 /// The names of the locks and elections that requests use.
 const QUEUES: [&str; 3] = ["lock", "elect", "f"];
 
-impl Talk {
+impl TurnGenerator {
     /// Creates a turn generator with this seed.
     #[must_use]
     pub fn new(seed: u64, plan: ConversationPlan) -> Self {
@@ -123,15 +123,15 @@ impl Talk {
             0..60 => {
                 let mut step = self.generator.step(at);
                 if self.plan.auth {
-                    put_upright(&mut step);
+                    fix_inverted_ranges(&mut step);
                 }
-                let who = self.asking_for(&step);
+                let who = self.caller_for(&step);
                 (who, step)
             }
-            60..70 => (self.anybody(), self.coordination()),
+            60..70 => (self.any_caller(), self.coordination()),
             70..75 => (self.administrator(), self.members()),
             75..83 => (self.administrator(), self.maintenance()),
-            83..88 => (self.anybody(), self.watch_once()),
+            83..88 => (self.any_caller(), self.watch_once()),
             88..92 => (CallerKind::Nobody, self.login()),
             _ => {
                 let with_root = self.plan.auth;
@@ -152,7 +152,7 @@ impl Talk {
         of[self.below(of.len())]
     }
 
-    fn anybody(&mut self) -> CallerKind {
+    fn any_caller(&mut self) -> CallerKind {
         if !self.plan.auth {
             return if self.one_in(30) { CallerKind::Forged } else { CallerKind::Nobody };
         }
@@ -166,13 +166,13 @@ impl Talk {
     }
 
     fn administrator(&mut self) -> CallerKind {
-        if self.plan.auth && !self.one_in(6) { CallerKind::User("root") } else { self.anybody() }
+        if self.plan.auth && !self.one_in(6) { CallerKind::User("root") } else { self.any_caller() }
     }
 
-    fn asking_for(&mut self, step: &DiffStep) -> CallerKind {
+    fn caller_for(&mut self, step: &DiffStep) -> CallerKind {
         match step {
             DiffStep::Compact(_) | DiffStep::HashKv(_) => self.administrator(),
-            _ => self.anybody(),
+            _ => self.any_caller(),
         }
     }
 
@@ -356,7 +356,7 @@ impl Talk {
     }
 
     /// Updates the generator's state from a response on which both servers agreed.
-    pub fn heard(&mut self, step: &DiffStep, message: Option<&Bytes>) {
+    pub fn record_response(&mut self, step: &DiffStep, message: Option<&Bytes>) {
         let (Some(call), Some(message)) = (step.call(), message) else { return };
         match call.rpc {
             "etcdserverpb.Auth/AuthEnable" => {
@@ -367,12 +367,12 @@ impl Talk {
                 }
             }
             "etcdserverpb.Cluster/MemberAdd" => {
-                let asked = pb::MemberAddRequest::decode(call.request).unwrap_or_default();
-                self.added = asked.peer_urls.into_iter().next();
+                let requested = pb::MemberAddRequest::decode(call.request).unwrap_or_default();
+                self.added = requested.peer_urls.into_iter().next();
             }
             "etcdserverpb.Cluster/MemberUpdate" => {
-                let asked = pb::MemberUpdateRequest::decode(call.request).unwrap_or_default();
-                self.added = asked.peer_urls.into_iter().next();
+                let requested = pb::MemberUpdateRequest::decode(call.request).unwrap_or_default();
+                self.added = requested.peer_urls.into_iter().next();
             }
             "etcdserverpb.Cluster/MemberRemove" => self.added = None,
             "etcdserverpb.Auth/AuthDisable" => self.auth_enabled = false,
@@ -391,9 +391,9 @@ impl Talk {
                 self.leaders.extend(won.leader);
             }
             "etcdserverpb.Maintenance/Alarm" => {
-                let asked = pb::AlarmRequest::decode(call.request).unwrap_or_default();
-                let alarm = (asked.member_id, asked.alarm);
-                match asked.action {
+                let requested = pb::AlarmRequest::decode(call.request).unwrap_or_default();
+                let alarm = (requested.member_id, requested.alarm);
+                match requested.action {
                     1 => self.alarms.push(alarm),
                     2 => self.alarms.retain(|raised| *raised != alarm),
                     _ => {}
@@ -406,35 +406,37 @@ impl Talk {
 
 /// Clears range ends that do not sort after their key. Compat: whether etcd authorizes such a range
 /// is arbitrary; see `MASKS`.
-fn put_upright(step: &mut DiffStep) {
+fn fix_inverted_ranges(step: &mut DiffStep) {
     match step {
         DiffStep::Range(range) | DiffStep::RangeStream(range) => {
-            upright(&range.key, &mut range.range_end)
+            fix_inverted_range(&range.key, &mut range.range_end)
         }
-        DiffStep::Delete(delete) => upright(&delete.key, &mut delete.range_end),
-        DiffStep::Txn(txn) => put_txn_upright(txn),
+        DiffStep::Delete(delete) => fix_inverted_range(&delete.key, &mut delete.range_end),
+        DiffStep::Txn(txn) => fix_inverted_txn_ranges(txn),
         _ => {}
     }
 }
 
-fn put_txn_upright(txn: &mut pb::TxnRequest) {
+fn fix_inverted_txn_ranges(txn: &mut pb::TxnRequest) {
     use pb::request_op::Request;
     for compare in &mut txn.compare {
-        upright(&compare.key, &mut compare.range_end);
+        fix_inverted_range(&compare.key, &mut compare.range_end);
     }
     for operation in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut operation.request {
-            Some(Request::RequestRange(range)) => upright(&range.key, &mut range.range_end),
-            Some(Request::RequestDeleteRange(delete)) => {
-                upright(&delete.key, &mut delete.range_end);
+            Some(Request::RequestRange(range)) => {
+                fix_inverted_range(&range.key, &mut range.range_end)
             }
-            Some(Request::RequestTxn(nested)) => put_txn_upright(nested),
+            Some(Request::RequestDeleteRange(delete)) => {
+                fix_inverted_range(&delete.key, &mut delete.range_end);
+            }
+            Some(Request::RequestTxn(nested)) => fix_inverted_txn_ranges(nested),
             _ => {}
         }
     }
 }
 
-fn upright(key: &Bytes, range_end: &mut Bytes) {
+fn fix_inverted_range(key: &Bytes, range_end: &mut Bytes) {
     if range_end.as_ref() != [0] && *range_end <= *key {
         *range_end = Bytes::new();
     }
@@ -451,27 +453,27 @@ mod tests {
     const NEVER: &[(&str, &str)] = &[];
 
     fn drawn(plan: ConversationPlan) -> BTreeSet<String> {
-        let mut talk = Talk::new(super::super::STANDARD_SEED, plan);
+        let mut talk = TurnGenerator::new(super::super::STANDARD_SEED, plan);
         let at = ConversationPosition { revision: 40, compacted: 10 };
         (0..super::super::STANDARD_REQUESTS).map(|_| talk.turn(at).step.rpc().to_owned()).collect()
     }
 
     #[test]
-    fn a_standard_run_asks_for_every_rpc_of_the_descriptors() {
-        let mut asked = BTreeSet::new();
+    fn default_run_calls_every_rpc() {
+        let mut requested = BTreeSet::new();
         for auth in [false, true] {
             let plan =
                 ConversationPlan { members: 3, auth, json: false, keys_only: false, trace: false };
-            asked.extend(drawn(plan));
+            requested.extend(drawn(plan));
         }
         let never = |rpc: &str| NEVER.iter().any(|(known, _)| *known == rpc);
         let missed: Vec<_> =
-            rpcs().into_iter().filter(|rpc| !asked.contains(rpc) && !never(rpc)).collect();
+            rpcs().into_iter().filter(|rpc| !requested.contains(rpc) && !never(rpc)).collect();
         assert!(missed.is_empty(), "no turn calls {missed:?}");
     }
 
     #[test]
-    fn the_same_seed_draws_the_same_turns() {
+    fn same_seed_generates_the_same_turns() {
         let draw = |seed| {
             let plan = ConversationPlan {
                 members: 3,
@@ -480,7 +482,7 @@ mod tests {
                 keys_only: false,
                 trace: false,
             };
-            let mut talk = Talk::new(seed, plan);
+            let mut talk = TurnGenerator::new(seed, plan);
             let at = ConversationPosition { revision: 40, compacted: 10 };
             (0..300).map(|_| format!("{:?}", talk.turn(at))).collect::<Vec<_>>()
         };

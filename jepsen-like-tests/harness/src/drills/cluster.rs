@@ -22,17 +22,17 @@ use crate::{http_client, pause};
 /// The number of log entries kept for a lagging member. It is small, so that a snapshot is soon
 /// needed.
 const KEPT_ENTRIES: u32 = 50;
-/// The size of each value that [`DrillCluster::write_much`] writes, in bytes.
-const MUCH_BYTES: usize = 1 << 20;
-/// The number of writes in [`DrillCluster::write_much`]. Their total size exceeds a member's flush
-/// threshold.
-const MUCH_WRITES: usize = 72;
+/// The size of each value that [`DrillCluster::write_until_log_purged`] writes, in bytes.
+const LARGE_VALUE_BYTES: usize = 1 << 20;
+/// The number of writes in [`DrillCluster::write_until_log_purged`]. Their total size exceeds a
+/// member's flush threshold.
+const LARGE_WRITES: usize = 72;
 /// How long flushing the state and then purging the log may take.
-const CUT_DEADLINE: Duration = Duration::from_secs(30);
+const PURGE_DEADLINE: Duration = Duration::from_secs(30);
 /// The message that a member logs when its leader sends it a snapshot.
-const SNAPSHOT_SAID: &str = "receiving a snapshot";
+const SNAPSHOT_MESSAGE: &str = "receiving a snapshot";
 /// The message that a member logs when it exits because it was removed.
-const REMOVED_SAID: &str = "the member has been permanently removed from the cluster";
+const REMOVED_MESSAGE: &str = "the member has been permanently removed from the cluster";
 
 struct Site {
     name: String,
@@ -64,7 +64,7 @@ pub(super) struct DrillCluster {
     setup: ClusterSetup,
     folder: PathBuf,
     sites: Vec<Site>,
-    made: usize,
+    created: usize,
 }
 
 impl DrillCluster {
@@ -76,8 +76,8 @@ impl DrillCluster {
     /// Starts three fresh members of any server kind, prepared by `setup`, and waits until they
     /// serve.
     pub(super) async fn start_with(setup: ClusterSetup, folder: &Path) -> Result<Self> {
-        let mut made = 0;
-        let places = (0..3).map(|_| MemberSite::draw(&mut made)).collect::<Result<_>>()?;
+        let mut created = 0;
+        let places = (0..3).map(|_| MemberSite::draw(&mut created)).collect::<Result<_>>()?;
         Self::start_at(setup, folder, places, None).await
     }
 
@@ -87,9 +87,9 @@ impl DrillCluster {
         program: &Path,
         folder: &Path,
     ) -> Result<(Self, PeerLines)> {
-        let mut made = 0;
+        let mut created = 0;
         let mut places: Vec<_> =
-            (0..3).map(|_| MemberSite::draw(&mut made)).collect::<Result<_>>()?;
+            (0..3).map(|_| MemberSite::draw(&mut created)).collect::<Result<_>>()?;
         let mut ports = Vec::new();
         for (place, proxy) in places.iter_mut().zip(process::free_ports(3)?) {
             place.peer_url = loopback_url(proxy);
@@ -106,13 +106,14 @@ impl DrillCluster {
         proxies: Option<&PeerLines>,
     ) -> Result<Self> {
         let folder = folder.to_owned();
-        let mut cluster = Self { setup, folder, sites: Vec::new(), made: places.len() };
-        let founders = places.iter().map(MemberSite::founder).collect::<Vec<_>>().join(",");
+        let mut cluster = Self { setup, folder, sites: Vec::new(), created: places.len() };
+        let founders =
+            places.iter().map(MemberSite::initial_cluster_entry).collect::<Vec<_>>().join(",");
         for place in places {
             let mut site = place.site(&cluster, &founders, "new")?;
             site.member.start()?;
             if let Some(proxies) = proxies {
-                proxies.know(cluster.sites.len(), site.member.pid());
+                proxies.set_pid(cluster.sites.len(), site.member.pid());
             }
             cluster.sites.push(site);
         }
@@ -170,28 +171,28 @@ impl DrillCluster {
     }
 
     /// Adds a fresh member, starts it, and waits until it votes and serves.
-    pub(super) async fn add(&mut self, asked: usize, is_learner: bool) -> Result<()> {
-        let place = MemberSite::draw(&mut self.made)?;
+    pub(super) async fn add(&mut self, via: usize, is_learner: bool) -> Result<()> {
+        let place = MemberSite::draw(&mut self.created)?;
         let request = pb::MemberAddRequest { peer_urls: vec![place.peer_url.clone()], is_learner };
-        let mut client = ClusterClient::new(self.channel(asked).await?);
+        let mut client = ClusterClient::new(self.channel(via).await?);
         let deadline = Instant::now() + RECOVERY_DEADLINE;
         let added = loop {
             match client.member_add(request.clone()).await {
                 Ok(added) => break added.into_inner(),
-                Err(status) => again_later(status, "add", deadline).await?,
+                Err(status) => pause_before_retry(status, "add", deadline).await?,
             }
         };
         let id = added.member.context("a response without the member")?.id;
         let sites = self.sites.iter().map(|site| format!("{}={}", site.name, site.peer_url));
         let mut all: Vec<String> = sites.collect();
-        all.push(place.founder());
+        all.push(place.initial_cluster_entry());
         let mut site = place.site(self, &all.join(","), "existing")?;
         site.id = id;
         site.member.start()?;
         if is_learner {
             let deadline = Instant::now() + RECOVERY_DEADLINE;
             while let Err(status) = client.member_promote(pb::MemberPromoteRequest { id }).await {
-                again_later(status, "promote", deadline).await?;
+                pause_before_retry(status, "promote", deadline).await?;
             }
         }
         site.member.ready().await?;
@@ -200,29 +201,29 @@ impl DrillCluster {
     }
 
     /// Removes a running member, which must then exit by itself and log the reason.
-    pub(super) async fn remove(&mut self, asked: usize, at: usize) -> Result<()> {
-        self.remove_id(asked, self.sites[at].id).await?;
+    pub(super) async fn remove(&mut self, via: usize, at: usize) -> Result<()> {
+        self.remove_id(via, self.sites[at].id).await?;
         let mut site = self.sites.remove(at);
-        site.member.ended().await?;
-        let said = site.member.tail();
-        ensure!(said.contains(REMOVED_SAID), "a removed member ended with {said}");
+        site.member.wait_for_exit().await?;
+        let log_tail = site.member.tail();
+        ensure!(log_tail.contains(REMOVED_MESSAGE), "a removed member ended with {log_tail}");
         Ok(())
     }
 
     /// Removes a member that is not running.
-    pub(super) async fn remove_dead(&mut self, asked: usize, at: usize) -> Result<()> {
-        self.remove_id(asked, self.sites[at].id).await?;
+    pub(super) async fn remove_dead(&mut self, via: usize, at: usize) -> Result<()> {
+        self.remove_id(via, self.sites[at].id).await?;
         self.sites.remove(at);
         Ok(())
     }
 
     /// Removes a member from the cluster's list, and leaves its process alone.
-    pub(super) async fn remove_id(&self, asked: usize, id: u64) -> Result<()> {
+    pub(super) async fn remove_id(&self, via: usize, id: u64) -> Result<()> {
         let request = pb::MemberRemoveRequest { id };
-        let mut client = ClusterClient::new(self.channel(asked).await?);
+        let mut client = ClusterClient::new(self.channel(via).await?);
         let deadline = Instant::now() + RECOVERY_DEADLINE;
         while let Err(status) = client.member_remove(request).await {
-            again_later(status, "remove", deadline).await?;
+            pause_before_retry(status, "remove", deadline).await?;
         }
         Ok(())
     }
@@ -261,7 +262,7 @@ impl DrillCluster {
 
     /// Returns how many snapshots a member has logged as received.
     pub(super) fn snapshots_received(&self, at: usize) -> usize {
-        self.times_logged(at, SNAPSHOT_SAID)
+        self.times_logged(at, SNAPSHOT_MESSAGE)
     }
 
     /// Returns how often a member has logged this text.
@@ -271,20 +272,20 @@ impl DrillCluster {
     }
 
     /// Writes large values until the log has been purged past its current last entry.
-    pub(super) async fn write_much(&self, asked: usize) -> Result<()> {
-        let url = self.sites[asked].member.client_url();
+    pub(super) async fn write_until_log_purged(&self, via: usize) -> Result<()> {
+        let url = self.sites[via].member.client_url();
         let now = gauge(url, "engram_raft_last_log_index").await?;
-        let mut kv = KvClient::new(self.channel(asked).await?);
-        let value = Bytes::from(vec![b'x'; MUCH_BYTES]);
+        let mut kv = KvClient::new(self.channel(via).await?);
+        let value = Bytes::from(vec![b'x'; LARGE_VALUE_BYTES]);
         let mut revision = 0;
-        for _ in 0..MUCH_WRITES {
+        for _ in 0..LARGE_WRITES {
             let put =
                 pb::PutRequest { key: "much".into(), value: value.clone(), ..Default::default() };
-            let answer = kv.put(put).await.context("a large put")?.into_inner();
-            revision = answer.header.context("a response without a header")?.revision;
+            let response = kv.put(put).await.context("a large put")?.into_inner();
+            revision = response.header.context("a response without a header")?.revision;
         }
         ensure!(revision > 0, "nothing was written");
-        pause::until("the log is cut", CUT_DEADLINE, async || {
+        pause::until("the log is cut", PURGE_DEADLINE, async || {
             match gauge(url, "engram_raft_cut_index").await {
                 Ok(cut) if cut > now => Ok(()),
                 other => Err(format!("{other:?}, and {now} was the last entry")),
@@ -295,7 +296,7 @@ impl DrillCluster {
 
     /// Checks the member list on every member, and returns a finding for each list that differs
     /// from the expected members.
-    pub(super) async fn unlisted(&self) -> Result<Vec<String>> {
+    pub(super) async fn check_member_lists(&self) -> Result<Vec<String>> {
         let mut expected: Vec<_> =
             self.sites.iter().map(|site| (site.id, site.name.clone(), false)).collect();
         expected.sort_unstable();
@@ -331,15 +332,15 @@ struct MemberSite {
 }
 
 impl MemberSite {
-    fn draw(made: &mut usize) -> Result<Self> {
+    fn draw(created: &mut usize) -> Result<Self> {
         let ports = process::free_ports(2)?;
-        let name = format!("m{made}");
-        *made += 1;
+        let name = format!("m{created}");
+        *created += 1;
         let (client_url, peer_url) = (loopback_url(ports[0]), loopback_url(ports[1]));
         Ok(Self { name, client_url, peer_url, peer_port: ports[1] })
     }
 
-    fn founder(&self) -> String {
+    fn initial_cluster_entry(&self) -> String {
         format!("{}={}", self.name, self.peer_url)
     }
 
@@ -369,7 +370,7 @@ impl MemberSite {
 
 /// Returns a value from the `/metrics` of the member at `url`.
 pub(super) async fn gauge(url: &str, name: &str) -> Result<u64> {
-    let page = http_client::ask(url, "GET", "/metrics", "", &[]).await?.body;
+    let page = http_client::send_request(url, "GET", "/metrics", "", &[]).await?.body;
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("{url} has no metric {name}"))?.parse()?)
 }
@@ -381,7 +382,7 @@ fn loopback_url(port: u16) -> String {
 /// Pauses briefly if a failed request can be retried.
 ///
 /// *Errors*: the status, if it is not retryable or the deadline has passed.
-async fn again_later(status: Status, what: &str, deadline: Instant) -> Result<()> {
+async fn pause_before_retry(status: Status, what: &str, deadline: Instant) -> Result<()> {
     let not_ready = "can only promote a learner member which is in sync with leader";
     let passes = match status.code() {
         // After a timeout the outcome is unknown, so a retry could conflict with the first attempt.

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::cluster::DrillCluster;
 use crate::rounds::client::RoundLoad;
-use crate::rounds::{acknowledged, writes_again};
+use crate::rounds::{wait_for_acknowledged, wait_for_new_write};
 
 /// The minimum cluster size between two drills.
 const SIZE_MIN: usize = 3;
@@ -118,7 +118,7 @@ impl Drill {
     }
 
     /// Performs the drill, and returns when all members serve again.
-    pub(super) async fn carry_out(
+    pub(super) async fn perform(
         self,
         cluster: &mut DrillCluster,
         random: &mut ChaCha8Rng,
@@ -129,19 +129,19 @@ impl Drill {
         let follower = (leader + 1 + random.random_range(0..others)) % cluster.size();
         // A membership change can be sent to any member, which forwards it to the leader in one
         // hop.
-        let asked = random.random_range(0..cluster.size());
+        let via = random.random_range(0..cluster.size());
         match self {
             Self::MoveLeader => cluster.move_leader(leader, follower).await,
-            Self::AddVoter => cluster.add(asked, false).await,
-            Self::AddLearner => cluster.add(asked, true).await,
-            Self::RemoveFollower => cluster.remove(asked, follower).await,
-            Self::RemoveLeader => cluster.remove(asked, leader).await,
+            Self::AddVoter => cluster.add(via, false).await,
+            Self::AddLearner => cluster.add(via, true).await,
+            Self::RemoveFollower => cluster.remove(via, follower).await,
+            Self::RemoveLeader => cluster.remove(via, leader).await,
             Self::Replace => {
                 cluster.kill(follower)?;
-                writes_again(load).await?;
+                wait_for_new_write(load).await?;
                 cluster.remove_dead(leader, follower).await?;
-                let asked = random.random_range(0..cluster.size());
-                cluster.add(asked, true).await
+                let via = random.random_range(0..cluster.size());
+                cluster.add(via, true).await
             }
             Self::RestartLeader => cluster.restart(leader).await,
             Self::RestartFollower => cluster.restart(follower).await,
@@ -161,8 +161,8 @@ pub(super) async fn fall_far_behind(
 ) -> Result<()> {
     let snapshots = cluster.snapshots_received(follower);
     cluster.kill(follower)?;
-    writes_again(load).await?;
-    cluster.write_much(leader).await?;
+    wait_for_new_write(load).await?;
+    cluster.write_until_log_purged(leader).await?;
     cluster.start_again(follower).await?;
     ensure!(
         cluster.snapshots_received(follower) > snapshots,
@@ -173,8 +173,8 @@ pub(super) async fn fall_far_behind(
 
 async fn kill(cluster: &mut DrillCluster, at: usize, load: &RoundLoad) -> Result<()> {
     cluster.kill(at)?;
-    writes_again(load).await?;
-    acknowledged(load, load.acknowledged() + 50, "while a member is away").await?;
+    wait_for_new_write(load).await?;
+    wait_for_acknowledged(load, load.acknowledged() + 50, "while a member is away").await?;
     cluster.start_again(at).await
 }
 

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use crate::rounds::client::RoundLoad;
 
 /// The polling interval for the load's write counter, which determines the measurement's precision.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A running measurement of the longest gap between acknowledged writes.
 pub(super) struct GapMeter {
@@ -37,7 +37,7 @@ impl GapMeter {
 async fn measure(load: Arc<RoundLoad>, stopped: watch::Receiver<bool>) -> Duration {
     let (mut longest, mut last, mut since) = (Duration::ZERO, load.acknowledged(), Instant::now());
     while !*stopped.borrow() {
-        crate::pause::pause(LOOK).await;
+        crate::pause::pause(POLL_INTERVAL).await;
         let now = load.acknowledged();
         // The time before the first acknowledged write does not count as a gap.
         if now != last || last == 0 {

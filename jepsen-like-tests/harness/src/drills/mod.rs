@@ -35,7 +35,7 @@ use crate::access::ClientAccess;
 use crate::process::Programs;
 use crate::rounds::client::{self, RoundLoad};
 use crate::rounds::watcher::RoundsWatcher;
-use crate::rounds::{Summary, acknowledged, verdict};
+use crate::rounds::{Summary, verdict, wait_for_acknowledged};
 use cluster::DrillCluster;
 use gap::GapMeter;
 
@@ -52,7 +52,7 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, drills: u64) -> 
     for number in 0..drills {
         let drill = Drill::draw(&mut random, number, run.cluster.size());
         let action = async |cluster: &mut DrillCluster, load: &RoundLoad| {
-            drill.carry_out(cluster, &mut random, load).await.map(|()| Vec::new())
+            drill.perform(cluster, &mut random, load).await.map(|()| Vec::new())
         };
         run.drill(&format!("{drill:?}"), drill.gap_max(), action).await?;
     }
@@ -84,7 +84,7 @@ impl DrillRun {
         let Self { cluster, seed, client_pause, summary } = self;
         let (number, started) = (summary.passed + summary.failed, Instant::now());
         let load = RoundLoad::new(*seed, number).with_pauses(*client_pause);
-        let outcome = under_load(cluster, Arc::new(load), summary, action).await;
+        let outcome = run_under_load(cluster, Arc::new(load), summary, action).await;
         if !outcome.as_ref().is_ok_and(|(findings, _)| findings.is_empty()) {
             cluster.members_mut().iter().for_each(|member| member.save_data());
         }
@@ -111,7 +111,7 @@ impl DrillRun {
 
 /// Runs `action` under load and checks the cluster. Returns the findings and the longest time
 /// without an acknowledged write.
-async fn under_load(
+async fn run_under_load(
     cluster: &mut DrillCluster,
     load: Arc<RoundLoad>,
     summary: &mut Summary,
@@ -124,7 +124,8 @@ async fn under_load(
     let clients = client::start(&load, &ClientAccess::all_plain(&before), CLIENTS)?;
     let meter = GapMeter::start(&load);
 
-    acknowledged(&load, load.acknowledged() + WRITES_AROUND_DRILL, "before the drill").await?;
+    wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_DRILL, "before the drill")
+        .await?;
     let mut findings = match action(cluster, &load).await {
         Ok(findings) => findings,
         Err(error) => {
@@ -133,7 +134,8 @@ async fn under_load(
             return Err(error);
         }
     };
-    acknowledged(&load, load.acknowledged() + WRITES_AROUND_DRILL, "after the drill").await?;
+    wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_DRILL, "after the drill")
+        .await?;
 
     let gap = meter.stop().await?;
     load.stop();
@@ -142,18 +144,19 @@ async fn under_load(
         operations.extend(client.await?);
     }
     let after = cluster.urls();
-    let mut of_members = Vec::new();
+    let mut member_watchers = Vec::new();
     for url in &after {
         let at = watchers.iter().position(|(watched, _)| watched == url);
         // A member that joined during the drill must also deliver the events from before it joined.
-        of_members.push(at.map_or_else(|| watch(url), |at| watchers.swap_remove(at)).1);
+        member_watchers.push(at.map_or_else(|| watch(url), |at| watchers.swap_remove(at)).1);
     }
     for (_, watcher) in watchers {
         watcher.abandon();
     }
     let kind = cluster.kind();
-    let verdict = verdict::judge(kind, &after, of_members, first_revision, operations, summary);
+    let verdict =
+        verdict::check_round(kind, &after, member_watchers, first_revision, operations, summary);
     findings.extend(verdict.await?);
-    findings.extend(cluster.unlisted().await?);
+    findings.extend(cluster.check_member_lists().await?);
     Ok((findings, gap))
 }

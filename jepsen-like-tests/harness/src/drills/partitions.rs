@@ -98,7 +98,7 @@ async fn serves(url: &str) -> bool {
     let calls = async {
         let put = PutRequest { key: "partitioned".into(), ..PutRequest::default() };
         let Ok(channel) = process::dial(url).await else { return false };
-        process::answers(url).await && KvClient::new(channel).put(put).await.is_ok()
+        process::serves_reads(url).await && KvClient::new(channel).put(put).await.is_ok()
     };
     tokio::time::timeout(REQUEST_TIMEOUT, calls).await.unwrap_or(false)
 }

@@ -16,7 +16,7 @@ use super::cluster::DrillCluster;
 use crate::pause::pause;
 use crate::process::Programs;
 use crate::rounds::client::RoundLoad;
-use crate::rounds::{Summary, writes_again};
+use crate::rounds::{Summary, wait_for_new_write};
 
 /// The history is checked after this many transfers.
 const TRANSFERS_PER_DRILL: u64 = 50;
@@ -86,7 +86,7 @@ async fn transfer(
     };
     let (moved, thawed) = tokio::join!(cluster.move_leader(leader, target), pause_member);
     thawed?;
-    writes_again(load).await?;
+    wait_for_new_write(load).await?;
     let new_leader = cluster.leader().await?;
     let new_term = cluster.term(new_leader).await?;
     let is_clean = moved.is_ok() && new_leader == target && new_term == term + 1;

@@ -16,7 +16,7 @@ use super::drill::fall_far_behind;
 use super::{Drill, DrillRun};
 use crate::process::Programs;
 use crate::rounds::client::RoundLoad;
-use crate::rounds::{Summary, writes_again};
+use crate::rounds::{Summary, wait_for_new_write};
 
 /// How long writes may stall. The earlier release may need a second election for a transfer.
 const GAP_MAX: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, from: &Path) -> 
         };
         run.drill("(each member leads)", GAP_MAX, rotate).await?;
         let kill = async |cluster: &mut DrillCluster, load: &RoundLoad| {
-            Drill::KillLeader.carry_out(cluster, &mut random, load).await.map(|()| Vec::new())
+            Drill::KillLeader.perform(cluster, &mut random, load).await.map(|()| Vec::new())
         };
         run.drill("(kill the leader)", GAP_MAX, kill).await?;
         // Test snapshots in both directions while the first member is upgraded and the last is not.
@@ -59,5 +59,5 @@ async fn make_leader(cluster: &DrillCluster, target: usize, load: &RoundLoad) ->
     if cluster.move_leader(cluster.leader().await?, target).await.is_err() {
         cluster.move_leader(cluster.leader().await?, target).await?;
     }
-    writes_again(load).await.map(drop)
+    wait_for_new_write(load).await.map(drop)
 }

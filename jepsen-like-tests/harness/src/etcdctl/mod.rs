@@ -31,12 +31,14 @@ pub async fn run(
     [etcd, engram]: [&Member; 2],
     only: Option<&str>,
 ) -> Result<TranscriptOutcome> {
-    let sides =
-        [side(etcd, folder.join("etcd")).await?, side(engram, folder.join("engram")).await?];
+    let sides = [
+        transcript_side(etcd, folder.join("etcd")).await?,
+        transcript_side(engram, folder.join("engram")).await?,
+    ];
     let mut transcript = Transcript {
         program: etcdctl.to_owned(),
         name: "etcdctl",
-        patience: Duration::from_secs(20),
+        timeout: Duration::from_secs(20),
         watches_print_first: false,
         sides,
         outcome: TranscriptOutcome::default(),
@@ -49,12 +51,12 @@ pub async fn run(
 
 /// Builds one side of the comparison: the etcdctl environment for a member, and a normalizer that
 /// masks the member's IDs and URLs.
-async fn side(member: &Member, folder: std::path::PathBuf) -> Result<TranscriptSide> {
+async fn transcript_side(member: &Member, folder: std::path::PathBuf) -> Result<TranscriptSide> {
     let mut client = ClusterClient::new(dial(member.client_url()).await?);
     let list = client.member_list(MemberListRequest::default()).await?.into_inner();
     let header = list.header.context("a member list without a header")?;
     let own = list.members.into_iter().next().context("a member list without a member")?;
-    let own = text::Own {
+    let own = text::MemberSpecifics {
         cluster_id: header.cluster_id,
         member_id: header.member_id,
         client_url: member.client_url().to_owned(),
@@ -64,14 +66,14 @@ async fn side(member: &Member, folder: std::path::PathBuf) -> Result<TranscriptS
         ("HOME".to_owned(), folder.display().to_string()),
         ("ETCDCTL_ENDPOINTS".to_owned(), member.client_url().replace("http://", "")),
     ];
-    let comparable: Comparable = Box::new(move |line, output| own.comparable(line, output));
+    let comparable: Comparable = Box::new(move |line, output| own.normalize(line, output));
     Ok(TranscriptSide::new(folder, environment, comparable))
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_script_is_read_and_long_enough() {
+    fn etcdctl_script_parses_and_has_at_least_250_lines() {
         let sections = super::script().expect("the file is part of this crate");
         let lines: usize = sections.iter().map(|section| section.lines().count()).sum();
         assert!(lines >= 250, "{lines}");

@@ -6,7 +6,7 @@
 use programs::transcript::script::ScriptLine;
 
 /// The IDs and URLs that are specific to one member.
-pub(super) struct Own {
+pub(super) struct MemberSpecifics {
     pub(super) cluster_id: u64,
     pub(super) member_id: u64,
     pub(super) client_url: String,
@@ -14,7 +14,7 @@ pub(super) struct Own {
 }
 
 /// The JSON fields whose numeric values are server-specific.
-const OWN_NUMBERS: &[&str] = &[
+const SERVER_SPECIFIC_NUMBERS: &[&str] = &[
     "raft_term",
     "raftTerm",
     "raftIndex",
@@ -29,26 +29,26 @@ const OWN_NUMBERS: &[&str] = &[
     "DBSizeInUse",
 ];
 
-impl Own {
+impl MemberSpecifics {
     /// Returns the normalized lines of a command's output.
-    pub(super) fn comparable(&self, line: &ScriptLine, output: &str) -> Vec<String> {
+    pub(super) fn normalize(&self, line: &ScriptLine, output: &str) -> Vec<String> {
         let is = |words: &[&str]| line.words.iter().zip(words).all(|(word, other)| word == other);
         let measures = is(&["endpoint", "status"]) || is(&["endpoint", "health"]);
         let grants = is(&["lease", "grant"]);
         let identifies = is(&["member", "list"]);
         let lines = output.lines().map(|text| {
-            let text = numbers(&self.without_names(&log_line(text)));
-            let text = if grants { number_after(&text, "ID") } else { text };
-            let text = if identifies { self.border(&text) } else { text };
-            let words = text.split_whitespace().map(word).collect::<Vec<_>>().join(" ");
-            if measures { figures(&words) } else { words }
+            let text = mask_server_numbers(&self.mask_ids_and_urls(&mask_log_line(text)));
+            let text = if grants { mask_number(&text, "ID") } else { text };
+            let text = if identifies { self.widen_border(&text) } else { text };
+            let words = text.split_whitespace().map(mask_word).collect::<Vec<_>>().join(" ");
+            if measures { mask_all_numbers(&words) } else { words }
         });
         lines.collect()
     }
 
     /// Widens the border of a member table as if the ID had all 16 digits. etcdctl omits an ID's
     /// leading zeros.
-    fn border(&self, text: &str) -> String {
+    fn widen_border(&self, text: &str) -> String {
         let first = border_of(format!("{:x}", self.member_id).len());
         for corner in ['┌', '├', '└'] {
             let end = text.strip_prefix(corner).and_then(|rest| rest.strip_prefix(&first));
@@ -59,7 +59,7 @@ impl Own {
         text.to_owned()
     }
 
-    fn without_names(&self, text: &str) -> String {
+    fn mask_ids_and_urls(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for (id, name) in [(self.cluster_id, "<cluster>"), (self.member_id, "<member>")] {
             text = text.replace(&format!("{id:x}"), name).replace(&id.to_string(), name);
@@ -77,12 +77,12 @@ fn border_of(digits: usize) -> String {
     "─".repeat(digits + 2)
 }
 
-fn numbers(text: &str) -> String {
-    OWN_NUMBERS.iter().fold(text.to_owned(), |text, name| number_after(&text, name))
+fn mask_server_numbers(text: &str) -> String {
+    SERVER_SPECIFIC_NUMBERS.iter().fold(text.to_owned(), |text, name| mask_number(&text, name))
 }
 
 /// Masks the numeric value of the field `name` in JSON or `-w fields` output.
-fn number_after(text: &str, name: &str) -> String {
+fn mask_number(text: &str, name: &str) -> String {
     let mut text = text.to_owned();
     for separator in [":", " : "] {
         let start = format!("\"{name}\"{separator}");
@@ -98,7 +98,7 @@ fn number_after(text: &str, name: &str) -> String {
 }
 
 /// Masks one word if it is a duration, or a key that ends in a session's lease ID.
-fn word(word: &str) -> String {
+fn mask_word(word: &str) -> String {
     let bare = word.trim_matches(['(', ')', ',', '.', '"', ':', '|']);
     let number = bare.trim_end_matches(|unit: char| unit.is_alphabetic());
     let unit = &bare[number.len()..];
@@ -117,35 +117,37 @@ fn word(word: &str) -> String {
 
 /// Masks the run-specific parts of a client library log line: the timestamp, source location,
 /// addresses, duration and size.
-fn log_line(line: &str) -> String {
+fn mask_log_line(line: &str) -> String {
     let strings = ["ts", "caller", "target", "size", "took"];
-    let line = strings
-        .iter()
-        .fold(line.to_owned(), |line, name| between(&line, &format!("\"{name}\":\""), "\"", name));
-    between(&line, "LocalAddr: '", "'", "local")
+    let line = strings.iter().fold(line.to_owned(), |line, name| {
+        mask_between(&line, &format!("\"{name}\":\""), "\"", name)
+    });
+    mask_between(&line, "LocalAddr: '", "'", "local")
 }
 
 /// Replaces the text between `start` and `end` with a placeholder called `name`.
-fn between(text: &str, start: &str, end: &str, name: &str) -> String {
+fn mask_between(text: &str, start: &str, end: &str, name: &str) -> String {
     let Some(begin) = text.find(start).map(|at| at + start.len()) else { return text.to_owned() };
     let end = text[begin..].find(end).map_or(text.len(), |at| begin + at);
     format!("{}<{name}>{}", &text[..begin], &text[end..])
 }
 
 /// Replaces each number in a member's status output with `#`.
-fn figures(text: &str) -> String {
-    let mut shown = String::new();
+fn mask_all_numbers(text: &str) -> String {
+    let mut masked = String::new();
     for letter in text.chars() {
         match letter {
-            '0'..='9' | '.' if shown.ends_with('#') => {}
+            '0'..='9' | '.' if masked.ends_with('#') => {}
             // Collapse table borders, because a column's width depends on its numbers.
-            '─' if shown.ends_with('─') => {}
-            '0'..='9' => shown.push('#'),
-            other => shown.push(other),
+            '─' if masked.ends_with('─') => {}
+            '0'..='9' => masked.push('#'),
+            other => masked.push(other),
         }
     }
     // Normalize size units, because the unit depends on the masked size.
-    ["kB", "MB", "GB"].iter().fold(shown, |shown, unit| shown.replace(&format!("# {unit}"), "# B"))
+    ["kB", "MB", "GB"]
+        .iter()
+        .fold(masked, |masked, unit| masked.replace(&format!("# {unit}"), "# B"))
 }
 
 #[cfg(test)]
@@ -153,8 +155,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_a_servers_own_is_taken_out_and_the_rest_stays() {
-        let own = Own {
+    fn normalization_masks_only_server_specific_values() {
+        let own = MemberSpecifics {
             cluster_id: 0xcdf8_181c_dd46_0b1e,
             member_id: 0x8e9e_05c5_2164_694d,
             client_url: "http://127.0.0.1:2379".to_owned(),
@@ -164,7 +166,7 @@ mod tests {
             words: words.split(' ').map(str::to_owned).collect(),
             ..ScriptLine::default()
         };
-        for (words, output, shown) in [
+        for (words, output, masked) in [
             (
                 "get a",
                 "{\"header\":{\"cluster_id\":14841639084249975582,\"revision\":3,\"raft_term\":2}}",
@@ -190,13 +192,13 @@ mod tests {
             ("elect e", "e/43bda1fee750e38e", "e/<lease>"),
             ("lease grant 5 -w json", "{\"ID\":123,\"ttl\":5}", "{\"ID\":<n>,\"ttl\":5}"),
         ] {
-            assert_eq!(own.comparable(&line(words), output), [shown], "{words}");
+            assert_eq!(own.normalize(&line(words), output), [masked], "{words}");
         }
     }
 
     #[test]
-    fn the_border_of_a_shorter_id_is_made_longer_and_no_other() {
-        let own = |member_id| Own {
+    fn table_border_is_widened_only_for_a_short_member_id() {
+        let own = |member_id| MemberSpecifics {
             cluster_id: 1,
             member_id,
             client_url: "http://127.0.0.1:2379".to_owned(),
@@ -204,18 +206,22 @@ mod tests {
         };
         let (short, whole) = (own(0x0e9e_05c5_2164_694d), own(0x8e9e_05c5_2164_694d));
         let row = |width: usize| format!("┌{}┬─────────┐", "─".repeat(width));
-        assert_eq!(short.border(&row(17)), row(18));
-        assert_eq!(whole.border(&row(18)), row(18));
+        assert_eq!(short.widen_border(&row(17)), row(18));
+        assert_eq!(whole.widen_border(&row(18)), row(18));
         for (own, width) in [(&short, 16), (&short, 18), (&whole, 17)] {
-            assert_eq!(own.border(&row(width)), row(width), "the border does not match this ID");
+            assert_eq!(
+                own.widen_border(&row(width)),
+                row(width),
+                "the border does not match this ID"
+            );
         }
     }
 
     #[test]
-    fn a_log_line_keeps_its_message() {
+    fn masked_log_line_keeps_its_message() {
         let line = "{\"level\":\"warn\",\"ts\":\"2026\",\"caller\":\"a.go:1\",\"msg\":\"m\"}";
         assert_eq!(
-            log_line(line),
+            mask_log_line(line),
             "{\"level\":\"warn\",\"ts\":\"<ts>\",\"caller\":\"<caller>\",\"msg\":\"m\"}"
         );
     }

@@ -24,7 +24,7 @@ use crate::pause::{self, pause};
 use crate::process::machine::list_files;
 use crate::process::{self, Member, POLL};
 use crate::rounds::client::{RoundLoad, random_text};
-use crate::rounds::{RECOVERY_DEADLINE, writes_again};
+use crate::rounds::{RECOVERY_DEADLINE, wait_for_new_write};
 
 /// The number of known values. They make up most of the data, so a flipped bit is likely to hit one
 /// of them.
@@ -63,7 +63,7 @@ pub(super) async fn inject(
         Some(reaction) => reaction,
         None => read_values(member, &values, findings).await?,
     };
-    writes_again(load).await?;
+    wait_for_new_write(load).await?;
     replace_member(member, &healthy_url).await?;
     Ok(format!("flipped {FLIPS} bits in {file} of the {state} {name}, which {reaction}"))
 }
@@ -119,7 +119,7 @@ fn flip_bits(directory: &Path, random: &mut ChaCha8Rng) -> Result<String> {
 /// Returns `None` once the member serves, or a description of how it failed.
 async fn wait_until_serving(member: &mut Member) -> Result<Option<String>> {
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
-    while !process::answers(member.client_url()).await {
+    while !process::serves_reads(member.client_url()).await {
         if let Some(status) = member.status()? {
             return Ok(Some(format!("exited ({status})")));
         } else if Instant::now() > deadline {

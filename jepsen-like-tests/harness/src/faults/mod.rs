@@ -21,7 +21,7 @@ pub(crate) use replace::replace_member;
 use crate::pause::pause;
 use crate::process::Member;
 use crate::rounds::client::RoundLoad;
-use crate::rounds::writes_again;
+use crate::rounds::wait_for_new_write;
 
 /// A disk hangs for at least this long, which is more than the 5 s after which servers react.
 const HANG_MIN: Duration = Duration::from_secs(8);
@@ -102,7 +102,7 @@ impl FaultTarget<'_> {
 
     async fn wait_for_majority(&self) -> Result<()> {
         if self.members.len() >= FAULT_TOLERANT_SIZE {
-            writes_again(self.load).await?;
+            wait_for_new_write(self.load).await?;
         }
         Ok(())
     }

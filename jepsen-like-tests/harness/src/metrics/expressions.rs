@@ -12,7 +12,7 @@ pub(super) const INSTANCE: &str = "instance, pod";
 
 /// The expected state of an alert while the cluster is healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Calm {
+pub(super) enum HealthyAlertState {
     /// The alert must not fire.
     Quiet,
     /// The alert may fire, because it depends on the machine's speed or on hours of history. It is
@@ -21,9 +21,9 @@ pub(super) enum Calm {
 }
 
 /// An alert: its name, its expression, its condition, and its expected state in a healthy cluster.
-pub(super) type Alert = (&'static str, &'static str, &'static str, Calm);
+pub(super) type Alert = (&'static str, &'static str, &'static str, HealthyAlertState);
 
-use Calm::{Open, Quiet};
+use HealthyAlertState::{Open, Quiet};
 
 #[rustfmt::skip]
 pub(super) const ALERTS: &[Alert] = &[
@@ -69,7 +69,7 @@ pub(super) const PANELS: &[(&str, &str)] = &[
 ];
 
 /// Returns an expression with its selector placeholders filled in.
-pub(super) fn filled(expression: &str) -> String {
+pub(super) fn fill_selectors(expression: &str) -> String {
     // Use plain replacement instead of a formatting macro, because PromQL also uses braces.
     expression.replace("{S}", SELECTOR).replace("{D}", DASHBOARD).replace("{I}", INSTANCE)
 }
@@ -80,10 +80,10 @@ mod tests {
 
     #[test]
     fn selectors_are_filled_in_between_promqls_own_braces() {
-        assert_eq!(filled("up{{S}}"), "up{job=~\".*etcd.*\"}");
-        assert_eq!(filled("a without ({I})"), "a without (instance, pod)");
+        assert_eq!(fill_selectors("up{{S}}"), "up{job=~\".*etcd.*\"}");
+        assert_eq!(fill_selectors("a without ({I})"), "a without (instance, pod)");
         for (name, left, condition, _) in ALERTS {
-            let whole = filled(&format!("{left} {condition}"));
+            let whole = fill_selectors(&format!("{left} {condition}"));
             let open = whole.matches('{').count();
             assert_eq!(open, whole.matches('}').count(), "{name}: {whole}");
             assert!(!whole.contains("{S}") && !whole.contains("{{"), "{name}: {whole}");
@@ -93,8 +93,8 @@ mod tests {
     #[test]
     fn the_page_of_differences_names_the_alerts_that_may_fire() {
         let page = include_str!("../../../../docs/testing/etcd.md");
-        for (name, .., calm) in ALERTS {
-            assert_eq!(page.contains(&format!("`{name}`")), *calm == Open, "{name}");
+        for (name, .., healthy_state) in ALERTS {
+            assert_eq!(page.contains(&format!("`{name}`")), *healthy_state == Open, "{name}");
         }
     }
 }

@@ -15,7 +15,7 @@ use anyhow::{Result, bail};
 
 use crate::http_client::{self, OpenResponse};
 use crate::process::{self, Member, POLL, Programs, ServerKind};
-use expressions::{ALERTS, Calm, PANELS, filled};
+use expressions::{ALERTS, HealthyAlertState, PANELS, fill_selectors};
 use prometheus::{Prometheus, Sample};
 
 /// How long to wait for a panel to have values, or for an expected alert to fire.
@@ -66,8 +66,8 @@ pub async fn run(
     let urls: Vec<String> = members.iter().map(|member| member.client_url().to_owned()).collect();
     let prometheus = Prometheus::start(&program, folder, &urls).await?;
     let streams = load(&urls).await?;
-    look_at_panels(&prometheus, &urls, &mut outcome).await?;
-    look_at_alerts(&prometheus, &mut outcome).await?;
+    check_panels(&prometheus, &urls, &mut outcome).await?;
+    check_alerts(&prometheus, &mut outcome).await?;
     drop(streams);
     lose_members(&prometheus, members, &mut outcome).await?;
     Ok(outcome)
@@ -88,23 +88,23 @@ async fn load(urls: &[String]) -> Result<Vec<OpenResponse>> {
 async fn put(url: &str) -> Result<()> {
     let body = br#"{"key":"bG9hZA==","value":"bG9hZA=="}"#;
     for _ in 0..5 {
-        http_client::ask(url, "POST", "/v3/kv/put", "", body).await?;
+        http_client::send_request(url, "POST", "/v3/kv/put", "", body).await?;
     }
     Ok(())
 }
 
-async fn look_at_panels(
+async fn check_panels(
     prometheus: &Prometheus,
     urls: &[String],
     outcome: &mut MetricsOutcome,
 ) -> Result<()> {
     for (title, expression) in PANELS {
-        let expression = filled(expression);
+        let expression = fill_selectors(expression);
         let deadline = Instant::now() + DEADLINE;
         let wrong = loop {
             let samples = prometheus.query(&expression).await?;
             let finite = samples.iter().any(|sample| sample.value.is_finite());
-            let good = finite && says_enough(title, &samples, urls.len());
+            let good = finite && has_expected_values(title, &samples, urls.len());
             if good || Instant::now() > deadline {
                 break (!good).then(|| format!("{samples:?} from {expression}"));
             }
@@ -119,7 +119,7 @@ async fn look_at_panels(
 }
 
 /// Returns whether a panel's samples have the values expected in this cluster.
-fn says_enough(title: &str, samples: &[Sample], members: usize) -> bool {
+fn has_expected_values(title: &str, samples: &[Sample], members: usize) -> bool {
     let first = samples.first().map_or(0.0, |sample| sample.value);
     let each = samples.len() == members;
     match title {
@@ -134,14 +134,15 @@ fn says_enough(title: &str, samples: &[Sample], members: usize) -> bool {
     }
 }
 
-async fn look_at_alerts(prometheus: &Prometheus, outcome: &mut MetricsOutcome) -> Result<()> {
-    for (name, left, condition, calm) in ALERTS {
-        let whole = filled(&format!("{left} {condition}"));
+async fn check_alerts(prometheus: &Prometheus, outcome: &mut MetricsOutcome) -> Result<()> {
+    for (name, left, condition, healthy_state) in ALERTS {
+        let whole = fill_selectors(&format!("{left} {condition}"));
         let fired = prometheus.query(&whole).await?;
-        let wrong = (*calm == Calm::Quiet && !fired.is_empty())
+        let wrong = (*healthy_state == HealthyAlertState::Quiet && !fired.is_empty())
             .then(|| format!("fires without a reason: {fired:?}"));
         // The alert with a subquery needs minutes of history, so its expression may return nothing.
-        let seen = left.contains("[15m:1m]") || !prometheus.query(&filled(left)).await?.is_empty();
+        let seen =
+            left.contains("[15m:1m]") || !prometheus.query(&fill_selectors(left)).await?.is_empty();
         outcome.add(name, wrong.or_else(|| (!seen).then(|| "looks at nothing".to_owned())));
     }
     Ok(())
@@ -155,16 +156,20 @@ async fn lose_members(
     outcome: &mut MetricsOutcome,
 ) -> Result<()> {
     members.remove(2).kill()?;
-    fires(prometheus, "etcdMembersDown", outcome).await?;
+    check_alert_fires(prometheus, "etcdMembersDown", outcome).await?;
     members.remove(1).kill()?;
-    fires(prometheus, "etcdInsufficientMembers", outcome).await?;
-    fires(prometheus, "etcdNoLeader", outcome).await
+    check_alert_fires(prometheus, "etcdInsufficientMembers", outcome).await?;
+    check_alert_fires(prometheus, "etcdNoLeader", outcome).await
 }
 
-async fn fires(prometheus: &Prometheus, name: &str, outcome: &mut MetricsOutcome) -> Result<()> {
+async fn check_alert_fires(
+    prometheus: &Prometheus,
+    name: &str,
+    outcome: &mut MetricsOutcome,
+) -> Result<()> {
     let alert = ALERTS.iter().find(|alert| alert.0 == name);
     let Some((_, left, condition, _)) = alert else { bail!("no alert is called {name}") };
-    let whole = filled(&format!("{left} {condition}"));
+    let whole = fill_selectors(&format!("{left} {condition}"));
     let deadline = Instant::now() + DEADLINE;
     let mut fired = prometheus.query(&whole).await?;
     while fired.is_empty() && Instant::now() < deadline {

@@ -32,7 +32,7 @@ impl Prometheus {
     pub(super) async fn start(program: &Path, folder: &Path, members: &[String]) -> Result<Self> {
         let port = free_ports(1)?[0];
         let configuration = folder.join("prometheus.yml");
-        std::fs::write(&configuration, configured(members))?;
+        std::fs::write(&configuration, config_yaml(members))?;
         let mut command = Command::new(program);
         command
             .arg(format!("--config.file={}", configuration.display()))
@@ -59,15 +59,16 @@ impl Prometheus {
     ///
     /// *Errors*: includes Prometheus rejecting the expression.
     pub(super) async fn query(&self, expression: &str) -> Result<Vec<Sample>> {
-        let form = format!("query={}", escaped(expression));
+        let form = format!("query={}", percent_encode(expression));
         let kind = "Content-Type: application/x-www-form-urlencoded\r\n";
-        let answer =
-            http_client::ask(&self.url, "POST", "/api/v1/query", kind, form.as_bytes()).await?;
-        let answer: Value = serde_json::from_str(&answer.body).context("no JSON")?;
-        if answer["status"] != "success" {
-            bail!("{expression}: {answer}");
+        let response =
+            http_client::send_request(&self.url, "POST", "/api/v1/query", kind, form.as_bytes())
+                .await?;
+        let response: Value = serde_json::from_str(&response.body).context("no JSON")?;
+        if response["status"] != "success" {
+            bail!("{expression}: {response}");
         }
-        let result = answer["data"]["result"].as_array().context("no vector")?;
+        let result = response["data"]["result"].as_array().context("no vector")?;
         Ok(result.iter().map(sample).collect())
     }
 }
@@ -77,7 +78,7 @@ fn sample(sample: &Value) -> Sample {
     Sample { value: value.unwrap_or(f64::NAN) }
 }
 
-fn configured(members: &[String]) -> String {
+fn config_yaml(members: &[String]) -> String {
     let targets: Vec<String> =
         members.iter().map(|url| format!("'{}'", http_client::address(url))).collect();
     format!(
@@ -89,7 +90,7 @@ fn configured(members: &[String]) -> String {
 }
 
 /// Percent-encodes text for use in a form body.
-fn escaped(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let mut escaped = String::new();
     for byte in text.bytes() {
         match byte {

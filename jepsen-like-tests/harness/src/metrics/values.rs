@@ -161,8 +161,9 @@ impl Target {
 
     /// Returns each series' sum over its labels.
     async fn scrape(&self) -> Result<Totals> {
-        let page =
-            http_client::ask(self.member.client_url(), "GET", "/metrics", "", b"").await?.body;
+        let page = http_client::send_request(self.member.client_url(), "GET", "/metrics", "", b"")
+            .await?
+            .body;
         let mut totals = Totals::new();
         for line in page.lines().filter(|line| !line.starts_with('#')) {
             let Some((series, value)) = line.rsplit_once(' ') else { continue };

@@ -123,7 +123,7 @@ impl Member {
             if let Some(ended) = self.process.as_mut().and_then(Process::ended) {
                 bail!(ended);
             }
-            if answers(&self.client_url).await {
+            if serves_reads(&self.client_url).await {
                 return Ok(());
             }
             if Instant::now() > deadline {
@@ -158,7 +158,7 @@ impl Member {
     }
 
     /// Waits until the process exits on its own.
-    pub async fn ended(&mut self) -> Result<()> {
+    pub async fn wait_for_exit(&mut self) -> Result<()> {
         let started = Instant::now();
         let mut process = self.process.take().ok_or_else(not_running)?;
         while process.status()?.is_none() {
@@ -196,7 +196,7 @@ fn not_running() -> anyhow::Error {
 }
 
 /// Returns whether the server at `url` serves a linearizable read.
-pub(crate) async fn answers(url: &str) -> bool {
+pub(crate) async fn serves_reads(url: &str) -> bool {
     let Ok(channel) = dial(url).await else { return false };
     let mut request =
         tonic::Request::new(RangeRequest { key: "ready".into(), ..RangeRequest::default() });

@@ -24,11 +24,11 @@ use services::etcdserverpb::kv_client::KvClient;
 use tokio::task::JoinHandle;
 use tonic::{Request, Status};
 
-use crate::access::{ClientAccess, ClientLine};
+use crate::access::{ClientAccess, ClientChannel};
 use checkers::history::{ClientAction, Operation, ReadValue, SwapOutcome};
 
 /// How long a client waits for a response.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The number of keys per round, small enough that clients contend for them.
 const KEYS: u64 = 12;
@@ -61,11 +61,11 @@ pub(crate) struct RequestError {
 
 impl RoundLoad {
     pub(crate) fn new(seed: u64, round: u64) -> Self {
-        Self::below("", seed, round, Instant::now())
+        Self::with_prefix("", seed, round, Instant::now())
     }
 
     /// Creates a load whose keys all start with `prefix` and whose timestamps count from `started`.
-    pub(crate) fn below(prefix: &str, seed: u64, round: u64, started: Instant) -> Self {
+    pub(crate) fn with_prefix(prefix: &str, seed: u64, round: u64, started: Instant) -> Self {
         Self {
             seed,
             round,
@@ -168,7 +168,7 @@ pub(crate) fn start(
 ) -> Result<Vec<JoinHandle<Vec<Operation>>>> {
     (0..clients)
         .map(|number| {
-            let kv = KvClient::new(endpoints[number % endpoints.len()].line_when_asked()?);
+            let kv = KvClient::new(endpoints[number % endpoints.len()].connect_lazily()?);
             Ok(tokio::spawn(RoundClient::new(Arc::clone(load), number).work(kv)))
         })
         .collect()
@@ -188,7 +188,7 @@ struct RoundClient {
 }
 
 /// The revision of a response and the action that it confirms.
-pub(crate) type RoundAnswer = (i64, ClientAction);
+pub(crate) type RoundResponse = (i64, ClientAction);
 
 impl RoundClient {
     fn new(load: Arc<RoundLoad>, number: usize) -> Self {
@@ -196,10 +196,10 @@ impl RoundClient {
         Self { load, number, random, written: 0, operations: Vec::new() }
     }
 
-    async fn work(mut self, mut kv: KvClient<ClientLine>) -> Vec<Operation> {
+    async fn work(mut self, mut kv: KvClient<ClientChannel>) -> Vec<Operation> {
         while !self.load.is_stopped() {
             let between = self.load.between;
-            if !self.one(&mut kv).await {
+            if !self.run_operation(&mut kv).await {
                 // A member that is down refuses connections immediately, so pause to avoid a busy
                 // loop.
                 crate::pause::pause(between.max(Duration::from_millis(5))).await;
@@ -211,7 +211,7 @@ impl RoundClient {
     }
 
     /// Runs one random operation. Returns false if the request failed.
-    async fn one(&mut self, kv: &mut KvClient<ClientLine>) -> bool {
+    async fn run_operation(&mut self, kv: &mut KvClient<ClientChannel>) -> bool {
         let key = self.key();
         let (sent_in, invoked_ns) = (self.load.epoch.load(Ordering::Acquire), self.load.now_ns());
         let kind = self.random.random_range(0..10);
@@ -226,7 +226,7 @@ impl RoundClient {
             8 => return self.swap(kv, key).await,
             _ => (Some(ClientAction::Delete { existed: None }), delete(kv, &key).await),
         };
-        self.note(key, invoked_ns, sent_in, unknown, reply)
+        self.record(key, invoked_ns, sent_in, unknown, reply)
     }
 
     fn key(&mut self) -> String {
@@ -234,7 +234,7 @@ impl RoundClient {
     }
 
     /// Writes two keys in one transaction, and records two operations with the same revision.
-    async fn pair(&mut self, kv: &mut KvClient<ClientLine>, key: String) -> bool {
+    async fn pair(&mut self, kv: &mut KvClient<ClientChannel>, key: String) -> bool {
         let (sent_in, invoked_ns) = (self.load.epoch.load(Ordering::Acquire), self.load.now_ns());
         let mut other = self.key();
         while other == key {
@@ -245,26 +245,26 @@ impl RoundClient {
         for (key, value) in pair {
             let write = ClientAction::Write { value };
             let reply = reply.clone().map(|revision| (revision, write.clone()));
-            self.note(key, invoked_ns, sent_in, Some(write), reply);
+            self.record(key, invoked_ns, sent_in, Some(write), reply);
         }
         reply.is_ok()
     }
 
     /// Reads a key and then compare-and-swaps the value that was read, and records both operations.
-    async fn swap(&mut self, kv: &mut KvClient<ClientLine>, key: String) -> bool {
+    async fn swap(&mut self, kv: &mut KvClient<ClientChannel>, key: String) -> bool {
         let invoked_ns = self.load.now_ns();
         let reply = read(kv, &key).await;
         let Ok((revision, ClientAction::Read { found })) = reply else {
-            return self.note(key, invoked_ns, u64::MAX, None, reply);
+            return self.record(key, invoked_ns, u64::MAX, None, reply);
         };
         let action = ClientAction::Read { found: found.clone() };
-        self.note(key.clone(), invoked_ns, u64::MAX, None, Ok((revision, action)));
+        self.record(key.clone(), invoked_ns, u64::MAX, None, Ok((revision, action)));
         let (sent_in, invoked_ns) = (self.load.epoch.load(Ordering::Acquire), self.load.now_ns());
         let value = self.value();
         let expected = found.as_ref().map(|found| found.value.clone());
         let unknown = ClientAction::Swap { expected, value: value.clone(), outcome: None };
         let reply = swap(kv, &key, found, value).await;
-        self.note(key, invoked_ns, sent_in, Some(unknown), reply)
+        self.record(key, invoked_ns, sent_in, Some(unknown), reply)
     }
 
     fn value(&mut self) -> String {
@@ -272,13 +272,13 @@ impl RoundClient {
         format!("r{}c{}n{}", self.load.round, self.number, self.written)
     }
 
-    fn note(
+    fn record(
         &mut self,
         key: String,
         invoked_ns: u64,
         sent_in: u64,
         unknown: Option<ClientAction>,
-        reply: Result<RoundAnswer, Status>,
+        reply: Result<RoundResponse, Status>,
     ) -> bool {
         let client = self.number;
         if let Err(status) = &reply {
@@ -335,9 +335,9 @@ fn was_refused(status: &Status) -> bool {
     false
 }
 
-pub(super) fn timed<T>(message: T) -> Request<T> {
+pub(super) fn with_timeout<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.set_timeout(ANSWER_DEADLINE);
+    request.set_timeout(RESPONSE_TIMEOUT);
     request
 }
 
@@ -352,40 +352,43 @@ fn found(range: &RangeResponse) -> Option<ReadValue> {
     })
 }
 
-pub(crate) async fn read(kv: &mut KvClient<ClientLine>, key: &str) -> Result<RoundAnswer, Status> {
+pub(crate) async fn read(
+    kv: &mut KvClient<ClientChannel>,
+    key: &str,
+) -> Result<RoundResponse, Status> {
     let request = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
-    let answer = kv.range(timed(request)).await?.into_inner();
-    Ok((revision(answer.header.as_ref()), ClientAction::Read { found: found(&answer) }))
+    let response = kv.range(with_timeout(request)).await?.into_inner();
+    Ok((revision(response.header.as_ref()), ClientAction::Read { found: found(&response) }))
 }
 
 pub(crate) async fn write(
-    kv: &mut KvClient<ClientLine>,
+    kv: &mut KvClient<ClientChannel>,
     key: &str,
     value: String,
-) -> Result<RoundAnswer, Status> {
+) -> Result<RoundResponse, Status> {
     let request = PutRequest {
         key: key.to_owned().into(),
         value: value.clone().into(),
         ..PutRequest::default()
     };
-    let answer = kv.put(timed(request)).await?.into_inner();
-    Ok((revision(answer.header.as_ref()), ClientAction::Write { value }))
+    let response = kv.put(with_timeout(request)).await?.into_inner();
+    Ok((revision(response.header.as_ref()), ClientAction::Write { value }))
 }
 
 pub(crate) async fn delete(
-    kv: &mut KvClient<ClientLine>,
+    kv: &mut KvClient<ClientChannel>,
     key: &str,
-) -> Result<RoundAnswer, Status> {
+) -> Result<RoundResponse, Status> {
     let request =
         DeleteRangeRequest { key: key.to_owned().into(), ..DeleteRangeRequest::default() };
-    let answer = kv.delete_range(timed(request)).await?.into_inner();
-    let existed = Some(answer.deleted == 1);
-    Ok((revision(answer.header.as_ref()), ClientAction::Delete { existed }))
+    let response = kv.delete_range(with_timeout(request)).await?.into_inner();
+    let existed = Some(response.deleted == 1);
+    Ok((revision(response.header.as_ref()), ClientAction::Delete { existed }))
 }
 
 /// Puts two keys in one transaction and returns its revision.
 async fn write_pair(
-    kv: &mut KvClient<ClientLine>,
+    kv: &mut KvClient<ClientChannel>,
     pair: &[(String, String); 2],
 ) -> Result<i64, Status> {
     let put = |(key, value): &(String, String)| {
@@ -393,18 +396,19 @@ async fn write_pair(
         Op::RequestPut(PutRequest { key, value, ..PutRequest::default() })
     };
     let success = pair.iter().map(|one| RequestOp { request: Some(put(one)) }).collect();
-    let answer = kv.txn(timed(TxnRequest { success, ..TxnRequest::default() })).await?.into_inner();
-    Ok(revision(answer.header.as_ref()))
+    let response =
+        kv.txn(with_timeout(TxnRequest { success, ..TxnRequest::default() })).await?.into_inner();
+    Ok(revision(response.header.as_ref()))
 }
 
 /// Performs a Kubernetes-style update: puts the value if the key's mod revision is unchanged, and
 /// reads the key otherwise.
 async fn swap(
-    kv: &mut KvClient<ClientLine>,
+    kv: &mut KvClient<ClientChannel>,
     key: &str,
     seen: Option<ReadValue>,
     value: String,
-) -> Result<RoundAnswer, Status> {
+) -> Result<RoundResponse, Status> {
     let mod_revision = seen.as_ref().map_or(0, |found| found.mod_revision);
     let key = bytes::Bytes::copy_from_slice(key.as_bytes());
     let put = PutRequest { key: key.clone(), value: value.clone().into(), ..PutRequest::default() };
@@ -420,16 +424,18 @@ async fn swap(
         success: vec![RequestOp { request: Some(Op::RequestPut(put)) }],
         failure: vec![RequestOp { request: Some(Op::RequestRange(range)) }],
     };
-    let answer = kv.txn(timed(request)).await?.into_inner();
-    let outcome = if answer.succeeded {
+    let response = kv.txn(with_timeout(request)).await?.into_inner();
+    let outcome = if response.succeeded {
         SwapOutcome::Done
     } else {
-        match answer.responses.first().and_then(|operation| operation.response.as_ref()) {
-            Some(OpResponse::ResponseRange(range)) => SwapOutcome::Refused(found(range)),
-            other => return Err(Status::internal(format!("expected a range response, got {other:?}"))),
+        match response.responses.first().and_then(|operation| operation.response.as_ref()) {
+            Some(OpResponse::ResponseRange(range)) => SwapOutcome::Mismatch(found(range)),
+            other => {
+                return Err(Status::internal(format!("expected a range response, got {other:?}")));
+            }
         }
     };
     let expected = seen.map(|found| found.value);
-    let revision = revision(answer.header.as_ref());
+    let revision = revision(response.header.as_ref());
     Ok((revision, ClientAction::Swap { expected, value, outcome: Some(outcome) }))
 }

@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::client::RoundLoad;
-use super::{RECOVERY_DEADLINE, acknowledged};
+use super::{RECOVERY_DEADLINE, wait_for_acknowledged};
 use crate::process::{self, Member, POLL};
 
 /// The fault that is injected into the cluster in a round.
@@ -48,33 +48,33 @@ impl Fault {
 
     /// Injects the fault, waits until writes are acknowledged despite it where that is possible,
     /// and heals it. Returns how long no write was acknowledged.
-    pub(super) async fn strike(self, members: &mut [Member], load: &RoundLoad) -> Result<Duration> {
+    pub(super) async fn inject(self, members: &mut [Member], load: &RoundLoad) -> Result<Duration> {
         let leader = leader(members).await?;
         let follower = (leader + 1) % members.len();
         let gap = match self {
             Self::KillLeader => {
                 members[leader].kill()?;
-                let gap = writes_again(load).await?;
+                let gap = wait_for_new_write(load).await?;
                 members[leader].start()?;
                 gap
             }
             Self::KillFollower => {
                 members[follower].kill()?;
-                let gap = writes_again(load).await?;
-                acknowledged(load, load.acknowledged() + 50, "without a follower").await?;
+                let gap = wait_for_new_write(load).await?;
+                wait_for_acknowledged(load, load.acknowledged() + 50, "without a follower").await?;
                 members[follower].start()?;
                 gap
             }
             Self::StopLeader => {
                 let before = Instant::now();
                 members[leader].terminate().await?;
-                let gap = writes_again(load).await?.max(before.elapsed());
+                let gap = wait_for_new_write(load).await?.max(before.elapsed());
                 members[leader].start()?;
                 gap
             }
             Self::FreezeLeader => {
                 members[leader].freeze()?;
-                let gap = writes_again(load).await;
+                let gap = wait_for_new_write(load).await;
                 members[leader].thaw()?;
                 gap?
             }
@@ -85,7 +85,7 @@ impl Fault {
                 for member in members.iter_mut() {
                     member.start()?;
                 }
-                writes_again(load).await?
+                wait_for_new_write(load).await?
             }
         };
         for member in members {
@@ -118,7 +118,7 @@ async fn leader(members: &[Member]) -> Result<usize> {
 }
 
 /// Waits until a write sent after this call is acknowledged, and returns how long that took.
-pub(crate) async fn writes_again(load: &RoundLoad) -> Result<Duration> {
+pub(crate) async fn wait_for_new_write(load: &RoundLoad) -> Result<Duration> {
     let started = Instant::now();
     let epoch = load.next_epoch();
     while load.acknowledged_in(epoch) == 0 {

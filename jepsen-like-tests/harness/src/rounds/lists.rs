@@ -26,8 +26,8 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 
 use super::RECOVERY_DEADLINE;
-use super::client::{RoundLoad, timed};
-use crate::access::{ClientAccess, ClientLine};
+use super::client::{RoundLoad, with_timeout};
+use crate::access::{ClientAccess, ClientChannel};
 use crate::pause;
 
 const CLIENTS: usize = 3;
@@ -93,7 +93,7 @@ impl ListClients {
         });
         let mut tasks = Vec::new();
         for (client, endpoint) in (0..CLIENTS.max(endpoints.len())).zip(endpoints.iter().cycle()) {
-            let kv = KvClient::new(endpoint.line_when_asked()?);
+            let kv = KvClient::new(endpoint.connect_lazily()?);
             tasks.push(tokio::spawn(Arc::clone(&workload).run_client(client, kv)));
         }
         Ok(Self { workload, tasks })
@@ -122,7 +122,7 @@ impl ListClients {
             range_end: format!("{prefix}lists0").into(),
             ..RangeRequest::default()
         };
-        let mut kv = KvClient::new(endpoint.line_when_asked()?).max_decoding_message_size(1 << 30);
+        let mut kv = KvClient::new(endpoint.connect_lazily()?).max_decoding_message_size(1 << 30);
         let invoked_ns = workload.load.now_ns();
         let mut lists = pause::until("a read of all lists", RECOVERY_DEADLINE, async || {
             workload.read(&mut kv, vec![all.clone()]).await.map_err(|status| status.to_string())
@@ -143,7 +143,7 @@ impl ListWorkload {
     async fn run_client(
         self: Arc<Self>,
         client: usize,
-        mut kv: KvClient<ClientLine>,
+        mut kv: KvClient<ClientChannel>,
     ) -> Vec<ListTransaction> {
         // Count the random streams down from 255, because the single-key clients use the streams
         // from 0 upwards.
@@ -160,7 +160,7 @@ impl ListWorkload {
     async fn transact(
         &self,
         client: usize,
-        kv: &mut KvClient<ClientLine>,
+        kv: &mut KvClient<ClientChannel>,
         random: &mut ChaCha8Rng,
     ) -> Vec<ListTransaction> {
         let generations = self.generations.each_ref().map(|it| it.load(Ordering::Relaxed));
@@ -214,13 +214,14 @@ impl ListWorkload {
     /// Reads the ranges in one request.
     async fn read(
         &self,
-        kv: &mut KvClient<ClientLine>,
+        kv: &mut KvClient<ClientChannel>,
         ranges: Vec<RangeRequest>,
     ) -> Result<StoredLists, Status> {
         let serializable = self.isolation == ListIsolation::StaleReads;
         let read = |range| Some(Op::RequestRange(RangeRequest { serializable, ..range }));
         let success = ranges.into_iter().map(|range| RequestOp { request: read(range) }).collect();
-        let response = kv.txn(timed(TxnRequest { success, ..TxnRequest::default() })).await?;
+        let response =
+            kv.txn(with_timeout(TxnRequest { success, ..TxnRequest::default() })).await?;
         let mut lists = StoredLists::new();
         for operation in response.into_inner().responses {
             if let Some(OpResponse::ResponseRange(range)) = operation.response {
@@ -233,7 +234,7 @@ impl ListWorkload {
     /// Stores the `written` lists if no list has changed since it was read.
     async fn commit(
         &self,
-        kv: &mut KvClient<ClientLine>,
+        kv: &mut KvClient<ClientChannel>,
         lists: &StoredLists,
         written: &BTreeSet<String>,
     ) -> ListOutcome {
@@ -258,7 +259,7 @@ impl ListWorkload {
                 request.success.push(RequestOp { request: Some(Op::RequestPut(put)) });
             }
         }
-        match kv.txn(timed(request)).await {
+        match kv.txn(with_timeout(request)).await {
             Ok(response) if response.get_ref().succeeded => {
                 self.commits.fetch_add(1, Ordering::Relaxed);
                 ListOutcome::Committed(self.load.now_ns())

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 
 pub use fault::Fault;
-pub(crate) use fault::writes_again;
+pub(crate) use fault::wait_for_new_write;
 
 use crate::access::ClientAccess;
 use crate::process::{self, Member, POLL, Programs, ServerKind};
@@ -49,7 +49,7 @@ pub struct Summary {
     /// The number of rounds with findings.
     pub failed: u64,
     /// The number of operations that received a response.
-    pub answered: u64,
+    pub completed: u64,
     /// The number of operations with an unknown outcome.
     pub unknown: u64,
     /// The number of multi-key transactions that were checked.
@@ -76,7 +76,7 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, rounds: u64) -> 
     for round in 0..rounds {
         let fault = Fault::draw(seed, round);
         let started = Instant::now();
-        let findings = one_round(&mut members, seed, round, fault, &mut summary).await?;
+        let findings = run_round(&mut members, seed, round, fault, &mut summary).await?;
         let verdict = if findings.is_empty() { "ok" } else { "FAILED" };
         println!("round {round} {fault:?} {verdict} in {:.1} s", started.elapsed().as_secs_f64());
         for finding in &findings {
@@ -92,7 +92,7 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, rounds: u64) -> 
     Ok(summary)
 }
 
-async fn one_round(
+async fn run_round(
     members: &mut [Member],
     seed: u64,
     round: u64,
@@ -108,9 +108,11 @@ async fn one_round(
     let clients = client::start(&load, &endpoints, CLIENTS)?;
     let list_clients = ListClients::start(&load, &endpoints, ListIsolation::Strict)?;
 
-    acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "before the fault").await?;
-    let gap = fault.strike(members, &load).await?;
-    acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "after the fault").await?;
+    wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "before the fault")
+        .await?;
+    let gap = fault.inject(members, &load).await?;
+    wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "after the fault")
+        .await?;
 
     load.stop();
     let mut operations = Vec::new();
@@ -120,16 +122,22 @@ async fn one_round(
     let transactions = list_clients.finish(&endpoints[0]).await?;
     summary.transactions += transactions.len() as u64;
     summary.longest_gap_ms = summary.longest_gap_ms.max(gap.as_millis());
-    let mut findings =
-        verdict::judge(ServerKind::Engram, &urls, watchers, first_revision, operations, summary)
-            .await?;
+    let mut findings = verdict::check_round(
+        ServerKind::Engram,
+        &urls,
+        watchers,
+        first_revision,
+        operations,
+        summary,
+    )
+    .await?;
     let anomalies = checkers::list_append::check(&transactions);
     findings.extend(anomalies.iter().map(|anomaly| anomaly.finding.to_string()));
     Ok(findings)
 }
 
 /// Waits until the load has `count` acknowledged writes.
-pub(crate) async fn acknowledged(load: &RoundLoad, count: u64, when: &str) -> Result<()> {
+pub(crate) async fn wait_for_acknowledged(load: &RoundLoad, count: u64, when: &str) -> Result<()> {
     let deadline = Instant::now() + RECOVERY_DEADLINE;
     while load.acknowledged() < count {
         if Instant::now() > deadline {

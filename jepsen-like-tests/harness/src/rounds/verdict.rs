@@ -16,7 +16,7 @@ use super::{RECOVERY_DEADLINE, Summary};
 use crate::process::{self, POLL, ServerKind};
 use checkers::finding::{Finding, Promise};
 use checkers::history::{ClientAction, Operation};
-use checkers::linear::{self, HistoryRefusal};
+use checkers::linear::{self, LinearizabilityError};
 use checkers::{revision, watch};
 
 /// The number of a key's operations to print when its history is not linearizable.
@@ -29,8 +29,8 @@ pub(crate) async fn agreed_revision(urls: &[String]) -> Result<i64> {
     for url in urls {
         let mut kv = KvClient::new(process::dial(url).await?);
         let request = PutRequest { key: "settled".into(), ..PutRequest::default() };
-        let answer = kv.put(request).await?.into_inner();
-        last = answer.header.context("a response without a header")?.revision;
+        let response = kv.put(request).await?.into_inner();
+        last = response.header.context("a response without a header")?.revision;
     }
     hashes(urls, last).await?;
     Ok(last)
@@ -44,7 +44,7 @@ async fn hashes(urls: &[String], revision: i64) -> Result<Vec<u32>> {
         let deadline = Instant::now() + RECOVERY_DEADLINE;
         loop {
             match maintenance.hash_kv(HashKvRequest { revision }).await {
-                Ok(answer) => break hashes.push(answer.into_inner().hash),
+                Ok(response) => break hashes.push(response.into_inner().hash),
                 Err(status) if Instant::now() > deadline => bail!("{url}: {status}"),
                 Err(_) => crate::pause::pause(POLL).await,
             }
@@ -55,7 +55,7 @@ async fn hashes(urls: &[String], revision: i64) -> Result<Vec<u32>> {
 
 /// Runs all checks of a round and returns the findings as text. An empty list means that the round
 /// passed.
-pub(crate) async fn judge(
+pub(crate) async fn check_round(
     kind: ServerKind,
     urls: &[String],
     watchers: Vec<RoundsWatcher>,
@@ -81,9 +81,9 @@ pub(crate) async fn judge(
         let wrong = watch::check(&order, &seen, first_revision, last);
         findings.extend(wrong.map(|what| format!("the watch on {url}: {what}")));
     }
-    let answered = operations.iter().filter(|operation| operation.returned_ns.is_some()).count();
-    summary.answered += answered as u64;
-    summary.unknown += (operations.len() - answered) as u64;
+    let completed = operations.iter().filter(|operation| operation.returned_ns.is_some()).count();
+    summary.completed += completed as u64;
+    summary.unknown += (operations.len() - completed) as u64;
     match revision::Order::new(&order) {
         Err(gap) => findings.push(format!("the store's own order has a gap: {gap}")),
         Ok(order) => {
@@ -98,7 +98,7 @@ pub(crate) async fn judge(
 /// Drops the writes with an unknown outcome that left no trace in the store. This keeps the
 /// linearizability search small without affecting the result, because such a write need not have
 /// happened.
-fn leave_out_what_did_not_happen(
+fn drop_ineffective_operations(
     order: &revision::Order,
     key: &str,
     operations: &mut Vec<Operation>,
@@ -127,7 +127,7 @@ pub(crate) fn split_by_key(
         by_key.entry(operation.key.clone()).or_default().push(operation);
     }
     for (key, operations) in &mut by_key {
-        leave_out_what_did_not_happen(order, key, operations);
+        drop_ineffective_operations(order, key, operations);
         operations.sort_by_key(|operation| operation.invoked_ns);
     }
     by_key
@@ -135,31 +135,31 @@ pub(crate) fn split_by_key(
 
 /// Returns a finding for each key whose history is not linearizable.
 pub(crate) fn unlinearizable(order: &revision::Order, operations: Vec<Operation>) -> Vec<Finding> {
-    let finding = |text, shown_by| Finding { promise: Promise::OneOrder, text, shown_by };
+    let finding = |text, shown_by| Finding { promise: Promise::OneOrder, text, evidence: shown_by };
     split_by_key(order, operations)
         .iter()
         .filter_map(|(key, operations)| match linear::check(operations) {
             Ok(()) => None,
-            Err(HistoryRefusal::Undecided) => {
+            Err(LinearizabilityError::Undecided) => {
                 let text = format!("{key}: the search for an order ran out of its budget.");
                 Some(finding(text, Vec::new()))
             }
-            Err(HistoryRefusal::Illegal { explained, stuck_at }) => {
+            Err(LinearizabilityError::Illegal { explained, stuck_at }) => {
                 let text = format!(
                     "The history of {key} has no order: {explained} of its {} operations can be \
                      explained, and none can that includes the last one shown here.",
                     operations.len()
                 );
-                Some(finding(text, shown_until(operations, &stuck_at)))
+                Some(finding(text, format_until(operations, &stuck_at)))
             }
         })
         .collect()
 }
 
 /// Formats the operation `last` and the few operations that were sent before it.
-fn shown_until(operations: &[Operation], last: &str) -> Vec<String> {
-    let mut shown: Vec<String> = operations.iter().map(ToString::to_string).collect();
-    let at = shown.iter().position(|operation| operation == last).map_or(shown.len(), |at| at + 1);
-    shown.truncate(at);
-    shown.split_off(at.saturating_sub(OPERATIONS_SHOWN))
+fn format_until(operations: &[Operation], last: &str) -> Vec<String> {
+    let mut lines: Vec<String> = operations.iter().map(ToString::to_string).collect();
+    let at = lines.iter().position(|operation| operation == last).map_or(lines.len(), |at| at + 1);
+    lines.truncate(at);
+    lines.split_off(at.saturating_sub(OPERATIONS_SHOWN))
 }

@@ -91,13 +91,13 @@ async fn one_stream(
     requests.send(request).await?;
     let mut client =
         WatchClient::new(process::dial(url).await?).max_decoding_message_size(usize::MAX);
-    let mut answers =
+    let mut responses =
         client.watch(tokio_stream::wrappers::ReceiverStream::new(outgoing)).await?.into_inner();
-    while let Some(answer) = answers.message().await? {
-        if answer.canceled {
-            bail!("canceled: {}", answer.cancel_reason);
+    while let Some(response) = responses.message().await? {
+        if response.canceled {
+            bail!("canceled: {}", response.cancel_reason);
         }
-        let received = answer.events.iter().filter_map(change);
+        let received = response.events.iter().filter_map(change);
         changes.lock().unwrap_or_else(std::sync::PoisonError::into_inner).extend(received);
     }
     Ok(())

@@ -19,32 +19,32 @@ use crate::process::dial;
 const LATER_CHANGES: u64 = 200;
 
 /// Writes a random history to a fresh server.
-pub(super) async fn make(url: &str, plan: SnapshotsPlan) -> Result<()> {
+pub(super) async fn write_history(url: &str, plan: SnapshotsPlan) -> Result<()> {
     let channel = dial(url).await?;
     let mut kv = KvClient::new(channel.clone());
     let mut leases = LeaseClient::new(channel);
-    let mut dice = ChaCha8Rng::seed_from_u64(plan.seed);
+    let mut rng = ChaCha8Rng::seed_from_u64(plan.seed);
     for id in 1..=5_i64 {
         leases.lease_grant(pb::LeaseGrantRequest { id, ttl: 3600 + id }).await?;
     }
     for number in 0..plan.keys {
-        let lease = if dice.random_ratio(1, 10) { dice.random_range(1..=5) } else { 0 };
-        kv.put(put(&mut dice, &format!("key/{number}"), lease)).await?;
+        let lease = if rng.random_ratio(1, 10) { rng.random_range(1..=5) } else { 0 };
+        kv.put(put(&mut rng, &format!("key/{number}"), lease)).await?;
         if number == plan.keys / 2 {
             let revision = i64::try_from(number)? - 10;
             kv.compact(pb::CompactionRequest { revision, physical: true }).await?;
         }
-        if dice.random_ratio(1, 4) {
-            let again = dice.random_range(0..=number);
-            kv.put(put(&mut dice, &format!("key/{again}"), 0)).await?;
+        if rng.random_ratio(1, 4) {
+            let again = rng.random_range(0..=number);
+            kv.put(put(&mut rng, &format!("key/{again}"), 0)).await?;
         }
-        if dice.random_ratio(1, 8) {
-            kv.delete_range(delete(&format!("key/{}", dice.random_range(0..=number)))).await?;
+        if rng.random_ratio(1, 8) {
+            kv.delete_range(delete(&format!("key/{}", rng.random_range(0..=number)))).await?;
         }
     }
     let op = |request| pb::RequestOp { request: Some(request) };
     let mut success: Vec<_> =
-        (0..20).map(|n| op(Request::RequestPut(put(&mut dice, &format!("txn/{n}"), 0)))).collect();
+        (0..20).map(|n| op(Request::RequestPut(put(&mut rng, &format!("txn/{n}"), 0)))).collect();
     success.push(op(Request::RequestDeleteRange(pb::DeleteRangeRequest {
         key: "key/1".into(),
         range_end: "key/2".into(),
@@ -61,14 +61,18 @@ pub(super) async fn make(url: &str, plan: SnapshotsPlan) -> Result<()> {
 }
 
 /// Writes more random changes. If `compacting` is set, also compacts halfway through.
-pub(super) async fn go_on(channel: Channel, seed: u64, compacting: bool) -> Result<()> {
+pub(super) async fn write_more_changes(
+    channel: Channel,
+    seed: u64,
+    compacting: bool,
+) -> Result<()> {
     let mut kv = KvClient::new(channel);
-    let mut dice = ChaCha8Rng::seed_from_u64(seed ^ 0x9e37);
+    let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0x9e37);
     for number in 0..LATER_CHANGES {
-        let key = format!("key/{}", dice.random_range(0..LATER_CHANGES));
-        let header = match dice.random_ratio(1, 5) {
+        let key = format!("key/{}", rng.random_range(0..LATER_CHANGES));
+        let header = match rng.random_ratio(1, 5) {
             true => kv.delete_range(delete(&key)).await?.into_inner().header,
-            false => kv.put(put(&mut dice, &key, 0)).await?.into_inner().header,
+            false => kv.put(put(&mut rng, &key, 0)).await?.into_inner().header,
         };
         if compacting && number == LATER_CHANGES / 2 {
             let revision = header.unwrap_or_default().revision - 5;
@@ -78,8 +82,8 @@ pub(super) async fn go_on(channel: Channel, seed: u64, compacting: bool) -> Resu
     Ok(())
 }
 
-fn put(dice: &mut ChaCha8Rng, key: &str, lease: i64) -> pb::PutRequest {
-    let value: Vec<u8> = (0..dice.random_range(0..1000)).map(|_| dice.random()).collect();
+fn put(rng: &mut ChaCha8Rng, key: &str, lease: i64) -> pb::PutRequest {
+    let value: Vec<u8> = (0..rng.random_range(0..1000)).map(|_| rng.random()).collect();
     pb::PutRequest { key: key.to_owned().into(), value: value.into(), lease, ..Default::default() }
 }
 
@@ -95,7 +99,7 @@ pub(super) struct ServerContents {
 }
 
 /// Fetches all keys and leases from a server.
-pub(super) fn holds(tools: &Tools, url: &str) -> Result<ServerContents> {
+pub(super) fn fetch_contents(tools: &Tools, url: &str) -> Result<ServerContents> {
     let all = tools.etcdctl(url, &["get", "", "--prefix", "-w", "json"])?;
     let keys = serde_json::from_str::<Value>(&all)?["kvs"].take();
     let mut leases: Vec<String> =
@@ -105,7 +109,7 @@ pub(super) fn holds(tools: &Tools, url: &str) -> Result<ServerContents> {
 }
 
 /// Creates test users and roles without enabling authentication.
-pub(super) fn make_users(tools: &Tools, url: &str) -> Result<()> {
+pub(super) fn create_users(tools: &Tools, url: &str) -> Result<()> {
     tools.etcdctl(url, &["user", "add", "root:secret"])?;
     tools.etcdctl(url, &["user", "add", "ann:secret"])?;
     tools.etcdctl(url, &["role", "add", "reader"])?;
@@ -115,25 +119,25 @@ pub(super) fn make_users(tools: &Tools, url: &str) -> Result<()> {
 
 /// Returns the users and roles as etcdctl prints them.
 pub(super) fn users(tools: &Tools, url: &str) -> Result<Vec<String>> {
-    let asked = [
+    let commands = [
         &["user", "list"][..],
         &["role", "list"],
         &["user", "get", "ann"],
         &["role", "get", "reader"],
     ];
-    asked.iter().map(|words| tools.etcdctl(url, words)).collect()
+    commands.iter().map(|args| tools.etcdctl(url, args)).collect()
 }
 
 /// Returns etcdctl's output for a set of permission checks on a server with authentication enabled:
 /// users, roles, and rejected requests.
-pub(super) fn rights(tools: &Tools, url: &str) -> Result<Vec<String>> {
-    let root = |words: &[&str]| tools.etcdctl_as(url, "root:secret", words);
-    let refused = |user: Option<&str>, words: &[&str]| -> Result<String> {
-        let answer = match user {
-            Some(user) => tools.etcdctl_as(url, user, words),
-            None => tools.etcdctl(url, words),
+pub(super) fn probe_permissions(tools: &Tools, url: &str) -> Result<Vec<String>> {
+    let root = |args: &[&str]| tools.etcdctl_as(url, "root:secret", args);
+    let rejected = |user: Option<&str>, args: &[&str]| -> Result<String> {
+        let result = match user {
+            Some(user) => tools.etcdctl_as(url, user, args),
+            None => tools.etcdctl(url, args),
         };
-        let error = answer.err().context("the request was not rejected")?.to_string();
+        let error = result.err().context("the request was not rejected")?.to_string();
         // Keep only the last line, which is etcdctl's error. The earlier lines contain this run's
         // ports.
         Ok(error.lines().last().unwrap_or_default().to_owned())
@@ -143,9 +147,9 @@ pub(super) fn rights(tools: &Tools, url: &str) -> Result<Vec<String>> {
         root(&["role", "list"])?,
         root(&["role", "get", "reader"])?,
         tools.etcdctl_as(url, "ann:secret", &["get", "key/", "key0", "--keys-only"])?,
-        refused(Some("ann:secret"), &["get", "txn/1"])?,
-        refused(Some("ann:secret"), &["put", "key/1", "x"])?,
-        refused(Some("ann:wrong"), &["get", "key/1"])?,
-        refused(None, &["get", "key/1"])?,
+        rejected(Some("ann:secret"), &["get", "txn/1"])?,
+        rejected(Some("ann:secret"), &["put", "key/1", "x"])?,
+        rejected(Some("ann:wrong"), &["get", "key/1"])?,
+        rejected(None, &["get", "key/1"])?,
     ])
 }

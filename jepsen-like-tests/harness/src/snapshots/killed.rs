@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::history::{make, make_users, rights};
+use super::history::{create_users, probe_permissions, write_history};
 use super::load::{WriteLoad, token};
-use super::tools::{Tools, on, on_guarded, on_with};
-use super::{Hash, SnapshotsOutcome, SnapshotsPlan, equal, single};
+use super::tools::{Tools, start_on, start_on_with_auth, start_on_with_flags};
+use super::{Hash, SnapshotsOutcome, SnapshotsPlan, ensure_equal, start_single};
 use crate::process::{Member, Programs, ServerKind, cluster};
 
 /// The etcd flags that make its database lag behind its WAL.
@@ -27,7 +27,7 @@ const WRITES_BEHIND: u64 = 100;
 const ROOT: &str = "root:secret";
 
 /// Runs all checks that import the data directory of a killed etcd.
-pub(super) async fn killed(
+pub(super) async fn check_killed_etcd(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
@@ -35,55 +35,63 @@ pub(super) async fn killed(
     outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let folder = folder.join("killed");
-    let alone = alone(tools, programs, &folder.join("one"), plan, outcome).await?;
-    let third = of_three(tools, programs, &folder.join("three"), plan, outcome).await?;
-    bad_logs(tools, &folder, &alone, &third, outcome)
+    let alone = check_single_member(tools, programs, &folder.join("one"), plan, outcome).await?;
+    let third = check_one_of_three(tools, programs, &folder.join("three"), plan, outcome).await?;
+    check_damaged_wals(tools, &folder, &alone, &third, outcome)
 }
 
 /// Checks the import from a killed single-member etcd with authentication, and returns its data
 /// directory.
-async fn alone(
+async fn check_single_member(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
     plan: SnapshotsPlan,
     outcome: &mut SnapshotsOutcome,
 ) -> Result<PathBuf> {
-    let mut etcd = single(programs, ServerKind::Etcd, folder, &LAGGING).await?;
+    let mut etcd = start_single(programs, ServerKind::Etcd, folder, &LAGGING).await?;
     let url = etcd.client_url().to_owned();
-    make(&url, plan).await?;
-    make_users(tools, &url)?;
+    write_history(&url, plan).await?;
+    create_users(tools, &url)?;
     tools.etcdctl(&url, &["auth", "enable"])?;
     tools.etcdctl_as(&url, ROOT, &["user", "add", "bob:secret"])?;
     tools.etcdctl_as(&url, ROOT, &["user", "delete", "bob"])?;
     let load =
         WriteLoad::begin(&url, Some(&token(&url, "root", "secret").await?), plan.seed).await?;
-    load.reach(WRITES).await?;
-    load.leave_behind(WRITES_BEHIND).await?;
+    load.wait_for_writes(WRITES).await?;
+    load.write_to_wal_only(WRITES_BEHIND).await?;
     etcd.kill()?;
-    let answered = load.end().await?;
+    let acknowledged = load.end().await?;
 
     let data = folder.join("m0");
     let copy = tools.path("killed-copy");
     copy_folder(&data, Path::new(&copy))?;
-    let mut etcd = on_guarded(tools, ServerKind::Etcd, &copy, ROOT).await?;
-    let theirs = known(tools, etcd.client_url())?;
+    let mut etcd = start_on_with_auth(tools, ServerKind::Etcd, &copy, ROOT).await?;
+    let etcd_state = fetch_authenticated_state(tools, etcd.client_url())?;
     etcd.terminate().await?;
     let hash = tools.etcdutl_hash(&format!("{copy}/member/snap/db"))?;
 
-    let (into, said) = tools.import_said(&data.display().to_string(), "killed-imported")?;
-    outcome.check("etcd's database was behind its log", has(&said, "was behind its log"));
+    let (into, output) =
+        tools.import_with_output(&data.display().to_string(), "killed-imported")?;
+    outcome.check(
+        "etcd's database was behind its log",
+        ensure_contains(&output, "was behind its log"),
+    );
     outcome.check("a killed etcd's directory hashes as etcd's own restart", {
-        equal(tools.engram_hash(&into)?, hash)
+        ensure_equal(tools.engram_hash(&into)?, hash)
     });
     outcome.check("no answered write is lost", {
         let (_, revision, _): Hash = hash;
-        held(revision >= answered, || format!("{answered} was answered, {revision} is there"))
+        ensure_that(revision >= acknowledged, || {
+            format!("{acknowledged} was answered, {revision} is there")
+        })
     });
-    let mut engram = on_guarded(tools, ServerKind::Engram, &into, ROOT).await?;
-    let ours = known(tools, engram.client_url())?;
-    outcome
-        .check("keys, leases, users and roles are as after etcd's restart", equal(&ours, &theirs));
+    let mut engram = start_on_with_auth(tools, ServerKind::Engram, &into, ROOT).await?;
+    let engram_state = fetch_authenticated_state(tools, engram.client_url())?;
+    outcome.check(
+        "keys, leases, users and roles are as after etcd's restart",
+        ensure_equal(&engram_state, &etcd_state),
+    );
     let write = tools.etcdctl_as(engram.client_url(), ROOT, &["put", "later", "x"]);
     outcome.check("Engram goes on from there", write.map(drop));
     engram.terminate().await?;
@@ -93,7 +101,7 @@ async fn alone(
 
 /// Checks the import from one member of a killed three-member etcd cluster, and returns that
 /// member's data directory.
-async fn of_three(
+async fn check_one_of_three(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
@@ -107,35 +115,39 @@ async fn of_three(
         member.ready().await?;
     }
     let url = members[1].client_url().to_owned();
-    make(&url, SnapshotsPlan { keys: plan.keys / 4 + 50, ..plan }).await?;
+    write_history(&url, SnapshotsPlan { keys: plan.keys / 4 + 50, ..plan }).await?;
     let load = WriteLoad::begin(&url, None, plan.seed).await?;
-    load.reach(WRITES).await?;
-    load.leave_behind(WRITES_BEHIND).await?;
+    load.wait_for_writes(WRITES).await?;
+    load.write_to_wal_only(WRITES_BEHIND).await?;
     members.iter_mut().try_for_each(Member::kill)?;
     load.end().await?;
 
     let data = folder.join("m0");
     let copy = tools.path("three-copy");
     copy_folder(&data, Path::new(&copy))?;
-    let mut etcd = on_with(programs, ServerKind::Etcd, &copy, &["--force-new-cluster"]).await?;
+    let mut etcd =
+        start_on_with_flags(programs, ServerKind::Etcd, &copy, &["--force-new-cluster"]).await?;
     etcd.terminate().await?;
     let hash = tools.etcdutl_hash(&format!("{copy}/member/snap/db"))?;
 
-    let (into, said) = tools.import_said(&data.display().to_string(), "three-imported")?;
-    outcome.check("a member's database was behind its log", has(&said, "was behind its log"));
+    let (into, output) = tools.import_with_output(&data.display().to_string(), "three-imported")?;
+    outcome.check(
+        "a member's database was behind its log",
+        ensure_contains(&output, "was behind its log"),
+    );
     outcome.check("one member of three hashes as etcd that goes on alone", {
-        equal(tools.engram_hash(&into)?, hash)
+        ensure_equal(tools.engram_hash(&into)?, hash)
     });
-    let mut engram = on(programs, ServerKind::Engram, &into).await?;
+    let mut engram = start_on(programs, ServerKind::Engram, &into).await?;
     let url = engram.client_url();
-    outcome.check("Engram answers that hash", equal(tools.endpoint_hash(url)?, hash));
+    outcome.check("Engram answers that hash", ensure_equal(tools.endpoint_hash(url)?, hash));
     engram.terminate().await?;
     Ok(data)
 }
 
 /// Checks that WALs with damage that a crash cannot cause are rejected without writing anything,
 /// and that a torn tail is accepted.
-fn bad_logs(
+fn check_damaged_wals(
     tools: &Tools,
     folder: &Path,
     data: &Path,
@@ -173,12 +185,13 @@ fn bad_logs(
     let from = data.display().to_string();
     for (case, files) in cases {
         let wal = write_log(&folder.join(case), &files)?;
-        let refused = tools.import_refused(&from, &["--from-wal-dir", &wal], "etcd's log in");
-        outcome.check(&format!("a log that is {case} is refused"), refused);
+        let rejected =
+            tools.expect_import_failure(&from, &["--from-wal-dir", &wal], "etcd's log in");
+        outcome.check(&format!("a log that is {case} is refused"), rejected);
     }
     let torn = write_log(&folder.join("torn"), &one(&whole[..whole.len() - 5]))?;
-    let said = tools.import_flags(&from, "torn-imported", &["--from-wal-dir", &torn])?.1;
-    outcome.check("a torn end is no damage", has(&said, "is torn"));
+    let output = tools.import_flags(&from, "torn-imported", &["--from-wal-dir", &torn])?.1;
+    outcome.check("a torn end is no damage", ensure_contains(&output, "is torn"));
     Ok(())
 }
 
@@ -191,8 +204,8 @@ fn write_log(folder: &Path, files: &[(String, Vec<u8>)]) -> Result<String> {
 }
 
 /// Returns the keys, leases and effective permissions of a server with authentication enabled.
-fn known(tools: &Tools, url: &str) -> Result<Vec<String>> {
-    let mut known = rights(tools, url)?;
+fn fetch_authenticated_state(tools: &Tools, url: &str) -> Result<Vec<String>> {
+    let mut known = probe_permissions(tools, url)?;
     let all = tools.etcdctl_as(url, ROOT, &["get", "", "--prefix", "-w", "json"])?;
     known.push(serde_json::from_str::<serde_json::Value>(&all)?["kvs"].to_string());
     let leases = tools.etcdctl_as(url, ROOT, &["lease", "list"])?;
@@ -217,11 +230,13 @@ fn copy_folder(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-fn has(said: &str, words: &str) -> Result<()> {
-    held(said.contains(words), || format!("{words:?} is missing from the output: {said}"))
+fn ensure_contains(output: &str, expected: &str) -> Result<()> {
+    ensure_that(output.contains(expected), || {
+        format!("{expected:?} is missing from the output: {output}")
+    })
 }
 
-fn held(held: bool, otherwise: impl FnOnce() -> String) -> Result<()> {
-    ensure!(held, "{}", otherwise());
+fn ensure_that(condition: bool, otherwise: impl FnOnce() -> String) -> Result<()> {
+    ensure!(condition, "{}", otherwise());
     Ok(())
 }

@@ -5,18 +5,18 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::tools::{Tools, on};
-use super::{SnapshotsOutcome, single};
+use super::tools::{Tools, start_on};
+use super::{SnapshotsOutcome, start_single};
 use crate::process::{Programs, ServerKind};
 
 /// Adds a learner, removes it, and checks that saved snapshots list its ID as removed.
-pub(super) async fn left(
+pub(super) async fn check_removed_member(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
     outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
-    let mut engram = single(programs, ServerKind::Engram, &folder.join("left"), &[]).await?;
+    let mut engram = start_single(programs, ServerKind::Engram, &folder.join("left"), &[]).await?;
     let url = engram.client_url().to_owned();
     let peer = "--peer-urls=http://127.0.0.1:1";
     let added = tools.etcdctl(&url, &["member", "add", "gone", "--learner", peer])?;
@@ -30,16 +30,19 @@ pub(super) async fn left(
     tools.etcdctl(&url, &["member", "remove", id])?;
     let after = tools.save(&url, "after.db")?;
     let listed = (names(&before)?, names(&after)?);
-    outcome.check("a member that left is in members_removed", super::equal(listed, (false, true)));
+    outcome.check(
+        "a member that left is in members_removed",
+        super::ensure_equal(listed, (false, true)),
+    );
     engram.kill()?;
     engram.start()?;
     engram.ready().await?;
     let again = tools.save(&url, "again-after.db")?;
-    outcome.check("and still is after a restart", super::equal(names(&again)?, true));
+    outcome.check("and still is after a restart", super::ensure_equal(names(&again)?, true));
     engram.terminate().await?;
-    outcome.check("both tools tell the same of that file", tools.statuses_agree(&after));
+    outcome.check("both tools tell the same of that file", tools.check_statuses_agree(&after));
     let data = tools.etcdutl_restore(&after, "left-restored", &[])?;
-    let mut etcd = on(programs, ServerKind::Etcd, &data).await?;
+    let mut etcd = start_on(programs, ServerKind::Etcd, &data).await?;
     let value = tools.etcdctl(etcd.client_url(), &["get", "key", "--print-value-only"])?;
     etcd.terminate().await?;
     outcome.check("etcd serves that file", {

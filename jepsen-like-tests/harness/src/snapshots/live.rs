@@ -11,9 +11,9 @@ use rustix::process::Signal;
 use services::etcdserverpb::kv_client::KvClient;
 use tonic::transport::Channel;
 
-use super::history::{self, make};
-use super::tools::{Tools, on};
-use super::{SnapshotsOutcome, SnapshotsPlan, single};
+use super::history::{self, write_history};
+use super::tools::{Tools, start_on};
+use super::{SnapshotsOutcome, SnapshotsPlan, start_single};
 use crate::pause::until;
 use crate::process::{Programs, ServerKind, dial};
 
@@ -22,12 +22,12 @@ use crate::process::{Programs, ServerKind, dial};
 const UNREAD_CHANGES: usize = 3000;
 const UNREAD_VALUE_BYTES: usize = 4000;
 /// The number of changes sent concurrently.
-const ABREAST: usize = 64;
+const CONCURRENT_PUTS: usize = 64;
 /// The timeout for the copy to print an expected line.
-const PATIENCE: Duration = Duration::from_secs(30);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks a live copy of an etcd that is written to and compacted during the copy.
-pub(super) async fn followed(
+pub(super) async fn check_live_copy(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
@@ -35,11 +35,12 @@ pub(super) async fn followed(
     outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let mut etcd =
-        single(programs, ServerKind::Etcd, &folder.join("live"), &["--unsafe-no-fsync"]).await?;
+        start_single(programs, ServerKind::Etcd, &folder.join("live"), &["--unsafe-no-fsync"])
+            .await?;
     let url = etcd.client_url().to_owned();
-    make(&url, plan).await?;
-    let mut empty = single(programs, ServerKind::Engram, &folder.join("empty"), &[]).await?;
-    let writer = tokio::spawn(history::go_on(dial(&url).await?, plan.seed, true));
+    write_history(&url, plan).await?;
+    let mut empty = start_single(programs, ServerKind::Engram, &folder.join("empty"), &[]).await?;
+    let writer = tokio::spawn(history::write_more_changes(dial(&url).await?, plan.seed, true));
     let copied = tools.migrate(&url, empty.client_url(), &[]);
     outcome.check("a live copy into an empty member is equal", copied.map(drop));
     writer.await??;
@@ -48,15 +49,15 @@ pub(super) async fn followed(
     empty.terminate().await?;
     let file = tools.save(&url, "live.db")?;
     let into = tools.import(&file, "followed")?;
-    let mut engram = on(programs, ServerKind::Engram, &into).await?;
+    let mut engram = start_on(programs, ServerKind::Engram, &into).await?;
     let imported = tools.endpoint_hash(&url)?.1;
-    history::go_on(dial(&url).await?, plan.seed + 1, false).await?;
+    history::write_more_changes(dial(&url).await?, plan.seed + 1, false).await?;
     // Compact the imported revisions only in the source. The copy must repeat the compaction in the
     // target.
     tools.etcdctl(&url, &["compaction", &imported.to_string()])?;
     let exact = tools.migrate(&url, engram.client_url(), &[]);
-    let proved = exact.and_then(|said| {
-        ensure!(said.contains("HashKV equal"), "no hash was compared: {said}");
+    let proved = exact.and_then(|output| {
+        ensure!(output.contains("HashKV equal"), "no hash was compared: {output}");
         Ok(())
     });
     outcome.check("a copy that began with an import has the same HashKV", proved);
@@ -67,30 +68,32 @@ pub(super) async fn followed(
 
 /// Checks a live copy that is paused until the source has compacted revisions that the copy has not
 /// read.
-pub(super) async fn stalled(
+pub(super) async fn check_stalled_copy(
     programs: &Programs,
     folder: &Path,
     plan: SnapshotsPlan,
     outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let mut etcd =
-        single(programs, ServerKind::Etcd, &folder.join("ahead"), &["--unsafe-no-fsync"]).await?;
+        start_single(programs, ServerKind::Etcd, &folder.join("ahead"), &["--unsafe-no-fsync"])
+            .await?;
     let url = etcd.client_url().to_owned();
-    make(&url, plan).await?;
-    let mut engram = single(programs, ServerKind::Engram, &folder.join("behind"), &[]).await?;
+    write_history(&url, plan).await?;
+    let mut engram =
+        start_single(programs, ServerKind::Engram, &folder.join("behind"), &[]).await?;
     let log = folder.join("stalled.log");
     let mut command = with_this_thread(&programs.engram);
     let endpoints = format!("--endpoints={}", engram.client_url());
     command.args(["ctl", "migrate", "--follow", "--from", &url, &endpoints]);
     let mut copy = Process::start("migrate", command, &log)?;
-    said(&mut copy, &log, "both sides are equal; following").await?;
+    wait_for_output(&mut copy, &log, "both sides are equal; following").await?;
     copy.signal(Signal::STOP)?;
-    unread(dial(&url).await?).await?;
+    write_and_compact(dial(&url).await?).await?;
     copy.signal(Signal::CONT)?;
-    let went_on = said(&mut copy, &log, "what differs is copied once more").await;
-    outcome.check("a copy that was overtaken by a compaction goes on", went_on);
+    let resumed = wait_for_output(&mut copy, &log, "what differs is copied once more").await;
+    outcome.check("a copy that was overtaken by a compaction goes on", resumed);
     copy.signal(Signal::INT)?;
-    let proved = said(&mut copy, &log, "equal: ").await;
+    let proved = wait_for_output(&mut copy, &log, "equal: ").await;
     outcome.check("and both sides are equal then", proved);
     engram.terminate().await?;
     etcd.terminate().await?;
@@ -98,11 +101,11 @@ pub(super) async fn stalled(
 }
 
 /// Waits until the copy process prints a line that contains the given text.
-async fn said(copy: &mut Process, log: &Path, words: &str) -> Result<()> {
-    let what = format!("the copy says {words:?}");
-    until(&what, PATIENCE, async || {
+async fn wait_for_output(copy: &mut Process, log: &Path, expected: &str) -> Result<()> {
+    let what = format!("the copy says {expected:?}");
+    until(&what, OUTPUT_TIMEOUT, async || {
         let text = std::fs::read_to_string(log).unwrap_or_default();
-        match text.lines().any(|line| line.contains(words)) {
+        match text.lines().any(|line| line.contains(expected)) {
             true => Ok(Ok(())),
             // The process may have printed the line and exited between reading the log and this
             // check.
@@ -116,10 +119,10 @@ async fn said(copy: &mut Process, log: &Path, words: &str) -> Result<()> {
 
 /// Writes keys that the paused copy does not read, deletes some of the original keys, and compacts
 /// the whole history.
-async fn unread(channel: Channel) -> Result<()> {
+async fn write_and_compact(channel: Channel) -> Result<()> {
     let mut kv = KvClient::new(channel);
-    for begin in (0..UNREAD_CHANGES).step_by(ABREAST) {
-        let puts = (begin..begin + ABREAST).map(|number| {
+    for begin in (0..UNREAD_CHANGES).step_by(CONCURRENT_PUTS) {
+        let puts = (begin..begin + CONCURRENT_PUTS).map(|number| {
             let put = pb::PutRequest {
                 key: format!("key/{}", number % 500).into(),
                 value: vec![b'v'; UNREAD_VALUE_BYTES].into(),

@@ -36,14 +36,14 @@ struct AcknowledgedWrites {
     writes: AtomicU64,
     revision: AtomicI64,
     /// Whether the writers have stopped requesting compactions.
-    keeps_all: AtomicBool,
+    skip_compaction: AtomicBool,
 }
 
 /// Authenticates as a user and returns the token.
 pub(super) async fn token(url: &str, name: &str, password: &str) -> Result<String> {
     let request = pb::AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-    let answer = AuthClient::new(dial(url).await?).authenticate(request).await?;
-    Ok(answer.into_inner().token)
+    let response = AuthClient::new(dial(url).await?).authenticate(request).await?;
+    Ok(response.into_inner().token)
 }
 
 impl WriteLoad {
@@ -56,7 +56,7 @@ impl WriteLoad {
                 kv: KvClient::new(channel.clone()),
                 leases: LeaseClient::new(channel.clone()),
                 token: token.map(str::to_owned),
-                dice: ChaCha8Rng::seed_from_u64(seed + number),
+                rng: ChaCha8Rng::seed_from_u64(seed + number),
                 number,
                 seen: Arc::clone(&seen),
             };
@@ -66,7 +66,7 @@ impl WriteLoad {
     }
 
     /// Waits until `writes` writes have been acknowledged.
-    pub(super) async fn reach(&self, writes: u64) -> Result<()> {
+    pub(super) async fn wait_for_writes(&self, writes: u64) -> Result<()> {
         let deadline = Instant::now() + DEADLINE;
         while self.seen.writes.load(Ordering::Acquire) < writes {
             ensure!(Instant::now() < deadline, "the server acknowledged too few writes");
@@ -78,9 +78,9 @@ impl WriteLoad {
 
     /// Stops compacting, because a compaction makes etcd commit its database, and then waits for
     /// `writes` more writes that are only in its WAL.
-    pub(super) async fn leave_behind(&self, writes: u64) -> Result<()> {
-        self.seen.keeps_all.store(true, Ordering::Release);
-        self.reach(self.seen.writes.load(Ordering::Acquire) + writes).await
+    pub(super) async fn write_to_wal_only(&self, writes: u64) -> Result<()> {
+        self.seen.skip_compaction.store(true, Ordering::Release);
+        self.wait_for_writes(self.seen.writes.load(Ordering::Acquire) + writes).await
     }
 
     /// Waits for the writers to finish after their server was killed, and returns the highest
@@ -97,7 +97,7 @@ struct LoadWriter {
     kv: KvClient<Channel>,
     leases: LeaseClient<Channel>,
     token: Option<String>,
-    dice: ChaCha8Rng,
+    rng: ChaCha8Rng,
     number: u64,
     seen: Arc<AcknowledgedWrites>,
 }
@@ -112,7 +112,7 @@ impl LoadWriter {
         }
     }
 
-    fn ask<M>(&self, message: M) -> Request<M> {
+    fn build_request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
         if let Some(token) = &self.token {
             let token = token.parse().expect("a token is plain text");
@@ -123,21 +123,23 @@ impl LoadWriter {
 
     /// Performs one random write and returns its revision, or `None` if the server is gone.
     async fn step(&mut self, count: i64) -> Option<i64> {
-        let key = format!("key/{}", self.dice.random_range(0..50));
-        let header = match self.dice.random_range(0..20_u8) {
+        let key = format!("key/{}", self.rng.random_range(0..50));
+        let header = match self.rng.random_range(0..20_u8) {
             17..19 => return self.lease(&key, count).await,
-            19 if !self.seen.keeps_all.load(Ordering::Acquire) => return self.compact().await,
+            19 if !self.seen.skip_compaction.load(Ordering::Acquire) => {
+                return self.compact().await;
+            }
             0..10 | 19.. => {
-                let put = self.ask(self.put(&key, 0));
+                let put = self.build_request(self.put(&key, 0));
                 self.kv.put(put).await.ok()?.into_inner().header
             }
             10..13 => {
                 let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
-                let delete = self.ask(delete);
+                let delete = self.build_request(delete);
                 self.kv.delete_range(delete).await.ok()?.into_inner().header
             }
             13..17 => {
-                let txn = self.ask(self.txn(&key));
+                let txn = self.build_request(self.txn(&key));
                 self.kv.txn(txn).await.ok()?.into_inner().header
             }
         };
@@ -181,12 +183,12 @@ impl LoadWriter {
     /// its key.
     async fn lease(&mut self, key: &str, count: i64) -> Option<i64> {
         let id = 1_000_000 * (1 + self.number.cast_signed()) + count;
-        let grant = self.ask(pb::LeaseGrantRequest { id, ttl: 3600 });
+        let grant = self.build_request(pb::LeaseGrantRequest { id, ttl: 3600 });
         self.leases.lease_grant(grant).await.ok()?;
-        let put = self.ask(self.put(key, id));
+        let put = self.build_request(self.put(key, id));
         let header = self.kv.put(put).await.ok()?.into_inner().header;
         if count % 2 == 0 {
-            let revoke = self.ask(pb::LeaseRevokeRequest { id });
+            let revoke = self.build_request(pb::LeaseRevokeRequest { id });
             return Some(
                 self.leases.lease_revoke(revoke).await.ok()?.into_inner().header?.revision,
             );
@@ -198,9 +200,9 @@ impl LoadWriter {
     /// further, the rejection still counts as a write.
     async fn compact(&mut self) -> Option<i64> {
         let revision = self.seen.revision.load(Ordering::Acquire) - 40;
-        let request = self.ask(pb::CompactionRequest { revision, physical: false });
+        let request = self.build_request(pb::CompactionRequest { revision, physical: false });
         match self.kv.compact(request).await {
-            Ok(answer) => Some(answer.into_inner().header?.revision),
+            Ok(response) => Some(response.into_inner().header?.revision),
             Err(status) if status.code() == tonic::Code::OutOfRange => Some(revision),
             Err(_) => None,
         }

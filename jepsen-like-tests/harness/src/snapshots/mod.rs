@@ -17,8 +17,8 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use self::history::{holds, make, make_users, users};
-use self::tools::{Tools, on, on_guarded};
+use self::history::{create_users, fetch_contents, users, write_history};
+use self::tools::{Tools, start_on, start_on_with_auth};
 use crate::process::{Member, Programs, ServerKind, cluster};
 
 /// The settings of a run.
@@ -41,8 +41,8 @@ pub struct SnapshotsOutcome {
 }
 
 impl SnapshotsOutcome {
-    fn check(&mut self, what: &str, held: Result<()>) {
-        match held {
+    fn check(&mut self, what: &str, result: Result<()>) {
+        match result {
             Ok(()) => self.passed += 1,
             Err(error) => self.failed.push(format!("{what}: {error:#}")),
         }
@@ -59,16 +59,16 @@ pub async fn run(
 ) -> Result<SnapshotsOutcome> {
     let tools = Tools::new(programs, folder);
     let mut outcome = SnapshotsOutcome::default();
-    let saved = out(&tools, programs, folder, plan, &mut outcome).await?;
-    back(&tools, programs, &saved, &mut outcome).await?;
-    guarded(&tools, programs, &saved, &mut outcome).await?;
-    three(&tools, programs, &saved, &mut outcome).await?;
-    raised(&tools, programs, &saved, &mut outcome).await?;
-    refused(&tools, &saved, &mut outcome)?;
-    left::left(&tools, programs, folder, &mut outcome).await?;
-    killed::killed(&tools, programs, folder, plan, &mut outcome).await?;
-    live::followed(&tools, programs, folder, plan, &mut outcome).await?;
-    live::stalled(programs, folder, plan, &mut outcome).await?;
+    let saved = check_export(&tools, programs, folder, plan, &mut outcome).await?;
+    check_import(&tools, programs, &saved, &mut outcome).await?;
+    check_auth_round_trip(&tools, programs, &saved, &mut outcome).await?;
+    check_three_member_restore(&tools, programs, &saved, &mut outcome).await?;
+    check_bumped_revision(&tools, programs, &saved, &mut outcome).await?;
+    check_damaged_files(&tools, &saved, &mut outcome)?;
+    left::check_removed_member(&tools, programs, folder, &mut outcome).await?;
+    killed::check_killed_etcd(&tools, programs, folder, plan, &mut outcome).await?;
+    live::check_live_copy(&tools, programs, folder, plan, &mut outcome).await?;
+    live::check_stalled_copy(programs, folder, plan, &mut outcome).await?;
     Ok(outcome)
 }
 
@@ -76,66 +76,68 @@ pub async fn run(
 struct SavedSnapshot {
     file: String,
     hash: Hash,
-    held: history::ServerContents,
+    contents: history::ServerContents,
 }
 
 /// A `HashKV` result: the hash, the revision and the compacted revision.
 type Hash = (u32, i64, i64);
 
 /// Saves a snapshot from Engram, and checks that etcd's tools restore it and that etcd serves it.
-async fn out(
+async fn check_export(
     tools: &Tools,
     programs: &Programs,
     folder: &Path,
     plan: SnapshotsPlan,
     outcome: &mut SnapshotsOutcome,
 ) -> Result<SavedSnapshot> {
-    let mut engram = single(programs, ServerKind::Engram, &folder.join("first"), &[]).await?;
-    make(engram.client_url(), plan).await?;
+    let mut engram = start_single(programs, ServerKind::Engram, &folder.join("first"), &[]).await?;
+    write_history(engram.client_url(), plan).await?;
     let file = tools.save(engram.client_url(), "engram.db")?;
     let hash = tools.endpoint_hash(engram.client_url())?;
-    let held = holds(tools, engram.client_url())?;
+    let contents = fetch_contents(tools, engram.client_url())?;
     engram.terminate().await?;
     outcome.check("etcdutl finds the file sound", tools.etcdutl_status(&file).map(drop));
-    outcome.check("both tools tell the same of the file", tools.statuses_agree(&file));
+    outcome.check("both tools tell the same of the file", tools.check_statuses_agree(&file));
     outcome.check(
         "etcdutl hashes the file as the server did",
-        equal(tools.etcdutl_hash(&file)?, hash),
+        ensure_equal(tools.etcdutl_hash(&file)?, hash),
     );
-    outcome.check("engram util hashes it so too", equal(tools.engram_hash(&file)?, hash));
+    outcome.check("engram util hashes it so too", ensure_equal(tools.engram_hash(&file)?, hash));
     let data = tools.etcdutl_restore(&file, "restored", &[])?;
-    let mut etcd = on(programs, ServerKind::Etcd, &data).await?;
+    let mut etcd = start_on(programs, ServerKind::Etcd, &data).await?;
     let url = etcd.client_url().to_owned();
-    outcome.check("etcd answers the same HashKV", equal(tools.endpoint_hash(&url)?, hash));
-    outcome.check("etcd holds the same", equal(&holds(tools, &url)?, &held));
+    outcome.check("etcd answers the same HashKV", ensure_equal(tools.endpoint_hash(&url)?, hash));
+    outcome.check("etcd holds the same", ensure_equal(&fetch_contents(tools, &url)?, &contents));
     outcome.check("etcd takes writes", tools.etcdctl(&url, &["put", "later", "x"]).map(drop));
     etcd.terminate().await?;
-    Ok(SavedSnapshot { file, hash, held })
+    Ok(SavedSnapshot { file, hash, contents })
 }
 
 /// Checks imports from etcd into Engram: a snapshot, a data directory, a directory in use, and the
 /// directory of a killed etcd.
-async fn back(
+async fn check_import(
     tools: &Tools,
     programs: &Programs,
     saved: &SavedSnapshot,
     outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let data = tools.etcdutl_restore(&saved.file, "source", &[])?;
-    let mut etcd = on(programs, ServerKind::Etcd, &data).await?;
+    let mut etcd = start_on(programs, ServerKind::Etcd, &data).await?;
     let url = etcd.client_url().to_owned();
     tools.etcdctl(&url, &["put", "only/etcd", "wrote this"])?;
-    make_users(tools, &url)?;
+    create_users(tools, &url)?;
     let known = users(tools, &url)?;
     let file = tools.save(&url, "etcd.db")?;
-    let (hash, held) = (tools.endpoint_hash(&url)?, holds(tools, &url)?);
-    outcome
-        .check("a running etcd's directory is refused", tools.import_refused(&data, &[], "in use"));
+    let (hash, contents) = (tools.endpoint_hash(&url)?, fetch_contents(tools, &url)?);
+    outcome.check(
+        "a running etcd's directory is refused",
+        tools.expect_import_failure(&data, &[], "in use"),
+    );
     etcd.kill()?;
     let killed = tools.import(&data, "killed")?;
     outcome.check(
         "a killed etcd's directory has all that was answered",
-        equal(tools.engram_hash(&killed)?, hash),
+        ensure_equal(tools.engram_hash(&killed)?, hash),
     );
     etcd.start()?;
     etcd.ready().await?;
@@ -144,26 +146,29 @@ async fn back(
         let into = tools.import(from, &format!("imported {what}"))?;
         outcome.check(
             &format!("the directory made of {what} hashes as etcd"),
-            equal(tools.engram_hash(&into)?, hash),
+            ensure_equal(tools.engram_hash(&into)?, hash),
         );
-        let mut engram = on(programs, ServerKind::Engram, &into).await?;
+        let mut engram = start_on(programs, ServerKind::Engram, &into).await?;
         let url = engram.client_url().to_owned();
         outcome.check(
             &format!("Engram answers etcd's HashKV after {what}"),
-            equal(tools.endpoint_hash(&url)?, hash),
+            ensure_equal(tools.endpoint_hash(&url)?, hash),
         );
         outcome.check(
             &format!("Engram holds the same after {what}"),
-            equal(&holds(tools, &url)?, &held),
+            ensure_equal(&fetch_contents(tools, &url)?, &contents),
         );
-        outcome.check("every verb refuses a directory in use", tools.refused_in_use(&into));
+        outcome.check("every verb refuses a directory in use", tools.expect_in_use_failures(&into));
         let again = tools.save(&url, "again.db")?;
         engram.terminate().await?;
         outcome.check("the directory is sound", tools.verify(&into));
         let data = tools.etcdutl_restore(&again, &format!("returned {what}"), &[])?;
-        let mut etcd = on(programs, ServerKind::Etcd, &data).await?;
+        let mut etcd = start_on(programs, ServerKind::Etcd, &data).await?;
         let kept = users(tools, etcd.client_url())?;
-        outcome.check(&format!("users and roles came through after {what}"), equal(&kept, &known));
+        outcome.check(
+            &format!("users and roles came through after {what}"),
+            ensure_equal(&kept, &known),
+        );
         etcd.terminate().await?;
     }
     Ok(())
@@ -171,7 +176,7 @@ async fn back(
 
 /// Checks that enabled authentication and its permissions survive a move from etcd to Engram and
 /// back.
-async fn guarded(
+async fn check_auth_round_trip(
     tools: &Tools,
     programs: &Programs,
     saved: &SavedSnapshot,
@@ -179,29 +184,29 @@ async fn guarded(
 ) -> Result<()> {
     let root = "root:secret";
     let data = tools.etcdutl_restore(&saved.file, "guarded", &[])?;
-    let mut etcd = on(programs, ServerKind::Etcd, &data).await?;
+    let mut etcd = start_on(programs, ServerKind::Etcd, &data).await?;
     let url = etcd.client_url().to_owned();
-    make_users(tools, &url)?;
+    create_users(tools, &url)?;
     tools.etcdctl(&url, &["auth", "enable"])?;
-    let rights = history::rights(tools, &url)?;
+    let rights = history::probe_permissions(tools, &url)?;
     let file = tools.save_as(&url, root, "guarded.db")?;
     etcd.terminate().await?;
     let into = tools.import(&file, "guarded-engram")?;
-    let mut engram = on_guarded(tools, ServerKind::Engram, &into, root).await?;
-    let ours = history::rights(tools, engram.client_url())?;
-    outcome.check("Engram guards what etcd guarded", equal(&ours, &rights));
+    let mut engram = start_on_with_auth(tools, ServerKind::Engram, &into, root).await?;
+    let engram_rights = history::probe_permissions(tools, engram.client_url())?;
+    outcome.check("Engram guards what etcd guarded", ensure_equal(&engram_rights, &rights));
     let back = tools.save_as(engram.client_url(), root, "guarded-back.db")?;
     engram.terminate().await?;
     let data = tools.etcdutl_restore(&back, "guarded-back", &[])?;
-    let mut etcd = on_guarded(tools, ServerKind::Etcd, &data, root).await?;
-    let theirs = history::rights(tools, etcd.client_url())?;
-    outcome.check("etcd guards what Engram guarded", equal(&theirs, &rights));
+    let mut etcd = start_on_with_auth(tools, ServerKind::Etcd, &data, root).await?;
+    let etcd_rights = history::probe_permissions(tools, etcd.client_url())?;
+    outcome.check("etcd guards what Engram guarded", ensure_equal(&etcd_rights, &rights));
     etcd.terminate().await?;
     Ok(())
 }
 
 /// Checks that three members restored from one snapshot file form a cluster with the full history.
-async fn three(
+async fn check_three_member_restore(
     tools: &Tools,
     programs: &Programs,
     saved: &SavedSnapshot,
@@ -213,7 +218,7 @@ async fn three(
     let mut members = Vec::new();
     for founder in &founders {
         let data = tools.import_as(&saved.file, founder, &cluster.join(","))?;
-        members.push(tools::described(programs, ServerKind::Engram, &data, founder));
+        members.push(tools::member_on(programs, ServerKind::Engram, &data, founder));
     }
     members.iter_mut().try_for_each(Member::start)?;
     for member in &mut members {
@@ -221,8 +226,14 @@ async fn three(
     }
     for member in &members {
         let url = member.client_url();
-        outcome.check("a founder hashes as the file", equal(tools.endpoint_hash(url)?, saved.hash));
-        outcome.check("a founder holds the file", equal(&holds(tools, url)?, &saved.held));
+        outcome.check(
+            "a founder hashes as the file",
+            ensure_equal(tools.endpoint_hash(url)?, saved.hash),
+        );
+        outcome.check(
+            "a founder holds the file",
+            ensure_equal(&fetch_contents(tools, url)?, &saved.contents),
+        );
     }
     for member in &mut members {
         member.kill()?;
@@ -231,42 +242,50 @@ async fn three(
 }
 
 /// Checks that etcdutl and Engram produce the same result when restoring with `--bump-revision`.
-async fn raised(
+async fn check_bumped_revision(
     tools: &Tools,
     programs: &Programs,
     saved: &SavedSnapshot,
     outcome: &mut SnapshotsOutcome,
 ) -> Result<()> {
     let flags = ["--bump-revision", "1000000", "--mark-compacted"];
-    let theirs = tools.etcdutl_restore(&saved.file, "raised-etcd", &flags)?;
-    let mut etcd = on(programs, ServerKind::Etcd, &theirs).await?;
+    let etcd_data = tools.etcdutl_restore(&saved.file, "raised-etcd", &flags)?;
+    let mut etcd = start_on(programs, ServerKind::Etcd, &etcd_data).await?;
     let hash = tools.endpoint_hash(etcd.client_url())?;
     etcd.terminate().await?;
-    let ours = tools.engram_restore(&saved.file, "raised-engram", &flags)?;
-    outcome.check("a raised revision hashes alike", equal(tools.engram_hash(&ours)?, hash));
-    outcome.check("the revision is raised by so much", equal(hash.1, saved.hash.1 + 1_000_000));
+    let engram_data = tools.engram_restore(&saved.file, "raised-engram", &flags)?;
+    outcome.check(
+        "a raised revision hashes alike",
+        ensure_equal(tools.engram_hash(&engram_data)?, hash),
+    );
+    outcome
+        .check("the revision is raised by so much", ensure_equal(hash.1, saved.hash.1 + 1_000_000));
     Ok(())
 }
 
 /// Checks that truncated and corrupted snapshot files are rejected.
-fn refused(tools: &Tools, saved: &SavedSnapshot, outcome: &mut SnapshotsOutcome) -> Result<()> {
+fn check_damaged_files(
+    tools: &Tools,
+    saved: &SavedSnapshot,
+    outcome: &mut SnapshotsOutcome,
+) -> Result<()> {
     let whole = std::fs::read(&saved.file)?;
     let mut altered = 0;
     for at in (0..whole.len()).step_by((whole.len() / 24).max(4096)) {
         let cut = tools.file("cut.db", &whole[..at])?;
-        outcome.check(&format!("cut at {at}"), tools.restore_refused(&cut));
+        outcome.check(&format!("cut at {at}"), tools.expect_restore_failure(&cut));
         let mut bytes = whole.clone();
         bytes[at] ^= 0x55;
         altered += 1;
         let file = tools.file("altered.db", &bytes)?;
-        outcome.check(&format!("altered at {at}"), tools.restore_refused(&file));
+        outcome.check(&format!("altered at {at}"), tools.expect_restore_failure(&file));
     }
     ensure!(altered > 2, "the file is too short to be cut");
     Ok(())
 }
 
 /// Starts a fresh single-member cluster and waits until it is ready.
-async fn single(
+async fn start_single(
     programs: &Programs,
     kind: ServerKind,
     folder: &Path,
@@ -279,7 +298,7 @@ async fn single(
     Ok(member)
 }
 
-fn equal<T: PartialEq + std::fmt::Debug>(one: T, other: T) -> Result<()> {
+fn ensure_equal<T: PartialEq + std::fmt::Debug>(one: T, other: T) -> Result<()> {
     ensure!(one == other, "{one:?} instead of {other:?}");
     Ok(())
 }

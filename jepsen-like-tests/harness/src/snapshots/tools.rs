@@ -35,16 +35,16 @@ impl Tools {
         Ok(path)
     }
 
-    pub(super) fn etcdctl(&self, url: &str, words: &[&str]) -> Result<String> {
+    pub(super) fn etcdctl(&self, url: &str, args: &[&str]) -> Result<String> {
         let endpoint = format!("--endpoints={url}");
-        let words = [words, &[endpoint.as_str()]].concat();
-        said(&self.programs.peer("etcdctl"), &words)
+        let args = [args, &[endpoint.as_str()]].concat();
+        run_for_stdout(&self.programs.peer("etcdctl"), &args)
     }
 
     /// Runs etcdctl as a user, given as `name:password`.
-    pub(super) fn etcdctl_as(&self, url: &str, user: &str, words: &[&str]) -> Result<String> {
+    pub(super) fn etcdctl_as(&self, url: &str, user: &str, args: &[&str]) -> Result<String> {
         let user = format!("--user={user}");
-        self.etcdctl(url, &[words, &[user.as_str()]].concat())
+        self.etcdctl(url, &[args, &[user.as_str()]].concat())
     }
 
     /// Saves a snapshot as a user.
@@ -54,21 +54,21 @@ impl Tools {
         Ok(file)
     }
 
-    fn etcdutl(&self, words: &[&str]) -> Result<String> {
-        said(&self.programs.peer("etcdutl"), words)
+    fn etcdutl(&self, args: &[&str]) -> Result<String> {
+        run_for_stdout(&self.programs.peer("etcdutl"), args)
     }
 
-    fn util(&self, words: &[&str]) -> Result<String> {
-        said(&self.programs.engram, &[&["util"], words].concat())
+    fn util(&self, args: &[&str]) -> Result<String> {
+        run_for_stdout(&self.programs.engram, &[&["util"], args].concat())
     }
 
     /// Runs `engram util` and checks that it fails cleanly with the given message.
-    fn util_refused(&self, words: &[&str], with: &str) -> Result<()> {
-        let output = output(&self.programs.engram, &[&["util"], words].concat())?;
+    fn expect_util_failure(&self, args: &[&str], message: &str) -> Result<()> {
+        let output = output(&self.programs.engram, &[&["util"], args].concat())?;
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(!output.status.success(), "the command succeeded");
         ensure!(output.status.code().is_some(), "it crashed: {error}");
-        ensure!(error.contains(with) && !error.contains("panicked"), "{error}");
+        ensure!(error.contains(message) && !error.contains("panicked"), "{error}");
         Ok(())
     }
 
@@ -80,9 +80,9 @@ impl Tools {
     }
 
     pub(super) fn endpoint_hash(&self, url: &str) -> Result<Hash> {
-        let said = self.etcdctl(url, &["endpoint", "hashkv", "-w", "json"])?;
-        let answer: Value = serde_json::from_str(&said)?;
-        hash(&answer[0]["HashKV"], ["hash", "hash_revision", "compact_revision"])
+        let stdout = self.etcdctl(url, &["endpoint", "hashkv", "-w", "json"])?;
+        let response: Value = serde_json::from_str(&stdout)?;
+        hash(&response[0]["HashKV"], ["hash", "hash_revision", "compact_revision"])
     }
 
     pub(super) fn etcdutl_status(&self, file: &str) -> Result<Value> {
@@ -90,16 +90,16 @@ impl Tools {
     }
 
     /// Checks that etcdutl and `engram util` print the same snapshot status, in every format.
-    pub(super) fn statuses_agree(&self, file: &str) -> Result<()> {
+    pub(super) fn check_statuses_agree(&self, file: &str) -> Result<()> {
         for format in ["simple", "fields", "table"] {
-            let words = ["snapshot", "status", file, "-w", format];
-            let (theirs, ours) = (self.etcdutl(&words)?, self.util(&words)?);
-            ensure!(theirs == ours, "{ours} instead of {theirs}");
+            let args = ["snapshot", "status", file, "-w", format];
+            let (etcd_output, engram_output) = (self.etcdutl(&args)?, self.util(&args)?);
+            ensure!(etcd_output == engram_output, "{engram_output} instead of {etcd_output}");
         }
-        let ours: Value =
+        let engram_output: Value =
             serde_json::from_str(&self.util(&["snapshot", "status", file, "-w", "json"])?)?;
-        let theirs = self.etcdutl_status(file)?;
-        ensure!(ours == theirs, "{ours} instead of {theirs}");
+        let etcd_output = self.etcdutl_status(file)?;
+        ensure!(engram_output == etcd_output, "{engram_output} instead of {etcd_output}");
         Ok(())
     }
 
@@ -129,11 +129,11 @@ impl Tools {
     }
 
     pub(super) fn import(&self, from: &str, name: &str) -> Result<String> {
-        Ok(self.import_said(from, name)?.0)
+        Ok(self.import_with_output(from, name)?.0)
     }
 
     /// Imports a file, and returns the new data directory and the tool's output.
-    pub(super) fn import_said(&self, from: &str, name: &str) -> Result<(String, String)> {
+    pub(super) fn import_with_output(&self, from: &str, name: &str) -> Result<(String, String)> {
         self.import_flags(from, name, &[])
     }
 
@@ -144,8 +144,8 @@ impl Tools {
         flags: &[&str],
     ) -> Result<(String, String)> {
         let data = self.path(name);
-        let said = self.util(&[&["import", from, "--data-dir", &data], flags].concat())?;
-        Ok((data, said))
+        let stdout = self.util(&[&["import", from, "--data-dir", &data], flags].concat())?;
+        Ok((data, stdout))
     }
 
     /// Imports a file as one of several members that are all created from that file.
@@ -158,9 +158,17 @@ impl Tools {
     }
 
     /// Checks that an import is rejected and leaves no directory behind.
-    pub(super) fn import_refused(&self, from: &str, flags: &[&str], with: &str) -> Result<()> {
+    pub(super) fn expect_import_failure(
+        &self,
+        from: &str,
+        flags: &[&str],
+        message: &str,
+    ) -> Result<()> {
         let data = self.path("refused");
-        self.util_refused(&[&["import", from, "--data-dir", &data], flags].concat(), with)?;
+        self.expect_util_failure(
+            &[&["import", from, "--data-dir", &data], flags].concat(),
+            message,
+        )?;
         ensure!(!Path::new(&data).exists(), "a directory was left behind");
         Ok(())
     }
@@ -171,26 +179,29 @@ impl Tools {
 
     /// Checks that every subcommand that reads a data directory rejects a directory in use by a
     /// member.
-    pub(super) fn refused_in_use(&self, data: &str) -> Result<()> {
+    pub(super) fn expect_in_use_failures(&self, data: &str) -> Result<()> {
         let verbs: [&[&str]; 5] =
             [&["status"], &["verify"], &["dump", "log"], &["dump", "state"], &["defrag"]];
         for verb in verbs {
-            let refused = self.util_refused(&[verb, &["--data-dir", data]].concat(), "in use");
-            refused.with_context(|| format!("{verb:?}"))?;
+            let result =
+                self.expect_util_failure(&[verb, &["--data-dir", data]].concat(), "in use");
+            result.with_context(|| format!("{verb:?}"))?;
         }
-        self.util_refused(&["hashkv", data], "in use").context("hashkv")
+        self.expect_util_failure(&["hashkv", data], "in use").context("hashkv")
     }
 
     /// Checks that restoring a file is rejected and leaves no directory behind.
-    pub(super) fn restore_refused(&self, file: &str) -> Result<()> {
+    pub(super) fn expect_restore_failure(&self, file: &str) -> Result<()> {
         let data = self.path("nothing");
-        let words = ["snapshot", "restore", file, "--data-dir", &data];
-        self.util_refused(&words, file)?;
-        self.util_refused(&[&words[..], &["--skip-hash-check"]].concat(), "").or_else(|error| {
-            // Without the checksum, an altered value may go undetected. The restore has then
-            // created a directory.
-            std::fs::remove_dir_all(&data).map_err(|_| error)
-        })?;
+        let args = ["snapshot", "restore", file, "--data-dir", &data];
+        self.expect_util_failure(&args, file)?;
+        self.expect_util_failure(&[&args[..], &["--skip-hash-check"]].concat(), "").or_else(
+            |error| {
+                // Without the checksum, an altered value may go undetected. The restore has then
+                // created a directory.
+                std::fs::remove_dir_all(&data).map_err(|_| error)
+            },
+        )?;
         ensure!(!Path::new(&data).exists(), "a directory was left behind");
         Ok(())
     }
@@ -198,8 +209,8 @@ impl Tools {
     /// Migrates the data of a running etcd, and returns the tool's output.
     pub(super) fn migrate(&self, from: &str, to: &str, flags: &[&str]) -> Result<String> {
         let endpoints = format!("--endpoints={to}");
-        let words = ["ctl", "migrate", "--from", from, &endpoints];
-        said(&self.programs.engram, &[&words[..], flags].concat())
+        let args = ["ctl", "migrate", "--from", from, &endpoints];
+        run_for_stdout(&self.programs.engram, &[&args[..], flags].concat())
     }
 }
 
@@ -208,26 +219,26 @@ fn util_hash(json: &str) -> Result<Hash> {
 }
 
 /// Parses a hash from a JSON response, in which zero fields may be omitted.
-fn hash(answer: &Value, names: [&str; 3]) -> Result<Hash> {
-    let number = |name: &str| answer.get(name).map_or(Some(0), Value::as_i64);
+fn hash(response: &Value, names: [&str; 3]) -> Result<Hash> {
+    let number = |name: &str| response.get(name).map_or(Some(0), Value::as_i64);
     let [hash, revision, compacted] = names.map(|name| number(name).context("not a number"));
     Ok((u32::try_from(hash?)?, revision?, compacted?))
 }
 
-fn output(program: &Path, words: &[&str]) -> Result<Output> {
+fn output(program: &Path, args: &[&str]) -> Result<Output> {
     Command::new(program)
-        .args(words)
+        .args(args)
         .output()
-        .with_context(|| format!("{} {words:?}", program.display()))
+        .with_context(|| format!("{} {args:?}", program.display()))
 }
 
 /// Runs a program and returns its standard output. *Errors*: the program failed; the error includes
 /// its standard error.
-fn said(program: &Path, words: &[&str]) -> Result<String> {
-    let output = output(program, words)?;
+fn run_for_stdout(program: &Path, args: &[&str]) -> Result<String> {
+    let output = output(program, args)?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
-        bail!("{} {words:?} ended with {}: {error}", program.display(), output.status);
+        bail!("{} {args:?} ended with {}: {error}", program.display(), output.status);
     }
     Ok(String::from_utf8(output.stdout)?)
 }
@@ -252,34 +263,34 @@ pub(super) fn founders(count: usize) -> Result<Vec<Founder>> {
 }
 
 /// Starts a server on an existing data directory and waits until it is ready.
-pub(super) async fn on(programs: &Programs, kind: ServerKind, data: &str) -> Result<Member> {
-    on_with(programs, kind, data, &[]).await
+pub(super) async fn start_on(programs: &Programs, kind: ServerKind, data: &str) -> Result<Member> {
+    start_on_with_flags(programs, kind, data, &[]).await
 }
 
-/// Like [`on`], but with extra flags.
-pub(super) async fn on_with(
+/// Like [`start_on`], but with extra flags.
+pub(super) async fn start_on_with_flags(
     programs: &Programs,
     kind: ServerKind,
     data: &str,
     flags: &[&str],
 ) -> Result<Member> {
     let founder = founders(1)?.remove(0);
-    let mut member = described(programs, kind, data, &founder);
+    let mut member = member_on(programs, kind, data, &founder);
     flags.iter().for_each(|flag| member.add_argument((*flag).to_owned()));
     member.start()?;
     member.ready().await?;
     Ok(member)
 }
 
-/// Like [`on`], but for a server that requires authentication.
-pub(super) async fn on_guarded(
+/// Like [`start_on`], but for a server that requires authentication.
+pub(super) async fn start_on_with_auth(
     tools: &Tools,
     kind: ServerKind,
     data: &str,
     user: &str,
 ) -> Result<Member> {
     let founder = founders(1)?.remove(0);
-    let mut member = described(&tools.programs, kind, data, &founder);
+    let mut member = member_on(&tools.programs, kind, data, &founder);
     member.start()?;
     let deadline = Instant::now() + READY_DEADLINE;
     while let Err(error) = tools.etcdctl_as(member.client_url(), user, &["get", "ready"]) {
@@ -290,7 +301,7 @@ pub(super) async fn on_guarded(
 }
 
 /// Returns a server for an existing data directory, without starting it.
-pub(super) fn described(
+pub(super) fn member_on(
     programs: &Programs,
     kind: ServerKind,
     data: &str,

@@ -15,7 +15,10 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::{FLAGS, Figure, GUARDED, MAPS, WRITES};
-use super::{count, create, guard, list_millis, millis, post, resident, watchers, worker};
+use super::{
+    count, create, list_millis, millis, post, register_webhook, resident_mib, watchers,
+    worker_client,
+};
 use crate::client::Client;
 use crate::pause;
 use crate::process::{Programs, free_ports};
@@ -33,7 +36,7 @@ const DEFINITIONS: usize = 1_000;
 const GROUPS: usize = 10;
 /// The number of puts per transaction. *Source*: etcd's `--max-txn-ops`.
 const PUTS_PER_TXN: usize = 128;
-const PATIENCE: Duration = Duration::from_secs(300);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Measures one side, with the workload sizes scaled to `percent`.
 pub(super) async fn measure(
@@ -49,19 +52,19 @@ pub(super) async fn measure(
     let memory = || "RSS then, API server and store".to_owned();
 
     let (side, _) = start(programs, &folder.join("watches"), api, store).await?;
-    let waits = flow(&side.client).await?;
-    let [median, p99] = [50, 99].map(|rank| millis(waits[waits.len() * rank / 100]));
+    let latencies = measure_steady_writes(&side.client).await?;
+    let [median, p99] = [50, 99].map(|rank| millis(latencies[latencies.len() * rank / 100]));
     add(format!("{FLOW_RATE} webhooked writes a second, median"), median, "ms");
     add("  of these, p99".to_owned(), p99, "ms");
     let took = watchers(&side.client, watches).await?;
     add(format!("{WRITES} writes seen by {watches} watchers"), millis(took), "ms");
-    add(memory(), resident(&side), "MiB");
+    add(memory(), resident_mib(&side), "MiB");
     drop(side);
 
     let (side, store_port) = start(programs, &folder.join("list"), api, store).await?;
     store_copies(&side.client, store_port, objects).await?;
     add(format!("list {objects} ConfigMaps"), list(&side.client, objects).await?, "ms");
-    add(memory(), resident(&side), "MiB");
+    add(memory(), resident_mib(&side), "MiB");
     drop(side);
 
     let (side, _) = start(programs, &folder.join("definitions"), api, store).await?;
@@ -69,7 +72,7 @@ pub(super) async fn measure(
     let groups = (0..GROUPS).map(|group| define(side.client.another(), group, definitions));
     try_join_all(groups).await?;
     add(format!("define {definitions} kinds and list each"), millis(began.elapsed()), "ms");
-    add(memory(), resident(&side), "MiB");
+    add(memory(), resident_mib(&side), "MiB");
     Ok(figures)
 }
 
@@ -80,29 +83,29 @@ async fn start(programs: &Programs, folder: &Path, api: Api, store: Store) -> Re
     let member = start_store_member(programs, folder, store, &[(ports[0], ports[1])], 0)?;
     let url = format!("http://127.0.0.1:{}", ports[0]);
     let mut side = Side::join(programs, folder, "api", api, vec![member], &url, &FLAGS).await?;
-    side.client = worker(&side.client).await?;
+    side.client = worker_client(&side.client).await?;
     Ok((side, ports[0]))
 }
 
 /// Writes at a steady rate and returns the sorted latencies. Each is measured from when the write
 /// was due, so a server that falls behind is charged for the writes that it delays.
-async fn flow(client: &Client) -> Result<Vec<Duration>> {
-    let _webhook = guard(client).await?;
+async fn measure_steady_writes(client: &Client) -> Result<Vec<Duration>> {
+    let _webhook = register_webhook(client).await?;
     let began = Instant::now();
     let writer = async |first: usize| -> Result<Vec<Duration>> {
         let client = client.another();
-        let mut waits = Vec::new();
+        let mut latencies = Vec::new();
         for item in (first..FLOW_RATE * FLOW_SECONDS).step_by(FLOW_CLIENTS) {
             let due = began + Duration::from_secs_f64(item as f64 / FLOW_RATE as f64);
             pause::pause(due.saturating_duration_since(Instant::now())).await;
             create(&client, GUARDED, item).await?;
-            waits.push(due.elapsed());
+            latencies.push(due.elapsed());
         }
-        Ok(waits)
+        Ok(latencies)
     };
-    let mut waits = try_join_all((0..FLOW_CLIENTS).map(writer)).await?.concat();
-    waits.sort_unstable();
-    Ok(waits)
+    let mut latencies = try_join_all((0..FLOW_CLIENTS).map(writer)).await?.concat();
+    latencies.sort_unstable();
+    Ok(latencies)
 }
 
 /// Creates one ConfigMap and writes copies of it directly into the store, because kube-apiserver
@@ -139,7 +142,7 @@ async fn store_copies(client: &Client, store_port: u16, objects: usize) -> Resul
 async fn list(client: &Client, objects: usize) -> Result<f64> {
     let last = format!("{MAPS}/many-{:06}?resourceVersion=0", objects - 1);
     let is_cached = async || count(client, &last).await.map_err(|error| error.to_string());
-    pause::until("the last object is cached", PATIENCE, is_cached).await?;
+    pause::until("the last object is cached", WAIT_TIMEOUT, is_cached).await?;
     list_millis(client, MAPS, objects).await
 }
 
@@ -154,7 +157,7 @@ async fn define(client: Client, group: usize, definitions: usize) -> Result<()> 
     for kind in kinds {
         let path = format!("/apis/{group}/v1/thing{kind}s");
         let is_served = async || count(&client, &path).await.map_err(|error| error.to_string());
-        pause::until(&path, PATIENCE, is_served).await?;
+        pause::until(&path, WAIT_TIMEOUT, is_served).await?;
     }
     Ok(())
 }

@@ -25,8 +25,8 @@ pub(super) struct ErrorLines {
 impl ErrorLines {
     fn append(&mut self, mut other: ErrorLines) {
         self.lines.append(&mut other.lines);
-        for (row, count) in other.chance {
-            *self.chance.entry(row).or_default() += count;
+        for (pattern, count) in other.chance {
+            *self.chance.entry(pattern).or_default() += count;
         }
     }
 }
@@ -79,7 +79,7 @@ pub(super) fn read(folder: &Path) -> Result<ErrorLines> {
         for (read, line) in read_log(&String::from_utf8_lossy(&text)) {
             match read {
                 LineClass::NoError => {}
-                LineClass::Chance(row) => *seen.chance.entry(row).or_default() += 1,
+                LineClass::Chance(pattern) => *seen.chance.entry(pattern).or_default() += 1,
                 LineClass::Error(masked) => {
                     let key = format!("{component} {masked}");
                     seen.lines.entry(key).or_insert_with(|| line.to_owned());
@@ -99,10 +99,10 @@ fn read_log(text: &str) -> Vec<(LineClass, &str)> {
     let mut chance = None;
     for line in text.lines() {
         let mut this = read_line(line);
-        let said = klog_error(line).map_or("", |(_, text)| text);
-        if reasons.iter().any(|reason| said.contains(reason)) {
-            chance = if let LineClass::Chance(row) = this { Some(row) } else { None };
-        } else if said.starts_with(repeats) {
+        let message = klog_error(line).map_or("", |(_, text)| text);
+        if reasons.iter().any(|reason| message.contains(reason)) {
+            chance = if let LineClass::Chance(pattern) = this { Some(pattern) } else { None };
+        } else if message.starts_with(repeats) {
             this = chance.take().map_or(this, LineClass::Chance);
         }
         read.push((this, line));
@@ -127,11 +127,11 @@ fn read_line(line: &str) -> LineClass {
         return LineClass::Error(line.to_owned());
     }
     let Some((place, text)) = klog_error(line) else { return LineClass::NoError };
-    if let Some((row, _)) = CHANCE.iter().find(|(part, _)| text.contains(part)) {
-        return LineClass::Chance(row);
+    if let Some((pattern, _)) = CHANCE.iter().find(|(part, _)| text.contains(part)) {
+        return LineClass::Chance(pattern);
     }
     let text = text.split_once("desc = ").map_or(text, |(before, _)| before);
-    let words: Vec<_> = text.split(' ').map(word).collect();
+    let words: Vec<_> = text.split(' ').map(mask_word).collect();
     LineClass::Error(format!("{place}] {}", words.join(" ")))
 }
 
@@ -147,7 +147,7 @@ fn klog_error(line: &str) -> Option<(&str, &str)> {
 
 /// Masks the parts of a word that contain digits, such as numbers and the suffixes of generated
 /// names.
-fn word(word: &str) -> String {
+fn mask_word(word: &str) -> String {
     let mut out = String::new();
     for part in word.split_inclusive(['-', '/', '"', '=', '.', ':', ',']) {
         if part.bytes().any(|byte| byte.is_ascii_digit()) {
@@ -172,13 +172,13 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_one_place_and_text_are_one() {
+    fn error_lines_that_differ_only_in_variable_parts_are_equal() {
         let first = "E1121 16:10:24.1 77 wr.go:12] \"Failed\" err=\"rpc error: code = NotFound \
                      desc = none\" pod=\"default/web-5d8f-x7k2p\"";
         let second = "E1122 06:01:02.2 78 wr.go:12] \"Failed\" err=\"rpc error: code = NotFound \
                       desc = no such\"";
-        let said = "wr.go:12] \"Failed\" err=\"rpc error: code = NotFound ";
-        assert_eq!(masked(first).as_deref(), Some(said));
+        let message = "wr.go:12] \"Failed\" err=\"rpc error: code = NotFound ";
+        assert_eq!(masked(first).as_deref(), Some(message));
         assert_eq!(masked(first), masked(second));
         let other = "E1122 06:01:02.2 78 wr.go:13] \"Failed\" pod=\"default/web-5d8f-x7k2p\" n=3";
         assert_eq!(
@@ -188,11 +188,11 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_a_reason_has_that_of_the_line_before_it_and_only_once() {
-        let reason = |why: &str| {
+    fn a_failure_line_without_a_reason_inherits_the_preceding_reason_once() {
+        let reason = |cause: &str| {
             format!(
                 "E1121 16:10:24.1 77 runtime.go:256] \"Unhandled Error\" err=\"unable to taint [] \
-                 unresponsive Node \\\"node-2\\\": {why}\"\n"
+                 unresponsive Node \\\"node-2\\\": {cause}\"\n"
             )
         };
         let repeated = "E1121 16:10:24.1 77 node.go:5] \"Failed to taint NoSchedule on node, \
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_error_is_left_out() {
+    fn non_error_lines_and_known_transient_errors_are_ignored() {
         assert_eq!(masked("I1121 16:10:24.1 77 wr.go:12] Error"), None);
         assert_eq!(masked("W1121 16:10:24.1 77 wr.go:12] Error"), None);
         let unreachable = "E1121 16:10:24.1 77 wr.go:12] \"Failed\" err=\"code = Unavailable\"";

@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
-use super::{PAGE, PATIENCE};
-use crate::client::{ApiAnswer, Client};
+use super::{PAGE, WAIT_TIMEOUT};
+use crate::client::{ApiHttpResponse, Client};
 use crate::cluster::{ApiCluster, etcdctl};
 use crate::pause;
 use crate::process::Programs;
@@ -30,7 +30,7 @@ const CLIENTS: usize = 8;
 const QUIET_LISTS: usize = 5;
 
 /// Checks that the objects which the API server creates by itself exist.
-pub(super) async fn bootstrap(client: &Client, walked: &mut WalkOutcome) -> Result<()> {
+pub(super) async fn bootstrap(client: &Client, outcome: &mut WalkOutcome) -> Result<()> {
     for path in [
         "/api/v1/namespaces/kube-system",
         "/api/v1/namespaces/kube-node-lease",
@@ -39,12 +39,12 @@ pub(super) async fn bootstrap(client: &Client, walked: &mut WalkOutcome) -> Resu
         "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas/exempt",
         "/apis/rbac.authorization.k8s.io/v1/clusterroles/cluster-admin",
     ] {
-        let there = pause::until(path, PATIENCE, async || {
+        let there = pause::until(path, WAIT_TIMEOUT, async || {
             get(client, path).await.map_err(|error| format!("{error:#}"))
         });
         there.await?;
     }
-    walked.passed.push("the bootstrap has made its namespaces, classes and roles".to_owned());
+    outcome.passed.push("the bootstrap has made its namespaces, classes and roles".to_owned());
     Ok(())
 }
 
@@ -53,15 +53,15 @@ pub(super) async fn bootstrap(client: &Client, walked: &mut WalkOutcome) -> Resu
 pub(super) struct Maps(JoinSet<Result<()>>);
 
 impl Maps {
-    /// Starts creating the ConfigMaps. `made` counts the acknowledged creates.
-    pub(super) fn fill(client: &Client, count: usize, made: &Arc<AtomicUsize>) -> Self {
+    /// Starts creating the ConfigMaps. `created` counts the acknowledged creates.
+    pub(super) fn fill(client: &Client, count: usize, created: &Arc<AtomicUsize>) -> Self {
         let mut tasks = JoinSet::new();
         for first in 0..CLIENTS {
-            let (client, made) = (client.another(), Arc::clone(made));
+            let (client, created) = (client.another(), Arc::clone(created));
             tasks.spawn(async move {
                 for number in (first..count).step_by(CLIENTS) {
                     create(&client, &map_name(number), &number.to_string()).await?;
-                    made.fetch_add(1, Ordering::Relaxed);
+                    created.fetch_add(1, Ordering::Relaxed);
                 }
                 Ok(())
             });
@@ -90,15 +90,17 @@ async fn create(client: &Client, name: &str, text: &str) -> Result<u64> {
     let data = json!({"text": text.repeat(50)});
     let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
     let headers = [("Content-Type", "application/json"), ("Accept", "application/json")];
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let mut tries = 0;
     loop {
         tries += 1;
-        let seen = match client.ask("POST", MAPS, &headers, Bytes::from(body.to_string())).await {
-            Ok(answer) if answer.status == 201 || (answer.status == 409 && tries > 1) => {
-                return Ok(revision(&serde_json::from_slice(&answer.body)?));
+        let seen = match client.send("POST", MAPS, &headers, Bytes::from(body.to_string())).await {
+            Ok(response) if response.status == 201 || (response.status == 409 && tries > 1) => {
+                return Ok(revision(&serde_json::from_slice(&response.body)?));
             }
-            Ok(answer) => format!("{}: {}", answer.status, String::from_utf8_lossy(&answer.body)),
+            Ok(response) => {
+                format!("{}: {}", response.status, String::from_utf8_lossy(&response.body))
+            }
             Err(error) => format!("{error:#}"),
         };
         ensure!(Instant::now() < deadline, "{name} was not created; last response: {seen}");
@@ -116,18 +118,18 @@ fn items(list: &Value) -> &[Value] {
 }
 
 /// Checks that the scheduler bound every pod to a node.
-pub(super) async fn bound(
+pub(super) async fn check_pods_bound(
     client: &Client,
     replicas: usize,
-    walked: &mut WalkOutcome,
+    outcome: &mut WalkOutcome,
 ) -> Result<()> {
     let path = "/api/v1/namespaces/default/pods?labelSelector=app%3Dweb";
     let pods = get(client, path).await?;
     let bound = items(&pods).iter().filter(|pod| pod["spec"]["nodeName"].is_string()).count();
-    note(walked, bound == replicas, &format!("{bound} of {replicas} pods have a node"));
+    note(outcome, bound == replicas, &format!("{bound} of {replicas} pods have a node"));
     let path = "/apis/events.k8s.io/v1/namespaces/default/events";
     // Events are written in the background.
-    let reported = pause::until("the scheduler's events", PATIENCE, async || {
+    let reported = pause::until("the scheduler's events", WAIT_TIMEOUT, async || {
         let events = get(client, path).await.map_err(|error| format!("{error:#}"))?;
         let of_scheduler = items(&events).iter().filter(|event| {
             event["reason"] == "Scheduled" && event["reportingController"] == "default-scheduler"
@@ -137,15 +139,15 @@ pub(super) async fn bound(
         if pods.len() >= replicas { Ok(pods.len()) } else { Err(format!("{} seen", pods.len())) }
     });
     let text = format!("kube-scheduler tells of {} bindings", reported.await?);
-    walked.passed.push(text);
+    outcome.passed.push(text);
     Ok(())
 }
 
 /// Checks that no acknowledged ConfigMap was lost or changed.
-pub(super) async fn all_there(
+pub(super) async fn check_no_data_loss(
     client: &Client,
     count: usize,
-    walked: &mut WalkOutcome,
+    outcome: &mut WalkOutcome,
 ) -> Result<()> {
     let list = get(client, &format!("{MAPS}?labelSelector=of%3Dwalk")).await?;
     let whole = (0..count).filter(|number| {
@@ -154,9 +156,9 @@ pub(super) async fn all_there(
         items(&list).iter().find(is_it).is_some_and(|item| item["data"]["text"] == *text)
     });
     let whole = whole.count();
-    note(walked, whole == count, &format!("{whole} of {count} ConfigMaps are there and whole"));
+    note(outcome, whole == count, &format!("{whole} of {count} ConfigMaps are there and whole"));
     let listed = items(&list).len();
-    note(walked, listed == count, &format!("{listed} ConfigMaps are listed"));
+    note(outcome, listed == count, &format!("{listed} ConfigMaps are listed"));
     Ok(())
 }
 
@@ -166,24 +168,24 @@ pub(super) async fn pages(
     programs: &Programs,
     cluster: &ApiCluster,
     count: usize,
-    walked: &mut WalkOutcome,
+    outcome: &mut WalkOutcome,
 ) -> Result<()> {
     let mut seen = Vec::new();
-    let (mut token, mut answers) = (String::new(), Vec::new());
+    let (mut token, mut statuses) = (String::new(), Vec::new());
     loop {
         let path = format!("{MAPS}?limit={PAGE}&continue={token}");
-        let answer = ask(client, &path).await?;
-        answers.push(answer.status.as_u16().to_string());
-        let page: Value = serde_json::from_slice(&answer.body)?;
-        let expired = answer.status == 410 && page["reason"] == "Expired";
-        ensure!(expired || answer.status == 200, "{path}: {page}");
+        let response = get_response(client, &path).await?;
+        statuses.push(response.status.as_u16().to_string());
+        let page: Value = serde_json::from_slice(&response.body)?;
+        let expired = response.status == 410 && page["reason"] == "Expired";
+        ensure!(expired || response.status == 200, "{path}: {page}");
         let names = items(&page).iter().filter_map(|item| item["metadata"]["name"].as_str());
         seen.extend(names.filter(|name| name.starts_with("made-")).map(str::to_owned));
         page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut token);
         if token.is_empty() {
             break;
         }
-        let between = create(client, &format!("between-{}", answers.len()), "x").await?;
+        let between = create(client, &format!("between-{}", statuses.len()), "x").await?;
         if between > 0 && !expired {
             let endpoints = cluster.endpoints.join(",");
             let arguments = ["compact", &between.to_string(), "--endpoints", &endpoints];
@@ -195,14 +197,14 @@ pub(super) async fn pages(
     let text = format!(
         "{} names of {count} in pages answered {}, with a compaction after each",
         distinct.len(),
-        answers.join(" ")
+        statuses.join(" ")
     );
-    note(walked, whole, &text);
+    note(outcome, whole, &text);
     Ok(())
 }
 
 /// Checks that lists are up to date even though they come from the API server's cache.
-pub(super) async fn progress(client: &Client, walked: &mut WalkOutcome) -> Result<()> {
+pub(super) async fn progress(client: &Client, outcome: &mut WalkOutcome) -> Result<()> {
     let (mut right, mut newest) = (0, 0);
     for number in 0..QUIET_LISTS {
         let name = format!("newer-{number}");
@@ -213,32 +215,32 @@ pub(super) async fn progress(client: &Client, walked: &mut WalkOutcome) -> Resul
         let there = items(&own).iter().any(|item| item["metadata"]["name"] == *name);
         right += usize::from(there && revision(&quiet) >= newest);
     }
-    note(walked, right == QUIET_LISTS, &format!("{right} of {QUIET_LISTS} lists were up to date"));
-    let answer = ask(client, "/metrics").await?;
-    let text = String::from_utf8_lossy(&answer.body).into_owned();
+    note(outcome, right == QUIET_LISTS, &format!("{right} of {QUIET_LISTS} lists were up to date"));
+    let response = get_response(client, "/metrics").await?;
+    let text = String::from_utf8_lossy(&response.body).into_owned();
     let name = "apiserver_watch_cache_consistent_read_total";
     let from_cache =
         sum(&text, |line| line.starts_with(name) && line.contains("fallback=\"false\""));
-    note(walked, from_cache > 0.0, &format!("{from_cache} consistent lists came from the cache"));
-    let cached = pause::until("a list of any age has the newest", PATIENCE, async || {
+    note(outcome, from_cache > 0.0, &format!("{from_cache} consistent lists came from the cache"));
+    let cached = pause::until("a list of any age has the newest", WAIT_TIMEOUT, async || {
         let path = format!("{MAPS}?resourceVersion=0");
         let list = get(client, &path).await.map_err(|error| format!("{error:#}"))?;
         if revision(&list) >= newest { Ok(()) } else { Err(revision(&list).to_string()) }
     });
     cached.await?;
-    walked.passed.push("a list with resourceVersion=0 gets to the newest revision".to_owned());
+    outcome.passed.push("a list with resourceVersion=0 gets to the newest revision".to_owned());
     Ok(())
 }
 
 /// Waits until the killed member has caught up and all members have the same hash.
-pub(super) async fn members_agree(
+pub(super) async fn check_member_hashes(
     programs: &Programs,
     cluster: &ApiCluster,
-    walked: &mut WalkOutcome,
+    outcome: &mut WalkOutcome,
 ) -> Result<()> {
     let endpoints = cluster.endpoints.join(",");
     let arguments = ["endpoint", "hashkv", "-w", "json", "--endpoints", &endpoints];
-    let agreed = pause::until("the members' hashes", PATIENCE, async || {
+    let agreed = pause::until("the members' hashes", WAIT_TIMEOUT, async || {
         let text = etcdctl(programs, &arguments).await.map_err(|error| format!("{error:#}"))?;
         let hashes: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
         let of = |field: &'static str| -> BTreeSet<String> {
@@ -249,12 +251,15 @@ pub(super) async fn members_agree(
         if same { Ok(of("hash_revision")) } else { Err(text) }
     });
     let text = format!("the members' hashes agree at revision {:?}", agreed.await?);
-    walked.passed.push(text);
+    outcome.passed.push(text);
     Ok(())
 }
 
 /// Checks that the API server has used the RangeStream RPC for lists.
-pub(super) async fn streamed(cluster: &ApiCluster, walked: &mut WalkOutcome) -> Result<()> {
+pub(super) async fn check_range_stream_used(
+    cluster: &ApiCluster,
+    outcome: &mut WalkOutcome,
+) -> Result<()> {
     let mut calls = 0.0;
     for endpoint in &cluster.endpoints {
         let text = scrape(endpoint).await.with_context(|| format!("metrics of {endpoint}"))?;
@@ -263,12 +268,12 @@ pub(super) async fn streamed(cluster: &ApiCluster, walked: &mut WalkOutcome) -> 
                 && line.contains("grpc_method=\"RangeStream\"")
         });
     }
-    note(walked, calls > 0.0, &format!("{calls} lists were streamed (RangeStream)"));
+    note(outcome, calls > 0.0, &format!("{calls} lists were streamed (RangeStream)"));
     Ok(())
 }
 
-async fn ask(client: &Client, path: &str) -> Result<ApiAnswer> {
-    client.ask("GET", path, &[("Accept", "application/json")], Bytes::new()).await
+async fn get_response(client: &Client, path: &str) -> Result<ApiHttpResponse> {
+    client.send("GET", path, &[("Accept", "application/json")], Bytes::new()).await
 }
 
 /// Fetches the metrics page of a member.

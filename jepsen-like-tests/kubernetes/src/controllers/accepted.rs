@@ -57,10 +57,10 @@ pub(super) fn root_ca_description(object: &mut Value) -> Option<&mut Value> {
 ///
 /// *Errors*: a scenario cannot be read, or ignores something without giving a reason.
 pub(crate) fn section() -> Result<String> {
-    let quoted = |words: &[&str]| format!("`{}`", words.join("`, `"));
+    let quoted = |names: &[&str]| format!("`{}`", names.join("`, `"));
     let mut page = include_str!("accepted.md").replace("{sets}", &quoted(SETS));
-    for (kind, place, why) in RACES {
-        page += &format!("| all | {kind} `{place}` | {why} |\n");
+    for (kind, place, reason) in RACES {
+        page += &format!("| all | {kind} `{place}` | {reason} |\n");
     }
     page += &format!("| all | events that contain `{CONFLICT}` | two writes race |\n");
     let (reasons, errors) = (quoted(&FAILED_WRITES), quoted(&LOST_RACES));
@@ -81,8 +81,8 @@ fn ignored_in(text: &str, label: Option<&str>) -> Result<Vec<String>> {
     let (mut rows, mut scenario, mut comment) = (Vec::new(), "a whole file", None);
     for line in text.lines() {
         if let Some(ignored) = line.strip_prefix("ignore ") {
-            let why = comment.with_context(|| format!("{scenario}: `{line}` has no comment"))?;
-            rows.push(format!("| {} | `{ignored}` | {why} |\n", label.unwrap_or(scenario)));
+            let reason = comment.with_context(|| format!("{scenario}: `{line}` has no comment"))?;
+            rows.push(format!("| {} | `{ignored}` | {reason} |\n", label.unwrap_or(scenario)));
         } else {
             scenario = line.strip_prefix("== ").unwrap_or(scenario);
             comment = line.strip_prefix("# ");

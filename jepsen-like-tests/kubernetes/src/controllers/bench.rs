@@ -16,7 +16,7 @@ use crate::pause;
 use crate::process::{Process, Programs};
 use crate::sides::{Api, Side, Store};
 
-const PATIENCE: Duration = Duration::from_secs(600);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 const CLIENTS: usize = 32;
 const REPLICAS_MAX: usize = 100;
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
@@ -49,20 +49,20 @@ pub async fn run(programs: &Programs, sizes: &BenchSizes) -> Result<()> {
         sizes.pods > 1 && sizes.pods + sizes.changes < sizes.nodes * 110,
         "a node takes 110 pods"
     );
-    let measure = async |who| {
-        let mut rows = vec![scheduling(programs, sizes, who).await?];
-        rows.extend(workloads(programs, sizes, who).await?);
+    let measure = async |api| {
+        let mut rows = vec![measure_scheduler(programs, sizes, api).await?];
+        rows.extend(measure_workloads(programs, sizes, api).await?);
         anyhow::Ok(rows)
     };
-    let real = measure(Api::Real).await.context("upstream")?;
-    let ours = measure(Api::Ours).await.context("Engram")?;
+    let upstream = measure(Api::Real).await.context("upstream")?;
+    let engram = measure(Api::Ours).await.context("Engram")?;
     println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "real", "engram", "ratio");
-    for ((name, real, unit), (_, ours, _)) in real.iter().zip(&ours) {
-        let [left, right] = [real, ours].map(|value| format!("{value:.1} {unit}"));
-        println!("| {name:<44} | {left:>12} | {right:>12} | {:>6.2} |", ours / real);
+    for ((name, upstream, unit), (_, engram, _)) in upstream.iter().zip(&engram) {
+        let [left, right] = [upstream, engram].map(|value| format!("{value:.1} {unit}"));
+        println!("| {name:<44} | {left:>12} | {right:>12} | {:>6.2} |", engram / upstream);
     }
     let again = "engram-kubernetes bench-controllers";
-    programs::finish("controllers bench", real.len() as u64, 0, again)
+    programs::finish("controllers bench", upstream.len() as u64, 0, again)
 }
 
 /// Starts a cluster with ready nodes and without controllers. The nodes run in the side's last
@@ -79,18 +79,22 @@ async fn start(programs: &Programs, nodes: usize) -> Result<(tempfile::TempDir, 
 }
 
 /// Measures the scheduler alone. It starts when all pods are pending, and no node runs the pods.
-async fn scheduling(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<Measurement> {
+async fn measure_scheduler(
+    programs: &Programs,
+    sizes: &BenchSizes,
+    api: Api,
+) -> Result<Measurement> {
     let (_folder, mut side) = start(programs, sizes.nodes).await?;
     side.processes.pop();
     let pod = |number| json!({"metadata": {"name": format!("p{number}")}, "spec": pod_spec()});
     create_all(&side.client, PODS, sizes.pods, &pod).await?;
     let bound = format!("{PODS}?watch=true&fieldSelector=spec.nodeName!=");
     let bound = side.client.watch(&bound, &[]).await?;
-    let _scheduler = stage::start_scheduler(programs, &side, who, &[])?;
+    let _scheduler = stage::start_scheduler(programs, &side, api, &[])?;
     let reached = async |wanted: usize| {
         let began = Instant::now();
         while bound.count().0 < wanted {
-            ensure!(began.elapsed() < PATIENCE, "{} pods are bound", bound.count().0);
+            ensure!(began.elapsed() < WAIT_TIMEOUT, "{} pods are bound", bound.count().0);
             pause::pause(Duration::from_millis(2)).await;
         }
         Ok(Instant::now())
@@ -100,17 +104,21 @@ async fn scheduling(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result
     Ok(("scheduler alone, pods (more is better)".to_owned(), rate, "/s"))
 }
 
-async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<Vec<Measurement>> {
+async fn measure_workloads(
+    programs: &Programs,
+    sizes: &BenchSizes,
+    api: Api,
+) -> Result<Vec<Measurement>> {
     let BenchSizes { pods, nodes, objects, changes } = *sizes;
     let (_folder, side) = start(programs, nodes).await?;
     let client = &side.client;
-    let running = stage::start_controllers(programs, &side, who, "controllers", &[])?;
+    let running = stage::start_controllers(programs, &side, api, "controllers", &[])?;
     let memory = || running.iter().map(Process::resident_bytes).sum::<u64>() as f64 / 1_048_576.0;
     create_all(client, DEPLOYMENTS, 1, &|_| deployment("one", "one", 0)).await?;
     scale(client, 1).await?;
     let mut rows = vec![(
         "CPU for one more replica, no other pods".to_owned(),
-        change(client, &running, changes).await?,
+        cpu_ms_per_replica(client, &running, changes).await?,
         "ms",
     )];
 
@@ -140,7 +148,7 @@ async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<
         .await?;
     rows.push((
         format!("CPU for one more replica, {objects} objects"),
-        change(client, &running, changes).await?,
+        cpu_ms_per_replica(client, &running, changes).await?,
         "ms",
     ));
     rows.push(("  their RSS".to_owned(), memory(), "MiB"));
@@ -148,7 +156,7 @@ async fn workloads(programs: &Programs, sizes: &BenchSizes, who: Api) -> Result<
 }
 
 /// Returns the mean CPU time for scaling a Deployment up by one replica, in milliseconds.
-async fn change(client: &Client, running: &[Process], changes: usize) -> Result<f64> {
+async fn cpu_ms_per_replica(client: &Client, running: &[Process], changes: usize) -> Result<f64> {
     let before = cpu_ms(running);
     for more in 1..=changes {
         scale(client, 1 + more).await?;
@@ -186,7 +194,7 @@ async fn count_events(
 ) -> Result<()> {
     let stream = client.watch(target, &[]).await?;
     let mut seen = 0;
-    pause::until(target, PATIENCE, async || {
+    pause::until(target, WAIT_TIMEOUT, async || {
         let events =
             stream.take().0.into_iter().flat_map(|line| serde_json::from_str::<Value>(&line));
         seen += events.filter(&mut counts).count();
@@ -225,9 +233,9 @@ async fn create_all(
 }
 
 async fn send(client: &Client, method: &str, path: &str, media: &str, body: &Value) -> Result<()> {
-    let answer =
-        client.ask(method, path, &[("Content-Type", media)], body.to_string().into()).await?;
-    ensure!(answer.status.is_success(), "{path}: {}", String::from_utf8_lossy(&answer.body));
+    let response =
+        client.send(method, path, &[("Content-Type", media)], body.to_string().into()).await?;
+    ensure!(response.status.is_success(), "{path}: {}", String::from_utf8_lossy(&response.body));
     Ok(())
 }
 

@@ -33,12 +33,12 @@ pub(super) async fn start() -> Result<SocketAddr> {
 
 async fn respond(request: Request<Incoming>) -> hyper::Result<Response<Full<Bytes>>> {
     let (head, body) = request.into_parts();
-    let question = serde_json::from_slice(&body.collect().await?.to_bytes()).unwrap_or_default();
-    Ok(Response::new(Full::from(answer(head.uri.path(), &question).to_string())))
+    let args = serde_json::from_slice(&body.collect().await?.to_bytes()).unwrap_or_default();
+    Ok(Response::new(Full::from(extender_response(head.uri.path(), &args).to_string())))
 }
 
-fn answer(path: &str, question: &Value) -> Value {
-    let nodes = items(&question["Nodes"]["items"]).iter();
+fn extender_response(path: &str, args: &Value) -> Value {
+    let nodes = items(&args["Nodes"]["items"]).iter();
     let name = |node: &Value| text(&node["metadata"]["name"]).to_owned();
     let licence = |node: &Value| text(&node["metadata"]["labels"]["licence"]).parse::<u8>().ok();
     match path {
@@ -46,14 +46,14 @@ fn answer(path: &str, question: &Value) -> Value {
             let (passed, failed): (Vec<&Value>, Vec<&Value>) =
                 nodes.partition(|it| licence(it).is_some());
             let failed: Value = failed.iter().map(|it| (name(it), "without a licence")).collect();
-            let error = text(&question["Pod"]["metadata"]["annotations"]["error"]);
+            let error = text(&args["Pod"]["metadata"]["annotations"]["error"]);
             json!({"Nodes": {"items": passed}, "FailedNodes": failed, "Error": error})
         }
         "/licences/prioritize" => {
             nodes.map(|it| json!({"Host": name(it), "Score": licence(it)})).collect()
         }
         "/licences/preempt" => {
-            let candidates = question["NodeNameToVictims"].as_object().into_iter().flatten();
+            let candidates = args["NodeNameToVictims"].as_object().into_iter().flatten();
             let kept = candidates.filter(|(node, _)| *node != "spared").map(|(node, victims)| {
                 let pods = items(&victims["Pods"]).iter();
                 let uids: Value = pods.map(|pod| json!({"UID": pod["metadata"]["uid"]})).collect();
@@ -62,8 +62,8 @@ fn answer(path: &str, question: &Value) -> Value {
             json!({"NodeNameToMetaVictims": kept.collect::<Value>()})
         }
         "/seats/filter" => {
-            json!({"NodeNames": [items(&question["NodeNames"]).iter().map(text).max()]})
+            json!({"NodeNames": [items(&args["NodeNames"]).iter().map(text).max()]})
         }
-        _ => json!({"Error": format!("{path} refuses {question}")}),
+        _ => json!({"Error": format!("{path} refuses {args}")}),
     }
 }

@@ -17,7 +17,7 @@ use crate::process::{Process, Programs};
 use crate::sides::{Api, Side};
 
 /// The time that scenarios have to register for the next fault.
-const GATHERING: Duration = Duration::from_secs(2);
+const FAULT_INTERVAL: Duration = Duration::from_secs(2);
 const ELECTION: [&str; 2] = ["--leader-elect=true", "--leader-elect-lease-duration=5s"];
 
 /// Synchronizes scenarios with the faults injected into their cluster.
@@ -41,7 +41,7 @@ impl FaultClock {
 
 /// Keeps two controller processes with leader election running, and injects the faults. Returns
 /// only on an error.
-pub(super) async fn cause(
+pub(super) async fn inject_faults(
     programs: &Programs,
     store: &mut ApiCluster,
     side: &Side,
@@ -64,7 +64,7 @@ pub(super) async fn cause(
             running.extend(stage::start_controllers(programs, side, Api::Ours, &name, &flags)?);
         }
         let leader = running.iter().position(|it| has_logged(it, "leading"));
-        pause::pause(GATHERING).await;
+        pause::pause(FAULT_INTERVAL).await;
         let Some(leader) = leader.filter(|_| clock.is_wanted.get()) else { continue };
         let Ok(member) = store.leader(programs).await else { continue };
         clock.is_wanted.set(false);
@@ -80,6 +80,6 @@ pub(super) async fn cause(
     }
 }
 
-fn has_logged(process: &Process, words: &str) -> bool {
-    std::fs::read_to_string(process.log()).is_ok_and(|log| log.contains(words))
+fn has_logged(process: &Process, message: &str) -> bool {
+    std::fs::read_to_string(process.log()).is_ok_and(|log| log.contains(message))
 }

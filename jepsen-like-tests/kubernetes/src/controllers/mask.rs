@@ -169,7 +169,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn chance_is_masked_and_ordinals_and_revisions_are_kept() {
+    fn random_suffixes_are_masked_and_ordinals_and_revisions_are_kept() {
         let mut masks = Masks::default();
         let metadata = json!({"name": "db-7c9d5f6b4"});
         masks.learn(&json!({"kind": "ControllerRevision", "metadata": metadata, "revision": 2}));
@@ -180,15 +180,15 @@ mod tests {
     }
 
     #[test]
-    fn rival_autoscalers_are_sorted_and_the_rest_of_a_message_is_kept() {
+    fn conflicting_autoscaler_names_are_sorted_and_the_rest_of_the_message_is_kept() {
         let object = |names| {
             let message = format!("pods [z y] are controlled by more than one HPA (e.g. {names})");
             json!({"status": {"conditions": [{"message": message}]}})
         };
-        let mut real = object("[n/b n/a]");
+        let mut upstream = object("[n/b n/a]");
         let masked = |object| Masks::default().object(object);
-        assert_ne!(masked(real.clone()), masked(object("[n/a n/b]")));
-        sort_rival_autoscalers(&mut real);
-        assert_eq!(real, object("[n/a n/b]"));
+        assert_ne!(masked(upstream.clone()), masked(object("[n/a n/b]")));
+        sort_rival_autoscalers(&mut upstream);
+        assert_eq!(upstream, object("[n/a n/b]"));
     }
 }

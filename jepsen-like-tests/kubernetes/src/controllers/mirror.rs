@@ -62,7 +62,7 @@ impl ClusterMirror {
     /// Discovers the server's resources and returns an empty mirror for them.
     pub(super) async fn discover(client: &Client) -> Result<Self> {
         let get = async |path: &str| -> Result<Value> {
-            Ok(serde_json::from_slice(&client.ask("GET", path, &[], Bytes::new()).await?.body)?)
+            Ok(serde_json::from_slice(&client.send("GET", path, &[], Bytes::new()).await?.body)?)
         };
         let groups = get("/apis").await?;
         let groups = items(&groups["groups"]).iter();

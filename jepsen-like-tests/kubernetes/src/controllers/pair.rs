@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use super::accepted::{RACES, root_ca_description};
 use super::faults::{self, FaultClock};
 use super::mirror::ClusterMirror;
-use super::player::{PACE, Player};
+use super::player::{Player, READ_INTERVAL};
 use super::script::{self, Script, ScriptStep};
 use super::snapshot::ClusterState;
 use super::{ScenarioFlags, mask, stage};
@@ -23,11 +23,11 @@ use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
 
 /// How long both sides must stay equal and unchanged for a comparison to pass.
-const SETTLED: Duration = Duration::from_secs(1);
-const START_PATIENCE: Duration = Duration::from_secs(180);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// The timeout for an event when faults are injected. It is longer than the failover of killed
 /// controllers.
-const EVENT_PATIENCE: Duration = Duration::from_secs(40);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(40);
 const LINES_SHOWN_MAX: usize = 40;
 
 /// A script that verifies that the scheduler and the garbage collector are running.
@@ -66,11 +66,12 @@ pub(super) async fn play_all(
 ) -> Result<u64> {
     let Some(are_alone) = waiting.borrow().last().map(|it| it.is_alone) else { return Ok(0) };
     std::fs::create_dir_all(folder)?;
-    let start = async |name, who| {
+    let start = async |name, side_api| {
         let api = stage::API_FLAGS;
         let mut side = Side::start(programs, folder, name, Api::Ours, Store::Etcd, api).await?;
-        let settings = stage::settings(&side, who).await?;
-        let started = stage::start_controllers(programs, &side, who, "controllers", &settings)?;
+        let settings = stage::settings(&side, side_api).await?;
+        let started =
+            stage::start_controllers(programs, &side, side_api, "controllers", &settings)?;
         side.processes.extend(started);
         anyhow::Ok(side)
     };
@@ -86,18 +87,18 @@ pub(super) async fn play_all(
     };
     let mut sides: [Side; 2] = tokio::try_join!(start("real", Api::Real), other)?.into();
     sides.iter_mut().try_for_each(|side| stage::start_nodes(programs, side, 0))?;
-    let [real, ours] = sides.each_ref().map(|side| ClusterMirror::discover(&side.client));
-    let mirrors = tokio::try_join!(real, ours)?.into();
+    let [upstream, engram] = sides.each_ref().map(|side| ClusterMirror::discover(&side.client));
+    let mirrors = tokio::try_join!(upstream, engram)?.into();
     let pair =
         ClusterPair { flags, sides, mirrors, faults: FaultClock::default(), descriptions_differ };
     let faults = async {
         let Some(store) = &mut store else { return std::future::pending().await };
-        faults::cause(programs, store, &pair.sides[1], &pair.faults, flags.seed).await
+        faults::inject_faults(programs, store, &pair.sides[1], &pair.faults, flags.seed).await
     };
-    let [real, ours] = [0, 1].map(|at| pair.mirrors[at].follow(&pair.sides[at].client));
+    let [upstream, engram] = [0, 1].map(|at| pair.mirrors[at].follow(&pair.sides[at].client));
     let failed = tokio::select! {
         failed = pair.play_all(waiting, are_alone) => failed,
-        ended = async { tokio::try_join!(real, ours, faults) } => ended.map(|_| 0),
+        ended = async { tokio::try_join!(upstream, engram, faults) } => ended.map(|_| 0),
     };
     failed.with_context(|| format!("{}\n{}", pair.sides[0].logs(), pair.sides[1].logs()))
 }
@@ -112,7 +113,7 @@ impl ClusterPair<'_> {
                 let began = Instant::now();
                 let players = self.players(&script, Duration::from_secs(self.flags.patience));
                 let played = self.play(&players).await;
-                let cleaned = both(&players, async |it| it.clean_up().await).await;
+                let cleaned = on_both_sides(&players, async |it| it.clean_up().await).await;
                 match played.and(cleaned.context("cleaning up")) {
                     Ok(()) => println!("same: {} ({} s)", script.name, began.elapsed().as_secs()),
                     Err(error) => {
@@ -130,8 +131,8 @@ impl ClusterPair<'_> {
         Ok(failed)
     }
 
-    fn players<'a>(&'a self, script: &'a Script, patience: Duration) -> [Player<'a>; 2] {
-        [0, 1].map(|at| Player::new(&self.sides[at].client, &self.mirrors[at], script, patience))
+    fn players<'a>(&'a self, script: &'a Script, timeout: Duration) -> [Player<'a>; 2] {
+        [0, 1].map(|at| Player::new(&self.sides[at].client, &self.mirrors[at], script, timeout))
     }
 
     async fn warm_up(&self, are_alone: bool) -> Result<()> {
@@ -143,14 +144,14 @@ impl ClusterPair<'_> {
         )?;
         scripts[0].namespace = "warm-up".to_owned();
         scripts[0].is_alone = true;
-        pause::until("all objects are listed", START_PATIENCE, async || {
+        pause::until("all objects are listed", START_TIMEOUT, async || {
             self.mirrors.iter().try_for_each(ClusterMirror::check_complete)
         })
         .await?;
-        both(&self.players(&scripts[0], START_PATIENCE), async |player| {
+        on_both_sides(&self.players(&scripts[0], START_TIMEOUT), async |player| {
             player.begin().await?;
             for (line, step) in &player.script.steps {
-                player.take(step).await.with_context(|| line.clone())?;
+                player.run_step(step).await.with_context(|| line.clone())?;
             }
             Ok(())
         })
@@ -164,7 +165,7 @@ impl ClusterPair<'_> {
         let is_write = |at: &usize| matches!(script.steps[*at].1, ScriptStep::Write { .. });
         let writes = (0..script.steps.len()).filter(is_write);
         let disturbed = writes.choose(&mut ChaCha8Rng::seed_from_u64(seed));
-        both(players, async |it| it.begin().await).await?;
+        on_both_sides(players, async |it| it.begin().await).await?;
         for (at, (line, step)) in script.steps.iter().enumerate() {
             if self.flags.faults && disturbed == Some(at) {
                 self.faults.next().await;
@@ -174,10 +175,10 @@ impl ClusterPair<'_> {
                 ScriptStep::Event { .. } if self.flags.faults => {
                     // Engram's controller may have been killed before it sent the event. Wait
                     // anyway, so that the next step does not run too early.
-                    let ours = tokio::time::timeout(EVENT_PATIENCE, players[1].take(step));
-                    tokio::join!(players[0].take(step), ours).0
+                    let engram = tokio::time::timeout(EVENT_TIMEOUT, players[1].run_step(step));
+                    tokio::join!(players[0].run_step(step), engram).0
                 }
-                _ => both(players, async |it| it.take(step).await).await,
+                _ => on_both_sides(players, async |it| it.run_step(step).await).await,
             };
             if self.flags.show && (taken.is_err() || matches!(step, ScriptStep::Compare)) {
                 println!("-- {}, step {}\n{}", script.name, at + 1, self.state(&players[0])?);
@@ -188,16 +189,17 @@ impl ClusterPair<'_> {
                 bail!("step {}, {line}: {error:#}\n    {}", at + 1, lines.join("\n    "));
             }
         }
-        let [real, ours] = players.each_ref().map(|player| {
+        let [upstream, engram] = players.each_ref().map(|player| {
             player.objects().iter_mut().find_map(|it| root_ca_description(it).cloned())
         });
-        if real.zip(ours).is_some_and(|(real, ours)| real != ours) {
+        if upstream.zip(engram).is_some_and(|(upstream, engram)| upstream != engram) {
             self.descriptions_differ.set(true);
         }
         if self.flags.show_ignored {
-            let [real, ours] =
-                players.each_ref().map(|it| ClusterState::of(it.objects(), &[], !script.is_alone));
-            ours.differences(&real).iter().for_each(|line| println!("ignored: {line}"));
+            let [upstream, engram] = players
+                .each_ref()
+                .map(|it| ClusterState::from_objects(it.objects(), &[], !script.is_alone));
+            engram.differences(&upstream).iter().for_each(|line| println!("ignored: {line}"));
         }
         Ok(())
     }
@@ -210,15 +212,16 @@ impl ClusterPair<'_> {
             let namespaces = ["", "default", &players[0].script.namespace];
             let changes = self.mirrors.each_ref().map(|it| it.changes(&namespaces));
             if seen.replace(changes) != Some(changes) {
-                let (real, ours) = (self.state(&players[0])?, self.state(&players[1])?);
-                let since = equal.take().filter(|(before, _)| *before == real).map(|it| it.1);
-                equal = (real == ours).then(|| (real, since.unwrap_or_else(Instant::now)));
+                let (upstream, engram) = (self.state(&players[0])?, self.state(&players[1])?);
+                let since = equal.take().filter(|(before, _)| *before == upstream).map(|it| it.1);
+                equal =
+                    (upstream == engram).then(|| (upstream, since.unwrap_or_else(Instant::now)));
             }
-            if equal.as_ref().is_some_and(|(_, since)| since.elapsed() >= SETTLED) {
+            if equal.as_ref().is_some_and(|(_, since)| since.elapsed() >= SETTLE_TIME) {
                 return Ok(());
             }
-            ensure!(began.elapsed() < players[0].patience, "the sides differ");
-            pause::pause(if equal.is_some() { SETTLED } else { PACE * 5 }).await;
+            ensure!(began.elapsed() < players[0].timeout, "the sides differ");
+            pause::pause(if equal.is_some() { SETTLE_TIME } else { READ_INTERVAL * 5 }).await;
         }
     }
 
@@ -238,7 +241,7 @@ impl ClusterPair<'_> {
         if self.flags.against == "real" || std::ptr::eq(player.mirror, &self.mirrors[0]) {
             objects.iter_mut().for_each(mask::sort_rival_autoscalers);
         }
-        let mut state = ClusterState::of(objects, &ignored, !script.is_alone);
+        let mut state = ClusterState::from_objects(objects, &ignored, !script.is_alone);
         if script.counts_pods {
             let namespaces = player.mirror.namespaces();
             let pods = namespaces.get(&script.namespace).and_then(|it| it.history.get("Pod"));
@@ -249,12 +252,14 @@ impl ClusterPair<'_> {
 }
 
 /// Runs the same action on both sides concurrently.
-async fn both(
+async fn on_both_sides(
     players: &[Player<'_>; 2],
     act: impl AsyncFn(&Player<'_>) -> Result<()>,
 ) -> Result<()> {
     match tokio::join!(act(&players[0]), act(&players[1])) {
-        (Err(real), Err(ours)) => bail!("on both sides: real: {real:#}; ours: {ours:#}"),
-        (real, ours) => real.context("real").and(ours.context("ours")),
+        (Err(upstream), Err(engram)) => {
+            bail!("on both sides: real: {upstream:#}; ours: {engram:#}")
+        }
+        (upstream, engram) => upstream.context("real").and(engram.context("ours")),
     }
 }

@@ -33,7 +33,7 @@ impl FieldPath {
     }
 }
 
-fn is_meant(part: &str, position: usize, item: &Value) -> bool {
+fn selects_item(part: &str, position: usize, item: &Value) -> bool {
     part == "*"
         || part.parse() == Ok(position)
         || *item == part
@@ -43,8 +43,9 @@ fn is_meant(part: &str, position: usize, item: &Value) -> bool {
 fn children<'a>(value: &'a Value, part: &str) -> Vec<&'a Value> {
     match value {
         Value::Array(items) => {
-            let meant = items.iter().enumerate().filter(|(at, item)| is_meant(part, *at, item));
-            meant.map(|(_, item)| item).collect()
+            let selected =
+                items.iter().enumerate().filter(|(at, item)| selects_item(part, *at, item));
+            selected.map(|(_, item)| item).collect()
         }
         Value::Object(members) if part == "*" => members.values().collect(),
         _ => value.get(part).into_iter().collect(),
@@ -62,7 +63,7 @@ fn remove(value: &mut Value, path: &[String]) {
             let mut position = 0;
             items.retain_mut(|item| {
                 position += 1;
-                !is_meant(part, position - 1, item) || stays(item)
+                !selects_item(part, position - 1, item) || stays(item)
             });
         }
         Value::Object(members) => {
@@ -107,7 +108,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn tests_find_keys_positions_and_named_items() {
+    fn field_tests_select_by_key_position_and_item_name() {
         let object = json!({"a.b": 2, "list": [{"type": "Ready", "is": "so it is"}, {"is": "no"}]});
         let holds = |text| FieldTest::parse(text).unwrap().holds(&object);
         for text in ["[a.b]=2", "list[Ready].is~it", "list[1].is=no", "list[*].is=no", "x=0", "!x"]

@@ -10,19 +10,19 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::mirror::{ClusterMirror, ServedKind, items, text};
-use super::script::{self, AT_ONCE, Expectation, ObjectWrite, Script, ScriptStep};
+use super::script::{self, DELETE_IMMEDIATELY, Expectation, ObjectWrite, Script, ScriptStep};
 use crate::client::Client;
 use crate::pause;
 
 const JSON: &str = "application/json";
 /// The minimum interval between two reads during a wait.
-pub(super) const PACE: Duration = Duration::from_millis(100);
+pub(super) const READ_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs one scenario on one cluster.
 pub(super) struct Player<'a> {
     pub(super) mirror: &'a ClusterMirror,
     pub(super) script: &'a Script,
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     client: Client,
     /// The UIDs of the objects that existed outside the scenario's namespace before it began.
     earlier: BTreeSet<String>,
@@ -33,12 +33,12 @@ impl<'a> Player<'a> {
         client: &Client,
         mirror: &'a ClusterMirror,
         script: &'a Script,
-        patience: Duration,
+        timeout: Duration,
     ) -> Self {
         let namespaces = mirror.namespaces();
         let outside = ["", "default"].iter().filter_map(|name| namespaces.get(*name));
         let earlier = outside.flat_map(|it| it.history.values().flatten()).cloned().collect();
-        Self { mirror, script, patience, client: client.another(), earlier }
+        Self { mirror, script, timeout, client: client.another(), earlier }
     }
 
     /// Creates the scenario's namespace and waits until the controllers have seen it.
@@ -48,12 +48,12 @@ impl<'a> Player<'a> {
     }
 
     /// Runs one step. A comparison step is left to the caller.
-    pub(super) async fn take(&self, step: &ScriptStep) -> Result<()> {
+    pub(super) async fn run_step(&self, step: &ScriptStep) -> Result<()> {
         match step {
-            ScriptStep::Write { kind, which, write, is_refused } => {
+            ScriptStep::Write { kind, which, write, expects_rejection: is_refused } => {
                 match self.write(kind, which, write).await {
                     Ok(()) if *is_refused => bail!("the write was not rejected"),
-                    Err(error) if *is_refused && error.is::<RefusedWrite>() => Ok(()),
+                    Err(error) if *is_refused && error.is::<RejectedWrite>() => Ok(()),
                     other => other,
                 }
             }
@@ -102,17 +102,19 @@ impl<'a> Player<'a> {
             return Ok(());
         }
         let namespace = &self.script.namespace;
-        self.ask("DELETE", &format!("/api/v1/namespaces/{namespace}"), JSON, "").await?;
+        self.send_with_retry("DELETE", &format!("/api/v1/namespaces/{namespace}"), JSON, "")
+            .await?;
         self.until(&["", namespace], async || {
             let mut left = self.objects();
             left.retain(|it| it["kind"] != "Event" && it["metadata"]["name"] != **namespace);
             for object in &left {
                 let all = self.mirror.kind(text(&object["kind"]))?.path(namespace);
                 let path = format!("{all}/{}", text(&object["metadata"]["name"]));
-                self.ask("DELETE", &path, JSON, AT_ONCE).await?;
+                self.send_with_retry("DELETE", &path, JSON, DELETE_IMMEDIATELY).await?;
                 if !object["metadata"]["finalizers"].is_null() {
                     let patch = r#"{"metadata":{"finalizers":null}}"#;
-                    self.ask("PATCH", &path, "application/merge-patch+json", patch).await?;
+                    self.send_with_retry("PATCH", &path, "application/merge-patch+json", patch)
+                        .await?;
                 }
             }
             ensure!(left.is_empty(), "{} stays", left[0]);
@@ -151,8 +153,9 @@ impl<'a> Player<'a> {
                 _ => {}
             }
             let path = format!("{}/{name}{subresource}", kind.path(&self.script.namespace));
-            let (code, answer) = self.ask(method, &path, media, &body.to_string()).await?;
-            ensure!(code < 300 || (code == 404 && name != which), RefusedWrite(answer));
+            let (code, response) =
+                self.send_with_retry(method, &path, media, &body.to_string()).await?;
+            ensure!(code < 300 || (code == 404 && name != which), RejectedWrite(response));
         }
         Ok(())
     }
@@ -164,8 +167,9 @@ impl<'a> Player<'a> {
         object["kind"] = kind.kind.as_str().into();
         object["metadata"]["name"] = name.into();
         let path = kind.path(&self.script.namespace) + "?fieldValidation=Strict";
-        let (code, answer) = self.ask("POST", &path, JSON, &object.to_string()).await?;
-        ensure!(code < 300, RefusedWrite(answer));
+        let (code, response) =
+            self.send_with_retry("POST", &path, JSON, &object.to_string()).await?;
+        ensure!(code < 300, RejectedWrite(response));
         Ok(())
     }
 
@@ -188,7 +192,8 @@ impl<'a> Player<'a> {
             name => format!("?fieldSelector=metadata.name={name}"),
         };
         let namespace = &self.script.namespace;
-        let (code, list) = self.ask("GET", &(kind.path(namespace) + &query), JSON, "").await?;
+        let (code, list) =
+            self.send_with_retry("GET", &(kind.path(namespace) + &query), JSON, "").await?;
         ensure!(code == 200, "{}", list["message"]);
         let may_be_foreign = which == "*" && !kind.is_namespaced && !self.script.is_alone;
         let is_own = |it: &&Value| !may_be_foreign || it.to_string().contains(namespace);
@@ -210,7 +215,7 @@ impl<'a> Player<'a> {
             ensure!(passing.count() == wanted, "{:?}", seen.collect::<Vec<_>>());
             Ok(())
         };
-        let is_meant = |object: &&Value| {
+        let is_selected = |object: &&Value| {
             object["kind"] == kind.kind
                 && match which.split_once('=') {
                     Some((key, value)) => object["metadata"]["labels"][key] == value,
@@ -224,7 +229,7 @@ impl<'a> Player<'a> {
                 && !which.contains([',', '!'])
                 && let Some(copy) = self.mirror.namespaces().get(namespace)
             {
-                check(copy.objects.values().filter(is_meant).collect())?;
+                check(copy.objects.values().filter(is_selected).collect())?;
             }
             check(self.select(kind, which).await?.iter().collect())
         })
@@ -232,14 +237,14 @@ impl<'a> Player<'a> {
     }
 
     /// Repeats a check after each change in these namespaces, until it succeeds.
-    async fn until(&self, namespaces: &[&str], look: impl AsyncFn() -> Result<()>) -> Result<()> {
+    async fn until(&self, namespaces: &[&str], check: impl AsyncFn() -> Result<()>) -> Result<()> {
         let began = Instant::now();
         loop {
             let changes = self.mirror.changes(namespaces);
-            let Err(seen) = look().await else { return Ok(()) };
+            let Err(seen) = check().await else { return Ok(()) };
             loop {
-                ensure!(began.elapsed() < self.patience, "timed out; last seen: {seen:#}");
-                pause::pause(PACE).await;
+                ensure!(began.elapsed() < self.timeout, "timed out; last seen: {seen:#}");
+                pause::pause(READ_INTERVAL).await;
                 if self.mirror.changes(namespaces) != changes {
                     break;
                 }
@@ -248,15 +253,21 @@ impl<'a> Player<'a> {
     }
 
     /// Sends a request, and retries while the server cannot reach its store.
-    async fn ask(&self, method: &str, path: &str, media: &str, body: &str) -> Result<(u16, Value)> {
+    async fn send_with_retry(
+        &self,
+        method: &str,
+        path: &str,
+        media: &str,
+        body: &str,
+    ) -> Result<(u16, Value)> {
         let mut is_repeated = false;
-        pause::until(path, self.patience, async || {
+        pause::until(path, self.timeout, async || {
             let may_be_done = std::mem::replace(&mut is_repeated, true);
             let (headers, body) = ([("Content-Type", media)], Bytes::from(body.to_owned()));
-            let answer = self.client.ask(method, path, &headers, body).await;
-            let answer = answer.map_err(|error| format!("{error:#}"))?;
-            let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-            match (method, answer.status.as_u16()) {
+            let response = self.client.send(method, path, &headers, body).await;
+            let response = response.map_err(|error| format!("{error:#}"))?;
+            let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+            match (method, response.status.as_u16()) {
                 (_, 500..) | ("GET", 429) => Err(body.to_string()),
                 ("POST" | "DELETE", 404 | 409) if may_be_done => Ok((200, body)),
                 (_, code) => Ok((code, body)),
@@ -269,4 +280,4 @@ impl<'a> Player<'a> {
 /// The Status with which the server rejected a write.
 #[derive(Debug, thiserror::Error)]
 #[error("rejected: {}", text(&.0["message"]))]
-struct RefusedWrite(Value);
+struct RejectedWrite(Value);

@@ -28,7 +28,7 @@ pub(super) fn scenario(seed: u64, number: u64) -> String {
         builder.add("node n1");
     }
     builder.create();
-    builder.surround();
+    builder.add_service_and_budget();
     let mut moves = Vec::new();
     for turn in 0..builder.random.random_range(2..=4) {
         moves.push(match builder.random.random_range(0..8) {
@@ -95,7 +95,7 @@ impl ScenarioBuilder {
         self.settle();
     }
 
-    fn surround(&mut self) {
+    fn add_service_and_budget(&mut self) {
         if self.random.random() {
             self.add("create service web {spec: {selector: {app: web}, ports: [{port: 80}]}}");
         }

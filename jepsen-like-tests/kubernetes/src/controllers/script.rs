@@ -24,7 +24,7 @@ pub(super) struct Script {
 /// One step of a scenario.
 #[derive(Debug, Clone)]
 pub(super) enum ScriptStep {
-    Write { kind: String, which: String, write: ObjectWrite, is_refused: bool },
+    Write { kind: String, which: String, write: ObjectWrite, expects_rejection: bool },
     Node { name: String, body: String },
     Wait(Expectation),
     Event { reason: String, text: String },
@@ -51,7 +51,8 @@ pub(super) struct Expectation {
 }
 
 /// The DeleteOptions for deletion without a grace period.
-pub(super) const AT_ONCE: &str = r#"{"gracePeriodSeconds":0,"propagationPolicy":"Background"}"#;
+pub(super) const DELETE_IMMEDIATELY: &str =
+    r#"{"gracePeriodSeconds":0,"propagationPolicy":"Background"}"#;
 
 /// Parses the scenarios in a text and appends them to `scripts`.
 pub(super) fn read(area: &str, text: &str, scripts: &mut Vec<Script>) -> Result<()> {
@@ -68,7 +69,7 @@ pub(super) fn read(area: &str, text: &str, scripts: &mut Vec<Script>) -> Result<
             statement = substitute(&statement, name, text);
         }
         if let Some(definition) = statement.strip_prefix("define ") {
-            let (name, text) = word(definition);
+            let (name, text) = split_first_word(definition);
             definitions.insert(0, (format!("${name}"), text.to_owned()));
             continue;
         }
@@ -104,14 +105,14 @@ fn substitute(text: &str, name: &str, value: &str) -> String {
     let mut pieces = text.split(name);
     let mut result = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
-        let goes_on = piece.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
-        result.extend([if goes_on { name } else { value }, piece]);
+        let continues = piece.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
+        result.extend([if continues { name } else { value }, piece]);
     }
     result
 }
 
 /// Splits off the first word. The rest keeps its indentation if it starts on a new line.
-fn word(text: &str) -> (&str, &str) {
+fn split_first_word(text: &str) -> (&str, &str) {
     let text = text.trim_start();
     let (first, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
     (first, rest.trim_start_matches(' '))
@@ -119,18 +120,18 @@ fn word(text: &str) -> (&str, &str) {
 
 impl Script {
     fn add(&mut self, statement: &str) -> Result<()> {
-        match word(statement) {
+        match split_first_word(statement) {
             ("sample", "") => self.is_sample = true,
             ("alone", "") => self.is_alone = true,
             ("stays", "") => self.stays = true,
             ("undisturbed", "") => self.is_undisturbed = true,
             ("count", "pods") => self.counts_pods = true,
             ("ignore", rest) => {
-                let (kind, path) = word(rest);
+                let (kind, path) = split_first_word(rest);
                 self.ignored.push((kind.to_owned(), path.trim().to_owned()));
             }
             _ => {
-                let step = step(statement, false)?;
+                let step = parse_step(statement, false)?;
                 self.is_alone |= matches!(step, ScriptStep::Node { .. });
                 let line = statement.chars().take_while(|c| *c != '\n').take(160).collect();
                 self.steps.push((line, step));
@@ -140,21 +141,26 @@ impl Script {
     }
 }
 
-fn step(statement: &str, is_refused: bool) -> Result<ScriptStep> {
-    let (verb, arguments) = word(statement);
-    let (first, after_first) = word(arguments);
-    let (second, rest) = word(after_first);
+fn parse_step(statement: &str, expects_rejection: bool) -> Result<ScriptStep> {
+    let (verb, arguments) = split_first_word(statement);
+    let (first, after_first) = split_first_word(arguments);
+    let (second, rest) = split_first_word(after_first);
     let write = |kind: &str, which: &str, write| {
         ensure!(!which.is_empty(), "{verb} needs a name");
-        Ok(ScriptStep::Write { kind: kind.to_owned(), which: which.to_owned(), write, is_refused })
+        Ok(ScriptStep::Write {
+            kind: kind.to_owned(),
+            which: which.to_owned(),
+            write,
+            expects_rejection,
+        })
     };
     match verb {
         "create" => write(first, second, ObjectWrite::Create(rest.to_owned())),
         "patch" => write(first, second, ObjectWrite::Patch(rest.to_owned())),
         "delete" => write(first, second, ObjectWrite::Delete(delete_options(rest)?)),
         "evict" => write("pod/eviction", first, ObjectWrite::Evict),
-        _ if is_refused => bail!("{verb} cannot be refused"),
-        "refused" => step(arguments, true),
+        _ if expects_rejection => bail!("{verb} cannot be refused"),
+        "refused" => parse_step(arguments, true),
         "stop" | "start" => {
             let state = if verb == "stop" { "stopped" } else { "null" };
             let patch = format!("metadata: {{annotations: {{engram.dev/kubelet: {state}}}}}");
@@ -177,7 +183,7 @@ fn delete_options(word: &str) -> Result<&'static str> {
         "" => r#"{"propagationPolicy":"Background"}"#,
         "orphan" => r#"{"propagationPolicy":"Orphan"}"#,
         "foreground" => r#"{"propagationPolicy":"Foreground"}"#,
-        "now" => AT_ONCE,
+        "now" => DELETE_IMMEDIATELY,
         other => bail!("unknown way to delete: {other:?}"),
     })
 }

@@ -26,7 +26,11 @@ pub(super) struct ClusterState {
 impl ClusterState {
     /// Builds the comparable state from objects and events. `ignored` lists kinds with field paths,
     /// and `event` or `message` with event reasons.
-    pub(super) fn of(objects: Vec<Value>, ignored: &[(&str, &str)], hides_nodes: bool) -> Self {
+    pub(super) fn from_objects(
+        objects: Vec<Value>,
+        ignored: &[(&str, &str)],
+        hides_nodes: bool,
+    ) -> Self {
         let (events, objects): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|it| it["kind"] == "Event");
         let mut masks = Masks { hides_nodes, ..Masks::default() };
@@ -55,22 +59,23 @@ impl ClusterState {
     }
 
     /// Returns one line for each difference from the upstream side.
-    pub(super) fn differences(&self, real: &Self) -> BTreeSet<String> {
+    pub(super) fn differences(&self, upstream: &Self) -> BTreeSet<String> {
         let mut lines = BTreeSet::new();
-        lines.extend(real.facts.difference(&self.facts).map(|it| format!("{it}: only real")));
-        lines.extend(self.facts.difference(&real.facts).map(|it| format!("{it}: only ours")));
-        for name in real.objects.keys().chain(self.objects.keys()) {
-            let [mut theirs, mut ours] =
-                [real, self].map(|side| side.objects.get(name).cloned().unwrap_or_default());
-            if theirs.len() != ours.len() {
-                lines.insert(format!("{name}: real has {}, ours {}", theirs.len(), ours.len()));
+        lines.extend(upstream.facts.difference(&self.facts).map(|it| format!("{it}: only real")));
+        lines.extend(self.facts.difference(&upstream.facts).map(|it| format!("{it}: only ours")));
+        for name in upstream.objects.keys().chain(self.objects.keys()) {
+            let [mut expected, mut actual] =
+                [upstream, self].map(|side| side.objects.get(name).cloned().unwrap_or_default());
+            if expected.len() != actual.len() {
+                lines.insert(format!("{name}: real has {}, ours {}", expected.len(), actual.len()));
             }
-            theirs.retain(|one| {
-                ours.iter().position(|it| it == one).map(|at| ours.remove(at)).is_none()
+            expected.retain(|one| {
+                actual.iter().position(|it| it == one).map(|at| actual.remove(at)).is_none()
             });
-            for (theirs, ours) in theirs.iter().zip(&ours) {
-                for path in theirs.keys().chain(ours.keys()) {
-                    let [a, b] = [theirs, ours].map(|it| it.get(path).map_or("-", String::as_str));
+            for (expected, actual) in expected.iter().zip(&actual) {
+                for path in expected.keys().chain(actual.keys()) {
+                    let [a, b] =
+                        [expected, actual].map(|it| it.get(path).map_or("-", String::as_str));
                     if a != b {
                         lines.insert(format!("{name} {path}: real {a}, ours {b}"));
                     }
@@ -140,14 +145,14 @@ mod tests {
             let conditions = json!([{"type": "Ready", "status": ready}]);
             json!({"kind": "Pod", "metadata": {"name": name}, "status": {"conditions": conditions}})
         });
-        ClusterState::of(pods.collect(), &[], true)
+        ClusterState::from_objects(pods.collect(), &[], true)
     }
 
     #[test]
-    fn a_doubled_pod_and_another_condition_are_differences_and_a_generated_name_is_none() {
-        let real = state(&[("web-bcdfg", "True")]);
-        let found = |pods| Vec::from_iter(state(pods).differences(&real));
-        assert_eq!(state(&[("web-x2kqz", "True")]), real);
+    fn extra_pods_and_changed_conditions_are_reported_but_generated_names_are_not() {
+        let upstream = state(&[("web-bcdfg", "True")]);
+        let found = |pods| Vec::from_iter(state(pods).differences(&upstream));
+        assert_eq!(state(&[("web-x2kqz", "True")]), upstream);
         assert_eq!(found(&[("web-x2kqz", "True"); 2]), ["Pod web-*: real has 1, ours 2"]);
         assert_eq!(
             found(&[("web-x2kqz", "False")]),

@@ -23,7 +23,8 @@ pub(super) const API_FLAGS: &[&str] = &[
 
 /// The flags for the upstream components, which disable their HTTPS endpoints and raise their
 /// client rate limits.
-const REAL_FLAGS: &[&str] = &["--secure-port=0", "--kube-api-qps=2000", "--kube-api-burst=4000"];
+const UPSTREAM_FLAGS: &[&str] =
+    &["--secure-port=0", "--kube-api-qps=2000", "--kube-api-burst=4000"];
 
 /// Controller settings with shorter intervals than the defaults, so that a scenario takes seconds.
 const SETTINGS: &[&str] = &[
@@ -48,7 +49,7 @@ static ROOT_CA: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// Writes the controllers' configuration files and returns their flags for scenarios.
-pub(super) async fn settings(side: &Side, who: Api) -> Result<Vec<String>> {
+pub(super) async fn settings(side: &Side, api: Api) -> Result<Vec<String>> {
     let config = std::fs::read_to_string(Path::new(super::FOLDER).join("scheduler-config.yaml"))?
         .replace("$KUBECONFIG", &side.kubeconfig.to_string_lossy())
         .replace("$EXTENDER", &extender::start().await?.to_string());
@@ -58,9 +59,9 @@ pub(super) async fn settings(side: &Side, who: Api) -> Result<Vec<String>> {
     std::fs::write(&root_ca, &*ROOT_CA)?;
     let mut flags: Vec<String> = SETTINGS.iter().map(|&flag| flag.to_owned()).collect();
     flags.push(format!("--root-ca-file={}", root_ca.display()));
-    let config_flag = if who == Api::Ours { "--scheduler-config" } else { "--config" };
+    let config_flag = if api == Api::Ours { "--scheduler-config" } else { "--config" };
     flags.push(format!("{config_flag}={}", config_file.display()));
-    if who == Api::Ours {
+    if api == Api::Ours {
         flags.push("--use-service-account-credentials".to_owned());
     }
     Ok(flags)
@@ -77,11 +78,11 @@ pub(super) fn start_nodes(programs: &Programs, side: &mut Side, count: usize) ->
 pub(super) fn start_controllers(
     programs: &Programs,
     side: &Side,
-    who: Api,
+    api: Api,
     name: &str,
     flags: &[String],
 ) -> Result<Vec<Process>> {
-    if who == Api::Ours {
+    if api == Api::Ours {
         let first = ["controllers", "--controllers=*,-simulated-nodes"];
         return Ok(vec![start(side, name, &programs.engram, &first, flags)?]);
     }
@@ -89,8 +90,8 @@ pub(super) fn start_controllers(
     let (of_scheduler, flags): (Vec<_>, Vec<_>) =
         flags.iter().cloned().chain([plugins]).partition(|it| it.starts_with("--config="));
     Ok(vec![
-        start(side, name, &programs.peer("kube-controller-manager"), REAL_FLAGS, &flags)?,
-        start_scheduler(programs, side, who, &of_scheduler)?,
+        start(side, name, &programs.peer("kube-controller-manager"), UPSTREAM_FLAGS, &flags)?,
+        start_scheduler(programs, side, api, &of_scheduler)?,
     ])
 }
 
@@ -98,13 +99,15 @@ pub(super) fn start_controllers(
 pub(super) fn start_scheduler(
     programs: &Programs,
     side: &Side,
-    who: Api,
+    api: Api,
     flags: &[String],
 ) -> Result<Process> {
-    let ours = ["controllers", "--controllers=scheduler"];
-    match who {
-        Api::Ours => start(side, "scheduler", &programs.engram, &ours, flags),
-        Api::Real => start(side, "scheduler", &programs.peer("kube-scheduler"), REAL_FLAGS, flags),
+    let engram_args = ["controllers", "--controllers=scheduler"];
+    match api {
+        Api::Ours => start(side, "scheduler", &programs.engram, &engram_args, flags),
+        Api::Real => {
+            start(side, "scheduler", &programs.peer("kube-scheduler"), UPSTREAM_FLAGS, flags)
+        }
     }
 }
 

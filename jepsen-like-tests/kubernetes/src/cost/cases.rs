@@ -202,7 +202,7 @@ fn json_patch(object: &Value, pointer: &str) -> Value {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn requests_have_the_size_that_was_asked_for() {
+    fn generated_requests_have_about_the_target_size() {
         let paths = crate::fields::all();
         let cases = super::all(&paths).expect("every pair names two fields");
         let name = super::ObjectName::new("default", 1);

@@ -84,7 +84,7 @@ impl MeasuredServer {
         let headers = [("Content-Type", request.content_type), ("Accept", JSON)];
         let client = self.side.client.another();
         let mut response =
-            std::pin::pin!(client.ask(request.method, &request.path, &headers, request.body));
+            std::pin::pin!(client.send(request.method, &request.path, &headers, request.body));
         let status = loop {
             if let Ok(response) = tokio::time::timeout(pause::POLL, &mut response).await {
                 break response?.status;

@@ -12,7 +12,7 @@ use super::report::Difference;
 #[derive(Debug)]
 pub struct AcceptedDifference {
     /// A pattern for the method and resource, such as `PUT deployments/status`.
-    pub asked: &'static str,
+    pub operation: &'static str,
     /// A text that the request must contain; may be empty.
     pub request: &'static str,
     /// Patterns for the locations in the response. Each must match some difference to count as
@@ -61,12 +61,19 @@ use AcceptedValues::{Extra, Missing, Numbers, SameExceptGoValue, SameFirstLine, 
 const MESSAGES: &[&str] = &["body.message", "body.details.causes[].message"];
 
 const fn in_diff(
-    asked: &'static str,
+    operation: &'static str,
     places: &'static [&'static str],
     values: AcceptedValues,
     reason: &'static str,
 ) -> AcceptedDifference {
-    AcceptedDifference { asked, request: "", places, values, occurs: Occurrence::InDiff, reason }
+    AcceptedDifference {
+        operation,
+        request: "",
+        places,
+        values,
+        occurs: Occurrence::InDiff,
+        reason,
+    }
 }
 
 /// All accepted differences.
@@ -152,7 +159,7 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         "Engram quotes the value in its JSON form",
     ),
     AcceptedDifference {
-        asked: "GET namespaces",
+        operation: "GET namespaces",
         request: "/api/v1/namespaces//configmaps",
         places: &["body.items[kube-system/extension-apiserver-authentication]"],
         values: Extra,
@@ -161,7 +168,7 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
             kube-apiserver has none in this run",
     },
     AcceptedDifference {
-        asked: "P* configmaps",
+        operation: "P* configmaps",
         request: "application/yaml",
         places: &["body.message"],
         values: Texts("*: yaml: line *: found a tab*", "*: yaml: while scanning *, found a tab*"),
@@ -169,7 +176,7 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         reason: "the YAML parsers word this error differently",
     },
     AcceptedDifference {
-        asked: "WATCH configmaps",
+        operation: "WATCH configmaps",
         request: "watch=1&timeoutSeconds=-1",
         places: &["events length"],
         values: Numbers(0, 1),
@@ -178,7 +185,7 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
             and Engram always does",
     },
     AcceptedDifference {
-        asked: "PATCH deployments",
+        operation: "PATCH deployments",
         request: "$setElementOrder/",
         places: &["header.warning"],
         values: Missing("*unknown field*$setElementOrder/*"),
@@ -193,9 +200,9 @@ impl AcceptedDifference {
     #[must_use]
     pub fn accepting_place(&self, difference: &Difference) -> Option<&'static str> {
         let place = self.places.iter().find(|place| glob(place, &difference.place))?;
-        let is_accepted = glob(self.asked, &difference.asked)
+        let is_accepted = glob(self.operation, &difference.operation)
             && difference.request.contains(self.request)
-            && self.values.accept(difference.theirs.as_ref(), difference.ours.as_ref());
+            && self.values.accept(difference.upstream.as_ref(), difference.engram.as_ref());
         is_accepted.then_some(place)
     }
 }
@@ -204,10 +211,14 @@ impl AcceptedValues {
     fn accept(self, reference: Option<&Value>, actual: Option<&Value>) -> bool {
         let texts = reference.and_then(Value::as_str).zip(actual.and_then(Value::as_str));
         match self {
-            Texts(real, own) => texts.is_some_and(|(a, b)| glob(real, a) && glob(own, b)),
-            Numbers(real, own) => reference == Some(&real.into()) && actual == Some(&own.into()),
-            Missing(real) => {
-                actual.is_none() && reference.is_some_and(|it| glob(real, &it.to_string()))
+            Texts(upstream, engram) => {
+                texts.is_some_and(|(a, b)| glob(upstream, a) && glob(engram, b))
+            }
+            Numbers(upstream, engram) => {
+                reference == Some(&upstream.into()) && actual == Some(&engram.into())
+            }
+            Missing(upstream) => {
+                actual.is_none() && reference.is_some_and(|it| glob(upstream, &it.to_string()))
             }
             Extra => reference.is_none(),
             SameFirstLine(text) => texts.is_some_and(|(a, b)| {
@@ -229,10 +240,14 @@ impl AcceptedValues {
     pub fn describe(self) -> String {
         match self {
             Texts("*", "*") => "any two texts".to_owned(),
-            Texts(real, own) => format!("`{real}` in kube-apiserver, `{own}` in Engram"),
-            Numbers(real, own) => format!("{real} in kube-apiserver, {own} in Engram"),
+            Texts(upstream, engram) => {
+                format!("`{upstream}` in kube-apiserver, `{engram}` in Engram")
+            }
+            Numbers(upstream, engram) => {
+                format!("{upstream} in kube-apiserver, {engram} in Engram")
+            }
             Missing("*") => "missing in Engram".to_owned(),
-            Missing(real) => format!("`{real}`, missing in Engram"),
+            Missing(upstream) => format!("`{upstream}`, missing in Engram"),
             Extra => "only in Engram".to_owned(),
             SameFirstLine(text) => format!("the lines after `{text}`"),
             SameExceptGoValue => "the value before `field is immutable`".to_owned(),
@@ -258,10 +273,10 @@ mod tests {
     use super::Occurrence;
 
     /// Compares two bodies as a conversation does.
-    fn report(asked: &str, request: &str, reference: &Value, actual: &Value) -> DiffReport {
+    fn report(operation: &str, request: &str, reference: &Value, actual: &Value) -> DiffReport {
         let mut report = DiffReport::default();
         for place in compare(&json!({"body": reference}), &json!({"body": actual})) {
-            report.add(Difference::new("a test", asked.to_owned(), request.to_owned(), place));
+            report.add(Difference::new("a test", operation.to_owned(), request.to_owned(), place));
         }
         report
     }
@@ -280,15 +295,15 @@ mod tests {
         }
     }
 
-    fn is_accepted(asked: &str, reference: &str, actual: &str) -> bool {
+    fn is_accepted(operation: &str, reference: &str, actual: &str) -> bool {
         let [reference, actual] = [reference, actual].map(|message| json!({"message": message}));
-        report(asked, "", &reference, &actual).unaccepted() == 0
+        report(operation, "", &reference, &actual).unaccepted() == 0
     }
 
     #[test]
     fn the_message_of_a_job_may_differ_only_in_the_quoted_go_value() {
-        let real = r#"spec.template: Invalid value: {"Spec":{}}: field is immutable"#;
-        let accepts = |actual| is_accepted("PUT jobs", real, actual);
+        let upstream = r#"spec.template: Invalid value: {"Spec":{}}: field is immutable"#;
+        let accepts = |actual| is_accepted("PUT jobs", upstream, actual);
         assert!(accepts(r#"spec.template: Invalid value: {"spec":{}}: field is immutable"#));
         assert!(!accepts(r#"spec.selector: Invalid value: {"spec":{}}: field is immutable"#));
         assert!(!accepts(r#"spec.template: Invalid value: {"spec":{}}: must not be empty"#));
@@ -299,13 +314,17 @@ mod tests {
 
     #[test]
     fn the_message_of_a_pod_may_differ_only_in_its_diff() {
-        let real = "spec: pod updates may not change fields\n@@ -1 +1 @@";
-        assert!(is_accepted("PUT pods", real, "spec: pod updates may not change fields\n  a"));
-        assert!(!is_accepted("PUT pods", real, "status: pod updates may not change fields\n  a"));
+        let upstream = "spec: pod updates may not change fields\n@@ -1 +1 @@";
+        assert!(is_accepted("PUT pods", upstream, "spec: pod updates may not change fields\n  a"));
+        assert!(!is_accepted(
+            "PUT pods",
+            upstream,
+            "status: pod updates may not change fields\n  a"
+        ));
     }
 
     #[test]
-    fn each_place_of_a_row_is_unused_until_it_matches() {
+    fn each_location_of_an_accepted_difference_is_unused_until_it_matches() {
         let [reference, actual] = ["gc", "rustc"].map(|compiler| json!({"compiler": compiler}));
         let unused = report("GET version", "", &reference, &actual).unused(Occurrence::InDiff);
         assert!(unused.contains(&"GET version: body.goVersion".to_owned()), "{unused:?}");

@@ -51,9 +51,9 @@ fn map(name: &str) -> Value {
 /// *Errors*: the file of cases does not parse.
 pub fn cases() -> Result<Vec<Scenario>> {
     let mut cases = super::topics::bad_input()?;
-    cases.extend(bytes());
-    cases.extend(bombs());
-    cases.extend(patches());
+    cases.extend(binary_cases());
+    cases.extend(oversized_cases());
+    cases.extend(patch_cases());
     for case in &mut cases {
         case.get(format!("{}/a", maps()));
         case.get(format!("{}/a", deployments()));
@@ -72,7 +72,7 @@ fn body(name: &str, content_type: &'static str, body: impl Into<Bytes>) -> Scena
 }
 
 /// Returns the cases with binary bodies, which cannot be written in the text file of cases.
-fn bytes() -> Vec<Scenario> {
+fn binary_cases() -> Vec<Scenario> {
     let control = "{\"apiVersion\":\"v1\",\"kind\":\"ConfigMap\",\"data\":{\"a\":\"\u{1}\"}}";
     let cut = [b"k8s\0".to_vec(), vec![10, 200, 1, 10]].concat();
     let broken = envelope("v1", "ConfigMap", &[10, 255, 1, 1]);
@@ -89,7 +89,7 @@ fn bytes() -> Vec<Scenario> {
 }
 
 /// Returns the cases with deeply nested or oversized bodies.
-fn bombs() -> Vec<Scenario> {
+fn oversized_cases() -> Vec<Scenario> {
     let deep = |open: &str, close: &str| {
         let mut object = map("z").to_string();
         object.pop();
@@ -114,7 +114,7 @@ fn bombs() -> Vec<Scenario> {
 
 /// Returns a scenario that writes, with every method, an object that fits into the store only
 /// without its `managedFields`.
-pub(super) fn too_large_with_owners() -> Scenario {
+pub(super) fn too_large_with_managed_fields() -> Scenario {
     let mut to = Scenario::new("too large with owners");
     let mut large = map("large");
     large["data"] = (0..3_500).map(|number| (format!("{number:0250}"), "v")).collect();
@@ -130,7 +130,7 @@ pub(super) fn too_large_with_owners() -> Scenario {
     to
 }
 
-fn patches() -> Vec<Scenario> {
+fn patch_cases() -> Vec<Scenario> {
     let many =
         (0..10_001).map(|n| json!({"op": "add", "path": format!("/data/n{n}"), "value": "x"}));
     let growing = (0..40).map(|n| match n {

@@ -15,21 +15,21 @@ pub struct ValueDifference {
     /// The JSON path, with `[]` for every index.
     pub path: String,
     /// kube-apiserver's value at the path, if there is one.
-    pub theirs: Option<Value>,
+    pub upstream: Option<Value>,
     /// Engram's value at the path, if there is one.
-    pub ours: Option<Value>,
+    pub engram: Option<Value>,
 }
 
 /// Returns every location at which two values differ.
 #[must_use]
-pub fn compare(theirs: &Value, ours: &Value) -> Vec<ValueDifference> {
+pub fn compare(upstream: &Value, engram: &Value) -> Vec<ValueDifference> {
     let mut places = Vec::new();
-    walk("$", theirs, ours, &mut places);
+    walk("$", upstream, engram, &mut places);
     places
 }
 
-fn walk(path: &str, theirs: &Value, ours: &Value, places: &mut Vec<ValueDifference>) {
-    match (theirs, ours) {
+fn walk(path: &str, upstream: &Value, engram: &Value, places: &mut Vec<ValueDifference>) {
+    match (upstream, engram) {
         (Value::Object(a), Value::Object(b)) => {
             for (name, value) in a {
                 let path = format!("{path}.{name}");
@@ -37,42 +37,48 @@ fn walk(path: &str, theirs: &Value, ours: &Value, places: &mut Vec<ValueDifferen
                     Some(other) => walk(&path, value, other, places),
                     None => places.push(ValueDifference {
                         path,
-                        theirs: Some(value.clone()),
-                        ours: None,
+                        upstream: Some(value.clone()),
+                        engram: None,
                     }),
                 }
             }
             for (name, value) in b.iter().filter(|(name, _)| !a.contains_key(*name)) {
                 let path = format!("{path}.{name}");
-                places.push(ValueDifference { path, theirs: None, ours: Some(value.clone()) });
+                places.push(ValueDifference { path, upstream: None, engram: Some(value.clone()) });
             }
         }
-        (Value::Array(a), Value::Array(b)) => arrays(path, a, b, places),
-        _ if theirs == ours => {}
+        (Value::Array(a), Value::Array(b)) => compare_arrays(path, a, b, places),
+        _ if upstream == engram => {}
         _ => places.push(ValueDifference {
             path: path.to_owned(),
-            theirs: Some(theirs.clone()),
-            ours: Some(ours.clone()),
+            upstream: Some(upstream.clone()),
+            engram: Some(engram.clone()),
         }),
     }
 }
 
-fn arrays(path: &str, theirs: &[Value], ours: &[Value], places: &mut Vec<ValueDifference>) {
-    if let (Some(a), Some(b)) = (by_name(theirs), by_name(ours)) {
-        let (order_a, order_b): (Vec<_>, Vec<_>) = (names(theirs).collect(), names(ours).collect());
+fn compare_arrays(
+    path: &str,
+    upstream: &[Value],
+    engram: &[Value],
+    places: &mut Vec<ValueDifference>,
+) {
+    if let (Some(a), Some(b)) = (by_name(upstream), by_name(engram)) {
+        let (order_a, order_b): (Vec<_>, Vec<_>) =
+            (names(upstream).collect(), names(engram).collect());
         for (name, value) in &a {
             match b.get(name) {
                 Some(other) => walk(&format!("{path}[]"), value, other, places),
                 None => places.push(ValueDifference {
                     path: format!("{path}[{name}]"),
-                    theirs: Some((*value).clone()),
-                    ours: None,
+                    upstream: Some((*value).clone()),
+                    engram: None,
                 }),
             }
         }
         for (name, value) in b.iter().filter(|(name, _)| !a.contains_key(*name)) {
             let path = format!("{path}[{name}]");
-            places.push(ValueDifference { path, theirs: None, ours: Some((*value).clone()) });
+            places.push(ValueDifference { path, upstream: None, engram: Some((*value).clone()) });
         }
         let kept = |order: &[String], other: &BTreeMap<String, &Value>| -> Vec<String> {
             order.iter().filter(|name| other.contains_key(*name)).cloned().collect()
@@ -80,18 +86,18 @@ fn arrays(path: &str, theirs: &[Value], ours: &[Value], places: &mut Vec<ValueDi
         let (a, b) = (kept(&order_a, &b), kept(&order_b, &a));
         if a != b {
             let path = format!("{path} order");
-            places.push(ValueDifference { path, theirs: Some(a.into()), ours: Some(b.into()) });
+            places.push(ValueDifference { path, upstream: Some(a.into()), engram: Some(b.into()) });
         }
         return;
     }
-    for (a, b) in theirs.iter().zip(ours) {
+    for (a, b) in upstream.iter().zip(engram) {
         walk(&format!("{path}[]"), a, b, places);
     }
-    if theirs.len() != ours.len() {
+    if upstream.len() != engram.len() {
         places.push(ValueDifference {
             path: format!("{path} length"),
-            theirs: Some(theirs.len().into()),
-            ours: Some(ours.len().into()),
+            upstream: Some(upstream.len().into()),
+            engram: Some(engram.len().into()),
         });
     }
 }
@@ -134,28 +140,28 @@ mod tests {
 
     use super::compare;
 
-    fn paths(theirs: &serde_json::Value, ours: &serde_json::Value) -> Vec<String> {
-        compare(theirs, ours).into_iter().map(|place| place.path).collect()
+    fn paths(upstream: &serde_json::Value, engram: &serde_json::Value) -> Vec<String> {
+        compare(upstream, engram).into_iter().map(|place| place.path).collect()
     }
 
     #[test]
-    fn equal_values_have_no_places() {
+    fn equal_values_have_no_differences() {
         let value = json!({"a": [1, {"name": "x"}], "b": null});
         assert!(compare(&value, &value).is_empty());
     }
 
     #[test]
-    fn a_missing_an_extra_and_another_value_are_told() {
-        let (theirs, ours) = (json!({"a": 1, "b": 2}), json!({"b": 3, "c": 4}));
-        assert_eq!(paths(&theirs, &ours), ["$.a", "$.b", "$.c"]);
+    fn missing_extra_and_changed_values_are_reported() {
+        let (upstream, engram) = (json!({"a": 1, "b": 2}), json!({"b": 3, "c": 4}));
+        assert_eq!(paths(&upstream, &engram), ["$.a", "$.b", "$.c"]);
     }
 
     #[test]
     fn named_elements_are_matched_by_name() {
-        let theirs = json!([{"name": "a", "v": 1}, {"name": "b", "v": 2}]);
-        let ours = json!([{"name": "b", "v": 2}]);
-        assert_eq!(paths(&theirs, &ours), ["$[/a]"]);
-        let turned = json!([{"name": "b", "v": 2}, {"name": "a", "v": 1}]);
-        assert_eq!(paths(&theirs, &turned), ["$ order"]);
+        let upstream = json!([{"name": "a", "v": 1}, {"name": "b", "v": 2}]);
+        let engram = json!([{"name": "b", "v": 2}]);
+        assert_eq!(paths(&upstream, &engram), ["$[/a]"]);
+        let reordered = json!([{"name": "b", "v": 2}, {"name": "a", "v": 1}]);
+        assert_eq!(paths(&upstream, &reordered), ["$ order"]);
     }
 }

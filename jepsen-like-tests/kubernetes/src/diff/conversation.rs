@@ -21,7 +21,7 @@ use super::protobuf;
 use super::report::{DiffReport, Difference};
 use super::steps::{Act, Request, Scenario};
 use super::watch_cache;
-use crate::client::{ApiAnswer, Client, WatchStream};
+use crate::client::{ApiHttpResponse, Client, WatchStream};
 use crate::pause;
 use crate::webhook_server::{WebhookIdentity, WebhookServer};
 
@@ -41,12 +41,13 @@ pub(crate) const HEADERS: &[&str] = &[
     "content-encoding",
 ];
 /// The headers whose values are specific to each server. Only their presence is compared.
-pub(crate) const PRESENT: &[&str] = &["etag", "audit-id", "x-kubernetes-pf-flowschema-uid"];
+pub(crate) const PRESENCE_ONLY_HEADERS: &[&str] =
+    &["etag", "audit-id", "x-kubernetes-pf-flowschema-uid"];
 /// The object that kube-apiserver creates last, some time after it is ready.
-const MADE_LATE: &str = "/api/v1/namespaces/kube-system/configmaps/\
+const LAST_BOOTSTRAP_OBJECT: &str = "/api/v1/namespaces/kube-system/configmaps/\
     kube-apiserver-legacy-service-account-token-tracking";
 /// The collections that contain objects which the servers create themselves.
-const MADE_BY_SERVERS: &[&str] = &[
+const BOOTSTRAP_COLLECTIONS: &[&str] = &[
     "/api/v1/namespaces",
     "/api/v1/services",
     "/api/v1/endpoints",
@@ -66,26 +67,26 @@ const ENDS_INITIAL_EVENTS: &str = "/object/metadata/annotations/k8s.io~1initial-
 /// A watch counts as finished when it has delivered nothing for this long.
 const QUIET: Duration = Duration::from_millis(250);
 /// The timeout for both sides to deliver the same watch events.
-const WATCH_PATIENCE: Duration = Duration::from_secs(10);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for background work of the servers.
-const WAIT_PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A session that sends the same requests to kube-apiserver and Engram and compares their
 /// responses.
 #[derive(Debug)]
 pub struct Conversation<'a> {
-    pub(super) sides: [Speaker<'a>; 2],
+    pub(super) sides: [ConversationSide<'a>; 2],
     /// The differences found so far.
     pub report: DiffReport,
     /// The number of requests and other steps that were run.
     pub requests: u64,
     /// The number of watch events that were compared.
     pub events: u64,
-    parted: HashSet<String>,
+    diverged: HashSet<String>,
 }
 
 #[derive(Debug)]
-pub(super) struct Speaker<'a> {
+pub(super) struct ConversationSide<'a> {
     pub(super) client: &'a Client,
     pub(super) memory: Memory,
     /// Sends the requests while a scenario acts as another user.
@@ -97,8 +98,8 @@ pub(super) struct Speaker<'a> {
 impl<'a> Conversation<'a> {
     /// Creates a conversation from the clients of kube-apiserver and Engram, in that order.
     #[must_use]
-    pub fn new(theirs: &'a Client, ours: &'a Client) -> Self {
-        let speaker = |client: &'a Client| Speaker {
+    pub fn new(upstream: &'a Client, engram: &'a Client) -> Self {
+        let speaker = |client: &'a Client| ConversationSide {
             client,
             memory: Memory::new(client.port()),
             other_user: None,
@@ -106,43 +107,43 @@ impl<'a> Conversation<'a> {
             streams: Vec::new(),
         };
         Self {
-            sides: [speaker(theirs), speaker(ours)],
+            sides: [speaker(upstream), speaker(engram)],
             report: DiffReport::default(),
             requests: 0,
             events: 0,
-            parted: HashSet::new(),
+            diverged: HashSet::new(),
         }
     }
 
     /// Creates a conversation with a webhook server for each side.
     ///
     /// *Errors*: no port is available for the webhook servers.
-    pub async fn with_webhooks(theirs: &'a Client, ours: &'a Client) -> Result<Self> {
-        let mut held = Self::new(theirs, ours);
+    pub async fn with_webhooks(upstream: &'a Client, engram: &'a Client) -> Result<Self> {
+        let mut conversation = Self::new(upstream, engram);
         let identity = WebhookIdentity::new()?;
-        for side in &mut held.sides {
+        for side in &mut conversation.sides {
             let webhooks = WebhookServer::start(&identity).await?;
-            side.memory.give("webhooks", webhooks.url());
-            side.memory.give("ca", identity.ca_bundle.clone());
+            side.memory.set_placeholder("webhooks", webhooks.url());
+            side.memory.set_placeholder("ca", identity.ca_bundle.clone());
             side.webhooks = Some(webhooks);
         }
-        Ok(held)
+        Ok(conversation)
     }
 
     /// Defines a placeholder with the same text on both sides.
-    pub fn give(&mut self, name: &'static str, text: &str) {
-        self.sides.iter_mut().for_each(|side| side.memory.give(name, text.to_owned()));
+    pub fn set_placeholder(&mut self, name: &'static str, text: &str) {
+        self.sides.iter_mut().for_each(|side| side.memory.set_placeholder(name, text.to_owned()));
     }
 
     /// Records the objects that the servers created themselves, because each server creates them in
     /// its own order.
     pub async fn begin(&mut self) -> Result<()> {
-        self.wait(200, "", MADE_LATE).await?;
+        self.wait(200, "", LAST_BOOTSTRAP_OBJECT).await?;
         for side in &mut self.sides {
-            for path in MADE_BY_SERVERS {
-                let answer = side.client.ask("GET", path, &[], Bytes::new()).await?;
-                let body = serde_json::from_slice(&answer.body).unwrap_or_default();
-                side.memory.learn_made(&body);
+            for path in BOOTSTRAP_COLLECTIONS {
+                let response = side.client.send("GET", path, &[], Bytes::new()).await?;
+                let body = serde_json::from_slice(&response.body).unwrap_or_default();
+                side.memory.learn_bootstrap_objects(&body);
             }
         }
         Ok(())
@@ -151,18 +152,18 @@ impl<'a> Conversation<'a> {
     /// Runs a scenario.
     ///
     /// *Errors*: a server did not respond at all.
-    pub async fn hold(&mut self, scenario: &Scenario) -> Result<()> {
+    pub async fn run(&mut self, scenario: &Scenario) -> Result<()> {
         // A scenario that failed may have left watches open.
         self.sides.iter_mut().for_each(|side| side.streams.clear());
         let has_webhooks = scenario.acts.iter().any(|act| matches!(act, Act::Webhook(_)));
         for act in &scenario.acts {
             self.requests += 1;
             match act {
-                Act::Ask(request) => {
+                Act::SendRequest(request) => {
                     if has_webhooks && request.method != "GET" {
                         self.await_caches(&request.target).await?;
                     }
-                    self.ask(&scenario.name, request).await?;
+                    self.send_and_compare(&scenario.name, request).await?;
                 }
                 Act::Open { name, target, accept } => {
                     self.open(&scenario.name, name, target, accept).await?;
@@ -185,15 +186,19 @@ impl<'a> Conversation<'a> {
         Ok(())
     }
 
-    pub(super) async fn ask(&mut self, scenario: &str, request: &Request) -> Result<()> {
+    pub(super) async fn send_and_compare(
+        &mut self,
+        scenario: &str,
+        request: &Request,
+    ) -> Result<()> {
         let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
         self.sides.iter_mut().for_each(|side| side.memory.learn_request(&body));
         let writes = request.method != "GET";
         if writes {
             await_shared_second().await?;
         }
-        let [theirs, ours] = &self.sides;
-        let (a, b) = tokio::join!(theirs.ask(request), ours.ask(request));
+        let [upstream, engram] = &self.sides;
+        let (a, b) = tokio::join!(upstream.send(request), engram.send(request));
         let described = describe(request);
         let (a, b) = (
             a.with_context(|| format!("kube-apiserver, request {described}"))?,
@@ -202,12 +207,12 @@ impl<'a> Conversation<'a> {
         let step = usize::try_from(self.requests)?;
         let path = request.target.split('?').next().unwrap_or_default();
         let (status_a, status_b) = (a.status, b.status);
-        let object = touched(request, path);
-        let known = self.parted.iter().any(|parted| object.starts_with(parted.as_str()));
+        let object = target_object(request, path);
+        let known = self.diverged.iter().any(|diverged| object.starts_with(diverged.as_str()));
         let views = [a, b]
             .into_iter()
             .zip(&mut self.sides)
-            .map(|(answer, side)| side.view(request.method, path, &answer, step));
+            .map(|(response, side)| side.view(request.method, path, &response, step));
         let views: Vec<Value> = views.collect();
         let found = compare(&views[0], &views[1]);
         if known {
@@ -215,15 +220,15 @@ impl<'a> Conversation<'a> {
             return Ok(());
         }
         if status_a.is_success() != status_b.is_success() && writes {
-            self.parted.insert(object);
+            self.diverged.insert(object);
         }
         // If only one side rejected the request, report that as a single difference, because the
         // rest cannot be compared.
-        let apart = status_a.is_success() != status_b.is_success();
-        let found = if apart { vec![parted(&views)] } else { found };
+        let has_diverged = status_a.is_success() != status_b.is_success();
+        let found = if has_diverged { vec![status_difference(&views)] } else { found };
         for place in found {
-            let asked = asked(request.method, path);
-            self.report.add(Difference::new(scenario, asked, described.clone(), place));
+            let operation = operation_name(request.method, path);
+            self.report.add(Difference::new(scenario, operation, described.clone(), place));
         }
         Ok(())
     }
@@ -248,16 +253,19 @@ impl<'a> Conversation<'a> {
     ///
     /// *Errors*: a side does not do so in time.
     async fn wait(&self, status: u16, text: &str, target: &str) -> Result<()> {
-        let deadline = Instant::now() + WAIT_PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         for side in &self.sides {
             loop {
-                let answer = side.client.ask("GET", target, &[], Bytes::new()).await?;
-                let said = String::from_utf8_lossy(&answer.body);
-                if answer.status.as_u16() == status && said.contains(text) {
+                let response = side.client.send("GET", target, &[], Bytes::new()).await?;
+                let body = String::from_utf8_lossy(&response.body);
+                if response.status.as_u16() == status && body.contains(text) {
                     break;
                 }
                 if Instant::now() > deadline {
-                    bail!("{target} returns {}, not {status} with {text:?}: {said}", answer.status);
+                    bail!(
+                        "{target} returns {}, not {status} with {text:?}: {body}",
+                        response.status
+                    );
                 }
                 pause::pause(pause::POLL).await;
             }
@@ -268,7 +276,7 @@ impl<'a> Conversation<'a> {
     /// Waits until an object has a condition, unless a side rejected its creation.
     async fn settle(&self, condition: &str, target: &str) -> Result<()> {
         for side in &self.sides {
-            if side.client.ask("GET", target, &[], Bytes::new()).await?.status != 200 {
+            if side.client.send("GET", target, &[], Bytes::new()).await?.status != 200 {
                 return Ok(());
             }
         }
@@ -278,9 +286,9 @@ impl<'a> Conversation<'a> {
     /// Waits until the watches of both sides have the same number of events and are idle, then
     /// compares them.
     async fn close(&mut self, scenario: &str) -> Result<()> {
-        self.quiet().await;
-        let [theirs, ours] = &mut self.sides;
-        let pairs: Vec<_> = theirs.streams.drain(..).zip(ours.streams.drain(..)).collect();
+        self.wait_until_watches_idle().await;
+        let [upstream, engram] = &mut self.sides;
+        let pairs: Vec<_> = upstream.streams.drain(..).zip(engram.streams.drain(..)).collect();
         for ((name, target, a), (_, _, b)) in pairs {
             let path = target.split('?').next().unwrap_or_default().to_owned();
             let step = usize::try_from(self.requests)?;
@@ -289,14 +297,19 @@ impl<'a> Conversation<'a> {
             self.events += views[0]["events"].as_array().map_or(0, Vec::len) as u64;
             for place in compare(&views[0], &views[1]) {
                 let request = format!("{name}: WATCH {target}");
-                self.report.add(Difference::new(scenario, asked("WATCH", &path), request, place));
+                self.report.add(Difference::new(
+                    scenario,
+                    operation_name("WATCH", &path),
+                    request,
+                    place,
+                ));
             }
         }
         Ok(())
     }
 
-    async fn quiet(&self) {
-        let deadline = Instant::now() + WATCH_PATIENCE;
+    async fn wait_until_watches_idle(&self) {
+        let deadline = Instant::now() + WATCH_TIMEOUT;
         let counts = || -> [Vec<(usize, bool)>; 2] {
             [0, 1].map(|side: usize| {
                 self.sides[side].streams.iter().map(|(_, _, stream)| stream.count()).collect()
@@ -327,19 +340,19 @@ impl<'a> Conversation<'a> {
 async fn await_shared_second() -> Result<()> {
     pause::until("the next second", Duration::from_secs(5), async || {
         let now = SystemTime::UNIX_EPOCH.elapsed().map_err(|error| error.to_string())?;
-        let has_room = now.subsec_millis() < 1000 - SECOND_MARGIN_MILLIS;
-        has_room.then_some(()).ok_or_else(|| format!("{now:?}"))
+        let has_time = now.subsec_millis() < 1000 - SECOND_MARGIN_MILLIS;
+        has_time.then_some(()).ok_or_else(|| format!("{now:?}"))
     })
     .await
 }
 
-impl Speaker<'_> {
+impl ConversationSide<'_> {
     /// Returns the side's webhook server.
     pub(super) fn webhooks(&self) -> Result<&WebhookServer> {
         self.webhooks.as_ref().context("no webhooks take part in this conversation")
     }
 
-    async fn ask(&self, request: &Request) -> Result<ApiAnswer> {
+    async fn send(&self, request: &Request) -> Result<ApiHttpResponse> {
         let target = self.memory.fill(&request.target);
         let body = match std::str::from_utf8(&request.body) {
             Ok(text) if text.contains("{{") => Bytes::from(self.memory.fill(text)),
@@ -352,41 +365,43 @@ impl Speaker<'_> {
         self.other_user
             .as_ref()
             .unwrap_or(self.client)
-            .ask(request.method, &target, &headers, body)
+            .send(request.method, &target, &headers, body)
             .await
     }
 
     /// Returns the compared parts of a response as one JSON value.
-    fn view(&mut self, method: &str, path: &str, answer: &ApiAnswer, step: usize) -> Value {
+    fn view(&mut self, method: &str, path: &str, response: &ApiHttpResponse, step: usize) -> Value {
         let mut headers = json!({});
         for name in HEADERS {
-            let values = answer.headers.get_all(*name).iter();
+            let values = response.headers.get_all(*name).iter();
             let values: Vec<_> =
                 values.map(|value| mask_text(&String::from_utf8_lossy(value.as_bytes()))).collect();
             if !values.is_empty() {
                 headers[*name] = values.join(" & ").into();
             }
         }
-        for name in PRESENT.iter().filter(|name| answer.headers.contains_key(**name)) {
+        for name in
+            PRESENCE_ONLY_HEADERS.iter().filter(|name| response.headers.contains_key(**name))
+        {
             headers[*name] = "is there".into();
         }
-        let body = self.body(method, path, answer, step);
-        json!({"status": answer.status.as_u16(), "header": headers, "body": body})
+        let body = self.body(method, path, response, step);
+        json!({"status": response.status.as_u16(), "header": headers, "body": body})
     }
 
-    fn body(&mut self, method: &str, path: &str, answer: &ApiAnswer, step: usize) -> Value {
-        let text = String::from_utf8_lossy(&answer.body);
-        let content_type = answer.headers.get("content-type").and_then(|it| it.to_str().ok());
+    fn body(&mut self, method: &str, path: &str, response: &ApiHttpResponse, step: usize) -> Value {
+        let text = String::from_utf8_lossy(&response.body);
+        let content_type = response.headers.get("content-type").and_then(|it| it.to_str().ok());
         let content_type = content_type.unwrap_or_default();
         let parsed = if content_type.contains("yaml") {
             serde_saphyr::from_str(&text).ok()
         } else if content_type.contains("json") || path == "/openapi/v3" {
             serde_json::from_str(&text).ok()
         } else {
-            protobuf::object(&answer.body)
+            protobuf::object(&response.body)
         };
         let Some(mut body) = parsed else {
-            let text = std::str::from_utf8(&answer.body);
+            let text = std::str::from_utf8(&response.body);
             return text.map_or_else(|_| "<bytes>".to_owned(), mask_text).into();
         };
         mask_index(path, &mut body);
@@ -427,12 +442,12 @@ impl Speaker<'_> {
 }
 
 /// Returns the single difference between a successful response and a rejection.
-fn parted(views: &[Value]) -> ValueDifference {
-    let [theirs, ours] = [0, 1].map(|side| {
+fn status_difference(views: &[Value]) -> ValueDifference {
+    let [upstream, engram] = [0, 1].map(|side| {
         let message = views[side]["body"]["message"].as_str().unwrap_or_default();
         Some(format!("{} {message}", views[side]["status"]).trim_end().into())
     });
-    ValueDifference { path: "$.status".to_owned(), theirs, ours }
+    ValueDifference { path: "$.status".to_owned(), upstream, engram }
 }
 
 fn describe(request: &Request) -> String {
@@ -448,7 +463,7 @@ fn describe(request: &Request) -> String {
 }
 
 /// Returns the path of the object that a request targets. For a POST, the name comes from the body.
-fn touched(request: &Request, path: &str) -> String {
+fn target_object(request: &Request, path: &str) -> String {
     if request.method != "POST" {
         return path.to_owned();
     }
@@ -459,7 +474,7 @@ fn touched(request: &Request, path: &str) -> String {
 
 /// Returns the method and resource of a request without object names, such as `PUT
 /// deployments/status`.
-fn asked(method: &str, path: &str) -> String {
+fn operation_name(method: &str, path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let rest = match parts.first() {
         Some(&"api") => parts.get(2..),
@@ -484,14 +499,20 @@ fn asked(method: &str, path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::asked;
+    use super::operation_name;
 
     #[test]
     fn a_request_is_named_by_its_resource() {
-        assert_eq!(asked("GET", "/api/v1/namespaces/a/pods/b/status"), "GET pods/status");
-        assert_eq!(asked("PUT", "/apis/apps/v1/namespaces/a/deployments/b"), "PUT deployments");
-        assert_eq!(asked("GET", "/api/v1/namespaces/a"), "GET namespaces");
-        assert_eq!(asked("PUT", "/api/v1/namespaces/a/finalize"), "PUT namespaces/finalize");
-        assert_eq!(asked("GET", "/version"), "GET version");
+        assert_eq!(operation_name("GET", "/api/v1/namespaces/a/pods/b/status"), "GET pods/status");
+        assert_eq!(
+            operation_name("PUT", "/apis/apps/v1/namespaces/a/deployments/b"),
+            "PUT deployments"
+        );
+        assert_eq!(operation_name("GET", "/api/v1/namespaces/a"), "GET namespaces");
+        assert_eq!(
+            operation_name("PUT", "/api/v1/namespaces/a/finalize"),
+            "PUT namespaces/finalize"
+        );
+        assert_eq!(operation_name("GET", "/version"), "GET version");
     }
 }

@@ -89,7 +89,7 @@ pub fn all() -> Result<Vec<ComparedKind>> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_kinds_are_read_and_there_are_enough() {
+    fn kinds_yaml_parses_and_has_at_least_25_kinds() {
         let kinds = super::all().expect("the file is part of this crate");
         assert!(kinds.len() >= 25, "{}", kinds.len());
         for kind in &kinds {

@@ -24,7 +24,7 @@ pub fn create_namespace(scenario: &mut Scenario, namespace: &str) {
 
 /// Returns the lifecycle scenario of a kind.
 #[must_use]
-pub fn of(kind: &ComparedKind) -> Scenario {
+pub fn scenario_for(kind: &ComparedKind) -> Scenario {
     let mut scenario = Scenario::new(format!("life of {}.{}", kind.plural, kind.api_version()));
     let namespace = namespace_of(kind);
     create_namespace(&mut scenario, &namespace);
@@ -34,13 +34,13 @@ pub fn of(kind: &ComparedKind) -> Scenario {
         one: format!("{}/{}-a", kind.collection(&namespace), kind.plural),
         namespace,
     };
-    life.creation(&mut scenario);
-    life.reading(&mut scenario);
-    life.writing(&mut scenario);
-    life.patching(&mut scenario);
-    life.subresources(&mut scenario);
-    life.watching(&mut scenario);
-    life.deletion(&mut scenario);
+    life.add_creates(&mut scenario);
+    life.add_reads(&mut scenario);
+    life.add_updates(&mut scenario);
+    life.add_patches(&mut scenario);
+    life.add_subresource_requests(&mut scenario);
+    life.add_watches(&mut scenario);
+    life.add_deletes(&mut scenario);
     scenario
 }
 
@@ -65,7 +65,7 @@ impl ObjectLifecycle<'_> {
         format!("{}?labelSelector=suite%3D{}{query}", self.all, self.namespace)
     }
 
-    fn creation(&self, to: &mut Scenario) {
+    fn add_creates(&self, to: &mut Scenario) {
         let first = self.object("a", "one");
         to.post(format!("{}?dryRun=All", self.all), &first);
         to.get(&self.one);
@@ -101,7 +101,7 @@ impl ObjectLifecycle<'_> {
         to.post(&self.all, &named);
     }
 
-    fn reading(&self, to: &mut Scenario) {
+    fn add_reads(&self, to: &mut Scenario) {
         to.get(&self.one);
         to.get(format!("{}-missing", self.one));
         for accept in [TABLE, PARTIAL, "application/yaml", "application/nonsense", "*/*"] {
@@ -123,7 +123,7 @@ impl ObjectLifecycle<'_> {
         to.get_as(self.query("&includeObject=None"), TABLE);
     }
 
-    fn writing(&self, to: &mut Scenario) {
+    fn add_updates(&self, to: &mut Scenario) {
         let mut update = self.object("a", "three");
         merge(&mut update, &self.kind.change);
         update["metadata"]["resourceVersion"] = "1".into();
@@ -151,7 +151,7 @@ impl ObjectLifecycle<'_> {
         to.get(&self.one);
     }
 
-    fn patching(&self, to: &mut Scenario) {
+    fn add_patches(&self, to: &mut Scenario) {
         to.patch(&self.one, MERGE, &self.kind.change);
         to.patch(
             &self.one,
@@ -177,7 +177,7 @@ impl ObjectLifecycle<'_> {
         to.get(&self.one);
     }
 
-    fn subresources(&self, to: &mut Scenario) {
+    fn add_subresource_requests(&self, to: &mut Scenario) {
         let status = format!("{}/status", self.one);
         to.get(&status);
         if self.kind.status {
@@ -206,7 +206,7 @@ impl ObjectLifecycle<'_> {
         to.post(&self.one, &json!({}));
     }
 
-    fn watching(&self, to: &mut Scenario) {
+    fn add_watches(&self, to: &mut Scenario) {
         to.get(self.query(""));
         let watch = |query: &str| self.query(&format!("&watch=true{query}"));
         to.open("from 0", watch("&resourceVersion=0"), super::steps::JSON);
@@ -226,7 +226,7 @@ impl ObjectLifecycle<'_> {
         to.close();
     }
 
-    fn deletion(&self, to: &mut Scenario) {
+    fn add_deletes(&self, to: &mut Scenario) {
         let name = |name: &str| format!("{}/{}-{name}", self.all, self.kind.plural);
         let other = "01234567-89ab-cdef-0123-456789abcdef";
         to.delete_with(&self.one, &json!({"preconditions": {"uid": other}}));

@@ -20,7 +20,7 @@ const CONDITIONS: [(&str, &str); 2] = [("APIService", "Available"), ("FlowSchema
 /// object}`. The number of objects of unserved kinds is printed to standard error.
 ///
 /// *Errors*: the file cannot be read, or a line is not JSON.
-pub fn of_file(path: &Path) -> Result<Vec<Scenario>> {
+pub fn from_file(path: &Path) -> Result<Vec<Scenario>> {
     let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let (mut scenarios, mut unknown) = (Vec::new(), 0);
     for (number, line) in text.lines().enumerate() {
@@ -81,17 +81,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_kinds_are_spoken_of_in_a_namespace_of_their_own() {
+    fn each_object_of_a_known_kind_gets_a_scenario_with_its_own_namespace() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let lines = "{\"apiVersion\":\"v1\",\"kind\":\"ConfigMap\",\"metadata\":{\"name\":\"a\"}}\n\
                      {\"doc\":{\"apiVersion\":\"example.com/v1\",\"kind\":\"Unknown\"}}\n";
         std::fs::write(file.path(), lines).expect("written");
-        let scenarios = of_file(file.path()).expect("JSON");
+        let scenarios = from_file(file.path()).expect("JSON");
         let names: Vec<&str> = scenarios.iter().map(|scenario| &*scenario.name).collect();
         assert_eq!(names, ["line 1: configmaps a"]);
         assert_eq!(scenarios[0].acts.len(), 7);
         std::fs::write(file.path(), "{}\n{").expect("written");
-        let error = of_file(file.path()).expect_err("half a line");
+        let error = from_file(file.path()).expect_err("half a line");
         assert!(error.to_string().ends_with("line 2"), "{error:#}");
     }
 }

@@ -109,7 +109,7 @@ pub fn mask(value: &mut Value, memory: &Memory) {
             }
         }
         Value::Array(items) => items.iter_mut().for_each(|item| mask(item, memory)),
-        Value::Number(number) if is_own(number, memory) => *value = "<own port>".into(),
+        Value::Number(number) if is_server_port(number, memory) => *value = "<own port>".into(),
         Value::String(text) => {
             *text = memory.without_generated(mask_text(&memory.without_given(text)));
         }
@@ -156,13 +156,13 @@ fn is_node_port(port: u64) -> bool {
     (30_000..=32_767).contains(&port)
 }
 
-fn is_own(number: &serde_json::Number, memory: &Memory) -> bool {
+fn is_server_port(number: &serde_json::Number, memory: &Memory) -> bool {
     memory.own_port() > 0 && number.as_u64() == Some(u64::from(memory.own_port()))
 }
 
 fn mask_metadata(metadata: &mut serde_json::Map<String, Value>, memory: &Memory, is_list: bool) {
     if let Some(Value::Array(owners)) = metadata.get_mut("managedFields") {
-        mask_owners(owners, memory);
+        mask_managed_fields(owners, memory);
     }
     if let Some(Value::String(version)) = metadata.get_mut("resourceVersion") {
         *version = match is_list {
@@ -179,7 +179,7 @@ fn mask_metadata(metadata: &mut serde_json::Map<String, Value>, memory: &Memory,
 
 /// Masks and sorts `managedFields`. Its field names contain the keys of list elements, such as
 /// UIDs.
-fn mask_owners(owners: &mut [Value], memory: &Memory) {
+fn mask_managed_fields(owners: &mut [Value], memory: &Memory) {
     for owner in owners.iter_mut() {
         mask_names(&mut owner["fieldsV1"], memory);
     }
@@ -241,7 +241,7 @@ pub fn mask_text(text: &str) -> String {
     while !rest.is_empty() {
         let starts_word =
             rest.starts_with(':') || !masked.ends_with(|last: char| last.is_ascii_alphanumeric());
-        let found = if starts_word { own(rest) } else { None };
+        let found = if starts_word { server_specific_prefix(rest) } else { None };
         let (length, word) = found.unwrap_or_else(|| {
             let length = rest.chars().next().map_or(1, char::len_utf8);
             (length, &rest[..length])
@@ -278,7 +278,7 @@ fn quoted_object(escaped: &str) -> Option<String> {
             *version = "<rv>".into();
         }
         if let Some(Value::Array(owners)) = metadata.get_mut("managedFields") {
-            mask_owners(owners, &Memory::default());
+            mask_managed_fields(owners, &Memory::default());
         }
     }
     Some(object.to_string())
@@ -296,16 +296,16 @@ fn mask_current(text: &str) -> String {
 
 /// Returns the length and the replacement of a server-specific value at the start of a text, if
 /// there is one.
-fn own(text: &str) -> Option<(usize, &'static str)> {
-    if fits(text, "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx") {
+fn server_specific_prefix(text: &str) -> Option<(usize, &'static str)> {
+    if starts_with_pattern(text, "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx") {
         return Some((36, "<uid>"));
     }
     if let Some(rest) = text.strip_prefix(':')
-        && fits(rest, "3dddd/")
+        && starts_with_pattern(rest, "3dddd/")
     {
         return Some((6, ":<node port>"));
     }
-    if fits(text, "dddd-dd-ddTdd:dd:dd") && is_from_a_clock(text, *TODAY) {
+    if starts_with_pattern(text, "dddd-dd-ddTdd:dd:dd") && is_from_a_clock(text, *TODAY) {
         let fraction = text[19..]
             .strip_prefix('.')
             .map_or(0, |rest| 1 + rest.bytes().take_while(u8::is_ascii_digit).count());
@@ -341,7 +341,7 @@ fn day_number(text: &str) -> Option<i64> {
 
 /// Returns whether a text starts with a pattern, in which `x` matches a hexadecimal digit and `d` a
 /// decimal digit.
-fn fits(text: &str, pattern: &str) -> bool {
+fn starts_with_pattern(text: &str, pattern: &str) -> bool {
     let begin = text.as_bytes().get(..pattern.len());
     begin.is_some_and(|begin| {
         begin.iter().zip(pattern.bytes()).all(|(byte, wanted)| match wanted {
@@ -359,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_a_servers_own_is_taken_out_and_the_rest_stays() {
+    fn server_specific_values_are_masked_and_other_text_is_kept() {
         let cases = [
             ("uid: 01234567-89ab-cdef-0123-456789abcdef.", "uid: <uid>."),
             ("2001-01-01T00:00:00Z", "2001-01-01T00:00:00Z"),
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_are_told_from_other_cells() {
+    fn ages_are_distinguished_from_other_table_cells() {
         assert!(is_age("5s") && is_age("2m3s"));
         assert!(!is_age("") && !is_age("5") && !is_age("sum") && !is_age("1/1"));
         assert!(!is_age("250m"));

@@ -43,7 +43,7 @@ impl Memory {
     }
 
     /// Defines the text of a placeholder.
-    pub fn give(&mut self, name: &'static str, text: String) {
+    pub fn set_placeholder(&mut self, name: &'static str, text: String) {
         self.given.insert(name, text);
     }
 
@@ -84,9 +84,9 @@ impl Memory {
     }
 
     /// Records the response to a request. `path` has no query.
-    pub fn learn(&mut self, method: &str, path: &str, answer: &Value, step: usize) {
-        let metadata = &answer["metadata"];
-        if answer.get("items").is_some() || answer.get("rows").is_some() {
+    pub fn learn(&mut self, method: &str, path: &str, response: &Value, step: usize) {
+        let metadata = &response["metadata"];
+        if response.get("items").is_some() || response.get("rows").is_some() {
             text(&metadata["continue"]).clone_into(&mut self.continue_token);
             text(&metadata["resourceVersion"]).clone_into(&mut self.list_version);
         } else if let Some(name) = metadata["name"].as_str() {
@@ -96,7 +96,7 @@ impl Memory {
             text(&metadata["uid"]).clone_into(&mut known.uid);
         }
         let mut versions = Vec::new();
-        gather_versions(answer, &mut versions);
+        gather_versions(response, &mut versions);
         versions.sort_unstable();
         versions.dedup();
         let newest = self.labels.last_key_value().map_or(0, |(version, _)| *version);
@@ -112,11 +112,11 @@ impl Memory {
     }
 
     /// Records the objects that the server created itself.
-    pub fn learn_made(&mut self, answer: &Value) {
+    pub fn learn_bootstrap_objects(&mut self, response: &Value) {
         let mut versions = Vec::new();
-        gather_versions(answer, &mut versions);
-        let made = versions.into_iter().map(|version| (version, "<rv made>".to_owned()));
-        self.labels.extend(made);
+        gather_versions(response, &mut versions);
+        let generated = versions.into_iter().map(|version| (version, "<rv made>".to_owned()));
+        self.labels.extend(generated);
     }
 
     /// Returns the label of a resourceVersion.
@@ -149,15 +149,15 @@ impl Memory {
     #[must_use]
     pub fn without_generated(&self, mut text: String) -> String {
         for base in &self.bases {
-            let mut shown = String::new();
+            let mut masked = String::new();
             let mut rest = text.as_str();
             while let Some((before, after)) = rest.split_once(base.as_str()) {
-                shown += before;
-                shown += base;
-                rest = after_suffix(after).inspect(|_| shown += "<5>").unwrap_or(after);
+                masked += before;
+                masked += base;
+                rest = after_suffix(after).inspect(|_| masked += "<5>").unwrap_or(after);
             }
-            shown += rest;
-            text = shown;
+            masked += rest;
+            text = masked;
         }
         text
     }
@@ -198,10 +198,10 @@ pub fn object_path(method: &str, path: &str, name: &str) -> String {
 /// Returns the text after a five-character generated suffix, if `rest` starts with one.
 fn after_suffix(rest: &str) -> Option<&str> {
     let suffix = rest.get(..5)?;
-    let made = suffix.bytes().all(|byte| SUFFIX.contains(&byte));
+    let generated = suffix.bytes().all(|byte| SUFFIX.contains(&byte));
     let after = &rest[5..];
     let ends = !after.starts_with(|next: char| next.is_ascii_alphanumeric() || next == '-');
-    (made && ends).then_some(after)
+    (generated && ends).then_some(after)
 }
 
 /// Collects the resourceVersions of objects, but not those of lists.
@@ -232,16 +232,16 @@ mod tests {
     use super::Memory;
 
     #[test]
-    fn placeholders_are_filled_from_answers() {
+    fn placeholders_are_filled_from_responses() {
         let mut memory = Memory::default();
-        let answer = json!({"metadata": {"name": "a", "resourceVersion": "7", "uid": "u"}});
-        memory.learn("POST", "/api/v1/nodes", &answer, 1);
+        let response = json!({"metadata": {"name": "a", "resourceVersion": "7", "uid": "u"}});
+        memory.learn("POST", "/api/v1/nodes", &response, 1);
         assert_eq!(memory.fill("x={{rv:/api/v1/nodes/a}}&{{uid:/api/v1/nodes/a}}"), "x=7&u");
         assert_eq!(memory.fill("{{rv:/nowhere}} {{other}} {{"), "1 {{other}} {{");
     }
 
     #[test]
-    fn a_version_keeps_its_label_and_an_older_one_is_told_apart() {
+    fn a_resource_version_keeps_its_label_and_an_older_one_is_labeled_old() {
         let mut memory = Memory::default();
         let at = |version: &str| json!({"metadata": {"name": "a", "resourceVersion": version}});
         memory.learn("GET", "/n/a", &at("7"), 1);

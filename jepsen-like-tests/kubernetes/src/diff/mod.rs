@@ -33,9 +33,9 @@ use anyhow::Result;
 pub fn scenarios(seed: u64, random_requests: usize) -> Result<Vec<steps::Scenario>> {
     let kinds = kinds::all()?;
     let mut all = topics::all()?;
-    all.extend(kinds.iter().map(lifecycle::of));
+    all.extend(kinds.iter().map(lifecycle::scenario_for));
     all.extend(random::all(seed, random_requests, &kinds));
-    all.push(bad_input::too_large_with_owners());
+    all.push(bad_input::too_large_with_managed_fields());
     if random_requests > 0 {
         all.push(widgets::random(seed, random_requests / 4));
     }

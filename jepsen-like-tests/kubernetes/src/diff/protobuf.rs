@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::steps::{Act, JSON, PARTIAL, PARTIAL_LIST, Request, Scenario};
 
 /// The protobuf `Accept` header that Go clients send in place of each JSON media type.
-const IN_PLACE_OF: [(&str, &str); 3] = [
+const PROTOBUF_MEDIA_TYPES: [(&str, &str); 3] = [
     (JSON, "application/vnd.kubernetes.protobuf,application/json"),
     (PARTIAL, "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"),
     (
@@ -19,10 +19,11 @@ const IN_PLACE_OF: [(&str, &str); 3] = [
 ];
 
 /// Makes a scenario request protobuf wherever it requests JSON.
-pub fn ask_for_it(scenario: &mut Scenario) {
+pub fn request_protobuf(scenario: &mut Scenario) {
     for act in &mut scenario.acts {
-        if let Act::Ask(Request { accept, .. }) | Act::Open { accept, .. } = act
-            && let Some((_, protobuf)) = IN_PLACE_OF.iter().find(|(json, _)| json == accept)
+        if let Act::SendRequest(Request { accept, .. }) | Act::Open { accept, .. } = act
+            && let Some((_, protobuf)) =
+                PROTOBUF_MEDIA_TYPES.iter().find(|(json, _)| json == accept)
         {
             *accept = protobuf;
         }

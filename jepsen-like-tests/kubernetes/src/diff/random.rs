@@ -57,18 +57,18 @@ fn request(random: &mut ChaCha8Rng, to: &mut Scenario, kind: &ComparedKind, name
     let object = kind.object(namespace, &name, &labels);
     match random.random_range(0..14) {
         0 | 1 => to.post(&all, &object),
-        2 => to.post(&all, &bent(random, object)),
+        2 => to.post(&all, &with_random_field(random, object)),
         3 => {
-            let mut object = bent(random, object);
+            let mut object = with_random_field(random, object);
             if object["metadata"].is_object() {
                 object["metadata"]["resourceVersion"] = version_of(&one).into();
             }
             to.put(&one, &object);
         }
-        4 => to.patch(&one, MERGE, &part(random, &object)),
-        5 => to.patch(&one, STRATEGIC, &part(random, &object)),
-        6 => to.patch(&one, JSON_PATCH, &operations(random, &object)),
-        7 => to.patch(format!("{one}/status"), MERGE, &part(random, &object)),
+        4 => to.patch(&one, MERGE, &random_patch(random, &object)),
+        5 => to.patch(&one, STRATEGIC, &random_patch(random, &object)),
+        6 => to.patch(&one, JSON_PATCH, &random_json_patch(random, &object)),
+        7 => to.patch(format!("{one}/status"), MERGE, &random_patch(random, &object)),
         8 => {
             to.get_as(&one, [TABLE, PARTIAL, "application/yaml"].choose(random).expect("not empty"))
         }
@@ -80,7 +80,7 @@ fn request(random: &mut ChaCha8Rng, to: &mut Scenario, kind: &ComparedKind, name
         11 | 12 => {
             let (manager, force) = (random.random_range(0..2), random.random_bool(0.5));
             let one = format!("{one}?fieldManager=m{manager}&force={force}");
-            to.patch(one, APPLY, &bent(random, object));
+            to.patch(one, APPLY, &with_random_field(random, object));
         }
         _ => to.get(&one),
     }
@@ -102,7 +102,7 @@ fn pointers(value: &Value, at: &str, found: &mut Vec<String>) {
     }
 }
 
-fn place(random: &mut ChaCha8Rng, object: &Value) -> String {
+fn random_pointer(random: &mut ChaCha8Rng, object: &Value) -> String {
     let mut found = Vec::new();
     pointers(object, "", &mut found);
     // Keep the object's identity: a request with another one would only test that mismatch.
@@ -113,7 +113,7 @@ fn place(random: &mut ChaCha8Rng, object: &Value) -> String {
 }
 
 /// Returns a random value that may be invalid for its field.
-fn odd(random: &mut ChaCha8Rng) -> Value {
+fn arbitrary_value(random: &mut ChaCha8Rng) -> Value {
     let values = [
         json!(null),
         json!(0),
@@ -137,9 +137,9 @@ fn odd(random: &mut ChaCha8Rng) -> Value {
 }
 
 /// Returns the object with one random field replaced.
-fn bent(random: &mut ChaCha8Rng, mut object: Value) -> Value {
-    let place = place(random, &object);
-    let value = odd(random);
+fn with_random_field(random: &mut ChaCha8Rng, mut object: Value) -> Value {
+    let place = random_pointer(random, &object);
+    let value = arbitrary_value(random);
     if let Some(at) = object.pointer_mut(&place) {
         *at = value;
     }
@@ -147,24 +147,25 @@ fn bent(random: &mut ChaCha8Rng, mut object: Value) -> Value {
 }
 
 /// Returns a patch that changes one random field.
-fn part(random: &mut ChaCha8Rng, object: &Value) -> Value {
-    let place = place(random, object);
+fn random_patch(random: &mut ChaCha8Rng, object: &Value) -> Value {
+    let place = random_pointer(random, object);
     // A patch replaces a list as a whole, so cut the path off at the first list index.
     let names: Vec<&str> =
         place.split('/').skip(1).take_while(|name| name.parse::<u32>().is_err()).collect();
-    let value = odd(random);
+    let value = arbitrary_value(random);
     names
         .iter()
         .rev()
         .fold(value, |inner, name| json!({ name.replace("~1", "/").replace("~0", "~"): inner }))
 }
 
-fn operations(random: &mut ChaCha8Rng, object: &Value) -> Value {
+fn random_json_patch(random: &mut ChaCha8Rng, object: &Value) -> Value {
     let count = random.random_range(1..3);
     (0..count)
         .map(|_| {
             let operation = ["add", "replace", "remove", "test"].choose(random).expect("not empty");
-            json!({"op": operation, "path": place(random, object), "value": odd(random)})
+            json!({"op": operation, "path": random_pointer(random, object),
+                "value": arbitrary_value(random)})
         })
         .collect()
 }
@@ -172,7 +173,7 @@ fn operations(random: &mut ChaCha8Rng, object: &Value) -> Value {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_same_seed_draws_the_same() {
+    fn the_same_seed_generates_the_same_scenarios() {
         let kinds = crate::diff::kinds::all().expect("the file is part of this crate");
         let [a, b, c] = [1, 1, 2].map(|seed| format!("{:?}", super::all(seed, 80, &kinds)));
         assert_eq!(a, b);

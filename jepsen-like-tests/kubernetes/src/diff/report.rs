@@ -22,24 +22,24 @@ pub struct Difference {
     /// The scenario in which the difference was found.
     pub scenario: String,
     /// The method and resource, such as `PUT deployments/status`.
-    pub asked: String,
+    pub operation: String,
     /// The whole request.
     pub request: String,
     /// The location of the difference: `status`, `header Warning`, or a JSON path.
     pub place: String,
     /// kube-apiserver's value at that location.
-    pub theirs: Option<Value>,
+    pub upstream: Option<Value>,
     /// Engram's value at that location.
-    pub ours: Option<Value>,
+    pub engram: Option<Value>,
 }
 
 impl Difference {
     /// Records where in a conversation two values differ.
     #[must_use]
-    pub fn new(scenario: &str, asked: String, request: String, found: ValueDifference) -> Self {
-        let ValueDifference { path, theirs, ours } = found;
+    pub fn new(scenario: &str, operation: String, request: String, found: ValueDifference) -> Self {
+        let ValueDifference { path, upstream, engram } = found;
         let place = path.trim_start_matches("$.").to_owned();
-        Self { scenario: scenario.to_owned(), asked, request, place, theirs, ours }
+        Self { scenario: scenario.to_owned(), operation, request, place, upstream, engram }
     }
 }
 
@@ -58,7 +58,7 @@ pub struct DiffReport {
 #[derive(Debug)]
 struct Group {
     count: u64,
-    asked: BTreeSet<String>,
+    operations: BTreeSet<String>,
     scenarios: BTreeSet<String>,
     example: Difference,
 }
@@ -81,12 +81,12 @@ impl DiffReport {
     fn group(&mut self, key: String, difference: Difference) {
         let group = self.groups.entry(key).or_insert_with(|| Group {
             count: 0,
-            asked: BTreeSet::new(),
+            operations: BTreeSet::new(),
             scenarios: BTreeSet::new(),
             example: difference.clone(),
         });
         group.count += 1;
-        group.asked.insert(difference.asked);
+        group.operations.insert(difference.operation);
         group.scenarios.insert(difference.scenario);
     }
 
@@ -108,7 +108,7 @@ impl DiffReport {
         let mut unused = Vec::new();
         for (at, row) in ACCEPTED.iter().enumerate().filter(|(_, row)| row.occurs == suite) {
             let places = row.places.iter().filter(|it| !self.accepted.contains_key(&(at, **it)));
-            unused.extend(places.map(|place| format!("{}: {place}", row.asked)));
+            unused.extend(places.map(|place| format!("{}: {place}", row.operation)));
         }
         unused
     }
@@ -129,22 +129,22 @@ impl DiffReport {
         });
         let mut text = String::new();
         for (key, group) in groups.iter().take(groups_max) {
-            let Difference { request, theirs, ours, .. } = &group.example;
+            let Difference { request, upstream, engram, .. } = &group.example;
             let list = |set: &BTreeSet<String>| {
-                let shown: Vec<_> = set.iter().take(6).map(String::as_str).collect();
+                let listed: Vec<_> = set.iter().take(6).map(String::as_str).collect();
                 let more = set.len().saturating_sub(6);
                 let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-                shown.join(", ") + &more
+                listed.join(", ") + &more
             };
             let _ = writeln!(
                 text,
                 "{:>5}x {key}\n       on {}\n       in {}\n       e.g. {}\n       real: {}\n       ours: {}",
                 group.count,
-                list(&group.asked),
+                list(&group.operations),
                 list(&group.scenarios),
-                cut(request, 400),
-                shown(theirs.as_ref(), ours.as_ref()),
-                shown(ours.as_ref(), theirs.as_ref()),
+                truncate(request, 400),
+                format_difference(upstream.as_ref(), engram.as_ref()),
+                format_difference(engram.as_ref(), upstream.as_ref()),
             );
         }
         if groups.len() > groups_max {
@@ -155,9 +155,9 @@ impl DiffReport {
 }
 
 fn key(difference: &Difference) -> String {
-    let Difference { place, theirs, ours, .. } = difference;
-    let [theirs, ours] = [theirs, ours].map(brief);
-    format!("{}: {theirs} -> {ours}", without_names(&of_object(place)))
+    let Difference { place, upstream, engram, .. } = difference;
+    let [upstream, engram] = [upstream, engram].map(brief);
+    format!("{}: {upstream} -> {engram}", without_names(&object_relative_path(place)))
 }
 
 /// Returns a path without the names of the missing or extra elements.
@@ -172,7 +172,7 @@ fn without_names(place: &str) -> String {
 
 /// Normalizes a path, so that a field of an object has the same path in a body, a list, a Table and
 /// a watch event.
-fn of_object(place: &str) -> String {
+fn object_relative_path(place: &str) -> String {
     let prefixes = [
         "events[].object.rows[].object.",
         "events[].object.items[].",
@@ -192,7 +192,7 @@ fn brief(value: &Option<Value>) -> String {
         None => "nothing".to_owned(),
         Some(Value::Object(_)) => "an object".to_owned(),
         Some(Value::Array(items)) => format!("{} items", items.len()),
-        Some(Value::String(text)) => cut(&without_quoted(text), KEY_CHARACTERS),
+        Some(Value::String(text)) => truncate(&without_quoted(text), KEY_CHARACTERS),
         Some(other) => other.to_string(),
     }
 }
@@ -204,19 +204,19 @@ fn without_quoted(text: &str) -> String {
 }
 
 /// Formats a value, starting shortly before the point at which it differs from `other`.
-fn shown(value: Option<&Value>, other: Option<&Value>) -> String {
+fn format_difference(value: Option<&Value>, other: Option<&Value>) -> String {
     let Some(value) = value else { return "nothing".to_owned() };
     let text = value.to_string();
     let other = other.map(Value::to_string).unwrap_or_default();
     let same = text.chars().zip(other.chars()).take_while(|(a, b)| a == b).count();
     if same < 120 || other.is_empty() {
-        return cut(&text, 400);
+        return truncate(&text, 400);
     }
     let rest: String = text.chars().skip(same - 60).collect();
-    format!("…{}", cut(&rest, 300))
+    format!("…{}", truncate(&rest, 300))
 }
 
-fn cut(text: &str, characters: usize) -> String {
+fn truncate(text: &str, characters: usize) -> String {
     match text.char_indices().nth(characters) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

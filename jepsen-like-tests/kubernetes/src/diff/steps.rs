@@ -47,7 +47,7 @@ pub struct Request {
 #[derive(Debug, Clone)]
 pub enum Act {
     /// Sends a request and compares the responses.
-    Ask(Request),
+    SendRequest(Request),
     /// Opens a named watch.
     Open {
         /// The name of the watch in this scenario.
@@ -106,7 +106,7 @@ impl Scenario {
         body: impl Into<Bytes>,
     ) {
         let (target, body) = (target.into(), body.into());
-        self.acts.push(Act::Ask(Request { method, target, accept, content_type, body }));
+        self.acts.push(Act::SendRequest(Request { method, target, accept, content_type, body }));
     }
 
     /// Adds a GET that accepts JSON.

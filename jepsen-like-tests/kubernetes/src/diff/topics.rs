@@ -108,16 +108,17 @@ mod tests {
     use super::super::steps::Act;
 
     #[test]
-    fn all_files_are_read() {
+    fn all_scenario_files_parse() {
         assert!(super::all().expect("part of this crate").len() >= 10);
         assert!(super::bad_input().expect("part of this crate").len() >= 100);
     }
 
     #[test]
-    fn a_line_says_method_path_accept_and_body() {
+    fn a_request_line_is_parsed_into_method_path_accept_and_body() {
         let text = "== x\nPUT /a?b=c as table with merge {\"a\": 1}\nopen \"n\" /w\nclose\n";
         let scenarios = super::parse(text).expect("well formed");
-        let [Act::Ask(put), Act::Open { name, .. }, Act::Close] = &scenarios[0].acts[..] else {
+        let [Act::SendRequest(put), Act::Open { name, .. }, Act::Close] = &scenarios[0].acts[..]
+        else {
             panic!("{scenarios:?}");
         };
         assert_eq!((put.method, put.target.as_str(), name.as_str()), ("PUT", "/a?b=c", "n"));
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_stands_nowhere_is_refused() {
+    fn a_line_outside_a_scenario_or_without_a_path_is_rejected() {
         assert!(super::parse("GET /a").is_err());
         assert!(super::parse("== x\nGET").is_err());
     }

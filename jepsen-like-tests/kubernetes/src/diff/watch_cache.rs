@@ -38,7 +38,7 @@ pub(super) async fn await_object(client: &Client, target: &str) -> Result<()> {
 
 /// Returns the status of a GET and the resourceVersion in its response.
 async fn read_version(client: &Client, target: &str) -> Result<(StatusCode, Value)> {
-    let response = client.ask("GET", target, &[], Bytes::new()).await?;
+    let response = client.send("GET", target, &[], Bytes::new()).await?;
     let object: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     Ok((response.status, object["metadata"]["resourceVersion"].clone()))
 }

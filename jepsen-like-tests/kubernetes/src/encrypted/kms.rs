@@ -18,7 +18,7 @@ use crate::pause;
 use crate::process::{Programs, free_ports};
 use crate::sides::{Api, Side, Store, start_api, start_store_member};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const SECRETS_PER_SERVER: usize = 10;
 
 pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
@@ -34,10 +34,10 @@ pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
     let start = async |name, api| {
         Side::join(programs, folder, name, api, Vec::new(), &endpoint, &flags).await
     };
-    let (ours, real) = (start("ours", Api::Ours).await?, start("real", Api::Real).await?);
+    let (engram, upstream) = (start("ours", Api::Ours).await?, start("real", Api::Real).await?);
     for number in 0..SECRETS_PER_SERVER {
-        hand_over(&ours, &real, number).await?;
-        hand_over(&real, &ours, number).await?;
+        write_and_read_secret(&engram, &upstream, number).await?;
+        write_and_read_secret(&upstream, &engram, number).await?;
     }
     let calls = plugin.cipher_calls.load(SeqCst);
     ensure!(calls < SECRETS_PER_SERVER, "the plugin was called {calls} times");
@@ -45,25 +45,25 @@ pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
     // The plugin restarts with a new key, and is unhealthy at first.
     drop(serving);
     std::fs::remove_file(&socket)?;
-    hand_over(&ours, &real, SECRETS_PER_SERVER).await?;
+    write_and_read_secret(&engram, &upstream, SECRETS_PER_SERVER).await?;
     plugin.key.store(1, SeqCst);
-    plugin.is_sick.store(true, SeqCst);
+    plugin.is_unhealthy.store(true, SeqCst);
     let _serving = plugin.serve(&socket)?;
-    await_code(&ours, "/readyz/kms-providers", 500).await?;
-    await_code(&ours, "/livez", 200).await?;
-    plugin.is_sick.store(false, SeqCst);
-    await_code(&ours, "/readyz", 200).await?;
+    await_code(&engram, "/readyz/kms-providers", 500).await?;
+    await_code(&engram, "/livez", 200).await?;
+    plugin.is_unhealthy.store(false, SeqCst);
+    await_code(&engram, "/readyz", 200).await?;
     let first = format!("{SECRETS}/ours-0");
-    ours.client.ask("PATCH", &first, &[("Content-Type", MERGE)], Bytes::from("{}")).await?;
+    engram.client.send("PATCH", &first, &[("Content-Type", MERGE)], Bytes::from("{}")).await?;
     let stored = ["get", "/registry/secrets/default/ours-0", "--endpoints", &endpoint];
     let stored = etcdctl(programs, &stored).await?;
     ensure!(stored.contains("k8s:enc:kms:v2:vault:") && stored.contains("key-1"), "{stored}");
-    await_code(&real, &first, 200).await?;
+    await_code(&upstream, &first, 200).await?;
 
     configure(&file, &json!({"identity": {}}))?;
-    await_code(&ours, &first, 500).await?;
-    let mut answers = Vec::new();
-    for (mut side, api) in [(real, Api::Real), (ours, Api::Ours)] {
+    await_code(&engram, &first, 500).await?;
+    let mut responses = Vec::new();
+    for (mut side, api) in [(upstream, Api::Real), (engram, Api::Ours)] {
         // The restarted server never becomes ready, because it cannot fill its cache of Secrets.
         side.processes.clear();
         side.processes.push(start_api(programs, &side.folder, api, &endpoint, side.port, &flags)?);
@@ -71,10 +71,10 @@ pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
         let paths = [first.clone(), format!("{SECRETS}?limit=2")];
         await_code(&side, SECRETS, 429).await?;
         for path in paths {
-            answers.push(get(&side, &path).await?.to_string());
+            responses.push(get(&side, &path).await?.to_string());
         }
     }
-    let (of_real, of_ours) = answers.split_at(answers.len() / 2);
+    let (of_real, of_ours) = responses.split_at(responses.len() / 2);
     ensure!(of_real == of_ours, "without the key: real {of_real:#?}, ours {of_ours:#?}");
     Ok(format!("each reads what the other sealed, with {calls} calls of the plugin"))
 }
@@ -89,26 +89,26 @@ fn configure(file: &Path, provider: &Value) -> Result<()> {
 }
 
 /// One server writes a Secret, and the other reads it.
-async fn hand_over(writer: &Side, reader: &Side, number: usize) -> Result<()> {
+async fn write_and_read_secret(writer: &Side, reader: &Side, number: usize) -> Result<()> {
     let name = format!("{}-{number}", writer.name);
     let secret = json!({"metadata": {"name": name}, "stringData": {"password": "open"}});
     let body = Bytes::from(secret.to_string());
-    let answer = writer.client.ask("POST", SECRETS, &[("Content-Type", JSON)], body).await?;
-    ensure!(answer.status == 201, "{}: {answer:?}", writer.name);
+    let response = writer.client.send("POST", SECRETS, &[("Content-Type", JSON)], body).await?;
+    ensure!(response.status == 201, "{}: {response:?}", writer.name);
     let read = get(reader, &format!("{SECRETS}/{name}")).await?;
     ensure!(read["data"]["password"] == "b3Blbg==", "{}: {read}", reader.name);
     Ok(())
 }
 
 async fn get(side: &Side, path: &str) -> Result<Value> {
-    Ok(serde_json::from_slice(&side.client.ask("GET", path, &[], Bytes::new()).await?.body)?)
+    Ok(serde_json::from_slice(&side.client.send("GET", path, &[], Bytes::new()).await?.body)?)
 }
 
 async fn await_code(side: &Side, path: &str, code: u16) -> Result<()> {
     let what = format!("{} answers {path} with {code}", side.name);
-    let answered = pause::until(&what, PATIENCE, async || {
-        match side.client.ask("GET", path, &[], Bytes::new()).await {
-            Ok(answer) if answer.status == code => Ok(()),
+    let answered = pause::until(&what, TIMEOUT, async || {
+        match side.client.send("GET", path, &[], Bytes::new()).await {
+            Ok(response) if response.status == code => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });

@@ -27,7 +27,7 @@ const ANNOTATION: &str = "number.kms.test";
 #[derive(Debug, Default)]
 pub(super) struct KmsPlugin {
     pub(super) key: AtomicU8,
-    pub(super) is_sick: AtomicBool,
+    pub(super) is_unhealthy: AtomicBool,
     /// The number of Encrypt and Decrypt calls.
     pub(super) cipher_calls: AtomicUsize,
 }
@@ -86,7 +86,7 @@ impl KmsPlugin {
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let request = KmsRequest::decode(body.get(5..).context("no gRPC frame")?)?;
-        let message = self.answer(head.uri.path(), &request)?;
+        let message = self.handle_call(head.uri.path(), &request)?;
         let frame = [&[0][..], &u32::try_from(message.len())?.to_be_bytes(), &message].concat();
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", HeaderValue::from(0));
@@ -94,11 +94,11 @@ impl KmsPlugin {
         Ok(Response::builder().header("content-type", "application/grpc").body(body.boxed())?)
     }
 
-    fn answer(&self, path: &str, request: &KmsRequest) -> Result<Vec<u8>> {
+    fn handle_call(&self, path: &str, request: &KmsRequest) -> Result<Vec<u8>> {
         let mut key = self.key.load(SeqCst);
         let key_id = format!("key-{key}");
         if path.ends_with("/Status") {
-            let healthz = if self.is_sick.load(SeqCst) { "sick" } else { "ok" }.to_owned();
+            let healthz = if self.is_unhealthy.load(SeqCst) { "sick" } else { "ok" }.to_owned();
             return Ok(KmsStatus { version: "v2".to_owned(), healthz, key_id }.encode_to_vec());
         }
         if path.ends_with("/Decrypt") {

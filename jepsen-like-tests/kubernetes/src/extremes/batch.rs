@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::ExtremeCase;
 use super::cluster::DevCluster;
-use crate::client::ApiAnswer;
+use crate::client::ApiHttpResponse;
 use crate::diff::steps::TABLE;
 use crate::fields::request::{JsonRequest, ObjectName};
 
@@ -160,7 +160,7 @@ impl<'a> CaseBatch<'a> {
     }
 
     /// Records the object that a request has created, and returns its path.
-    fn remember(&mut self, request: &JsonRequest, response: &ApiAnswer) -> Option<String> {
+    fn remember(&mut self, request: &JsonRequest, response: &ApiHttpResponse) -> Option<String> {
         if !response.status.is_success() {
             return None;
         }
@@ -184,7 +184,7 @@ impl<'a> CaseBatch<'a> {
         for collection in collections.collect::<BTreeSet<_>>() {
             for encoding in LIST_ENCODINGS {
                 let headers = [("Accept", encoding)];
-                let list = self.cluster.client.ask("GET", collection, &headers, Bytes::new());
+                let list = self.cluster.client.send("GET", collection, &headers, Bytes::new());
                 check_status(&format!("{collection} as {encoding}"), &list.await?)?;
             }
         }
@@ -204,14 +204,14 @@ impl<'a> CaseBatch<'a> {
     }
 
     /// Sends a request that may be rejected, but must not cause a server error.
-    async fn send(&self, request: &JsonRequest) -> Result<ApiAnswer> {
+    async fn send(&self, request: &JsonRequest) -> Result<ApiHttpResponse> {
         let response = request.send(&self.cluster.client).await?;
         check_status(&format!("{} {}", request.method, request.path), &response)?;
         Ok(response)
     }
 }
 
-fn check_status(request: &str, response: &ApiAnswer) -> Result<()> {
+fn check_status(request: &str, response: &ApiHttpResponse) -> Result<()> {
     if response.status.is_server_error() {
         let message = message(response);
         if !EXPECTED_SERVER_ERRORS.iter().any(|(text, _)| message.contains(text)) {
@@ -221,7 +221,7 @@ fn check_status(request: &str, response: &ApiAnswer) -> Result<()> {
     Ok(())
 }
 
-fn message(response: &ApiAnswer) -> String {
+fn message(response: &ApiHttpResponse) -> String {
     let status: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let body = String::from_utf8_lossy(&response.body);
     format!("{}: {:.400}", response.status, status["message"].as_str().unwrap_or(&body))

@@ -154,7 +154,7 @@ impl DevCluster {
             if let Err(failure) = self.check_process() {
                 return Ok(Err(failure));
             }
-            let response = self.client.ask("GET", path, &[], Bytes::new()).await;
+            let response = self.client.send("GET", path, &[], Bytes::new()).await;
             let response = response.map_err(|error| format!("{error:#}"))?;
             let object = serde_json::from_slice(&response.body).unwrap_or_default();
             match response.status.is_success() && condition(&object) {
@@ -176,7 +176,7 @@ async fn connect(data: &Path, port: u16) -> Result<Client> {
     let (certificate, key) = (decode("client-certificate-data")?, decode("client-key-data")?);
     let client = Client::with_certificate(port, &certificate, &key)?;
     get(&client, "/api/v1/namespaces/default/serviceaccounts/default").await?;
-    let status = client.ask("GET", "/readyz", &[], Bytes::new()).await?.status;
+    let status = client.send("GET", "/readyz", &[], Bytes::new()).await?.status;
     ensure!(status.is_success(), "/readyz: {status}");
     Ok(client)
 }

@@ -116,7 +116,7 @@ impl Extreme {
     /// Returns the values to send for a field.
     pub(super) fn all_for(path: &FieldPath) -> Vec<Self> {
         let mut all = vec![Self::Ordinary];
-        all.extend(Self::of_shape(&path.field().shape));
+        all.extend(Self::for_shape(&path.field().shape));
         if path.field().json == "annotations" {
             let numbers = ["-9223372036854775808", "2147483647", "9223372036854775807"];
             all.extend(numbers.map(Self::Annotations));
@@ -124,9 +124,9 @@ impl Extreme {
         all
     }
 
-    fn of_shape(shape: &Shape) -> Vec<Self> {
+    fn for_shape(shape: &Shape) -> Vec<Self> {
         let literals = |texts: &[&'static str]| texts.iter().copied().map(Self::Literal).collect();
-        let elements = |of: &Shape| Self::of_shape(of).into_iter().map(Box::new);
+        let elements = |of: &Shape| Self::for_shape(of).into_iter().map(Box::new);
         let long = Self::Items(ItemVariant::Valid, LONG);
         match shape {
             Shape::Bool => literals(&["true", "false"]),

@@ -17,7 +17,8 @@ use examples::{EXAMPLES, ordinary_value};
 
 /// The schema of the custom resource that `widgets.yaml` defines.
 static WIDGETS: LazyLock<Schema> = LazyLock::new(|| {
-    schema::facts::parse_own(include_str!("widgets.facts")).expect("a test parses these facts")
+    schema::facts::parse_with_shared_types(include_str!("widgets.facts"))
+        .expect("a test parses these facts")
 });
 
 /// The writable subresources, each with the only part of its request body that the server reads.

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::WriteTarget;
 use super::examples::EXAMPLES;
-use crate::client::{ApiAnswer, Client};
+use crate::client::{ApiHttpResponse, Client};
 use crate::diff::steps::{JSON, MERGE, STRATEGIC};
 use crate::pause;
 use crate::workload::get;
@@ -47,14 +47,14 @@ impl JsonRequest {
     }
 
     /// Sends the request and returns the response, whatever its status.
-    pub(crate) async fn send(&self, client: &Client) -> Result<ApiAnswer> {
+    pub(crate) async fn send(&self, client: &Client) -> Result<ApiHttpResponse> {
         let headers = [("Content-Type", self.content_type), ("Accept", JSON)];
-        client.ask(self.method, &self.path, &headers, Bytes::from(self.body.to_string())).await
+        client.send(self.method, &self.path, &headers, Bytes::from(self.body.to_string())).await
     }
 
     /// Sends a request that must succeed.
     pub(crate) async fn require(&self, client: &Client) -> Result<()> {
-        let ApiAnswer { status, body, .. } = self.send(client).await?;
+        let ApiHttpResponse { status, body, .. } = self.send(client).await?;
         let message = String::from_utf8_lossy(&body);
         ensure!(status.is_success(), "{} {}: {status}: {message}", self.method, self.path);
         Ok(())

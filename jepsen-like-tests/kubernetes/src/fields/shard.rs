@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shards_hold_every_case_once() {
+    fn every_case_is_in_exactly_one_shard() {
         let all: Vec<u8> = (0..10).collect();
         let shard = |text: &str| {
             let mut cases = all.clone();

@@ -27,7 +27,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::sockets::Certificates;
 
-type SampleAnswer = Response<StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>>;
+type SampleResponse = Response<StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>>;
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 pub(super) const AGGREGATED: &str =
@@ -40,7 +40,8 @@ pub(super) struct SampleServer {
 }
 
 impl SampleServer {
-    /// Starts the server. It serves aggregated discovery and OpenAPI only if `is_new` is set.
+    /// Starts the server. It serves aggregated discovery and OpenAPI only if `insert_if_new` is
+    /// set.
     pub(super) async fn start(certificates: &Certificates, is_new: bool) -> Result<Self> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut roots = RootCertStore::empty();
@@ -64,13 +65,13 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, is_new: bool) {
         let handshake = acceptor.accept(tcp);
         connections.spawn(async move {
             let tls = TokioIo::new(handshake.await.ok()?);
-            let service = service_fn(move |request| answer(request, is_new));
+            let service = service_fn(move |request| handle(request, is_new));
             http1::Builder::new().serve_connection(tls, service).with_upgrades().await.ok()
         });
     }
 }
 
-async fn answer(request: Request<Incoming>, is_new: bool) -> Result<SampleAnswer, Infallible> {
+async fn handle(request: Request<Incoming>, is_new: bool) -> Result<SampleResponse, Infallible> {
     let path = request.uri().path().to_owned();
     let ok = |body: Value| reply(200, &[JSON], &body);
     let then = |rest: BoxStream<'static, _>| {
@@ -88,7 +89,7 @@ async fn answer(request: Request<Incoming>, is_new: bool) -> Result<SampleAnswer
         ["apis", group, version] => ok(resource_list(group, version)),
         [.., "moved"] => reply(302, &[("location", "/healthz")], &Value::Null),
         [.., "endless"] => then(stream::pending().boxed()),
-        [.., "torn"] => then(stream::once(tear()).boxed()),
+        [.., "torn"] => then(stream::once(abort_body()).boxed()),
         [.., "exec"] => upgrade(request),
         ["apis", _, _, ..] if !path.ends_with("missing") => ok(echo(request).await),
         _ => reply(404, &[JSON], &json!({"kind": "Status", "code": 404})),
@@ -97,12 +98,12 @@ async fn answer(request: Request<Incoming>, is_new: bool) -> Result<SampleAnswer
 
 /// Returns an error that aborts a response body, after a delay that lets the preceding data be
 /// sent.
-async fn tear() -> io::Result<Frame<Bytes>> {
+async fn abort_body() -> io::Result<Frame<Bytes>> {
     crate::pause::pause(crate::pause::POLL).await;
     Err(io::Error::other("torn"))
 }
 
-fn reply(code: u16, headers: &[(&str, &str)], body: &Value) -> SampleAnswer {
+fn reply(code: u16, headers: &[(&str, &str)], body: &Value) -> SampleResponse {
     let head = headers.iter().fold(Response::builder(), |head, it| head.header(it.0, it.1));
     let frames = stream::iter([Ok(Frame::data(Bytes::from(format!("{body}\n"))))]);
     head.status(code).body(StreamBody::new(frames.boxed())).expect("valid headers")
@@ -122,7 +123,7 @@ async fn echo(request: Request<Incoming>) -> Value {
 }
 
 /// Upgrades the connection to a WebSocket that echoes every message.
-fn upgrade(request: Request<Incoming>) -> SampleAnswer {
+fn upgrade(request: Request<Incoming>) -> SampleResponse {
     let key = request.headers().get("sec-websocket-key");
     let accept = derive_accept_key(key.map(|key| key.as_bytes()).unwrap_or_default());
     tokio::spawn(async move {

@@ -7,8 +7,8 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Map, Value, json};
 
-use super::page_with;
 use super::sockets::{begin_review, end_review};
+use super::wait_for_page;
 use crate::client::Client;
 use crate::diff::steps::{JSON, MERGE};
 use crate::sides::WORKER_TOKEN;
@@ -45,11 +45,11 @@ pub(super) async fn queues(client: &Client) -> Result<Value> {
     let worker = format!("Authorization: Bearer {WORKER_TOKEN}");
     let metric = async |name: &str, value: u32| {
         let labels = "{flow_schema=\"narrow\",priority_level=\"narrow\"}";
-        page_with(client, "/metrics", &format!("flowcontrol_{name}{labels} {value}\n"), 1).await
+        wait_for_page(client, "/metrics", &format!("flowcontrol_{name}{labels} {value}\n"), 1).await
     };
     let body = r#"{"spec": {"limited": {"nominalConcurrencyShares": 0}}}"#.into();
     let fixed = format!("{LEVELS}/catch-all");
-    let fixed = client.ask("PATCH", &fixed, &[("Content-Type", MERGE)], body).await?;
+    let fixed = client.send("PATCH", &fixed, &[("Content-Type", MERGE)], body).await?;
     ensure!(fixed.status == 422, "a mandatory level is changed: {fixed:?}");
     let mut begun = Vec::new();
     for running in 1..=3 {
@@ -58,8 +58,8 @@ pub(super) async fn queues(client: &Client) -> Result<Value> {
     }
     begun.push(begin_review(client, None, &worker).await?);
     metric("current_inqueue_requests", 1).await?;
-    let refused = end_review(begin_review(client, None, &worker).await?).await?;
-    ensure!(refused["code"] == "429", "a request behind a full queue: {refused}");
+    let rejected = end_review(begin_review(client, None, &worker).await?).await?;
+    ensure!(rejected["code"] == "429", "a request behind a full queue: {rejected}");
     for socket in begun {
         let review = end_review(socket).await?;
         ensure!(review["code"] == "201", "a request with a seat or a place: {review}");
@@ -80,13 +80,13 @@ pub(super) async fn classes(client: &Client, seed: u64) -> Result<Value> {
     let random = &mut ChaCha8Rng::seed_from_u64(seed);
     for number in 0..20 {
         let body = schema(random, number).to_string().into();
-        let answer = client.ask("POST", SCHEMAS, &[("Content-Type", JSON)], body).await?;
-        ensure!(answer.status == 201, "{answer:?}");
+        let response = client.send("POST", SCHEMAS, &[("Content-Type", JSON)], body).await?;
+        ensure!(response.status == 201, "{response:?}");
     }
-    page_with(client, &format!("{SCHEMAS}/random-19"), "Dangling", 1).await?;
+    wait_for_page(client, &format!("{SCHEMAS}/random-19"), "Dangling", 1).await?;
     let mut names = Map::new();
     for path in [SCHEMAS, LEVELS] {
-        let list: Value = serde_json::from_str(&page_with(client, path, "items", 1).await?)?;
+        let list: Value = serde_json::from_str(&wait_for_page(client, path, "items", 1).await?)?;
         for item in list["items"].as_array().context("no list")? {
             let uid = item["metadata"]["uid"].as_str().context("no uid")?;
             names.insert(uid.to_owned(), item["metadata"]["name"].clone());
@@ -95,11 +95,11 @@ pub(super) async fn classes(client: &Client, seed: u64) -> Result<Value> {
     let mut seen = Map::new();
     for _ in 0..300 {
         let [user, group, path, method] =
-            [USERS, GROUPS, PATHS, &["GET", "GET", "PUT"]].map(|among| one(random, among));
+            [USERS, GROUPS, PATHS, &["GET", "GET", "PUT"]].map(|choices| pick(random, choices));
         let headers = [("Impersonate-User", user), ("Impersonate-Group", group)];
-        let answer = client.ask(method, path, &headers, Bytes::new()).await?;
+        let response = client.send(method, path, &headers, Bytes::new()).await?;
         let class = ["flowschema", "prioritylevel"].map(|of| {
-            names.get(answer.headers.get(format!("x-kubernetes-pf-{of}-uid"))?.to_str().ok()?)
+            names.get(response.headers.get(format!("x-kubernetes-pf-{of}-uid"))?.to_str().ok()?)
         });
         seen.insert(format!("{method} {path} by {user} in {group}"), json!(class));
     }
@@ -107,27 +107,27 @@ pub(super) async fn classes(client: &Client, seed: u64) -> Result<Value> {
     Ok(seen.into())
 }
 
-fn one<'a>(random: &mut ChaCha8Rng, among: &[&'a str]) -> &'a str {
-    among.choose(random).expect("not empty")
+fn pick<'a>(random: &mut ChaCha8Rng, choices: &[&'a str]) -> &'a str {
+    choices.choose(random).expect("not empty")
 }
 
 fn schema(random: &mut ChaCha8Rng, number: usize) -> Value {
     let subject = match random.random_range(0..7) {
         0 => json!({"kind": "Group", "group": {"name": "*"}}),
-        1 | 2 => json!({"kind": "User", "user": {"name": one(random, USERS)}}),
-        3 | 4 => json!({"kind": "Group", "group": {"name": one(random, GROUPS)}}),
+        1 | 2 => json!({"kind": "User", "user": {"name": pick(random, USERS)}}),
+        3 | 4 => json!({"kind": "Group", "group": {"name": pick(random, GROUPS)}}),
         _ => json!({"kind": "ServiceAccount",
-            "serviceAccount": {"namespace": "shop", "name": one(random, &["*", "a", "b"])}}),
+            "serviceAccount": {"namespace": "shop", "name": pick(random, &["*", "a", "b"])}}),
     };
-    let verbs = [one(random, &["*", "get", "list", "update"])];
+    let verbs = [pick(random, &["*", "get", "list", "update"])];
     let objects = json!({"verbs": verbs, "clusterScope": random.random_bool(0.5),
-        "apiGroups": [one(random, &["*", "", "apps"])],
-        "resources": [one(random, &["*", "*", "pods", "pods/status", "namespaces"])],
-        "namespaces": [one(random, &["*", "shop"])]});
-    let path = one(random, &["*", "/", "/apis", "/apis/*", "/ver", "/version/*"]);
+        "apiGroups": [pick(random, &["*", "", "apps"])],
+        "resources": [pick(random, &["*", "*", "pods", "pods/status", "namespaces"])],
+        "namespaces": [pick(random, &["*", "shop"])]});
+    let path = pick(random, &["*", "/", "/apis", "/apis/*", "/ver", "/version/*"]);
     let rule = json!({"subjects": [subject], "resourceRules": [objects],
         "nonResourceRules": [{"verbs": verbs, "nonResourceURLs": [path]}]});
     json!({"metadata": {"name": format!("random-{number}")}, "spec": {
         "matchingPrecedence": 100 * random.random_range(1..12), "rules": [rule],
-        "priorityLevelConfiguration": {"name": one(random, &["system", "exempt", "missing"])}}})
+        "priorityLevelConfiguration": {"name": pick(random, &["system", "exempt", "missing"])}}})
 }

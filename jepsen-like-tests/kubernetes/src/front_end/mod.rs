@@ -30,7 +30,7 @@ use crate::process::Programs;
 use crate::sides::{Api, Side, Store};
 use crate::{guards, pause};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(90);
 const PROBES: [&str; 8] = [
     "users in headers",
     "proxy",
@@ -46,31 +46,32 @@ const PROBES: [&str; 8] = [
 pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let certificates = Certificates::new()?;
-    let (theirs, ours) = start(programs, folder.path(), &certificates).await?;
+    let (upstream, engram) = start(programs, folder.path(), &certificates).await?;
     let new = SampleServer::start(&certificates, true).await?;
     let old = SampleServer::start(&certificates, false).await?;
-    let mut held = Conversation::new(&theirs.client, &ours.client);
-    held.give("ca", &certificates.ca_bundle());
-    held.give("new", &format!("\"port\":{}", new.port));
-    held.give("old", &format!("\"port\":{}", old.port));
-    held.begin().await?;
+    let mut conversation = Conversation::new(&upstream.client, &engram.client);
+    conversation.set_placeholder("ca", &certificates.ca_bundle());
+    conversation.set_placeholder("new", &format!("\"port\":{}", new.port));
+    conversation.set_placeholder("old", &format!("\"port\":{}", old.port));
+    conversation.begin().await?;
     let mut results = Vec::new();
     for mut scenario in topics::parse(include_str!("door.txt"))? {
         if scenario.name.contains("protobuf") {
-            protobuf::ask_for_it(&mut scenario);
+            protobuf::request_protobuf(&mut scenario);
         }
-        let before = held.report.unaccepted();
-        let result = held.hold(&scenario).await;
+        let before = conversation.report.unaccepted();
+        let result = conversation.run(&scenario).await;
         let result = result.inspect_err(|error| println!("{}: {error:#}", scenario.name));
-        results.push(result.is_ok() && held.report.unaccepted() == before);
+        results.push(result.is_ok() && conversation.report.unaccepted() == before);
     }
-    print!("{}", held.report.text(usize::MAX));
+    print!("{}", conversation.report.text(usize::MAX));
     for name in PROBES {
-        let [real, other] = [&theirs, &ours].map(|it| probe(name, &it.client, &certificates, seed));
-        let result = agree(tokio::join!(real, other));
+        let [reference, other] =
+            [&upstream, &engram].map(|it| probe(name, &it.client, &certificates, seed));
+        let result = check_equal(tokio::join!(reference, other));
         results.push(result.inspect_err(|error| println!("{name}: {error:#}")).is_ok());
     }
-    drop((theirs, ours));
+    drop((upstream, engram));
     for (name, api, store) in
         [("guards-real", Api::Real, Store::Etcd), ("guards-ours", Api::Ours, Store::Engram)]
     {
@@ -91,15 +92,15 @@ async fn start(
 ) -> Result<(Side, Side)> {
     let flags = certificates.flags(folder)?;
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let (theirs, ours) = tokio::try_join!(
+    let (upstream, engram) = tokio::try_join!(
         Side::start(programs, folder, "real", Api::Real, Store::Etcd, &flags),
         Side::start(programs, folder, "ours", Api::Ours, Store::Engram, &flags),
     )?;
-    for client in [&theirs.client, &ours.client] {
-        page_with(client, fairness::SCHEMAS, "and it exists", 11).await?;
-        page_with(client, "/apis/apiregistration.k8s.io/v1/apiservices", "onstart", 22).await?;
+    for client in [&upstream.client, &engram.client] {
+        wait_for_page(client, fairness::SCHEMAS, "and it exists", 11).await?;
+        wait_for_page(client, "/apis/apiregistration.k8s.io/v1/apiservices", "onstart", 22).await?;
     }
-    Ok((theirs, ours))
+    Ok((upstream, engram))
 }
 
 async fn probe(
@@ -120,22 +121,23 @@ async fn probe(
     }
 }
 
-fn agree((theirs, ours): (Result<Value>, Result<Value>)) -> Result<()> {
-    match &compare(&theirs.context("kube-apiserver")?, &ours.context("Engram")?)[..] {
+fn check_equal((upstream, engram): (Result<Value>, Result<Value>)) -> Result<()> {
+    match &compare(&upstream.context("kube-apiserver")?, &engram.context("Engram")?)[..] {
         [] => Ok(()),
         places => bail!("{} differences: {:?}", places.len(), &places[..places.len().min(8)]),
     }
 }
 
 /// Polls a path until the response contains `text` at least `times` times, and returns the body.
-async fn page_with(client: &Client, path: &str, text: &str, times: usize) -> Result<String> {
-    let look = async || {
-        let answer = client.ask("GET", path, &[], Bytes::new()).await;
-        let page = String::from_utf8_lossy(&answer.map_err(|it| it.to_string())?.body).into_owned();
+async fn wait_for_page(client: &Client, path: &str, text: &str, times: usize) -> Result<String> {
+    let poll = async || {
+        let response = client.send("GET", path, &[], Bytes::new()).await;
+        let page =
+            String::from_utf8_lossy(&response.map_err(|it| it.to_string())?.body).into_owned();
         match page.matches(text).count() {
             count if count >= times => Ok(page),
             count => Err(format!("{count} times")),
         }
     };
-    pause::until(&format!("{path} has {text:?} {times} times"), PATIENCE, look).await
+    pause::until(&format!("{path} has {text:?} {times} times"), PROBE_TIMEOUT, poll).await
 }

@@ -9,7 +9,7 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::extension_server::AGGREGATED;
 use super::sockets::{Certificates, begin_review, end_review, websocket};
-use super::{PATIENCE, page_with};
+use super::{PROBE_TIMEOUT, wait_for_page};
 use crate::client::Client;
 use crate::pause;
 use crate::sides::{TOKEN, WORKER_TOKEN};
@@ -38,7 +38,7 @@ pub(super) async fn users_in_headers(client: &Client, ca: &Certificates) -> Resu
         seen.push(review);
     }
     let path = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
-    let mut map: Value = serde_json::from_str(&page_with(client, path, "X-Login", 1).await?)?;
+    let mut map: Value = serde_json::from_str(&wait_for_page(client, path, "X-Login", 1).await?)?;
     // Engram puts its generated CA before the CA from the flag, so compare only the last one.
     let cas = map["data"]["client-ca-file"].take();
     let last = cas.as_str().and_then(|pem| pem.rsplit("BEGIN").next());
@@ -60,8 +60,8 @@ pub(super) async fn headers_and_upgrades(client: &Client) -> Result<Value> {
         ("X-Kept", "1"),
         ("Audit-Id", "1"),
     ];
-    let answer = client.ask("GET", "/apis/new.test/v1/trees", &sent, Bytes::new()).await?;
-    let echo: Value = serde_json::from_slice(&answer.body)?;
+    let response = client.send("GET", "/apis/new.test/v1/trees", &sent, Bytes::new()).await?;
+    let echo: Value = serde_json::from_slice(&response.body)?;
     ensure!(echo["headers"]["x-remote-user"] == json!(["ann"]), "{echo}");
 
     let bearer = format!("Bearer {TOKEN}");
@@ -71,22 +71,26 @@ pub(super) async fn headers_and_upgrades(client: &Client) -> Result<Value> {
     for size in [1, 100_000] {
         let message = Message::binary(vec![7; size]);
         socket.send(message.clone()).await?;
-        let back = tokio::time::timeout(PATIENCE, socket.next()).await?.context("closed")??;
+        let back =
+            tokio::time::timeout(PROBE_TIMEOUT, socket.next()).await?.context("closed")??;
         ensure!(back == message, "another message came back");
     }
     let ignored = websocket(client, "/apis/new.test/v1/trees", &known).await?.err();
-    let refused = websocket(client, "/apis/new.test/v1/trees/missing", &known).await?.err();
-    let torn = client.ask("GET", "/apis/new.test/v1/torn", &[], Bytes::new()).await;
-    ensure!(!torn.is_ok_and(|answer| answer.status == 200), "an aborted response looks complete");
-    Ok(json!({"echo": echo, "ignored": ignored, "refused": refused}))
+    let rejected = websocket(client, "/apis/new.test/v1/trees/missing", &known).await?.err();
+    let torn = client.send("GET", "/apis/new.test/v1/torn", &[], Bytes::new()).await;
+    ensure!(
+        !torn.is_ok_and(|response| response.status == 200),
+        "an aborted response looks complete"
+    );
+    Ok(json!({"echo": echo, "ignored": ignored, "refused": rejected}))
 }
 
 /// Returns the groups of the extension servers in aggregated discovery, once the three working
 /// versions are current.
 pub(super) async fn discovery(client: &Client) -> Result<Value> {
-    let look = async || {
-        let answer = client.ask("GET", "/apis", &[("Accept", AGGREGATED)], Bytes::new()).await;
-        let body = answer.map_err(|error| error.to_string())?.body;
+    let poll = async || {
+        let response = client.send("GET", "/apis", &[("Accept", AGGREGATED)], Bytes::new()).await;
+        let body = response.map_err(|error| error.to_string())?.body;
         let all: Value = serde_json::from_slice(&body).unwrap_or_default();
         let groups = all["items"].as_array().into_iter().flatten();
         let own: Value =
@@ -94,19 +98,19 @@ pub(super) async fn discovery(client: &Client) -> Result<Value> {
         let counts = ["Current", "Stale"].map(|word| own.to_string().matches(word).count());
         if counts == [3, 3] { Ok(own) } else { Err(own.to_string()) }
     };
-    pause::until("three current and three stale versions", PATIENCE, look).await
+    pause::until("three current and three stale versions", PROBE_TIMEOUT, poll).await
 }
 
 /// Returns the extension server's part of each OpenAPI document.
 pub(super) async fn open_api(client: &Client) -> Result<Value> {
     let document = async |path, text| -> Result<Value> {
-        Ok(serde_json::from_str(&page_with(client, path, text, 1).await?)?)
+        Ok(serde_json::from_str(&wait_for_page(client, path, text, 1).await?)?)
     };
     let index = document("/openapi/v3", "apis/new.test/v1").await?;
     let v3 = document("/openapi/v3/apis/new.test/v1?hash=1", "openapi").await?;
     let v2 = document("/openapi/v2", "test.new.v1.Tree").await?;
     let accept = [("Accept", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf")];
-    let protobuf = client.ask("GET", "/openapi/v2", &accept, Bytes::new()).await?.body;
+    let protobuf = client.send("GET", "/openapi/v2", &accept, Bytes::new()).await?.body;
     ensure!(String::from_utf8_lossy(&protobuf).contains("It grows."), "missing in protobuf");
     let (path, tree) = ("/apis/new.test/v1/trees", "test.new.v1.Tree");
     Ok(json!([index["paths"]["apis/new.test/v1"], v3, v2["paths"][path], v2["definitions"][tree]]))
@@ -116,14 +120,14 @@ pub(super) async fn open_api(client: &Client) -> Result<Value> {
 /// to the same server.
 pub(super) async fn hanging(client: &Client) -> Result<Value> {
     let hang =
-        async || client.another().ask("GET", "/apis/new.test/v1/hang", &[], Bytes::new()).await;
+        async || client.another().send("GET", "/apis/new.test/v1/hang", &[], Bytes::new()).await;
     let hanging = futures::future::select_all((0..10).map(|_| Box::pin(hang())));
     let others = async {
         let late = "/apis/new.test/v1/hang?timeout=300ms";
-        let late = client.ask("GET", late, &[], Bytes::new()).await;
-        ensure!(!late.is_ok_and(|answer| answer.status.as_u16() < 500), "no timeout");
+        let late = client.send("GET", late, &[], Bytes::new()).await;
+        ensure!(!late.is_ok_and(|response| response.status.as_u16() < 500), "no timeout");
         for path in ["/apis", "/readyz", "/openapi/v3", "/api/v1/pods", "/apis/new.test/v1/trees"] {
-            let status = client.ask("GET", path, &[], Bytes::new()).await?.status;
+            let status = client.send("GET", path, &[], Bytes::new()).await?.status;
             ensure!(status == 200, "{path}: {status}");
         }
         Ok(Value::Null)

@@ -22,7 +22,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-use super::PATIENCE;
+use super::PROBE_TIMEOUT;
 use crate::client::Client;
 use crate::diff::protobuf;
 use crate::sides::TOKEN;
@@ -115,13 +115,13 @@ pub(super) async fn begin_review(
 
 /// Sends the body, and returns the status code and the user.
 pub(super) async fn end_review(mut socket: TlsSocket) -> Result<Value> {
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // A server that rejects the request may close early without a TLS close_notify. Ignore I/O
     // errors and use its response.
     drop(socket.write_all(b"{}").await);
-    drop(timeout(PATIENCE, socket.read_to_end(&mut answer)).await?);
-    let answer = String::from_utf8(answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("no response")?;
+    drop(timeout(PROBE_TIMEOUT, socket.read_to_end(&mut response)).await?);
+    let response = String::from_utf8(response)?;
+    let (head, body) = response.split_once("\r\n\r\n").context("no response")?;
     let body: Value = serde_json::from_str(body).unwrap_or_default();
     Ok(json!({"code": head.split(' ').nth(1), "user": body["status"]["userInfo"]}))
 }
@@ -136,9 +136,9 @@ pub(super) async fn websocket(
     for (name, value) in headers {
         request.headers_mut().insert(*name, value.parse()?);
     }
-    match timeout(PATIENCE, client_async(request, connect(client, None).await?)).await? {
+    match timeout(PROBE_TIMEOUT, client_async(request, connect(client, None).await?)).await? {
         Ok((socket, _)) => Ok(Ok(socket)),
-        Err(Error::Http(answer)) => Ok(Err(answer.status().as_u16())),
+        Err(Error::Http(response)) => Ok(Err(response.status().as_u16())),
         Err(error) => Err(error.into()),
     }
 }
@@ -174,7 +174,7 @@ async fn watch(client: &Client, headers: &[(&'static str, &str)]) -> Result<Valu
         Err(code) => return Ok(code.into()),
     };
     let mut seen = Vec::new();
-    while let Some(Ok(message)) = timeout(PATIENCE, socket.next()).await? {
+    while let Some(Ok(message)) = timeout(PROBE_TIMEOUT, socket.next()).await? {
         let event = match &message {
             Message::Text(text) => serde_json::from_str(text)?,
             Message::Binary(bytes) => protobuf::event(bytes).context("no event")?,

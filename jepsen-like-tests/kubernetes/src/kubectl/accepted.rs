@@ -47,7 +47,10 @@ impl RemovedLines {
     #[must_use]
     pub fn unused(&self) -> Vec<String> {
         let removed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let rows = ACCEPTED.iter().zip(removed.iter()).filter(|(_, [real, ours])| real == ours);
+        let rows = ACCEPTED
+            .iter()
+            .zip(removed.iter())
+            .filter(|(_, [upstream, engram])| upstream == engram);
         rows.map(|((command, lines, _), _)| format!("{command}: {lines:?}")).collect()
     }
 }

@@ -33,16 +33,16 @@ pub fn needs_controllers(section: &Section) -> bool {
 #[must_use]
 pub fn transcript(
     kubectl: &Path,
-    theirs: &Side,
-    ours: &Side,
+    upstream: &Side,
+    engram: &Side,
     removed: &Arc<RemovedLines>,
 ) -> Transcript {
     Transcript {
         program: kubectl.to_owned(),
         name: "kubectl",
-        patience: Duration::from_secs(100),
+        timeout: Duration::from_secs(100),
         watches_print_first: true,
-        sides: [home(theirs, 0, Arc::clone(removed)), home(ours, 1, Arc::clone(removed))],
+        sides: [home(upstream, 0, Arc::clone(removed)), home(engram, 1, Arc::clone(removed))],
         outcome: TranscriptOutcome::default(),
     }
 }
@@ -59,7 +59,7 @@ fn home(side: &Side, number: usize, removed: Arc<RemovedLines>) -> Home {
     let port = side.port;
     let comparable: Comparable = Box::new(move |line, output| {
         let explains = line.words.first().is_some_and(|word| word == "explain");
-        let command = line.shown();
+        let command = line.display();
         let output = text::indent_raw_json(&command, output);
         text::comparable(&removed.remove(number, &command, &output), port, explains)
     });
@@ -86,7 +86,7 @@ mod tests {
         let mut transcript = Transcript {
             program: "sleep".into(),
             name: "sleep",
-            patience: Duration::from_millis(10),
+            timeout: Duration::from_millis(10),
             watches_print_first: false,
             sides: [side("real"), side("other")],
             outcome: TranscriptOutcome::default(),

@@ -45,9 +45,9 @@ fn line(text: &str) -> String {
         .unwrap_or(line)
 }
 
-fn after_key(line: &str, key: &str, shown: &str) -> Option<String> {
+fn after_key(line: &str, key: &str, masked: &str) -> Option<String> {
     let at = line.find(key)?;
-    Some(format!("{}{shown}", &line[..at]))
+    Some(format!("{}{masked}", &line[..at]))
 }
 
 /// Masks a word that is an age, a generated name, a temporary directory or a similar variable
@@ -120,8 +120,8 @@ mod tests {
     use super::line;
 
     #[test]
-    fn what_is_a_servers_own_is_taken_out_and_the_rest_stays() {
-        for (text, shown) in [
+    fn server_specific_values_are_masked_and_other_text_is_kept() {
+        for (text, masked) in [
             (
                 "web-7c5d9f8b9-x2b4f   1/1     Running   0          5s",
                 "web-7c5d9f8b9-<5> 1/1 Running 0 <age>",
@@ -134,7 +134,7 @@ mod tests {
             ("cpu: 250m", "cpu: 250m"),
             ("pod \"one\" deleted", "pod \"one\" deleted"),
         ] {
-            assert_eq!(line(text), shown);
+            assert_eq!(line(text), masked);
         }
     }
 }

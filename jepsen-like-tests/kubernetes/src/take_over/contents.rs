@@ -80,7 +80,7 @@ async fn check_token(cluster: &ControlPlane<'_>, team: &str, token: &str) -> Res
     let client = Client::new(cluster.client().port(), token)?;
     for (resource, expected) in [("configmaps", 200), ("secrets", 403)] {
         let path = format!("/api/v1/namespaces/{team}/{resource}");
-        let status = client.ask("GET", &path, &[], Bytes::new()).await?.status;
+        let status = client.send("GET", &path, &[], Bytes::new()).await?.status;
         ensure!(status == expected, "{path}: {status}");
     }
     Ok(())

@@ -131,7 +131,7 @@ impl Inventory {
             let version = path.split('/').nth(if path.starts_with("/apis/") { 3 } else { 2 });
             let version = version.context("a path without a version")?;
             let patch = json!({"metadata": {"labels": {label: version}}}).to_string();
-            let response = client.ask("PATCH", path, &headers, patch.into()).await?;
+            let response = client.send("PATCH", path, &headers, patch.into()).await?;
             let object: Value = serde_json::from_slice(&response.body).unwrap_or_default();
             if object["metadata"]["labels"][label] != version {
                 failures.push(format!("{path}: {} {}", response.status, object["message"]));

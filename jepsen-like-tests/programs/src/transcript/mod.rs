@@ -59,7 +59,7 @@ pub struct Transcript {
     /// The program's name in messages.
     pub name: &'static str,
     /// The timeout for each command.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Whether to wait for a watch's initial output before running the next command.
     pub watches_print_first: bool,
     /// The two servers.
@@ -118,12 +118,13 @@ impl Transcript {
 
     async fn line(&mut self, section: &Section, line: &ScriptLine) -> Result<()> {
         let started = Instant::now();
-        let [theirs, ours] = &self.sides;
-        let (theirs, ours) = tokio::join!(self.run_line(theirs, line), self.run_line(ours, line));
+        let [upstream, engram] = &self.sides;
+        let (upstream, engram) =
+            tokio::join!(self.run_line(upstream, line), self.run_line(engram, line));
         if started.elapsed() > SLOW {
-            println!("{} s: {} {}", started.elapsed().as_secs(), self.name, line.shown());
+            println!("{} s: {} {}", started.elapsed().as_secs(), self.name, line.display());
         }
-        let seen = [theirs?, ours?];
+        let seen = [upstream?, engram?];
         if let Some((name, number)) = &line.keeps {
             for (side, seen) in self.sides.iter_mut().zip(&seen) {
                 let text = String::from_utf8_lossy(&seen.stdout);
@@ -137,9 +138,9 @@ impl Transcript {
     }
 
     async fn watch(&self, line: &ScriptLine, number: usize) -> Result<WatchPair> {
-        let [theirs, ours] = &self.sides;
-        let commands = [self.command(theirs, line), self.command(ours, line)];
-        let folders = [theirs.folder.as_path(), ours.folder.as_path()];
+        let [upstream, engram] = &self.sides;
+        let commands = [self.command(upstream, line), self.command(engram, line)];
+        let folders = [upstream.folder.as_path(), engram.folder.as_path()];
         let mut watch = WatchPair::start(line, commands, folders, number)?;
         if self.watches_print_first {
             watch.printed().await;
@@ -170,7 +171,7 @@ impl Transcript {
                 .into(),
             None => Stdio::null(),
         });
-        let Ok(output) = tokio::time::timeout(self.patience, command.output()).await else {
+        let Ok(output) = tokio::time::timeout(self.timeout, command.output()).await else {
             let stderr = format!("timed out in {}", side.folder.display());
             return Ok(WatchOutput { code: None, stdout: Vec::new(), stderr: stderr.into_bytes() });
         };
@@ -188,20 +189,21 @@ impl Transcript {
             true => "neither side printed anything; if that is expected, add `=> nothing`",
             false => "the watch printed something, but the script expects nothing",
         };
-        let (name, command) = (self.name, line.shown());
+        let (name, command) = (self.name, line.display());
         self.outcome.failed += 1;
         self.outcome.text += &format!("[{}] {name} {command}\n   {fault}\n", section.name);
     }
 
     fn compare(&mut self, section: &Section, line: &ScriptLine, seen: &[WatchOutput; 2]) {
-        let [theirs, ours] = &self.sides;
-        let (theirs, ours) = (printed(theirs, line, &seen[0]), printed(ours, line, &seen[1]));
-        let command = line.shown();
-        if theirs == ours {
+        let [upstream, engram] = &self.sides;
+        let (upstream, engram) =
+            (printed(upstream, line, &seen[0]), printed(engram, line, &seen[1]));
+        let command = line.display();
+        if upstream == engram {
             self.outcome.passed += 1;
         } else {
             self.outcome.failed += 1;
-            let differs = difference(&theirs, &ours);
+            let differs = difference(&upstream, &engram);
             let name = self.name;
             self.outcome.text += &format!("[{}] {name} {command}\n{differs}", section.name);
         }
@@ -231,13 +233,13 @@ fn named(text: String, name: &str, value: &str) -> String {
     }
 }
 
-fn difference(theirs: &LineOutput, ours: &LineOutput) -> String {
+fn difference(upstream: &LineOutput, engram: &LineOutput) -> String {
     let mut text = String::new();
-    if theirs.code != ours.code {
-        text += &format!("   exit {:?} -> {:?}\n", theirs.code, ours.code);
+    if upstream.code != engram.code {
+        text += &format!("   exit {:?} -> {:?}\n", upstream.code, engram.code);
     }
     for (name, a, b) in
-        [("", &theirs.stdout, &ours.stdout), ("stderr: ", &theirs.stderr, &ours.stderr)]
+        [("", &upstream.stdout, &engram.stdout), ("stderr: ", &upstream.stderr, &engram.stderr)]
     {
         let (missing, extra) = (lacking(a, b), lacking(b, a));
         if missing.is_empty() && extra.is_empty() && a != b {
@@ -282,7 +284,7 @@ mod tests {
         Transcript {
             program: "sh".into(),
             name: "sh",
-            patience: Duration::from_secs(10),
+            timeout: Duration::from_secs(10),
             watches_print_first: false,
             sides: [side("one"), side("two")],
             outcome: TranscriptOutcome::default(),
@@ -311,7 +313,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_line_printed_is_used_and_is_no_difference() {
+    async fn captured_values_are_substituted_and_masked_in_the_comparison() {
         let outcome = outcome(concat!(
             "== a\nfile in\nread\nend\n$ -c \"echo got $SIDE\" => S 2\n",
             "$ -c \"echo {S}; echo $SIDE\"\n$ -c cat <in\n",
@@ -335,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_goes_on_is_ended_when_both_have_said_as_much() {
+    async fn watches_are_stopped_once_both_sides_printed_equally_many_lines() {
         let outcome = outcome(concat!(
             "== a\n& -c \"echo begun; until test -e go; do :; done; echo gone; exec sleep 1000\"\n",
             "$ -c \"touch go\"\nend watches\n",

@@ -93,7 +93,7 @@ impl ScriptLine {
 
     /// Formats the command for messages.
     #[must_use]
-    pub fn shown(&self) -> String {
+    pub fn display(&self) -> String {
         let variables = self.variables.iter().map(|(name, value)| format!("{name}={value:?} "));
         variables.collect::<String>() + &self.words.join(" ")
     }
@@ -168,15 +168,15 @@ mod tests {
     }
 
     #[test]
-    fn variables_stand_before_the_words() {
+    fn environment_variables_are_parsed_before_the_arguments() {
         let line = ScriptLine::read("\"EDITOR=sh change.sh\" edit cm a -l x=y").expect("a line");
         assert_eq!(line.variables, [("EDITOR".to_owned(), "sh change.sh".to_owned())]);
         assert_eq!(line.words, ["edit", "cm", "a", "-l", "x=y"]);
-        assert_eq!(line.shown(), "EDITOR=\"sh change.sh\" edit cm a -l x=y");
+        assert_eq!(line.display(), "EDITOR=\"sh change.sh\" edit cm a -l x=y");
     }
 
     #[test]
-    fn input_and_what_is_kept_stand_behind_the_words() {
+    fn input_file_and_capture_are_parsed_after_the_arguments() {
         let line = ScriptLine::read("put a <value.txt").expect("a line");
         assert_eq!((line.words.len(), line.input.as_deref()), (2, Some("value.txt")));
         let line = ScriptLine::read("lease grant 60 => L 2").expect("a line");
@@ -186,13 +186,13 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_stands_nowhere_is_refused() {
+    fn unrecognized_script_line_is_rejected() {
         assert!(parse("get pods").is_err());
         assert!(parse("== a\nget pods").is_err());
     }
 
     #[test]
-    fn watches_that_nobody_ends_are_refused() {
+    fn section_that_does_not_stop_its_watches_is_rejected() {
         assert!(parse("== a\n& get -w\n$ put").is_err());
         let read = parse("== a, b\n& get -w\n$ put\nend watches").expect("ended");
         assert_eq!((read[0].name.as_str(), read[0].needs.as_str()), ("a", "b"));

@@ -84,10 +84,10 @@ impl WatchPair {
         folders: [&Path; 2],
         number: usize,
     ) -> Result<Self> {
-        let [theirs, ours] = commands;
+        let [upstream, engram] = commands;
         let sides = [
-            RunningCommand::start(theirs, folders[0], number)?,
-            RunningCommand::start(ours, folders[1], number)?,
+            RunningCommand::start(upstream, folders[0], number)?,
+            RunningCommand::start(engram, folders[1], number)?,
         ];
         Ok(Self { line: line.clone(), sides })
     }
@@ -114,8 +114,8 @@ impl WatchPair {
 
     /// Stops the watch on both sides and returns their output, the reference server's first.
     pub(super) async fn end(self) -> Result<[WatchOutput; 2]> {
-        let [theirs, ours] = self.sides;
-        Ok([theirs.end().await?, ours.end().await?])
+        let [upstream, engram] = self.sides;
+        Ok([upstream.end().await?, engram.end().await?])
     }
 }
 
@@ -128,7 +128,7 @@ pub(super) async fn settle(watches: &mut [WatchPair]) {
         if watches.iter_mut().any(WatchPair::is_first_line_due) {
             since = Instant::now();
         }
-        let same = last.iter().all(|[theirs, ours]| theirs == ours);
+        let same = last.iter().all(|[upstream, engram]| upstream == engram);
         if same && since.elapsed() > QUIET {
             return;
         }

@@ -36,7 +36,7 @@ pub(crate) struct Link {
     pub(crate) to: usize,
 }
 
-type AppendAnswers = BoxStream<'static, Result<peer::AppendResponse, PeerError>>;
+type AppendResponses = BoxStream<'static, Result<peer::AppendResponse, PeerError>>;
 
 /// A stream's connection, shared by its two directions.
 #[derive(Clone)]
@@ -56,12 +56,12 @@ impl Connection {
                 () = one.died() => {}
                 () = other.died() => {}
             }
-            watched.tear();
+            watched.sever();
         });
         (connection, TaskGuard(watch.abort_handle()))
     }
 
-    fn tear(&self) {
+    fn sever(&self) {
         self.broken.send_replace(true);
     }
 
@@ -69,7 +69,7 @@ impl Connection {
         *self.broken.borrow()
     }
 
-    async fn torn(&self) {
+    async fn wait_until_broken(&self) {
         let mut broken = self.broken.subscribe();
         drop(broken.wait_for(|broken| *broken).await);
     }
@@ -86,7 +86,7 @@ impl Drop for TaskGuard {
 
 /// One direction of a stream.
 #[derive(Clone)]
-struct Way {
+struct StreamDirection {
     shared: Arc<SharedNetwork>,
     connection: Connection,
     number: u64,
@@ -95,7 +95,7 @@ struct Way {
     to: usize,
 }
 
-impl Way {
+impl StreamDirection {
     /// Transmits `items` and returns the stream of messages as the receiver sees them.
     fn carry<T: Send + 'static>(
         self,
@@ -105,26 +105,35 @@ impl Way {
         let (sender, receiver) = mpsc::unbounded_channel();
         let sending = tokio::spawn(self.clone().send(items, sender));
         let guard = TaskGuard(sending.abort_handle());
-        stream::unfold((self, receiver, guard), move |(way, mut receiver, guard)| async move {
-            let item = way.next(&mut receiver).await?;
-            way.shared.note(way.number, way.from, way.to, way.name, &bytes(&item));
-            Some((item, (way, receiver, guard)))
-        })
+        stream::unfold(
+            (self, receiver, guard),
+            move |(direction, mut receiver, guard)| async move {
+                let item = direction.next(&mut receiver).await?;
+                direction.shared.note(
+                    direction.number,
+                    direction.from,
+                    direction.to,
+                    direction.name,
+                    &bytes(&item),
+                );
+                Some((item, (direction, receiver, guard)))
+            },
+        )
     }
 
     async fn next<T>(&self, receiver: &mut mpsc::UnboundedReceiver<InTransit<T>>) -> Option<T> {
         let arrival = async {
             let InTransit { item, arrives, breaks } = receiver.recv().await?;
             clock::until(arrives).await;
-            if breaks || !self.passes().await {
-                self.connection.tear();
+            if breaks || !self.wait_until_restored().await {
+                self.connection.sever();
                 return None;
             }
             Some(item)
         };
         tokio::select! {
             biased;
-            () = self.connection.torn() => None,
+            () = self.connection.wait_until_broken() => None,
             item = arrival => item,
         }
     }
@@ -142,7 +151,7 @@ impl Way {
             let arrives = last.max(Instant::now() + fate.latency);
             last = arrives;
             // TCP retransmits a lost segment after a delay, so the stream stalls.
-            let arrives = if fate.is_lost { arrives + fate.patience / 4 } else { arrives };
+            let arrives = if fate.is_lost { arrives + fate.timeout / 4 } else { arrives };
             last = last.max(arrives);
             if sender.send(InTransit { item, arrives, breaks: fate.is_reset }).is_err() {
                 return;
@@ -151,13 +160,13 @@ impl Way {
     }
 
     /// Waits while the link is cut. Returns false if the wait times out.
-    async fn passes(&self) -> bool {
+    async fn wait_until_restored(&self) -> bool {
         let is_cut = || self.shared.is_cut(self.from, self.to);
         if !is_cut() {
             return true;
         }
-        let patience = self.shared.fate(self.from, self.to).patience;
-        tokio::time::timeout(patience, self.shared.while_so(is_cut)).await.is_ok()
+        let timeout = self.shared.fate(self.from, self.to).timeout;
+        tokio::time::timeout(timeout, self.shared.wait_while(is_cut)).await.is_ok()
     }
 }
 
@@ -168,9 +177,13 @@ struct InTransit<T> {
 }
 
 impl Link {
-    fn ways(&self, name: &'static str, connection: &Connection) -> (Way, Way) {
+    fn directions(
+        &self,
+        name: &'static str,
+        connection: &Connection,
+    ) -> (StreamDirection, StreamDirection) {
         let (from, to) = (self.observer.process.member, self.to);
-        let way = Way {
+        let direction = StreamDirection {
             shared: Arc::clone(&self.shared),
             connection: connection.clone(),
             number: self.shared.number(),
@@ -178,8 +191,8 @@ impl Link {
             from,
             to,
         };
-        let back = Way { from: to, to: from, ..way.clone() };
-        (way, back)
+        let back = StreamDirection { from: to, to: from, ..direction.clone() };
+        (direction, back)
     }
 
     /// Connects to the target member and returns its handler and observer.
@@ -190,7 +203,7 @@ impl Link {
         let is_cut = self.shared.is_cut(from, self.to) || self.shared.is_cut(self.to, from);
         let is_blocked = self.shared.is_blocked(from, self.to);
         if fate.is_lost || is_cut || is_blocked || self.observer.is_dead() {
-            clock::pass(fate.patience).await;
+            clock::pass(fate.timeout).await;
             return Err(PeerError::Unreachable(format!("m{} does not respond", self.to)));
         }
         let listening = self.shared.process(self.to);
@@ -202,36 +215,38 @@ impl Link {
     async fn open_append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> Result<AppendAnswers, PeerError> {
+    ) -> Result<AppendResponses, PeerError> {
         let (handler, receiver) = self.connect().await?;
         let (connection, guard) = Connection::new([Arc::clone(&self.observer), receiver]);
-        let (there, back) = self.ways("append", &connection);
+        let (forward, back) = self.directions("append", &connection);
         let (shared, to) = (Arc::clone(&self.shared), self.to);
-        let requests = there.carry(requests, Message::encode_to_vec).map(move |mut request| {
+        let requests = forward.carry(requests, Message::encode_to_vec).map(move |mut request| {
             shared.inspect(to, &mut request);
             request
         });
         // The handler returns its response stream only after the first request has arrived.
         let requests = requests.boxed();
-        let answering = tokio::spawn(async move { handler.append(requests).await });
-        let _given_up_with_this = TaskGuard(answering.abort_handle());
-        let answers = tokio::select! {
+        let handler_task = tokio::spawn(async move { handler.append(requests).await });
+        let _abort_on_drop = TaskGuard(handler_task.abort_handle());
+        let responses = tokio::select! {
             biased;
-            () = connection.torn() => Err(PeerError::NoAnswer("the connection broke".to_owned())),
-            answers = answering => answers.unwrap_or_else(|_| Err(PeerError::NoAnswer(
+            () = connection.wait_until_broken() => {
+                Err(PeerError::NoResponse("the connection broke".to_owned()))
+            }
+            responses = handler_task => responses.unwrap_or_else(|_| Err(PeerError::NoResponse(
                 "the call was canceled".to_owned(),
             ))),
         }?;
-        let answers = back.carry(answers, |answer| match answer {
+        let responses = back.carry(responses, |reply| match reply {
             Ok(response) => response.encode_to_vec(),
             Err(error) => error.to_string().into_bytes(),
         });
         let end = async move {
             let _held = guard;
-            let broken = || PeerError::NoAnswer("the connection broke".to_owned());
+            let broken = || PeerError::NoResponse("the connection broke".to_owned());
             connection.is_broken().then(|| Err(broken()))
         };
-        Ok(answers.chain(stream::once(end).filter_map(|last| async { last })).boxed())
+        Ok(responses.chain(stream::once(end).filter_map(|last| async { last })).boxed())
     }
 
     async fn send_snapshot(
@@ -240,23 +255,25 @@ impl Link {
     ) -> Result<peer::SnapshotResponse, PeerError> {
         let (handler, receiver) = self.connect().await?;
         let (connection, _guard) = Connection::new([Arc::clone(&self.observer), receiver]);
-        let (there, back) = self.ways("snapshot", &connection);
-        let chunks = there.carry(chunks, Message::encode_to_vec).boxed();
-        let answering = tokio::spawn(async move { handler.snapshot(chunks).await });
-        let _given_up_with_this = TaskGuard(answering.abort_handle());
-        let answer = tokio::select! {
+        let (forward, back) = self.directions("snapshot", &connection);
+        let chunks = forward.carry(chunks, Message::encode_to_vec).boxed();
+        let handler_task = tokio::spawn(async move { handler.snapshot(chunks).await });
+        let _abort_on_drop = TaskGuard(handler_task.abort_handle());
+        let reply = tokio::select! {
             biased;
-            () = connection.torn() => return Err(PeerError::NoAnswer("broken".to_owned())),
-            answer = answering => answer,
+            () = connection.wait_until_broken() => {
+                return Err(PeerError::NoResponse("broken".to_owned()));
+            }
+            reply = handler_task => reply,
         };
-        let answer = answer.map_err(|_| PeerError::NoAnswer("canceled".to_owned()))?;
-        let answer = stream::iter([answer]).boxed();
-        let mut answer = Box::pin(back.carry(answer, |answer| match answer {
+        let reply = reply.map_err(|_| PeerError::NoResponse("canceled".to_owned()))?;
+        let reply = stream::iter([reply]).boxed();
+        let mut reply = Box::pin(back.carry(reply, |reply| match reply {
             Ok(response) => response.encode_to_vec(),
             Err(error) => error.to_string().into_bytes(),
         }));
-        let lost = || Err(PeerError::NoAnswer("the response was lost".to_owned()));
-        answer.next().await.unwrap_or_else(lost)
+        let lost = || Err(PeerError::NoResponse("the response was lost".to_owned()));
+        reply.next().await.unwrap_or_else(lost)
     }
 }
 
@@ -290,11 +307,11 @@ impl PeerHandler for Link {
         request: peer::VoteRequest,
     ) -> BoxFuture<'_, Result<peer::VoteResponse, PeerError>> {
         let carried = request.clone();
-        let call = Arc::new(move |there: ListeningProcess| {
+        let call = Arc::new(move |target: ListeningProcess| {
             let request = carried.clone();
             async move {
-                let answer = there.handler.vote(request).await;
-                answer.inspect(|answer| there.observer.look_at_vote(answer))
+                let reply = target.handler.vote(request).await;
+                reply.inspect(|reply| target.observer.check_vote(reply))
             }
             .boxed()
         });
@@ -306,15 +323,15 @@ impl PeerHandler for Link {
         request: peer::HelloRequest,
     ) -> BoxFuture<'_, Result<peer::HelloResponse, PeerError>> {
         let carried = request.clone();
-        let call = Arc::new(move |there: ListeningProcess| {
+        let call = Arc::new(move |target: ListeningProcess| {
             let request = carried.clone();
-            async move { there.handler.hello(request).await }.boxed()
+            async move { target.handler.hello(request).await }.boxed()
         });
         async move {
-            let mut answer = self.call("hello", true, &request, call).await?;
+            let mut reply = self.call("hello", true, &request, call).await?;
             // A member stops only when a leader reports a committed membership without it.
-            answer.members_committed &= !self.shared.world.plants(Canary::SilentRemoval);
-            Ok(answer)
+            reply.members_committed &= !self.shared.world.is_planted(Canary::SilentRemoval);
+            Ok(reply)
         }
         .boxed()
     }
@@ -325,17 +342,17 @@ impl PeerHandler for Link {
     ) -> BoxFuture<'_, Result<peer::AppendResponse, PeerError>> {
         self.shared.inspect(self.to, &mut request);
         let carried = request.clone();
-        let call = Arc::new(move |there: ListeningProcess| {
+        let call = Arc::new(move |target: ListeningProcess| {
             let request = carried.clone();
-            async move { there.handler.heartbeat(request).await }.boxed()
+            async move { target.handler.heartbeat(request).await }.boxed()
         });
         async move {
-            let answer = self.call("heartbeat", true, &request, call);
-            if !self.shared.world.plants(Canary::HastyHeartbeat) {
-                return answer.await;
+            let reply = self.call("heartbeat", true, &request, call);
+            if !self.shared.world.is_planted(Canary::HastyHeartbeat) {
+                return reply.await;
             }
-            let late = || PeerError::NoAnswer("the next heartbeat is due".to_owned());
-            tokio::time::timeout(HEARTBEAT, answer).await.unwrap_or_else(|_| Err(late()))
+            let late = || PeerError::NoResponse("the next heartbeat is due".to_owned());
+            tokio::time::timeout(HEARTBEAT, reply).await.unwrap_or_else(|_| Err(late()))
         }
         .boxed()
     }
@@ -349,15 +366,15 @@ impl PeerHandler for Link {
                 return Ok(remembered);
             }
             let carried = request.clone();
-            let call = Arc::new(move |there: ListeningProcess| {
+            let call = Arc::new(move |target: ListeningProcess| {
                 let request = carried.clone();
-                async move { there.handler.ask_leader(request).await }.boxed()
+                async move { target.handler.ask_leader(request).await }.boxed()
             });
-            let answer = self.call("ask_leader", false, &request, call).await;
-            if let Ok(answer) = &answer {
-                self.shared.remember(answer);
+            let reply = self.call("ask_leader", false, &request, call).await;
+            if let Ok(reply) = &reply {
+                self.shared.remember(reply);
             }
-            answer
+            reply
         }
         .boxed()
     }
@@ -365,7 +382,7 @@ impl PeerHandler for Link {
     fn append(
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
-    ) -> BoxFuture<'_, Result<AppendAnswers, PeerError>> {
+    ) -> BoxFuture<'_, Result<AppendResponses, PeerError>> {
         self.open_append(requests).boxed()
     }
 

@@ -19,7 +19,7 @@ use crate::status::quoted;
 const VERSION: &str = "abac.authorization.kubernetes.io/v1beta1";
 const KIND: &str = "Policy";
 const ALL: &str = "*";
-const READING: [&str; 3] = ["get", "list", "watch"];
+const READ_ONLY_VERBS: [&str; 3] = ["get", "list", "watch"];
 
 /// The policies of an ABAC policy file.
 #[derive(Debug, Default)]
@@ -83,17 +83,17 @@ impl AbacPolicy {
         let (version, kind) = (&value["apiVersion"], &value["kind"]);
         if version == VERSION && kind == KIND {
             let spec = AbacPolicy::deserialize(&value["spec"]);
-            return Ok(spec?.with_everybody());
+            return Ok(spec?.expand_wildcard_subject());
         }
         if let (Some(version), Some(kind)) = (version.as_str(), kind.as_str()) {
             return Err(InvalidPolicy::Kind { kind: kind.to_owned(), version: version.to_owned() });
         }
         let old = AbacPolicy::deserialize(&value)?;
-        Ok(old.before_versions())
+        Ok(old.convert_unversioned())
     }
 
     /// Compat: a wildcard user or group means all authenticated users.
-    fn with_everybody(mut self) -> Self {
+    fn expand_wildcard_subject(mut self) -> Self {
         if self.user == ALL || self.group == ALL {
             self.user.clear();
             AUTHENTICATED.clone_into(&mut self.group);
@@ -103,22 +103,22 @@ impl AbacPolicy {
 
     /// Converts a legacy policy. Compat: in a line without a version, an omitted field matches
     /// everything.
-    fn before_versions(mut self) -> Self {
+    fn convert_unversioned(mut self) -> Self {
         if self.user.is_empty() && self.group.is_empty() {
             ALL.clone_into(&mut self.group);
         }
-        let has_no_place = self.namespace.is_empty() && self.resource.is_empty();
-        self.non_resource_path = if has_no_place { ALL.to_owned() } else { String::new() };
+        let has_no_resource_scope = self.namespace.is_empty() && self.resource.is_empty();
+        self.non_resource_path = if has_no_resource_scope { ALL.to_owned() } else { String::new() };
         for part in [&mut self.namespace, &mut self.resource] {
             if part.is_empty() {
                 ALL.clone_into(part);
             }
         }
         ALL.clone_into(&mut self.api_group);
-        self.with_everybody()
+        self.expand_wildcard_subject()
     }
 
-    fn is_about(&self, user: &User) -> bool {
+    fn matches_user(&self, user: &User) -> bool {
         let (name, group) = (self.user.as_str(), self.group.as_str());
         (!name.is_empty() || !group.is_empty())
             && (name.is_empty() || name == user.name)
@@ -126,26 +126,28 @@ impl AbacPolicy {
     }
 
     fn allows(&self, action: &Action<'_>) -> bool {
-        let fits = |known: &str, text: &str| known == ALL || known == text;
-        if !self.is_about(action.user) || (self.readonly && !READING.contains(&action.verb)) {
+        let matches = |pattern: &str, text: &str| pattern == ALL || pattern == text;
+        if !self.matches_user(action.user)
+            || (self.readonly && !READ_ONLY_VERBS.contains(&action.verb))
+        {
             return false;
         }
         match action.object {
             ActionObject::Resource(objects) => {
-                fits(&self.namespace, objects.namespace)
-                    && fits(&self.resource, objects.resource)
-                    && fits(&self.api_group, objects.group)
+                matches(&self.namespace, objects.namespace)
+                    && matches(&self.resource, objects.resource)
+                    && matches(&self.api_group, objects.group)
             }
             ActionObject::Page(path) => {
-                let known = self.non_resource_path.as_str();
-                known == path
-                    || (known.ends_with(ALL) && path.starts_with(known.trim_end_matches(ALL)))
+                let pattern = self.non_resource_path.as_str();
+                pattern == path
+                    || (pattern.ends_with(ALL) && path.starts_with(pattern.trim_end_matches(ALL)))
             }
         }
     }
 
     fn rules(&self) -> impl Iterator<Item = PolicyRule> {
-        let verbs = if self.readonly { &READING[..] } else { &[ALL][..] };
+        let verbs = if self.readonly { &READ_ONLY_VERBS[..] } else { &[ALL][..] };
         let verbs: Vec<String> = verbs.iter().map(|verb| (*verb).to_owned()).collect();
         let objects = (!self.resource.is_empty()).then(|| PolicyRule {
             verbs: verbs.clone(),
@@ -154,12 +156,12 @@ impl AbacPolicy {
             ..PolicyRule::default()
         });
         let paths = vec![self.non_resource_path.clone()];
-        let pages = (!self.non_resource_path.is_empty()).then(|| PolicyRule {
+        let non_resource = (!self.non_resource_path.is_empty()).then(|| PolicyRule {
             verbs,
             paths,
             ..PolicyRule::default()
         });
-        objects.into_iter().chain(pages)
+        objects.into_iter().chain(non_resource)
     }
 }
 
@@ -178,10 +180,10 @@ impl Authorizer for AbacPolicies {
     }
 
     fn rules(&self, user: &User, namespace: &str) -> KnownRules {
-        let is_here = |policy: &&AbacPolicy| {
-            policy.is_about(user) && [ALL, namespace].contains(&policy.namespace.as_str())
+        let applies = |policy: &&AbacPolicy| {
+            policy.matches_user(user) && [ALL, namespace].contains(&policy.namespace.as_str())
         };
-        let rules = self.0.iter().filter(is_here).flat_map(AbacPolicy::rules).collect();
+        let rules = self.0.iter().filter(applies).flat_map(AbacPolicy::rules).collect();
         KnownRules { rules, ..KnownRules::default() }
     }
 }
@@ -196,18 +198,19 @@ mod tests {
         let path = folder.path().join("policies");
         std::fs::write(&path, text).expect("written");
         let read = AbacPolicies::read(&path).map_err(|error| error.to_string());
-        read.map_err(|why| why.replace(&path.display().to_string(), "FILE"))
+        read.map_err(|reason| reason.replace(&path.display().to_string(), "FILE"))
     }
 
-    fn versioned(spec: &str) -> String {
+    fn versioned_line(spec: &str) -> String {
         format!("{{\"apiVersion\": \"{VERSION}\", \"kind\": \"{KIND}\", \"spec\": {spec}}}\n")
     }
 
     #[test]
-    fn a_policy_allows_what_it_names() {
-        let ann =
-            versioned(r#"{"user": "ann", "namespace": "*", "resource": "pods", "apiGroup": ""}"#);
-        let all = versioned(r#"{"group": "*", "readonly": true, "nonResourcePath": "/api*"}"#);
+    fn policy_allows_only_matching_requests() {
+        let ann = versioned_line(
+            r#"{"user": "ann", "namespace": "*", "resource": "pods", "apiGroup": ""}"#,
+        );
+        let all = versioned_line(r#"{"group": "*", "readonly": true, "nonResourcePath": "/api*"}"#);
         let old = r#"{"user": "old", "namespace": "a", "readonly": true}"#;
         let policies = read(&format!("# a comment\n\n{ann}{all}{old}")).expect("valid");
         let table = [
@@ -232,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_policy_is_named() {
+    fn invalid_policy_line_is_reported_with_its_line_number() {
         let other = r#"{"apiVersion": "v1", "kind": "Pod"}"#;
         let wanted = format!(
             "error reading policy file FILE, line 2: {other}: no kind \"Pod\" is registered for \

@@ -54,8 +54,8 @@ impl<'a> Action<'a> {
         }
     }
 
-    /// Returns 403 with Kubernetes' message; `why`, if not empty, is appended to it.
-    pub(crate) fn forbidden(&self, why: &str) -> Status {
+    /// Returns 403 with Kubernetes' message; `reason`, if not empty, is appended to it.
+    pub(crate) fn forbidden(&self, reason: &str) -> Status {
         let user = quoted(&self.user.name);
         let verb = self.verb;
         let (objects, sentence) = match self.object {
@@ -63,7 +63,7 @@ impl<'a> Action<'a> {
                 (ActedOn::default(), format!("User {user} cannot {verb} path {}", quoted(path)))
             }
             ActionObject::Resource(objects) => {
-                let place = match objects.namespace {
+                let scope = match objects.namespace {
                     "" => "at the cluster scope".to_owned(),
                     namespace => format!("in the namespace {}", quoted(namespace)),
                 };
@@ -72,15 +72,15 @@ impl<'a> Action<'a> {
                     subresource => quoted(&format!("{}/{subresource}", objects.resource)),
                 };
                 let group = quoted(objects.group);
-                let what = format!("{verb} resource {resource} in API group {group} {place}");
-                (objects, format!("User {user} cannot {what}"))
+                let operation = format!("{verb} resource {resource} in API group {group} {scope}");
+                (objects, format!("User {user} cannot {operation}"))
             }
         };
         // Compat: escape the characters that a browser could interpret as HTML.
         let mut text = sentence.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-        if !why.is_empty() {
+        if !reason.is_empty() {
             text.push_str(": ");
-            text.push_str(why);
+            text.push_str(reason);
         }
         Status::forbidden(objects.group, objects.resource, objects.name, &text)
     }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_has_kubernetes_words() {
+    fn forbidden_message_matches_kubernetes() {
         let user = User { name: "joe".to_owned(), ..User::default() };
         let pods = ActedOn { resource: "pods", namespace: "a", ..ActedOn::default() };
         let page = Action { user: &user, verb: "get", object: ActionObject::Page("/x<y") };

@@ -10,7 +10,7 @@ use http::Method;
 use schema::types::ResourceFacts;
 
 use super::action::{ActedOn, Action, ActionObject};
-use super::path::{Path, ResourcePath, why_no_segment};
+use super::path::{Path, ResourcePath, path_segment_error};
 use super::user::User;
 use crate::selector::{FieldSelector, FieldTerm};
 
@@ -43,7 +43,7 @@ impl Verb {
     }
 
     /// Maps an HTTP method and path to a verb, whether or not the resource supports that verb.
-    fn asked(method: &Method, path: &ResourcePath, watch: bool) -> Option<Self> {
+    fn from_request(method: &Method, path: &ResourcePath, watch: bool) -> Option<Self> {
         let is_named = path.name.is_some();
         Some(match *method {
             Method::GET | Method::HEAD if path.watch => Verb::Watch,
@@ -60,7 +60,7 @@ impl Verb {
     }
 
     /// Returns whether this verb is valid for the HTTP method and the shape of the path.
-    fn fits(self, method: &Method, path: &ResourcePath) -> bool {
+    fn is_valid_for(self, method: &Method, path: &ResourcePath) -> bool {
         let is_named = path.name.is_some();
         match self {
             Verb::Get | Verb::List | Verb::Watch => *method == Method::GET,
@@ -96,7 +96,7 @@ pub(crate) struct Attributes {
     /// The requested verb. `None` if the resource does not support the verb.
     pub(crate) verb: Option<Verb>,
     /// The verb that the user must be authorized for, whether or not the resource is served.
-    right: Cow<'static, str>,
+    authorization_verb: Cow<'static, str>,
     /// The terms of the request's field selector.
     fields: Vec<FieldTerm>,
 }
@@ -110,26 +110,34 @@ impl Attributes {
         selected: QuerySelection<'_>,
         find: FindServed<'_>,
     ) -> Self {
-        let Path::Resource(asked) = &path else {
-            let right = match *method {
+        let Path::Resource(resource_path) = &path else {
+            let authorization_verb = match *method {
                 Method::GET => Cow::Borrowed("get"),
                 _ => Cow::Owned(method.as_str().to_ascii_lowercase()),
             };
-            return Attributes { user, path, facts: None, verb: None, right, fields: Vec::new() };
+            return Attributes {
+                user,
+                path,
+                facts: None,
+                verb: None,
+                authorization_verb,
+                fields: Vec::new(),
+            };
         };
-        let facts = served(find, asked);
-        let verb = Verb::asked(method, asked, selected.watch);
-        let many = matches!(verb, Some(Verb::List | Verb::Watch | Verb::DeleteCollection));
+        let facts = find_served_resource(find, resource_path);
+        let verb = Verb::from_request(method, resource_path, selected.watch);
+        let is_collection = matches!(verb, Some(Verb::List | Verb::Watch | Verb::DeleteCollection));
         let fields = match selected.fields {
-            text if text.is_empty() || !many || asked.watch => Vec::new(),
+            text if text.is_empty() || !is_collection || resource_path.watch => Vec::new(),
             // An invalid selector restricts nothing here; the handler rejects it later.
             text => FieldSelector::terms_of(text).unwrap_or_default(),
         };
-        let right = Cow::Borrowed(verb.map_or("", Verb::name));
+        let authorization_verb = Cow::Borrowed(verb.map_or("", Verb::name));
         let verb = verb.filter(|verb| {
-            verb.fits(method, asked) && facts.as_ref().is_some_and(|facts| has(facts, asked, *verb))
+            verb.is_valid_for(method, resource_path)
+                && facts.as_ref().is_some_and(|facts| supports_verb(facts, resource_path, *verb))
         });
-        Attributes { user, path, facts, verb, right, fields }
+        Attributes { user, path, facts, verb, authorization_verb, fields }
     }
 
     /// Returns the action that the user must be authorized to perform.
@@ -138,7 +146,7 @@ impl Attributes {
             Path::Page(path) => ActionObject::Page(path),
             Path::Resource(path) => ActionObject::Resource(self.acted_on(path)),
         };
-        Action { user: &self.user, verb: &self.right, object }
+        Action { user: &self.user, verb: &self.authorization_verb, object }
     }
 
     fn acted_on<'a>(&'a self, path: &'a ResourcePath) -> ActedOn<'a> {
@@ -157,16 +165,16 @@ impl Attributes {
     /// also covers lists and watches that select the object by name.
     fn selected_name(&self) -> &str {
         let is_name = |term: &&FieldTerm| term.equal && term.field == "metadata.name";
-        let reads = ["list", "watch"].contains(&&*self.right);
+        let reads = ["list", "watch"].contains(&&*self.authorization_verb);
         let name = self.fields.iter().find(is_name).filter(|_| reads).map(|term| &*term.value);
-        let fits = |name: &&str| !name.contains('/') && why_no_segment(name).is_none();
+        let fits = |name: &&str| !name.contains('/') && path_segment_error(name).is_none();
         name.filter(fits).unwrap_or_default()
     }
 }
 
 /// Looks up the resource that a path names. Returns `None` if the path does not match the
 /// resource's scope or subresources.
-fn served(find: FindServed<'_>, path: &ResourcePath) -> Option<Arc<ResourceFacts>> {
+fn find_served_resource(find: FindServed<'_>, path: &ResourcePath) -> Option<Arc<ResourceFacts>> {
     let facts = find(&path.group, &path.version, &path.resource)?;
     // Compat: an empty namespace segment counts as a namespace here. A later step reports the
     // namespace as missing.
@@ -183,7 +191,7 @@ fn served(find: FindServed<'_>, path: &ResourcePath) -> Option<Arc<ResourceFacts
     (fits && subresource).then_some(facts)
 }
 
-fn has(facts: &ResourceFacts, path: &ResourcePath, verb: Verb) -> bool {
+fn supports_verb(facts: &ResourceFacts, path: &ResourcePath, verb: Verb) -> bool {
     let listed = match path.subresource.as_deref() {
         None => facts.has_verb(verb.name()),
         Some(name) => {
@@ -192,8 +200,8 @@ fn has(facts: &ResourceFacts, path: &ResourcePath, verb: Verb) -> bool {
         }
     };
     // Compat: a request across all namespaces can only list or watch.
-    let everywhere = facts.namespaced && !path.in_namespace;
-    listed && (!everywhere || matches!(verb, Verb::List | Verb::Watch))
+    let all_namespaces = facts.namespaced && !path.in_namespace;
+    listed && (!all_namespaces || matches!(verb, Verb::List | Verb::Watch))
 }
 
 /// Looks up a built-in resource.
@@ -207,7 +215,7 @@ mod tests {
     use super::*;
 
     /// Returns the resource and the verb that a request resolves to, if any.
-    fn shown(method: &Method, path: &str, watch: bool) -> (Option<String>, Option<Verb>) {
+    fn resolve(method: &Method, path: &str, watch: bool) -> (Option<String>, Option<Verb>) {
         let path = Path::parse(path).expect("valid escapes");
         let selected = QuerySelection { watch, fields: "" };
         let user = Arc::new(User::anonymous());
@@ -216,46 +224,46 @@ mod tests {
     }
 
     #[test]
-    fn the_method_and_the_path_say_what_is_done_to_what() {
-        let of_one = "/apis/apps/v1/namespaces/a/deployments/web";
-        let of_all = "/apis/apps/v1/deployments";
+    fn method_and_path_determine_the_resource_and_verb() {
+        let object_path = "/apis/apps/v1/namespaces/a/deployments/web";
+        let collection_path = "/apis/apps/v1/deployments";
         let deployments = || Some("deployments".to_owned());
         for (method, path, watch, verb) in [
-            (&Method::GET, of_one, false, Some(Verb::Get)),
+            (&Method::GET, object_path, false, Some(Verb::Get)),
             // A GET of a named object is a get, even with `watch` in the query.
-            (&Method::GET, of_one, true, Some(Verb::Get)),
-            (&Method::GET, of_all, false, Some(Verb::List)),
-            (&Method::GET, of_all, true, Some(Verb::Watch)),
-            (&Method::PATCH, of_one, false, Some(Verb::Patch)),
+            (&Method::GET, object_path, true, Some(Verb::Get)),
+            (&Method::GET, collection_path, false, Some(Verb::List)),
+            (&Method::GET, collection_path, true, Some(Verb::Watch)),
+            (&Method::PATCH, object_path, false, Some(Verb::Patch)),
             // These are unsupported: a delete across all namespaces, an update without a name, and
             // the OPTIONS method.
-            (&Method::DELETE, of_all, false, None),
-            (&Method::PUT, of_all, false, None),
-            (&Method::OPTIONS, of_one, false, None),
+            (&Method::DELETE, collection_path, false, None),
+            (&Method::PUT, collection_path, false, None),
+            (&Method::OPTIONS, object_path, false, None),
         ] {
-            assert_eq!(shown(method, path, watch), (deployments(), verb), "{method} {path}");
+            assert_eq!(resolve(method, path, watch), (deployments(), verb), "{method} {path}");
         }
     }
 
     /// Formats the action to authorize as `verb group resource subresource namespace name`, or as
     /// `verb path`.
-    fn right(method: &Method, path: &str, watch: bool, fields: &str) -> String {
+    fn format_action(method: &Method, path: &str, watch: bool, fields: &str) -> String {
         let path = Path::parse(path).expect("valid escapes");
         let selected = QuerySelection { watch, fields };
         let user = Arc::new(User::anonymous());
-        let asked = Attributes::new(user, method, path, selected, &builtin);
-        let Action { verb, object, .. } = asked.action();
+        let attributes = Attributes::new(user, method, path, selected, &builtin);
+        let Action { verb, object, .. } = attributes.action();
         match object {
             ActionObject::Page(path) => format!("{verb} {path}"),
             ActionObject::Resource(on) => {
-                let place = [on.group, on.resource, on.subresource, on.namespace, on.name];
-                format!("{verb} {}", place.join("|"))
+                let parts = [on.group, on.resource, on.subresource, on.namespace, on.name];
+                format!("{verb} {}", parts.join("|"))
             }
         }
     }
 
     #[test]
-    fn a_request_needs_the_right_that_kubernetes_asks_for() {
+    fn requests_require_the_same_permissions_as_in_kubernetes() {
         let pods = "/api/v1/namespaces/a/pods";
         let table = [
             (&Method::GET, "/healthz/", "", "get /healthz/"),
@@ -275,13 +283,13 @@ mod tests {
             (&Method::DELETE, pods, "metadata.name=p", "deletecollection |pods||a|"),
         ];
         for (method, path, fields, wanted) in table {
-            assert_eq!(right(method, path, false, fields), wanted, "{method} {path}");
+            assert_eq!(format_action(method, path, false, fields), wanted, "{method} {path}");
         }
-        assert_eq!(right(&Method::GET, pods, true, "metadata.name=p"), "watch |pods||a|p");
+        assert_eq!(format_action(&Method::GET, pods, true, "metadata.name=p"), "watch |pods||a|p");
     }
 
     #[test]
-    fn what_is_not_served_has_no_verb() {
+    fn unserved_paths_resolve_to_no_resource_or_verb() {
         for path in [
             "/apis/apps/v1/deployment",
             "/apis/apps/v1/deployments/web",
@@ -289,7 +297,7 @@ mod tests {
             "/api/v1/namespaces/a/nodes",
             "/version",
         ] {
-            assert_eq!(shown(&Method::GET, path, false), (None, None), "{path}");
+            assert_eq!(resolve(&Method::GET, path, false), (None, None), "{path}");
         }
     }
 }

@@ -139,12 +139,12 @@ impl Authenticator {
         audiences: &[String],
     ) -> Result<TokenOwner, InvalidToken> {
         let audiences = if audiences.is_empty() { &self.audiences } else { audiences };
-        let known = audiences.iter().filter(|one| self.audiences.contains(one));
-        let for_us: Vec<String> = known.cloned().collect();
+        let known = audiences.iter().filter(|audience| self.audiences.contains(audience));
+        let accepted: Vec<String> = known.cloned().collect();
         if let Some(user) = self.tokens.user(token)
-            && (!for_us.is_empty() || audiences.is_empty())
+            && (!accepted.is_empty() || audiences.is_empty())
         {
-            return Ok(TokenOwner { user: user.clone().authenticated(), audiences: for_us });
+            return Ok(TokenOwner { user: user.clone().authenticated(), audiences: accepted });
         }
         let mut invalid = InvalidToken::Unknown;
         for check in &self.checks {
@@ -163,7 +163,7 @@ impl Authenticator {
 /// Extracts the bearer token from an `Authorization` header. Compat: the token ends at the next
 /// space, and two spaces after the scheme mean that there is no token.
 fn bearer_token(authorization: &str) -> Option<&str> {
-    let mut words = authorization.trim().split(' ');
-    words.next().filter(|scheme| scheme.eq_ignore_ascii_case("bearer"))?;
-    words.next().filter(|token| !token.is_empty())
+    let mut parts = authorization.trim().split(' ');
+    parts.next().filter(|scheme| scheme.eq_ignore_ascii_case("bearer"))?;
+    parts.next().filter(|token| !token.is_empty())
 }

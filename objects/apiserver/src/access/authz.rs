@@ -19,10 +19,10 @@ use super::user::{MASTERS, User};
 use crate::status::Status;
 
 /// The non-resource paths that anonymous users may read in `AlwaysAllow` mode.
-const OPEN_PAGES: [&str; 4] = ["healthz", "livez", "readyz", "version"];
+const PUBLIC_PATHS: [&str; 4] = ["healthz", "livez", "readyz", "version"];
 /// The maximum time that a request which is not yet allowed waits for a newly started server to
 /// load its authorization rules.
-const FILLED_WITHIN: Duration = Duration::from_secs(10);
+const RULES_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An authorization mode, which decides whether a user may perform an action.
 #[async_trait]
@@ -41,7 +41,7 @@ pub(crate) trait Authorizer: Debug + Send + Sync {
     fn rules(&self, user: &User, namespace: &str) -> KnownRules;
 
     /// Waits until this authorizer has loaded its rules.
-    async fn filled(&self) {}
+    async fn wait_until_synced(&self) {}
 }
 
 /// The authorization rules that apply to a user.
@@ -68,19 +68,19 @@ pub(crate) struct Authorizers {
     chain: Vec<Arc<dyn Authorizer>>,
     /// Whether the chain includes `AlwaysAllow`, which allows everything for authenticated users
     /// but does not admit anonymous users.
-    is_open: bool,
+    always_allow: bool,
 }
 
 impl Authorizers {
     /// Creates a chain that consults the given authorizers in order.
     pub(crate) fn new(chain: Vec<Arc<dyn Authorizer>>) -> Self {
-        let is_open = chain.iter().any(|one| one.name() == AlwaysAllow.name());
-        Authorizers { chain, is_open }
+        let always_allow = chain.iter().any(|authorizer| authorizer.name() == AlwaysAllow.name());
+        Authorizers { chain, always_allow }
     }
 
     /// Returns whether any authorizer allows the action.
     pub(crate) fn allow(&self, action: &Action<'_>) -> bool {
-        action.user.is_in(MASTERS) || self.chain.iter().any(|one| one.allows(action))
+        action.user.is_in(MASTERS) || self.chain.iter().any(|authorizer| authorizer.allows(action))
     }
 
     /// Returns the decision on an action together with its reason, worded as in Kubernetes.
@@ -89,13 +89,13 @@ impl Authorizers {
             return Verdict { is_allowed: true, reason: String::new() };
         }
         let mut reasons = Vec::new();
-        for one in &self.chain {
-            let reason = one.reason(action);
-            if one.allows(action) {
+        for authorizer in &self.chain {
+            let reason = authorizer.reason(action);
+            if authorizer.allows(action) {
                 return Verdict { is_allowed: true, reason };
             }
             if !reason.is_empty() {
-                reasons.push(format!("{}: {reason}", one.name()));
+                reasons.push(format!("{}: {reason}", authorizer.name()));
             }
         }
         Verdict { is_allowed: false, reason: reasons.join("\n") }
@@ -116,8 +116,11 @@ impl Authorizers {
     /// *Errors*: 401.
     ///
     /// Compat: kube-apiserver disables anonymous authentication in that mode.
-    pub(crate) fn check_known(&self, asked: &Attributes) -> Result<(), Status> {
-        if self.is_open && !asked.user.is_authenticated() && !is_open_page(&asked.action()) {
+    pub(crate) fn check_anonymous_access(&self, attributes: &Attributes) -> Result<(), Status> {
+        if self.always_allow
+            && !attributes.user.is_authenticated()
+            && !is_public_path(&attributes.action())
+        {
             return Err(Status::unauthorized());
         }
         Ok(())
@@ -125,13 +128,13 @@ impl Authorizers {
 
     /// Authorizes a request. *Errors*: 403 if the request is denied; 503 if the authorization rules
     /// have not been loaded in time.
-    pub(crate) async fn authorize(&self, asked: &Attributes) -> Result<(), Status> {
-        let action = asked.action();
+    pub(crate) async fn authorize(&self, attributes: &Attributes) -> Result<(), Status> {
+        let action = attributes.action();
         if self.allow(&action) {
             return Ok(());
         }
         // Monitoring must be able to see why the server cannot load its rules.
-        if is_open_page(&action) && self.filled().now_or_never().is_none() {
+        if is_public_path(&action) && self.wait_until_synced().now_or_never().is_none() {
             return Ok(());
         }
         self.ready().await?;
@@ -140,22 +143,22 @@ impl Authorizers {
 
     /// Waits until all authorizers have loaded their rules. *Errors*: 503 if the wait times out.
     pub(crate) async fn ready(&self) -> Result<(), Status> {
-        let filled = tokio::time::timeout(FILLED_WITHIN, self.filled()).await;
-        let why = "the access rules have not been read from the store yet";
-        filled.map_err(|_| Status::unavailable(why))
+        let synced = tokio::time::timeout(RULES_SYNC_TIMEOUT, self.wait_until_synced()).await;
+        let message = "the access rules have not been read from the store yet";
+        synced.map_err(|_| Status::unavailable(message))
     }
 
-    async fn filled(&self) {
-        for one in &self.chain {
-            one.filled().await;
+    async fn wait_until_synced(&self) {
+        for authorizer in &self.chain {
+            authorizer.wait_until_synced().await;
         }
     }
 
     /// Returns the rules that apply to a user in a namespace, from all authorizers.
     pub(crate) fn rules(&self, user: &User, namespace: &str) -> KnownRules {
         let mut all = KnownRules::default();
-        for one in &self.chain {
-            let KnownRules { rules, errors, is_incomplete } = one.rules(user, namespace);
+        for authorizer in &self.chain {
+            let KnownRules { rules, errors, is_incomplete } = authorizer.rules(user, namespace);
             all.rules.extend(rules);
             all.errors.extend(errors);
             all.is_incomplete |= is_incomplete;
@@ -164,10 +167,10 @@ impl Authorizers {
     }
 }
 
-fn is_open_page(action: &Action<'_>) -> bool {
+fn is_public_path(action: &Action<'_>) -> bool {
     let ActionObject::Page(path) = action.object else { return false };
     let first = path.trim_start_matches('/').split('/').next().unwrap_or_default();
-    OPEN_PAGES.contains(&first)
+    PUBLIC_PATHS.contains(&first)
 }
 
 /// An authorizer that allows every action.
@@ -192,8 +195,8 @@ impl Authorizer for AlwaysAllow {
         let all = || vec!["*".to_owned()];
         let objects =
             PolicyRule { verbs: all(), groups: all(), resources: all(), ..PolicyRule::default() };
-        let pages = PolicyRule { verbs: all(), paths: all(), ..PolicyRule::default() };
-        KnownRules { rules: vec![objects, pages], ..KnownRules::default() }
+        let non_resource = PolicyRule { verbs: all(), paths: all(), ..PolicyRule::default() };
+        KnownRules { rules: vec![objects, non_resource], ..KnownRules::default() }
     }
 }
 

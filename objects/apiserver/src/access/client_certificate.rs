@@ -85,16 +85,16 @@ impl ClientCertificates {
         {
             return Arc::clone(verdict);
         }
-        let of_cas = cas.users.validities().chain(cas.proxies.validities());
-        let periods = self.chain.iter().filter_map(|der| validity(der)).chain(of_cas);
+        let ca_periods = cas.users.validities().chain(cas.proxies.validities());
+        let periods = self.chain.iter().filter_map(|der| validity(der)).chain(ca_periods);
         let changes = periods.flat_map(|period| [period.start, period.end]);
         let next_change = changes.filter(|change| *change > second).min().unwrap_or(i64::MAX);
-        let [as_user, as_proxy] = [&cas.users, &cas.proxies].map(|it| self.subject_by(it, now));
+        let [as_user, as_proxy] = [&cas.users, &cas.proxies].map(|it| self.verify_subject(it, now));
         if let (Some(Err(error)), None | Some(Err(_))) = (&as_user, &as_proxy) {
             tracing::warn!(%error, "rejected a client certificate");
         }
         let user = match (self.chain.first(), as_user) {
-            (Some(leaf), Some(Ok(subject))) => user_of(&subject, leaf),
+            (Some(leaf), Some(Ok(subject))) => user_from_subject(&subject, leaf),
             (_, Some(Err(_))) => Err(BadCredential),
             // Compat: without a client CA, certificates are ignored for authentication.
             _ => Ok(None),
@@ -106,7 +106,7 @@ impl ClientCertificates {
     }
 
     /// Verifies the chain and returns its subject; `None` if there is no chain or no CA.
-    fn subject_by(
+    fn verify_subject(
         &self,
         cas: &TrustedCertificates,
         now: UnixTime,
@@ -120,7 +120,7 @@ fn seconds(time: UnixTime) -> i64 {
     i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }
 
-fn user_of(subject: &Subject, leaf: &[u8]) -> Result<Option<User>, BadCredential> {
+fn user_from_subject(subject: &Subject, leaf: &[u8]) -> Result<Option<User>, BadCredential> {
     let (name, groups) = (subject.common_name().to_owned(), subject.organizations());
     if name.is_empty() {
         return Ok(None);

@@ -77,7 +77,7 @@ impl RequestHeaders {
 
 /// Adds the standard headers that identify `user`. *Errors*: one of the values is not valid in an
 /// HTTP header.
-pub(crate) fn name_user(user: &User, headers: &mut HeaderMap) -> Result<(), http::Error> {
+pub(crate) fn set_user_headers(user: &User, headers: &mut HeaderMap) -> Result<(), http::Error> {
     let mut add = |name: &str, value: &str| -> Result<(), http::Error> {
         headers.try_append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?)?;
         Ok(())

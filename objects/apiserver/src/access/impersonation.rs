@@ -29,7 +29,7 @@ const EXTRA: &str = "impersonate-extra-";
 const AUTHENTICATION: &str = "authentication.k8s.io";
 /// The number of groups or extra values at which a single wildcard permission is checked before the
 /// individual permissions.
-const MANY: usize = 4;
+const WILDCARD_THRESHOLD: usize = 4;
 /// The key of the extra value that holds the node name of a service account whose token is bound to
 /// a node.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
@@ -45,7 +45,7 @@ fn read_user(headers: &HeaderMap) -> Result<User, UnreadableHeader> {
 
 /// Returns the user that a request wants to impersonate, if any. *Errors*: 400 if the user name is
 /// missing or a header is not valid UTF-8.
-pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<User>, Status> {
+pub(crate) fn requested_user(headers: &HeaderMap) -> Result<Option<User>, Status> {
     let unreadable = |_| Status::bad_request("impersonation headers must be valid UTF-8");
     let user = read_user(headers).map_err(unreadable)?;
     if !user.name.is_empty() {
@@ -54,24 +54,24 @@ pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<User>, Status> {
     if user == User::default() {
         return Ok(None);
     }
-    let shown = shown(&user);
-    Err(Status::bad_request(format!("requested {shown} without impersonating a user name")))
+    let formatted = format_like_go(&user);
+    Err(Status::bad_request(format!("requested {formatted} without impersonating a user name")))
 }
 
 /// Authorizes the impersonation and returns the user that the request runs as. *Errors*: 403.
-pub(crate) fn user(
+pub(crate) fn impersonate(
     authorizers: &Authorizers,
-    asked: &Attributes,
+    attributes: &Attributes,
     wanted: User,
 ) -> Result<User, Status> {
-    let mut refusal = None;
-    for mode in Mode::ALL.into_iter().filter(|mode| mode.fits(&wanted, &asked.user)) {
-        match mode.check(authorizers, asked, &wanted) {
+    let mut rejection = None;
+    for mode in Mode::ALL.into_iter().filter(|mode| mode.applies_to(&wanted, &attributes.user)) {
+        match mode.check(authorizers, attributes, &wanted) {
             Ok(user) => return Ok(user),
-            Err(status) => refusal = refusal.or(Some(status)),
+            Err(status) => rejection = rejection.or(Some(status)),
         }
     }
-    Err(refusal.unwrap_or_else(|| Status::internal("all impersonation modes failed")))
+    Err(rejection.unwrap_or_else(|| Status::internal("all impersonation modes failed")))
 }
 
 /// An impersonation mode: one way in which a user may be allowed to act as another user.
@@ -105,19 +105,22 @@ impl Mode {
         }
     }
 
-    /// Returns whether this mode applies to the impersonation of `wanted` by `by`.
-    fn fits(self, wanted: &User, by: &User) -> bool {
+    /// Returns whether this mode applies to the impersonation of `requested_user` by `requester`.
+    fn applies_to(self, wanted: &User, requester: &User) -> bool {
         let has_only_name =
             wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
-        let node = node(&wanted.name);
+        let node = node_name(&wanted.name);
         match self {
             Mode::AssociatedNode => {
-                let own = by.extra.iter().find(|(key, _)| key == NODE_NAME);
+                let own = requester.extra.iter().find(|(key, _)| key == NODE_NAME);
                 let own = own.and_then(|(_, values)| match values.as_slice() {
                     [name] => Some(name.as_str()),
                     _ => None,
                 });
-                has_only_name && node.is_some() && node == own && is_service_account(&by.name)
+                has_only_name
+                    && node.is_some()
+                    && node == own
+                    && is_service_account(&requester.name)
             }
             Mode::ArbitraryNode => has_only_name && node.is_some(),
             Mode::ServiceAccount => has_only_name && is_service_account(&wanted.name),
@@ -129,26 +132,26 @@ impl Mode {
     fn check(
         self,
         authorizers: &Authorizers,
-        asked: &Attributes,
+        attributes: &Attributes,
         wanted: &User,
     ) -> Result<User, Status> {
-        let by = &*asked.user;
+        let requester = &*attributes.user;
         if self == Mode::Unrestricted {
-            return ImpersonationRights { authorizers, by, verb: "impersonate", mode: self }
+            return ImpersonationRights { authorizers, requester, verb: "impersonate", mode: self }
                 .check(wanted);
         }
-        let action = asked.action();
+        let action = attributes.action();
         let verb = format!("impersonate-on:{}:{}", self.name(), action.verb);
         authorizers.check(&Action { verb: &verb, ..action })?;
         let verb = format!("impersonate:{}", self.name());
-        ImpersonationRights { authorizers, by, verb: &verb, mode: self }.check(wanted)
+        ImpersonationRights { authorizers, requester, verb: &verb, mode: self }.check(wanted)
     }
 }
 
 /// A checker for the permissions to impersonate each attribute of another user.
 struct ImpersonationRights<'a> {
     authorizers: &'a Authorizers,
-    by: &'a User,
+    requester: &'a User,
     verb: &'a str,
     mode: Mode,
 }
@@ -161,7 +164,12 @@ impl ImpersonationRights<'_> {
         self.check_name(&mut user)?;
         if !wanted.uid.is_empty() {
             let group = AUTHENTICATION;
-            self.ask(ActedOn { group, resource: "uids", name: &wanted.uid, ..ActedOn::default() })?;
+            self.authorize(ActedOn {
+                group,
+                resource: "uids",
+                name: &wanted.uid,
+                ..ActedOn::default()
+            })?;
         }
         self.check_groups(&wanted.groups)?;
         self.check_extra(&wanted.extra)?;
@@ -176,8 +184,8 @@ impl ImpersonationRights<'_> {
         Ok(user)
     }
 
-    fn ask(&self, part: ActedOn<'_>) -> Result<(), Status> {
-        self.authorizers.check(&Action::on(self.by, self.verb, part))
+    fn authorize(&self, part: ActedOn<'_>) -> Result<(), Status> {
+        self.authorizers.check(&Action::on(self.requester, self.verb, part))
     }
 
     /// Returns the API group in which user names and group names are authorized in this mode.
@@ -186,58 +194,62 @@ impl ImpersonationRights<'_> {
     }
 
     fn check_name(&self, user: &mut User) -> Result<(), Status> {
-        let whole = ActedOn { group: self.group(), ..ActedOn::default() };
+        let base = ActedOn { group: self.group(), ..ActedOn::default() };
         if let Some((namespace, name)) = service_account(&user.name) {
-            self.ask(ActedOn { resource: "serviceaccounts", namespace, name, ..whole })?;
+            self.authorize(ActedOn { resource: "serviceaccounts", namespace, name, ..base })?;
             if user.groups.is_empty() {
                 user.groups = service_account_groups(namespace);
             }
             return Ok(());
         }
-        if let Some(name) = node(&user.name).filter(|_| self.mode != Mode::Unrestricted) {
+        if let Some(name) = node_name(&user.name).filter(|_| self.mode != Mode::Unrestricted) {
             // Compat: impersonating the pod's own node is authorized against the node name `*`.
             let name = if self.mode == Mode::AssociatedNode { "*" } else { name };
-            self.ask(ActedOn { resource: "nodes", name, ..whole })?;
+            self.authorize(ActedOn { resource: "nodes", name, ..base })?;
             user.groups = vec!["system:nodes".to_owned()];
             return Ok(());
         }
-        self.ask(ActedOn { resource: "users", name: &user.name, ..whole })
+        self.authorize(ActedOn { resource: "users", name: &user.name, ..base })
     }
 
     fn check_groups(&self, groups: &[String]) -> Result<(), Status> {
         let all = ActedOn { group: self.group(), resource: "groups", ..ActedOn::default() };
-        let refuse =
-            |name, why| Err(Action::on(self.by, self.verb, ActedOn { name, ..all }).forbidden(why));
+        let reject = |name, reason| {
+            Err(Action::on(self.requester, self.verb, ActedOn { name, ..all }).forbidden(reason))
+        };
         if self.mode != Mode::Unrestricted {
             if groups.iter().any(String::is_empty) {
-                return refuse("", "impersonating the empty string group is not allowed");
+                return reject("", "impersonating the empty string group is not allowed");
             }
             if groups.iter().any(|group| group == MASTERS) {
-                return refuse(MASTERS, "impersonating the system:masters group is not allowed");
+                return reject(MASTERS, "impersonating the system:masters group is not allowed");
             }
-            if groups.len() >= MANY && self.ask(ActedOn { name: "*", ..all }).is_ok() {
+            if groups.len() >= WILDCARD_THRESHOLD
+                && self.authorize(ActedOn { name: "*", ..all }).is_ok()
+            {
                 return Ok(());
             }
         }
-        groups.iter().try_for_each(|name| self.ask(ActedOn { name, ..all }))
+        groups.iter().try_for_each(|name| self.authorize(ActedOn { name, ..all }))
     }
 
     fn check_extra(&self, extra: &[(String, Vec<String>)]) -> Result<(), Status> {
         let group = AUTHENTICATION;
         let all = ActedOn { group, resource: "userextras", ..ActedOn::default() };
         if self.mode != Mode::Unrestricted {
-            if let Some(why) = extra.iter().find_map(|(key, values)| fault(key, values)) {
-                return Err(Action::on(self.by, self.verb, all).forbidden(&why));
+            if let Some(reason) = extra.iter().find_map(|(key, values)| validate_extra(key, values))
+            {
+                return Err(Action::on(self.requester, self.verb, all).forbidden(&reason));
             }
             let count = extra.iter().map(|(_, values)| values.len()).sum::<usize>();
             let everything = ActedOn { subresource: "*", name: "*", ..all };
-            if count >= MANY && self.ask(everything).is_ok() {
+            if count >= WILDCARD_THRESHOLD && self.authorize(everything).is_ok() {
                 return Ok(());
             }
         }
         for (subresource, values) in extra {
             for name in values {
-                self.ask(ActedOn { subresource, name, ..all })?;
+                self.authorize(ActedOn { subresource, name, ..all })?;
             }
         }
         Ok(())
@@ -246,8 +258,8 @@ impl ImpersonationRights<'_> {
 
 /// Returns the reason why an extra key or value may not be impersonated in a restricted mode, if
 /// any.
-fn fault(key: &str, values: &[String]) -> Option<String> {
-    let why = match key.split_once('/') {
+fn validate_extra(key: &str, values: &[String]) -> Option<String> {
+    let reason = match key.split_once('/') {
         _ if key.is_empty() => "the empty string key in extra is not allowed".to_owned(),
         Some((domain, path)) if !domain.is_empty() && !path.is_empty() => {
             if !values.iter().any(String::is_empty) {
@@ -261,21 +273,21 @@ fn fault(key: &str, values: &[String]) -> Option<String> {
             quoted(key)
         ),
     };
-    Some(format!("impersonating {why}"))
+    Some(format!("impersonating {reason}"))
 }
 
 fn is_service_account(user: &str) -> bool {
     service_account(user).is_some()
 }
 
-/// Returns the node name if `user` is the user name of a node.
-fn node(user: &str) -> Option<&str> {
+/// Returns the node name if `impersonate` is the user name of a node.
+fn node_name(user: &str) -> Option<&str> {
     let name = user.strip_prefix("system:node:")?;
     values::formats::dns_subdomain(name).is_empty().then_some(name)
 }
 
 /// Formats a user as Go's `%#v` does.
-fn shown(user: &User) -> String {
+fn format_like_go(user: &User) -> String {
     let list = |list: &[String]| match list {
         [] => "[]string(nil)".to_owned(),
         list => {
@@ -319,20 +331,20 @@ mod tests {
     }
 
     #[test]
-    fn headers_say_who_is_wanted() {
-        assert_eq!(wanted(&headers(&[])).expect("valid"), None);
+    fn impersonation_headers_identify_the_requested_user() {
+        assert_eq!(requested_user(&headers(&[])).expect("valid"), None);
         let all = [
             ("impersonate-user", "joe"),
             ("impersonate-group", "a"),
             ("impersonate-group", "b"),
             ("impersonate-extra-acme.com%2fteam", "x"),
         ];
-        let user = wanted(&headers(&all)).expect("a user").expect("a user");
+        let user = requested_user(&headers(&all)).expect("a user").expect("a user");
         assert_eq!((user.name.as_str(), user.groups.len()), ("joe", 2));
         assert_eq!(user.extra, [("acme.com/team".to_owned(), vec!["x".to_owned()])]);
-        let refusal = wanted(&headers(&all[1..2])).expect_err("no user name");
+        let rejection = requested_user(&headers(&all[1..2])).expect_err("no user name");
         assert_eq!(
-            refusal.message,
+            rejection.message,
             "requested &user.DefaultInfo{Name:\"\", UID:\"\", Groups:[]string{\"a\"}, \
              Extra:map[string][]string(nil)} without impersonating a user name"
         );
@@ -363,10 +375,14 @@ mod tests {
 
     /// Impersonates a user for a pod list request and returns the resulting groups. Each rule has
     /// the form `verb group resource`.
-    fn acted(rules: &[&str], name: &str, groups: &[&str]) -> Result<Vec<String>, String> {
+    fn impersonated_groups(
+        rules: &[&str],
+        name: &str,
+        groups: &[&str],
+    ) -> Result<Vec<String>, String> {
         let rule = |text: &&str| {
-            let words: Vec<_> = text.split(' ').map(|word| word.replace("core", "")).collect();
-            let [verb, group, resource] = &words[..] else { panic!("{text}") };
+            let parts: Vec<_> = text.split(' ').map(|word| word.replace("core", "")).collect();
+            let [verb, group, resource] = &parts[..] else { panic!("{text}") };
             let list = |word: &String| vec![word.clone()];
             let (verbs, groups, resources) = (list(verb), list(group), list(resource));
             PolicyRule { verbs, groups, resources, ..PolicyRule::default() }
@@ -374,9 +390,9 @@ mod tests {
         let authorizers =
             Authorizers::new(vec![Arc::new(FixedRules(rules.iter().map(rule).collect()))]);
         let path = Path::parse("/api/v1/pods").expect("a path");
-        let by = Arc::new(User::named("ann", "staff"));
-        let asked = Attributes::new(
-            by,
+        let requester = Arc::new(User::named("ann", "staff"));
+        let attributes = Attributes::new(
+            requester,
             &Method::GET,
             path,
             QuerySelection::default(),
@@ -384,11 +400,13 @@ mod tests {
         );
         let groups = groups.iter().map(|group| (*group).to_owned()).collect();
         let wanted = User { name: name.to_owned(), groups, ..User::default() };
-        user(&authorizers, &asked, wanted).map(|user| user.groups).map_err(|it| it.message)
+        impersonate(&authorizers, &attributes, wanted)
+            .map(|user| user.groups)
+            .map_err(|it| it.message)
     }
 
     #[test]
-    fn each_part_of_another_user_is_a_right() {
+    fn each_impersonated_attribute_needs_its_own_permission() {
         let groups = |names: &[&str]| Ok(names.iter().map(|name| (*name).to_owned()).collect());
         let account = "system:serviceaccount:a:bot";
         let of_accounts =
@@ -424,7 +442,11 @@ mod tests {
             ),
         ];
         for (rules, name, wanted_groups, wanted) in table {
-            assert_eq!(acted(rules, name, wanted_groups), wanted, "{rules:?} for {name}");
+            assert_eq!(
+                impersonated_groups(rules, name, wanted_groups),
+                wanted,
+                "{rules:?} for {name}"
+            );
         }
     }
 }

@@ -94,18 +94,22 @@ impl Issuer {
         if options.audiences.is_empty() {
             options.audiences.clone_from(&options.issuers);
         }
-        let wrong = |path: &Path, source| {
+        let content_error = |path: &Path, source| {
             let path = path.display().to_string();
             KeyFileError::Content { path, source }
         };
         let signing = match &options.signing_key {
-            Some(path) => SigningKey::from_pem(&read(path)?).map_err(|error| wrong(path, error))?,
+            Some(path) => {
+                SigningKey::from_pem(&read(path)?).map_err(|error| content_error(path, error))?
+            }
             None => SigningKey::from_pem(own_key)
-                .map_err(|error| wrong(Path::new("(generated)"), error))?,
+                .map_err(|error| content_error(Path::new("(generated)"), error))?,
         };
         let mut keys = Vec::new();
         for path in &options.keys {
-            keys.extend(PublicKey::read_all(&read(path)?).map_err(|error| wrong(path, error))?);
+            keys.extend(
+                PublicKey::read_all(&read(path)?).map_err(|error| content_error(path, error))?,
+            );
         }
         // Compat: if both a signing key and verification keys are configured, only the configured
         // verification keys are accepted.
@@ -121,7 +125,7 @@ impl Issuer {
     }
 
     /// Returns whether `name` is one of the accepted issuer names.
-    pub(crate) fn is_called(&self, name: &str) -> bool {
+    pub(crate) fn accepts_issuer(&self, name: &str) -> bool {
         self.options.issuers.iter().any(|one| one == name)
     }
 
@@ -142,8 +146,8 @@ impl Issuer {
     }
 
     /// Verifies a token's signature against the issuer's keys and returns the token's claims.
-    pub(crate) fn verified<'a>(&self, token: &'a Token<'_>) -> Result<&'a Value, TokenError> {
-        token.verified(&self.keys)
+    pub(crate) fn verify<'a>(&self, token: &'a Token<'_>) -> Result<&'a Value, TokenError> {
+        token.verify(&self.keys)
     }
 
     /// Returns the OpenID discovery document, or `None` unless the issuer is an HTTPS URL without a
@@ -188,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_files_count_alone_when_both_are_given() {
+    fn signing_key_is_not_trusted_implicitly_if_both_key_flags_are_set() {
         let folder = tempfile::tempdir().expect("a folder");
         let file = |name: &str| {
             let path = folder.path().join(name);
@@ -213,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_issuer_with_an_address_has_a_page() {
+    fn only_an_https_issuer_has_a_discovery_document() {
         let page = |name: &str| {
             let options =
                 TokenOptions { issuers: vec![name.to_owned()], ..TokenOptions::default() };
@@ -227,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_key_is_named() {
+    fn missing_or_invalid_key_file_is_reported() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("none");
         let open = || {

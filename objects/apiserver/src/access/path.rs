@@ -59,7 +59,7 @@ impl Path {
             watch,
             ..ResourcePath::default()
         };
-        path.fill(rest);
+        path.parse_segments(rest);
         Ok(Path::Resource(path))
     }
 }
@@ -82,15 +82,15 @@ impl ResourcePath {
         }
     }
 
-    fn fill(&mut self, segments: &[&str]) {
-        let of_namespaces = match segments {
+    fn parse_segments(&mut self, segments: &[&str]) {
+        let is_not_namespaced = match segments {
             ["namespaces"] | ["namespaces", _] => true,
             ["namespaces", _, "status" | "finalize"] => true,
             ["namespaces", ..] => false,
             _ => true,
         };
         let segments = match segments {
-            ["namespaces", namespace, rest @ ..] if !of_namespaces => {
+            ["namespaces", namespace, rest @ ..] if !is_not_namespaced => {
                 self.namespace = (*namespace).to_owned();
                 self.in_namespace = true;
                 rest
@@ -108,7 +108,7 @@ impl ResourcePath {
 }
 
 /// Returns Kubernetes' error message if `name` is not a valid path segment.
-pub(crate) fn why_no_segment(name: &str) -> Option<&'static str> {
+pub(crate) fn path_segment_error(name: &str) -> Option<&'static str> {
     match name {
         "." => Some("may not be '.'"),
         ".." => Some("may not be '..'"),
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     /// Parses a path and formats it as `group|version|namespace|resource|name|subresource`.
-    fn shown(raw: &str) -> String {
+    fn parse_and_format(raw: &str) -> String {
         match Path::parse(raw) {
             Ok(Path::Page(page)) => format!("page {}", segments_of(&page).join("|")),
             Ok(Path::Resource(path)) => format!(
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn each_part_of_a_path_is_found() {
+    fn parses_every_component_of_a_path() {
         let table = [
             ("/", "page "),
             ("/api", "page api"),
@@ -182,12 +182,12 @@ mod tests {
             ("/api/v1/nodes/n%C3%A9", "|v1||nodes|né|-"),
         ];
         for (raw, wanted) in table {
-            assert_eq!(shown(raw), wanted, "{raw}");
+            assert_eq!(parse_and_format(raw), wanted, "{raw}");
         }
     }
 
     #[test]
-    fn an_empty_namespace_is_told_from_none() {
+    fn empty_namespace_segment_differs_from_no_namespace() {
         let in_namespace = |raw: &str| match Path::parse(raw) {
             Ok(Path::Resource(path)) => (path.in_namespace, path.namespace),
             other => panic!("{raw}: {other:?}"),
@@ -198,19 +198,19 @@ mod tests {
     }
 
     #[test]
-    fn an_encoded_slash_makes_a_longer_path_and_dots_are_names() {
-        assert_eq!(shown("/api/v1/namespaces/d/pods/a%2fb"), "|v1|d|pods|a|b");
-        assert_eq!(shown("/api/v1/namespaces/d/pods/..%2fx"), "|v1|d|pods|..|x");
-        assert_eq!(shown("/api/v1/namespaces/d/pods/%2e%2e"), "|v1|d|pods|..|-");
-        assert_eq!(why_no_segment(".."), Some("may not be '..'"));
-        assert_eq!(why_no_segment("a%b"), Some("may not contain '%'"));
-        assert_eq!(why_no_segment("a.b"), None);
+    fn encoded_slash_is_a_separator_and_dot_segments_are_not_resolved() {
+        assert_eq!(parse_and_format("/api/v1/namespaces/d/pods/a%2fb"), "|v1|d|pods|a|b");
+        assert_eq!(parse_and_format("/api/v1/namespaces/d/pods/..%2fx"), "|v1|d|pods|..|x");
+        assert_eq!(parse_and_format("/api/v1/namespaces/d/pods/%2e%2e"), "|v1|d|pods|..|-");
+        assert_eq!(path_segment_error(".."), Some("may not be '..'"));
+        assert_eq!(path_segment_error("a%b"), Some("may not contain '%'"));
+        assert_eq!(path_segment_error("a.b"), None);
     }
 
     #[test]
-    fn an_escape_that_is_none_is_refused() {
+    fn invalid_percent_escape_is_rejected() {
         for raw in ["/api/v1/pods/%zz", "/api/v1/pods/%4", "/%", "/%ff"] {
-            assert_eq!(shown(raw), "bad escape", "{raw}");
+            assert_eq!(parse_and_format(raw), "bad escape", "{raw}");
         }
     }
 }

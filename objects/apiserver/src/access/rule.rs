@@ -30,7 +30,7 @@ pub(crate) struct PolicyRule {
 
 impl PolicyRule {
     /// Parses the rules of a role.
-    pub(crate) fn all_of(role: &Value) -> Vec<PolicyRule> {
+    pub(crate) fn from_role(role: &Value) -> Vec<PolicyRule> {
         role["rules"].as_array().into_iter().flatten().map(PolicyRule::read).collect()
     }
 
@@ -56,30 +56,30 @@ impl PolicyRule {
             ("resourceNames", &self.names),
             ("resources", &self.resources),
         ];
-        let there = lists.into_iter().filter(|(_, list)| !list.is_empty());
+        let non_empty = lists.into_iter().filter(|(_, list)| !list.is_empty());
         let mut rule: Map<String, Value> =
-            there.map(|(field, list)| (field.to_owned(), json!(list))).collect();
+            non_empty.map(|(field, list)| (field.to_owned(), json!(list))).collect();
         rule.insert("verbs".to_owned(), json!(self.verbs));
         rule.into()
     }
 
     /// Returns whether this rule allows the action.
     pub(crate) fn allows(&self, action: &Action<'_>) -> bool {
-        if !has(&self.verbs, action.verb) {
+        if !contains_or_wildcard(&self.verbs, action.verb) {
             return false;
         }
         match &action.object {
             ActionObject::Page(path) => self.paths.iter().any(|known| covers_path(known, path)),
             ActionObject::Resource(objects) => {
-                has(&self.groups, objects.group)
-                    && self.resources.iter().any(|known| is_resource(known, objects))
+                contains_or_wildcard(&self.groups, objects.group)
+                    && self.resources.iter().any(|known| matches_resource(known, objects))
                     && (self.names.is_empty() || self.names.iter().any(|it| it == objects.name))
             }
         }
     }
 
     /// Formats the rule for an error message.
-    fn shown(&self) -> String {
+    fn describe(&self) -> String {
         let parts = [
             ("APIGroups", &self.groups),
             ("Resources", &self.resources),
@@ -87,21 +87,21 @@ impl PolicyRule {
             ("ResourceNames", &self.names),
             ("Verbs", &self.verbs),
         ];
-        let there = parts.into_iter().filter(|(_, list)| !list.is_empty());
-        let shown: Vec<String> =
-            there.map(|(name, list)| format!("{name}:{}", quoted_list(list))).collect();
-        format!("{{{}}}", shown.join(", "))
+        let non_empty = parts.into_iter().filter(|(_, list)| !list.is_empty());
+        let formatted: Vec<String> =
+            non_empty.map(|(name, list)| format!("{name}:{}", quoted_list(list))).collect();
+        format!("{{{}}}", formatted.join(", "))
     }
 }
 
 /// Formats missing permissions for an error message, with one sorted line per resource that lists
 /// the verbs.
-pub(crate) fn shown(missing: &[PolicyRule]) -> String {
+pub(crate) fn describe(missing: &[PolicyRule]) -> String {
     let mut lines = BTreeSet::new();
     let mut by_resource: BTreeMap<_, PolicyRule> = BTreeMap::new();
     for rule in missing {
         if !rule.paths.is_empty() {
-            lines.insert(rule.shown());
+            lines.insert(rule.describe());
             continue;
         }
         let known = by_resource.entry((&rule.groups, &rule.resources, &rule.names));
@@ -109,7 +109,7 @@ pub(crate) fn shown(missing: &[PolicyRule]) -> String {
             .and_modify(|known| known.verbs.extend(rule.verbs.iter().cloned()))
             .or_insert_with(|| rule.clone());
     }
-    lines.extend(by_resource.values().map(PolicyRule::shown));
+    lines.extend(by_resource.values().map(PolicyRule::describe));
     lines.into_iter().collect::<Vec<_>>().join("\n")
 }
 
@@ -119,11 +119,11 @@ pub(crate) fn quoted_list(texts: &[String]) -> String {
     format!("[{}]", quoted.join(" "))
 }
 
-fn has(known: &[String], wanted: &str) -> bool {
+fn contains_or_wildcard(known: &[String], wanted: &str) -> bool {
     known.iter().any(|text| text == ALL || text == wanted)
 }
 
-fn is_resource(known: &str, objects: &ActedOn<'_>) -> bool {
+fn matches_resource(known: &str, objects: &ActedOn<'_>) -> bool {
     if known == ALL {
         return true;
     }
@@ -146,12 +146,12 @@ mod tests {
     /// Parses `groups resources verbs [names]` or `url paths verbs`. Lists are comma-separated, and
     /// a dash stands for the core group.
     fn rule(text: &str) -> PolicyRule {
-        let words: Vec<&str> = text.split(' ').collect();
+        let parts: Vec<&str> = text.split(' ').collect();
         let list = |at: usize| {
-            let words = words.get(at).into_iter().flat_map(|list: &&str| list.split(','));
-            words.map(|word| word.replace('-', "")).collect::<Vec<_>>()
+            let parts = parts.get(at).into_iter().flat_map(|list: &&str| list.split(','));
+            parts.map(|word| word.replace('-', "")).collect::<Vec<_>>()
         };
-        if words[0] == "url" {
+        if parts[0] == "url" {
             return PolicyRule { paths: list(1), verbs: list(2), ..PolicyRule::default() };
         }
         PolicyRule {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_allows_what_it_names_and_nothing_else() {
+    fn rule_allows_only_matching_actions() {
         let web = ActedOn { resource: "pods", namespace: "a", name: "web", ..ActedOn::default() };
         let log = ActedOn { subresource: "log", ..web };
         let scale = ActedOn { group: "apps", resource: "deployments", subresource: "scale", ..web };
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_allowed_by_its_text_or_its_beginning() {
+    fn non_resource_path_matches_exactly_or_by_wildcard_prefix() {
         let user = User::default();
         let table = [
             ("url /healthz get", "/healthz", true),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_rights_are_told_by_resource() {
+    fn missing_permissions_are_grouped_by_resource() {
         let table = [
             ("- pods *", "- pods get,list", ""),
             ("- pods get", "- pods get web", ""),
@@ -238,7 +238,7 @@ mod tests {
         ];
         for (owned, wanted, lacks) in table {
             let missing = missing(&[rule(owned)], &[rule(wanted)]);
-            assert_eq!(shown(&missing.rules), lacks, "{owned} for {wanted}");
+            assert_eq!(describe(&missing.rules), lacks, "{owned} for {wanted}");
         }
     }
 }

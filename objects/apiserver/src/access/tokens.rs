@@ -48,7 +48,7 @@ impl Tokens {
             if line.trim().is_empty() || line.starts_with('#') {
                 continue;
             }
-            let mut columns = columns(line).into_iter();
+            let mut columns = split_columns(line).into_iter();
             let (Some(token), Some(name), Some(uid)) =
                 (columns.next(), columns.next(), columns.next())
             else {
@@ -79,7 +79,7 @@ impl Tokens {
 
 /// Splits a CSV line into columns. A quoted column may contain commas, and a doubled quote stands
 /// for one quote.
-fn columns(line: &str) -> Vec<String> {
+fn split_columns(line: &str) -> Vec<String> {
     let mut columns = vec![String::new()];
     let mut quoted = false;
     let mut characters = line.trim().chars().peekable();
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_the_real_format_are_read() {
+    fn parses_the_kube_apiserver_token_file_format() {
         let text =
             "admin-token,admin,1,\"system:masters,dev\"\n\nplain,ann,4\nplain,joe,2\n,nobody,3\n";
         let tokens = Tokens::parse(text).expect("valid");
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_line_is_named() {
+    fn line_with_too_few_columns_is_reported_by_number() {
         let error = Tokens::parse("a,b,c\nx,y\n").expect_err("short");
         assert!(error.to_string().starts_with("line 2 "), "{error}");
     }

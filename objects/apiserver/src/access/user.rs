@@ -79,8 +79,9 @@ pub(crate) const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 /// users.
 pub(crate) fn service_account(user: &str) -> Option<(&str, &str)> {
     let (namespace, name) = user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')?;
-    let fits = formats::dns_label(namespace).is_empty() && formats::dns_subdomain(name).is_empty();
-    fits.then_some((namespace, name))
+    let is_valid =
+        formats::dns_label(namespace).is_empty() && formats::dns_subdomain(name).is_empty();
+    is_valid.then_some((namespace, name))
 }
 
 /// Returns the groups that all service accounts in a namespace belong to.

@@ -19,33 +19,34 @@ const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGrou
 impl ExtensionServer {
     /// Fetches the server's resources in aggregated discovery format. Returns `None` if the server
     /// does not report them.
-    pub(crate) async fn resources(&self, services: &dyn FindEndpoint) -> Option<Value> {
-        let all = self.get(services, "/apis", AGGREGATED, None).await.and_then(parsed);
-        let version = match all.as_ref().and_then(|all| self.own_version(all)) {
+    pub(crate) async fn fetch_resources(&self, services: &dyn FindEndpoint) -> Option<Value> {
+        let all = self.get(services, "/apis", AGGREGATED, None).await.and_then(parse_response);
+        let version = match all.as_ref().and_then(|all| self.find_own_version(all)) {
             Some(version) => version.clone(),
             None => {
-                let list = parsed(self.get(services, &self.root(), JSON, None).await?)?;
-                json!({"resources": of_old_list(&of_type("meta/v1.APIResourceList", list)?)})
+                let list = parse_response(self.get(services, &self.root(), JSON, None).await?)?;
+                let list = normalize_as("meta/v1.APIResourceList", list)?;
+                json!({"resources": from_legacy_list(&list)})
             }
         };
-        let version = of_type("apidiscovery/v2.APIVersionDiscovery", version)?;
+        let version = normalize_as("apidiscovery/v2.APIVersionDiscovery", version)?;
         let mut resources = items(&version, "resources").to_vec();
         resources.iter_mut().for_each(fill_kind);
         Some(resources.into())
     }
 
-    fn own_version<'a>(&self, all: &'a Value) -> Option<&'a Value> {
+    fn find_own_version<'a>(&self, all: &'a Value) -> Option<&'a Value> {
         let group =
             items(all, "items").iter().find(|it| text(it, "metadata.name") == self.group)?;
         items(group, "versions").iter().find(|it| text(it, "version") == self.version)
     }
 }
 
-fn parsed(answer: Response<Bytes>) -> Option<Value> {
-    serde_json::from_slice(answer.body()).ok().filter(|_| answer.status() == StatusCode::OK)
+fn parse_response(response: Response<Bytes>) -> Option<Value> {
+    serde_json::from_slice(response.body()).ok().filter(|_| response.status() == StatusCode::OK)
 }
 
-fn of_type(name: &str, value: Value) -> Option<Value> {
+fn normalize_as(name: &str, value: Value) -> Option<Value> {
     let schema = Schema::builtin();
     typed::normalize(schema, schema.named(name)?, value).ok()
 }
@@ -62,29 +63,30 @@ fn fill_kind(resource: &mut Value) {
 
 /// Converts a legacy `APIResourceList` to aggregated discovery format. The legacy list has the
 /// subresource `a/b` next to `a`, while the aggregated format nests it inside `a`.
-fn of_old_list(list: &Value) -> Vec<Value> {
+fn from_legacy_list(list: &Value) -> Vec<Value> {
     let mut resources: Vec<Value> = Vec::new();
-    let mut places = std::collections::HashMap::new();
-    let mut rows: Vec<&Value> = items(list, "resources").iter().collect();
-    rows.sort_by_key(|row| text(row, "name").contains('/'));
-    for row in rows {
-        let name = text(row, "name");
+    let mut indexes = std::collections::HashMap::new();
+    let mut entries: Vec<&Value> = items(list, "resources").iter().collect();
+    entries.sort_by_key(|legacy| text(legacy, "name").contains('/'));
+    for legacy in entries {
+        let name = text(legacy, "name");
         let (name, subresource) = name.split_once('/').unwrap_or((name, ""));
-        let place = *places.entry(name).or_insert_with(|| {
-            let scope = if row["namespaced"] == true { "Namespaced" } else { "Cluster" };
+        let index = *indexes.entry(name).or_insert_with(|| {
+            let scope = if legacy["namespaced"] == true { "Namespaced" } else { "Cluster" };
             resources.push(json!({"resource": name, "scope": scope, "subresources": []}));
             resources.len() - 1
         });
-        let resource = &mut resources[place];
-        let kind = json!({"group": row["group"], "version": row["version"], "kind": row["kind"]});
+        let resource = &mut resources[index];
+        let kind =
+            json!({"group": legacy["group"], "version": legacy["version"], "kind": legacy["kind"]});
         if subresource.is_empty() {
             resource["responseKind"] = kind;
-            resource["singularResource"] = row["singularName"].clone();
+            resource["singularResource"] = legacy["singularName"].clone();
             for field in ["verbs", "shortNames", "categories"] {
-                resource[field] = row[field].clone();
+                resource[field] = legacy[field].clone();
             }
         } else if let Some(all) = resource["subresources"].as_array_mut() {
-            let verbs = &row["verbs"];
+            let verbs = &legacy["verbs"];
             all.push(json!({"subresource": subresource, "responseKind": kind, "verbs": verbs}));
         }
     }

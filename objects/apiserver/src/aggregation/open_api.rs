@@ -27,7 +27,7 @@ pub(crate) struct ExtensionOpenApi {
 impl ExtensionServer {
     /// Fetches the server's OpenAPI documents. If a document cannot be fetched, its version in
     /// `known` is kept.
-    pub(crate) async fn open_api(
+    pub(crate) async fn fetch_open_api(
         &self,
         services: &dyn FindEndpoint,
         known: &ExtensionOpenApi,
@@ -37,17 +37,17 @@ impl ExtensionServer {
             self.get(services, "/openapi/v3", JSON, None),
             self.get(services, "/openapi/v2", JSON, known.v2_etag.as_ref()),
         );
-        let counts = |code| matches!(code, StatusCode::OK | StatusCode::NOT_FOUND);
-        if let Some(answer) = v3.filter(|answer| counts(answer.status())) {
-            let index: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+        let is_conclusive = |code| matches!(code, StatusCode::OK | StatusCode::NOT_FOUND);
+        if let Some(response) = v3.filter(|response| is_conclusive(response.status())) {
+            let index: Value = serde_json::from_slice(response.body()).unwrap_or_default();
             let url = index["paths"][&root[1..]]["serverRelativeURL"].as_str();
             let own = format!("/openapi/v3{root}");
             found.v3_url = url.filter(|url| url.split('?').next() == Some(&own)).map(str::to_owned);
         }
-        if let Some(answer) = v2.filter(|answer| counts(answer.status())) {
-            let document = serde_json::from_slice(answer.body()).unwrap_or_default();
-            found.v2 = part_under(&root, &document).unwrap_or_default();
-            found.v2_etag = answer.headers().get(ETAG).cloned();
+        if let Some(response) = v2.filter(|response| is_conclusive(response.status())) {
+            let document = serde_json::from_slice(response.body()).unwrap_or_default();
+            found.v2 = extract_under(&root, &document).unwrap_or_default();
+            found.v2_etag = response.headers().get(ETAG).cloned();
         }
         found
     }
@@ -55,9 +55,9 @@ impl ExtensionServer {
 
 /// Returns the local v3 index with the extension servers' documents added, or `None` if no
 /// extension server has a v3 document.
-pub(crate) fn merged_index(ours: &[u8], extensions: &Extensions) -> Option<Value> {
+pub(crate) fn merged_index(local: &[u8], extensions: &Extensions) -> Option<Value> {
     extensions.values().find(|it| it.findings.open_api.v3_url.is_some())?;
-    let mut index: Value = serde_json::from_slice(ours).ok()?;
+    let mut index: Value = serde_json::from_slice(local).ok()?;
     for extension in extensions.values() {
         if let Some(url) = &extension.findings.open_api.v3_url {
             index["paths"][&extension.server.root()[1..]] = json!({"serverRelativeURL": url});
@@ -68,10 +68,10 @@ pub(crate) fn merged_index(ours: &[u8], extensions: &Extensions) -> Option<Value
 
 /// Returns the local v2 document with the extension servers' paths and definitions added, or `None`
 /// if there is nothing to add.
-pub(crate) fn merged_v2(ours: &[u8], extensions: &Extensions) -> Option<Value> {
+pub(crate) fn merged_v2(local: &[u8], extensions: &Extensions) -> Option<Value> {
     let parts = || extensions.values().map(|it| &it.findings.open_api.v2);
     parts().find(|part| part.is_object())?;
-    let mut document: Value = serde_json::from_slice(ours).ok()?;
+    let mut document: Value = serde_json::from_slice(local).ok()?;
     for section in ["paths", "definitions"] {
         let merged = document[section].as_object_mut()?;
         for (name, value) in parts().filter_map(|part| part[section].as_object()).flatten() {
@@ -83,14 +83,14 @@ pub(crate) fn merged_v2(ours: &[u8], extensions: &Extensions) -> Option<Value> {
 
 /// Extracts the paths under `root` from a v2 document, together with the definitions that those
 /// paths refer to.
-fn part_under(root: &str, document: &Value) -> Option<Value> {
+fn extract_under(root: &str, document: &Value) -> Option<Value> {
     let (mut paths, mut definitions, mut needed) = (Map::new(), Map::new(), Vec::new());
     let prefix = format!("{root}/");
     for (path, item) in document["paths"].as_object()? {
         if path.starts_with(&prefix) {
             let mut item = item.clone();
             inline_parameters(&mut item, &document["parameters"]);
-            references(&item, &mut needed);
+            collect_references(&item, &mut needed);
             paths.insert(path.clone(), item);
         }
     }
@@ -98,7 +98,7 @@ fn part_under(root: &str, document: &Value) -> Option<Value> {
         let name = reference.strip_prefix("#/definitions/")?.replace("~1", "/");
         if !definitions.contains_key(&name) {
             let definition = document["definitions"].get(&name).filter(|it| it.is_object())?;
-            references(definition, &mut needed);
+            collect_references(definition, &mut needed);
             definitions.insert(name, definition.clone());
         }
     }
@@ -121,11 +121,11 @@ fn inline_parameters(value: &mut Value, shared: &Value) {
     }
 }
 
-fn references(value: &Value, found: &mut Vec<String>) {
+fn collect_references(value: &Value, found: &mut Vec<String>) {
     found.extend(value["$ref"].as_str().map(str::to_owned));
     match value {
-        Value::Object(map) => map.values().for_each(|it| references(it, found)),
-        Value::Array(list) => list.iter().for_each(|it| references(it, found)),
+        Value::Object(map) => map.values().for_each(|it| collect_references(it, found)),
+        Value::Array(list) => list.iter().for_each(|it| collect_references(it, found)),
         _ => {}
     }
 }
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_adds_its_own_paths_and_what_they_need() {
+    fn extension_contributes_only_its_own_paths_and_their_definitions() {
         let to = |name: &str| json!({"$ref": format!("#/definitions/{name}")});
         let mut document = json!({
             "paths": {
@@ -148,9 +148,9 @@ mod tests {
         let trees = json!({"parameters": [{"name": "pretty", "in": "query"}], "get": to("Tree")});
         let definitions = json!({"Tree": {"items": to("Leaf")}, "Leaf": to("Tree")});
         let part = json!({"paths": {"/apis/a/v1/trees": trees}, "definitions": definitions});
-        assert_eq!(part_under("/apis/a/v1", &document), Some(part));
+        assert_eq!(extract_under("/apis/a/v1", &document), Some(part));
 
         document["definitions"]["Leaf"] = to("Missing");
-        assert_eq!(part_under("/apis/a/v1", &document), None);
+        assert_eq!(extract_under("/apis/a/v1", &document), None);
     }
 }

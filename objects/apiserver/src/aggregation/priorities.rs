@@ -43,11 +43,11 @@ pub(crate) const BUILT_IN: &[(&str, &str, i64, i64)] = &[
 ];
 
 /// Returns the priorities of a group version that this server serves itself.
-pub(crate) fn of_local(group: &str, version: &str) -> Priorities {
-    let of_group = || BUILT_IN.iter().filter(|row| row.0 == group);
-    let version = of_group().find(|row| row.1 == version).map_or(0, |row| row.3);
-    match of_group().next() {
-        Some(row) => Priorities { group: row.2, version },
+pub(crate) fn for_local(group: &str, version: &str) -> Priorities {
+    let group_entries = || BUILT_IN.iter().filter(|entry| entry.0 == group);
+    let version = group_entries().find(|entry| entry.1 == version).map_or(0, |entry| entry.3);
+    match group_entries().next() {
+        Some(entry) => Priorities { group: entry.2, version },
         None if group == REGISTRATION_GROUP => Priorities { group: i64::MAX, version },
         None => CUSTOM,
     }

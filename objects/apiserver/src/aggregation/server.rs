@@ -12,12 +12,12 @@ use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use tokio::sync::Semaphore;
 
-use crate::access::front_proxy::name_user;
+use crate::access::front_proxy::set_user_headers;
 use crate::access::user::{MASTERS, User};
 use crate::calls::{CallBody, CallError, FindEndpoint, Relay};
 
 /// The timeout of a health check or document fetch. Compat: kube-apiserver's discovery timeout.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const DOCUMENT_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The number of concurrent health checks. Each goes to a random endpoint, so one broken replica
 /// does not make the server unavailable.
@@ -77,8 +77,8 @@ impl ExtensionServer {
         let address = self.relay.address(services).await.map_err(CheckError::NoAddress)?;
         let url = format!("https://{address}{}", self.root());
         match self.get_at(&address, &self.root(), JSON, None).await {
-            Ok(answer) if answer.status().is_success() => Ok(()),
-            Ok(answer) => Err(CheckError::Status { url, code: answer.status().as_u16() }),
+            Ok(response) if response.status().is_success() => Ok(()),
+            Ok(response) => Err(CheckError::Status { url, code: response.status().as_u16() }),
             Err(error) => Err(CheckError::Call { url, error }),
         }
     }
@@ -92,8 +92,8 @@ impl ExtensionServer {
         etag: Option<&HeaderValue>,
     ) -> Option<Response<Bytes>> {
         let address = self.relay.address(services).await.ok()?;
-        let answer = self.get_at(&address, path, accept, etag).await;
-        answer.inspect_err(|error| tracing::debug!(%error, address, path, "fetch failed")).ok()
+        let response = self.get_at(&address, path, accept, etag).await;
+        response.inspect_err(|error| tracing::debug!(%error, address, path, "fetch failed")).ok()
     }
 
     async fn get_at(
@@ -108,13 +108,13 @@ impl ExtensionServer {
         let mut request = request.map_err(invalid)?;
         request.headers_mut().extend(etag.map(|etag| (IF_NONE_MATCH, etag.clone())));
         let user = User::named("system:kube-aggregator", MASTERS);
-        name_user(&user, request.headers_mut()).map_err(invalid)?;
+        set_user_headers(&user, request.headers_mut()).map_err(invalid)?;
         let call = async {
             let (head, body) = self.relay.send(address, request).await?.into_parts();
             let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await;
             let body = body.map_err(|error| CallError::Broken(error.to_string()))?;
             Ok(Response::from_parts(head, body.to_bytes()))
         };
-        tokio::time::timeout(QUESTION_TIMEOUT, call).await.map_err(|_| CallError::Timeout)?
+        tokio::time::timeout(FETCH_TIMEOUT, call).await.map_err(|_| CallError::Timeout)?
     }
 }

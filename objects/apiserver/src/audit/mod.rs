@@ -14,7 +14,7 @@ use std::time::Duration;
 
 pub use annotations::Annotations;
 pub use policy::{AuditPolicy, AuditPolicyError};
-pub(crate) use record::{AnswerFacts, AuditedBody, Record, RequestHead};
+pub(crate) use record::{AuditedBody, AuditedResponse, Record, RequestHead};
 pub(crate) use subject::{AuditSubject, AuditedObject};
 pub use writer::AuditMode;
 

@@ -123,7 +123,7 @@ struct GroupResources {
 
 /// The known fields of a policy, of a rule, and of a rule's resources. Unknown fields are rejected,
 /// because a misspelled field would make a rule match more than intended.
-const MEMBERS: [&[&str]; 3] = [
+const KNOWN_FIELDS: [&[&str]; 3] = [
     &["apiVersion", "kind", "metadata", "rules", "omitStages", "omitManagedFields"],
     &[
         "level",
@@ -148,19 +148,19 @@ impl AuditPolicy {
         if version != "audit.k8s.io/v1" || kind != "Policy" {
             return Err(AuditPolicyError::Kind { version: version.clone(), kind: kind.clone() });
         }
-        if let Some(unknown) = unknown_member(&value) {
+        if let Some(unknown) = find_unknown_field(&value) {
             return Err(AuditPolicyError::UnknownField(unknown));
         }
         let file = PolicyFile::deserialize(value).map_err(AuditPolicyError::FieldType)?;
         let mut errors = FieldErrors::new();
-        let omitted = stages(&file.omit_stages, &FieldPath::new("omitStages"), &mut errors);
+        let omitted = parse_stages(&file.omit_stages, &FieldPath::new("omitStages"), &mut errors);
         let mut rules = Vec::new();
         for (at, rule) in file.rules.into_iter().enumerate() {
             let path = FieldPath::new("rules").index(at);
-            let level = level(&rule.level, &path.child("level"), &mut errors);
+            let level = parse_level(&rule.level, &path.child("level"), &mut errors);
             check_urls(&rule, &path.child("nonResourceURLs"), &mut errors);
             check_resources(&rule.resources, &path.child("resources"), &mut errors);
-            let own = stages(&rule.omit_stages, &path.child("omitStages"), &mut errors);
+            let own = parse_stages(&rule.omit_stages, &path.child("omitStages"), &mut errors);
             let scope = Scope {
                 level,
                 omit_stages: omitted.iter().copied().chain(own).collect(),
@@ -183,11 +183,11 @@ impl AuditPolicy {
 }
 
 /// Returns the path of the first unknown field in a policy.
-fn unknown_member(policy: &Value) -> Option<String> {
+fn find_unknown_field(policy: &Value) -> Option<String> {
     let unknown = |value: &Value, depth: usize, path: &str| {
         let mut members = value.as_object().into_iter().flat_map(|map| map.keys());
-        let odd = members.find(|name| !MEMBERS[depth].contains(&name.as_str()));
-        odd.map(|name| format!("{path}{name}"))
+        let unknown_name = members.find(|name| !KNOWN_FIELDS[depth].contains(&name.as_str()));
+        unknown_name.map(|name| format!("{path}{name}"))
     };
     let items = |value: &'_ Value| value.as_array().cloned().unwrap_or_default();
     unknown(policy, 0, "").or_else(|| {
@@ -196,13 +196,13 @@ fn unknown_member(policy: &Value) -> Option<String> {
             unknown(rule, 1, &path).or_else(|| {
                 let groups = items(&rule["resources"]);
                 let mut groups = groups.iter().enumerate();
-                groups.find_map(|(at, one)| unknown(one, 2, &format!("{path}resources[{at}].")))
+                groups.find_map(|(at, entry)| unknown(entry, 2, &format!("{path}resources[{at}].")))
             })
         })
     })
 }
 
-fn level(text: &str, path: &FieldPath, errors: &mut FieldErrors) -> AuditLevel {
+fn parse_level(text: &str, path: &FieldPath, errors: &mut FieldErrors) -> AuditLevel {
     let found = AuditLevel::ALL.into_iter().find(|level| level.name() == text);
     if text.is_empty() {
         errors.required(path, "");
@@ -212,7 +212,7 @@ fn level(text: &str, path: &FieldPath, errors: &mut FieldErrors) -> AuditLevel {
     found.unwrap_or_default()
 }
 
-fn stages(names: &[String], path: &FieldPath, errors: &mut FieldErrors) -> Vec<Stage> {
+fn parse_stages(names: &[String], path: &FieldPath, errors: &mut FieldErrors) -> Vec<Stage> {
     let mut stages = Vec::new();
     for (at, name) in names.iter().enumerate() {
         match Stage::ALL.into_iter().find(|stage| stage.name() == name) {
@@ -230,39 +230,39 @@ fn check_urls(rule: &PolicyRule, path: &FieldPath, errors: &mut FieldErrors) {
     let urls = &rule.non_resource_urls;
     for (at, url) in urls.iter().enumerate().filter(|(_, url)| *url != "*") {
         if !url.starts_with('/') {
-            let words = "non-resource URL rules must begin with a '/' character";
-            errors.invalid(&path.index(at), url, words);
+            let message = "non-resource URL rules must begin with a '/' character";
+            errors.invalid(&path.index(at), url, message);
         }
         if url.strip_suffix('*').unwrap_or(url).contains('*') {
-            let words = "non-resource URL wildcards '*' must be the final character of the rule";
-            errors.invalid(&path.index(at), url, words);
+            let message = "non-resource URL wildcards '*' must be the final character of the rule";
+            errors.invalid(&path.index(at), url, message);
         }
     }
     if !(urls.is_empty() || rule.resources.is_empty() && rule.namespaces.is_empty()) {
-        let words = "rules cannot apply to both regular resources and non-resource URLs";
-        errors.invalid(path, Value::from(urls.clone()), words);
+        let message = "rules cannot apply to both regular resources and non-resource URLs";
+        errors.invalid(path, Value::from(urls.clone()), message);
     }
 }
 
 fn check_resources(all: &[GroupResources], path: &FieldPath, errors: &mut FieldErrors) {
-    for one in all {
-        if !one.group.is_empty() && one.group != "*" {
-            let faults = values::formats::dns_subdomain(&one.group);
+    for entry in all {
+        if !entry.group.is_empty() && entry.group != "*" {
+            let faults = values::formats::dns_subdomain(&entry.group);
             if !faults.is_empty() {
-                errors.invalid(&path.child("group"), &one.group, faults.join(","));
+                errors.invalid(&path.child("group"), &entry.group, faults.join(","));
             }
         }
-        if !one.resource_names.is_empty() && one.resources.is_empty() {
-            let names = Value::from(one.resource_names.clone());
-            let words = "using resourceNames requires at least one resource";
-            errors.invalid(&path.child("resourceNames"), names, words);
+        if !entry.resource_names.is_empty() && entry.resources.is_empty() {
+            let names = Value::from(entry.resource_names.clone());
+            let message = "using resourceNames requires at least one resource";
+            errors.invalid(&path.child("resourceNames"), names, message);
         }
     }
 }
 
 /// Returns whether `list` contains `text`. An empty list matches everything.
 fn allows(list: &[String], text: &str) -> bool {
-    list.is_empty() || list.iter().any(|one| one == text)
+    list.is_empty() || list.iter().any(|entry| entry == text)
 }
 
 impl PolicyRule {
@@ -280,9 +280,10 @@ impl PolicyRule {
         if !self.namespaces.is_empty() || !self.resources.is_empty() {
             return self.matches_objects(subject);
         }
-        let is_page = subject.object.is_none();
+        let is_non_resource = subject.object.is_none();
         self.non_resource_urls.is_empty()
-            || (is_page && self.non_resource_urls.iter().any(|url| path_fits(subject.path, url)))
+            || (is_non_resource
+                && self.non_resource_urls.iter().any(|url| path_matches(subject.path, url)))
     }
 
     fn matches_objects(&self, subject: &AuditSubject<'_>) -> bool {
@@ -291,22 +292,23 @@ impl PolicyRule {
             return false;
         }
         let (resource, sub) = (object.resource, object.subresource);
-        let fits = |wanted: &String| match wanted.split_once('/') {
+        let resource_matches = |wanted: &String| match wanted.split_once('/') {
             None => wanted == "*" || (wanted == resource && sub.is_empty()),
             Some(("*", wanted)) => !sub.is_empty() && wanted == sub,
             Some((wanted, "*")) => wanted == resource,
             Some(wanted) => wanted == (resource, sub),
         };
-        let group_fits = |one: &GroupResources| {
-            (one.group == object.group || one.group == "*")
-                && (one.resources.is_empty()
-                    || (allows(&one.resource_names, object.name) && one.resources.iter().any(fits)))
+        let group_matches = |entry: &GroupResources| {
+            (entry.group == object.group || entry.group == "*")
+                && (entry.resources.is_empty()
+                    || (allows(&entry.resource_names, object.name)
+                        && entry.resources.iter().any(resource_matches)))
         };
-        self.resources.is_empty() || self.resources.iter().any(group_fits)
+        self.resources.is_empty() || self.resources.iter().any(group_matches)
     }
 }
 
-fn path_fits(path: &str, wanted: &str) -> bool {
+fn path_matches(path: &str, wanted: &str) -> bool {
     match wanted.strip_suffix('*') {
         Some(begin) => path.starts_with(begin),
         None => path == wanted,
@@ -327,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_matches_what_it_names() {
+    fn rule_matches_by_user_verb_resource_and_path() {
         let user = User::anonymous();
         let log = AuditedObject {
             resource: "pods",
@@ -339,12 +341,12 @@ mod tests {
         let pod = AuditedObject { subresource: "", ..log };
         let page = |path| AuditSubject { user: Some(&user), verb: "get", path, object: None };
         let of = |object| AuditSubject { object: Some(object), ..page("/api") };
-        let nobody = AuditSubject { user: None, ..of(pod) };
+        let no_user = AuditSubject { user: None, ..of(pod) };
         let table = [
             ("", of(pod), true),
             ("users: ['system:anonymous']", of(pod), true),
             ("users: [joe]", of(pod), false),
-            ("users: ['system:anonymous']", nobody, false),
+            ("users: ['system:anonymous']", no_user, false),
             ("userGroups: ['system:unauthenticated']", of(pod), true),
             ("userGroups: [dev]", of(pod), false),
             ("verbs: [get, list]", of(pod), true),
@@ -372,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_decides_and_stages_add_up() {
+    fn first_matching_rule_wins_and_omitted_stages_are_combined() {
         let text = "{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived], \
                     omitManagedFields: true, rules: [{level: None, verbs: [get]}, \
                     {level: Request, omitStages: [Panic], omitManagedFields: false}]}";
@@ -388,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_that_is_wrong_is_refused_in_kubernetes_words() {
+    fn invalid_policy_is_rejected_with_the_kubernetes_message() {
         let table = [
             ("kind: Policy", "unknown group version"),
             ("apiVersion: audit.k8s.io/v1\nkind: Policy", "loaded illegal policy with 0 rules"),

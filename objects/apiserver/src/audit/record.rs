@@ -57,7 +57,7 @@ pub(crate) struct Record {
     received: Timestamp,
     content_type: String,
     body: Frames,
-    is_refused: bool,
+    is_unauthenticated: bool,
     /// The status code for the event that is written when the record is dropped. `None` once the
     /// final event has been written.
     unfinished_code: Option<u16>,
@@ -67,7 +67,7 @@ pub(crate) struct Record {
 const BEGIN: &[u8] = br#"{"kind":"Event","apiVersion":"audit.k8s.io/v1""#;
 
 /// The request fields of an event, in output order.
-const MEMBERS: [&str; 6] =
+const REQUEST_FIELDS: [&str; 6] =
     ["requestURI", "verb", "user", "impersonatedUser", "sourceIPs", "userAgent"];
 
 impl AuditLog {
@@ -86,12 +86,12 @@ impl AuditLog {
         set("requestURI", head.uri.path_and_query().map_or("", |uri| uri.as_str()).into());
         set("verb", subject.verb.into());
         set("user", subject.user.map_or_else(|| json!({}), User::to_json));
-        let addresses = addresses(head);
+        let addresses = source_ips(head);
         if !addresses.is_empty() {
             set("sourceIPs", addresses.into());
         }
         if let Some(agent) = header(USER_AGENT) {
-            set("userAgent", shortened(&agent).into());
+            set("userAgent", truncate_user_agent(&agent).into());
         }
         let mut object = Map::new();
         for (name, text) in subject.object.iter().flat_map(|object| {
@@ -120,7 +120,7 @@ impl AuditLog {
             received: Timestamp::now(),
             content_type: header(CONTENT_TYPE).unwrap_or_default().into_owned(),
             body: Frames::default(),
-            is_refused: false,
+            is_unauthenticated: false,
             unfinished_code: Some(CANCELLED),
         })
     }
@@ -128,20 +128,21 @@ impl AuditLog {
 
 /// Returns the source IPs of a request. Compat: addresses from proxy headers come first, although
 /// any client can set those headers.
-fn addresses(head: &RequestHead<'_>) -> Vec<String> {
-    let said = |name: &str| {
+fn source_ips(head: &RequestHead<'_>) -> Vec<String> {
+    let header_ips = |name: &str| {
         let texts = head.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
         let texts = texts.as_deref().unwrap_or_default().split(',').map(str::trim);
         texts.filter_map(|text| text.parse::<IpAddr>().ok()).collect::<Vec<_>>()
     };
-    let mut all = said("x-forwarded-for");
-    let real = said("x-real-ip").into_iter().filter(|ip| !all.contains(ip)).collect::<Vec<_>>();
-    all.extend(real);
+    let mut all = header_ips("x-forwarded-for");
+    let real_ips =
+        header_ips("x-real-ip").into_iter().filter(|ip| !all.contains(ip)).collect::<Vec<_>>();
+    all.extend(real_ips);
     all.extend(head.peer.filter(|peer| all.last() != Some(peer)));
     all.iter().map(IpAddr::to_string).collect()
 }
 
-fn shortened(text: &str) -> String {
+fn truncate_user_agent(text: &str) -> String {
     match text.get(..text.floor_char_boundary(USER_AGENT_BYTES_MAX)) {
         Some(begin) if text.len() > USER_AGENT_BYTES_MAX => format!("{begin}...TRUNCATED"),
         _ => text.to_owned(),
@@ -150,7 +151,7 @@ fn shortened(text: &str) -> String {
 
 /// The parts of a response that are recorded.
 #[derive(Debug, Default)]
-pub(crate) struct AnswerFacts {
+pub(crate) struct AuditedResponse {
     pub(crate) code: u16,
     /// The response body, if it is a single JSON document.
     pub(crate) json: Vec<Bytes>,
@@ -158,12 +159,12 @@ pub(crate) struct AnswerFacts {
 
 impl Record {
     /// Records the impersonated user.
-    pub(crate) fn impersonates(&mut self, user: &User) {
+    pub(crate) fn set_impersonated_user(&mut self, user: &User) {
         self.impersonated = user.to_json();
     }
 
     /// Records the authorizer's decision and reason.
-    pub(crate) fn decided(&mut self, is_allowed: bool, reason: &str) {
+    pub(crate) fn set_decision(&mut self, is_allowed: bool, reason: &str) {
         let decision = if is_allowed { "allow" } else { "forbid" };
         for (name, text) in [("decision", decision), ("reason", reason)] {
             self.annotations.add(format!("authorization.k8s.io/{name}"), text.to_owned());
@@ -176,52 +177,53 @@ impl Record {
     }
 
     /// Returns the buffer in which the request body is captured as it is read.
-    pub(crate) fn follow(&self) -> Frames {
+    pub(crate) fn body_buffer(&self) -> Frames {
         Arc::clone(&self.body)
     }
 
     /// Marks the request as having failed authentication. Compat: such a request has only one
     /// event.
-    pub(crate) fn of_refused(mut self) -> Self {
-        self.is_refused = true;
+    pub(crate) fn mark_unauthenticated(mut self) -> Self {
+        self.is_unauthenticated = true;
         self
     }
 
     /// Writes the `RequestReceived` event and returns whether the request may proceed. Returns
     /// false only in `blocking-strict` mode, if the event could not be written.
-    pub(crate) async fn received(&self) -> bool {
-        let Some(line) = self.line(Stage::RequestReceived, None) else { return true };
+    pub(crate) async fn log_received(&self) -> bool {
+        let Some(line) = self.serialize_event(Stage::RequestReceived, None) else { return true };
         self.log.lines.put(line).await || self.log.lines.mode() != AuditMode::BlockingStrict
     }
 
     /// Writes the final event for a completed response.
-    pub(crate) async fn completed(mut self, facts: &AnswerFacts) {
+    pub(crate) async fn log_completed(mut self, response: &AuditedResponse) {
         self.unfinished_code = None;
-        let stage = if self.is_refused { Stage::ResponseStarted } else { Stage::ResponseComplete };
-        self.put(stage, facts).await;
+        let stage =
+            if self.is_unauthenticated { Stage::ResponseStarted } else { Stage::ResponseComplete };
+        self.put(stage, response).await;
     }
 
     /// Records the start of a streamed response. The end of the response is recorded when the
     /// record is dropped.
-    pub(crate) async fn started(&mut self, facts: &AnswerFacts) {
-        self.unfinished_code = Some(facts.code);
-        self.put(Stage::ResponseStarted, facts).await;
+    pub(crate) async fn log_started(&mut self, response: &AuditedResponse) {
+        self.unfinished_code = Some(response.code);
+        self.put(Stage::ResponseStarted, response).await;
     }
 
     /// Writes the `Panic` event for a request whose handler panicked.
-    pub(crate) async fn panicked(mut self, facts: &AnswerFacts) {
+    pub(crate) async fn log_panic(mut self, response: &AuditedResponse) {
         self.unfinished_code = None;
-        self.put(Stage::Panic, facts).await;
+        self.put(Stage::Panic, response).await;
     }
 
-    async fn put(&self, stage: Stage, facts: &AnswerFacts) {
-        if let Some(line) = self.line(stage, Some(facts)) {
+    async fn put(&self, stage: Stage, response: &AuditedResponse) {
+        if let Some(line) = self.serialize_event(stage, Some(response)) {
             self.log.lines.put(line).await;
         }
     }
 
     /// Serializes the event for a stage. Returns `None` if the policy omits that stage.
-    fn line(&self, stage: Stage, facts: Option<&AnswerFacts>) -> Option<Vec<u8>> {
+    fn serialize_event(&self, stage: Stage, response: Option<&AuditedResponse>) -> Option<Vec<u8>> {
         if self.scope.omit_stages.contains(&stage) {
             return None;
         }
@@ -230,32 +232,32 @@ impl Record {
         line.add("level", &level.name().into());
         line.add("auditID", &self.request["auditID"]);
         line.add("stage", &stage.name().into());
-        for name in MEMBERS {
+        for name in REQUEST_FIELDS {
             match self.request.get(name) {
                 Some(value) => line.add(name, value),
-                None if name == "impersonatedUser" && facts.is_some() => {
+                None if name == "impersonatedUser" && response.is_some() => {
                     line.add(name, &self.impersonated);
                 }
                 None => {}
             }
         }
         let mut now = self.received;
-        match facts {
+        match response {
             None => line.add("objectRef", &self.object),
-            Some(facts) => {
+            Some(response) => {
                 now = Timestamp::now();
-                self.add_bodies(&mut line, facts);
+                self.add_bodies(&mut line, response);
             }
         }
         line.add("requestReceivedTimestamp", &time(self.received));
         line.add("stageTimestamp", &time(now));
-        if facts.is_some() {
+        if response.is_some() {
             line.add("annotations", &self.annotations.to_json());
         }
         Some(line.end())
     }
 
-    fn add_bodies(&self, line: &mut Members, facts: &AnswerFacts) {
+    fn add_bodies(&self, line: &mut Members, response: &AuditedResponse) {
         let mut object = self.object.clone();
         let is_unnamed = object.is_object() && object.get("name").is_none();
         let wants_body = self.scope.level >= AuditLevel::Request && object.is_object();
@@ -269,22 +271,22 @@ impl Record {
             }
         }
         line.add("objectRef", &object);
-        let answer = facts.json.concat();
-        line.add("responseStatus", &status(facts.code, &answer));
+        let response_body = response.json.concat();
+        line.add("responseStatus", &status(response.code, &response_body));
         if let Some(body) = body.filter(|_| wants_body) {
             line.add("requestObject", &body);
         }
         if self.scope.level >= AuditLevel::RequestResponse
             && object.is_object()
-            && !answer.is_empty()
+            && !response_body.is_empty()
         {
             let omits = self.scope.omit_managed_fields;
-            match omits.then(|| serde_json::from_slice::<Value>(&answer)) {
-                Some(Ok(mut answer)) => {
-                    drop_managed_fields(&mut answer);
-                    line.add("responseObject", &answer);
+            match omits.then(|| serde_json::from_slice::<Value>(&response_body)) {
+                Some(Ok(mut response_body)) => {
+                    drop_managed_fields(&mut response_body);
+                    line.add("responseObject", &response_body);
                 }
-                _ => line.add_json("responseObject", &answer),
+                _ => line.add_json("responseObject", &response_body),
             }
         }
     }
@@ -324,13 +326,13 @@ fn drop_managed_fields(object: &mut Value) {
 
 /// Builds the `responseStatus` of an event: the details of a `Status` response, or only the code
 /// for any other response.
-fn status(code: u16, answer: &[u8]) -> Value {
+fn status(code: u16, response_body: &[u8]) -> Value {
     const BEGIN: &[u8] = b"{\"kind\":\"Status\"";
     let mut status = json!({"metadata": {}, "code": code});
-    if code < 400 && !answer.starts_with(BEGIN) {
+    if code < 400 && !response_body.starts_with(BEGIN) {
         return status;
     }
-    let Ok(parsed) = serde_json::from_slice::<Value>(answer) else { return status };
+    let Ok(parsed) = serde_json::from_slice::<Value>(response_body) else { return status };
     for name in ["status", "message", "reason", "details"] {
         if let Some(value) = parsed.get(name).filter(|_| parsed["kind"] == "Status") {
             status[name] = value.clone();
@@ -375,9 +377,9 @@ impl Members {
 impl Drop for Record {
     fn drop(&mut self) {
         let Some(code) = self.unfinished_code else { return };
-        let facts = AnswerFacts { code, json: Vec::new() };
-        if let Some(line) = self.line(Stage::ResponseComplete, Some(&facts)) {
-            self.log.lines.leave(line);
+        let response = AuditedResponse { code, json: Vec::new() };
+        if let Some(line) = self.serialize_event(Stage::ResponseComplete, Some(&response)) {
+            self.log.lines.try_put(line);
         }
     }
 }
@@ -420,7 +422,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owners_are_taken_out_of_an_object_and_of_those_of_a_list() {
+    fn managed_fields_are_removed_from_objects_and_list_items() {
         let owned = json!({"metadata": {"name": "a", "managedFields": [{}]}, "data": {}});
         let bare = json!({"metadata": {"name": "a"}, "data": {}});
         let mut list = json!({"metadata": {"resourceVersion": "1"}, "items": [owned, owned]});

@@ -29,7 +29,7 @@ pub enum AuditMode {
 
 struct AuditLine {
     bytes: Vec<u8>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     written: Option<oneshot::Sender<bool>>,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct AuditQueue {
     mode: AuditMode,
     /// The maximum time that a request waits for its line to be written.
     wait_max: Duration,
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
     sender: mpsc::UnboundedSender<AuditLine>,
     counts: Arc<LineCounts>,
 }
@@ -66,11 +66,11 @@ impl AuditQueue {
     ) -> std::io::Result<Self> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let counts = Arc::new(LineCounts::default());
-        let of_thread = Arc::clone(&counts);
+        let thread_counts = Arc::clone(&counts);
         let thread = std::thread::Builder::new().name("audit".to_owned());
-        thread.spawn(move || write(file, receiver, &of_thread))?;
-        let room = Arc::new(Semaphore::new(WAITING_KIB_MAX as usize));
-        Ok(AuditQueue { mode, wait_max, room, sender, counts })
+        thread.spawn(move || write(file, receiver, &thread_counts))?;
+        let capacity = Arc::new(Semaphore::new(WAITING_KIB_MAX as usize));
+        Ok(AuditQueue { mode, wait_max, capacity, sender, counts })
     }
 
     pub(super) fn mode(&self) -> AuditMode {
@@ -85,39 +85,41 @@ impl AuditQueue {
     /// line was written or, in batch mode, queued.
     pub(super) async fn put(&self, bytes: Vec<u8>) -> bool {
         if self.mode == AuditMode::Batch {
-            return self.leave(bytes);
+            return self.try_put(bytes);
         }
         let write = async {
-            let room = Arc::clone(&self.room).acquire_many_owned(kib(&bytes)).await.ok()?;
+            let capacity = Arc::clone(&self.capacity).acquire_many_owned(kib(&bytes)).await.ok()?;
             let (written, done) = oneshot::channel();
-            let line = AuditLine { bytes, _room: room, written: Some(written) };
+            let line = AuditLine { bytes, _permit: capacity, written: Some(written) };
             self.sender.send(line).ok()?;
             done.await.ok()
         };
         let written = tokio::time::timeout(self.wait_max, write).await;
         let is_written = matches!(written, Ok(Some(true)));
         if !is_written {
-            self.lose();
+            self.count_dropped();
         }
         is_written
     }
 
     /// Queues a line without waiting. Drops the line and returns false if the queue is full.
-    pub(super) fn leave(&self, bytes: Vec<u8>) -> bool {
-        let room = Arc::clone(&self.room).try_acquire_many_owned(kib(&bytes));
-        let line = room.map(|room| AuditLine { bytes, _room: room, written: None });
+    pub(super) fn try_put(&self, bytes: Vec<u8>) -> bool {
+        let capacity = Arc::clone(&self.capacity).try_acquire_many_owned(kib(&bytes));
+        let line = capacity.map(|capacity| AuditLine { bytes, _permit: capacity, written: None });
         let is_sent = line.is_ok_and(|line| self.sender.send(line).is_ok());
         if !is_sent {
-            self.lose();
+            self.count_dropped();
         }
         is_sent
     }
 
     pub(super) async fn flush(&self) {
-        drop(tokio::time::timeout(self.wait_max, self.room.acquire_many(WAITING_KIB_MAX)).await);
+        drop(
+            tokio::time::timeout(self.wait_max, self.capacity.acquire_many(WAITING_KIB_MAX)).await,
+        );
     }
 
-    fn lose(&self) {
+    fn count_dropped(&self) {
         // Log only when the count reaches a power of two, so that a full disk does not also flood
         // the server log.
         let lost = self.counts.lost.fetch_add(1, Ordering::Relaxed) + 1;
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_hangs_holds_a_request_up_for_a_while_only() {
+    async fn blocked_log_file_delays_a_request_only_until_the_timeout() {
         let (go, lines) = stuck(AuditMode::Blocking);
         assert!(!lines.put(b"a".to_vec()).await);
         assert_eq!(lines.counts().read()[1], 1);
@@ -183,10 +185,10 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_wait_are_bounded() {
+    fn queue_drops_lines_beyond_its_size_limit() {
         let (go, lines) = stuck(AuditMode::Batch);
         let large = || vec![b'x'; 16 * 1024 * 1024 - 1024];
-        let taken = (0..10).filter(|_| lines.leave(large())).count();
+        let taken = (0..10).filter(|_| lines.try_put(large())).count();
         // The first line may have left the queue, but still uses capacity while it is being
         // written.
         assert_eq!(taken, 4);

@@ -12,13 +12,13 @@ use super::{Cache, CacheError, Object};
 pub(crate) struct ContentsVersion(u64, u64);
 
 impl ContentsVersion {
-    fn of(state: &CacheState) -> Self {
-        Self(state.life, state.recent.end())
+    fn from_state(state: &CacheState) -> Self {
+        Self(state.generation, state.recent.end())
     }
 
     /// Returns whether the cache was not reloaded between the two versions. If so, equal revisions
     /// imply equal objects.
-    pub(crate) fn is_of_same_load(self, other: Self) -> bool {
+    pub(crate) fn is_same_generation(self, other: Self) -> bool {
         self.0 == other.0
     }
 }
@@ -26,11 +26,11 @@ impl ContentsVersion {
 impl Cache {
     /// Returns whether the cache has been filled and contains no objects.
     pub(crate) fn is_known_empty(&self) -> bool {
-        self.shared.look(|state| state.ready && state.snapshot.len() == 0)
+        self.shared.with_state(|state| state.ready && state.snapshot.len() == 0)
     }
 
     pub(crate) fn contents_version(&self) -> ContentsVersion {
-        self.shared.look(ContentsVersion::of)
+        self.shared.with_state(ContentsVersion::from_state)
     }
 
     /// Returns all objects in key order.
@@ -39,8 +39,9 @@ impl Cache {
     /// readable.
     pub(crate) async fn contents(&self) -> Result<(ContentsVersion, Vec<Arc<Object>>), CacheError> {
         self.ready().await?;
-        let (version, snapshot) =
-            self.shared.look(|state| (ContentsVersion::of(state), state.snapshot.clone()));
+        let (version, snapshot) = self
+            .shared
+            .with_state(|state| (ContentsVersion::from_state(state), state.snapshot.clone()));
         self.check_complete(None)?;
         let (from, to) = snapshot.range("");
         Ok((

@@ -28,7 +28,7 @@ pub enum CacheError {
     /// 504 `Timeout` with the cause `ResourceVersionTooLarge`.
     TooLargeResourceVersion {
         /// The requested revision.
-        asked: Revision,
+        requested: Revision,
         /// The latest revision that the cache knows.
         current: Revision,
         /// The value for `details.retryAfterSeconds`.
@@ -54,8 +54,8 @@ impl CacheError {
     }
 
     /// Returns the error for a watch whose start revision is older than the retained history.
-    pub(crate) fn watch_expired(asked: Revision, oldest: Revision) -> Self {
-        Self::expired(format!("too old resource version: {asked} ({oldest})"))
+    pub(crate) fn watch_expired(requested: Revision, oldest: Revision) -> Self {
+        Self::expired(format!("too old resource version: {requested} ({oldest})"))
     }
 
     /// Returns the error for a paginated list whose revision has been compacted. `token` lets the
@@ -108,8 +108,8 @@ impl fmt::Display for CacheError {
             CacheError::InvalidResourceVersion { text } => {
                 f.write_str(&super::query::invalid_resource_version(text))
             }
-            CacheError::TooLargeResourceVersion { asked, current, .. } => {
-                write!(f, "Too large resource version: {asked}, current: {current}")
+            CacheError::TooLargeResourceVersion { requested, current, .. } => {
+                write!(f, "Too large resource version: {requested}, current: {current}")
             }
             CacheError::Deadline => f.write_str("context deadline exceeded"),
             CacheError::NotReady => f.write_str("storage is (re)initializing"),

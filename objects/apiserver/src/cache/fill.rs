@@ -15,7 +15,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::limits::{
-    ASK_AGAIN, DECRYPT_AGAIN, FILL_PAGE, IDLE_PROGRESS, RETRY_PAUSE, RETRY_PAUSE_MAX,
+    DECRYPT_RETRY_INTERVAL, FILL_PAGE, IDLE_PROGRESS, PROGRESS_RETRY_INTERVAL, RETRY_PAUSE,
+    RETRY_PAUSE_MAX,
 };
 use super::recent::{Event, EventKind};
 use super::snapshot::CacheSnapshot;
@@ -52,7 +53,7 @@ pub(super) async fn run(shared: Arc<SharedCache>) {
 
 /// Fills the cache and follows the watch. Returns when the cache must be reloaded.
 async fn fill_and_follow(shared: &SharedCache, restores_seen: u64) {
-    let (prefix, mut pause) = (&shared.shape.prefix, RETRY_PAUSE);
+    let (prefix, mut delay) = (&shared.shape.prefix, RETRY_PAUSE);
     loop {
         let read = read_all(shared).await;
         shared.lacks_key.store(matches!(read, Err(StorageError::Unreadable(_))), Ordering::Relaxed);
@@ -60,7 +61,7 @@ async fn fill_and_follow(shared: &SharedCache, restores_seen: u64) {
             Ok((snapshot, revision)) => break shared.fill(snapshot, revision, restores_seen),
             Err(error) => tracing::warn!(%error, prefix, "failed to fill the cache"),
         }
-        wait(&mut pause).await;
+        back_off(&mut delay).await;
     }
     match follow(shared).await {
         FollowError::Restored => shared.announce_restore(restores_seen),
@@ -69,9 +70,9 @@ async fn fill_and_follow(shared: &SharedCache, restores_seen: u64) {
 }
 
 /// Sleeps before a retry, and doubles the delay for the next retry.
-async fn wait(pause: &mut Duration) {
-    tokio::time::sleep(*pause).await;
-    *pause = (*pause * 2).min(RETRY_PAUSE_MAX);
+async fn back_off(delay: &mut Duration) {
+    tokio::time::sleep(*delay).await;
+    *delay = (*delay * 2).min(RETRY_PAUSE_MAX);
 }
 
 /// Reads all objects under the prefix at a single revision.
@@ -80,35 +81,38 @@ async fn read_all(shared: &SharedCache) -> Result<(CacheSnapshot, Revision), Sto
     let (mut objects, mut revision, mut start) = (Vec::new(), Revision::NONE, None::<String>);
     loop {
         let page = PageRequest { prefix, start: start.as_deref(), limit: FILL_PAGE, revision };
-        let answer = shared.storage.page(page).await?;
-        revision = answer.revision;
-        start = answer.items.last().map(|last| format!("{}\0", last.key));
-        let read = |stored| shared.read_or_stand_in(stored, |place| shared.cached(place));
-        objects.extend(answer.items.iter().filter_map(|it| read(it).inspect_err(report).ok()));
-        if !answer.more {
+        let response = shared.storage.page(page).await?;
+        revision = response.revision;
+        start = response.items.last().map(|last| format!("{}\0", last.key));
+        let read =
+            |stored| shared.read_or_stand_in(stored, |relative_key| shared.cached(relative_key));
+        objects.extend(
+            response.items.iter().filter_map(|it| read(it).inspect_err(log_unreadable).ok()),
+        );
+        if !response.more {
             unreadable::check_key(unreadable::undecryptable(objects.iter()))?;
-            objects.iter().filter_map(|object| object.read_error()).for_each(report);
-            return Ok((CacheSnapshot::of_sorted(objects), revision));
+            objects.iter().filter_map(|object| object.read_error()).for_each(log_unreadable);
+            return Ok((CacheSnapshot::from_sorted(objects), revision));
         }
     }
 }
 
 /// Logs an unreadable value, which an operator must repair or delete.
-fn report(error: &ObjectError) {
+fn log_unreadable(error: &ObjectError) {
     tracing::error!(%error, "skipping a stored object that cannot be read");
 }
 
 /// Follows the store's watch across reconnects. Returns when the cache must be reloaded.
 async fn follow(shared: &SharedCache) -> FollowError {
-    let (mut pause, mut is_reconnect) = (RETRY_PAUSE, false);
+    let (mut delay, mut is_reconnect) = (RETRY_PAUSE, false);
     loop {
         let error = match open(shared, is_reconnect).await {
             Ok(watching) => {
-                shared.tells_progress.store(watching.tells_progress(), Ordering::Relaxed);
+                shared.supports_progress.store(watching.reports_progress(), Ordering::Relaxed);
                 let mut follower = Follower::new(shared, watching);
                 let error = follower.run().await;
-                if follower.heard {
-                    pause = RETRY_PAUSE;
+                if follower.has_response {
+                    delay = RETRY_PAUSE;
                 }
                 error
             }
@@ -125,12 +129,13 @@ async fn follow(shared: &SharedCache) -> FollowError {
         }
         tracing::debug!(%error, prefix = shared.shape.prefix, "reopening the watch");
         is_reconnect = true;
-        wait(&mut pause).await;
+        back_off(&mut delay).await;
     }
 }
 
 async fn open(shared: &SharedCache, is_reconnect: bool) -> Result<StorageWatch, FollowError> {
-    let from = WatchFrom { prefix: &shared.shape.prefix, revision: shared.passed().next() };
+    let from =
+        WatchFrom { prefix: &shared.shape.prefix, revision: shared.synced_revision().next() };
     let watching = shared.storage.watch(from).await?;
     // Order: a restore after this check breaks the watch, which leads to another check.
     if is_reconnect && !shared.matches_store().await? {
@@ -144,21 +149,27 @@ struct Follower<'a> {
     shared: &'a SharedCache,
     watching: StorageWatch,
     /// The time at which the pending progress request was sent.
-    asked: Option<Instant>,
+    progress_requested_at: Option<Instant>,
     /// Whether a reader needed progress after the pending request was sent. The pending response
     /// may be too old for that reader.
-    again: bool,
+    needs_newer_progress: bool,
     /// Whether any response has arrived, which shows that the store is reachable.
-    heard: bool,
+    has_response: bool,
 }
 
 impl<'a> Follower<'a> {
     fn new(shared: &'a SharedCache, watching: StorageWatch) -> Self {
-        Follower { shared, watching, asked: None, again: false, heard: false }
+        Follower {
+            shared,
+            watching,
+            progress_requested_at: None,
+            needs_newer_progress: false,
+            has_response: false,
+        }
     }
 
     async fn run(&mut self) -> FollowError {
-        let mut decrypt_at = Instant::now() + DECRYPT_AGAIN;
+        let mut decrypt_at = Instant::now() + DECRYPT_RETRY_INTERVAL;
         loop {
             let undecryptable = self.shared.undecryptable();
             let has_undecryptable = !undecryptable.is_empty();
@@ -175,42 +186,44 @@ impl<'a> Follower<'a> {
                     if self.shared.can_decrypt_again().await {
                         return FollowError::Decryptable;
                     }
-                    decrypt_at = Instant::now() + DECRYPT_AGAIN;
-                    self.ask();
+                    decrypt_at = Instant::now() + DECRYPT_RETRY_INTERVAL;
+                    self.request_progress();
                 }
-                () = self.shared.wanted.notified() => self.ask(),
-                () = tokio::time::sleep(IDLE_PROGRESS) => self.ask(),
+                () = self.shared.progress_needed.notified() => self.request_progress(),
+                () = tokio::time::sleep(IDLE_PROGRESS) => self.request_progress(),
             }
         }
     }
 
-    fn ask(&mut self) {
-        match self.asked {
-            Some(since) if since.elapsed() < ASK_AGAIN => self.again = true,
+    fn request_progress(&mut self) {
+        match self.progress_requested_at {
+            Some(since) if since.elapsed() < PROGRESS_RETRY_INTERVAL => {
+                self.needs_newer_progress = true
+            }
             _ => {
-                self.asked = Some(Instant::now());
-                self.again = false;
+                self.progress_requested_at = Some(Instant::now());
+                self.needs_newer_progress = false;
                 self.watching.request_progress();
             }
         }
     }
 
     fn apply(&mut self, batch: &ChangeBatch) {
-        self.heard = true;
+        self.has_response = true;
         if batch.progress.is_some() {
-            self.asked = None;
-            if self.again {
-                self.ask();
+            self.progress_requested_at = None;
+            if self.needs_newer_progress {
+                self.request_progress();
             }
         }
-        let mut snapshot = self.shared.look(|state| state.snapshot.clone());
+        let mut snapshot = self.shared.with_state(|state| state.snapshot.clone());
         let mut events = Vec::with_capacity(batch.changes.len());
         for change in &batch.changes {
             events.extend(apply(self.shared, &mut snapshot, change));
         }
         let revisions = batch.changes.iter().map(|change| change.revision);
-        let passed = revisions.chain(batch.progress).max().unwrap_or(Revision::NONE);
-        self.shared.advance(CacheUpdate { snapshot, events, passed });
+        let synced = revisions.chain(batch.progress).max().unwrap_or(Revision::NONE);
+        self.shared.advance(CacheUpdate { snapshot, events, synced });
     }
 }
 
@@ -229,9 +242,10 @@ fn apply(
         revision: change.revision,
         create_revision: change.revision,
     };
-    let object = shared.read_or_stand_in(&stored, |place| snapshot.get(place).cloned());
-    let object = object.inspect_err(report).ok()?;
-    object.read_error().into_iter().for_each(report);
+    let object =
+        shared.read_or_stand_in(&stored, |relative_key| snapshot.get(relative_key).cloned());
+    let object = object.inspect_err(log_unreadable).ok()?;
+    object.read_error().into_iter().for_each(log_unreadable);
     let previous = snapshot.insert(Arc::clone(&object));
     let kind = if previous.is_some() { EventKind::Modified } else { EventKind::Added };
     Some(Event::new(kind, object, previous))
@@ -242,8 +256,8 @@ fn delete(
     snapshot: &mut CacheSnapshot,
     change: &KeyChange,
 ) -> Option<Arc<Event>> {
-    let place = change.key.strip_prefix(&shared.shape.prefix)?;
-    let previous = snapshot.remove(place)?;
+    let relative_key = change.key.strip_prefix(&shared.shape.prefix)?;
+    let previous = snapshot.remove(relative_key)?;
     let last = Arc::new(previous.at_revision(change.revision));
     Some(Event::new(EventKind::Deleted, last, Some(previous)))
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{Cache, Object, WatchEvent, WatchQuery};
 
 /// The delay before a follower reopens a watch that has ended.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An update for code that follows a cache.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(crate) enum FollowEvent {
 
 impl Cache {
     /// Passes all existing objects to the callback, then every change. Never returns.
-    pub(crate) async fn follow(&self, mut tell: impl FnMut(FollowEvent)) {
+    pub(crate) async fn follow(&self, mut on_event: impl FnMut(FollowEvent)) {
         let query = WatchQuery {
             send_initial_events: Some(true),
             bookmarks: true,
@@ -32,27 +32,27 @@ impl Cache {
         };
         loop {
             if let Ok(mut watcher) = self.watch(query.clone()).await {
-                let mut first = Some(Vec::new());
+                let mut initial = Some(Vec::new());
                 while let Some(event) = watcher.next().await {
-                    match (event, &mut first) {
-                        (WatchEvent::Added(object), Some(first)) => {
-                            first.push(Arc::clone(object.object()));
+                    match (event, &mut initial) {
+                        (WatchEvent::Added(object), Some(initial)) => {
+                            initial.push(Arc::clone(object.object()));
                         }
-                        (WatchEvent::Bookmark { initial_events_end: true, .. }, first) => {
-                            tell(FollowEvent::All(first.take().unwrap_or_default()));
+                        (WatchEvent::Bookmark { initial_events_end: true, .. }, initial) => {
+                            on_event(FollowEvent::All(initial.take().unwrap_or_default()));
                         }
                         (WatchEvent::Added(object) | WatchEvent::Modified(object), _) => {
-                            tell(FollowEvent::Put(Arc::clone(object.object())));
+                            on_event(FollowEvent::Put(Arc::clone(object.object())));
                         }
                         (WatchEvent::Deleted(object), _) => {
-                            tell(FollowEvent::Gone(Arc::clone(object.object())));
+                            on_event(FollowEvent::Gone(Arc::clone(object.object())));
                         }
                         (WatchEvent::Bookmark { .. }, _) => {}
                         (WatchEvent::Error(_), _) => break,
                     }
                 }
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 }

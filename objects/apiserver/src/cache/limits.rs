@@ -34,7 +34,7 @@ pub(super) const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const RETRY_AFTER_SECONDS: u32 = 1;
 /// The interval at which a waiting read repeats its progress request. The store does not respond to
 /// progress requests while the watch is catching up.
-pub(super) const ASK_AGAIN: Duration = Duration::from_millis(50);
+pub(super) const PROGRESS_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval of progress requests on an idle watch, which keep bookmarks ahead of compaction.
 pub(super) const IDLE_PROGRESS: Duration = Duration::from_secs(10);
 /// The initial and maximum delay before the task retries after a store failure. The delay grows
@@ -44,7 +44,7 @@ pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The number of undecryptable objects of one resource above which the server is assumed to lack a
 /// key, and the interval at which decryption is retried.
 pub(super) const UNDECRYPTABLE_MAX: usize = 10;
-pub(super) const DECRYPT_AGAIN: Duration = Duration::from_secs(2);
+pub(super) const DECRYPT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval between bookmarks for a watcher that requested them, and the time before the
 /// watch's timeout at which a final bookmark is sent.
 ///

@@ -32,7 +32,7 @@ enum ListState {
 /// A list query with its resource version and continue token parsed.
 struct ListPlan<'a> {
     query: &'a ListQuery,
-    meant: ListState,
+    consistency: ListState,
     /// The prefix of the relative keys to list: `namespace/`, or empty.
     scope: String,
     /// The key at which the list starts, relative to `scope`.
@@ -54,15 +54,21 @@ impl<'a> ListPlan<'a> {
                     "specifying resource version is not allowed when using continue".to_owned(),
                 ));
             }
-            let meant = token.revision.map_or(ListState::Newest, ListState::Exact);
-            return Ok(ListPlan { query, meant, scope, start: token.start, limit: query.limit });
+            let consistency = token.revision.map_or(ListState::Newest, ListState::Exact);
+            return Ok(ListPlan {
+                query,
+                consistency,
+                scope,
+                start: token.start,
+                limit: query.limit,
+            });
         }
         let revision = parse_resource_version(version).map_err(|_| {
             let text = invalid_resource_version(version.unwrap_or_default());
             CacheError::BadRequest(format!("invalid resource version: {text}"))
         })?;
         let unset = matches!(version, None | Some(""));
-        let meant = match query.resource_version_match {
+        let consistency = match query.resource_version_match {
             Some(Match::Exact) => ListState::Exact(revision),
             None if unset => ListState::Newest,
             // Compat: with a limit, a `resourceVersion` without `resourceVersionMatch` means
@@ -72,13 +78,13 @@ impl<'a> ListPlan<'a> {
         };
         // Compat: a list with `resourceVersion=0` ignores the limit and returns all objects.
         let limit = if version == Some("0") { 0 } else { query.limit };
-        Ok(ListPlan { query, meant, scope, start: String::new(), limit })
+        Ok(ListPlan { query, consistency, scope, start: String::new(), limit })
     }
 
     fn matches(&self, object: &Object) -> bool {
         let named = self.query.name.as_ref().is_none_or(|name| object.name() == name);
-        let is_shown = self.query.with_placeholders || !object.is_placeholder();
-        named && is_shown && self.query.selection.matches(object)
+        let is_visible = self.query.with_placeholders || !object.is_placeholder();
+        named && is_visible && self.query.selection.matches(object)
     }
 
     fn selects_all(&self) -> bool {
@@ -86,7 +92,7 @@ impl<'a> ListPlan<'a> {
     }
 
     /// Returns the requested page of a snapshot.
-    fn cut(&self, snapshot: &CacheSnapshot, revision: Revision) -> ListPage {
+    fn page_from_snapshot(&self, snapshot: &CacheSnapshot, revision: Revision) -> ListPage {
         let (mut from, to) = snapshot.range(&self.scope);
         if !self.start.is_empty() {
             from = from.max(snapshot.seek(&format!("{}{}", self.scope, self.start))).min(to);
@@ -107,15 +113,15 @@ impl<'a> ListPlan<'a> {
             }
         }
         let left = if limit == usize::MAX { 0 } else { snapshot.distance(from, to) - seen };
-        self.listed(items, revision, left)
+        self.build_page(items, revision, left)
     }
 
     /// Assembles a page. `left` is the number of objects that follow the last item.
-    fn listed(&self, items: Vec<Arc<Object>>, revision: Revision, left: usize) -> ListPage {
+    fn build_page(&self, items: Vec<Arc<Object>>, revision: Revision, left: usize) -> ListPage {
         let last = items.last().filter(|_| left > 0);
         let continue_token = last.map(|last| {
-            let key = last.place().strip_prefix(&self.scope).unwrap_or(last.place());
-            ContinueToken::behind(key, revision).encode()
+            let key = last.relative_key().strip_prefix(&self.scope).unwrap_or(last.relative_key());
+            ContinueToken::after(key, revision).encode()
         });
         let remaining = (continue_token.is_some() && self.selects_all()).then_some(left);
         ListPage { items, revision, continue_token, remaining }
@@ -125,53 +131,54 @@ impl<'a> ListPlan<'a> {
 /// Serves a list request.
 pub(super) async fn list(shared: &SharedCache, query: &ListQuery) -> Result<ListPage, CacheError> {
     let plan = ListPlan::new(shared, query)?;
-    match plan.meant {
-        ListState::Newest => newest(shared, &plan).await,
+    match plan.consistency {
+        ListState::Newest => list_latest(shared, &plan).await,
         ListState::NotOlder(revision) => {
             shared.wait_ready().await?;
-            shared.wait_passed(revision).await?;
-            Ok(present(shared, &plan))
+            shared.wait_for_revision(revision).await?;
+            Ok(list_cached(shared, &plan))
         }
-        ListState::Exact(revision) => exact(shared, &plan, revision).await,
+        ListState::Exact(revision) => list_exact(shared, &plan, revision).await,
     }
 }
 
-fn present(shared: &SharedCache, plan: &ListPlan<'_>) -> ListPage {
-    let (snapshot, revision) = shared.look(|state| (state.snapshot.clone(), state.passed));
-    plan.cut(&snapshot, revision)
+fn list_cached(shared: &SharedCache, plan: &ListPlan<'_>) -> ListPage {
+    let (snapshot, revision) = shared.with_state(|state| (state.snapshot.clone(), state.synced));
+    plan.page_from_snapshot(&snapshot, revision)
 }
 
 /// Serves a consistent list from the cache once the cache has caught up. Falls back to the store if
 /// the cache does not catch up in time or the store sends no progress notifications.
-async fn newest(shared: &SharedCache, plan: &ListPlan<'_>) -> Result<ListPage, CacheError> {
-    if shared.tells_progress.load(Ordering::Relaxed) && shared.look(|state| state.ready) {
-        let (passed, restores_seen) = shared.look(|state| (state.passed, state.restores_seen));
+async fn list_latest(shared: &SharedCache, plan: &ListPlan<'_>) -> Result<ListPage, CacheError> {
+    if shared.supports_progress.load(Ordering::Relaxed) && shared.with_state(|state| state.ready) {
+        let (synced, restores_seen) =
+            shared.with_state(|state| (state.synced, state.restores_seen));
         let revision = shared.storage.current_revision().await?;
-        if revision < passed {
+        if revision < synced {
             shared.announce_restore(restores_seen);
-        } else if shared.wait_passed(revision).await.is_ok() {
-            return Ok(present(shared, plan));
+        } else if shared.wait_for_revision(revision).await.is_ok() {
+            return Ok(list_cached(shared, plan));
         }
     }
-    stored(shared, plan, Revision::NONE).await
+    list_from_store(shared, plan, Revision::NONE).await
 }
 
-async fn exact(
+async fn list_exact(
     shared: &SharedCache,
     plan: &ListPlan<'_>,
     revision: Revision,
 ) -> Result<ListPage, CacheError> {
-    if shared.look(|state| state.ready) {
-        shared.wait_passed(revision).await?;
-        if let Some(snapshot) = shared.look(|state| state.at(revision)) {
-            return Ok(plan.cut(&snapshot, revision));
+    if shared.with_state(|state| state.ready) {
+        shared.wait_for_revision(revision).await?;
+        if let Some(snapshot) = shared.with_state(|state| state.at(revision)) {
+            return Ok(plan.page_from_snapshot(&snapshot, revision));
         }
     }
-    stored(shared, plan, revision).await
+    list_from_store(shared, plan, revision).await
 }
 
 /// Serves a list from the store, reading page by page until the limit is reached.
-async fn stored(
+async fn list_from_store(
     shared: &SharedCache,
     plan: &ListPlan<'_>,
     revision: Revision,
@@ -182,19 +189,21 @@ async fn stored(
     let mut size = if plan.limit == 0 { PAGE_MAX } else { plan.limit };
     loop {
         let page = PageRequest { prefix: &prefix, start: start.as_deref(), limit: size, revision };
-        let answer = match shared.storage.page(page).await {
-            Ok(answer) => answer,
-            Err(error) => return Err(refused(shared, plan, revision, error)),
+        let response = match shared.storage.page(page).await {
+            Ok(response) => response,
+            Err(error) => return Err(to_cache_error(shared, plan, revision, error)),
         };
-        revision = answer.revision;
-        let (mut seen, got) = (0, answer.items.len());
+        revision = response.revision;
+        let (mut seen, got) = (0, response.items.len());
         let mut stand_ins = Vec::new();
-        for stored in &answer.items {
+        for stored in &response.items {
             if plan.limit != 0 && items.len() == plan.limit {
                 break;
             }
             seen += 1;
-            let Ok(object) = shared.read_or_stand_in(stored, |place| shared.cached(place)) else {
+            let Ok(object) =
+                shared.read_or_stand_in(stored, |relative_key| shared.cached(relative_key))
+            else {
                 continue;
             };
             stand_ins.extend(object.read_error().map(|_| Arc::clone(&object)));
@@ -208,23 +217,28 @@ async fn stored(
         if !undecryptable.is_empty()
             && (shared.lacks_key.load(Ordering::Relaxed) || shared.wait_ready().await.is_err())
         {
-            return Err(refused(shared, plan, revision, unreadable::missing_key(undecryptable)));
+            return Err(to_cache_error(
+                shared,
+                plan,
+                revision,
+                unreadable::missing_key(undecryptable),
+            ));
         }
         // The caller queries the cache for unreadable objects afterwards, so wait until the cache
         // has seen these objects.
         if let Some(newest) = stand_ins.iter().map(|object| object.revision()).max() {
-            shared.wait_passed(newest).await?;
+            shared.wait_for_revision(newest).await?;
         }
         let full = plan.limit != 0 && items.len() == plan.limit;
-        if full || !answer.more || got == 0 {
-            return Ok(plan.listed(items, revision, answer.count.saturating_sub(seen)));
+        if full || !response.more || got == 0 {
+            return Ok(plan.build_page(items, revision, response.count.saturating_sub(seen)));
         }
-        start = answer.items.last().map(|last| format!("{}\0", last.key));
+        start = response.items.last().map(|last| format!("{}\0", last.key));
         size = (size * 2).min(PAGE_MAX);
     }
 }
 
-fn refused(
+fn to_cache_error(
     shared: &SharedCache,
     plan: &ListPlan<'_>,
     revision: Revision,
@@ -239,13 +253,14 @@ fn refused(
         // Compat: while the cache cannot be filled, the store serves only lists with a limit and
         // without a selector.
         StorageError::Unreadable(_)
-            if (plan.limit == 0 || !plan.selects_all()) && !shared.look(|state| state.ready) =>
+            if (plan.limit == 0 || !plan.selects_all())
+                && !shared.with_state(|state| state.ready) =>
         {
             CacheError::NotReady
         }
         StorageError::FutureRevision => CacheError::TooLargeResourceVersion {
-            asked: revision,
-            current: shared.passed(),
+            requested: revision,
+            current: shared.synced_revision(),
             retry_after_seconds: 0,
         },
         error => CacheError::Storage(error),

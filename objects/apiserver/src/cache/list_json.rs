@@ -11,7 +11,7 @@ use super::{ListPage, Object};
 
 /// The maximum size of a chunk, small enough to stay in the CPU cache until the chunk is encrypted.
 /// A larger object gets a chunk of its own.
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 const TAIL: &str = "]}\n";
 
 /// An iterator over the chunks of a JSON list.
@@ -58,11 +58,11 @@ impl ListJson {
 
     /// Serializes the rest of the list as a single chunk.
     #[must_use]
-    pub fn whole(mut self) -> Bytes {
-        self.piece(usize::MAX).unwrap_or_default()
+    pub fn into_bytes(mut self) -> Bytes {
+        self.next_chunk(usize::MAX).unwrap_or_default()
     }
 
-    fn piece(&mut self, bytes_max: usize) -> Option<Bytes> {
+    fn next_chunk(&mut self, bytes_max: usize) -> Option<Bytes> {
         if self.bytes_left == 0 {
             return None;
         }
@@ -89,7 +89,7 @@ impl Iterator for ListJson {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        self.piece(PIECE_BYTES)
+        self.next_chunk(CHUNK_BYTES)
     }
 }
 
@@ -100,17 +100,17 @@ mod tests {
     use crate::storage::Revision;
 
     #[test]
-    fn small_pieces_add_up_to_the_announced_length_and_to_valid_json() {
+    fn chunks_concatenate_to_valid_json_of_the_announced_length() {
         for (count, item_kind) in [(0, None), (1, None), (3000, None), (3000, Some("Thing"))] {
             let items = (0..count).map(|number| object(&format!("a/x{number}"), 7)).collect();
             let revision = Revision::NONE;
             let list = ListPage { items, revision, continue_token: None, remaining: None };
             let json = ListJson::new(&list, "ThingList", "v1", item_kind);
-            let pieces: Vec<Bytes> = json.clone().collect();
-            assert!(pieces.iter().all(|piece| piece.len() <= PIECE_BYTES));
-            let text = pieces.concat();
+            let chunks: Vec<Bytes> = json.clone().collect();
+            assert!(chunks.iter().all(|chunk| chunk.len() <= CHUNK_BYTES));
+            let text = chunks.concat();
             assert_eq!(text.len(), json.bytes_left());
-            assert_eq!(text, json.whole());
+            assert_eq!(text, json.into_bytes());
             let parsed: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
             assert_eq!(parsed["items"].as_array().map(Vec::len), Some(count));
             assert_eq!(parsed["items"][0]["kind"].as_str(), item_kind);

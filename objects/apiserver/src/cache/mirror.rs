@@ -22,7 +22,7 @@ impl<T: DeserializeOwned> Mirror<T> {
     }
 
     /// Returns the current objects, or `None` until the cache has been read once.
-    pub(crate) fn now(&self) -> Option<ByName<T>> {
+    pub(crate) fn current(&self) -> Option<ByName<T>> {
         self.0.lock().clone()
     }
 
@@ -30,18 +30,18 @@ impl<T: DeserializeOwned> Mirror<T> {
     pub(crate) async fn follow(&self, cache: &Cache, changed: &Notify) {
         let parse = |object: &Arc<Object>| {
             let parsed = serde_json::from_slice(&object.json()).ok()?;
-            Some((object.place().to_owned(), Arc::new(parsed)))
+            Some((object.relative_key().to_owned(), Arc::new(parsed)))
         };
-        let take = |change| {
+        let apply_change = |change| {
             let mut objects = self.0.lock();
             let objects = objects.get_or_insert_default();
             match change {
                 FollowEvent::All(all) => *objects = all.iter().filter_map(parse).collect(),
                 FollowEvent::Put(object) => objects.extend(parse(&object)),
-                FollowEvent::Gone(object) => drop(objects.remove(object.place())),
+                FollowEvent::Gone(object) => drop(objects.remove(object.relative_key())),
             }
             changed.notify_one();
         };
-        cache.follow(take).await;
+        cache.follow(apply_change).await;
     }
 }

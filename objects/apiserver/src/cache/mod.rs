@@ -53,7 +53,7 @@ pub use object::{
     Extract, InvalidObject, Object, ObjectError, ObjectShape, ReadObject, SelectableFields,
     StoredReader,
 };
-pub(crate) use query::parsed_as_uint;
+pub(crate) use query::parse_uint_error;
 pub use query::{ListPage, ListQuery, Match, Selection, WatchQuery};
 pub(crate) use restores::Restores;
 pub use watcher::{WatchEvent, WatchedObject, Watcher};
@@ -70,13 +70,13 @@ pub struct Cache {
 
 impl std::fmt::Debug for Cache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Cache({} at {})", self.shared.shape.prefix, self.passed())
+        write!(f, "Cache({} at {})", self.shared.shape.prefix, self.synced_revision())
     }
 }
 
 impl Drop for Cache {
     fn drop(&mut self) {
-        self.end();
+        self.stop();
     }
 }
 
@@ -85,12 +85,12 @@ impl Cache {
     /// When the last `Arc` is dropped, the task stops and the watchers are closed.
     #[must_use]
     pub fn start(storage: Arc<dyn Storage>, shape: ObjectShape) -> Arc<Cache> {
-        Self::start_among(storage, shape, Restores::default())
+        Self::start_in_group(storage, shape, Restores::default())
     }
 
     /// Starts a cache in a group of caches that all reload when any of them detects a restore of
     /// the store.
-    pub(crate) fn start_among(
+    pub(crate) fn start_in_group(
         storage: Arc<dyn Storage>,
         shape: ObjectShape,
         restores: Restores,
@@ -101,7 +101,7 @@ impl Cache {
     }
 
     /// Stops updating the cache and closes its watchers.
-    pub fn end(&self) {
+    pub fn stop(&self) {
         self.task.abort();
         self.shared.close();
     }
@@ -127,8 +127,8 @@ impl Cache {
     /// Returns the cached object, or its stand-in if the stored value is unreadable.
     fn entry(&self, namespace: Option<&str>, name: &str) -> Option<Arc<Object>> {
         let key = self.shape().key(namespace, name);
-        let place = key.strip_prefix(&self.shape().prefix)?;
-        self.shared.cached(place)
+        let relative_key = key.strip_prefix(&self.shape().prefix)?;
+        self.shared.cached(relative_key)
     }
 
     /// Returns the currently cached objects of a namespace, sorted by name. This is cheap enough
@@ -136,11 +136,11 @@ impl Cache {
     ///
     /// *Errors*: [`CacheError::NotReady`] if the cache is not filled within three seconds.
     pub async fn in_namespace(&self, namespace: &str) -> Result<Vec<Arc<Object>>, CacheError> {
-        let look = || self.shared.look(|state| (state.ready, state.snapshot.clone()));
-        let (is_ready, mut snapshot) = look();
+        let load = || self.shared.with_state(|state| (state.ready, state.snapshot.clone()));
+        let (is_ready, mut snapshot) = load();
         if !is_ready {
             self.ready().await?;
-            snapshot = look().1;
+            snapshot = load().1;
         }
         if snapshot.len() == 0 {
             return Ok(Vec::new());
@@ -157,12 +157,12 @@ impl Cache {
         name: &str,
         resource_version: Option<&str>,
     ) -> Result<Option<Arc<Object>>, CacheError> {
-        let asked = parse_resource_version(resource_version)?;
+        let requested = parse_resource_version(resource_version)?;
         let unset = matches!(resource_version, None | Some(""));
         if unset || !self.is_ready() {
             return self.get_stored(namespace, name).await;
         }
-        self.wait_passed(asked).await?;
+        self.wait_for_revision(requested).await?;
         match self.entry(namespace, name) {
             Some(cached) if cached.read_error().is_some() => self.get_stored(namespace, name).await,
             cached => Ok(cached),
@@ -199,20 +199,20 @@ impl Cache {
     /// that a later list on this server includes them without another round trip.
     ///
     /// *Errors*: [`CacheError::TooLargeResourceVersion`] after three seconds.
-    pub async fn wait_passed(&self, revision: Revision) -> Result<(), CacheError> {
-        self.shared.wait_passed(revision).await
+    pub async fn wait_for_revision(&self, revision: Revision) -> Result<(), CacheError> {
+        self.shared.wait_for_revision(revision).await
     }
 
     /// Returns the revision up to which the cache has applied all changes.
     #[must_use]
-    pub fn passed(&self) -> Revision {
-        self.shared.passed()
+    pub fn synced_revision(&self) -> Revision {
+        self.shared.synced_revision()
     }
 
     /// Returns the number of cached objects.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.shared.look(|state| state.snapshot.len())
+        self.shared.with_state(|state| state.snapshot.len())
     }
 
     /// Estimates the total size of up to `count_max` objects in a namespace, or in all namespaces
@@ -220,7 +220,7 @@ impl Cache {
     pub(crate) fn estimate_bytes(&self, namespace: &str, count_max: usize) -> usize {
         const SAMPLE: usize = 16;
         let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
-        let snapshot = self.shared.look(|state| state.snapshot.clone());
+        let snapshot = self.shared.with_state(|state| state.snapshot.clone());
         let (from, to) = snapshot.range(&prefix);
         let count = snapshot.distance(from, to).min(count_max);
         let sampled = count.clamp(1, SAMPLE);
@@ -231,7 +231,7 @@ impl Cache {
     /// Returns the size of the largest cached object, in one namespace or in all namespaces.
     pub(crate) fn largest_bytes(&self, namespace: Option<&str>) -> usize {
         let prefix = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
-        let snapshot = self.shared.look(|state| state.snapshot.clone());
+        let snapshot = self.shared.with_state(|state| state.snapshot.clone());
         let (from, to) = snapshot.range(&prefix);
         snapshot.between(from, to).map(|it| it.body().len()).max().unwrap_or(0)
     }
@@ -239,7 +239,7 @@ impl Cache {
     /// Returns whether the cache has been filled.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.shared.look(|state| state.ready)
+        self.shared.with_state(|state| state.ready)
     }
 
     /// Waits until the cache has been filled.
@@ -251,7 +251,7 @@ impl Cache {
 
     /// Records that the history has been compacted up to `revision`. Pages at older revisions then
     /// fail with 410, as they would without a cache.
-    pub fn compacted(&self, revision: Revision) {
-        self.shared.compacted(revision);
+    pub fn record_compaction(&self, revision: Revision) {
+        self.shared.record_compaction(revision);
     }
 }

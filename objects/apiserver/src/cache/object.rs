@@ -97,9 +97,10 @@ impl ObjectShape {
 
     /// Strips the resource's prefix from a key, leaving `namespace/name` or the name. Returns
     /// `None` if the key cannot belong to an object of this resource.
-    pub(super) fn place_of<'key>(&self, key: &'key str) -> Option<&'key str> {
-        let place = key.strip_prefix(&self.prefix)?;
-        (!place.is_empty() && place.contains('/') == self.namespaced).then_some(place)
+    pub(super) fn relative_key_of<'key>(&self, key: &'key str) -> Option<&'key str> {
+        let relative_key = key.strip_prefix(&self.prefix)?;
+        (!relative_key.is_empty() && relative_key.contains('/') == self.namespaced)
+            .then_some(relative_key)
     }
 }
 
@@ -129,16 +130,16 @@ struct StandIn {
 /// An API object in the form in which it is cached and sent to clients.
 pub struct Object {
     /// The key relative to the resource's prefix: `namespace/name`, or the name.
-    place: Box<str>,
+    relative_key: Box<str>,
     /// The offset of the name within the relative key.
-    name_at: usize,
+    name_offset: usize,
     /// The `kind` and `apiVersion` values as stored, including their JSON quotes.
     kind: Box<str>,
     api_version: Box<str>,
     revision: Revision,
     body: Bytes,
     /// The byte range of the revision's digits within the body.
-    revision_at: Range<usize>,
+    revision_range: Range<usize>,
     uid: Box<str>,
     labels: BTreeMap<String, String>,
     fields: SelectableFields,
@@ -173,13 +174,13 @@ impl Object {
         let (key, revision) = (&stored.key, stored.revision);
         let fail =
             |reason, is_encrypted| ObjectError { key: key.clone(), revision, reason, is_encrypted };
-        let Some(place) = shape.place_of(key) else {
+        let Some(relative_key) = shape.relative_key_of(key) else {
             return Err(fail(format!("no object under {:?} has such a key", shape.prefix), false));
         };
         if let Some(reason) = stored.decryption_fault() {
             return Err(fail(reason, true));
         }
-        let object = Self::lay_out(shape, place, &stored.value, revision);
+        let object = Self::parse(shape, relative_key, &stored.value, revision);
         object.map(Arc::new).map_err(|error| fail(error.to_string(), false))
     }
 
@@ -193,14 +194,14 @@ impl Object {
         last: Option<&Object>,
     ) -> Result<Arc<Object>, ObjectError> {
         let placeholder = || {
-            let place = shape.place_of(&error.key)?;
-            let metadata = match place.split_once('/') {
+            let relative_key = shape.relative_key_of(&error.key)?;
+            let metadata = match relative_key.split_once('/') {
                 Some((namespace, name)) => json!({"name": name, "namespace": namespace}),
-                None => json!({"name": place}),
+                None => json!({"name": relative_key}),
             };
             let plain = ObjectShape { fields: None, reader: None, ..shape.clone() };
             let json = json!({"metadata": metadata}).to_string();
-            Self::lay_out(&plain, place, json.as_bytes(), error.revision).ok()
+            Self::parse(&plain, relative_key, json.as_bytes(), error.revision).ok()
         };
         let object = last.map(|last| last.at_revision(error.revision)).or_else(placeholder);
         let Some(mut object) = object else { return Err(error) };
@@ -209,9 +210,9 @@ impl Object {
         Ok(Arc::new(object))
     }
 
-    fn lay_out(
+    fn parse(
         shape: &ObjectShape,
-        place: &str,
+        relative_key: &str,
         json: &[u8],
         revision: Revision,
     ) -> Result<Object, InvalidObject> {
@@ -237,15 +238,15 @@ impl Object {
             let member = find(name).map_or(&b"\"\""[..], |member| &json[member.value.clone()]);
             Ok(std::str::from_utf8(member)?.into())
         };
-        let (body, revision_at) = body(json, &top, metadata, revision)?;
+        let (body, revision_range) = body(json, &top, metadata, revision)?;
         Ok(Object {
-            place: place.into(),
-            name_at: place.find('/').map_or(0, |slash| slash + 1),
+            relative_key: relative_key.into(),
+            name_offset: relative_key.find('/').map_or(0, |slash| slash + 1),
             kind: text(b"kind")?,
             api_version: text(b"apiVersion")?,
             revision,
             body,
-            revision_at,
+            revision_range,
             uid: index.uid.into(),
             labels: index.labels.unwrap_or_default(),
             fields,
@@ -261,22 +262,22 @@ impl Object {
     pub(super) fn at_revision(&self, revision: Revision) -> Object {
         // Invariant: the body holds the object's revision.
         debug_assert_eq!(
-            &self.body[self.revision_at.clone()],
+            &self.body[self.revision_range.clone()],
             self.revision.to_string().as_bytes()
         );
         let digits = revision.to_string();
         let mut body = BytesMut::with_capacity(self.body.len() + digits.len());
-        body.put_slice(&self.body[..self.revision_at.start]);
+        body.put_slice(&self.body[..self.revision_range.start]);
         body.put_slice(digits.as_bytes());
-        body.put_slice(&self.body[self.revision_at.end..]);
+        body.put_slice(&self.body[self.revision_range.end..]);
         Object {
-            place: self.place.clone(),
-            name_at: self.name_at,
+            relative_key: self.relative_key.clone(),
+            name_offset: self.name_offset,
             kind: self.kind.clone(),
             api_version: self.api_version.clone(),
             revision,
             body: body.freeze(),
-            revision_at: self.revision_at.start..self.revision_at.start + digits.len(),
+            revision_range: self.revision_range.start..self.revision_range.start + digits.len(),
             uid: self.uid.clone(),
             labels: self.labels.clone(),
             fields: self.fields.clone(),
@@ -289,19 +290,19 @@ impl Object {
     /// Returns the namespace, if the resource is namespaced.
     #[must_use]
     pub fn namespace(&self) -> Option<&str> {
-        self.name_at.checked_sub(1).map(|end| &self.place[..end])
+        self.name_offset.checked_sub(1).map(|end| &self.relative_key[..end])
     }
 
     /// Returns the object's name.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.place[self.name_at..]
+        &self.relative_key[self.name_offset..]
     }
 
     /// Returns `namespace/name`, or just the name. Objects are sorted by this key.
     #[must_use]
-    pub fn place(&self) -> &str {
-        &self.place
+    pub fn relative_key(&self) -> &str {
+        &self.relative_key
     }
 
     /// Returns `metadata.uid`.
@@ -360,13 +361,13 @@ impl Object {
     /// Returns the object's JSON in the stored version, including the revision.
     #[must_use]
     pub fn json(&self) -> Bytes {
-        self.joined(&self.kind, &self.api_version)
+        self.json_with_type(&self.kind, &self.api_version)
     }
 
     /// Returns the object's JSON under another kind or version that has the same schema.
     #[must_use]
     pub fn json_as(&self, kind: &str, api_version: &str) -> Bytes {
-        self.joined(&format!("{kind:?}"), &format!("{api_version:?}"))
+        self.json_with_type(&format!("{kind:?}"), &format!("{api_version:?}"))
     }
 
     /// Returns the slot that caches the protobuf encoding of `part`. The first reader that needs
@@ -375,7 +376,7 @@ impl Object {
         &self.encoded.get_or_init(Box::default)[part as usize]
     }
 
-    fn joined(&self, kind: &str, api_version: &str) -> Bytes {
+    fn json_with_type(&self, kind: &str, api_version: &str) -> Bytes {
         let mut out =
             BytesMut::with_capacity(self.body.len() + kind.len() + api_version.len() + 26);
         self.put_json(&mut out, kind, api_version);
@@ -399,7 +400,7 @@ impl Object {
 
 impl fmt::Debug for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Object({} at {})", self.place, self.revision)
+        write!(f, "Object({} at {})", self.relative_key, self.revision)
     }
 }
 
@@ -415,7 +416,7 @@ fn body(
     let digits = revision.to_string();
     let mut out = BytesMut::with_capacity(json.len() + digits.len() + 24);
     out.put_slice(b"\"metadata\":{\"resourceVersion\":\"");
-    let revision_at = out.len()..out.len() + digits.len();
+    let revision_range = out.len()..out.len() + digits.len();
     out.put_slice(digits.as_bytes());
     out.put_slice(b"\"");
     for member in inner.iter().filter(|member| member.name != b"resourceVersion") {
@@ -429,5 +430,5 @@ fn body(
         out.put_slice(&json[member.whole.clone()]);
     }
     out.put_slice(b"}");
-    Ok((out.freeze(), revision_at))
+    Ok((out.freeze(), revision_range))
 }

@@ -126,12 +126,12 @@ pub(super) fn parse_resource_version(text: Option<&str>) -> Result<Revision, Cac
 /// Returns the message for an invalid `resourceVersion`. Compat: the message is Go's number parsing
 /// error, wrapped in a field error.
 pub(super) fn invalid_resource_version(text: &str) -> String {
-    format!("resourceVersion: Invalid value: {text:?}: {}", parsed_as_uint(text))
+    format!("resourceVersion: Invalid value: {text:?}: {}", parse_uint_error(text))
 }
 
 /// Returns Go's error message for a string that is not an unsigned 64-bit integer.
-pub(crate) fn parsed_as_uint(text: &str) -> String {
+pub(crate) fn parse_uint_error(text: &str) -> String {
     let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let why = if digits { "value out of range" } else { "invalid syntax" };
-    format!("strconv.ParseUint: parsing {}: {why}", crate::status::quoted(text))
+    let reason = if digits { "value out of range" } else { "invalid syntax" };
+    format!("strconv.ParseUint: parsing {}: {reason}", crate::status::quoted(text))
 }

@@ -55,7 +55,7 @@ pub(super) struct Event {
     pub(super) previous: Option<Arc<Object>>,
     /// The previous object with this change's revision. It is sent to watchers whose selector the
     /// object no longer matches.
-    left: OnceLock<Arc<Object>>,
+    deselected: OnceLock<Arc<Object>>,
     /// The serialized line for each event type, built on first use.
     lines: [OnceLock<Bytes>; 3],
 }
@@ -68,21 +68,27 @@ impl Event {
     ) -> Arc<Self> {
         // Invariant: every change but an addition replaces an object of the same place.
         assert_eq!(
-            previous.as_ref().map(|previous| previous.place()),
-            (kind != EventKind::Added).then(|| object.place()),
+            previous.as_ref().map(|previous| previous.relative_key()),
+            (kind != EventKind::Added).then(|| object.relative_key()),
             "{kind:?} event for {object:?}"
         );
-        Arc::new(Event { kind, object, previous, left: OnceLock::new(), lines: Default::default() })
+        Arc::new(Event {
+            kind,
+            object,
+            previous,
+            deselected: OnceLock::new(),
+            lines: Default::default(),
+        })
     }
 
     /// Returns the object to send to a watcher that sees this change as an event of type `kind`.
-    pub(super) fn shown(&self, kind: EventKind) -> Arc<Object> {
+    pub(super) fn object_for(&self, kind: EventKind) -> Arc<Object> {
         if kind != EventKind::Deleted || self.kind == EventKind::Deleted {
             return Arc::clone(&self.object);
         }
         let revision = self.object.revision();
         let previous = self.previous.as_ref().unwrap_or(&self.object);
-        Arc::clone(self.left.get_or_init(|| Arc::new(previous.at_revision(revision))))
+        Arc::clone(self.deselected.get_or_init(|| Arc::new(previous.at_revision(revision))))
     }
 
     /// Returns the serialized event in the stored version. All watchers that see this event type
@@ -90,7 +96,7 @@ impl Event {
     pub(super) fn line(&self, kind: EventKind) -> Bytes {
         let line = &self.lines[kind as usize];
         line.get_or_init(|| {
-            let object = self.shown(kind);
+            let object = self.object_for(kind);
             kind.line(|out| object.put_stored_json(out), object.body().len() + 64)
         })
         .clone()
@@ -152,8 +158,8 @@ impl Recent {
     }
 
     fn is_too_full(&self, now: Instant) -> bool {
-        let Some((came, _)) = self.events.front() else { return false };
-        let (count_max, bytes_max) = if now.saturating_duration_since(*came) <= RECENT_AGE {
+        let Some((arrived, _)) = self.events.front() else { return false };
+        let (count_max, bytes_max) = if now.saturating_duration_since(*arrived) <= RECENT_AGE {
             (RECENT_MAX, RECENT_BYTES_MAX)
         } else {
             (OLDER_MAX, OLDER_BYTES_MAX)
@@ -192,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_that_is_full_forgets_the_oldest_and_knows_it() {
+    fn full_ring_evicts_the_oldest_change_and_raises_its_floor() {
         let now = Instant::now();
         let mut recent = Recent::new(Revision(10), 5);
         assert_eq!(recent.after(Revision(9)), None);
@@ -211,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_the_last_75_seconds_stay_and_older_ones_while_they_are_few() {
+    fn ring_keeps_75_seconds_of_changes_and_a_limited_number_of_older_ones() {
         let begin = Instant::now();
         let at = |seconds| begin + std::time::Duration::from_secs(seconds);
         let count = 2 * OLDER_MAX as u64;
@@ -232,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn watchers_share_one_line_per_kind() {
+    fn watchers_share_one_serialized_line_per_event_type() {
         let before = object("n/a", 3);
         let event = Event::new(EventKind::Modified, object("n/a", 7), Some(before));
         let (one, two) = (event.line(EventKind::Modified), event.line(EventKind::Modified));

@@ -7,7 +7,7 @@ use super::{Cache, ListQuery, ObjectShape, Restores, WatchQuery, Watcher};
 use crate::storage::{MemoryStorage, Revision, Storage};
 
 async fn watch_from(cache: &Cache, revision: Revision) -> Watcher {
-    cache.wait_passed(revision).await.expect("passed");
+    cache.wait_for_revision(revision).await.expect("passed");
     let query = WatchQuery { resource_version: Some(revision.to_string()), ..Default::default() };
     cache.watch(query).await.expect("opened")
 }
@@ -20,7 +20,7 @@ async fn assert_expires(watcher: &mut Watcher) {
 /// Stops the store and restores it from a snapshot. New watches fail until the test allows them
 /// again.
 fn restore(storage: &Breakable, snapshot: &MemoryStorage) {
-    storage.refuse(true);
+    storage.reject_watches(true);
     storage.cut();
     storage.memory.restore(snapshot);
 }
@@ -36,9 +36,9 @@ fn app_of(cache: &Cache, name: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_store_at_an_older_revision_reloads_every_cache() {
+async fn restore_to_an_older_revision_reloads_every_cache() {
     let (storage, restores) = (Breakable::new(), Restores::default());
-    let start = |shape| Cache::start_among(Arc::clone(&storage) as _, shape, restores.clone());
+    let start = |shape| Cache::start_in_group(Arc::clone(&storage) as _, shape, restores.clone());
     let things = start(shape());
     let others = start(ObjectShape { prefix: "/others/".to_owned(), ..shape() });
     let first = storage.put("a/x", "web", "n").await;
@@ -48,7 +48,7 @@ async fn a_store_at_an_older_revision_reloads_every_cache() {
     let last = storage.put("a/y", "web", "n").await;
     let mut watcher = watch_from(&things, last).await;
     restore(&storage, &snapshot);
-    storage.refuse(false);
+    storage.reject_watches(false);
     assert_expires(&mut watcher).await;
     assert_expires(&mut other_watcher).await;
     assert_eq!((app_of(&things, "x").is_some(), app_of(&things, "y")), (true, None));
@@ -57,24 +57,24 @@ async fn a_store_at_an_older_revision_reloads_every_cache() {
 }
 
 #[tokio::test]
-async fn a_restore_is_noticed_after_the_store_has_passed_the_cached_revision() {
+async fn restore_is_detected_even_if_the_store_has_passed_the_cached_revision() {
     // The new history writes either a different key, or the same key at the same revision.
-    for (place, wanted) in [("a/z", None), ("a/y", Some("new".to_owned()))] {
+    for (relative_key, wanted) in [("a/z", None), ("a/y", Some("new".to_owned()))] {
         let storage = Breakable::new();
         let (cache, snapshot) = (storage.cache().await, snapshot_of(&storage));
         let last = storage.put("a/y", "lost", "n").await;
         let mut watcher = watch_from(&cache, last).await;
         restore(&storage, &snapshot);
-        assert_eq!(storage.put(place, "new", "n").await, last);
+        assert_eq!(storage.put(relative_key, "new", "n").await, last);
         storage.put("a/later", "new", "n").await;
-        storage.refuse(false);
+        storage.reject_watches(false);
         assert_expires(&mut watcher).await;
         assert_eq!(app_of(&cache, "y"), wanted);
     }
 }
 
 #[tokio::test]
-async fn a_consistent_list_notices_a_restore_while_no_watch_can_be_opened() {
+async fn consistent_list_detects_a_restore_while_watches_are_unavailable() {
     let storage = Breakable::new();
     let (cache, snapshot) = (storage.cache().await, snapshot_of(&storage));
     let mut watcher = watch_from(&cache, storage.put("a/x", "web", "n").await).await;
@@ -84,15 +84,15 @@ async fn a_consistent_list_notices_a_restore_while_no_watch_can_be_opened() {
 }
 
 #[tokio::test]
-async fn a_reconnect_to_the_same_history_ends_no_watch() {
+async fn reconnect_without_a_restore_keeps_watchers_open() {
     let storage = Breakable::new();
     storage.memory.create("/things/no-namespace", "{}".into(), None).await.expect("written");
     storage.memory.create("/things/a/garbage", "?".into(), None).await.expect("written");
     let cache = storage.cache().await;
     let mut watcher = watch_from(&cache, storage.put("a/x", "web", "n").await).await;
-    storage.refuse(true);
+    storage.reject_watches(true);
     storage.cut();
     let deleted = storage.delete("a/x").await;
-    storage.refuse(false);
+    storage.reject_watches(false);
     assert_eq!(next_event(&mut watcher).await, format!("DELETED a/x at {deleted}"));
 }

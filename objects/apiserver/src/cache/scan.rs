@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_found_whatever_their_values_hold() {
+    fn finds_members_despite_nested_values_and_escapes() {
         let json = r#" { "a" : "x\"}{", "b":[1,{"q":"]"}], "c":{"d":{}} ,"e":-1.5e3,"f":null }"#;
         assert_eq!(names(json).expect("whole"), ["a", "b", "c", "e", "f"]);
         let found = members(json.as_bytes(), 0).expect("whole");
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_whole_object_has_no_members() {
+    fn incomplete_or_non_object_json_is_rejected() {
         for json in
             ["", "[]", "{", "{\"a\"", "{\"a\":", "{\"a\":1", "{\"a\":\"", "{\"a\":[}", "{a:1}"]
         {

@@ -32,8 +32,8 @@ pub(super) struct SnapshotPosition {
 
 impl CacheSnapshot {
     /// Builds a snapshot from objects that are already sorted.
-    pub(super) fn of_sorted(objects: Vec<Arc<Object>>) -> Self {
-        debug_assert!(objects.is_sorted_by(|a, b| a.place() < b.place()));
+    pub(super) fn from_sorted(objects: Vec<Arc<Object>>) -> Self {
+        debug_assert!(objects.is_sorted_by(|a, b| a.relative_key() < b.relative_key()));
         let count = objects.len();
         // Fill chunks only halfway, to leave space for later inserts.
         let chunks = objects.chunks(CHUNK_MAX / 2).map(|chunk| Arc::new(chunk.to_vec())).collect();
@@ -46,27 +46,27 @@ impl CacheSnapshot {
     }
 
     /// Returns the object with the given relative key.
-    pub(super) fn get(&self, place: &str) -> Option<&Arc<Object>> {
-        let chunk = self.chunks.get(self.chunk_of(place)?)?;
-        let index = chunk.binary_search_by(|object| object.place().cmp(place)).ok()?;
+    pub(super) fn get(&self, key: &str) -> Option<&Arc<Object>> {
+        let chunk = self.chunks.get(self.chunk_of(key)?)?;
+        let index = chunk.binary_search_by(|object| object.relative_key().cmp(key)).ok()?;
         chunk.get(index)
     }
 
     /// Inserts an object, and returns the object that it replaces, if any.
     pub(super) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         let chunks = Arc::make_mut(&mut self.chunks);
-        let Some(at) = chunk_of(chunks, object.place()) else {
+        let Some(at) = chunk_of(chunks, object.relative_key()) else {
             chunks.push(Arc::new(vec![object]));
             self.count += 1;
             return None;
         };
         // Invariant: objects are in order across chunks, too.
         debug_assert!(
-            chunks.get(at + 1).is_none_or(|next| object.place() < next[0].place()),
+            chunks.get(at + 1).is_none_or(|next| object.relative_key() < next[0].relative_key()),
             "{object:?} does not belong in chunk {at}"
         );
         let chunk = Arc::make_mut(&mut chunks[at]);
-        match chunk.binary_search_by(|other| other.place().cmp(object.place())) {
+        match chunk.binary_search_by(|other| other.relative_key().cmp(object.relative_key())) {
             Ok(index) => Some(std::mem::replace(&mut chunk[index], object)),
             Err(index) => {
                 assert!(chunk.len() <= CHUNK_MAX, "chunk {at} has {} objects", chunk.len());
@@ -82,12 +82,12 @@ impl CacheSnapshot {
     }
 
     /// Removes and returns the object with the given relative key.
-    pub(super) fn remove(&mut self, place: &str) -> Option<Arc<Object>> {
-        self.get(place)?;
+    pub(super) fn remove(&mut self, key: &str) -> Option<Arc<Object>> {
+        self.get(key)?;
         let chunks = Arc::make_mut(&mut self.chunks);
-        let at = chunk_of(chunks, place)?;
+        let at = chunk_of(chunks, key)?;
         let chunk = Arc::make_mut(&mut chunks[at]);
-        let index = chunk.binary_search_by(|object| object.place().cmp(place)).ok()?;
+        let index = chunk.binary_search_by(|object| object.relative_key().cmp(key)).ok()?;
         let removed = chunk.remove(index);
         if chunk.is_empty() {
             chunks.remove(at);
@@ -97,17 +97,17 @@ impl CacheSnapshot {
         Some(removed)
     }
 
-    fn chunk_of(&self, place: &str) -> Option<usize> {
-        chunk_of(&self.chunks, place)
+    fn chunk_of(&self, key: &str) -> Option<usize> {
+        chunk_of(&self.chunks, key)
     }
 
     /// Returns the position of the first object whose relative key is not less than the given key.
-    pub(super) fn seek(&self, place: &str) -> SnapshotPosition {
-        let Some(chunk) = self.chunk_of(place) else {
+    pub(super) fn seek(&self, key: &str) -> SnapshotPosition {
+        let Some(chunk) = self.chunk_of(key) else {
             return SnapshotPosition { chunk: 0, index: 0 };
         };
-        let index = self.chunks[chunk].partition_point(|object| object.place() < place);
-        self.normal(SnapshotPosition { chunk, index })
+        let index = self.chunks[chunk].partition_point(|object| object.relative_key() < key);
+        self.normalize(SnapshotPosition { chunk, index })
     }
 
     /// Returns the position after the last object.
@@ -120,7 +120,7 @@ impl CacheSnapshot {
         if prefix.is_empty() {
             return (SnapshotPosition { chunk: 0, index: 0 }, self.end());
         }
-        (self.seek(prefix), self.seek(&behind(prefix)))
+        (self.seek(prefix), self.seek(&prefix_end(prefix)))
     }
 
     /// Returns the object at a position, together with the next position.
@@ -130,7 +130,7 @@ impl CacheSnapshot {
     ) -> Option<(&Arc<Object>, SnapshotPosition)> {
         let object = self.chunks.get(position.chunk)?.get(position.index)?;
         let next = SnapshotPosition { index: position.index + 1, ..position };
-        Some((object, self.normal(next)))
+        Some((object, self.normalize(next)))
     }
 
     /// Iterates over the objects between two positions.
@@ -149,16 +149,16 @@ impl CacheSnapshot {
 
     /// Returns the number of objects between two positions.
     pub(super) fn distance(&self, from: SnapshotPosition, to: SnapshotPosition) -> usize {
-        self.before(to).saturating_sub(self.before(from))
+        self.count_before(to).saturating_sub(self.count_before(from))
     }
 
-    fn before(&self, position: SnapshotPosition) -> usize {
+    fn count_before(&self, position: SnapshotPosition) -> usize {
         let whole: usize = self.chunks.iter().take(position.chunk).map(|chunk| chunk.len()).sum();
         whole + position.index
     }
 
     /// Normalizes a position at the end of a chunk to the start of the next chunk.
-    fn normal(&self, position: SnapshotPosition) -> SnapshotPosition {
+    fn normalize(&self, position: SnapshotPosition) -> SnapshotPosition {
         match self.chunks.get(position.chunk) {
             Some(chunk) if position.index >= chunk.len() => {
                 SnapshotPosition { chunk: position.chunk + 1, index: 0 }
@@ -170,15 +170,16 @@ impl CacheSnapshot {
 
 /// Returns the index of the chunk that contains or would contain the key, or `None` if there are no
 /// chunks.
-fn chunk_of(chunks: &[Arc<Chunk>], place: &str) -> Option<usize> {
-    let first = |chunk: &Arc<Chunk>| chunk.first().is_some_and(|object| object.place() <= place);
-    let behind = chunks.partition_point(first);
-    (!chunks.is_empty()).then(|| behind.saturating_sub(1))
+fn chunk_of(chunks: &[Arc<Chunk>], key: &str) -> Option<usize> {
+    let first =
+        |chunk: &Arc<Chunk>| chunk.first().is_some_and(|object| object.relative_key() <= key);
+    let after = chunks.partition_point(first);
+    (!chunks.is_empty()).then(|| after.saturating_sub(1))
 }
 
 /// Returns the smallest key greater than all keys with `prefix`. The prefix ends with `/`, and the
 /// byte after `/` is `0`.
-fn behind(prefix: &str) -> String {
+fn prefix_end(prefix: &str) -> String {
     let stem = prefix.strip_suffix('/').unwrap_or(prefix);
     format!("{stem}0")
 }
@@ -207,7 +208,7 @@ mod tests {
         ]
     }
 
-    fn place(number: u16) -> String {
+    fn test_key(number: u16) -> String {
         // These namespace names share a prefix and continue with bytes just below and above the
         // slash.
         let namespaces = ["a", "a-b", "a.b", "a0", "b"];
@@ -219,19 +220,20 @@ mod tests {
     fn check(snapshot: &CacheSnapshot, model: &Model) {
         let all = snapshot.range("");
         let seen = snapshot.between(all.0, all.1);
-        let seen: Vec<_> = seen.map(|o| (o.place().to_owned(), o.revision().0)).collect();
-        let wanted: Vec<_> = model.iter().map(|(place, at)| (place.clone(), *at)).collect();
+        let seen: Vec<_> = seen.map(|o| (o.relative_key().to_owned(), o.revision().0)).collect();
+        let wanted: Vec<_> =
+            model.iter().map(|(object_key, at)| (object_key.clone(), *at)).collect();
         assert_eq!(seen, wanted);
         assert_eq!(snapshot.len(), model.len());
         for prefix in ["a/", "a-b/", "b/", "none/"] {
             let (from, to) = snapshot.range(prefix);
             let wanted: Vec<_> = model.keys().filter(|key| key.starts_with(prefix)).collect();
-            let seen: Vec<_> = snapshot.between(from, to).map(|o| o.place()).collect();
+            let seen: Vec<_> = snapshot.between(from, to).map(|o| o.relative_key()).collect();
             assert_eq!(seen, wanted);
             assert_eq!(snapshot.distance(from, to), wanted.len());
         }
-        for (place, revision) in model.iter().step_by(17) {
-            assert_eq!(snapshot.get(place).map(|o| o.revision().0), Some(*revision));
+        for (object_key, revision) in model.iter().step_by(17) {
+            assert_eq!(snapshot.get(object_key).map(|o| o.revision().0), Some(*revision));
         }
     }
 
@@ -239,7 +241,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_snapshot_is_an_ordered_map_and_later_changes_do_not_touch_it(
+        fn snapshot_behaves_like_an_ordered_map_and_clones_are_isolated(
             steps in proptest::collection::vec(step(), 1..3000)
         ) {
             let (mut snapshot, mut model) = (CacheSnapshot::default(), Model::new());
@@ -248,13 +250,13 @@ mod tests {
                 let revision = at as u64 + 1;
                 match step {
                     SnapshotStep::Insert(number) => {
-                        let place = place(number);
+                        let place = test_key(number);
                         let before = snapshot.insert(object(&place, revision));
                         let expected = model.insert(place, revision);
                         prop_assert_eq!(before.map(|o| o.revision().0), expected);
                     }
                     SnapshotStep::Remove(number) => {
-                        let place = place(number);
+                        let place = test_key(number);
                         let before = snapshot.remove(&place).map(|o| o.revision().0);
                         prop_assert_eq!(before, model.remove(&place));
                     }
@@ -272,9 +274,9 @@ mod tests {
     }
 
     #[test]
-    fn objects_in_order_make_the_snapshot_that_inserting_them_makes() {
+    fn snapshot_built_from_sorted_objects_matches_the_model() {
         let objects: Vec<_> = (0..1000).map(|at| object(&format!("n/{at:04}"), at + 1)).collect();
-        let snapshot = CacheSnapshot::of_sorted(objects);
+        let snapshot = CacheSnapshot::from_sorted(objects);
         let model = (0..1000).map(|at| (format!("n/{at:04}"), at + 1)).collect();
         check(&snapshot, &model);
     }

@@ -1,8 +1,8 @@
 //! The state shared by a cache's readers and its single writer.
 //!
-//! Invariants: only the cache's task writes. The snapshot, the recent changes and `passed` change
-//! together, under one lock that is held only to swap pointers. Readers are notified after the lock
-//! is released, when the change is visible.
+//! Invariants: only the cache's task writes. The snapshot, the recent changes and `synced_revision`
+//! change together, under one lock that is held only to swap pointers. Readers are notified after
+//! the lock is released, when the change is visible.
 //!
 //! Must not know: the readers.
 
@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
-use super::limits::{ASK_AGAIN, FRESH_TIMEOUT, RETRY_AFTER_SECONDS, STATES_MAX};
+use super::limits::{FRESH_TIMEOUT, PROGRESS_RETRY_INTERVAL, RETRY_AFTER_SECONDS, STATES_MAX};
 use super::recent::{Event, EventKind, Recent};
 use super::snapshot::CacheSnapshot;
 use super::{CacheError, Object, ObjectShape, Restores};
@@ -25,14 +25,14 @@ pub(super) struct SharedCache {
     pub(super) storage: Arc<dyn Storage>,
     state: RwLock<CacheState>,
     /// A channel that mirrors the revision in `state`, so that readers can wait for a revision.
-    passed: watch::Sender<Revision>,
+    synced: watch::Sender<Revision>,
     /// A counter that is incremented on every change and every reload, to wake watchers.
-    moved: watch::Sender<u64>,
+    changes: watch::Sender<u64>,
     /// A signal that a reader is waiting for a revision. The task then requests a progress
     /// notification from the store.
-    pub(super) wanted: Notify,
+    pub(super) progress_needed: Notify,
     /// Whether the store responds to progress requests.
-    pub(super) tells_progress: AtomicBool,
+    pub(super) supports_progress: AtomicBool,
     /// Whether the last attempt to fill the cache found too many undecryptable objects.
     pub(super) lacks_key: AtomicBool,
     pub(super) restores: Restores,
@@ -42,10 +42,10 @@ pub(super) struct SharedCache {
 pub(super) struct CacheState {
     /// A counter that is incremented on every reload. Watchers from an earlier generation have
     /// missed changes.
-    pub(super) life: u64,
+    pub(super) generation: u64,
     pub(super) ready: bool,
     pub(super) closed: bool,
-    pub(super) passed: Revision,
+    pub(super) synced: Revision,
     pub(super) snapshot: CacheSnapshot,
     pub(super) recent: Recent,
     /// The stand-ins for unreadable values in the snapshot, by relative key.
@@ -66,16 +66,16 @@ pub(super) struct CacheUpdate {
     pub(super) snapshot: CacheSnapshot,
     pub(super) events: Vec<Arc<Event>>,
     /// The revision that the store's watch has reached, if known.
-    pub(super) passed: Revision,
+    pub(super) synced: Revision,
 }
 
 impl SharedCache {
     pub(super) fn new(storage: Arc<dyn Storage>, shape: ObjectShape, restores: Restores) -> Self {
         let state = CacheState {
-            life: 0,
+            generation: 0,
             ready: false,
             closed: false,
-            passed: Revision::NONE,
+            synced: Revision::NONE,
             snapshot: CacheSnapshot::default(),
             recent: Recent::new(Revision::NONE, 0),
             unreadable: BTreeMap::new(),
@@ -89,129 +89,130 @@ impl SharedCache {
             shape,
             storage,
             state: RwLock::new(state),
-            passed: watch::Sender::new(Revision::NONE),
-            moved: watch::Sender::new(0),
-            wanted: Notify::new(),
-            tells_progress: AtomicBool::new(true),
+            synced: watch::Sender::new(Revision::NONE),
+            changes: watch::Sender::new(0),
+            progress_needed: Notify::new(),
+            supports_progress: AtomicBool::new(true),
             lacks_key: AtomicBool::new(false),
             restores,
         }
     }
 
     /// Calls a function with the state under the read lock. The function must return quickly.
-    pub(super) fn look<T>(&self, at: impl FnOnce(&CacheState) -> T) -> T {
-        at(&self.state.read())
+    pub(super) fn with_state<T>(&self, reader: impl FnOnce(&CacheState) -> T) -> T {
+        reader(&self.state.read())
     }
 
     /// Subscribes to changes of the cache.
-    pub(super) fn moved(&self) -> watch::Receiver<u64> {
-        self.moved.subscribe()
+    pub(super) fn subscribe(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
     }
 
     /// Replaces the contents with a full snapshot at `revision`, which starts a new generation.
     pub(super) fn fill(&self, snapshot: CacheSnapshot, revision: Revision, restores_seen: u64) {
         let (from, to) = snapshot.range("");
         let unreadable = snapshot.between(from, to).filter(|it| it.read_error().is_some());
-        let unreadable = unreadable.map(|it| (it.place().to_owned(), Arc::clone(it))).collect();
+        let unreadable =
+            unreadable.map(|it| (it.relative_key().to_owned(), Arc::clone(it))).collect();
         let mut state = self.state.write();
         if std::mem::replace(&mut state.restores_seen, restores_seen) != restores_seen {
-            state.lost_until = state.lost_until.max(state.passed);
+            state.lost_until = state.lost_until.max(state.synced);
             state.compacted = Revision::NONE;
         }
         state.unreadable = unreadable;
-        state.life += 1;
+        state.generation += 1;
         state.ready = true;
-        state.passed = revision;
+        state.synced = revision;
         state.since = revision;
         state.snapshot = snapshot;
         state.earlier.clear();
         state.recent = Recent::new(revision, state.recent.end());
         drop(state);
-        self.tell(revision);
+        self.notify_readers(revision);
     }
 
     /// Publishes a batch of changes and wakes the readers.
-    pub(super) fn advance(&self, step: CacheUpdate) {
-        let count = |kind| step.events.iter().filter(|event| event.kind == kind).count();
+    pub(super) fn advance(&self, update: CacheUpdate) {
+        let count = |kind| update.events.iter().filter(|event| event.kind == kind).count();
         let (added, deleted) = (count(EventKind::Added), count(EventKind::Deleted));
         let mut state = self.state.write();
         assert!(state.ready, "the cache of {} advances before it is filled", self.shape.prefix);
         // Invariant: only the cache's task writes, so the events explain the whole difference.
         assert_eq!(
             state.snapshot.len() + added,
-            step.snapshot.len() + deleted,
+            update.snapshot.len() + deleted,
             "the events of {} do not lead to its new snapshot",
             self.shape.prefix
         );
-        if let Some(first) = step.events.first() {
+        if let Some(first) = update.events.first() {
             let until = Revision(first.object.revision().0.saturating_sub(1));
-            let before = std::mem::replace(&mut state.snapshot, step.snapshot);
+            let before = std::mem::replace(&mut state.snapshot, update.snapshot);
             let since = state.since;
             state.earlier.push_back((since, until, before));
             if state.earlier.len() > STATES_MAX {
                 state.earlier.pop_front();
             }
-            state.since = step.events.last().map_or(since, |last| last.object.revision());
+            state.since = update.events.last().map_or(since, |last| last.object.revision());
         }
-        state.passed = state.passed.max(step.passed);
-        let passed = state.passed;
+        state.synced = state.synced.max(update.synced);
+        let synced = state.synced;
         let now = std::time::Instant::now();
-        for event in step.events {
+        for event in update.events {
             let object = &event.object;
             if object.read_error().is_some() && event.kind != EventKind::Deleted {
-                state.unreadable.insert(object.place().to_owned(), Arc::clone(object));
+                state.unreadable.insert(object.relative_key().to_owned(), Arc::clone(object));
             } else {
-                state.unreadable.remove(object.place());
+                state.unreadable.remove(object.relative_key());
             }
             state.recent.push(event, now);
         }
         // Invariant: a reader who waits for a revision finds the snapshot that includes it.
-        assert!(state.since <= passed, "the snapshot of {} is ahead of {passed}", state.since);
+        assert!(state.since <= synced, "the snapshot of {} is ahead of {synced}", state.since);
         assert!(state.unreadable.len() <= state.snapshot.len(), "a stand-in outlived its object");
         drop(state);
-        self.tell(passed);
+        self.notify_readers(synced);
     }
 
     /// Closes all watchers because the cache is shutting down.
     pub(super) fn close(&self) {
         self.state.write().closed = true;
-        self.moved.send_modify(|count| *count += 1);
+        self.changes.send_modify(|count| *count += 1);
     }
 
-    pub(super) fn compacted(&self, revision: Revision) {
+    pub(super) fn record_compaction(&self, revision: Revision) {
         let mut state = self.state.write();
         state.compacted = state.compacted.max(revision);
         state.earlier.retain(|(_, until, _)| *until >= revision);
     }
 
-    fn tell(&self, passed: Revision) {
-        self.passed.send_replace(passed);
-        self.moved.send_modify(|count| *count += 1);
+    fn notify_readers(&self, synced: Revision) {
+        self.synced.send_replace(synced);
+        self.changes.send_modify(|count| *count += 1);
     }
 
-    pub(super) fn passed(&self) -> Revision {
-        *self.passed.borrow()
+    pub(super) fn synced_revision(&self) -> Revision {
+        *self.synced.borrow()
     }
 
     /// Waits until the cache has reached `revision`.
     ///
     /// *Errors*: the revision is not reached within three seconds.
-    pub(super) async fn wait_passed(&self, revision: Revision) -> Result<(), CacheError> {
-        let mut passed = self.passed.subscribe();
+    pub(super) async fn wait_for_revision(&self, revision: Revision) -> Result<(), CacheError> {
+        let mut synced = self.synced.subscribe();
         let end = tokio::time::Instant::now() + FRESH_TIMEOUT;
         loop {
-            if *passed.borrow_and_update() >= revision {
+            if *synced.borrow_and_update() >= revision {
                 return Ok(());
             }
-            self.wanted.notify_one();
-            let waiting = passed.wait_for(|passed| *passed >= revision);
-            if tokio::time::timeout(ASK_AGAIN, waiting).await.is_ok() {
+            self.progress_needed.notify_one();
+            let waiting = synced.wait_for(|synced| *synced >= revision);
+            if tokio::time::timeout(PROGRESS_RETRY_INTERVAL, waiting).await.is_ok() {
                 return Ok(());
             }
             if tokio::time::Instant::now() >= end {
                 return Err(CacheError::TooLargeResourceVersion {
-                    asked: revision,
-                    current: self.passed(),
+                    requested: revision,
+                    current: self.synced_revision(),
                     retry_after_seconds: RETRY_AFTER_SECONDS,
                 });
             }
@@ -222,11 +223,11 @@ impl SharedCache {
     ///
     /// *Errors*: the cache is not filled within three seconds.
     pub(super) async fn wait_ready(&self) -> Result<(), CacheError> {
-        let mut moved = self.moved();
+        let mut changes = self.subscribe();
         let ready = async {
-            while !self.look(|state| state.ready) {
+            while !self.with_state(|state| state.ready) {
                 // The sender lives as long as `self`.
-                let _ = moved.changed().await;
+                let _ = changes.changed().await;
             }
         };
         tokio::time::timeout(FRESH_TIMEOUT, ready).await.map_err(|_| CacheError::NotReady)
@@ -236,7 +237,7 @@ impl SharedCache {
 impl CacheState {
     /// Returns the snapshot at exactly this revision, if the cache still has it.
     pub(super) fn at(&self, revision: Revision) -> Option<CacheSnapshot> {
-        if revision > self.passed || revision < self.compacted || !self.ready {
+        if revision > self.synced || revision < self.compacted || !self.ready {
             return None;
         }
         if revision >= self.since {

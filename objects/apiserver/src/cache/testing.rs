@@ -10,7 +10,7 @@ pub(super) use crate::storage::testing::Breakable;
 use crate::storage::{Revision, Storage, StorageError, StoredValue, WriteOutcome};
 
 /// The timeout for any wait in these tests.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the shape of a namespaced test resource whose only selectable field is `spec.node`.
 pub(super) fn shape() -> ObjectShape {
@@ -35,10 +35,10 @@ pub(super) fn value(name: &str, app: &str, node: &str) -> Bytes {
 }
 
 /// Builds a cached object with the given relative key and revision.
-pub(super) fn object(place: &str, revision: u64) -> Arc<Object> {
+pub(super) fn object(relative_key: &str, revision: u64) -> Arc<Object> {
     let stored = StoredValue {
-        key: format!("/things/{place}"),
-        value: value(place, "web", "n1"),
+        key: format!("/things/{relative_key}"),
+        value: value(relative_key, "web", "n1"),
         revision: Revision(revision),
         create_revision: Revision(revision),
     };
@@ -54,23 +54,23 @@ impl Breakable {
     }
 
     /// Creates or overwrites an object.
-    pub(super) async fn put(&self, place: &str, app: &str, node: &str) -> Revision {
-        let key = format!("/things/{place}");
+    pub(super) async fn put(&self, relative_key: &str, app: &str, node: &str) -> Revision {
+        let key = format!("/things/{relative_key}");
         let before = self.memory.get(&key).await.expect("memory").stored;
         let expected = before.map_or(Revision::NONE, |stored| stored.revision);
-        let name = place.rsplit('/').next().unwrap_or(place);
-        done(self.memory.replace(&key, expected, value(name, app, node), None).await)
+        let name = relative_key.rsplit('/').next().unwrap_or(relative_key);
+        written_revision(self.memory.replace(&key, expected, value(name, app, node), None).await)
     }
 
     /// Removes an object.
-    pub(super) async fn delete(&self, place: &str) -> Revision {
-        let key = format!("/things/{place}");
+    pub(super) async fn delete(&self, relative_key: &str) -> Revision {
+        let key = format!("/things/{relative_key}");
         let before = self.memory.get(&key).await.expect("memory").stored.expect("it exists");
-        done(self.memory.delete_if(&key, before.revision).await)
+        written_revision(self.memory.delete_if(&key, before.revision).await)
     }
 }
 
-fn done(written: Result<WriteOutcome, StorageError>) -> Revision {
+fn written_revision(written: Result<WriteOutcome, StorageError>) -> Revision {
     match written {
         Ok(WriteOutcome::Done { revision }) => revision,
         other => panic!("not written: {other:?}"),
@@ -79,7 +79,7 @@ fn done(written: Result<WriteOutcome, StorageError>) -> Revision {
 
 /// Returns a summary of the watcher's next event, such as `ADDED a/x at 5`.
 pub(super) async fn next_event(watcher: &mut Watcher) -> String {
-    let event = tokio::time::timeout(PATIENCE, watcher.next()).await.expect("an event in time");
+    let event = tokio::time::timeout(TEST_TIMEOUT, watcher.next()).await.expect("an event in time");
     let (kind, object) = match event {
         None => return "END".to_owned(),
         Some(WatchEvent::Added(object)) => ("ADDED", object),
@@ -95,5 +95,5 @@ pub(super) async fn next_event(watcher: &mut Watcher) -> String {
     let object = object.object();
     let written = &line["object"]["metadata"]["resourceVersion"];
     assert_eq!(written.as_str(), Some(object.revision().to_string().as_str()));
-    format!("{kind} {} at {}", object.place(), object.revision())
+    format!("{kind} {} at {}", object.relative_key(), object.revision())
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::limits::{RECENT_BYTES_MAX, RECENT_MIN, STATES_MAX};
-use super::testing::{Breakable, PATIENCE, next_event, shape, value};
+use super::testing::{Breakable, TEST_TIMEOUT, next_event, shape, value};
 use super::{Cache, CacheError, ListPage, ListQuery, Match, Selection, WatchQuery};
 use crate::storage::{Revision, Storage, StoredValue};
 
-fn places(listed: &ListPage) -> Vec<&str> {
-    listed.items.iter().map(|item| item.place()).collect()
+fn keys(listed: &ListPage) -> Vec<&str> {
+    listed.items.iter().map(|item| item.relative_key()).collect()
 }
 
 fn at(revision: impl ToString) -> Option<String> {
@@ -28,7 +28,7 @@ async fn list(cache: &Cache, query: ListQuery) -> ListPage {
 // Tests of lists and gets.
 
 #[tokio::test]
-async fn what_was_written_anywhere_is_listed_by_every_cache_at_once() {
+async fn consistent_list_on_every_cache_includes_the_latest_write() {
     let storage = Breakable::new();
     let caches = [storage.cache().await, storage.cache().await, storage.cache().await];
     for round in 0..50 {
@@ -42,7 +42,7 @@ async fn what_was_written_anywhere_is_listed_by_every_cache_at_once() {
 }
 
 #[tokio::test]
-async fn a_consistent_list_waits_for_a_watch_that_lags() {
+async fn consistent_list_waits_for_a_lagging_watch() {
     let storage = Breakable::new();
     let cache = storage.cache().await;
     storage.hold(true);
@@ -53,7 +53,7 @@ async fn a_consistent_list_waits_for_a_watch_that_lags() {
         tokio::task::yield_now().await;
         storage.hold(false);
     });
-    assert_eq!(places(&listed), ["a/x"]);
+    assert_eq!(keys(&listed), ["a/x"]);
     assert_eq!(list(&cache, query).await.items.len(), 1);
 }
 
@@ -64,36 +64,36 @@ async fn a_consistent_list_reads_the_store_when_the_watch_does_not_catch_up() {
     storage.hold(true);
     let revision = storage.put("a/x", "web", "n").await;
     let listed = list(&cache, ListQuery::default()).await;
-    assert_eq!((places(&listed), listed.revision), (vec!["a/x"], revision));
+    assert_eq!((keys(&listed), listed.revision), (vec!["a/x"], revision));
 }
 
 #[tokio::test]
-async fn a_consistent_list_does_not_wait_for_a_watch_that_cannot_tell_how_far_it_is() {
+async fn consistent_list_does_not_wait_if_the_store_reports_no_progress() {
     let storage = Breakable::new();
     storage.silence();
     let cache = storage.cache().await;
     // Seeing a first change proves that the cache's watch is open.
     let first = storage.put("a/x", "web", "n").await;
-    cache.wait_passed(first).await.expect("passed by the event");
+    cache.wait_for_revision(first).await.expect("passed by the event");
     storage.hold(true);
     storage.put("a/y", "web", "n").await;
     let listed = tokio::time::timeout(Duration::from_secs(1), list(&cache, ListQuery::default()));
-    assert_eq!(places(&listed.await.expect("at once")), ["a/x", "a/y"]);
+    assert_eq!(keys(&listed.await.expect("at once")), ["a/x", "a/y"]);
 }
 
 #[tokio::test]
-async fn an_idle_cache_learns_of_writes_elsewhere_by_progress() {
+async fn idle_cache_advances_its_revision_through_progress_notifications() {
     let storage = Breakable::new();
     let cache = storage.cache().await;
     let other = storage.memory.create("/others/a", value("a", "b", "c"), None).await;
     assert!(other.is_ok());
     let newest = storage.memory.current_revision().await.expect("memory");
-    cache.wait_passed(newest).await.expect("passed without an event");
-    assert!(cache.passed() >= newest);
+    cache.wait_for_revision(newest).await.expect("passed without an event");
+    assert!(cache.synced_revision() >= newest);
 }
 
 #[tokio::test]
-async fn a_get_is_the_newest_unless_an_older_one_will_do() {
+async fn get_returns_the_latest_object_unless_a_resource_version_is_set() {
     let storage = Breakable::new();
     let first = storage.put("a/x", "web", "n").await;
     let cache = storage.cache().await;
@@ -109,15 +109,15 @@ async fn a_get_is_the_newest_unless_an_older_one_will_do() {
     assert_eq!(revision(Some(&first.to_string())).await, first);
     assert!(matches!(cache.get(Some("b"), "x", None).await, Ok(None)));
     let future = cache.get(Some("a"), "x", Some(&(second.0 + 9).to_string())).await;
-    let Err(CacheError::TooLargeResourceVersion { asked, retry_after_seconds: 1, .. }) = future
+    let Err(CacheError::TooLargeResourceVersion { requested, retry_after_seconds: 1, .. }) = future
     else {
         panic!("{future:?}")
     };
-    assert_eq!(asked, Revision(second.0 + 9));
+    assert_eq!(requested, Revision(second.0 + 9));
 }
 
 #[tokio::test]
-async fn pages_under_writes_are_one_consistent_state_from_cache_and_from_store() {
+async fn pagination_stays_consistent_during_writes_from_cache_and_from_store() {
     let storage = Breakable::new();
     for number in 0..60 {
         storage.put(&format!("a/x{number:02}"), "old", "n").await;
@@ -138,21 +138,21 @@ async fn pages_under_writes_are_one_consistent_state_from_cache_and_from_store()
                 storage.put(&format!("a/y{}", seen.len() + write), "new", "n").await;
             }
             let newest = storage.memory.current_revision().await.expect("memory");
-            cache.wait_passed(newest).await.expect("passed");
+            cache.wait_for_revision(newest).await.expect("passed");
             let query = ListQuery { continue_token: Some(token), ..query.clone() };
             page = list(&cache, query).await;
             assert_eq!(page.revision, revision);
             seen.extend(page.items.clone());
         }
         let key = |list: &[Arc<super::Object>]| -> Vec<_> {
-            list.iter().map(|o| (o.place().to_owned(), o.revision())).collect()
+            list.iter().map(|o| (o.relative_key().to_owned(), o.revision())).collect()
         };
         assert_eq!(key(&seen), key(&whole.items));
     }
 }
 
 #[tokio::test]
-async fn exact_lists_show_the_past_and_only_that() {
+async fn exact_list_returns_the_state_at_the_requested_revision() {
     let storage = Breakable::new();
     let cache = storage.cache().await;
     let first = storage.put("a/x", "web", "n").await;
@@ -167,19 +167,19 @@ async fn exact_lists_show_the_past_and_only_that() {
         [(first, vec!["a/x"]), (second, vec!["a/x", "a/y"]), (deleted, vec!["a/y"])]
     {
         let listed = list(&cache, exact(revision)).await;
-        assert_eq!((places(&listed), listed.revision), (wanted, revision));
+        assert_eq!((keys(&listed), listed.revision), (wanted, revision));
     }
     let future = cache.list(exact(Revision(deleted.0 + 5))).await;
     assert!(matches!(future, Err(CacheError::TooLargeResourceVersion { .. })), "{future:?}");
     storage.memory.compact(second).await.expect("compacted");
-    cache.compacted(second);
+    cache.record_compaction(second);
     let gone = cache.list(exact(first)).await.expect_err("it was compacted");
     assert_eq!(gone, CacheError::list_expired());
     assert_eq!(list(&cache, exact(second)).await.items.len(), 2);
 }
 
 #[tokio::test]
-async fn a_walk_overtaken_by_compaction_gets_a_token_that_goes_on_at_the_newest() {
+async fn compacted_pagination_returns_a_token_for_the_latest_revision() {
     let storage = Breakable::new();
     for number in 0..6 {
         storage.put(&format!("a/x{number}"), "web", "n").await;
@@ -190,21 +190,22 @@ async fn a_walk_overtaken_by_compaction_gets_a_token_that_goes_on_at_the_newest(
     storage.put("a/x3", "new", "n").await;
     let newest = storage.put("a/x5", "new", "n").await;
     storage.memory.compact(newest).await.expect("compacted");
-    cache.compacted(newest);
-    let on = ListQuery { continue_token: page.continue_token, ..query.clone() };
-    let Err(CacheError::Expired { message, continue_token: Some(token) }) = cache.list(on).await
+    cache.record_compaction(newest);
+    let next_page = ListQuery { continue_token: page.continue_token, ..query.clone() };
+    let Err(CacheError::Expired { message, continue_token: Some(token) }) =
+        cache.list(next_page).await
     else {
         panic!("the old state is still served")
     };
     assert!(message.starts_with("The provided continue parameter is too old"), "{message}");
-    let on = ListQuery { continue_token: Some(token), limit: 0, ..query };
-    let rest = list(&cache, on).await;
-    assert_eq!(places(&rest), ["a/x2", "a/x3", "a/x4", "a/x5"]);
+    let next_page = ListQuery { continue_token: Some(token), limit: 0, ..query };
+    let rest = list(&cache, next_page).await;
+    assert_eq!(keys(&rest), ["a/x2", "a/x3", "a/x4", "a/x5"]);
     assert!(rest.revision >= newest);
 }
 
 #[tokio::test]
-async fn limits_and_counts_follow_kubernetes_rules() {
+async fn list_limit_and_remaining_count_follow_kubernetes_rules() {
     let storage = Breakable::new();
     for number in 0..10 {
         let app = if number % 2 == 0 { "even" } else { "odd" };
@@ -219,51 +220,52 @@ async fn limits_and_counts_follow_kubernetes_rules() {
     assert_eq!((page.items.len(), page.remaining), (4, Some(7)));
     let even = ListQuery { selection: app("even"), ..limit.clone() };
     let page = list(&cache, even.clone()).await;
-    assert_eq!(places(&page), ["a/x0", "a/x2", "a/x4", "a/x6"], "pages are filled");
+    assert_eq!(keys(&page), ["a/x0", "a/x2", "a/x4", "a/x6"], "pages are filled");
     assert_eq!((page.remaining, page.continue_token.is_some()), (None, true));
     let rest = list(&cache, ListQuery { continue_token: page.continue_token, ..even }).await;
-    assert_eq!((places(&rest), &rest.continue_token), (vec!["a/x8", "b/z"], &None));
+    assert_eq!((keys(&rest), &rest.continue_token), (vec!["a/x8", "b/z"], &None));
     let inside = ListQuery { namespace: Some("b".into()), ..limit.clone() };
-    assert_eq!(places(&list(&cache, inside).await), ["b/z"]);
+    assert_eq!(keys(&list(&cache, inside).await), ["b/z"]);
     let named = ListQuery { name: Some("x3".into()), ..limit };
-    assert_eq!(places(&list(&cache, named).await), ["a/x3"]);
+    assert_eq!(keys(&list(&cache, named).await), ["a/x3"]);
 }
 
 #[tokio::test]
-async fn queries_that_make_no_sense_are_refused_in_kubernetes_words() {
+async fn invalid_list_queries_are_rejected_with_kubernetes_messages() {
     let storage = Breakable::new();
     storage.put("a/x", "web", "n").await;
     storage.put("a/y", "web", "n").await;
     let cache = storage.cache().await;
     let bad = |text: &str| CacheError::BadRequest(text.to_owned());
     let number = ListQuery { resource_version: at("abc"), ..ListQuery::default() };
-    let words = "invalid resource version: resourceVersion: Invalid value: \"abc\": \
+    let expected_message = "invalid resource version: resourceVersion: Invalid value: \"abc\": \
                  strconv.ParseUint: parsing \"abc\": invalid syntax";
-    assert_eq!(cache.list(number).await.expect_err("invalid"), bad(words));
+    assert_eq!(cache.list(number).await.expect_err("invalid"), bad(expected_message));
     let page = list(&cache, ListQuery { limit: 1, ..ListQuery::default() }).await;
     let both = ListQuery {
         continue_token: page.continue_token,
         resource_version: at(5),
         ..ListQuery::default()
     };
-    let words = "specifying resource version is not allowed when using continue";
-    assert_eq!(cache.list(both).await.expect_err("invalid"), bad(words));
+    let expected_message = "specifying resource version is not allowed when using continue";
+    assert_eq!(cache.list(both).await.expect_err("invalid"), bad(expected_message));
     let forged = ListQuery { continue_token: Some("*".to_owned()), ..ListQuery::default() };
-    let words = "invalid continue token: continue key is not valid: illegal base64 data at input \
+    let expected_message = "invalid continue token: continue key is not valid: illegal base64 data at input \
                  byte 0";
-    assert_eq!(cache.list(forged).await.expect_err("invalid"), bad(words));
+    assert_eq!(cache.list(forged).await.expect_err("invalid"), bad(expected_message));
 }
 
 #[tokio::test]
-async fn a_list_is_json_in_which_items_carry_no_kind() {
+async fn list_json_omits_the_kind_of_its_items() {
     let storage = Breakable::new();
     let first = storage.put("a/x", "web", "n").await;
     storage.put("a/y", "web", "n").await;
     let cache = storage.cache().await;
     let listed = list(&cache, ListQuery { limit: 1, ..ListQuery::default() }).await;
-    let json: serde_json::Value =
-        serde_json::from_slice(&super::ListJson::new(&listed, "ThingList", "v1", None).whole())
-            .expect("JSON");
+    let json: serde_json::Value = serde_json::from_slice(
+        &super::ListJson::new(&listed, "ThingList", "v1", None).into_bytes(),
+    )
+    .expect("JSON");
     assert_eq!((&json["kind"], &json["apiVersion"]), (&"ThingList".into(), &"v1".into()));
     assert_eq!(json["metadata"]["resourceVersion"], listed.revision.to_string());
     assert_eq!(json["metadata"]["continue"].as_str(), listed.continue_token.as_deref());
@@ -273,7 +275,7 @@ async fn a_list_is_json_in_which_items_carry_no_kind() {
     assert_eq!((item.get("kind"), &item["metadata"]["name"]), (None, &"x".into()));
     let none = ListPage { items: Vec::new(), ..listed };
     let json: serde_json::Value =
-        serde_json::from_slice(&super::ListJson::new(&none, "L", "v1", None).whole())
+        serde_json::from_slice(&super::ListJson::new(&none, "L", "v1", None).into_bytes())
             .expect("JSON");
     assert_eq!(json["items"], serde_json::json!([]));
 }
@@ -281,7 +283,7 @@ async fn a_list_is_json_in_which_items_carry_no_kind() {
 // Tests of cached objects.
 
 #[test]
-fn an_object_has_its_revision_and_loses_nothing() {
+fn cached_object_gets_its_revision_and_keeps_all_fields() {
     let json = r#" {"data":{"a\"}":"{"},"apiVersion":"v1", "metadata":{"name":"x",
         "resourceVersion":"99","labels":null,"uid":"u"},"kind":"Thing","spec":{"node":"n7"}} "#;
     let stored = |value: &str| StoredValue {
@@ -310,12 +312,12 @@ fn an_object_has_its_revision_and_loses_nothing() {
 // Tests of watches.
 
 #[tokio::test]
-async fn a_watch_begins_where_it_was_told_to() {
+async fn watch_starts_at_the_requested_resource_version() {
     let storage = Breakable::new();
     let first = storage.put("a/x", "web", "n").await;
     let cache = storage.cache().await;
     let second = storage.put("a/y", "web", "n").await;
-    cache.wait_passed(second).await.expect("passed");
+    cache.wait_for_revision(second).await.expect("passed");
     let open = async |query: WatchQuery| cache.watch(query).await.expect("opened");
     let base = WatchQuery::default;
     let mut state =
@@ -366,7 +368,7 @@ async fn initial_events_end_with_a_bookmark_that_is_not_older_than_the_request()
 }
 
 #[tokio::test]
-async fn selections_are_entered_and_left() {
+async fn objects_entering_or_leaving_a_selector_are_sent_as_added_or_deleted() {
     let storage = Breakable::new();
     let cache = storage.cache().await;
     let selection = Selection::by(|object| object.field("spec.node") == Some("n1"));
@@ -379,13 +381,13 @@ async fn selections_are_entered_and_left() {
     let changed = storage.put("a/x", "db", "n1").await;
     let left = storage.put("a/x", "db", "n2").await;
     storage.delete("a/x").await;
-    let born = storage.put("a/y", "db", "n1").await;
+    let created = storage.put("a/y", "db", "n1").await;
     let gone = storage.delete("a/y").await;
     for wanted in [
         format!("ADDED a/x at {entered}"),
         format!("MODIFIED a/x at {changed}"),
         format!("DELETED a/x at {left}"),
-        format!("ADDED a/y at {born}"),
+        format!("ADDED a/y at {created}"),
         format!("DELETED a/y at {gone}"),
     ] {
         assert_eq!(next_event(&mut watcher).await, wanted);
@@ -400,7 +402,7 @@ async fn selections_are_entered_and_left() {
 }
 
 #[tokio::test]
-async fn who_leaves_a_selection_is_told_as_it_was_last_selected() {
+async fn object_leaving_a_selector_is_sent_in_its_last_matching_state() {
     let storage = Breakable::new();
     storage.put("a/x", "web", "n").await;
     let cache = storage.cache().await;
@@ -417,17 +419,17 @@ async fn who_leaves_a_selection_is_told_as_it_was_last_selected() {
 }
 
 #[tokio::test]
-async fn a_watch_that_is_lost_and_opened_again_misses_and_repeats_nothing() {
+async fn reopened_store_watch_neither_drops_nor_repeats_events() {
     let storage = Breakable::new();
     let cache = storage.cache().await;
     let query = WatchQuery { resource_version: at(1), ..WatchQuery::default() };
     let mut watcher = cache.watch(query).await.expect("opened");
     let mut wanted = Vec::new();
     for round in 0..40 {
-        let place = format!("a/x{}", round % 7);
+        let relative_key = format!("a/x{}", round % 7);
         let kind = if round < 7 { "ADDED" } else { "MODIFIED" };
-        let revision = storage.put(&place, "web", "n").await;
-        wanted.push(format!("{kind} {place} at {revision}"));
+        let revision = storage.put(&relative_key, "web", "n").await;
+        wanted.push(format!("{kind} {relative_key} at {revision}"));
         if round % 5 == 0 {
             storage.cut();
         }
@@ -439,23 +441,23 @@ async fn a_watch_that_is_lost_and_opened_again_misses_and_repeats_nothing() {
 }
 
 #[tokio::test]
-async fn compaction_behind_a_lost_watch_ends_watchers_and_the_cache_goes_on() {
+async fn compaction_while_disconnected_expires_watchers_and_reloads_the_cache() {
     let storage = Breakable::new();
     let first = storage.put("a/x", "web", "n").await;
     let cache = storage.cache().await;
     let query = WatchQuery { resource_version: at(first), ..WatchQuery::default() };
     let mut watcher = cache.watch(query.clone()).await.expect("opened");
-    storage.refuse(true);
+    storage.reject_watches(true);
     storage.cut();
     storage.put("a/y", "web", "n").await;
     storage.delete("a/x").await;
     let newest = storage.put("a/z", "web", "n").await;
     storage.memory.compact(newest).await.expect("compacted");
-    storage.refuse(false);
+    storage.reject_watches(false);
     let expired = format!("ERROR too old resource version: {first} ({newest})");
     assert_eq!(next_event(&mut watcher).await, expired);
     assert_eq!(next_event(&mut watcher).await, "END");
-    assert_eq!(places(&list(&cache, ListQuery::default()).await), ["a/y", "a/z"]);
+    assert_eq!(keys(&list(&cache, ListQuery::default()).await), ["a/y", "a/z"]);
     let mut again = cache.watch(query).await.expect("opened");
     assert_eq!(next_event(&mut again).await, expired);
     let query = WatchQuery { resource_version: at(newest), ..WatchQuery::default() };
@@ -465,7 +467,7 @@ async fn compaction_behind_a_lost_watch_ends_watchers_and_the_cache_goes_on() {
 }
 
 #[tokio::test]
-async fn a_watcher_that_does_not_read_is_ended_and_holds_nobody_up() {
+async fn slow_watcher_is_closed_without_blocking_other_watchers() {
     let storage = Breakable::new();
     let cache = storage.cache().await;
     let query = WatchQuery { resource_version: at(1), ..WatchQuery::default() };
@@ -497,11 +499,11 @@ async fn a_watcher_that_does_not_read_is_ended_and_holds_nobody_up() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_in_time_with_a_bookmark_before_that() {
+async fn watch_sends_a_final_bookmark_before_its_timeout() {
     let storage = Breakable::new();
     let cache = storage.cache().await;
     let revision = storage.put("a/x", "web", "n").await;
-    cache.wait_passed(revision).await.expect("passed");
+    cache.wait_for_revision(revision).await.expect("passed");
     let query = WatchQuery {
         resource_version: at(revision),
         bookmarks: true,
@@ -521,18 +523,18 @@ async fn a_watch_ends_in_time_with_a_bookmark_before_that() {
 }
 
 #[tokio::test]
-async fn watchers_end_with_their_cache() {
+async fn dropping_the_cache_closes_its_watchers() {
     let storage = Breakable::new();
     let cache = storage.cache().await;
     let mut watcher = cache.watch(WatchQuery::default()).await.expect("opened");
     let waiting = tokio::spawn(async move { next_event(&mut watcher).await });
     drop(cache);
-    let joined = tokio::time::timeout(PATIENCE, waiting).await.expect("in time");
+    let joined = tokio::time::timeout(TEST_TIMEOUT, waiting).await.expect("in time");
     assert_eq!(joined.expect("no panic"), "END");
 }
 
 #[tokio::test]
-async fn a_watch_whose_time_is_up_before_it_could_begin_ends_with_an_error() {
+async fn watch_that_times_out_before_starting_ends_with_an_error() {
     let storage = Breakable::new();
     let cache = storage.cache().await;
     storage.hold(true);

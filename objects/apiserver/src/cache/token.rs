@@ -46,7 +46,7 @@ struct DecodedToken {
 
 impl ContinueToken {
     /// Creates a token that resumes the list after `key`.
-    pub(super) fn behind(key: &str, revision: Revision) -> Self {
+    pub(super) fn after(key: &str, revision: Revision) -> Self {
         ContinueToken { revision: Some(revision), start: format!("{key}\0") }
     }
 
@@ -60,22 +60,22 @@ impl ContinueToken {
     ///
     /// *Errors*: 400 with kube-apiserver's message.
     pub(super) fn decode(text: &str) -> Result<Self, CacheError> {
-        Self::read(text).map_err(|why| {
-            let what = "invalid continue token: continue key is not valid";
-            CacheError::BadRequest(format!("{what}: {why}"))
+        Self::read(text).map_err(|reason| {
+            let prefix = "invalid continue token: continue key is not valid";
+            CacheError::BadRequest(format!("{prefix}: {reason}"))
         })
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        let json = AS_GO.decode(text).map_err(|_| no_base64(text))?;
+        let json = GO_BASE64.decode(text).map_err(|_| base64_error(text))?;
         let token: DecodedToken =
-            serde_json::from_slice(&json).map_err(|error| parsing(&json, &error))?;
+            serde_json::from_slice(&json).map_err(|error| json_error(&json, &error))?;
         if token.v != VERSION {
             return Err(format!("server does not recognize this encoded version {}", token.v));
         }
         if token.rv == 0 {
-            let why = "incorrect encoded start resourceVersion";
-            return Err(format!("{why} (version {VERSION})"));
+            let reason = "incorrect encoded start resourceVersion";
+            return Err(format!("{reason} (version {VERSION})"));
         }
         if token.start.is_empty() {
             return Err(format!("encoded start key empty (version {VERSION})"));
@@ -86,36 +86,36 @@ impl ContinueToken {
         if start.split('/').any(|part| matches!(part, "" | "." | "..")) {
             return Err(token.start);
         }
-        let revision = (token.rv > 0).then(|| Revision::of(token.rv));
+        let revision = (token.rv > 0).then(|| Revision::from_signed(token.rv));
         Ok(ContinueToken { revision, start })
     }
 }
 
 /// A base64 decoder that behaves like Go's. Compat: the unused bits of the last character may have
 /// any value.
-const AS_GO: GeneralPurpose =
+const GO_BASE64: GeneralPurpose =
     GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// Returns Go's error message for invalid base64. Compat: the message has the offset of the first
 /// illegal byte or incomplete group.
-fn no_base64(text: &str) -> String {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-    let wrong = text.bytes().position(|byte| !fits(byte));
+fn base64_error(text: &str) -> String {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+    let wrong = text.bytes().position(|byte| !is_valid(byte));
     let at = wrong.unwrap_or(text.len().saturating_sub(1));
     format!("illegal base64 data at input byte {at}")
 }
 
 /// Returns the error message for invalid JSON. Compat: the message matches Go's in the common
 /// cases.
-fn parsing(json: &[u8], error: &serde_json::Error) -> String {
+fn json_error(json: &[u8], error: &serde_json::Error) -> String {
     if error.is_eof() {
         return "unexpected end of JSON input".to_owned();
     }
     match json.iter().find(|byte| !byte.is_ascii_whitespace()) {
         Some(byte) if *byte != b'{' => {
             let quoted = quoted(char::from(*byte).encode_utf8(&mut [0; 4]));
-            let shown = quoted.trim_matches('"');
-            format!("invalid character '{shown}' looking for beginning of value")
+            let escaped = quoted.trim_matches('"');
+            format!("invalid character '{escaped}' looking for beginning of value")
         }
         _ => error.to_string(),
     }
@@ -125,13 +125,13 @@ fn parsing(json: &[u8], error: &serde_json::Error) -> String {
 mod tests {
     use super::*;
 
-    fn refusal(json: &str) -> String {
+    fn decode_error(json: &str) -> String {
         ContinueToken::decode(&URL_SAFE_NO_PAD.encode(json)).expect_err("refused").to_string()
     }
 
     #[test]
-    fn a_token_is_kubernetes_own_and_reads_back() {
-        let token = ContinueToken::behind("default/web", Revision(7));
+    fn token_uses_the_kubernetes_format_and_round_trips() {
+        let token = ContinueToken::after("default/web", Revision(7));
         let text = token.encode();
         let json = URL_SAFE_NO_PAD.decode(&text).expect("base64");
         let wanted = r#"{"v":"meta.k8s.io/v1","rv":7,"start":"default/web\u0000"}"#;
@@ -142,9 +142,9 @@ mod tests {
     }
 
     #[test]
-    fn forged_tokens_are_refused_and_lead_nowhere_else() {
+    fn malformed_and_path_escaping_tokens_are_rejected() {
         let head = "invalid continue token: continue key is not valid";
-        let rows = [
+        let cases = [
             (
                 r#"{"v":"meta.k8s.io/v1","rv":0,"start":"a"}"#,
                 ": incorrect encoded start resourceVersion (version meta.k8s.io/v1)",
@@ -163,23 +163,23 @@ mod tests {
             (r#"{"v":"meta.k8s.io/v1","rv":1"#, ": unexpected end of JSON input"),
             ("hello", ": invalid character 'h' looking for beginning of value"),
         ];
-        for (json, tail) in rows {
-            assert_eq!(refusal(json), format!("{head}{tail}"), "{json}");
+        for (json, tail) in cases {
+            assert_eq!(decode_error(json), format!("{head}{tail}"), "{json}");
         }
-        let refusal = ContinueToken::decode("nonsense").expect_err("refused").to_string();
+        let message = ContinueToken::decode("nonsense").expect_err("refused").to_string();
         assert_eq!(
-            refusal,
+            message,
             format!("{head}: invalid character '\\u009e' looking for beginning of value")
         );
-        let rows = [
+        let cases = [
             ("a*b", "illegal base64 data at input byte 1"),
             ("x", "illegal base64 data at input byte 0"),
             ("e30=", "illegal base64 data at input byte 3"),
             ("forged", "invalid character '~' looking for beginning of value"),
         ];
-        for (text, why) in rows {
-            let refusal = ContinueToken::decode(text).expect_err("refused").to_string();
-            assert_eq!(refusal, format!("{head}: {why}"), "{text}");
+        for (text, reason) in cases {
+            let message = ContinueToken::decode(text).expect_err("refused").to_string();
+            assert_eq!(message, format!("{head}: {reason}"), "{text}");
         }
     }
 }

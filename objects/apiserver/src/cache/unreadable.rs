@@ -17,13 +17,13 @@ impl Cache {
     /// Returns the unreadable objects in one namespace, or in all namespaces.
     pub(crate) fn unreadable(&self, namespace: Option<&str>) -> Vec<Arc<Object>> {
         let is_in = |it: &&Arc<Object>| namespace.is_none() || it.namespace() == namespace;
-        self.shared.look(|state| state.unreadable.values().filter(is_in).cloned().collect())
+        self.shared.with_state(|state| state.unreadable.values().filter(is_in).cloned().collect())
     }
 
     /// Returns whether the resource has objects and none of them can be decrypted, as happens with
     /// a wrong key.
     pub(crate) fn decrypts_nothing(&self) -> bool {
-        self.shared.look(|state| {
+        self.shared.with_state(|state| {
             let count = undecryptable(state.unreadable.values()).len();
             count > 0 && count == state.snapshot.len()
         })
@@ -60,19 +60,19 @@ impl SharedCache {
         last: impl FnOnce(&str) -> Option<Arc<Object>>,
     ) -> Result<Arc<Object>, ObjectError> {
         Object::read(&self.shape, stored).or_else(|error| {
-            let last = self.shape.place_of(&stored.key).and_then(last);
+            let last = self.shape.relative_key_of(&stored.key).and_then(last);
             Object::stand_in(&self.shape, error, last.as_deref())
         })
     }
 
     /// Returns the currently cached object with the given relative key.
-    pub(super) fn cached(&self, place: &str) -> Option<Arc<Object>> {
-        self.look(|state| state.snapshot.get(place).cloned())
+    pub(super) fn cached(&self, relative_key: &str) -> Option<Arc<Object>> {
+        self.with_state(|state| state.snapshot.get(relative_key).cloned())
     }
 
     /// Returns the errors of all cached objects that cannot be decrypted.
     pub(super) fn undecryptable(&self) -> Vec<ObjectError> {
-        self.look(|state| undecryptable(state.unreadable.values()))
+        self.with_state(|state| undecryptable(state.unreadable.values()))
     }
 
     /// Returns whether an undecryptable object has become readable, because a key was added or a

@@ -78,8 +78,8 @@ impl WatchedObject {
 /// An open watch on a cache.
 pub struct Watcher {
     shared: Arc<SharedCache>,
-    moved: watch::Receiver<u64>,
-    life: u64,
+    changes: watch::Receiver<u64>,
+    generation: u64,
     namespace: Option<String>,
     name: Option<String>,
     selection: Selection,
@@ -94,7 +94,7 @@ pub struct Watcher {
     after: Revision,
     bookmarks: Option<Pin<Box<Sleep>>>,
     end: Option<Pin<Box<Sleep>>>,
-    over: bool,
+    is_finished: bool,
 }
 
 /// The existing objects that are sent as initial events.
@@ -111,7 +111,7 @@ enum WatchOrigin {
     /// The watch starts by sending all existing objects.
     State(CacheSnapshot, Revision),
     /// The watch starts with the first change after the requested revision.
-    Behind,
+    AfterRevision,
 }
 
 impl std::fmt::Debug for Watcher {
@@ -130,18 +130,18 @@ pub(super) async fn open(
 ) -> Result<Watcher, CacheError> {
     parse_resource_version(query.resource_version.as_deref())?;
     shared.wait_ready().await?;
-    let asked = in_time(shared, &query).await;
+    let requested = start_revision_with_timeout(shared, &query).await;
     let mut watcher = Watcher::new(shared, &query);
     let initial = query.send_initial_events;
-    let begin = |asked| shared.look(|state| watcher.begin(state, asked, initial));
-    match asked.and_then(begin) {
+    let begin = |requested| shared.with_state(|state| watcher.begin(state, requested, initial));
+    match requested.and_then(begin) {
         Ok(WatchOrigin::State(snapshot, revision)) => {
             let bookmark = (query.bookmarks && initial == Some(true)).then_some(revision);
             let scope = watcher.namespace.as_ref().map(|namespace| format!("{namespace}/"));
             let (at, to) = snapshot.range(scope.as_deref().unwrap_or_default());
             watcher.initial = Some(Initial { snapshot, at, to, bookmark });
         }
-        Ok(WatchOrigin::Behind) => {}
+        Ok(WatchOrigin::AfterRevision) => {}
         Err(error) => watcher.fail(error),
     }
     Ok(watcher)
@@ -150,14 +150,17 @@ pub(super) async fn open(
 /// Resolves the start revision of a watch within the watch's timeout.
 ///
 /// Compat: a watch that times out before it can start ends with an error rather than silently.
-async fn in_time(shared: &SharedCache, query: &WatchQuery) -> Result<Revision, CacheError> {
+async fn start_revision_with_timeout(
+    shared: &SharedCache,
+    query: &WatchQuery,
+) -> Result<Revision, CacheError> {
     match query.timeout {
         Some(timeout) if !timeout.is_zero() => {
-            let asked = tokio::time::timeout(timeout, asked(shared, query)).await;
-            asked.unwrap_or(Err(CacheError::Deadline))
+            let requested = tokio::time::timeout(timeout, start_revision(shared, query)).await;
+            requested.unwrap_or(Err(CacheError::Deadline))
         }
         Some(_) if reads_store(query) => Err(CacheError::Deadline),
-        _ => asked(shared, query).await,
+        _ => start_revision(shared, query).await,
     }
 }
 
@@ -167,21 +170,24 @@ fn reads_store(query: &WatchQuery) -> bool {
     unset && query.send_initial_events.is_some()
 }
 
-async fn asked(shared: &SharedCache, query: &WatchQuery) -> Result<Revision, CacheError> {
-    let asked = match reads_store(query) {
+async fn start_revision(shared: &SharedCache, query: &WatchQuery) -> Result<Revision, CacheError> {
+    let requested = match reads_store(query) {
         true => shared.storage.current_revision().await?,
         false => parse_resource_version(query.resource_version.as_deref())?,
     };
     // A client with a revision from before a restore would wait for that revision and miss all
     // changes up to it.
-    let (passed, lost_until) = shared.look(|state| (state.passed, state.lost_until));
-    if passed < asked && asked <= lost_until && shared.storage.current_revision().await? < asked {
-        return Err(CacheError::watch_expired(asked, passed));
+    let (synced, lost_until) = shared.with_state(|state| (state.synced, state.lost_until));
+    if synced < requested
+        && requested <= lost_until
+        && shared.storage.current_revision().await? < requested
+    {
+        return Err(CacheError::watch_expired(requested, synced));
     }
     if query.send_initial_events == Some(true) {
-        shared.wait_passed(asked).await?;
+        shared.wait_for_revision(requested).await?;
     }
-    Ok(asked)
+    Ok(requested)
 }
 
 impl Watcher {
@@ -190,8 +196,8 @@ impl Watcher {
         let end = query.timeout.map(|timeout| Instant::now() + timeout);
         let mut watcher = Watcher {
             shared: Arc::clone(shared),
-            moved: shared.moved(),
-            life: 0,
+            changes: shared.subscribe(),
+            generation: 0,
             namespace: query.namespace.clone().filter(|_| namespaced),
             name: query.name.clone(),
             selection: query.selection.clone(),
@@ -202,7 +208,7 @@ impl Watcher {
             after: Revision::NONE,
             bookmarks: None,
             end: end.map(|end| Box::pin(tokio::time::sleep_until(end))),
-            over: false,
+            is_finished: false,
         };
         if query.bookmarks {
             let first = watcher.next_bookmark();
@@ -215,31 +221,32 @@ impl Watcher {
     fn begin(
         &mut self,
         state: &CacheState,
-        asked: Revision,
+        requested: Revision,
         initial: Option<bool>,
     ) -> Result<WatchOrigin, CacheError> {
-        self.life = state.life;
+        self.generation = state.generation;
         self.next = state.recent.end();
         match initial {
             Some(true) => {}
-            None if asked == Revision::NONE => {}
+            None if requested == Revision::NONE => {}
             _ => {
-                let behind = if asked == Revision::NONE { state.passed } else { asked };
+                let start_after =
+                    if requested == Revision::NONE { state.synced } else { requested };
                 let floor = state.recent.floor();
-                let next = state.recent.after(behind);
-                self.next = next.ok_or_else(|| CacheError::watch_expired(behind, floor))?;
-                self.after = behind;
-                return Ok(WatchOrigin::Behind);
+                let next = state.recent.after(start_after);
+                self.next = next.ok_or_else(|| CacheError::watch_expired(start_after, floor))?;
+                self.after = start_after;
+                return Ok(WatchOrigin::AfterRevision);
             }
         }
-        self.after = state.passed;
-        Ok(WatchOrigin::State(state.snapshot.clone(), state.passed))
+        self.after = state.synced;
+        Ok(WatchOrigin::State(state.snapshot.clone(), state.synced))
     }
 
     fn fail(&mut self, error: CacheError) {
         self.ready.push_back(WatchEvent::Error(error));
         self.initial = None;
-        self.over = true;
+        self.is_finished = true;
     }
 
     /// Returns the next event, or `None` once the watch has ended because it timed out or the
@@ -251,10 +258,10 @@ impl Watcher {
             if let Some(event) = self.next_pending() {
                 return Some(event);
             }
-            if self.over {
+            if self.is_finished {
                 return None;
             }
-            self.moved.borrow_and_update();
+            self.changes.borrow_and_update();
             if self.read() {
                 continue;
             }
@@ -299,23 +306,23 @@ impl Watcher {
             Expired(Revision),
             Events(Option<Vec<Arc<Event>>>),
         }
-        let found = self.shared.look(|state| {
+        let found = self.shared.with_state(|state| {
             if state.closed {
                 RecentLookup::Closed
-            } else if state.life != self.life {
+            } else if state.generation != self.generation {
                 RecentLookup::Expired(state.recent.floor())
             } else {
                 RecentLookup::Events(state.recent.take(self.next, TAKE_MAX))
             }
         });
         match found {
-            RecentLookup::Closed | RecentLookup::Events(None) => self.over = true,
+            RecentLookup::Closed | RecentLookup::Events(None) => self.is_finished = true,
             RecentLookup::Expired(floor) => self.fail(CacheError::watch_expired(self.after, floor)),
             RecentLookup::Events(Some(events)) if events.is_empty() => return false,
             RecentLookup::Events(Some(events)) => {
                 self.next += events.len() as u64;
                 let unsent = events.iter().filter(|e| e.object.revision() > self.after);
-                let unsent: Vec<_> = unsent.filter_map(|event| self.tell(event)).collect();
+                let unsent: Vec<_> = unsent.filter_map(|event| self.event_for(event)).collect();
                 self.ready.extend(unsent);
                 if let Some(last) = events.last() {
                     self.after = self.after.max(last.object.revision());
@@ -326,16 +333,16 @@ impl Watcher {
     }
 
     /// Returns the event that this watcher gets for a change, if any.
-    fn tell(&self, event: &Arc<Event>) -> Option<WatchEvent> {
-        let is = event.kind != EventKind::Deleted && self.selects(&event.object);
-        let was = event.previous.as_ref().is_some_and(|previous| self.selects(previous));
-        let kind = match (was, is) {
+    fn event_for(&self, event: &Arc<Event>) -> Option<WatchEvent> {
+        let matches_now = event.kind != EventKind::Deleted && self.selects(&event.object);
+        let matched_before = event.previous.as_ref().is_some_and(|previous| self.selects(previous));
+        let kind = match (matched_before, matches_now) {
             (false, false) => return None,
             (false, true) => EventKind::Added,
             (true, true) => EventKind::Modified,
             (true, false) => EventKind::Deleted,
         };
-        let object = event.shown(kind);
+        let object = event.object_for(kind);
         let watched = WatchedObject { kind, object, event: Some(Arc::clone(event)) };
         Some(match kind {
             EventKind::Added => WatchEvent::Added(watched),
@@ -356,21 +363,21 @@ impl Watcher {
             // Order: check the timers first, because a constant stream of changes would otherwise
             // starve them.
             biased;
-            () = due(self.end.as_mut()) => self.over = true,
-            () = due(self.bookmarks.as_mut()) => self.bookmark(),
+            () = wait_for_timer(self.end.as_mut()) => self.is_finished = true,
+            () = wait_for_timer(self.bookmarks.as_mut()) => self.bookmark(),
             // The sender lives as long as `shared`.
-            _ = self.moved.changed() => {}
+            _ = self.changes.changed() => {}
         }
     }
 
     /// Sends a bookmark, unless events are pending.
     fn bookmark(&mut self) {
-        let (life, next) = (self.life, self.next);
-        let passed = self.shared.look(|state| {
-            let caught_up = state.life == life && state.recent.end() == next;
-            caught_up.then_some(state.passed)
+        let (generation, next) = (self.generation, self.next);
+        let synced = self.shared.with_state(|state| {
+            let caught_up = state.generation == generation && state.recent.end() == next;
+            caught_up.then_some(state.synced)
         });
-        if let Some(revision) = passed.filter(|passed| *passed >= self.after) {
+        if let Some(revision) = synced.filter(|synced| *synced >= self.after) {
             self.ready.push_back(WatchEvent::Bookmark { revision, initial_events_end: false });
         }
         let next = self.next_bookmark();
@@ -392,7 +399,7 @@ impl Watcher {
 }
 
 /// Waits for the timer, or forever if there is no timer.
-async fn due(sleep: Option<&mut Pin<Box<Sleep>>>) {
+async fn wait_for_timer(sleep: Option<&mut Pin<Box<Sleep>>>) {
     match sleep {
         Some(sleep) => sleep.as_mut().await,
         None => std::future::pending().await,

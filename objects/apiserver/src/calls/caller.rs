@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
-use super::line::LineMaker;
+use super::line::CallConnector;
 use super::{CallBody, CallError, Destination, FindEndpoint, host_and_port, trust};
 
 /// The maximum number of servers for which connections are pooled. Compat: the same limit as in
@@ -31,18 +31,18 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of a connection's read buffer and of its write buffer.
 const BUFFER_BYTES_MAX: usize = 128 * 1024;
 
-pub(super) type HttpsClient = Client<LineMaker, CallBody>;
+pub(super) type HttpsClient = Client<CallConnector, CallBody>;
 
 /// The timeout of a call and the maximum size of its response.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CallLimits {
     pub(crate) timeout: Duration,
-    pub(crate) answer_bytes_max: usize,
+    pub(crate) response_bytes_max: usize,
 }
 
 /// The response to a call.
 #[derive(Debug, Clone)]
-pub(crate) struct CallAnswer {
+pub(crate) struct CallResponse {
     pub(crate) code: u16,
     /// The `Content-Type` of the response. Empty if the header is missing.
     pub(crate) media: String,
@@ -73,7 +73,7 @@ impl Caller {
         query: &str,
         json: Bytes,
         limits: CallLimits,
-    ) -> Result<CallAnswer, CallError> {
+    ) -> Result<CallResponse, CallError> {
         let call = async {
             let (host, port) = to.endpoint(services).await?;
             let address = host_and_port(&host, port);
@@ -84,20 +84,22 @@ impl Caller {
                 .header("Accept", "application/json, */*")
                 .body(CallBody::Whole(json))
                 .map_err(|error| CallError::Setup(error.to_string()))?;
-            let answered = self.client(to)?.request(request).await;
-            let answer = answered.map_err(|error| CallError::of_connection(&error, &address))?;
-            let media = answer.headers().get(CONTENT_TYPE).map(HeaderValue::to_str);
+            let result = self.client(to)?.request(request).await;
+            let response =
+                result.map_err(|error| CallError::from_connection_error(&error, &address))?;
+            let media = response.headers().get(CONTENT_TYPE).map(HeaderValue::to_str);
             let media = media.and_then(Result::ok).unwrap_or_default().to_owned();
-            let code = answer.status().as_u16();
-            let read = Limited::new(answer.into_body(), limits.answer_bytes_max).collect().await;
+            let code = response.status().as_u16();
+            let read =
+                Limited::new(response.into_body(), limits.response_bytes_max).collect().await;
             let body = read.map_err(|error| {
                 if error.is::<http_body_util::LengthLimitError>() {
-                    CallError::TooLarge(limits.answer_bytes_max)
+                    CallError::TooLarge(limits.response_bytes_max)
                 } else {
                     CallError::Broken(error.to_string())
                 }
             })?;
-            Ok(CallAnswer { code, media, body: body.to_bytes() })
+            Ok(CallResponse { code, media, body: body.to_bytes() })
         };
         tokio::time::timeout(limits.timeout, call).await.map_err(|_| CallError::Timeout)?
     }
@@ -122,17 +124,17 @@ impl Caller {
 pub(super) fn https_client(tls: Arc<ClientConfig>, name: &str) -> Result<HttpsClient, CallError> {
     let server = ServerName::try_from(name.to_owned())
         .map_err(|error| CallError::Setup(format!("{name}: {error}")))?;
-    Ok(pool(LineMaker { tls, server: Some(server), timeout: CONNECT_TIMEOUT }, IDLE_MAX))
+    Ok(pool(CallConnector { tls, server: Some(server), timeout: CONNECT_TIMEOUT }, IDLE_MAX))
 }
 
 /// Creates a connection pool that keeps up to `idle_max` idle connections per address.
-pub(super) fn pool(lines: LineMaker, idle_max: usize) -> HttpsClient {
+pub(super) fn pool(connector: CallConnector, idle_max: usize) -> HttpsClient {
     Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_max_idle_per_host(idle_max)
         .http1_max_buf_size(BUFFER_BYTES_MAX)
-        .build(lines)
+        .build(connector)
 }
 
 #[cfg(test)]
@@ -156,42 +158,42 @@ mod tests {
     }
 
     const LIMITS: CallLimits =
-        CallLimits { timeout: Duration::from_secs(5), answer_bytes_max: 1000 };
+        CallLimits { timeout: Duration::from_secs(5), response_bytes_max: 1000 };
 
-    async fn post(caller: &Caller, to: &Destination, port: u16) -> Result<CallAnswer, CallError> {
+    async fn post(caller: &Caller, to: &Destination, port: u16) -> Result<CallResponse, CallError> {
         caller.post(to, &FixedEndpoint(port), "timeout=5s", Bytes::from_static(b"{}"), LIMITS).await
     }
 
     #[tokio::test]
-    async fn a_service_is_reached_by_its_endpoint_under_its_own_name() {
+    async fn service_call_connects_to_an_endpoint_using_the_service_host_name() {
         let server = HttpsServer::start("hook.a.svc", |head, _| Reply::Json(head.to_owned())).await;
         let service = ServicePort { namespace: "a".to_owned(), name: "hook".to_owned(), port: 443 };
         let to = Destination::service(service, "/x", server.ca.clone());
         let caller = Caller::default();
         for _ in 0..3 {
-            let answer = post(&caller, &to, server.port).await.expect("a response");
-            let text = String::from_utf8_lossy(&answer.body).into_owned();
-            assert_eq!((answer.code, text.as_str()), (200, "hook.a.svc:443 /x?timeout=5s"));
+            let response = post(&caller, &to, server.port).await.expect("a response");
+            let text = String::from_utf8_lossy(&response.body).into_owned();
+            assert_eq!((response.code, text.as_str()), (200, "hook.a.svc:443 /x?timeout=5s"));
         }
         // The connection is reused.
         assert_eq!(server.connections.load(Ordering::SeqCst), 1);
     }
 
     #[tokio::test]
-    async fn who_proves_to_be_somebody_else_is_not_asked() {
+    async fn no_request_is_sent_to_a_server_with_an_untrusted_certificate() {
         let server = HttpsServer::start("localhost", |_, _| Reply::Json("{}".to_owned())).await;
         let other = HttpsServer::start("localhost", |_, _| Reply::Json("{}".to_owned())).await;
         let caller = Caller::default();
         let to = Destination::url(&server.url("/"), other.ca.clone()).expect("a URL");
-        let refused = post(&caller, &to, 0).await.expect_err("signed by another CA");
-        let words = "tls: failed to verify certificate: x509: certificate signed by unknown \
+        let error = post(&caller, &to, 0).await.expect_err("signed by another CA");
+        let message = "tls: failed to verify certificate: x509: certificate signed by unknown \
                      authority";
-        assert_eq!(refused, CallError::Connection(words.to_owned()));
-        assert_eq!(server.asked.load(Ordering::SeqCst), 0);
+        assert_eq!(error, CallError::Connection(message.to_owned()));
+        assert_eq!(server.requests.load(Ordering::SeqCst), 0);
     }
 
     #[tokio::test]
-    async fn an_answer_is_bounded_and_a_redirect_is_one() {
+    async fn responses_are_limited_in_size_and_time_and_redirects_are_not_followed() {
         let server = HttpsServer::start("localhost", |head, _| match head {
             head if head.contains("/endless") => Reply::Endless,
             head if head.contains("/hangs") => Reply::Hang,
@@ -201,22 +203,22 @@ mod tests {
         let caller = Caller::default();
         let to = |path: &str| Destination::url(&server.url(path), server.ca.clone()).expect("URL");
         assert_eq!(post(&caller, &to("/moved"), 0).await.expect("a response").code, 307);
-        assert_eq!(server.asked.load(Ordering::SeqCst), 1);
-        let refused = post(&caller, &to("/endless"), 0).await.expect_err("too long");
-        assert_eq!(refused, CallError::TooLarge(1000));
+        assert_eq!(server.requests.load(Ordering::SeqCst), 1);
+        let error = post(&caller, &to("/endless"), 0).await.expect_err("too long");
+        assert_eq!(error, CallError::TooLarge(1000));
         let short = CallLimits { timeout: Duration::from_millis(50), ..LIMITS };
         let hangs = caller.post(&to("/hangs"), &FixedEndpoint(0), "", Bytes::new(), short).await;
         assert_eq!(hangs.expect_err("no response"), CallError::Timeout);
     }
 
     #[tokio::test]
-    async fn a_port_that_nobody_listens_on_is_named() {
+    async fn connection_refused_error_includes_the_address() {
         let gone = HttpsServer::start("localhost", |_, _| Reply::Hang).await;
         let (url, port, ca) = (gone.url("/"), gone.port, gone.ca.clone());
         gone.stop().await;
         let to = Destination::url(&url, ca).expect("a URL");
-        let refused = post(&Caller::default(), &to, 0).await.expect_err("the port is closed");
-        let words = format!("dial tcp 127.0.0.1:{port}: connect: connection refused");
-        assert_eq!(refused, CallError::Connection(words));
+        let error = post(&Caller::default(), &to, 0).await.expect_err("the port is closed");
+        let message = format!("dial tcp 127.0.0.1:{port}: connect: connection refused");
+        assert_eq!(error, CallError::Connection(message));
     }
 }

@@ -28,7 +28,7 @@ pub(crate) trait FindEndpoint: Send + Sync {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Place {
+enum CallTarget {
     Host(String, u16),
     Service(ServicePort),
 }
@@ -36,7 +36,7 @@ enum Place {
 /// The destination of a call: a URL or a Service, with a path and a CA bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Destination {
-    place: Place,
+    target: CallTarget,
     /// The host and optional port, as used in the `Host` header and in error messages.
     authority: String,
     path: String,
@@ -54,8 +54,8 @@ impl Destination {
         let host = host.ok_or_else(|| CallError::Setup(format!("{text} is not an https URL")))?;
         let port = url.port();
         let authority = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-        let place = Place::Host(host.to_owned(), port.unwrap_or(HTTPS_PORT));
-        Ok(Self { place, authority, path: whole_path(url.path()), ca_bundle })
+        let target = CallTarget::Host(host.to_owned(), port.unwrap_or(HTTPS_PORT));
+        Ok(Self { target, authority, path: normalize_path(url.path()), ca_bundle })
     }
 
     /// Creates a destination for a Service. The server's certificate must be valid for
@@ -63,11 +63,16 @@ impl Destination {
     pub(crate) fn service(service: ServicePort, path: &str, ca_bundle: Bytes) -> Self {
         let ServicePort { namespace, name, port } = &service;
         let authority = format!("{name}.{namespace}.svc:{port}");
-        Self { place: Place::Service(service), authority, path: whole_path(path), ca_bundle }
+        Self {
+            target: CallTarget::Service(service),
+            authority,
+            path: normalize_path(path),
+            ca_bundle,
+        }
     }
 
     /// Returns the URL with the given query, for use in error messages.
-    pub(crate) fn shown(&self, query: &str) -> String {
+    pub(crate) fn display_url(&self, query: &str) -> String {
         let Self { authority, path, .. } = self;
         if query.is_empty() {
             format!("https://{authority}{path}")
@@ -90,9 +95,9 @@ impl Destination {
 
     /// Returns the name for which the server's certificate must be valid.
     pub(super) fn server_name(&self) -> String {
-        match &self.place {
-            Place::Host(host, _) => host.trim_matches(['[', ']']).to_owned(),
-            Place::Service(ServicePort { namespace, name, .. }) => {
+        match &self.target {
+            CallTarget::Host(host, _) => host.trim_matches(['[', ']']).to_owned(),
+            CallTarget::Service(ServicePort { namespace, name, .. }) => {
                 format!("{name}.{namespace}.svc")
             }
         }
@@ -103,15 +108,15 @@ impl Destination {
         &self,
         services: &dyn FindEndpoint,
     ) -> Result<(String, u16), CallError> {
-        match &self.place {
-            Place::Host(host, port) => Ok((host.clone(), *port)),
-            Place::Service(service) => services.endpoint(service).await,
+        match &self.target {
+            CallTarget::Host(host, port) => Ok((host.clone(), *port)),
+            CallTarget::Service(service) => services.endpoint(service).await,
         }
     }
 }
 
 /// Normalizes a path. Compat: the path has a leading slash and no trailing slash.
-fn whole_path(path: &str) -> String {
+fn normalize_path(path: &str) -> String {
     format!("/{}", path.trim_matches('/'))
 }
 
@@ -126,22 +131,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_destination_keeps_what_its_configuration_says() {
+    fn destination_derives_its_url_and_server_name_from_the_configuration() {
         let table = [
             ("https://a.example", "https://a.example/?timeout=1s", "a.example", 443),
             ("https://a.example:8443/x/", "https://a.example:8443/x?timeout=1s", "a.example", 8443),
             ("https://[::1]:9/x", "https://[::1]:9/x?timeout=1s", "::1", 9),
         ];
-        for (text, shown, name, port) in table {
+        for (text, expected_url, name, port) in table {
             let to = Destination::url(text, Bytes::new()).expect("an https URL");
-            assert_eq!((to.shown("timeout=1s").as_str(), to.server_name().as_str()), (shown, name));
-            assert!(matches!(to.place, Place::Host(_, its) if its == port));
+            assert_eq!(
+                (to.display_url("timeout=1s").as_str(), to.server_name().as_str()),
+                (expected_url, name)
+            );
+            assert!(matches!(to.target, CallTarget::Host(_, actual) if actual == port));
         }
         assert!(Destination::url("http://a.example", Bytes::new()).is_err());
         let port = ServicePort { namespace: "n".to_owned(), name: "s".to_owned(), port: 443 };
         let to = Destination::service(port, "", Bytes::new());
         assert_eq!(
-            (to.shown("").as_str(), to.server_name().as_str()),
+            (to.display_url("").as_str(), to.server_name().as_str()),
             ("https://s.n.svc:443/", "s.n.svc")
         );
     }

@@ -30,14 +30,14 @@ pub(crate) enum CallError {
 
 impl CallError {
     /// Converts a connection error, describing it by its root cause.
-    pub(super) fn of_connection(error: &(dyn Error + 'static), address: &str) -> Self {
+    pub(super) fn from_connection_error(error: &(dyn Error + 'static), address: &str) -> Self {
         let mut cause: &(dyn Error + 'static) = error;
         loop {
             if let Some(call) = cause.downcast_ref::<CallError>() {
                 return call.clone();
             }
             if let Some(tls) = cause.downcast_ref::<rustls::Error>() {
-                return CallError::Connection(of_tls(tls));
+                return CallError::Connection(describe_tls_error(tls));
             }
             let inner = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
             match inner.map(|inner| inner as &(dyn Error + 'static)).or_else(|| cause.source()) {
@@ -63,15 +63,15 @@ impl CallError {
     }
 }
 
-fn of_tls(error: &rustls::Error) -> String {
+fn describe_tls_error(error: &rustls::Error) -> String {
     use rustls::{CertificateError, Error};
-    let why = match error {
+    let reason = match error {
         // An unknown CA with the same name as a trusted CA shows up as a bad signature.
         Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => "certificate signed by unknown authority".to_owned(),
-        Error::InvalidCertificate(why) => why.to_string(),
+        Error::InvalidCertificate(reason) => reason.to_string(),
         other => return format!("tls: {other}"),
     };
-    format!("tls: failed to verify certificate: x509: {why}")
+    format!("tls: failed to verify certificate: x509: {reason}")
 }

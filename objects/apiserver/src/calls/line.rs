@@ -26,17 +26,17 @@ pub(crate) const TCP_KEEPALIVE: TcpKeepalive =
 
 /// A connector that dials the host and port of a URI and verifies the server's certificate.
 #[derive(Clone)]
-pub(super) struct LineMaker {
+pub(super) struct CallConnector {
     pub(super) tls: Arc<ClientConfig>,
     /// The name to verify the certificate against. `None` uses the host of the URI.
     pub(super) server: Option<ServerName<'static>>,
     pub(super) timeout: Duration,
 }
 
-impl tower::Service<Uri> for LineMaker {
-    type Response = Line;
+impl tower::Service<Uri> for CallConnector {
+    type Response = CallConnection;
     type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Line>>;
+    type Future = BoxFuture<'static, io::Result<CallConnection>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
@@ -51,26 +51,26 @@ impl tower::Service<Uri> for LineMaker {
             tcp.set_nodelay(true)?;
             SockRef::from(&tcp).set_tcp_keepalive(&TCP_KEEPALIVE)?;
             if to.scheme_str() == Some("http") {
-                return Ok(Line(TokioIo::new(Either::Right(tcp))));
+                return Ok(CallConnection(TokioIo::new(Either::Right(tcp))));
             }
             let server = server.map_or_else(|| ServerName::try_from(host.to_owned()), Ok);
             let tls = tls.connect(server.map_err(io::Error::other)?, tcp).await?;
-            io::Result::Ok(Line(TokioIo::new(Either::Left(tls))))
+            io::Result::Ok(CallConnection(TokioIo::new(Either::Left(tls))))
         };
         Box::pin(async move { tokio::time::timeout(timeout, connect).await? })
     }
 }
 
 /// An outgoing connection, either TLS or plain TCP.
-pub(super) struct Line(TokioIo<Either<TlsStream<TcpStream>, TcpStream>>);
+pub(super) struct CallConnection(TokioIo<Either<TlsStream<TcpStream>, TcpStream>>);
 
-impl Connection for Line {
+impl Connection for CallConnection {
     fn connected(&self) -> Connected {
         Connected::new()
     }
 }
 
-impl Read for Line {
+impl Read for CallConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -80,7 +80,7 @@ impl Read for Line {
     }
 }
 
-impl Write for Line {
+impl Write for CallConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

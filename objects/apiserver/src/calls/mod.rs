@@ -21,7 +21,7 @@ pub(crate) mod testing;
 pub(crate) mod trust;
 
 pub(crate) use body::CallBody;
-pub(crate) use caller::{CallAnswer, CallLimits, Caller};
+pub(crate) use caller::{CallLimits, CallResponse, Caller};
 pub(crate) use destination::{Destination, FindEndpoint, ServicePort, host_and_port};
 pub(crate) use error::CallError;
 pub(crate) use line::TCP_KEEPALIVE;

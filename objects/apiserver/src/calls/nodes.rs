@@ -11,7 +11,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 
 use super::caller::{CONNECT_TIMEOUT, HttpsClient, IDLE_MAX, pool};
-use super::line::LineMaker;
+use super::line::CallConnector;
 use super::{CallBody, CallError, trust};
 
 /// The kind of server that listens at an address.
@@ -55,13 +55,13 @@ impl NodeCaller {
             let cas = ca.is_some().then(|| reader.read_cas(ca.as_slice())).transpose()?;
             let identity =
                 client.as_ref().map(|it| reader.read_pair(it)).transpose()?.map(Arc::new);
-            let lines = |tls, timeout| LineMaker { tls, server: None, timeout };
+            let connector = |tls, timeout| CallConnector { tls, server: None, timeout };
             Ok::<_, FileError>(NodePools {
-                kubelets: pool(lines(trust::config(cas, identity.clone()), timeout), IDLE_MAX),
-                unverified_kubelets: pool(lines(trust::config(None, identity), timeout), 0),
+                kubelets: pool(connector(trust::config(cas, identity.clone()), timeout), IDLE_MAX),
+                unverified_kubelets: pool(connector(trust::config(None, identity), timeout), 0),
                 // Keep no idle connections, because pods disappear without closing them and other
                 // pods reuse their addresses.
-                workloads: pool(lines(trust::config(None, None), CONNECT_TIMEOUT), 0),
+                workloads: pool(connector(trust::config(None, None), CONNECT_TIMEOUT), 0),
             })
         })?;
         Ok(Self { address_types, pools })
@@ -81,6 +81,9 @@ impl NodeCaller {
             Backend::Workload => &pools.workloads,
         };
         let address = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        client.request(request).await.map_err(|error| CallError::of_connection(&error, &address))
+        client
+            .request(request)
+            .await
+            .map_err(|error| CallError::from_connection_error(&error, &address))
     }
 }

@@ -78,7 +78,7 @@ impl Relay {
         let path = request.uri().path_and_query().map_or("/", |it| it.as_str());
         let uri = http::Uri::try_from(format!("https://{address}{path}"));
         *request.uri_mut() = uri.map_err(|error| CallError::Setup(error.to_string()))?;
-        let answer = client.request(request).await;
-        answer.map_err(|error| CallError::of_connection(&error, address))
+        let response = client.request(request).await;
+        response.map_err(|error| CallError::from_connection_error(&error, address))
     }
 }

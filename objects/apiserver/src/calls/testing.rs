@@ -43,7 +43,7 @@ pub(crate) struct HttpsServer {
     /// The server's self-signed certificate in PEM format, for use as a CA bundle.
     pub(crate) ca: Bytes,
     pub(crate) connections: Arc<AtomicUsize>,
-    pub(crate) asked: Arc<AtomicUsize>,
+    pub(crate) requests: Arc<AtomicUsize>,
     serving: JoinHandle<()>,
 }
 
@@ -58,7 +58,7 @@ impl HttpsServer {
     /// the request body.
     pub(crate) async fn start(
         name: &str,
-        answer: impl Fn(&str, Bytes) -> Reply + Send + Sync + 'static,
+        handler: impl Fn(&str, Bytes) -> Reply + Send + Sync + 'static,
     ) -> Self {
         let names = vec![name.to_owned(), "127.0.0.1".to_owned()];
         let own = rcgen::generate_simple_self_signed(names).expect("names");
@@ -72,11 +72,12 @@ impl HttpsServer {
             .expect("a pair");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("bound").port();
-        let (connections, asked) = (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
-        let counts = (Arc::clone(&connections), Arc::clone(&asked));
+        let (connections, requests) =
+            (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
+        let counts = (Arc::clone(&connections), Arc::clone(&requests));
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        let serving = tokio::spawn(serve(listener, acceptor, counts, Arc::new(answer)));
-        Self { port, ca, connections, asked, serving }
+        let serving = tokio::spawn(serve(listener, acceptor, counts, Arc::new(handler)));
+        Self { port, ca, connections, requests, serving }
     }
 
     pub(crate) fn url(&self, path: &str) -> String {
@@ -93,18 +94,19 @@ impl HttpsServer {
 async fn serve(
     listener: TcpListener,
     acceptor: TlsAcceptor,
-    (connections, asked): (Arc<AtomicUsize>, Arc<AtomicUsize>),
-    answer: Arc<Handler>,
+    (connections, requests): (Arc<AtomicUsize>, Arc<AtomicUsize>),
+    handler: Arc<Handler>,
 ) {
-    let mut lines = tokio::task::JoinSet::new();
+    let mut tasks = tokio::task::JoinSet::new();
     while let Ok((tcp, _)) = listener.accept().await {
         connections.fetch_add(1, Ordering::SeqCst);
-        let (acceptor, asked, answer) = (acceptor.clone(), Arc::clone(&asked), Arc::clone(&answer));
-        lines.spawn(async move {
+        let (acceptor, requests, handler) =
+            (acceptor.clone(), Arc::clone(&requests), Arc::clone(&handler));
+        tasks.spawn(async move {
             let Ok(tls) = acceptor.accept(tcp).await else { return };
             let service = service_fn(|request| {
-                asked.fetch_add(1, Ordering::SeqCst);
-                answered(Arc::clone(&answer), request)
+                requests.fetch_add(1, Ordering::SeqCst);
+                respond(Arc::clone(&handler), request)
             });
             let serving = hyper::server::conn::http1::Builder::new();
             drop(serving.serve_connection(TokioIo::new(tls), service).await);
@@ -112,14 +114,14 @@ async fn serve(
     }
 }
 
-async fn answered(
-    answer: Arc<Handler>,
+async fn respond(
+    handler: Arc<Handler>,
     request: Request<Incoming>,
 ) -> Result<Response<BoxBody<Bytes, Infallible>>, Infallible> {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let head = format!("{host} {}", request.uri());
     let body = request.into_body().collect().await.map(|body| body.to_bytes());
-    let (code, media, body) = match answer(&head, body.unwrap_or_default()) {
+    let (code, media, body) = match handler(&head, body.unwrap_or_default()) {
         Reply::Json(text) => (200, "application/json", Full::new(Bytes::from(text)).boxed()),
         Reply::Code(code, text) => (code, "text/plain", Full::new(Bytes::from(text)).boxed()),
         Reply::Redirect => (307, "text/plain", Full::new(Bytes::new()).boxed()),
@@ -130,6 +132,6 @@ async fn answered(
         }
         Reply::Hang => std::future::pending().await,
     };
-    let answer = Response::builder().status(code).header(CONTENT_TYPE, media);
-    Ok(answer.header(LOCATION, "/elsewhere").body(body).expect("a valid response"))
+    let handler = Response::builder().status(code).header(CONTENT_TYPE, media);
+    Ok(handler.header(LOCATION, "/elsewhere").body(body).expect("a valid response"))
 }

@@ -25,7 +25,7 @@ pub(crate) fn config(
     let provider = Arc::new(aws_lc_rs::default_provider());
     let trust = match cas {
         None => ServerTrust::anyone(Arc::clone(&provider)),
-        Some(cas) => ServerTrust::of_cas(Arc::clone(&provider), cas),
+        Some(cas) => ServerTrust::from_cas(Arc::clone(&provider), cas),
     };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -44,7 +44,7 @@ pub(crate) fn config(
 
 /// Parses the certificates of a PEM bundle. Compat: a damaged block is skipped and does not affect
 /// the other blocks.
-fn certificates(bundle: &[u8]) -> Vec<CertificateDer<'static>> {
+fn parse_certificates(bundle: &[u8]) -> Vec<CertificateDer<'static>> {
     credentials::pem::certificates(bundle).unwrap_or_else(|_| {
         let blocks = credentials::pem::blocks(bundle).flatten();
         blocks.filter(|it| it.label == "CERTIFICATE").map(|it| it.contents.into()).collect()
@@ -56,12 +56,12 @@ fn certificates(bundle: &[u8]) -> Vec<CertificateDer<'static>> {
 /// *Errors*: the bundle contains no certificate.
 pub(super) fn read_bundle(pem: &[u8]) -> Result<TrustedCertificates, CallError> {
     if pem.is_empty() {
-        return Ok(TrustedCertificates::of_system());
+        return Ok(TrustedCertificates::from_system());
     }
-    let cas = TrustedCertificates::new(&certificates(pem));
+    let cas = TrustedCertificates::new(&parse_certificates(pem));
     if cas.is_empty() {
-        let why = "unable to load root certificates: unable to parse bytes as PEM block";
-        return Err(CallError::Setup(why.to_owned()));
+        let message = "unable to load root certificates: unable to parse bytes as PEM block";
+        return Err(CallError::Setup(message.to_owned()));
     }
     Ok(cas)
 }

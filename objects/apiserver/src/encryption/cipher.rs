@@ -32,17 +32,17 @@ pub(super) enum OpenError {
 
 /// An authenticated cipher, which detects whether a value was modified after encryption.
 pub(super) trait AeadCipher: Send + Sync {
-    fn seal(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;
-    fn open(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;
+    fn seal(&self, nonce: &[u8], path: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;
+    fn open(&self, nonce: &[u8], path: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;
 }
 
 impl<A: AeadInPlace + Send + Sync> AeadCipher for A {
-    fn seal(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error> {
-        self.encrypt_in_place(GenericArray::from_slice(nonce), place, value)
+    fn seal(&self, nonce: &[u8], path: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error> {
+        self.encrypt_in_place(GenericArray::from_slice(nonce), path, value)
     }
 
-    fn open(&self, nonce: &[u8], place: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error> {
-        self.decrypt_in_place(GenericArray::from_slice(nonce), place, value)
+    fn open(&self, nonce: &[u8], path: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error> {
+        self.decrypt_in_place(GenericArray::from_slice(nonce), path, value)
     }
 }
 
@@ -100,12 +100,12 @@ impl Cipher {
     }
 
     /// Encrypts a value for a storage path, and appends the nonce and the ciphertext to `out`.
-    pub(super) fn seal(&self, value: &[u8], place: &str, out: &mut Vec<u8>) {
+    pub(super) fn seal(&self, value: &[u8], path: &str, out: &mut Vec<u8>) {
         let mut nonce = vec![0; self.nonce_bytes()];
         rand::rng().fill_bytes(&mut nonce);
         let mut sealed = value.to_vec();
         let done = match self {
-            Self::Gcm(cipher) => cipher.seal(&nonce, place.as_bytes(), &mut sealed),
+            Self::Gcm(cipher) => cipher.seal(&nonce, path.as_bytes(), &mut sealed),
             Self::Secretbox(cipher) => cipher.seal(&nonce, b"", &mut sealed),
             Self::Cbc(key) => {
                 sealed = match key.len() {
@@ -122,12 +122,12 @@ impl Cipher {
     }
 
     /// Decrypts a value that was encrypted for the given storage path.
-    pub(super) fn open(&self, sealed: &[u8], place: &str) -> Result<Vec<u8>, OpenError> {
+    pub(super) fn open(&self, sealed: &[u8], path: &str) -> Result<Vec<u8>, OpenError> {
         let parts = sealed.split_at_checked(self.nonce_bytes());
         let (nonce, sealed) = parts.ok_or(OpenError::TooShort)?;
         let mut value = sealed.to_vec();
         let opened = match self {
-            Self::Gcm(cipher) => cipher.open(nonce, place.as_bytes(), &mut value),
+            Self::Gcm(cipher) => cipher.open(nonce, path.as_bytes(), &mut value),
             Self::Secretbox(cipher) => cipher.open(nonce, b"", &mut value),
             Self::Cbc(_) if !sealed.len().is_multiple_of(BLOCK) => return Err(OpenError::Blocks),
             Self::Cbc(key) => {
@@ -143,19 +143,19 @@ impl Cipher {
     }
 }
 
-fn seal_blocks<A>(key: &[u8], start: &[u8], value: &[u8]) -> Vec<u8>
+fn seal_blocks<A>(key: &[u8], iv: &[u8], value: &[u8]) -> Vec<u8>
 where
     A: BlockCipher + BlockEncryptMut + cbc::cipher::KeyInit,
 {
-    let cipher = Encryptor::<A>::new_from_slices(key, start).expect("both have their lengths");
+    let cipher = Encryptor::<A>::new_from_slices(key, iv).expect("both have their lengths");
     cipher.encrypt_padded_vec_mut::<Pkcs7>(value)
 }
 
-fn open_blocks<A>(key: &[u8], start: &[u8], sealed: &[u8]) -> Option<Vec<u8>>
+fn open_blocks<A>(key: &[u8], iv: &[u8], sealed: &[u8]) -> Option<Vec<u8>>
 where
     A: BlockCipher + BlockDecryptMut + cbc::cipher::KeyInit,
 {
-    let cipher = Decryptor::<A>::new_from_slices(key, start).expect("both have their lengths");
+    let cipher = Decryptor::<A>::new_from_slices(key, iv).expect("both have their lengths");
     cipher.decrypt_padded_vec_mut::<Pkcs7>(sealed).ok()
 }
 
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_is_opened_and_nothing_else() {
+    fn ciphers_round_trip_and_reject_truncated_or_moved_values() {
         for cipher in ciphers() {
             for value in [&b""[..], b"a", &[1; 16], &[2; 1000]] {
                 let mut sealed = Vec::new();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_the_lengths_of_their_ciphers() {
+    fn keys_of_the_wrong_length_are_rejected() {
         for length in [0, 15, 17, 33] {
             let key = vec![0; length];
             assert!(Cipher::gcm(&key).is_none() && Cipher::cbc(&key).is_none(), "{length}");

@@ -83,13 +83,13 @@ impl EncryptionConfiguration {
     pub(crate) fn parse(text: &str) -> Result<Self, InvalidEncryption> {
         let value = decode::yaml(text.as_bytes(), Limits::default())?.value;
         check_type(&value)?;
-        check_members(&value, "", &["apiVersion", "kind", "resources"])?;
+        check_known_fields(&value, "", &["apiVersion", "kind", "resources"])?;
         let mut errors = FieldErrors::new();
-        entries(&At::without_schema(&value).at("resources"), &mut errors);
+        validate_entries(&At::without_schema(&value).at("resources"), &mut errors);
         if !errors.is_empty() {
             return Err(InvalidEncryption::Fields(errors));
         }
-        Ok(Self { text: text.to_owned(), rules: rules(&value)? })
+        Ok(Self { text: text.to_owned(), rules: build_rules(&value)? })
     }
 }
 
@@ -107,39 +107,45 @@ fn check_type(value: &Value) -> Result<(), InvalidEncryption> {
 }
 
 /// Rejects unknown fields, because a misspelled field could leave data unencrypted.
-fn check_members(value: &Value, place: &str, known: &[&str]) -> Result<(), InvalidEncryption> {
+fn check_known_fields(
+    value: &Value,
+    field_path: &str,
+    known: &[&str],
+) -> Result<(), InvalidEncryption> {
     let mut members = value.as_object().into_iter().flat_map(|map| map.keys());
     match members.find(|name| !known.contains(&name.as_str())) {
-        Some(odd) => Err(InvalidEncryption::UnknownField(format!("{place}{odd}"))),
+        Some(unknown) => Err(InvalidEncryption::UnknownField(format!("{field_path}{unknown}"))),
         None => Ok(()),
     }
 }
 
-fn at_least_one(at: &At, what: &str, errors: &mut FieldErrors) {
+fn require_non_empty(at: &At, item_name: &str, errors: &mut FieldErrors) {
     if at.is_empty() {
-        at.required(errors, format!("at least one {what} is required"));
+        at.required(errors, format!("at least one {item_name} is required"));
     }
 }
 
-fn entries(list: &At, errors: &mut FieldErrors) {
-    at_least_one(list, "resources", errors);
+fn validate_entries(list: &At, errors: &mut FieldErrors) {
+    require_non_empty(list, "resources", errors);
     let mut kms_names = HashSet::new();
     for entry in list.items() {
         let (resources, providers) = (entry.at("resources"), entry.at("providers"));
-        at_least_one(&resources, &resources.path(), errors);
-        overlap(&resources, errors);
+        require_non_empty(&resources, &resources.path(), errors);
+        validate_no_overlap(&resources, errors);
         for resource in resources.items() {
-            if let Some(fault) = fault_of_name(resource.text()) {
+            if let Some(fault) = resource_name_error(resource.text()) {
                 resource.invalid(errors, fault);
             }
         }
-        at_least_one(&providers, &providers.path(), errors);
-        providers.items().for_each(|provider| self::provider(&provider, &mut kms_names, errors));
+        require_non_empty(&providers, &providers.path(), errors);
+        providers
+            .items()
+            .for_each(|provider| self::validate_provider(&provider, &mut kms_names, errors));
     }
 }
 
 /// Checks that no resource appears twice in a list, or together with a `*` that covers it.
-fn overlap(list: &At, errors: &mut FieldErrors) {
+fn validate_no_overlap(list: &At, errors: &mut FieldErrors) {
     let all: Vec<GroupResource> = list.items().map(|it| GroupResource::read(it.text())).collect();
     let pairs = || {
         all.iter().enumerate().flat_map(|(at, one)| all[at + 1..].iter().map(move |it| (one, it)))
@@ -151,13 +157,13 @@ fn overlap(list: &At, errors: &mut FieldErrors) {
         one.resource == "*" && (one.group == "*" || one.group == other.group)
     };
     if pairs().any(|(one, other)| one != other && (covers(one, other) || covers(other, one))) {
-        let words = "using overlapping resources such as 'secrets' and '*.' in the same resource \
+        let message = "using overlapping resources such as 'secrets' and '*.' in the same resource \
                      list is not allowed as they will be masked";
-        list.invalid(errors, words);
+        list.invalid(errors, message);
     }
 }
 
-fn fault_of_name(name: &str) -> Option<&'static str> {
+fn resource_name_error(name: &str) -> Option<&'static str> {
     let GroupResource { group, resource } = GroupResource::read(name);
     if name.contains(char::is_uppercase) {
         Some("resource name should not contain capital letters")
@@ -182,32 +188,32 @@ fn fault_of_name(name: &str) -> Option<&'static str> {
     }
 }
 
-fn provider(provider: &At, kms_names: &mut HashSet<String>, errors: &mut FieldErrors) {
+fn validate_provider(provider: &At, kms_names: &mut HashSet<String>, errors: &mut FieldErrors) {
     let given: Vec<&str> = PROVIDERS.into_iter().filter(|kind| provider.has(kind)).collect();
     match given[..] {
         [] => {
-            let words = "provider does not contain any of the expected providers: KMS, AESGCM, \
+            let message = "provider does not contain any of the expected providers: KMS, AESGCM, \
                          AESCBC, Secretbox, Identity";
-            provider.invalid_as(errors, BadValue::Omitted, words);
+            provider.invalid_as(errors, BadValue::Omitted, message);
         }
         ["identity"] => {}
         ["kms"] => settings::validate(&provider.at("kms"), kms_names, errors),
         [kind] => {
             let keys = provider.at(kind);
             let keys = keys.at("keys");
-            at_least_one(&keys, "keys", errors);
+            require_non_empty(&keys, "keys", errors);
             let lengths: &[usize] = if kind == "secretbox" { &[32] } else { &[16, 24, 32] };
-            keys.items().for_each(|key| self::key(&key, lengths, errors));
+            keys.items().for_each(|key| self::validate_key(&key, lengths, errors));
         }
         _ => {
-            let words = "more than one provider specified in a single element, should split into \
+            let message = "more than one provider specified in a single element, should split into \
                          different list elements";
-            provider.invalid_as(errors, BadValue::Omitted, words);
+            provider.invalid_as(errors, BadValue::Omitted, message);
         }
     }
 }
 
-fn key(key: &At, lengths: &[usize], errors: &mut FieldErrors) {
+fn validate_key(key: &At, lengths: &[usize], errors: &mut FieldErrors) {
     let (name, secret) = (key.at("name"), key.at("secret"));
     for (at, field) in [(&name, "name"), (&secret, "secret")] {
         if at.is_empty() {
@@ -222,10 +228,10 @@ fn key(key: &At, lengths: &[usize], errors: &mut FieldErrors) {
         Ok(bytes) if !lengths.contains(&bytes.len()) => {
             let expected: Vec<String> = lengths.iter().map(ToString::to_string).collect();
             let (length, expected) = (bytes.len(), expected.join(" "));
-            let words = format!(
+            let message = format!(
                 "secret is not of the expected length, got {length}, expected one of [{expected}]"
             );
-            secret.invalid_as(errors, "REDACTED", words);
+            secret.invalid_as(errors, "REDACTED", message);
         }
         Ok(_) => {}
     }
@@ -234,39 +240,39 @@ fn key(key: &At, lengths: &[usize], errors: &mut FieldErrors) {
 /// Builds the encryption rules from a validated configuration.
 ///
 /// *Errors*: an entry is masked by an earlier entry, or a field is unknown.
-fn rules(value: &Value) -> Result<Rules, InvalidEncryption> {
+fn build_rules(value: &Value) -> Result<Rules, InvalidEncryption> {
     let mut rules = Rules::default();
     for (at, entry) in value["resources"].as_array().into_iter().flatten().enumerate() {
-        check_members(entry, &format!("resources[{at}]."), &["resources", "providers"])?;
+        check_known_fields(entry, &format!("resources[{at}]."), &["resources", "providers"])?;
         for resource in entry["resources"].as_array().into_iter().flatten() {
             let name = resource.as_str().unwrap_or_default();
             let resource = GroupResource::read(name);
             for earlier in [GroupResource::all_of(&resource.group), GroupResource::all_of("*")] {
                 if rules.providers.contains_key(&earlier) {
-                    let (resource, earlier) = (name.to_owned(), written(&earlier));
+                    let (resource, earlier) = (name.to_owned(), format_resource(&earlier));
                     return Err(InvalidEncryption::Masked { resource, earlier });
                 }
             }
-            let place = format!("resources[{at}].providers");
-            let providers = providers(&entry["providers"], &place, &mut rules)?;
+            let field_path = format!("resources[{at}].providers");
+            let providers = build_providers(&entry["providers"], &field_path, &mut rules)?;
             rules.providers.entry(resource).or_default().extend(providers);
         }
     }
     Ok(rules)
 }
 
-fn written(resource: &GroupResource) -> String {
+fn format_resource(resource: &GroupResource) -> String {
     format!("{}.{}", resource.resource, resource.group)
 }
 
-fn providers(
+fn build_providers(
     list: &Value,
-    place: &str,
+    field_path: &str,
     rules: &mut Rules,
 ) -> Result<Vec<Provider>, InvalidEncryption> {
     let mut providers = Vec::new();
     for (at, provider) in list.as_array().into_iter().flatten().enumerate() {
-        check_members(provider, &format!("{place}[{at}]."), &PROVIDERS)?;
+        check_known_fields(provider, &format!("{field_path}[{at}]."), &PROVIDERS)?;
         let cipher_of = |kind: &str, key: &[u8]| match kind {
             "aesgcm" => Cipher::gcm(key),
             "aescbc" => Cipher::cbc(key),
@@ -282,10 +288,10 @@ fn providers(
             }
         }
         if let Some(kms) = provider.get("kms").filter(|kms| !kms.is_null()) {
-            check_members(kms, &format!("{place}[{at}].kms."), &settings::MEMBERS)?;
+            check_known_fields(kms, &format!("{field_path}[{at}].kms."), &settings::MEMBERS)?;
             // All resources of one entry share the same plugin client.
             let known = rules.plugins.entry(kms["name"].to_string());
-            let plugin = known.or_insert_with(|| Arc::new(KmsProvider::of(kms)));
+            let plugin = known.or_insert_with(|| Arc::new(KmsProvider::from_settings(kms)));
             providers.push(Provider::Kms(Arc::clone(plugin)));
         }
         if provider.get("identity").is_some() {
@@ -299,7 +305,7 @@ fn providers(
 mod tests {
     use super::*;
 
-    fn fault(resources: &str) -> String {
+    fn parse_error(resources: &str) -> String {
         let text = format!("apiVersion: {API_VERSION}\nkind: {KIND}\nresources: {resources}\n");
         EncryptionConfiguration::parse(&text)
             .map(|_| String::new())
@@ -309,9 +315,9 @@ mod tests {
     const KEY: &str = "{name: a, secret: MDEyMzQ1Njc4OWFiY2RlZg==}";
 
     #[test]
-    fn what_is_wrong_is_said_in_the_words_of_kube_apiserver_and_without_the_keys() {
+    fn errors_use_kube_apiserver_messages_and_never_contain_keys() {
         let entry = |resources: &str, providers: &str| {
-            fault(&format!("[{{resources: [{resources}], providers: [{providers}]}}]"))
+            parse_error(&format!("[{{resources: [{resources}], providers: [{providers}]}}]"))
         };
         assert_eq!(
             entry(
@@ -321,7 +327,7 @@ mod tests {
             ""
         );
         for (found, wanted) in [
-            (fault("[]"), "resources: Required value: at least one resources is required"),
+            (parse_error("[]"), "resources: Required value: at least one resources is required"),
             (entry("", "{identity: {}}"), "at least one resources[0].resources is required"),
             (entry("secrets", ""), "at least one resources[0].providers is required"),
             (
@@ -357,6 +363,6 @@ mod tests {
         }
         let masked = "[{resources: ['*.*'], providers: [{identity: {}}]}, {resources: [secrets], \
                       providers: [{identity: {}}]}]";
-        assert_eq!(fault(masked), "resource \"secrets\" is masked by earlier rule \"*.*\"");
+        assert_eq!(parse_error(masked), "resource \"secrets\" is masked by earlier rule \"*.*\"");
     }
 }

@@ -9,7 +9,7 @@ use super::kms::{KmsError, KmsProvider};
 use crate::status::aggregated;
 
 /// The prefix of every encrypted value.
-const SEALED: &[u8] = b"k8s:enc:";
+const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 
 /// An encryption provider: a cipher with one key, a KMS plugin, or the identity.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(super) enum Provider {
     /// Values are stored unencrypted.
     Identity,
     /// Values are encrypted with a local key and start with the given prefix.
-    Sealing { mark: String, cipher: Cipher },
+    Sealing { prefix: String, cipher: Cipher },
     /// Values are encrypted with keys that a key management service protects.
     Kms(Arc<KmsProvider>),
 }
@@ -41,24 +41,26 @@ pub(super) enum DecryptError {
 impl Provider {
     /// Creates a provider with a local key. `kind` is `aesgcm`, `aescbc` or `secretbox`.
     pub(super) fn sealing(kind: &str, key_name: &str, cipher: Cipher) -> Self {
-        Self::Sealing { mark: format!("k8s:enc:{kind}:v1:{key_name}:"), cipher }
+        Self::Sealing { prefix: format!("k8s:enc:{kind}:v1:{key_name}:"), cipher }
     }
 
     /// Decrypts a stored value. Returns `None` if another provider wrote the value.
     async fn open(
         &self,
         stored: &[u8],
-        place: &str,
+        path: &str,
     ) -> Option<Result<DecryptedValue, DecryptError>> {
         let opened = |value| DecryptedValue { value, is_stale: false };
         match self {
-            Self::Identity => (!stored.starts_with(SEALED)).then(|| Ok(opened(stored.to_vec()))),
-            Self::Sealing { mark, cipher } => {
-                let sealed = stored.strip_prefix(mark.as_bytes())?;
-                Some(cipher.open(sealed, place).map(opened).map_err(DecryptError::Cipher))
+            Self::Identity => {
+                (!stored.starts_with(ENCRYPTED_PREFIX)).then(|| Ok(opened(stored.to_vec())))
+            }
+            Self::Sealing { prefix, cipher } => {
+                let sealed = stored.strip_prefix(prefix.as_bytes())?;
+                Some(cipher.open(sealed, path).map(opened).map_err(DecryptError::Cipher))
             }
             Self::Kms(kms) => Some(
-                kms.open(stored.strip_prefix(kms.mark.as_bytes())?, place)
+                kms.open(stored.strip_prefix(kms.prefix.as_bytes())?, path)
                     .await
                     .map_err(DecryptError::Kms),
             ),
@@ -106,11 +108,12 @@ pub(super) struct DecryptedValue {
 
 impl Rules {
     /// Returns the providers for a resource, or an empty list if no rule matches.
-    fn of(&self, resource: &GroupResource) -> &[Provider] {
-        let of_group = GroupResource::all_of(&resource.group);
-        let of_all = GroupResource::all_of("*");
-        let found =
-            [resource, &of_group, &of_all].into_iter().find_map(|it| self.providers.get(it));
+    fn providers_for(&self, resource: &GroupResource) -> &[Provider] {
+        let group_wildcard = GroupResource::all_of(&resource.group);
+        let wildcard = GroupResource::all_of("*");
+        let found = [resource, &group_wildcard, &wildcard]
+            .into_iter()
+            .find_map(|it| self.providers.get(it));
         found.map_or(&[], Vec::as_slice)
     }
 
@@ -122,8 +125,8 @@ impl Rules {
     }
 
     /// Returns the combined errors of all unhealthy KMS plugins, if any.
-    pub(super) fn fault(&self) -> Option<String> {
-        aggregated(self.plugins.values().filter_map(|plugin| plugin.fault()))
+    pub(super) fn health_error(&self) -> Option<String> {
+        aggregated(self.plugins.values().filter_map(|plugin| plugin.health_error()))
     }
 
     /// Encrypts a value and returns the bytes to store, or `None` if the value is stored
@@ -134,15 +137,15 @@ impl Rules {
         &self,
         resource: &GroupResource,
         value: &[u8],
-        place: &str,
+        path: &str,
     ) -> Result<Option<Vec<u8>>, KmsError> {
-        match self.of(resource).first() {
+        match self.providers_for(resource).first() {
             None | Some(Provider::Identity) => Ok(None),
-            Some(Provider::Kms(kms)) => kms.seal(value, place).map(Some),
-            Some(Provider::Sealing { mark, cipher }) => {
-                let mut stored = Vec::with_capacity(mark.len() + value.len() + 64);
-                stored.extend_from_slice(mark.as_bytes());
-                cipher.seal(value, place, &mut stored);
+            Some(Provider::Kms(kms)) => kms.seal(value, path).map(Some),
+            Some(Provider::Sealing { prefix, cipher }) => {
+                let mut stored = Vec::with_capacity(prefix.len() + value.len() + 64);
+                stored.extend_from_slice(prefix.as_bytes());
+                cipher.seal(value, path, &mut stored);
                 Ok(Some(stored))
             }
         }
@@ -155,27 +158,27 @@ impl Rules {
         &self,
         resource: &GroupResource,
         stored: &[u8],
-        place: &str,
+        path: &str,
     ) -> Result<DecryptedValue, DecryptError> {
-        let (providers, mut faults) = (self.of(resource), Vec::new());
+        let (providers, mut errors) = (self.providers_for(resource), Vec::new());
         if providers.is_empty() {
-            let plain = Provider::Identity.open(stored, place).await;
+            let plain = Provider::Identity.open(stored, path).await;
             return plain.ok_or(DecryptError::NoProviders)?;
         }
         for (at, provider) in providers.iter().enumerate() {
-            match provider.open(stored, place).await {
+            match provider.open(stored, path).await {
                 Some(Ok(opened)) => {
                     return Ok(DecryptedValue { is_stale: opened.is_stale || at != 0, ..opened });
                 }
                 // Keep trying, because another key may have the same name.
-                Some(Err(fault)) => faults.push(fault),
+                Some(Err(fault)) => errors.push(fault),
                 None => {}
             }
         }
-        Err(if faults.is_empty() {
+        Err(if errors.is_empty() {
             DecryptError::UnknownPrefix
         } else {
-            DecryptError::AllKeys(faults)
+            DecryptError::AllKeys(errors)
         })
     }
 }
@@ -186,9 +189,9 @@ mod tests {
 
     use super::*;
 
-    fn rules(of: &str, providers: Vec<Provider>) -> Rules {
+    fn rules(resource: &str, providers: Vec<Provider>) -> Rules {
         Rules {
-            providers: HashMap::from([(GroupResource::read(of), providers)]),
+            providers: HashMap::from([(GroupResource::read(resource), providers)]),
             ..Rules::default()
         }
     }
@@ -198,13 +201,13 @@ mod tests {
     }
 
     #[test]
-    fn the_first_provider_seals_and_all_open() {
-        let (secrets, place) = (GroupResource::read("secrets"), "/registry/secrets/a/b");
+    fn first_provider_encrypts_and_any_provider_decrypts() {
+        let (secrets, path) = (GroupResource::read("secrets"), "/registry/secrets/a/b");
         let old = rules("secrets", vec![key("old", 1), Provider::Identity]);
-        let stored = old.seal(&secrets, b"{}", place).expect("a key").expect("sealed");
+        let stored = old.seal(&secrets, b"{}", path).expect("a key").expect("sealed");
         assert!(stored.starts_with(b"k8s:enc:aesgcm:v1:old:"));
         let opened = |rules: &Rules, stored: &[u8]| {
-            rules.open(&secrets, stored, place).now_or_never().expect("no call").ok()
+            rules.open(&secrets, stored, path).now_or_never().expect("no call").ok()
         };
         let current = |is_stale| Some(DecryptedValue { value: b"{}".to_vec(), is_stale });
         assert_eq!(opened(&old, &stored), current(false));
@@ -213,14 +216,14 @@ mod tests {
         assert_eq!(opened(&rotated, &stored), current(true));
         let off = rules("secrets", vec![Provider::Identity, key("old", 1)]);
         assert_eq!(opened(&off, &stored), current(true));
-        assert_eq!(off.seal(&secrets, b"{}", place), Ok(None));
+        assert_eq!(off.seal(&secrets, b"{}", path), Ok(None));
     }
 
     #[test]
-    fn without_the_key_there_is_an_error_and_no_value() {
-        let (secrets, place) = (GroupResource::read("secrets"), "/registry/secrets/a/b");
+    fn decryption_without_the_right_key_fails() {
+        let (secrets, path) = (GroupResource::read("secrets"), "/registry/secrets/a/b");
         let stored = rules("*.*", vec![key("a", 1)])
-            .seal(&secrets, b"{}", place)
+            .seal(&secrets, b"{}", path)
             .expect("a key")
             .expect("sealed");
         for (providers, fault) in [
@@ -229,13 +232,13 @@ mod tests {
             (vec![Provider::Identity], "no matching prefix found"),
         ] {
             let found = rules("*.", providers)
-                .open(&secrets, &stored, place)
+                .open(&secrets, &stored, path)
                 .now_or_never()
                 .expect("no call");
             assert_eq!(found.expect_err("no key fits").to_string(), fault);
         }
         let nothing =
-            Rules::default().open(&secrets, &stored, place).now_or_never().expect("no call");
+            Rules::default().open(&secrets, &stored, path).now_or_never().expect("no call");
         assert!(nothing.is_err(), "ciphertext must not be returned without a rule");
     }
 }

@@ -14,12 +14,12 @@ use futures::StreamExt as _;
 use super::configuration::EncryptionConfiguration;
 use super::rules::{DecryptError, DecryptedValue, GroupResource};
 use crate::storage::{
-    ChangeBatch, CompactionRound, KeyState, PageAnswer, PageRequest, Revision, Storage,
+    ChangeBatch, CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage,
     StorageError, StorageWatch, StoredValue, WatchFrom, WriteOutcome,
 };
 
 /// The interval at which the configuration file is checked for changes.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maps a key prefix to its resource, for resources whose prefix does not reveal the group and
 /// name.
@@ -38,13 +38,13 @@ pub struct StoreFolder {
 #[derive(Clone)]
 pub struct EncryptedStorage {
     inner: Arc<dyn Storage>,
-    seals: Seals,
+    encryptor: ValueEncryptor,
 }
 
 /// The encryption rules and key layout that are needed to encrypt and decrypt the values of a
 /// store.
 #[derive(Clone)]
-struct Seals {
+struct ValueEncryptor {
     /// The prefix of all keys in the store, such as `/registry`. Encryption binds a value to its
     /// full key, including this prefix.
     prefix: String,
@@ -55,12 +55,12 @@ struct Seals {
 impl std::fmt::Debug for EncryptedStorage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("EncryptedStorage")
-            .field("prefix", &self.seals.prefix)
+            .field("prefix", &self.encryptor.prefix)
             .finish_non_exhaustive()
     }
 }
 
-impl Seals {
+impl ValueEncryptor {
     /// Returns the resource that a key belongs to. Custom resources are stored under their group
     /// and name, and all other resources are listed in `folders`.
     fn resource(&self, key: &str) -> GroupResource {
@@ -92,8 +92,9 @@ impl Seals {
     /// Decrypts a value in place, and returns whether the value is stale.
     async fn open(&self, key: &str, value: &mut Bytes) -> Result<bool, StorageError> {
         let opened = self.try_open(key, value).await;
-        let opened = opened
-            .map_err(|why| StorageError::Unreadable(vec![(key.to_owned(), why.to_string())]))?;
+        let opened = opened.map_err(|reason| {
+            StorageError::Unreadable(vec![(key.to_owned(), reason.to_string())])
+        })?;
         *value = opened.value.into();
         Ok(opened.is_stale)
     }
@@ -103,7 +104,7 @@ impl Seals {
     async fn open_or_mark(&self, key: &str, value: &mut Bytes) {
         *value = match self.try_open(key, value).await {
             Ok(opened) => opened.value.into(),
-            Err(why) => StoredValue::undecryptable(&why.to_string()),
+            Err(reason) => StoredValue::undecryptable(&reason.to_string()),
         };
     }
 
@@ -141,38 +142,38 @@ impl EncryptedStorage {
         configuration: EncryptionConfiguration,
     ) -> Self {
         let path = prefix.trim_matches('/');
-        let seals = Seals {
+        let encryptor = ValueEncryptor {
             prefix: if path.is_empty() { String::new() } else { format!("/{path}") },
             folders: Arc::new(folders),
             rules: Arc::new(ArcSwap::from_pointee(configuration)),
         };
-        EncryptedStorage { inner, seals }
+        EncryptedStorage { inner, encryptor }
     }
 
     /// Connects to the configured KMS plugins, and returns whether there are any. A plugin that
     /// does not respond is retried in the background.
     pub async fn start(&self) -> bool {
-        let configuration = self.seals.rules.load_full();
+        let configuration = self.encryptor.rules.load_full();
         configuration.rules.start().await;
         !configuration.rules.plugins.is_empty()
     }
 
     /// Returns the combined errors of all unhealthy KMS plugins, if any.
-    pub(crate) fn plugin_fault(&self) -> Option<String> {
-        self.seals.rules.load().rules.fault()
+    pub(crate) fn plugin_health_error(&self) -> Option<String> {
+        self.encryptor.rules.load().rules.health_error()
     }
 
     /// Replaces the encryption configuration.
-    pub(crate) fn change(&self, configuration: EncryptionConfiguration) {
-        self.seals.rules.store(Arc::new(configuration));
+    pub(crate) fn set_configuration(&self, configuration: EncryptionConfiguration) {
+        self.encryptor.rules.store(Arc::new(configuration));
     }
 
     /// Reloads the configuration file whenever it changes. An invalid file is ignored, and a file
     /// with KMS plugins takes effect once those plugins are healthy.
     pub async fn follow(self, path: PathBuf) {
-        let mut known = self.seals.rules.load().text.clone();
+        let mut known = self.encryptor.rules.load().text.clone();
         loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let Ok(text) = tokio::fs::read_to_string(&path).await else { continue };
             if text == known {
                 continue;
@@ -181,11 +182,11 @@ impl EncryptedStorage {
             match EncryptionConfiguration::parse(&text) {
                 Ok(configuration) => {
                     configuration.rules.start().await;
-                    if let Some(error) = configuration.rules.fault() {
+                    if let Some(error) = configuration.rules.health_error() {
                         tracing::error!(%path, error, "the new encryption configuration cannot be used yet");
                         continue;
                     }
-                    self.change(configuration);
+                    self.set_configuration(configuration);
                     tracing::info!(%path, "the encryption configuration changed");
                 }
                 Err(error) => {
@@ -203,17 +204,17 @@ impl Storage for EncryptedStorage {
     async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         let mut got = self.inner.get(key).await?;
         if let Some(stored) = &mut got.stored {
-            self.seals.open(key, &mut stored.value).await?;
+            self.encryptor.open(key, &mut stored.value).await?;
         }
         Ok(got)
     }
 
-    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
-        let mut answer = self.inner.page(page).await?;
-        for stored in &mut answer.items {
-            self.seals.open_or_mark(&stored.key, &mut stored.value).await;
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageResponse, StorageError> {
+        let mut response = self.inner.page(page).await?;
+        for stored in &mut response.items {
+            self.encryptor.open_or_mark(&stored.key, &mut stored.value).await;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn key_revisions(
@@ -230,8 +231,8 @@ impl Storage for EncryptedStorage {
         value: Bytes,
         ttl: Option<Duration>,
     ) -> Result<WriteOutcome, StorageError> {
-        let written = self.inner.create(key, self.seals.seal(key, value)?, ttl).await?;
-        self.seals.open_written(written).await
+        let written = self.inner.create(key, self.encryptor.seal(key, value)?, ttl).await?;
+        self.encryptor.open_written(written).await
     }
 
     async fn replace(
@@ -241,25 +242,26 @@ impl Storage for EncryptedStorage {
         value: Bytes,
         ttl: Option<Duration>,
     ) -> Result<WriteOutcome, StorageError> {
-        let written = self.inner.replace(key, expected, self.seals.seal(key, value)?, ttl).await?;
-        self.seals.open_written(written).await
+        let written =
+            self.inner.replace(key, expected, self.encryptor.seal(key, value)?, ttl).await?;
+        self.encryptor.open_written(written).await
     }
 
     async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError> {
-        self.seals.open_written(self.inner.delete_if(key, expected).await?).await
+        self.encryptor.open_written(self.inner.delete_if(key, expected).await?).await
     }
 
     async fn is_stale(&self, key: &str) -> Result<bool, StorageError> {
         let Some(mut stored) = self.inner.get(key).await?.stored else { return Ok(false) };
-        self.seals.open(key, &mut stored.value).await
+        self.encryptor.open(key, &mut stored.value).await
     }
 
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
         let watching = self.inner.watch(watch).await?;
-        let tells_progress = watching.tells_progress();
+        let tells_progress = watching.reports_progress();
         let (batches, request_progress) = watching.into_parts();
-        let seals = self.seals.clone();
-        let opened = batches.then(move |batch| seals.clone().open_batch(batch));
+        let encryptor = self.encryptor.clone();
+        let opened = batches.then(move |batch| encryptor.clone().open_batch(batch));
         let watching = StorageWatch::new(opened.boxed(), request_progress);
         Ok(if tells_progress { watching } else { watching.without_progress() })
     }
@@ -304,13 +306,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_does_what_every_storage_does() {
+    async fn encrypted_storage_passes_the_storage_suite() {
         let storage = over(&MemoryStorage::new(), OLD);
         suite::run(Arc::new(storage)).await;
     }
 
     #[tokio::test]
-    async fn values_are_sealed_in_the_store_and_stale_after_a_change_of_keys() {
+    async fn values_are_stored_encrypted_and_become_stale_after_key_rotation() {
         let (inner, key) = (MemoryStorage::new(), "/secrets/a/b");
         let storage = over(&inner, OLD);
         let value = Bytes::from_static(b"{\"password\":1}");
@@ -318,13 +320,13 @@ mod tests {
         let raw = || async { inner.get(key).await.expect("read").stored.expect("there").value };
         assert!(raw().await.starts_with(b"k8s:enc:aesgcm:v1:old:"));
         assert!(!storage.is_stale(key).await.expect("read"));
-        storage.change(configuration(&format!("{NEW}, {OLD}")));
-        let there = storage.get(key).await.expect("read").stored.expect("there");
-        assert_eq!(there.value, value);
+        storage.set_configuration(configuration(&format!("{NEW}, {OLD}")));
+        let stored = storage.get(key).await.expect("read").stored.expect("there");
+        assert_eq!(stored.value, value);
         assert!(storage.is_stale(key).await.expect("read"));
-        storage.replace(key, there.revision, value, None).await.expect("written");
+        storage.replace(key, stored.revision, value, None).await.expect("written");
         assert!(raw().await.starts_with(b"k8s:enc:secretbox:v1:new:"));
-        storage.change(configuration(OLD));
+        storage.set_configuration(configuration(OLD));
         let unreadable = vec![(key.to_owned(), "no matching prefix found".to_owned())];
         assert_eq!(storage.get(key).await.err(), Some(StorageError::Unreadable(unreadable)));
     }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::RequestClass;
 use super::metrics::RejectReason;
-use super::queues::{FairQueues, QueuePlace};
+use super::queues::{FairQueues, QueuePosition};
 use super::shares::LevelSettings;
 use crate::access::action::Action;
 
@@ -90,7 +90,7 @@ pub(crate) struct Ticket<'a> {
     seats: u64,
     /// The request's queue position, and the time at which it started waiting or running. `None` if
     /// the request never waited.
-    queued: Option<(QueuePlace, Instant)>,
+    queued: Option<(QueuePosition, Instant)>,
     /// The rejection reason to record if the request ends while waiting. `None` once the request is
     /// running.
     rejection: Option<RejectReason>,
@@ -103,7 +103,7 @@ impl RequestClass {
         &self,
         action: &Action<'_>,
         seats: u64,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<Ticket<'_>> {
         let (seats, joined) = {
             let mut state = self.level.state.lock();
@@ -111,7 +111,7 @@ impl RequestClass {
             state.demand = state.demand.max(state.taken + state.queues.waiting_seats + seats);
             if state.queues.waiting_seats == 0 && state.fits()(seats) {
                 state.taken += seats;
-                self.counters.started(seats, Duration::ZERO);
+                self.counters.record_started(seats, Duration::ZERO);
                 return Some(Ticket { class: self, seats, queued: None, rejection: None });
             }
             let shape = state.settings.queues.ok_or(RejectReason::ConcurrencyLimit);
@@ -121,17 +121,18 @@ impl RequestClass {
             state.dispatch();
             (seats, joined)
         };
-        let (place, turn) = joined.inspect_err(|reason| self.counters.rejected(*reason)).ok()?;
+        let (position, turn) =
+            joined.inspect_err(|reason| self.counters.record_rejected(*reason)).ok()?;
         self.counters.add_waiting(1);
         let (since, rejection) = (Instant::now(), Some(RejectReason::Cancellation));
-        let mut ticket = Ticket { class: self, seats, queued: Some((place, since)), rejection };
-        if tokio::time::timeout(patience, turn).await.is_err() {
+        let mut ticket = Ticket { class: self, seats, queued: Some((position, since)), rejection };
+        if tokio::time::timeout(timeout, turn).await.is_err() {
             ticket.rejection.replace(RejectReason::Timeout);
             return None;
         }
         self.counters.add_waiting(-1);
-        self.counters.started(seats, since.elapsed());
-        (ticket.queued, ticket.rejection) = (Some((place, Instant::now())), None);
+        self.counters.record_started(seats, since.elapsed());
+        (ticket.queued, ticket.rejection) = (Some((position, Instant::now())), None);
         Some(ticket)
     }
 }
@@ -140,16 +141,16 @@ impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         let counters = &self.class.counters;
         match self.rejection {
-            None => counters.ended(self.seats),
+            None => counters.record_finished(self.seats),
             Some(reason) => {
                 counters.add_waiting(-1);
-                counters.rejected(reason);
+                counters.record_rejected(reason);
             }
         }
         let mut state = self.class.level.state.lock();
-        let had_seats = self.queued.is_none_or(|(place, since)| {
+        let had_seats = self.queued.is_none_or(|(position, since)| {
             let ran = if self.rejection.is_none() { since.elapsed() } else { Duration::ZERO };
-            state.queues.leave(place, self.seats, ran)
+            state.queues.leave(position, self.seats, ran)
         });
         if had_seats {
             state.taken -= self.seats;

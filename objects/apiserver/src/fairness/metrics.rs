@@ -104,18 +104,18 @@ impl FlowCounters {
         self.waiting.add(requests);
     }
 
-    pub(super) fn rejected(&self, reason: RejectReason) {
+    pub(super) fn record_rejected(&self, reason: RejectReason) {
         self.rejected[reason as usize].inc();
     }
 
-    pub(super) fn started(&self, seats: u64, waited: Duration) {
+    pub(super) fn record_started(&self, seats: u64, waited: Duration) {
         self.started.inc();
         self.waits.observe(waited.as_secs_f64());
         self.running.inc();
         self.seats.add(seats.cast_signed());
     }
 
-    pub(super) fn ended(&self, seats: u64) {
+    pub(super) fn record_finished(&self, seats: u64) {
         self.running.dec();
         self.seats.sub(seats.cast_signed());
     }

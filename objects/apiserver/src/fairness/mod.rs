@@ -56,13 +56,13 @@ pub(crate) struct RequestClass {
 impl RequestClass {
     /// Returns the hash that identifies the flow of a request.
     fn flow(&self, action: &Action<'_>) -> u64 {
-        let within = match self.distinguisher.as_str() {
+        let distinguisher = match self.distinguisher.as_str() {
             "ByUser" => action.user.name.as_str(),
             "ByNamespace" => action.namespace(),
             _ => "",
         };
         let mut hasher = DefaultHasher::new();
-        (&self.name, within).hash(&mut hasher);
+        (&self.name, distinguisher).hash(&mut hasher);
         hasher.finish()
     }
 }
@@ -107,7 +107,7 @@ impl Fairness {
         levels: &BTreeMap<String, Arc<Value>>,
     ) {
         let (old, mut new) = (self.table.load_full(), FlowTable::default());
-        let all_shares = levels.values().map(|level| shares::of(&level["spec"])).sum();
+        let all_shares = levels.values().map(|level| shares::nominal_shares(&level["spec"])).sum();
         for (name, object) in levels {
             let level = old.levels.get(name).cloned().unwrap_or_else(|| PriorityLevel::new(name));
             level.configure(LevelSettings::new(&object["spec"], self.seats, all_shares));

@@ -15,7 +15,7 @@ use schema::Value;
 use tokio::sync::oneshot;
 
 /// The estimated duration that a request is charged per seat until its actual duration is known.
-const GUESS_MICROS: u64 = 3000;
+const ESTIMATED_MICROS: u64 = 3000;
 /// The maximum hand size. It is above the limit of validation, and guards against objects that were
 /// stored without validation.
 const HAND_MAX: u64 = 64;
@@ -52,7 +52,7 @@ impl QueueShape {
 
 /// The position of a request in a queue.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct QueuePlace {
+pub(super) struct QueuePosition {
     queue: u64,
     arrival: u64,
 }
@@ -91,7 +91,7 @@ impl FairQueues {
         shape: QueueShape,
         flow: u64,
         seats: u64,
-    ) -> Option<(QueuePlace, oneshot::Receiver<()>)> {
+    ) -> Option<(QueuePosition, oneshot::Receiver<()>)> {
         let load = |queue: &u64| self.queues.get(queue).map(|it| (it.waiting.len(), it.running));
         let number = shape.hand_of(flow).into_iter().min_by_key(load)?;
         let queue = self.queues.entry(number).or_default();
@@ -105,7 +105,7 @@ impl FairQueues {
         self.waiting_seats += seats;
         let (arrival, (_turn, turn)) = (self.arrivals, oneshot::channel());
         queue.waiting.push_back(QueuedRequest { arrival, seats, _turn });
-        Some((QueuePlace { queue: number, arrival }, turn))
+        Some((QueuePosition { queue: number, arrival }, turn))
     }
 
     /// Wakes the next request if its seats fit, and returns the number of those seats. No request
@@ -116,26 +116,27 @@ impl FairQueues {
         let seats = queue.waiting.pop_front_if(|request| fits(request.seats))?.seats;
         self.service = self.service.max(queue.service);
         self.waiting_seats -= seats;
-        queue.service += seats * GUESS_MICROS;
+        queue.service += seats * ESTIMATED_MICROS;
         queue.running += 1;
         Some(seats)
     }
 
     /// Removes a request that has finished or stopped waiting. Returns whether the request had been
     /// given its seats.
-    pub(super) fn leave(&mut self, place: QueuePlace, seats: u64, ran: Duration) -> bool {
-        let Some(queue) = self.queues.get_mut(&place.queue) else { return false };
-        let found = queue.waiting.binary_search_by_key(&place.arrival, |request| request.arrival);
+    pub(super) fn leave(&mut self, position: QueuePosition, seats: u64, ran: Duration) -> bool {
+        let Some(queue) = self.queues.get_mut(&position.queue) else { return false };
+        let found =
+            queue.waiting.binary_search_by_key(&position.arrival, |request| request.arrival);
         if let Ok(index) = found {
             queue.waiting.remove(index);
             self.waiting_seats -= seats;
         } else {
             queue.running -= 1;
             queue.service += seats * ran.as_micros() as u64;
-            queue.service -= seats * GUESS_MICROS;
+            queue.service -= seats * ESTIMATED_MICROS;
         }
         if queue.waiting.is_empty() && queue.running == 0 {
-            self.queues.remove(&place.queue);
+            self.queues.remove(&position.queue);
         }
         found.is_err()
     }

@@ -48,11 +48,13 @@ impl FlowRule {
         let has_verb = |pattern: &&RequestPattern| contains(&pattern.verbs, action.verb);
         self.subjects.iter().any(|subject| subject.matches(action.user))
             && match &action.object {
-                ActionObject::Resource(objects) => {
-                    self.resource_rules.iter().filter(has_verb).any(|it| it.has_objects(objects))
-                }
+                ActionObject::Resource(objects) => self
+                    .resource_rules
+                    .iter()
+                    .filter(has_verb)
+                    .any(|it| it.matches_resource(objects)),
                 ActionObject::Page(path) => {
-                    self.non_resource_rules.iter().filter(has_verb).any(|it| it.has_path(path))
+                    self.non_resource_rules.iter().filter(has_verb).any(|it| it.matches_path(path))
                 }
             }
     }
@@ -62,39 +64,44 @@ impl FlowSubject {
     fn matches(&self, user: &User) -> bool {
         let is_account = |it: &SubjectName| {
             let account = user.name.strip_prefix(SERVICE_ACCOUNT).and_then(|it| it.split_once(':'));
-            account.is_some_and(|(namespace, name)| namespace == it.namespace && is(&it.name, name))
+            account.is_some_and(|(namespace, name)| {
+                namespace == it.namespace && matches_pattern(&it.name, name)
+            })
         };
-        self.user.as_ref().is_some_and(|it| is(&it.name, &user.name))
+        self.user.as_ref().is_some_and(|it| matches_pattern(&it.name, &user.name))
             || self.group.as_ref().is_some_and(|it| it.name == "*" || user.is_in(&it.name))
             || self.service_account.as_ref().is_some_and(is_account)
     }
 }
 
 impl RequestPattern {
-    fn has_objects(&self, objects: &ActedOn<'_>) -> bool {
-        let asked = (objects.resource, objects.subresource);
-        let is_asked = |it: &String| it == "*" || it.split_once('/').unwrap_or((it, "")) == asked;
+    fn matches_resource(&self, objects: &ActedOn<'_>) -> bool {
+        let requested = (objects.resource, objects.subresource);
+        let is_requested =
+            |it: &String| it == "*" || it.split_once('/').unwrap_or((it, "")) == requested;
         let in_scope = match objects.namespace {
             "" => self.cluster_scope,
             namespace => contains(self.namespaces.as_deref().unwrap_or_default(), namespace),
         };
-        in_scope && contains(&self.api_groups, objects.group) && self.resources.iter().any(is_asked)
+        in_scope
+            && contains(&self.api_groups, objects.group)
+            && self.resources.iter().any(is_requested)
     }
 
     /// Returns whether a non-resource path matches. Compat: a pattern also matches everything below
     /// it, with or without `/*`.
-    fn has_path(&self, path: &str) -> bool {
+    fn matches_path(&self, path: &str) -> bool {
         self.paths.iter().any(|pattern| {
             let rest = path.strip_prefix(pattern.trim_end_matches(['*', '/']));
-            is(pattern, path) || rest.is_some_and(|rest| rest.starts_with('/'))
+            matches_pattern(pattern, path) || rest.is_some_and(|rest| rest.starts_with('/'))
         })
     }
 }
 
-fn is(pattern: &str, text: &str) -> bool {
+fn matches_pattern(pattern: &str, text: &str) -> bool {
     pattern == "*" || pattern == text
 }
 
 fn contains(patterns: &[String], text: &str) -> bool {
-    patterns.iter().any(|pattern| is(pattern, text))
+    patterns.iter().any(|pattern| matches_pattern(pattern, text))
 }

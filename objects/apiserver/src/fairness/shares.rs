@@ -28,7 +28,7 @@ impl LevelSettings {
     /// Computes the settings from a spec. `seats` is the server's total number of seats, and
     /// `all_shares` is the sum of the shares of all levels.
     pub(super) fn new(spec: &Value, seats: u64, all_shares: u64) -> Self {
-        let nominal = seats.saturating_mul(of(spec)).div_ceil(all_shares.max(1));
+        let nominal = seats.saturating_mul(nominal_shares(spec)).div_ceil(all_shares.max(1));
         let part = |percent: &str| {
             Some(nominal.saturating_mul(limits(spec)[percent].as_u64()?).saturating_add(50) / 100)
         };
@@ -47,7 +47,7 @@ impl LevelSettings {
 }
 
 /// Returns the nominal concurrency shares of a priority level.
-pub(super) fn of(spec: &Value) -> u64 {
+pub(super) fn nominal_shares(spec: &Value) -> u64 {
     limits(spec)["nominalConcurrencyShares"].as_u64().unwrap_or(0)
 }
 
@@ -72,13 +72,13 @@ pub(super) fn divide(levels: &[(LevelSettings, u64)]) -> Vec<u64> {
 /// Raises the seat counts evenly towards their goals, until their sum is `all`.
 fn fill(seats: &mut [u64], goals: &[u64], all: u64) {
     let mut free = all - seats.iter().sum::<u64>();
-    let lacks = seats.iter_mut().zip(goals).map(|(has, goal)| (goal.saturating_sub(*has), has));
-    let mut lacks: Vec<_> = lacks.collect();
+    let deficits = seats.iter_mut().zip(goals).map(|(has, goal)| (goal.saturating_sub(*has), has));
+    let mut deficits: Vec<_> = deficits.collect();
     // Serve the smallest deficits first, so that the unused part of their share goes to the other
     // levels.
-    lacks.sort_unstable();
-    for (left, (lack, has)) in (1..=lacks.len() as u64).rev().zip(lacks) {
-        let part = lack.min(free / left);
+    deficits.sort_unstable();
+    for (left, (deficit, has)) in (1..=deficits.len() as u64).rev().zip(deficits) {
+        let part = deficit.min(free / left);
         *has += part;
         free -= part;
     }

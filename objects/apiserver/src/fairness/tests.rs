@@ -11,7 +11,7 @@ use super::*;
 use crate::access::action::ActionObject;
 use crate::access::user::User;
 
-const PATIENCE: Duration = Duration::from_secs(15);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Configures two equal priority levels, `a` and `b`, for the paths `/a` and `/b`. Each level may
 /// lend half of its seats.
@@ -31,8 +31,8 @@ fn configure(fairness: &Fairness) {
     fairness.configure(&both(&schema), &both(&|_| json!({"limited": limited})));
 }
 
-fn with_seats(of_each_level: usize) -> Fairness {
-    let fairness = Fairness::new(2 * of_each_level);
+fn with_seats(seats_per_level: usize) -> Fairness {
+    let fairness = Fairness::new(2 * seats_per_level);
     configure(&fairness);
     fairness
 }
@@ -43,9 +43,9 @@ async fn request(fairness: &Fairness, user: &str, path: &str, seats: u64) -> Opt
     let (user, since) = (User::named(user, "any"), Instant::now());
     let action = Action { user: &user, verb: "get", object: ActionObject::Page(path) };
     let class = fairness.classify(&action).expect("a schema matches");
-    let _ticket = class.admit(&action, seats, PATIENCE + Duration::from_millis(500)).await?;
+    let _ticket = class.admit(&action, seats, QUEUE_TIMEOUT + Duration::from_millis(500)).await?;
     let waited = since.elapsed().as_secs();
-    tokio::time::interval_at(Instant::now() + Duration::from_secs(1), PATIENCE).tick().await;
+    tokio::time::interval_at(Instant::now() + Duration::from_secs(1), QUEUE_TIMEOUT).tick().await;
     Some(waited)
 }
 
@@ -53,12 +53,12 @@ async fn flood(fairness: &Fairness, path: &str, requests: usize, seats: u64) -> 
     join_all((0..requests).map(|_| request(fairness, "flood", path, seats))).await
 }
 
-fn at_once(waits: &[Option<u64>]) -> usize {
+fn count_immediate(waits: &[Option<u64>]) -> usize {
     waits.iter().filter(|wait| **wait == Some(0)).count()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_fills_its_own_queues_and_hardly_delays_others() {
+async fn flooding_flow_fills_its_own_queues_and_barely_delays_other_flows() {
     let fairness = with_seats(1);
     let (flood, same_level, other_level) = tokio::join!(
         flood(&fairness, "/a", 25, 1),
@@ -72,7 +72,7 @@ async fn a_flood_fills_its_own_queues_and_hardly_delays_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_that_give_up_leave_nothing_behind() {
+async fn cancelled_requests_release_their_seats_and_queue_positions() {
     let fairness = with_seats(2);
     assert!(timeout(Duration::from_millis(1500), flood(&fairness, "/a", 9, 1)).await.is_err());
     assert!(crate::metrics::encode(&fairness.metrics()).contains("\"cancelled\"} 5"));
@@ -80,23 +80,23 @@ async fn requests_that_give_up_leave_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wide_request_takes_several_seats_but_never_the_level() {
+async fn wide_request_takes_several_seats_but_never_a_whole_priority_level() {
     let fairness = with_seats(20);
-    assert_eq!(at_once(&flood(&fairness, "/a", 15, 2).await), 10);
-    assert_eq!(at_once(&flood(&fairness, "/a", 15, 1000).await), 6);
+    assert_eq!(count_immediate(&flood(&fairness, "/a", 15, 2).await), 10);
+    assert_eq!(count_immediate(&flood(&fairness, "/a", 15, 1000).await), 6);
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_seats_are_lent_and_come_back_when_they_are_needed() {
+async fn idle_seats_are_lent_to_other_levels_and_reclaimed_on_demand() {
     let fairness = with_seats(10);
     for (path, seats) in [("/a", 10), ("/a", 15), ("/b", 5), ("/b", 10), ("/a", 10)] {
-        assert_eq!(at_once(&flood(&fairness, path, 20, 1).await), seats, "{path}");
+        assert_eq!(count_immediate(&flood(&fairness, path, 20, 1).await), seats, "{path}");
         fairness.rebalance();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_configuration_keeps_the_requests_under_way() {
+async fn reconfiguration_keeps_running_and_queued_requests() {
     let fairness = with_seats(1);
     let later = async {
         configure(&fairness);
@@ -108,7 +108,7 @@ async fn a_new_configuration_keeps_the_requests_under_way() {
 
 proptest! {
     #[test]
-    fn lending_keeps_the_sum_and_every_limit(
+    fn lending_preserves_the_total_seats_and_respects_all_limits(
         drawn in prop::collection::vec((0..50u64, 0..50u64, 0..50u64, 0..200u64), 1..9),
     ) {
         let level = |(lower, lendable, borrowable, demand)| {

@@ -12,7 +12,7 @@ use super::fields::apply::ApplyConfiguration;
 use super::fields::{Author, scale};
 use super::object;
 use super::options::{FieldValidation, PatchOptions};
-use super::request::{RequestContext, Target, VerbAnswer};
+use super::request::{RequestContext, Target, VerbResponse};
 use super::served_resource::BodyType;
 use super::serving::Registry;
 use super::state::Current;
@@ -21,7 +21,7 @@ use super::update::{UpdatePart, UpdateSpec};
 use crate::status::Status;
 
 /// A parsed server-side apply request.
-struct Application<'a> {
+struct ApplyRequest<'a> {
     body: BodyType<'a>,
     applied: ApplyConfiguration,
     /// The findings about duplicate keys in the patch.
@@ -38,10 +38,10 @@ impl Registry {
         part: UpdatePart,
         bytes: &[u8],
         options: &PatchOptions,
-    ) -> Result<VerbAnswer, Status> {
-        let application = self.read_application(context, target, bytes, options)?;
-        let (schema, sent) = (&target.resource.schema, &application.applied.value);
-        let empty_parts = typed::empty_parts(schema, application.body.type_id, sent);
+    ) -> Result<VerbResponse, Status> {
+        let request = self.read_apply_request(context, target, bytes, options)?;
+        let (schema, sent) = (&target.resource.schema, &request.applied.value);
+        let empty_parts = typed::empty_parts(schema, request.body.type_id, sent);
         let change = UpdateSpec {
             target,
             part,
@@ -50,17 +50,17 @@ impl Registry {
             empty_parts: Some(&SentEmptyParts::new(empty_parts)),
         };
         let changed = self
-            .change(context, &change, |current| {
-                application.check_type()?;
-                let new = self.apply_to(&target.resource, &application.applied, current)?;
+            .guaranteed_update(context, &change, |current| {
+                request.check_type()?;
+                let new = self.apply_to(&target.resource, &request.applied, current)?;
                 check_uid(target, &new, current)?;
-                let mut said = application.judge()?;
+                let mut warnings = request.check_duplicates()?;
                 let (new, more) = self.convert(target, new)?;
-                said.extend(more);
-                Ok((new, said))
+                warnings.extend(more);
+                Ok((new, warnings))
             })
             .await?;
-        self.changed_answer(&target.resource, changed)
+        self.update_response(&target.resource, changed)
     }
 
     /// Applies a patch to the `scale` subresource of an object.
@@ -70,29 +70,29 @@ impl Registry {
         target: &Target,
         bytes: &[u8],
         options: &PatchOptions,
-    ) -> Result<VerbAnswer, Status> {
-        let application = self.read_application(context, target, bytes, options)?;
-        let row = scale::row(target)?;
+    ) -> Result<VerbResponse, Status> {
+        let request = self.read_apply_request(context, target, bytes, options)?;
+        let resource = scale::scale_resource(target)?;
         self.change_scale(context, target, options.write.dry_run, |current, live| {
-            application.check_type()?;
+            request.check_type()?;
             let live = Current { value: live, ..*current };
-            let new = self.apply_to(&row, &application.applied, Some(&live))?;
-            Ok((new, application.judge()?))
+            let new = self.apply_to(&resource, &request.applied, Some(&live))?;
+            Ok((new, request.check_duplicates()?))
         })
         .await
     }
 
-    fn read_application<'a>(
+    fn read_apply_request<'a>(
         &self,
         context: &RequestContext,
         target: &'a Target,
         bytes: &[u8],
         options: &PatchOptions,
-    ) -> Result<Application<'a>, Status> {
+    ) -> Result<ApplyRequest<'a>, Status> {
         let DecodedDocument { value, duplicates } = read(bytes)?;
         let now = self.seams().now_text();
-        let author = Author::of(context, target, &options.write.field_manager, now);
-        Ok(Application {
+        let author = Author::from_request(context, target, &options.write.field_manager, now);
+        Ok(ApplyRequest {
             body: self.body_type(target)?,
             applied: ApplyConfiguration { value, author, force: options.force },
             duplicates,
@@ -102,15 +102,15 @@ impl Registry {
 }
 
 fn read(bytes: &[u8]) -> Result<DecodedDocument, Status> {
-    let refused = |why: &str| Status::bad_request(format!("error decoding patch: {why}"));
+    let bad_patch = |reason: &str| Status::bad_request(format!("error decoding patch: {reason}"));
     let limits = Limits { merge_duplicates: false, ..Limits::default() };
     let mut decoded = decode::yaml(bytes, limits)
-        .map_err(|error| refused(&format!("error converting YAML to JSON: {error}")))?;
+        .map_err(|error| bad_patch(&format!("error converting YAML to JSON: {error}")))?;
     match &decoded.value {
         Value::Object(_) => {}
         Value::Null => decoded.value = Value::Object(Default::default()),
         other => {
-            return Err(refused(&format!(
+            return Err(bad_patch(&format!(
                 "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {} into Go \
                  value of type map[string]interface {{}}",
                 type_name(other)
@@ -120,7 +120,7 @@ fn read(bytes: &[u8]) -> Result<DecodedDocument, Status> {
     Ok(decoded)
 }
 
-impl Application<'_> {
+impl ApplyRequest<'_> {
     /// Checks that the applied object states its `apiVersion` and `kind`, and that they match the
     /// path.
     fn check_type(&self) -> Result<(), Status> {
@@ -131,19 +131,19 @@ impl Application<'_> {
         if (group, version, text("kind")) == (wanted_group, wanted, kind) {
             return Ok(());
         }
-        let said = format!("{group}/{version}, Kind={}", text("kind"));
-        Err(Status::bad_request(format!("invalid object type: {said}")))
+        let given_type = format!("{group}/{version}, Kind={}", text("kind"));
+        Err(Status::bad_request(format!("invalid object type: {given_type}")))
     }
 
     /// Returns warnings about duplicate keys, or an error if the request uses strict field
     /// validation.
-    fn judge(&self) -> Result<Vec<String>, Status> {
+    fn check_duplicates(&self) -> Result<Vec<String>, Status> {
         match self.mode {
             FieldValidation::Strict if !self.duplicates.is_empty() => {
-                let why = strict::sentence(&self.duplicates);
-                let why = why.trim_start_matches("strict decoding error: ");
+                let reason = strict::format_findings(&self.duplicates);
+                let reason = reason.trim_start_matches("strict decoding error: ");
                 Err(Status::bad_request(format!(
-                    "error strict decoding patch: error converting YAML to JSON: {why}"
+                    "error strict decoding patch: error converting YAML to JSON: {reason}"
                 )))
             }
             FieldValidation::Ignore => Ok(Vec::new()),
@@ -158,9 +158,9 @@ fn check_uid(target: &Target, new: &Value, current: Option<&Current>) -> Result<
     if current.is_some() || uid.is_empty() {
         return Ok(());
     }
-    let row = &target.resource;
-    let why = format!(
+    let resource = &target.resource;
+    let reason = format!(
         "uid mismatch: the provided object specified uid {uid}, and no existing object was found"
     );
-    Err(Status::conflict(row.group(), row.plural(), &target.name, &why))
+    Err(Status::conflict(resource.group(), resource.plural(), &target.name, &reason))
 }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use schema::Value;
 
 use super::options::{GetOptions, ListOptions};
-use super::request::{Creation, RequestContext, Target, VerbAnswer};
+use super::request::{Creation, RequestContext, Target, VerbResponse};
 use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::cache::ListPage;
@@ -80,7 +80,7 @@ pub trait Behaviour: Send + Sync {
     async fn reserve(
         &self,
         _registry: &Registry,
-        _row: &ServedResource,
+        _resource: &ServedResource,
         _new: &mut Value,
         _old: Option<&Value>,
         _dry_run: bool,
@@ -97,7 +97,7 @@ pub trait Behaviour: Send + Sync {
         registry: &Registry,
         target: &Target,
         options: &GetOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         registry.get_object(target, options).await
     }
 
@@ -116,7 +116,7 @@ pub trait Behaviour: Send + Sync {
         &self,
         registry: &Registry,
         creation: Creation<'_>,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         registry.create_object(creation).await
     }
 }

@@ -39,7 +39,7 @@ impl Cidr {
     }
 
     /// Returns whether an address can be assigned to a Service.
-    pub(crate) fn holds(self, address: Ipv4Addr) -> bool {
+    pub(crate) fn contains(self, address: Ipv4Addr) -> bool {
         self.0.network() < address && address < self.0.broadcast()
     }
 
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_read_and_its_first_address_known() {
+    fn parses_a_range_and_returns_its_first_usable_address() {
         let cidr = Cidr::parse("10.96.3.7/12").expect("a range");
         assert_eq!(cidr.to_string(), "10.96.0.0/12");
         assert_eq!(cidr.first().to_string(), "10.96.0.1");
@@ -79,11 +79,11 @@ mod tests {
     }
 
     #[test]
-    fn each_address_but_the_first_and_the_last_is_a_candidate_once() {
+    fn candidates_yield_each_address_once_except_network_and_broadcast() {
         for text in ["10.0.0.0/30", "10.0.0.0/28", "10.0.0.0/24"] {
             let cidr = Cidr::parse(text).expect("a range");
             let mut all: Vec<_> = cidr.candidates(77).collect();
-            assert!(all.iter().all(|address| cidr.holds(*address)), "{text}");
+            assert!(all.iter().all(|address| cidr.contains(*address)), "{text}");
             let count = all.len();
             all.sort_unstable();
             all.dedup();
@@ -92,7 +92,7 @@ mod tests {
         }
         let cidr = Cidr::parse("10.0.0.0/24").expect("a range");
         for outside in ["10.0.0.0", "10.0.0.255", "10.0.1.1", "9.255.255.255"] {
-            assert!(!cidr.holds(outside.parse().expect("an address")), "{outside}");
+            assert!(!cidr.contains(outside.parse().expect("an address")), "{outside}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Creates objects by running the stages of a write ([`super::stages`]) for a key that does not
-//! exist yet.
+//! Creates objects by running the stages of a write ([`super::parse_stages`]) for a key that does
+//! not exist yet.
 
 use schema::Value;
 
@@ -8,7 +8,7 @@ use super::object;
 use super::plugin::Admission;
 use super::prepare;
 use super::refusals;
-use super::request::{Body, Creation, RequestContext, VerbAnswer};
+use super::request::{Body, Creation, RequestContext, VerbResponse};
 use super::served_resource::ServedResource;
 use super::serving::Registry;
 use super::update::{UpdatePart, UpdateSpec};
@@ -21,25 +21,29 @@ const NAMES_MAX: usize = 8;
 const VERSION_ON_CREATE: &str = "resourceVersion should not be set on objects to be created";
 
 impl Registry {
-    pub(crate) async fn create_object(&self, creation: Creation<'_>) -> Result<VerbAnswer, Status> {
+    pub(crate) async fn create_object(
+        &self,
+        creation: Creation<'_>,
+    ) -> Result<VerbResponse, Status> {
         let Creation { context, target, input, options } = creation;
-        let row = &*target.resource;
+        let resource = &*target.resource;
         if let Some(subresource) = target.subresource.as_deref() {
-            return Err(self.later(target, subresource));
+            return Err(self.not_implemented(target, subresource));
         }
         let body = self.body_type(target)?;
-        let mut warnings = strict::judge(input.findings, options.field_validation, &body)?;
+        let mut warnings =
+            strict::report_findings(input.findings, options.field_validation, &body)?;
         // Compat: a `resourceVersion` that is not a number counts as unset.
         let version = object::text(&input.value, "resourceVersion").parse::<u64>();
         let has_version = version.is_ok_and(|version| version != 0);
-        let (mut new, said) = self.convert(target, input.value)?;
+        let (mut new, stage_warnings) = self.convert(target, input.value)?;
         prepare::drop_system_metadata(&mut new);
         self.track_new(context, target, options, &mut new).await;
-        warnings.extend(said);
+        warnings.extend(stage_warnings);
         context.warnings.add(&warnings);
-        self.check_namespace_alive(row, &target.namespace, object::text(&new, "name")).await?;
-        let dry_run = options.dry_run;
-        let part = UpdatePart::Whole;
+        let name = object::text(&new, "name");
+        self.check_namespace_active(resource, &target.namespace, name).await?;
+        let (dry_run, part) = (options.dry_run, UpdatePart::Whole);
         let empty_parts = Some(&SentEmptyParts::new(input.empty_parts));
         let change = UpdateSpec { target, part, dry_run, may_create: true, empty_parts };
         self.admit(context, &change, &mut new, None).await?;
@@ -47,50 +51,60 @@ impl Registry {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            // Clone the object only if its name is generated, because only then is the create
-            // retried.
+            // Only a create with a generated name is retried, and needs a copy.
             let mut object = if is_generated { new.clone() } else { std::mem::take(&mut new) };
             let early = self.prepare(&change, &mut object, None)?;
             context.warnings.add(&early);
             self.reserve(&change, &mut object, None).await?;
-            let judged = match self.validate(context, &change, &object, None).await {
-                // Compat: a dry run never reaches kube-apiserver's check for a set
-                // `resourceVersion`.
-                Ok(_) if has_version && !dry_run => Err(Status::unknown(VERSION_ON_CREATE)),
-                Ok(said) => {
-                    let admission = Admission { context, target, new: Some(&object), old: None };
-                    self.review(admission, dry_run).await.map(|()| said)
-                }
-                Err(refusal) => Err(refusal),
-            };
-            let (stored, is_stored, admitted) = match judged {
-                Ok(said) => {
+            let validated = self.validate_new(context, &change, &object, has_version).await;
+            let (stored, is_stored, admitted) = match validated {
+                Ok(stage_warnings) => {
                     let stored = self.charge_and_store(context, &change, &mut object).await;
                     let is_stored = refusals::is_stored(&stored);
-                    (stored, is_stored, said)
+                    (stored, is_stored, stage_warnings)
                 }
-                Err(refusal) => (Err(refusal), Some(false), Vec::new()),
+                Err(error) => (Err(error), Some(false), Vec::new()),
             };
             let is_stored = is_stored.filter(|_| !dry_run);
-            self.settle(row, None, Some(&object), is_stored).await;
+            self.release_unused(resource, None, Some(&object), is_stored).await;
             match stored {
                 Ok(revision) => {
                     warnings.extend(early);
                     warnings.extend(stages::warnings(&change, &object, None));
                     warnings.extend(admitted);
-                    let bytes = self.answer_bytes(row, row.read_back(object).await?, revision)?;
-                    return Ok(VerbAnswer { code: 201, body: Body::Object(bytes), warnings });
+                    let bytes =
+                        self.response_bytes(resource, resource.read_back(object).await?, revision)?;
+                    return Ok(VerbResponse { code: 201, body: Body::Object(bytes), warnings });
                 }
-                Err(refusal) if !is_generated || refusal.reason != Reason::AlreadyExists => {
-                    return Err(refusal);
+                Err(error) if !is_generated || error.reason != Reason::AlreadyExists => {
+                    return Err(error);
                 }
                 Err(_) if attempts < NAMES_MAX => {}
                 Err(_) => {
                     let name = object::text(&object, "name");
-                    return Err(Status::generate_name_conflict(row.group(), row.plural(), name));
+                    let (group, plural) = (resource.group(), resource.plural());
+                    return Err(Status::generate_name_conflict(group, plural, name));
                 }
             }
         }
+    }
+
+    /// Validates a new object, runs validating admission on it, and returns the warnings.
+    async fn validate_new(
+        &self,
+        context: &RequestContext,
+        change: &UpdateSpec<'_>,
+        object: &Value,
+        has_version: bool,
+    ) -> Result<Vec<String>, Status> {
+        let warnings = self.validate(context, change, object, None).await?;
+        // Compat: in kube-apiserver, a dry run does not reach this check.
+        if has_version && !change.dry_run {
+            return Err(Status::unknown(VERSION_ON_CREATE));
+        }
+        let admission = Admission { context, target: change.target, new: Some(object), old: None };
+        self.review(admission, change.dry_run).await?;
+        Ok(warnings)
     }
 
     /// Charges a validated new object against quotas, and then stores the object.
@@ -105,7 +119,8 @@ impl Registry {
         let charges = self.charge(admission, dry_run).await?;
         let stored = loop {
             match self.store_new(&target.resource, &target.namespace, new, dry_run).await {
-                Err(refusal) if refusals::is_too_large(&refusal) && object::drop_owners(new) => {}
+                Err(error)
+                    if refusals::is_too_large(&error) && object::drop_managed_fields(new) => {}
                 stored => break stored,
             }
         };
@@ -116,59 +131,60 @@ impl Registry {
     /// Stores an object under a key that must not exist yet.
     async fn store_new(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         namespace: &str,
         new: &mut Value,
         dry_run: bool,
     ) -> Result<Revision, Status> {
         object::to_stored(new);
         let name = object::text(new, "name");
-        let key = row.key(namespace, name);
+        let key = resource.key(namespace, name);
         if dry_run {
-            return match self.newest(row, namespace, name).await? {
+            return match self.get_latest(resource, namespace, name).await? {
                 None => Ok(Revision::NONE),
-                Some(there) => Err(taken(row, name, &there.value)),
+                Some(existing) => Err(already_exists(resource, name, &existing.value)),
             };
         }
         let bytes = serde_json::to_vec(new).map_err(Status::internal)?;
-        let bytes = object::escape_for_storage(row.rule, bytes.into());
-        match self.storage_of(row).create(&key, bytes, row.rule.ttl).await {
+        let bytes = object::escape_for_storage(resource.rule, bytes.into());
+        match self.storage_of(resource).create(&key, bytes, resource.rule.ttl).await {
             Ok(WriteOutcome::Done { revision }) => Ok(revision),
             Ok(WriteOutcome::Changed { current, .. }) => {
-                let there = current.map(|stored| self.read_stored(row, &stored)).transpose()?;
-                let value = there.map(|current| current.value).unwrap_or_default();
-                Err(taken(row, name, &value))
+                let existing =
+                    current.map(|stored| self.read_stored(resource, &stored)).transpose()?;
+                let value = existing.map(|current| current.value).unwrap_or_default();
+                Err(already_exists(resource, name, &value))
             }
             Err(StorageError::Unavailable { outcome: WriteCertainty::Unknown, reason }) => {
-                self.look_for(row, namespace, new, &reason).await
+                self.resolve_unknown_create(resource, namespace, new, &reason).await
             }
-            Err(error) => Err(refusals::of_storage(row, "create", &error)),
+            Err(error) => Err(refusals::from_storage_error(resource, "create", &error)),
         }
     }
 
     /// Resolves a create whose outcome is unknown. The UID shows whether the stored object is the
     /// one that this request wrote.
-    async fn look_for(
+    async fn resolve_unknown_create(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         namespace: &str,
         new: &Value,
         reason: &str,
     ) -> Result<Revision, Status> {
         let name = object::text(new, "name");
-        match self.newest(row, namespace, name).await? {
-            Some(there) if object::text(&there.value, "uid") == object::text(new, "uid") => {
-                Ok(there.revision)
+        match self.get_latest(resource, namespace, name).await? {
+            Some(existing) if object::text(&existing.value, "uid") == object::text(new, "uid") => {
+                Ok(existing.revision)
             }
-            Some(there) => Err(taken(row, name, &there.value)),
+            Some(existing) => Err(already_exists(resource, name, &existing.value)),
             None => Err(refusals::unknown_outcome("create", reason)),
         }
     }
 }
 
-fn taken(row: &ServedResource, name: &str, there: &Value) -> Status {
-    let mut status = Status::already_exists(row.group(), row.plural(), name);
-    if object::is_deleting(there) {
+fn already_exists(resource: &ServedResource, name: &str, existing: &Value) -> Status {
+    let mut status = Status::already_exists(resource.group(), resource.plural(), name);
+    if object::is_deleting(existing) {
         status.message = format!("object is being deleted: {}", status.message);
     }
     status

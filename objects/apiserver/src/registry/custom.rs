@@ -45,7 +45,7 @@ pub struct CustomRules {
     /// internally.
     pub(crate) is_served: bool,
     /// Whether the definition is being deleted, in which case no objects can be created.
-    pub(crate) is_ending: bool,
+    pub(crate) is_terminating: bool,
     /// All versions of the resource.
     pub(crate) versions: Arc<CustomVersions>,
 }
@@ -61,9 +61,9 @@ impl CustomRules {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ScalePaths {
     /// The path of the desired replica count.
-    pub(crate) wanted: String,
+    pub(crate) spec_replicas: String,
     /// The path of the observed replica count.
-    pub(crate) present: String,
+    pub(crate) status_replicas: String,
     /// The path of the label selector string for the pods. Empty if the definition has no such
     /// path.
     pub(crate) selector: String,

@@ -13,7 +13,7 @@ use super::deletion::DeletionStep;
 use super::object;
 use super::options::{DeleteOptions, ListOptions};
 use super::plugin::Admission;
-use super::request::{RequestContext, Target, VerbAnswer};
+use super::request::{RequestContext, Target, VerbResponse};
 use super::rules::Grace;
 use super::served_resource::ServedResource;
 use super::serving::Registry;
@@ -27,7 +27,7 @@ struct PendingDeletion<'a> {
     context: &'a RequestContext,
     target: &'a Target,
     options: DeleteOptions,
-    writing: PendingWrite<'a>,
+    write: PendingWrite<'a>,
     /// The object as this request marked it for deletion, if the removal is to follow immediately.
     own_mark: Option<Arc<Current>>,
 }
@@ -39,7 +39,7 @@ impl Registry {
         context: &RequestContext,
         target: &Target,
         options: &DeleteOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         match self.delete_readable(context, target, options).await {
             Err(failure) if failure.reason == Reason::InternalError => {
                 Box::pin(self.delete_unreadable(context, target, options)).await?.ok_or(failure)
@@ -55,20 +55,20 @@ impl Registry {
         context: &RequestContext,
         target: &Target,
         options: &DeleteOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         target.check_namespace()?;
         self.check_plugins(Admission { context, target, new: None, old: None }).await?;
-        let writing =
-            self.writing(&target.resource, "delete", &target.namespace, &target.name).await?;
+        let write =
+            self.begin_write(&target.resource, "delete", &target.namespace, &target.name).await?;
         let options = options.clone();
-        let mut deleting = PendingDeletion { context, target, options, writing, own_mark: None };
+        let mut deleting = PendingDeletion { context, target, options, write, own_mark: None };
         loop {
             match self.attempt_deletion(&mut deleting).await {
-                Ok(Some(answer)) => return Ok(answer),
+                Ok(Some(response)) => return Ok(response),
                 Ok(None) => {}
-                Err(refusal) => {
-                    if !deleting.writing.was_stale().await? {
-                        return Err(refusal);
+                Err(error) => {
+                    if !deleting.write.was_stale().await? {
+                        return Err(error);
                     }
                 }
             }
@@ -78,9 +78,9 @@ impl Registry {
     /// Returns a warning if the deletion relies on a surprising default propagation policy. The
     /// warning is sent even if the deletion fails.
     #[must_use]
-    pub fn said_of_delete(&self, target: &Target, options: &DeleteOptions) -> Option<&'static str> {
-        let said = options.orphan_dependents.is_some() || options.propagation.is_some();
-        target.resource.rule.delete_warning.filter(|_| !said)
+    pub fn delete_warning(&self, target: &Target, options: &DeleteOptions) -> Option<&'static str> {
+        let has_policy = options.orphan_dependents.is_some() || options.propagation.is_some();
+        target.resource.rule.delete_warning.filter(|_| !has_policy)
     }
 
     /// Makes one attempt to delete the current object. Returns the response, or `None` if another
@@ -88,19 +88,22 @@ impl Registry {
     async fn attempt_deletion(
         &self,
         deleting: &mut PendingDeletion<'_>,
-    ) -> Result<Option<VerbAnswer>, Status> {
-        let PendingDeletion { context, target, options, writing, own_mark } = deleting;
-        let row = &*target.resource;
+    ) -> Result<Option<VerbResponse>, Status> {
+        let PendingDeletion { context, target, options, write, own_mark } = deleting;
+        let resource = &*target.resource;
         // A kubelet that sees the deletion timestamp may remove the pod first, and a new pod may
         // reuse the name.
-        let uid = writing.current.as_ref().map(|current| object::text(&current.value, "uid"));
+        let uid = write.current.as_ref().map(|current| object::text(&current.value, "uid"));
         if let Some(mark) = own_mark.take_if(|it| uid != Some(object::text(&it.value, "uid"))) {
-            return self.deleted(row, mark.value.clone(), mark.revision, true, options).map(Some);
+            return self
+                .deletion_response(resource, mark.value.clone(), mark.revision, true, options)
+                .map(Some);
         }
-        let Some(current) = writing.current.clone() else {
-            return Err(Status::not_found(row.group(), row.plural(), &target.name));
+        let Some(current) = write.current.clone() else {
+            return Err(Status::not_found(resource.group(), resource.plural(), &target.name));
         };
-        let step = (row.hooks.deletion)(row, options, &current, self.seams().clock.now())?;
+        let step =
+            (resource.hooks.deletion)(resource, options, &current, self.seams().clock.now())?;
         if !matches!(step, DeletionStep::Pending) {
             let old = Some(&current.value);
             self.check_valid(Admission { context, target, new: None, old }).await?;
@@ -108,40 +111,46 @@ impl Registry {
         }
         match step {
             DeletionStep::Pending => {
-                if writing.was_stale().await? {
+                if write.was_stale().await? {
                     return Ok(None);
                 }
                 let last = current.value.clone();
-                self.deleted(row, last, current.revision, false, options).map(Some)
+                self.deletion_response(resource, last, current.revision, false, options).map(Some)
             }
             DeletionStep::Mark(marked) => {
-                let done = writing.write(&marked, options.dry_run, row.rule.ttl).await?;
+                let done = write.write(&marked, options.dry_run, resource.rule.ttl).await?;
                 let Attempt::Done(revision) = done else { return Ok(None) };
-                let bytes = self.answer_bytes(row, *marked, revision)?;
-                Ok(Some(VerbAnswer::object(bytes).with_code(code(false, options))))
+                let bytes = self.response_bytes(resource, *marked, revision)?;
+                Ok(Some(VerbResponse::object(bytes).with_code(response_code(false, options))))
             }
-            DeletionStep::End(marked) if options.dry_run => {
-                let bytes = self.answer_bytes(row, *marked, current.revision)?;
-                Ok(Some(VerbAnswer::object(bytes)))
+            DeletionStep::MarkAndRemove(marked) if options.dry_run => {
+                let bytes = self.response_bytes(resource, *marked, current.revision)?;
+                Ok(Some(VerbResponse::object(bytes)))
             }
             // Order: watchers see the deletion timestamp before the removal, as they would with a
             // longer grace period.
-            DeletionStep::End(marked) => {
-                let done = writing.write(&marked, false, row.rule.ttl).await?;
+            DeletionStep::MarkAndRemove(marked) => {
+                let done = write.write(&marked, false, resource.rule.ttl).await?;
                 if let Attempt::Done(revision) = done {
-                    writing.go_on_from(*marked, revision);
-                    own_mark.clone_from(&writing.current);
-                    if let Some(asked) = &mut options.preconditions.resource_version {
-                        *asked = revision.to_string();
+                    write.set_current(*marked, revision);
+                    own_mark.clone_from(&write.current);
+                    if let Some(precondition) = &mut options.preconditions.resource_version {
+                        *precondition = revision.to_string();
                     }
                 }
                 Ok(None)
             }
             DeletionStep::Remove(last) => {
-                let done = writing.delete(options.dry_run).await?;
+                let done = write.delete(options.dry_run).await?;
                 let Attempt::Done(revision) = done else { return Ok(None) };
-                self.settle(row, Some(&last), None, (!options.dry_run).then_some(true)).await;
-                self.deleted(row, *last, revision, true, options).map(Some)
+                self.release_unused(
+                    resource,
+                    Some(&last),
+                    None,
+                    (!options.dry_run).then_some(true),
+                )
+                .await;
+                self.deletion_response(resource, *last, revision, true, options).map(Some)
             }
         }
     }
@@ -171,26 +180,27 @@ impl Registry {
     }
 
     /// Builds the response for an object that has been removed or is already being deleted.
-    fn deleted(
+    fn deletion_response(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         last: Value,
         revision: Revision,
         gone: bool,
         options: &DeleteOptions,
-    ) -> Result<VerbAnswer, Status> {
-        let code = code(gone, options);
-        if row.rule.returns_deleted {
-            return Ok(VerbAnswer::object(self.answer_bytes(row, last, revision)?).with_code(code));
+    ) -> Result<VerbResponse, Status> {
+        let code = response_code(gone, options);
+        if resource.rule.returns_deleted {
+            return Ok(VerbResponse::object(self.response_bytes(resource, last, revision)?)
+                .with_code(code));
         }
         let details = Details {
             name: object::text(&last, "name").to_owned(),
-            group: row.group().to_owned(),
-            kind: row.plural().to_owned(),
+            group: resource.group().to_owned(),
+            kind: resource.plural().to_owned(),
             uid: object::text(&last, "uid").to_owned(),
             ..Details::default()
         };
-        Ok(VerbAnswer::status(code, success(None, Some(&details))))
+        Ok(VerbResponse::status(code, success(None, Some(&details))))
     }
 
     pub(crate) async fn delete_all(
@@ -200,11 +210,11 @@ impl Registry {
         options: &DeleteOptions,
         list: &ListOptions,
     ) -> Result<ListPage, Status> {
-        let row = &*target.resource;
+        let resource = &*target.resource;
         let listed = self.list(context, target, list).await?;
-        let mut each = Vec::with_capacity(listed.items.len());
+        let mut targets = Vec::with_capacity(listed.items.len());
         for item in listed.items.iter().filter(|item| item.read_error().is_none()) {
-            each.push(Target {
+            targets.push(Target {
                 resource: target.resource.clone(),
                 namespace: item.namespace().unwrap_or_default().to_owned(),
                 name: item.name().to_owned(),
@@ -213,18 +223,21 @@ impl Registry {
         }
         // Compat: if the request has an empty namespace, each listed object is looked up in that
         // empty namespace.
-        let nowhere = target.lacks_namespace();
-        each.iter_mut().filter(|_| nowhere).for_each(|one| one.namespace.clear());
+        let lacks_namespace = target.lacks_namespace();
+        targets
+            .iter_mut()
+            .filter(|_| lacks_namespace)
+            .for_each(|item_target| item_target.namespace.clear());
         let context = &RequestContext { omits_name: true, ..context.clone() };
         // Compat: the objects are deleted sequentially, in list order.
-        for one in &each {
-            self.delete_one(context, one, options).await?;
+        for item_target in &targets {
+            self.delete_one(context, item_target, options).await?;
             // Yield explicitly, because a dry run might never wait for the store.
             tokio::task::yield_now().await;
         }
         // An unreadable object may have finalizers, so it can only be deleted by name.
         if list.label_selector.is_empty() && list.field_selector.is_empty() {
-            self.check_readable(row, target.scope(), None)?;
+            self.check_readable(resource, target.scope(), None)?;
         }
         Ok(listed)
     }
@@ -232,7 +245,7 @@ impl Registry {
 
 /// Returns the status code of the response. Compat: 202 is used only if the object still exists and
 /// the legacy field `orphanDependents` is false.
-fn code(gone: bool, options: &DeleteOptions) -> u16 {
+fn response_code(gone: bool, options: &DeleteOptions) -> u16 {
     if !gone && options.orphan_dependents == Some(false) { 202 } else { 200 }
 }
 

@@ -23,7 +23,7 @@ pub(crate) enum DeletionStep {
     /// The object is marked for deletion, or its existing mark is updated.
     Mark(Box<Value>),
     /// The object is marked for deletion and then removed immediately.
-    End(Box<Value>),
+    MarkAndRemove(Box<Value>),
     /// The object is removed. The value is the object's last state, for the response.
     Remove(Box<Value>),
     /// The object is already being deleted, and this request changes nothing.
@@ -34,7 +34,7 @@ impl DeletionStep {
     /// Returns the object with its deletion fields set, or `None` if nothing changes.
     pub(super) fn marked(&self) -> Option<&Value> {
         match self {
-            Self::Mark(marked) | Self::End(marked) | Self::Remove(marked) => Some(marked),
+            Self::Mark(marked) | Self::MarkAndRemove(marked) | Self::Remove(marked) => Some(marked),
             Self::Pending => None,
         }
     }
@@ -47,33 +47,33 @@ pub(crate) type Deletion =
 /// Decides the effect of a delete request for most kinds.
 ///
 /// *Errors*: 409 if a precondition does not hold.
-pub(crate) fn plain(
-    row: &ServedResource,
+pub(crate) fn default_deletion(
+    resource: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
     now: Timestamp,
 ) -> Result<DeletionStep, Status> {
-    check_preconditions(row, options, current)?;
+    check_preconditions(resource, options, current)?;
     let mut marked = current.value.clone();
-    let graceful = match row.rule.grace {
+    let graceful = match resource.rule.grace {
         Grace::None => None,
-        Grace::Pod => match grace(&mut marked, options, now) {
+        Grace::Pod => match apply_grace_period(&mut marked, options, now) {
             GraceStep::Pending => return Ok(DeletionStep::Pending),
             GraceStep::None => None,
             GraceStep::Seconds(seconds) => Some(seconds),
         },
     };
-    if let Some(finalizers) = collector_finalizers(row, &marked, options) {
+    if let Some(finalizers) = collector_finalizers(resource, &marked, options) {
         object::set_finalizers(&mut marked, finalizers);
     }
-    let held = !object::finalizers(&marked).is_empty();
+    let has_finalizers = !object::finalizers(&marked).is_empty();
     match graceful {
-        Some(seconds) if seconds > 0 || held => Ok(DeletionStep::Mark(Box::new(marked))),
-        None if held => {
+        Some(seconds) if seconds > 0 || has_finalizers => Ok(DeletionStep::Mark(Box::new(marked))),
+        None if has_finalizers => {
             mark_now(&mut marked, now);
             Ok(DeletionStep::Mark(Box::new(marked)))
         }
-        Some(_) => Ok(DeletionStep::End(Box::new(marked))),
+        Some(_) => Ok(DeletionStep::MarkAndRemove(Box::new(marked))),
         _ => Ok(DeletionStep::Remove(Box::new(marked))),
     }
 }
@@ -81,27 +81,27 @@ pub(crate) fn plain(
 /// Checks the UID and `resourceVersion` preconditions. Compat: the error names the kind, whereas
 /// other errors name the resource.
 pub(crate) fn check_preconditions(
-    row: &ServedResource,
+    resource: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
 ) -> Result<(), Status> {
     let name = object::text(&current.value, "name");
     let uid = object::text(&current.value, "uid");
     if let Some(wanted) = options.preconditions.uid.as_deref().filter(|wanted| *wanted != uid) {
-        let why = format!(
+        let message = format!(
             "the UID in the precondition ({wanted}) does not match the UID in record ({uid}). The \
              object might have been deleted and then recreated"
         );
-        return Err(Status::conflict(row.group(), row.kind(), name, &why));
+        return Err(Status::conflict(resource.group(), resource.kind(), name, &message));
     }
     let version = current.revision.to_string();
     let wanted = options.preconditions.resource_version.as_deref();
     if let Some(wanted) = wanted.filter(|wanted| *wanted != version) {
-        let why = format!(
+        let message = format!(
             "the ResourceVersion in the precondition ({wanted}) does not match the \
              ResourceVersion in record ({version}). The object might have been modified"
         );
-        return Err(Status::conflict(row.group(), row.kind(), name, &why));
+        return Err(Status::conflict(resource.group(), resource.kind(), name, &message));
     }
     Ok(())
 }
@@ -135,13 +135,14 @@ enum GraceStep {
 }
 
 /// Applies the grace period to an object that its node must shut down, such as a pod.
-fn grace(object: &mut Value, options: &DeleteOptions, now: Timestamp) -> GraceStep {
-    let asked = options.grace_period_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
+fn apply_grace_period(object: &mut Value, options: &DeleteOptions, now: Timestamp) -> GraceStep {
+    let requested =
+        options.grace_period_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
     if object::is_deleting(object) {
-        return shorten(object, asked, now);
+        return shorten_grace_period(object, requested, now);
     }
     let own = object["spec"]["terminationGracePeriodSeconds"].as_i64();
-    let mut seconds = asked.or(own).unwrap_or(0);
+    let mut seconds = requested.or(own).unwrap_or(0);
     let scheduled = object["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
     let phase = object["status"]["phase"].as_str().unwrap_or_default();
     if !scheduled || phase == "Failed" || phase == "Succeeded" {
@@ -156,12 +157,14 @@ fn grace(object: &mut Value, options: &DeleteOptions, now: Timestamp) -> GraceSt
 }
 
 /// Shortens the grace period of a deletion in progress. The grace period is never extended.
-fn shorten(object: &mut Value, asked: Option<i64>, now: Timestamp) -> GraceStep {
+fn shorten_grace_period(object: &mut Value, requested: Option<i64>, now: Timestamp) -> GraceStep {
     let left = object::integer(object, "deletionGracePeriodSeconds").unwrap_or(0);
     if left == 0 {
         return GraceStep::None;
     }
-    let Some(mut seconds) = asked.filter(|asked| *asked < left) else { return GraceStep::Pending };
+    let Some(mut seconds) = requested.filter(|requested| *requested < left) else {
+        return GraceStep::Pending;
+    };
     let end = parse_time(object::text(object, "deletionTimestamp")).unwrap_or(now);
     let mut end =
         end.saturating_add(SignedDuration::from_secs(seconds.saturating_sub(left))).unwrap_or(now);
@@ -181,12 +184,12 @@ fn shorten(object: &mut Value, asked: Option<i64>, now: Timestamp) -> GraceStep 
 /// Returns the finalizers with the garbage collector's finalizers adjusted to the propagation
 /// policy, or `None` if they need no change.
 pub(crate) fn collector_finalizers(
-    row: &ServedResource,
+    resource: &ServedResource,
     object: &Value,
     options: &DeleteOptions,
 ) -> Option<Vec<String>> {
     let present = object::finalizers(object);
-    let wanted = wanted(row, &present, options);
+    let wanted = propagation_policy(resource, &present, options);
     let mut finalizers: Vec<&str> =
         present.iter().copied().filter(|f| *f != ORPHAN && *f != FOREGROUND).collect();
     match wanted {
@@ -201,14 +204,18 @@ pub(crate) fn collector_finalizers(
 
 /// Returns the propagation policy from the request, or else from a finalizer, or else the
 /// resource's default.
-fn wanted(row: &ServedResource, present: &[&str], options: &DeleteOptions) -> Propagation {
-    if row.rule.propagation == DefaultPropagation::Unsupported {
+fn propagation_policy(
+    resource: &ServedResource,
+    present: &[&str],
+    options: &DeleteOptions,
+) -> Propagation {
+    if resource.rule.propagation == DefaultPropagation::Unsupported {
         return Propagation::Background;
     }
     match (options.orphan_dependents, options.propagation) {
         (Some(true), _) => return Propagation::Orphan,
         (Some(false), _) => return Propagation::Background,
-        (None, Some(said)) => return said,
+        (None, Some(policy)) => return policy,
         (None, None) => {}
     }
     for finalizer in present {
@@ -218,7 +225,7 @@ fn wanted(row: &ServedResource, present: &[&str], options: &DeleteOptions) -> Pr
             _ => {}
         }
     }
-    let orphans = row.rule.propagation == DefaultPropagation::Orphan
-        || row.rule.orphan_versions.contains(&&*row.facts.version);
+    let orphans = resource.rule.propagation == DefaultPropagation::Orphan
+        || resource.rule.orphan_versions.contains(&&*resource.facts.version);
     if orphans { Propagation::Orphan } else { Propagation::Background }
 }

@@ -25,14 +25,14 @@ impl SentEmptyParts {
     }
 
     /// Returns whether any empty list or map lies outside the metadata and the status.
-    pub(crate) fn has_one_in_spec(&self) -> bool {
+    pub(crate) fn has_any_in_spec(&self) -> bool {
         let is_outside = |path: &str| path.starts_with("metadata.") || path.starts_with("status.");
         self.0.lock().iter().any(|part| !is_outside(&part.path))
     }
 
     /// Adds an error, with the given message, for each of the listed paths that the client sent
     /// empty.
-    pub(crate) fn refuse(&self, lists: &[(&str, &str)], errors: &mut FieldErrors) {
+    pub(crate) fn reject_empty(&self, lists: &[(&str, &str)], errors: &mut FieldErrors) {
         for (path, message) in lists {
             if self.0.lock().iter().any(|part| part.path == *path) {
                 errors.required(&FieldPath::new(path), *message);
@@ -41,7 +41,7 @@ impl SentEmptyParts {
     }
 
     /// Rewrites errors about an empty list or map to show `[]` or `{}` instead of `null`.
-    pub(crate) fn show_in(&self, errors: &mut FieldErrors) {
+    pub(crate) fn restore_in_errors(&self, errors: &mut FieldErrors) {
         let parts = self.0.lock();
         let by_path: HashMap<&str, &Value> =
             parts.iter().map(|part| (part.path.as_str(), &part.value)).collect();

@@ -6,7 +6,7 @@
 //! arguments.
 //!
 //! A create runs these steps in order: decoding and normalization, `default`, `admission`,
-//! `asked_by`, filling in the system metadata (name, namespace, uid, creationTimestamp),
+//! `record_requester`, filling in the system metadata (name, namespace, uid, creationTimestamp),
 //! `prepare_create`, `validate_create`, `warnings`. An update runs decoding, `default`,
 //! `prepare_update` (or `prepare_status`), restoring the system metadata, `validate_update` (or
 //! `validate_status_update`), `warnings`.
@@ -156,17 +156,17 @@ pub struct OwnAdmission {
     /// The name of the plugin in Kubernetes.
     pub(crate) plugin: &'static str,
     /// Whether the plugin runs on updates as well as on creates.
-    pub(crate) of_updates: bool,
+    pub(crate) runs_on_update: bool,
     pub(crate) fill: fn(&mut Value),
 }
 
 impl OwnAdmission {
-    pub(crate) const fn of_creations(plugin: &'static str, fill: fn(&mut Value)) -> Self {
-        Self { plugin, of_updates: false, fill }
+    pub(crate) const fn on_create(plugin: &'static str, fill: fn(&mut Value)) -> Self {
+        Self { plugin, runs_on_update: false, fill }
     }
 
-    pub(crate) const fn of_writes(plugin: &'static str, fill: fn(&mut Value)) -> Self {
-        Self { plugin, of_updates: true, fill }
+    pub(crate) const fn on_create_and_update(plugin: &'static str, fill: fn(&mut Value)) -> Self {
+        Self { plugin, runs_on_update: true, fill }
     }
 }
 
@@ -184,7 +184,7 @@ pub struct Hooks {
     /// other objects belong in the kind's behaviour.
     pub admission: OwnAdmission,
     /// Records the requesting user in the object, for kinds that store that user.
-    pub asked_by: fn(&mut Value, &Requester),
+    pub record_requester: fn(&mut Value, &Requester),
     /// Returns warnings for a new object before `prepare_create` rewrites it.
     pub early_warnings: fn(&Value) -> Vec<String>,
     /// Drops the fields that a client may not set on create, and adds the fields that the server
@@ -216,14 +216,14 @@ pub(crate) const GENERIC: Hooks = Hooks {
     name: NameRule::PathSegment,
     default: |_| {},
     default_stored: |_| {},
-    admission: OwnAdmission::of_creations("", |_| {}),
-    asked_by: |_, _| {},
+    admission: OwnAdmission::on_create("", |_| {}),
+    record_requester: |_, _| {},
     early_warnings: |_| Vec::new(),
     prepare_create: |_| {},
     prepare_update: |_, _| {},
     prepare_status: |_, _| {},
     warnings: |_, _| Vec::new(),
-    deletion: deletion::plain,
+    deletion: deletion::default_deletion,
     known_finalizers: true,
     create: |_, _| {},
     update: |_, _, _| {},
@@ -237,7 +237,7 @@ impl Hooks {
     /// Validates a defaulted and prepared object for a create.
     pub(crate) fn validate_create(&self, object: &At, namespaced: bool, errors: &mut FieldErrors) {
         metadata::validate(&object.at("metadata"), self.name, namespaced, errors);
-        self.finalizers(object, errors);
+        self.validate_finalizers(object, errors);
         (self.create)(object, errors);
         errors.dedup();
     }
@@ -287,12 +287,12 @@ impl Hooks {
         let metadata = new.at("metadata");
         metadata::validate(&metadata, NameRule::PathSegment, namespaced, errors);
         metadata::validate_update(&metadata, &old.at("metadata"), errors);
-        self.finalizers(new, errors);
+        self.validate_finalizers(new, errors);
         own(new, old, errors);
         errors.dedup();
     }
 
-    fn finalizers(&self, object: &At, errors: &mut FieldErrors) {
+    fn validate_finalizers(&self, object: &At, errors: &mut FieldErrors) {
         if self.known_finalizers {
             metadata::known_finalizers(&object.at("metadata.finalizers"), errors);
         }

@@ -12,30 +12,30 @@ const PHASE: &str = "status.phase";
 
 impl Registry {
     /// Rejects the creation of an object in a namespace that is missing or terminating.
-    pub(crate) async fn check_namespace_alive(
+    pub(crate) async fn check_namespace_active(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         namespace: &str,
         name: &str,
     ) -> Result<(), Status> {
         // An empty namespace name is reported by validation.
-        let in_one = row.namespaced() && !namespace.is_empty();
-        let Some(spaces) = self.namespaces().filter(|_| in_one) else { return Ok(()) };
-        let ending = match self.cache(&spaces).peek(None, namespace) {
-            Some(space) => space.field(PHASE) == Some("Terminating"),
-            None => match self.newest(&spaces, "", namespace).await? {
-                Some(space) => space.value["status"]["phase"] == "Terminating",
-                None => return Err(Status::not_found("", spaces.plural(), namespace)),
+        let has_namespace = resource.namespaced() && !namespace.is_empty();
+        let Some(namespaces) = self.namespaces().filter(|_| has_namespace) else { return Ok(()) };
+        let is_terminating = match self.cache(&namespaces).peek(None, namespace) {
+            Some(found) => found.field(PHASE) == Some("Terminating"),
+            None => match self.get_latest(&namespaces, "", namespace).await? {
+                Some(found) => found.value["status"]["phase"] == "Terminating",
+                None => return Err(Status::not_found("", namespaces.plural(), namespace)),
             },
         };
-        if !ending {
+        if !is_terminating {
             return Ok(());
         }
-        let why = format!(
+        let message = format!(
             "unable to create new content in namespace {namespace} because it is being terminated"
         );
-        let refusal = Status::forbidden(row.group(), row.plural(), name, &why);
-        Err(refusal.with_cause(
+        let forbidden = Status::forbidden(resource.group(), resource.plural(), name, &message);
+        Err(forbidden.with_cause(
             "NamespaceTerminating",
             format!("namespace {namespace} is being terminated"),
             "metadata.namespace",

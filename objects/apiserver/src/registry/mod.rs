@@ -3,7 +3,7 @@
 //!
 //! A request arrives as a `Target` (resource, namespace, name and subresource), options and a
 //! normalized value. The registry prepares and validates the value, writes it with a
-//! compare-and-swap, and returns a `VerbAnswer` or a `Status`.
+//! compare-and-swap, and returns a `VerbResponse` or a `Status`.
 //!
 //! Invariants:
 //! - The registry refers to no specific kind. Its creator supplies the kinds ([`Kinds`]), and
@@ -64,9 +64,9 @@ pub use options::{
     CreateOptions, DeleteOptions, FieldValidation, GetOptions, ListOptions, PatchOptions,
     Preconditions, Propagation, Query, UpdateOptions, WriteOptions,
 };
-pub use plugin::{Admission, GiveBack, Mutation, MutationRounds, Plugin};
-pub use refusals::of_watch as watch_refusal;
-pub use request::{Body, Creation, Input, PatchKind, RequestContext, Target, VerbAnswer};
+pub use plugin::{Admission, ChargeRollback, Mutation, MutationRounds, Plugin};
+pub use refusals::from_watch_error as watch_refusal;
+pub use request::{Body, Creation, Input, PatchKind, RequestContext, Target, VerbResponse};
 pub use rules::{DefaultPropagation, Generation, Grace, ResourceRule, Scale, StatusMetadata};
 pub use seams::{Clock, Entropy, Seams, SystemClock, SystemEntropy};
 pub use served_resource::{BodyType, ServedResource};

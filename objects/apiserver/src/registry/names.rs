@@ -30,7 +30,7 @@ impl Seams {
 
     /// Generates a name from `prefix` and a random suffix. The prefix is truncated if the name
     /// would be too long.
-    pub(crate) fn name(&self, prefix: &str) -> String {
+    pub(crate) fn generate_name(&self, prefix: &str) -> String {
         let mut end = prefix.len().min(PREFIX_BYTES_MAX);
         while !prefix.is_char_boundary(end) {
             end -= 1;

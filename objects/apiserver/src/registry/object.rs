@@ -58,7 +58,7 @@ pub(crate) fn keep_top(object: &mut Value, old: &Value, field: &str) {
 }
 
 /// Removes `managedFields`, and returns whether the object had that field.
-pub(crate) fn drop_owners(object: &mut Value) -> bool {
+pub(crate) fn drop_managed_fields(object: &mut Value) -> bool {
     metadata_mut(object).remove("managedFields").is_some()
 }
 
@@ -113,7 +113,12 @@ pub(crate) fn escape_for_storage(rule: &super::rules::ResourceRule, json: Bytes)
 }
 
 /// Serializes an object for a response, with `kind` and `apiVersion` first, as kube-apiserver does.
-pub(crate) fn answer(object: &Value, kind: &str, api_version: &str, revision: Revision) -> Bytes {
+pub(crate) fn to_response_json(
+    object: &Value,
+    kind: &str,
+    api_version: &str,
+    revision: Revision,
+) -> Bytes {
     let mut out = Vec::with_capacity(1024);
     out.extend_from_slice(b"{\"kind\":");
     put(&mut out, kind);

@@ -143,32 +143,32 @@ fn flag(query: &Query, name: &str) -> Option<bool> {
 pub(crate) fn integer(query: &Query, name: &str) -> Result<Option<i64>, Status> {
     let Some(value) = first(query, name) else { return Ok(None) };
     value.parse::<i64>().map(Some).map_err(|error| {
-        let why = match error.kind() {
+        let reason = match error.kind() {
             std::num::IntErrorKind::PosOverflow | std::num::IntErrorKind::NegOverflow => {
                 "value out of range"
             }
             _ => "invalid syntax",
         };
         let quoted = crate::status::quoted(value);
-        Status::bad_request(format!("strconv.ParseInt: parsing {quoted}: {why}"))
+        Status::bad_request(format!("strconv.ParseInt: parsing {quoted}: {reason}"))
     })
 }
 
 /// Returns the write options in a query as JSON, without `kind` and `apiVersion`.
-pub(crate) fn shown_write(query: &Query) -> Value {
-    shown(query, &["fieldManager", "fieldValidation"], &[])
+pub(crate) fn write_options_json(query: &Query) -> Value {
+    options_json(query, &["fieldManager", "fieldValidation"], &[])
 }
 
 /// Returns the delete options in a query as JSON, without `kind` and `apiVersion`.
-pub(crate) fn shown_deletion(query: &Query) -> Value {
-    let mut options = shown(query, &["propagationPolicy"], &["gracePeriodSeconds"]);
+pub(crate) fn delete_options_json(query: &Query) -> Value {
+    let mut options = options_json(query, &["propagationPolicy"], &["gracePeriodSeconds"]);
     if let Some(orphan) = flag(query, "orphanDependents") {
         options["orphanDependents"] = orphan.into();
     }
     options
 }
 
-fn shown(query: &Query, texts: &[&str], integers: &[&str]) -> Value {
+fn options_json(query: &Query, texts: &[&str], integers: &[&str]) -> Value {
     let mut options = json!({});
     for name in texts {
         if let Some(text) = first(query, name).filter(|text| !text.is_empty()) {
@@ -188,14 +188,14 @@ fn shown(query: &Query, texts: &[&str], integers: &[&str]) -> Value {
     options
 }
 
-fn refuse(kind: &str, errors: FieldErrors) -> Result<(), Status> {
+fn reject_if_invalid(kind: &str, errors: FieldErrors) -> Result<(), Status> {
     if errors.is_empty() { Ok(()) } else { Err(Status::invalid(META_GROUP, kind, "", errors)) }
 }
 
 fn check_dry_run(values: &[&str], errors: &mut FieldErrors) -> bool {
     if values.iter().any(|value| *value != "All") {
-        let shown: Vec<Value> = values.iter().map(|value| Value::from(*value)).collect();
-        errors.not_supported(&FieldPath::new("dryRun"), Value::from(shown), &["All"]);
+        let json_values: Vec<Value> = values.iter().map(|value| Value::from(*value)).collect();
+        errors.not_supported(&FieldPath::new("dryRun"), Value::from(json_values), &["All"]);
     }
     !values.is_empty()
 }
@@ -235,14 +235,14 @@ impl WriteOptions {
     pub fn for_create(query: &Query) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let options = Self::read(query, &mut errors);
-        refuse("CreateOptions", errors).map(|()| options)
+        reject_if_invalid("CreateOptions", errors).map(|()| options)
     }
 
     /// Parses the options of an update request.
     pub fn for_update(query: &Query) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let options = Self::read(query, &mut errors);
-        refuse("UpdateOptions", errors).map(|()| options)
+        reject_if_invalid("UpdateOptions", errors).map(|()| options)
     }
 }
 
@@ -259,7 +259,7 @@ impl PatchOptions {
             errors.forbidden(&FieldPath::new("force"), "may not be specified for non-apply patch");
         }
         let write = WriteOptions::read(query, &mut errors);
-        refuse("PatchOptions", errors)?;
+        reject_if_invalid("PatchOptions", errors)?;
         Ok(Self { write, force: force.unwrap_or(false) })
     }
 }
@@ -271,8 +271,8 @@ impl GetOptions {
     }
 }
 
-fn propagation(word: &str, errors: &mut FieldErrors) -> Option<Propagation> {
-    match word {
+fn parse_propagation(policy: &str, errors: &mut FieldErrors) -> Option<Propagation> {
+    match policy {
         "Foreground" => Some(Propagation::Foreground),
         "Background" => Some(Propagation::Background),
         "Orphan" => Some(Propagation::Orphan),
@@ -284,10 +284,10 @@ fn propagation(word: &str, errors: &mut FieldErrors) -> Option<Propagation> {
     }
 }
 
-fn both_set(orphan: bool, word: Option<&str>, errors: &mut FieldErrors) {
-    if let (true, Some(word)) = (orphan, word) {
+fn check_not_both_set(orphan: bool, policy: Option<&str>, errors: &mut FieldErrors) {
+    if let (true, Some(policy)) = (orphan, policy) {
         let detail = "orphanDependents and deletionPropagation cannot be both set";
-        errors.invalid(&FieldPath::new("propagationPolicy"), BadValue::from(word), detail);
+        errors.invalid(&FieldPath::new("propagationPolicy"), BadValue::from(policy), detail);
     }
 }
 
@@ -297,13 +297,13 @@ impl DeleteOptions {
         let mut errors = FieldErrors::new();
         let grace_period_seconds = integer(query, "gracePeriodSeconds")?;
         let orphan_dependents = flag(query, "orphanDependents");
-        let word = first(query, "propagationPolicy");
-        both_set(orphan_dependents.is_some(), word, &mut errors);
-        let propagation = word.and_then(|word| propagation(word, &mut errors));
+        let policy = first(query, "propagationPolicy");
+        check_not_both_set(orphan_dependents.is_some(), policy, &mut errors);
+        let propagation = policy.and_then(|policy| parse_propagation(policy, &mut errors));
         let dry_run: Vec<&str> =
             query.iter().filter(|(key, _)| key == "dryRun").map(|(_, v)| v.as_str()).collect();
         let dry_run = check_dry_run(&dry_run, &mut errors);
-        refuse("DeleteOptions", errors)?;
+        reject_if_invalid("DeleteOptions", errors)?;
         Ok(Self {
             grace_period_seconds,
             preconditions: Preconditions::default(),
@@ -318,20 +318,20 @@ impl DeleteOptions {
     pub fn from_body(body: &Value) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let orphan_dependents = body["orphanDependents"].as_bool();
-        let word = body["propagationPolicy"].as_str();
-        both_set(orphan_dependents.is_some(), word, &mut errors);
-        let propagation = word.and_then(|word| propagation(word, &mut errors));
+        let policy = body["propagationPolicy"].as_str();
+        check_not_both_set(orphan_dependents.is_some(), policy, &mut errors);
+        let propagation = policy.and_then(|policy| parse_propagation(policy, &mut errors));
         let dry_run: Vec<&str> =
             body["dryRun"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         let dry_run = check_dry_run(&dry_run, &mut errors);
-        refuse("DeleteOptions", errors)?;
-        let of = |name: &str| body["preconditions"][name].as_str().map(str::to_owned);
+        reject_if_invalid("DeleteOptions", errors)?;
+        let precondition = |name: &str| body["preconditions"][name].as_str().map(str::to_owned);
         Ok(Self {
             grace_period_seconds: body["gracePeriodSeconds"].as_i64(),
             ignore_read_errors: body[IGNORE_READ_ERRORS] == true,
             preconditions: Preconditions {
-                uid: of("uid"),
-                resource_version: of("resourceVersion"),
+                uid: precondition("uid"),
+                resource_version: precondition("resourceVersion"),
             },
             orphan_dependents,
             propagation,
@@ -364,7 +364,7 @@ impl ListOptions {
         } else {
             options.check_list(&mut errors);
         }
-        refuse("ListOptions", errors).map(|()| options)
+        reject_if_invalid("ListOptions", errors).map(|()| options)
     }
 
     fn check_list(&self, errors: &mut FieldErrors) {
@@ -373,8 +373,8 @@ impl ListOptions {
             let detail = "sendInitialEvents is forbidden for list";
             errors.forbidden(&FieldPath::new("sendInitialEvents"), detail);
         }
-        let word = self.resource_version_match.as_str();
-        if word.is_empty() {
+        let version_match = self.resource_version_match.as_str();
+        if version_match.is_empty() {
             return;
         }
         if self.resource_version.is_empty() {
@@ -384,10 +384,10 @@ impl ListOptions {
         if !self.continue_token.is_empty() {
             errors.forbidden(&path, "resourceVersionMatch is forbidden when continue is provided");
         }
-        if word != "Exact" && word != "NotOlderThan" {
-            errors.not_supported(&path, word, &["Exact", "NotOlderThan", ""]);
+        if version_match != "Exact" && version_match != "NotOlderThan" {
+            errors.not_supported(&path, version_match, &["Exact", "NotOlderThan", ""]);
         }
-        if word == "Exact" && self.resource_version == "0" {
+        if version_match == "Exact" && self.resource_version == "0" {
             let detail = "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"";
             errors.forbidden(&path, detail);
         }
@@ -396,9 +396,9 @@ impl ListOptions {
     /// Applies the defaults of a watch. Compat: a watch without a start revision sends initial
     /// events, and is then validated as if the client had requested them.
     fn default_watch(&mut self) {
-        let from_anywhere = matches!(self.resource_version.as_str(), "" | "0");
-        let unsaid = self.send_initial_events.is_none() && self.resource_version_match.is_empty();
-        if unsaid && from_anywhere {
+        let has_no_start = matches!(self.resource_version.as_str(), "" | "0");
+        let is_unset = self.send_initial_events.is_none() && self.resource_version_match.is_empty();
+        if is_unset && has_no_start {
             self.send_initial_events = Some(true);
             "NotOlderThan".clone_into(&mut self.resource_version_match);
         }
@@ -406,23 +406,23 @@ impl ListOptions {
 
     fn check_watch(&self, errors: &mut FieldErrors) {
         let path = FieldPath::new("resourceVersionMatch");
-        let word = self.resource_version_match.as_str();
+        let version_match = self.resource_version_match.as_str();
         if self.send_initial_events.is_some() {
-            if word != "NotOlderThan" {
+            if version_match != "NotOlderThan" {
                 let detail = "sendInitialEvents requires setting resourceVersionMatch to \
                               NotOlderThan";
                 errors.forbidden(&path, detail);
             }
-        } else if !word.is_empty() {
+        } else if !version_match.is_empty() {
             let detail = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is \
                           provided";
             errors.forbidden(&path, detail);
         }
-        if word.is_empty() {
+        if version_match.is_empty() {
             return;
         }
-        if word != "NotOlderThan" {
-            errors.not_supported(&path, word, &["NotOlderThan"]);
+        if version_match != "NotOlderThan" {
+            errors.not_supported(&path, version_match, &["NotOlderThan"]);
         }
         if !self.continue_token.is_empty() {
             errors.forbidden(&path, "resourceVersionMatch is forbidden when continue is provided");

@@ -15,7 +15,7 @@ use super::fields::{self, Author};
 use super::options::{FieldValidation, PatchOptions};
 use super::prepare;
 use super::refusals;
-use super::request::{PatchKind, RequestContext, Target, VerbAnswer};
+use super::request::{PatchKind, RequestContext, Target, VerbResponse};
 use super::served_resource::BodyType;
 use super::serving::Registry;
 use super::state::Current;
@@ -26,7 +26,7 @@ use crate::status::UnregisteredKind;
 
 /// The patch media types that custom resources accept. Strategic merge patch is excluded because
 /// custom resources have no merge metadata.
-const OF_CUSTOM: [&str; 3] =
+const CUSTOM_PATCH_TYPES: [&str; 3] =
     ["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
 
 /// A parsed patch request.
@@ -55,7 +55,7 @@ impl Registry {
             PatchKind::Json => Patch::json(bytes),
             PatchKind::Merge => Patch::merge(bytes),
             PatchKind::Strategic if target.resource.custom.is_some() => {
-                return Err(Status::unsupported_media_type(&OF_CUSTOM));
+                return Err(Status::unsupported_media_type(&CUSTOM_PATCH_TYPES));
             }
             PatchKind::Strategic => Patch::strategic(bytes),
             PatchKind::ApplyYaml | PatchKind::ApplyCbor => {
@@ -63,7 +63,7 @@ impl Registry {
             }
         };
         Ok(ParsedPatch {
-            patch: patch.map_err(refusals::of_patch)?,
+            patch: patch.map_err(refusals::from_patch_error)?,
             kind,
             bytes,
             body: self.body_type(target)?,
@@ -78,103 +78,108 @@ impl Registry {
         context: &RequestContext,
         target: &Target,
         part: UpdatePart,
-        patching: &ParsedPatch<'_>,
+        request: &ParsedPatch<'_>,
         options: &PatchOptions,
-    ) -> Result<VerbAnswer, Status> {
-        let row = &target.resource;
+    ) -> Result<VerbResponse, Status> {
+        let resource = &target.resource;
         let change = UpdateSpec {
             target,
             part,
             dry_run: options.write.dry_run,
             may_create: false,
-            empty_parts: Some(&patching.empty_parts),
+            empty_parts: Some(&request.empty_parts),
         };
-        let author =
-            Author::of(context, target, &options.write.field_manager, self.seams().now_text());
+        let author = Author::from_request(
+            context,
+            target,
+            &options.write.field_manager,
+            self.seams().now_text(),
+        );
         let changed = self
-            .change_or_drop_owners(context, &change, |current| {
+            .update_or_drop_managed_fields(context, &change, |current| {
                 let current = current.expect("a patch does not create");
-                let (mut new, said) = self.patched(patching, current)?;
-                self.track(row, &author, Some(&current.value), &mut new);
-                Ok((new, said))
+                let (mut new, warnings) = self.patch_current(request, current)?;
+                self.track(resource, &author, Some(&current.value), &mut new);
+                Ok((new, warnings))
             })
             .await?;
-        self.changed_answer(row, changed)
+        self.update_response(resource, changed)
     }
 
     /// Applies a patch to the current object and converts the result to the stored version.
-    fn patched(
+    fn patch_current(
         &self,
-        patching: &ParsedPatch<'_>,
+        request: &ParsedPatch<'_>,
         current: &Current,
     ) -> Result<UpdatedObject, Status> {
-        let row = &patching.target.resource;
-        let served = || self.served(row, current.value.clone(), current.revision);
-        let (new, mut warnings) = self.patch_value(patching, served)?;
-        let (new, said) = self.convert(patching.target, new)?;
-        warnings.extend(said);
+        let resource = &request.target.resource;
+        let served = || self.convert_to_served(resource, current.value.clone(), current.revision);
+        let (new, mut warnings) = self.patch_value(request, served)?;
+        let (new, conversion_warnings) = self.convert(request.target, new)?;
+        warnings.extend(conversion_warnings);
         Ok((new, warnings))
     }
 
     /// Applies the patch to an object in the served version, and decodes the result with the
     /// requested field validation.
     ///
-    /// `served` builds that object. It is called a second time only if an error message must quote
-    /// the patched object.
+    /// `convert_to_served` builds that object. It is called a second time only if an error message
+    /// must quote the patched object.
     pub(crate) fn patch_value(
         &self,
-        patching: &ParsedPatch<'_>,
+        request: &ParsedPatch<'_>,
         served: impl Fn() -> Result<Value, Status>,
     ) -> Result<(Value, Vec<String>), Status> {
-        let ParsedPatch { patch, body, mode, .. } = patching;
-        let schema = &*patching.target.resource.schema;
-        let mut left = patching.left_of(schema, served()?)?;
-        if left.is_object() && left["apiVersion"].is_null() {
-            return Err(prepare::undeterminable(&patching.target.name));
+        let ParsedPatch { patch, body, mode, .. } = request;
+        let schema = &*request.target.resource.schema;
+        let mut patched = request.apply_to(schema, served()?)?;
+        if patched.is_object() && patched["apiVersion"].is_null() {
+            return Err(prepare::missing_name_error(&request.target.name));
         }
-        let kind = left["kind"].as_str().unwrap_or_default();
-        if patching.target.resource.rules_of(body).is_some() && kind != body.kind {
-            return Err(refusals::other_custom_kind(body, kind, &patching.target.name));
+        let kind = patched["kind"].as_str().unwrap_or_default();
+        if request.target.resource.rules_of(body).is_some() && kind != body.kind {
+            return Err(refusals::custom_kind_mismatch(body, kind, &request.target.name));
         }
-        check_type(schema, body, &left).map_err(|why| patching.refusal(&left, &why))?;
+        check_type(schema, body, &patched)
+            .map_err(|reason| request.invalid_result(&patched, &reason))?;
         let mut findings = patch.warnings.clone();
         if *mode != FieldValidation::Ignore {
-            findings.extend(typed::unknown_fields(schema, body.type_id, &left));
+            findings.extend(typed::unknown_fields(schema, body.type_id, &patched));
         }
-        if let Some(rules) = patching.target.resource.rules_of(body) {
-            let unknown = rules.read(&mut left).map_err(Status::bad_request)?;
+        if let Some(rules) = request.target.resource.rules_of(body) {
+            let unknown = rules.read(&mut patched).map_err(Status::bad_request)?;
             findings.extend(unknown.into_iter().filter(|_| *mode != FieldValidation::Ignore));
         }
         if *mode == FieldValidation::Strict && !findings.is_empty() {
-            let left = patching.left_of(schema, served()?)?;
-            return Err(patching.refusal(&left, &strict::sentence(&findings)));
+            let patched = request.apply_to(schema, served()?)?;
+            return Err(request.invalid_result(&patched, &strict::format_findings(&findings)));
         }
-        patching.empty_parts.set(typed::empty_parts(schema, body.type_id, &left));
-        fields::mark_reset(&mut left);
-        let new = match typed::normalize_sent(schema, body.type_id, left) {
+        request.empty_parts.set(typed::empty_parts(schema, body.type_id, &patched));
+        fields::mark_reset(&mut patched);
+        let new = match typed::normalize_sent(schema, body.type_id, patched) {
             Ok(new) => new,
             Err(error) => {
-                let left = patching.left_of(schema, served()?)?;
-                return Err(patching.refusal(&left, &error.to_string()));
+                let patched = request.apply_to(schema, served()?)?;
+                return Err(request.invalid_result(&patched, &error.to_string()));
             }
         };
-        let said = if *mode == FieldValidation::Warn { findings } else { Vec::new() };
-        Ok((new, said))
+        let warnings = if *mode == FieldValidation::Warn { findings } else { Vec::new() };
+        Ok((new, warnings))
     }
 }
 
 impl ParsedPatch<'_> {
     /// Applies the patch to an object in the served version and returns the raw result.
-    fn left_of(&self, schema: &Schema, served: Value) -> Result<Value, Status> {
+    fn apply_to(&self, schema: &Schema, served: Value) -> Result<Value, Status> {
         // Compat: a strategic merge patch cannot change `kind` or `apiVersion`, because
         // kube-apiserver applies it to a typed object without those fields.
         let kept = match self.kind {
             PatchKind::Strategic => ["kind", "apiVersion"].map(|field| served.get(field).cloned()),
             _ => [None, None],
         };
-        let left = self.patch.apply(schema, self.body.type_id, served);
-        let mut left = left.map_err(refusals::of_patch)?;
-        if let (PatchKind::Strategic, Some(members)) = (self.kind, left.as_object_mut()) {
+        let patched = self.patch.apply(schema, self.body.type_id, served);
+        let mut patched = patched.map_err(refusals::from_patch_error)?;
+        if let (PatchKind::Strategic, Some(members)) = (self.kind, patched.as_object_mut()) {
             for (field, value) in ["kind", "apiVersion"].into_iter().zip(kept) {
                 match value {
                     Some(value) => members.insert(field.to_owned(), value),
@@ -182,32 +187,32 @@ impl ParsedPatch<'_> {
                 };
             }
         }
-        Ok(left)
+        Ok(patched)
     }
 
     /// Builds a 422 error for an invalid patch result. Compat: the error quotes the patch itself
     /// for a strategic merge patch, and the patched object otherwise.
-    fn refusal(&self, left: &Value, why: &str) -> Status {
+    fn invalid_result(&self, patched: &Value, reason: &str) -> Status {
         let strategic = match self.kind {
             PatchKind::Strategic => serde_json::from_slice::<Value>(self.bytes).ok(),
             _ => None,
         };
-        let shown = strategic.as_ref().map_or_else(|| go_json(left), go_text);
-        refusals::invalid_patch(&shown, why)
+        let formatted = strategic.as_ref().map_or_else(|| go_json(patched), go_text);
+        refusals::invalid_patch(&formatted, reason)
     }
 }
 
 /// Checks that the patch did not change the kind or the version.
 ///
 /// Compat: a missing kind means the kind of the resource.
-fn check_type(schema: &Schema, body: &BodyType, left: &Value) -> Result<(), String> {
-    let text = |field: &str| left[field].as_str().unwrap_or_default();
+fn check_type(schema: &Schema, body: &BodyType, patched: &Value) -> Result<(), String> {
+    let text = |field: &str| patched[field].as_str().unwrap_or_default();
     let (version, kind) = (text("apiVersion"), text("kind"));
     let api_version = match body.group {
         "" => body.version.to_owned(),
         group => format!("{group}/{}", body.version),
     };
-    if !left.is_object() || (version == api_version && (kind == body.kind || kind.is_empty())) {
+    if !patched.is_object() || (version == api_version && (kind == body.kind || kind.is_empty())) {
         return Ok(());
     }
     let (group, number) = version.split_once('/').unwrap_or(("", version));
@@ -217,14 +222,14 @@ fn check_type(schema: &Schema, body: &BodyType, left: &Value) -> Result<(), Stri
     if let Some(other) = schema.kind(group, number, kind) {
         // Order: the object is first decoded as the type that it claims to be, so a decoding error
         // takes precedence over the type mismatch.
-        typed::normalize(schema, other, left.clone()).map_err(|error| error.to_string())?;
-        let room = match body.group.split('.').next() {
+        typed::normalize(schema, other, patched.clone()).map_err(|error| error.to_string())?;
+        let package = match body.group.split('.').next() {
             None | Some("") => "core",
             Some(first) => first,
         };
         let wanted = body.kind;
         return Err(format!(
-            "converting ({number}.{kind}) to ({room}.{wanted}): unknown conversion"
+            "converting ({number}.{kind}) to ({package}.{wanted}): unknown conversion"
         ));
     }
     let kind = if kind.is_empty() { body.kind } else { kind };
@@ -239,25 +244,25 @@ fn go_json(value: &Value) -> String {
         if at > 0 {
             out.push(',');
         }
-        let shown = match (key.as_str(), member) {
+        let formatted = match (key.as_str(), member) {
             ("metadata", Value::Object(metadata)) => go_metadata(metadata),
             _ => member.to_string(),
         };
-        out.push_str(&format!("{}:{shown}", Value::from(key.as_str())));
+        out.push_str(&format!("{}:{formatted}", Value::from(key.as_str())));
     }
     out.push('}');
     out
 }
 
 fn go_metadata(metadata: &Map<String, Value>) -> String {
-    let place = |key: &str| METADATA_ORDER.iter().position(|known| *known == key);
+    let position = |key: &str| METADATA_ORDER.iter().position(|known| *known == key);
     let mut members: Vec<_> = metadata.iter().collect();
-    members.sort_by_key(|(key, _)| place(key).unwrap_or(METADATA_ORDER.len()));
-    let shown: Vec<String> = members
+    members.sort_by_key(|(key, _)| position(key).unwrap_or(METADATA_ORDER.len()));
+    let formatted: Vec<String> = members
         .iter()
         .map(|(key, value)| format!("{}:{value}", Value::from(key.as_str())))
         .collect();
-    format!("{{{}}}", shown.join(","))
+    format!("{{{}}}", formatted.join(","))
 }
 
 const METADATA_ORDER: [&str; 15] = [

@@ -59,7 +59,7 @@ pub struct MutationRounds {
     is_changed: bool,
     /// The mutators that request reinvocation, but that no later change has triggered yet.
     waiting: BTreeSet<String>,
-    again: BTreeSet<String>,
+    to_reinvoke: BTreeSet<String>,
 }
 
 impl MutationRounds {
@@ -69,25 +69,25 @@ impl MutationRounds {
     }
 
     /// Returns whether the given mutator is called in this round.
-    pub(crate) fn includes(&self, who: &str) -> bool {
-        !self.is_second || self.again.contains(who)
+    pub(crate) fn includes(&self, mutator: &str) -> bool {
+        !self.is_second || self.to_reinvoke.contains(mutator)
     }
 
     /// Records whether a mutator changed the object, and whether that mutator wants to be reinvoked
     /// after later changes.
-    pub(crate) fn asked(&mut self, who: &str, changed: bool, wants_again: bool) {
+    pub(crate) fn record_call(&mut self, mutator: &str, changed: bool, wants_reinvocation: bool) {
         if changed {
-            self.changed();
+            self.record_change();
         }
-        if wants_again {
-            self.waiting.insert(who.to_owned());
+        if wants_reinvocation {
+            self.waiting.insert(mutator.to_owned());
         }
     }
 
     /// Records a change, which triggers reinvocation.
-    pub(crate) fn changed(&mut self) {
+    pub(crate) fn record_change(&mut self) {
         self.is_changed = true;
-        self.again.append(&mut self.waiting);
+        self.to_reinvoke.append(&mut self.waiting);
     }
 
     /// Returns whether the first round changed the object, in which case a second round follows.
@@ -95,18 +95,18 @@ impl MutationRounds {
         self.is_changed
     }
 
-    /// Starts the second round. `changed` states whether the server modified the object between the
-    /// rounds.
-    pub(super) fn next(&mut self, changed: bool) {
+    /// Starts the second round. `record_change` states whether the server modified the object
+    /// between the rounds.
+    pub(super) fn start_second_round(&mut self, changed: bool) {
         if changed {
-            self.changed();
+            self.record_change();
         }
         self.is_second = true;
     }
 }
 
 /// A future that rolls back a plugin's charge. It does nothing until it is awaited.
-pub type GiveBack<'a> = BoxFuture<'a, ()>;
+pub type ChargeRollback<'a> = BoxFuture<'a, ()>;
 
 /// An admission plugin.
 #[async_trait]
@@ -150,7 +150,7 @@ pub trait Plugin: Debug + Send + Sync {
     }
 
     /// Returns whether [`Plugin::check_valid`] applies to the objects of a resource.
-    fn concerns(&self, _row: &ServedResource) -> bool {
+    fn applies_to(&self, _resource: &ServedResource) -> bool {
         false
     }
 
@@ -192,20 +192,20 @@ pub trait Plugin: Debug + Send + Sync {
         _registry: &'a Registry,
         _admission: Admission<'_>,
         _dry_run: bool,
-    ) -> Result<Option<GiveBack<'a>>, Status> {
+    ) -> Result<Option<ChargeRollback<'a>>, Status> {
         Ok(None)
     }
 }
 
 /// The charges that the plugins made for one object.
-pub(super) struct PluginCharges<'a>(Vec<GiveBack<'a>>);
+pub(super) struct PluginCharges<'a>(Vec<ChargeRollback<'a>>);
 
 impl PluginCharges<'_> {
     /// Rolls back the charges if the object is known not to have been stored.
     pub(super) async fn settle(self, is_stored: Option<bool>) {
         if is_stored == Some(false) {
-            for give_back in self.0 {
-                give_back.await;
+            for rollback in self.0 {
+                rollback.await;
             }
         }
     }
@@ -264,11 +264,11 @@ impl Registry {
         admission: Admission<'_>,
     ) -> Result<Vec<String>, Status> {
         let mut warnings = Vec::new();
-        let row = &admission.target.resource;
-        for plugin in self.plugins().iter().filter(|plugin| plugin.concerns(row)) {
-            let said = plugin.check_valid(self, admission).await?;
-            admission.context.warnings.add(&said);
-            warnings.extend(said);
+        let resource = &admission.target.resource;
+        for plugin in self.plugins().iter().filter(|plugin| plugin.applies_to(resource)) {
+            let plugin_warnings = plugin.check_valid(self, admission).await?;
+            admission.context.warnings.add(&plugin_warnings);
+            warnings.extend(plugin_warnings);
         }
         Ok(warnings)
     }
@@ -282,10 +282,10 @@ impl Registry {
         let mut charges = PluginCharges(Vec::new());
         for plugin in self.plugins() {
             match plugin.charge(self, admission, dry_run).await {
-                Ok(give_back) => charges.0.extend(give_back),
-                Err(refusal) => {
+                Ok(rollback) => charges.0.extend(rollback),
+                Err(error) => {
                     charges.settle(Some(false)).await;
-                    return Err(refusal);
+                    return Err(error);
                 }
             }
         }

@@ -18,11 +18,11 @@ use crate::status::Status;
 /// Checks the namespace in the body against the namespace of the request, and fills it in if it is
 /// missing.
 pub(crate) fn check_namespace(
-    row: &ServedResource,
+    resource: &ServedResource,
     namespace: &str,
     object: &mut Value,
 ) -> Result<(), Status> {
-    let wanted = if row.namespaced() { namespace } else { "" };
+    let wanted = if resource.namespaced() { namespace } else { "" };
     let given = object::text(object, "namespace");
     if given == wanted {
         return Ok(());
@@ -38,27 +38,27 @@ pub(crate) fn check_namespace(
 }
 
 /// Removes duplicate owner references and returns a warning about them.
-pub(crate) fn drop_double_owners(object: &mut Value) -> Option<String> {
+pub(crate) fn dedup_owner_references(object: &mut Value) -> Option<String> {
     let metadata = object.get_mut("metadata")?;
     let owners = metadata.get_mut("ownerReferences")?.as_array_mut()?;
     let mut seen = HashSet::new();
     let is_first: Vec<bool> = owners.iter().map(|owner| seen.insert(owner)).collect();
-    let (mut is_first, mut double) = (is_first.into_iter(), Vec::new());
+    let (mut is_first, mut duplicates) = (is_first.into_iter(), Vec::new());
     owners.retain(|owner| {
         let is_kept = is_first.next() == Some(true);
         if !is_kept {
-            double.push(owner["uid"].as_str().unwrap_or_default().to_owned());
+            duplicates.push(owner["uid"].as_str().unwrap_or_default().to_owned());
         }
         is_kept
     });
-    if double.is_empty() {
+    if duplicates.is_empty() {
         return None;
     }
     Some(format!(
         ".metadata.ownerReferences contains duplicate entries; API server dedups owner references \
          in 1.20+, and may reject such requests as early as 1.24; please fix your requests; \
          duplicate UID(s) observed: {}",
-        double.join(", ")
+        duplicates.join(", ")
     ))
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn drop_double_owners(object: &mut Value) -> Option<String> {
 pub(crate) fn check_name(name: &str, object: &Value) -> Result<(), Status> {
     let given = object::text(object, "name");
     if given.is_empty() {
-        return Err(undeterminable(name));
+        return Err(missing_name_error(name));
     }
     if given != name {
         return Err(Status::bad_request(format!(
@@ -77,7 +77,7 @@ pub(crate) fn check_name(name: &str, object: &Value) -> Result<(), Status> {
 }
 
 /// Returns the error for an update whose body has no name.
-pub(crate) fn undeterminable(name: &str) -> Status {
+pub(crate) fn missing_name_error(name: &str) -> Status {
     Status::bad_request(format!(
         "the name of the object ({name} based on URL) was undeterminable: name must be provided"
     ))
@@ -100,7 +100,7 @@ pub(crate) fn fill_system_metadata(seams: &Seams, object: &mut Value) {
     object::set(object, "uid", Value::from(seams.uid()));
     let prefix = object::text(object, "generateName").to_owned();
     if !prefix.is_empty() && object::text(object, "name").is_empty() {
-        object::set(object, "name", Value::from(seams.name(&prefix)));
+        object::set(object, "name", Value::from(seams.generate_name(&prefix)));
     }
 }
 
@@ -108,37 +108,37 @@ impl Registry {
     /// Prepares a new object by running the generic steps and then the kind's hook.
     pub(crate) fn prepare_create(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         new: &mut Value,
     ) -> Result<(), Status> {
-        if row.rule.named_by_uid && object::text(new, "name").is_empty() {
+        if resource.rule.named_by_uid && object::text(new, "name").is_empty() {
             object::set(new, "name", Value::from(self.seams().uid()));
         }
-        if row.has_status() && !row.rule.status_on_create {
+        if resource.has_status() && !resource.rule.status_on_create {
             drop_top(new, "status");
         }
-        if !matches!(row.rule.generation, Generation::Uncounted | Generation::SpecFromNone) {
+        if !matches!(resource.rule.generation, Generation::Uncounted | Generation::SpecFromNone) {
             object::set(new, "generation", Value::from(1));
         }
-        (row.hooks.prepare_create)(new);
-        self.normalize_stored(row, new)
+        (resource.hooks.prepare_create)(new);
+        self.normalize_stored(resource, new)
     }
 
     /// Prepares an update through the main resource by running the generic steps and the kind's
     /// hook.
     pub(crate) fn prepare_update(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         new: &mut Value,
         old: &Value,
     ) -> Result<(), Status> {
         object::keep(new, old, "generation");
-        if row.has_status() {
+        if resource.has_status() {
             object::keep_top(new, old, "status");
         }
-        (row.hooks.prepare_update)(new, old);
-        self.normalize_stored(row, new)?;
-        count_generation(row, new, old);
+        (resource.hooks.prepare_update)(new, old);
+        self.normalize_stored(resource, new)?;
+        count_generation(resource, new, old);
         keep_system_metadata(new, old);
         Ok(())
     }
@@ -147,7 +147,7 @@ impl Registry {
     /// the old object.
     pub(crate) fn prepare_status(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         new: &mut Value,
         old: &Value,
     ) -> Result<(), Status> {
@@ -163,7 +163,7 @@ impl Registry {
             object::keep_top(new, old, &top);
         }
         object::keep(new, old, "generation");
-        let kept: &[&str] = match row.rule.status_metadata {
+        let kept: &[&str] = match resource.rule.status_metadata {
             StatusMetadata::Free => &[],
             StatusMetadata::KeepLabels => &["labels"],
             StatusMetadata::KeepOwners => &["ownerReferences"],
@@ -174,8 +174,8 @@ impl Registry {
         for field in kept {
             object::keep(new, old, field);
         }
-        (row.hooks.prepare_status)(new, old);
-        self.normalize_stored(row, new)?;
+        (resource.hooks.prepare_status)(new, old);
+        self.normalize_stored(resource, new)?;
         keep_system_metadata(new, old);
         Ok(())
     }
@@ -183,19 +183,19 @@ impl Registry {
     /// Normalizes an object in the stored version to its canonical form.
     pub(crate) fn normalize_stored(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         object: &mut Value,
     ) -> Result<(), Status> {
         let taken = std::mem::take(object);
-        *object = schema::typed::normalize(&row.schema, row.stored_type_id, taken)
+        *object = schema::typed::normalize(&resource.schema, resource.stored_type_id, taken)
             .map_err(Status::internal)?;
         Ok(())
     }
 }
 
 /// Increments the generation if the resource's rule counts this change.
-pub(crate) fn count_generation(row: &ServedResource, new: &mut Value, old: &Value) {
-    if counts(row.rule.generation, new, old) {
+pub(crate) fn count_generation(resource: &ServedResource, new: &mut Value, old: &Value) {
+    if is_new_generation(resource.rule.generation, new, old) {
         next_generation(new, old);
     }
 }
@@ -228,7 +228,7 @@ fn drop_top(object: &mut Value, field: &str) {
     }
 }
 
-fn counts(rule: Generation, new: &Value, old: &Value) -> bool {
+fn is_new_generation(rule: Generation, new: &Value, old: &Value) -> bool {
     let annotations = |object: &Value| match &object["metadata"]["annotations"] {
         Value::Object(map) if !map.is_empty() => Some(map.clone()),
         _ => None,
@@ -251,7 +251,7 @@ fn counts(rule: Generation, new: &Value, old: &Value) -> bool {
 
 /// Returns all top-level fields except `metadata`, `status`, `kind` and `apiVersion`.
 fn content(object: &Value) -> Vec<(&String, &Value)> {
-    let apart = ["metadata", "status", "kind", "apiVersion"];
+    let excluded = ["metadata", "status", "kind", "apiVersion"];
     let members = object.as_object().into_iter().flatten();
-    members.filter(|(key, _)| !apart.contains(&key.as_str())).collect()
+    members.filter(|(key, _)| !excluded.contains(&key.as_str())).collect()
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::options::{GetOptions, ListOptions};
 use super::refusals;
-use super::request::{Target, VerbAnswer};
+use super::request::{Target, VerbResponse};
 use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::cache::{ListPage, ListQuery, Match, Object, Selection, WatchQuery, Watcher};
@@ -24,18 +24,18 @@ impl Registry {
         &self,
         target: &Target,
         options: &GetOptions,
-    ) -> Result<VerbAnswer, Status> {
-        let row = &*target.resource;
-        let namespace = row.namespaced().then_some(target.namespace.as_str());
+    ) -> Result<VerbResponse, Status> {
+        let resource = &*target.resource;
+        let namespace = resource.namespaced().then_some(target.namespace.as_str());
         let version = Some(options.resource_version.as_str()).filter(|text| !text.is_empty());
         let found = self
-            .cache(row)
+            .cache(resource)
             .get(namespace, &target.name, version)
             .await
-            .map_err(|error| refusals::of_cache(row, "get", error))?;
+            .map_err(|error| refusals::from_cache_error(resource, "get", error))?;
         match found {
-            Some(object) => Ok(VerbAnswer::object(row.presented(&object))),
-            None => Err(Status::not_found(row.group(), row.plural(), &target.name)),
+            Some(object) => Ok(VerbResponse::object(resource.to_served_json(&object))),
+            None => Err(Status::not_found(resource.group(), resource.plural(), &target.name)),
         }
     }
 
@@ -46,13 +46,13 @@ impl Registry {
         target: &Target,
         options: &GetOptions,
     ) -> Result<(), Status> {
-        let (row, version) = (&*target.resource, options.resource_version.as_str());
+        let (resource, version) = (&*target.resource, options.resource_version.as_str());
         if version.is_empty() {
             return Ok(());
         }
-        let namespace = row.namespaced().then_some(target.namespace.as_str());
-        let found = self.cache(row).get(namespace, &target.name, Some(version)).await;
-        found.map(drop).map_err(|error| refusals::of_cache(row, "get", error))
+        let namespace = resource.namespaced().then_some(target.namespace.as_str());
+        let found = self.cache(resource).get(namespace, &target.name, Some(version)).await;
+        found.map(drop).map_err(|error| refusals::from_cache_error(resource, "get", error))
     }
 
     pub(crate) async fn list_objects(
@@ -60,36 +60,36 @@ impl Registry {
         target: &Target,
         options: &ListOptions,
     ) -> Result<ListPage, Status> {
-        let row = &*target.resource;
-        let asked = ReadScope::read(target, options)?;
-        let some = |text: &String| (!text.is_empty()).then(|| text.clone());
+        let resource = &*target.resource;
+        let scope = ReadScope::read(target, options)?;
+        let non_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
         let query = ListQuery {
-            namespace: asked.namespace.clone(),
-            name: asked.name.clone(),
+            namespace: scope.namespace.clone(),
+            name: scope.name.clone(),
             with_placeholders: options.is_metadata_only,
-            resource_version: some(&options.resource_version),
+            resource_version: non_empty(&options.resource_version),
             resource_version_match: match options.resource_version_match.as_str() {
                 "Exact" => Some(Match::Exact),
                 "NotOlderThan" => Some(Match::NotOlderThan),
                 _ => None,
             },
             limit: usize::try_from(options.limit).unwrap_or(0),
-            continue_token: some(&options.continue_token),
-            selection: asked.selection.clone(),
+            continue_token: non_empty(&options.continue_token),
+            selection: scope.selection.clone(),
         };
-        let listed = self.cache(row).list(query).await;
-        let listed = listed.map_err(|error| refusals::of_cache(row, "list", error))?;
-        self.check_named(row, &asked)?;
+        let listed = self.cache(resource).list(query).await;
+        let listed = listed.map_err(|error| refusals::from_cache_error(resource, "list", error))?;
+        self.check_named(resource, &scope)?;
         Ok(listed)
     }
 
     /// Fails like a get if a list or watch selects a single object by name and that object is
     /// unreadable. A kubelet would otherwise conclude that its Secret does not exist.
-    fn check_named(&self, row: &ServedResource, asked: &ReadScope) -> Result<(), Status> {
-        if asked.name.is_none() || (row.namespaced() && asked.namespace.is_none()) {
+    fn check_named(&self, resource: &ServedResource, scope: &ReadScope) -> Result<(), Status> {
+        if scope.name.is_none() || (resource.namespaced() && scope.namespace.is_none()) {
             return Ok(());
         }
-        self.check_readable(row, asked.namespace.as_deref(), asked.name.as_deref())
+        self.check_readable(resource, scope.namespace.as_deref(), scope.name.as_deref())
     }
 
     pub(crate) async fn watch_objects(
@@ -97,26 +97,26 @@ impl Registry {
         target: &Target,
         options: &ListOptions,
     ) -> Result<Watcher, Status> {
-        let row = &*target.resource;
-        let asked = ReadScope::read(target, options)?;
-        self.check_named(row, &asked)?;
+        let resource = &*target.resource;
+        let scope = ReadScope::read(target, options)?;
+        self.check_named(resource, &scope)?;
         let seconds = match options.timeout_seconds {
             // Compat: a timeout of zero is treated as unset, so the server chooses the timeout.
             None | Some(0) => WATCH_SECONDS_MIN + self.seams().entropy.next() % WATCH_SECONDS_MIN,
             Some(seconds) => u64::try_from(seconds).unwrap_or(0).min(WATCH_SECONDS_MAX),
         };
         let query = WatchQuery {
-            namespace: asked.namespace,
-            name: asked.name,
+            namespace: scope.namespace,
+            name: scope.name,
             resource_version: Some(options.resource_version.clone()).filter(|s| !s.is_empty()),
             send_initial_events: options.send_initial_events,
             with_placeholders: options.is_metadata_only,
             bookmarks: options.allow_watch_bookmarks,
             timeout: Some(Duration::from_secs(seconds)),
-            selection: asked.selection,
+            selection: scope.selection,
         };
-        let watcher = self.cache(row).watch(query).await;
-        watcher.map_err(|error| refusals::of_cache(row, "watch", error))
+        let watcher = self.cache(resource).watch(query).await;
+        watcher.map_err(|error| refusals::from_cache_error(resource, "watch", error))
     }
 }
 
@@ -129,17 +129,17 @@ struct ReadScope {
 
 impl ReadScope {
     fn read(target: &Target, options: &ListOptions) -> Result<Self, Status> {
-        let row = &*target.resource;
+        let resource = &*target.resource;
         let own: Vec<&str>;
-        let fields = match &row.custom {
+        let fields = match &resource.custom {
             Some(rules) => {
                 let metadata: &[&str] = &["metadata.name", "metadata.namespace"];
-                let metadata = &metadata[..if row.namespaced() { 2 } else { 1 }];
+                let metadata = &metadata[..if resource.namespaced() { 2 } else { 1 }];
                 let selectable = rules.selectable.iter().map(|path| path.as_str());
                 own = metadata.iter().copied().chain(selectable).collect();
                 FieldLabels::of(&own)
             }
-            None => row.rule.fields,
+            None => resource.rule.fields,
         };
         let selector = Selector::parse(&options.label_selector, &options.field_selector, &fields)
             .map_err(|error| Status::bad_request(error.to_string()))?;
@@ -151,8 +151,8 @@ impl ReadScope {
         let named = Some(target.name.clone()).filter(|name| !name.is_empty());
         let name = named.or_else(|| exact("metadata.name"));
         let namespace = Some(target.namespace.clone())
-            .filter(|namespace| row.namespaced() && !namespace.is_empty())
-            .or_else(|| exact("metadata.namespace").filter(|_| row.namespaced()));
+            .filter(|namespace| resource.namespaced() && !namespace.is_empty())
+            .or_else(|| exact("metadata.namespace").filter(|_| resource.namespaced()));
         let selection = if selector.is_everything() {
             Selection::All
         } else {

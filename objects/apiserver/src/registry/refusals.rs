@@ -10,16 +10,20 @@ use crate::status::{Details, FieldErrors, FieldPath, Reason, Status};
 use crate::storage::StorageError;
 
 /// Converts a storage error that occurred during a verb, such as `get` or `update`, on a resource.
-pub(crate) fn of_storage(row: &ServedResource, verb: &str, error: &StorageError) -> Status {
+pub(crate) fn from_storage_error(
+    resource: &ServedResource,
+    verb: &str,
+    error: &StorageError,
+) -> Status {
     match error {
         StorageError::Unavailable { .. } => {
-            let mut status = Status::server_timeout(row.group(), row.plural(), verb);
+            let mut status = Status::server_timeout(resource.group(), resource.plural(), verb);
             status.details.get_or_insert_default().retry_after_seconds = 2;
             status
         }
         StorageError::Overloaded { reason } => Status::too_many_requests(reason.clone(), 1),
         StorageError::TooLarge { reason } => Status::unknown(reason.clone()),
-        StorageError::Unreadable(values) => of_unreadable(row, verb, values),
+        StorageError::Unreadable(values) => unreadable_error(resource, verb, values),
         StorageError::NoKey { .. } => Status::internal(error),
         StorageError::Conversion(_) if verb == "get" => Status::internal(error),
         StorageError::NoSpace => Status::unknown("etcdserver: mvcc: database space exceeded"),
@@ -29,21 +33,25 @@ pub(crate) fn of_storage(row: &ServedResource, verb: &str, error: &StorageError)
 
 /// Returns whether the store rejected a write as too large, judging by the message of etcd or of
 /// gRPC.
-pub(crate) fn is_too_large(refusal: &Status) -> bool {
-    let words = ["etcdserver: request is too large", "message larger than max"];
-    refusal.code == 500 && words.iter().any(|words| refusal.message.contains(words))
+pub(crate) fn is_too_large(status: &Status) -> bool {
+    let patterns = ["etcdserver: request is too large", "message larger than max"];
+    status.code == 500 && patterns.iter().any(|patterns| status.message.contains(patterns))
 }
 
 /// Builds the 403 error of an admission plugin. The error names the object by its `name` or
 /// `generateName`.
-pub(crate) fn of_admission(row: &ServedResource, object: &Value, why: &str) -> Status {
+pub(crate) fn admission_forbidden(
+    resource: &ServedResource,
+    object: &Value,
+    reason: &str,
+) -> Status {
     let names = ["name", "generateName"].map(|field| object::text(object, field));
     let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
-    Status::forbidden(row.group(), row.plural(), name, why)
+    Status::forbidden(resource.group(), resource.plural(), name, reason)
 }
 
 /// Converts a cache error that occurred during a verb on a resource.
-pub(crate) fn of_cache(row: &ServedResource, verb: &str, error: CacheError) -> Status {
+pub(crate) fn from_cache_error(resource: &ServedResource, verb: &str, error: CacheError) -> Status {
     let text = error.to_string();
     match error {
         CacheError::BadRequest(message) => Status::bad_request(message),
@@ -58,24 +66,24 @@ pub(crate) fn of_cache(row: &ServedResource, verb: &str, error: CacheError) -> S
                 None => status,
             }
         }
-        CacheError::TooLargeResourceVersion { asked, current, retry_after_seconds } => {
-            Status::too_large_resource_version(asked.0, current.0, retry_after_seconds)
+        CacheError::TooLargeResourceVersion { requested, current, retry_after_seconds } => {
+            Status::too_large_resource_version(requested.0, current.0, retry_after_seconds)
         }
         CacheError::Deadline => Status::plain(500, Reason::InternalError, text),
         CacheError::NotReady => Status::too_many_requests(text, 1),
         CacheError::Corrupt { message } => Status::internal(message),
-        CacheError::Storage(error) => of_storage(row, verb, &error),
+        CacheError::Storage(error) => from_storage_error(resource, verb, &error),
     }
 }
 
 /// Converts the cache error that ended a watch.
 #[must_use]
-pub fn of_watch(row: &ServedResource, error: CacheError) -> Status {
-    of_cache(row, "watch", error)
+pub fn from_watch_error(resource: &ServedResource, error: CacheError) -> Status {
+    from_cache_error(resource, "watch", error)
 }
 
 /// Converts the error from a patch that could not be parsed or applied.
-pub(crate) fn of_patch(error: PatchError) -> Status {
+pub(crate) fn from_patch_error(error: PatchError) -> Status {
     match error.class {
         PatchErrorClass::BadRequest => Status::bad_request(error.message),
         PatchErrorClass::Unprocessable => Status {
@@ -106,7 +114,7 @@ pub(crate) fn unsupported_patch() -> Status {
 }
 
 /// Builds the 422 error for a custom object whose kind does not match its resource.
-pub(crate) fn other_custom_kind(wanted: &BodyType, kind: &str, name: &str) -> Status {
+pub(crate) fn custom_kind_mismatch(wanted: &BodyType, kind: &str, name: &str) -> Status {
     let mut errors = FieldErrors::new();
     errors.invalid(&FieldPath::new("kind"), kind, format!("must be {}", wanted.kind));
     Status::invalid(wanted.group, kind, name, errors)
@@ -123,41 +131,41 @@ pub(crate) fn unknown_outcome(verb: &str, cause: impl std::fmt::Display) -> Stat
 
 /// Returns whether a write was stored, given its result. After a timeout the outcome is unknown
 /// (`None`), and the object's reservations must be kept.
-pub(crate) fn is_stored<T>(ended: &Result<T, Status>) -> Option<bool> {
-    match ended {
+pub(crate) fn is_stored<T>(result: &Result<T, Status>) -> Option<bool> {
+    match result {
         Ok(_) => Some(true),
-        Err(refusal) if refusal.reason == Reason::Timeout => None,
-        Err(refusal) if refusal.message.starts_with(UNKNOWN_OUTCOME) => None,
+        Err(status) if status.reason == Reason::Timeout => None,
+        Err(status) if status.message.starts_with(UNKNOWN_OUTCOME) => None,
         Err(_) => Some(false),
     }
 }
 
 /// Builds the error for objects that cannot be decrypted. For a list, the error has one cause per
 /// object.
-fn of_unreadable(row: &ServedResource, verb: &str, values: &[(String, String)]) -> Status {
-    let sentence = |(key, why): &(String, String)| {
+fn unreadable_error(served: &ServedResource, verb: &str, values: &[(String, String)]) -> Status {
+    let describe = |(key, reason): &(String, String)| {
         format!(
             "StorageError: corrupt object, Code: 7, Key: {key}, ResourceVersion: 0, \
-             AdditionalErrorMsg: data from the storage is not transformable revision=0: {why}"
+             AdditionalErrorMsg: data from the storage is not transformable revision=0: {reason}"
         )
     };
-    let first = values.first().map(sentence).unwrap_or_default();
+    let first = values.first().map(describe).unwrap_or_default();
     if verb != "list" {
         return Status::internal(first);
     }
-    let resource = crate::status::qualified(row.group(), row.plural());
+    let resource = crate::status::qualified(served.group(), served.plural());
     let mut message = format!("failed to read one or more {resource} from the storage: {first}");
     if values.len() > 1 {
         message += &format!(" (and {} more)", values.len() - 1);
     }
-    let [name, group, kind] = [verb, row.group(), row.plural()].map(str::to_owned);
+    let [name, group, kind] = [verb, served.group(), served.plural()].map(str::to_owned);
     let mut status = Status {
         own_reason: "StorageReadError".to_owned(),
         details: Some(Box::new(Details { name, group, kind, ..Details::default() })),
         ..Status::unknown(message)
     };
     for value in values {
-        status = status.with_cause("UnexpectedServerResponse", sentence(value), &value.0);
+        status = status.with_cause("UnexpectedServerResponse", describe(value), &value.0);
     }
     if values.len() == StorageError::UNREADABLE_MAX {
         status =

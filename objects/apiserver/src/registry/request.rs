@@ -150,7 +150,7 @@ pub enum PatchKind {
 impl PatchKind {
     /// Returns the patch kind for a media type without parameters.
     #[must_use]
-    pub fn of_media_type(media_type: &str) -> Option<Self> {
+    pub fn from_media_type(media_type: &str) -> Option<Self> {
         Some(match media_type {
             "application/json-patch+json" => Self::Json,
             "application/merge-patch+json" => Self::Merge,
@@ -164,7 +164,7 @@ impl PatchKind {
 
 /// The successful response of a verb.
 #[derive(Debug, Clone)]
-pub struct VerbAnswer {
+pub struct VerbResponse {
     /// The HTTP status code: 200, 201, or 202 for a pending deletion with `orphanDependents=false`.
     pub code: u16,
     /// The response body.
@@ -193,7 +193,7 @@ impl Body {
     }
 }
 
-impl VerbAnswer {
+impl VerbResponse {
     /// Creates a 200 response with an object.
     #[must_use]
     pub fn object(bytes: Bytes) -> Self {

@@ -120,7 +120,7 @@ pub struct ResourceRule {
     pub grace: Grace,
     /// Overrides of the fields that a write may own, by subresource. The empty name stands for the
     /// main resource.
-    pub doors: &'static [(&'static str, Mask)],
+    pub field_masks: &'static [(&'static str, Mask)],
     /// The time after an object's last write at which the object expires.
     pub ttl: Option<Duration>,
     /// The group and version in which objects are stored. Empty means the preferred version.
@@ -164,7 +164,7 @@ impl ResourceRule {
         status_metadata: StatusMetadata::Free,
         returns_deleted: false,
         grace: Grace::None,
-        doors: &[],
+        field_masks: &[],
         ttl: None,
         stored: ("", ""),
         fields: FieldLabels::METADATA,

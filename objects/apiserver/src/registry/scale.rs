@@ -1,5 +1,5 @@
-//! The `scale` subresource, which exposes an object's desired and observed replica counts and its
-//! pod selector.
+//! The `build_scale` subresource, which exposes an object's desired and observed replica counts and
+//! its pod selector.
 //!
 //! Must not know: which kinds have this subresource. Each resource's rule states the form of its
 //! selector.
@@ -13,7 +13,7 @@ use super::options::{GetOptions, PatchOptions, UpdateOptions};
 use super::patch::ParsedPatch;
 use super::prepare;
 use super::refusals;
-use super::request::{Body, Input, RequestContext, Target, VerbAnswer};
+use super::request::{Body, Input, RequestContext, Target, VerbResponse};
 use super::rules::Scale;
 use super::serving::Registry;
 use super::state::Current;
@@ -31,19 +31,19 @@ impl Registry {
         &self,
         target: &Target,
         options: &GetOptions,
-    ) -> Result<VerbAnswer, Status> {
-        let row = &*target.resource;
+    ) -> Result<VerbResponse, Status> {
+        let resource = &*target.resource;
         let version = Some(options.resource_version.as_str()).filter(|text| !text.is_empty());
-        let found = self.cache(row).get(Some(&target.namespace), &target.name, version).await;
-        let found = found.map_err(|error| refusals::of_cache(row, "get", error))?;
+        let found = self.cache(resource).get(Some(&target.namespace), &target.name, version).await;
+        let found = found.map_err(|error| refusals::from_cache_error(resource, "get", error))?;
         let Some(found) = found else {
-            return Err(Status::not_found(row.group(), row.plural(), &target.name));
+            return Err(Status::not_found(resource.group(), resource.plural(), &target.name));
         };
         let value: Value = serde_json::from_slice(&found.json()).map_err(Status::internal)?;
-        if let Some(paths) = row.custom.as_ref().and_then(|rules| rules.scale.as_ref()) {
+        if let Some(paths) = resource.custom.as_ref().and_then(|rules| rules.scale.as_ref()) {
             paths.read(&value, true)?;
         }
-        Ok(VerbAnswer::object(answer(target, &value, found.revision())))
+        Ok(VerbResponse::object(scale_json(target, &value, found.revision())))
     }
 
     pub(crate) async fn put_scale(
@@ -52,23 +52,24 @@ impl Registry {
         target: &Target,
         input: Input,
         options: &UpdateOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         let body = self.body_type(target)?;
-        let said = strict::judge(input.findings, options.field_validation, &body)?;
+        let warnings = strict::report_findings(input.findings, options.field_validation, &body)?;
         let mut scale = input.value;
         prepare::check_namespace(&target.resource, &target.namespace, &mut scale)?;
         prepare::check_name(&target.name, &scale)?;
-        let author = Author::of(context, target, &options.field_manager, self.seams().now_text());
-        let row = fields::scale::row(target)?;
-        let mut answer = self
+        let author =
+            Author::from_request(context, target, &options.field_manager, self.seams().now_text());
+        let scale_resource = fields::scale::scale_resource(target)?;
+        let mut response = self
             .change_scale(context, target, options.dry_run, |_, live| {
                 let mut scale = scale.clone();
-                self.track(&row, &author, Some(&live), &mut scale);
+                self.track(&scale_resource, &author, Some(&live), &mut scale);
                 Ok((scale, Vec::new()))
             })
             .await?;
-        answer.warnings.splice(0..0, said);
-        Ok(answer)
+        response.warnings.splice(0..0, warnings);
+        Ok(response)
     }
 
     /// Updates an object through its `Scale`. `make` computes the new `Scale` from the current one.
@@ -78,64 +79,77 @@ impl Registry {
         target: &Target,
         dry_run: bool,
         mut make: F,
-    ) -> Result<VerbAnswer, Status>
+    ) -> Result<VerbResponse, Status>
     where
         F: FnMut(&Current, Value) -> Result<UpdatedObject, Status> + Send,
     {
-        let row = fields::scale::row(target)?;
+        let scale_resource = fields::scale::scale_resource(target)?;
         let changed = self
-            .change(context, &change(target, dry_run), |current| {
+            .guaranteed_update(context, &update_spec(target, dry_run), |current| {
                 let current = current.expect("a scale does not create");
                 let mut live = scale_of(target, &current.value, current.revision);
-                let owners = fields::scale::of_object(self, &target.resource, &row, &current.value);
+                let owners = fields::scale::scale_owners(
+                    self,
+                    &target.resource,
+                    &scale_resource,
+                    &current.value,
+                );
                 object::set(&mut live, "managedFields", owners);
-                let (scale, said) = make(current, live)?;
-                let (mut object, _) = scaled(target, &scale, current)?;
+                let (scale, warnings) = make(current, live)?;
+                let (mut object, _) = with_replicas(target, &scale, current)?;
                 let owners = &scale["metadata"]["managedFields"];
-                let owners =
-                    fields::scale::to_object(self, &target.resource, &current.value, owners);
+                let owners = fields::scale::merge_scale_owners(
+                    self,
+                    &target.resource,
+                    &current.value,
+                    owners,
+                );
                 object::set(&mut object, "managedFields", owners);
-                Ok((object, said))
+                Ok((object, warnings))
             })
             .await?;
-        Ok(changed_answer(target, &changed))
+        Ok(update_response(target, &changed))
     }
 
     pub(crate) async fn patch_scale(
         &self,
         context: &RequestContext,
         target: &Target,
-        patching: &ParsedPatch<'_>,
+        request: &ParsedPatch<'_>,
         options: &PatchOptions,
-    ) -> Result<VerbAnswer, Status> {
-        let author =
-            Author::of(context, target, &options.write.field_manager, self.seams().now_text());
-        let row = fields::scale::row(target)?;
+    ) -> Result<VerbResponse, Status> {
+        let author = Author::from_request(
+            context,
+            target,
+            &options.write.field_manager,
+            self.seams().now_text(),
+        );
+        let scale_resource = fields::scale::scale_resource(target)?;
         self.change_scale(context, target, options.write.dry_run, |current, live| {
-            let (mut scale, said) = self.patch_value(patching, || Ok(live.clone()))?;
-            self.track(&row, &author, Some(&live), &mut scale);
+            let (mut scale, warnings) = self.patch_value(request, || Ok(live.clone()))?;
+            self.track(&scale_resource, &author, Some(&live), &mut scale);
             prepare::check_namespace(&target.resource, &target.namespace, &mut scale)?;
             prepare::check_name(&target.name, &scale)?;
             check_patched_uid(target, &scale, current)?;
-            Ok((scale, said))
+            Ok((scale, warnings))
         })
         .await
     }
 }
 
-fn change(target: &Target, dry_run: bool) -> UpdateSpec<'_> {
+fn update_spec(target: &Target, dry_run: bool) -> UpdateSpec<'_> {
     UpdateSpec { target, part: UpdatePart::Whole, dry_run, may_create: false, empty_parts: None }
 }
 
-fn changed_answer(target: &Target, changed: &UpdateOutcome) -> VerbAnswer {
+fn update_response(target: &Target, changed: &UpdateOutcome) -> VerbResponse {
     let warnings = changed.warnings.clone();
-    let body = Body::Object(answer(target, &changed.object, changed.revision));
-    VerbAnswer { code: 200, body, warnings }
+    let body = Body::Object(scale_json(target, &changed.object, changed.revision));
+    VerbResponse { code: 200, body, warnings }
 }
 
-fn answer(target: &Target, object: &Value, revision: Revision) -> bytes::Bytes {
+fn scale_json(target: &Target, object: &Value, revision: Revision) -> bytes::Bytes {
     let scale = scale_of(target, object, revision);
-    object::answer(&scale, KIND, API_VERSION, revision)
+    object::to_response_json(&scale, KIND, API_VERSION, revision)
 }
 
 /// Builds the `Scale` of an object.
@@ -143,7 +157,7 @@ pub(super) fn scale_of(target: &Target, object: &Value, revision: Revision) -> V
     let metadata = &object["metadata"];
     let custom = target.resource.custom.as_ref().and_then(|rules| rules.scale.as_ref());
     if let Some(Ok((spec, status))) = custom.map(|paths| paths.read(object, false)) {
-        return scale(metadata, revision, spec, status);
+        return build_scale(metadata, revision, spec, status);
     }
     let mut status = json!({"replicas": object["status"]["replicas"].as_i64().unwrap_or(0)});
     let selector = selector_text(target.resource.rule.scale, &object["spec"]["selector"]);
@@ -154,10 +168,10 @@ pub(super) fn scale_of(target: &Target, object: &Value, revision: Revision) -> V
     if let Some(replicas) = object["spec"]["replicas"].as_i64().filter(|count| *count != 0) {
         spec["replicas"] = Value::from(replicas);
     }
-    scale(metadata, revision, spec, status)
+    build_scale(metadata, revision, spec, status)
 }
 
-fn scale(metadata: &Value, revision: Revision, spec: Value, status: Value) -> Value {
+fn build_scale(metadata: &Value, revision: Revision, spec: Value, status: Value) -> Value {
     let mut scale = json!({
         "apiVersion": API_VERSION,
         "kind": KIND,
@@ -174,22 +188,26 @@ fn scale(metadata: &Value, revision: Revision, spec: Value, status: Value) -> Va
     scale
 }
 
-/// Rejects a patch that changes the UID. Compat: for a patch, the conflict error names the `scale`
-/// subresource, whereas for an update it names the parent resource.
+/// Rejects a patch that changes the UID. Compat: for a patch, the conflict error names the
+/// `build_scale` subresource, whereas for an update it names the parent resource.
 fn check_patched_uid(target: &Target, scale: &Value, current: &Current) -> Result<(), Status> {
-    let (wanted, there) = (object::text(scale, "uid"), object::text(&current.value, "uid"));
-    if wanted.is_empty() || wanted == there {
+    let (wanted, actual) = (object::text(scale, "uid"), object::text(&current.value, "uid"));
+    if wanted.is_empty() || wanted == actual {
         return Ok(());
     }
-    let row = &target.resource;
-    let kind = format!("{}/scale", row.plural());
-    let why =
-        format!("Precondition failed: UID in precondition: {wanted}, UID in object meta: {there}");
-    Err(Status::conflict(row.group(), &kind, &target.name, &why))
+    let resource = &target.resource;
+    let kind = format!("{}/scale", resource.plural());
+    let message =
+        format!("Precondition failed: UID in precondition: {wanted}, UID in object meta: {actual}");
+    Err(Status::conflict(resource.group(), &kind, &target.name, &message))
 }
 
-/// Returns the current object with the replica count from `scale`.
-fn scaled(target: &Target, scale: &Value, current: &Current) -> Result<UpdatedObject, Status> {
+/// Returns the current object with the replica count from `build_scale`.
+fn with_replicas(
+    target: &Target,
+    scale: &Value,
+    current: &Current,
+) -> Result<UpdatedObject, Status> {
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
     if replicas < 0 {
         let mut errors = FieldErrors::new();

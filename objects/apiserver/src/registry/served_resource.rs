@@ -84,9 +84,9 @@ impl ServedResource {
         schema: &Arc<Schema>,
         kinds: Kinds,
         facts: &Arc<ResourceFacts>,
-        standing: ResourceOrigin,
+        origin: ResourceOrigin,
     ) -> Option<Self> {
-        Self::of_kind(schema, kinds.get(&facts.group, &facts.kind), facts, standing)
+        Self::from_kind(schema, kinds.get(&facts.group, &facts.kind), facts, origin)
     }
 
     /// Builds the description of one version of a custom resource.
@@ -97,23 +97,23 @@ impl ServedResource {
     ) -> Option<Self> {
         let has_status = facts.subresource("status").is_some();
         let kind = if has_status { &CUSTOM_WITH_STATUS } else { &CUSTOM };
-        let mut row = Self::of_kind(schema, kind, facts, ResourceOrigin::Added)?;
-        row.custom = Some(Arc::clone(rules));
-        Some(row)
+        let mut resource = Self::from_kind(schema, kind, facts, ResourceOrigin::Added)?;
+        resource.custom = Some(Arc::clone(rules));
+        Some(resource)
     }
 
-    fn of_kind(
+    fn from_kind(
         schema: &Arc<Schema>,
         kind: &'static Kind,
         facts: &Arc<ResourceFacts>,
-        standing: ResourceOrigin,
+        origin: ResourceOrigin,
     ) -> Option<Self> {
         let rule = &kind.rule;
         let stored = match rule.stored {
             ("", "") => (facts.group.clone(), facts.version.clone()),
             (group, version) => (group.into(), version.into()),
         };
-        let folder = match (rule.prefix, standing) {
+        let folder = match (rule.prefix, origin) {
             ("", ResourceOrigin::BuiltIn) => format!("/{}/", facts.plural),
             // Compat: include the group, because an added resource may have the same name as a
             // built-in resource.

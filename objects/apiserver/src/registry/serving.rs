@@ -18,7 +18,7 @@ use super::options::{
     CreateOptions, DeleteOptions, GetOptions, ListOptions, PatchOptions, UpdateOptions,
 };
 use super::plugin::{Admission, Plugin};
-use super::request::{Creation, Input, PatchKind, RequestContext, Target, VerbAnswer};
+use super::request::{Creation, Input, PatchKind, RequestContext, Target, VerbResponse};
 use super::seams::Seams;
 use super::served_resource::{BodyType, ResourceOrigin, ServedResource};
 use super::stored::BuiltInReader;
@@ -41,7 +41,7 @@ pub struct RegistryOptions {
     /// The issuer of service account tokens. `None` if no tokens are issued.
     pub issuer: Option<Arc<Issuer>>,
     /// The Kubernetes names of the disabled admission plugins.
-    pub plugins_off: Vec<String>,
+    pub disabled_plugins: Vec<String>,
 }
 
 /// The implementation of all API resources on top of one storage.
@@ -52,7 +52,7 @@ pub struct Registry {
     addresses: Option<Cidr>,
     plugins: Vec<Arc<dyn Plugin>>,
     issuer: Option<Arc<Issuer>>,
-    plugins_off: Vec<String>,
+    disabled_plugins: Vec<String>,
     catalogue: ArcSwap<Catalogue>,
     /// A lock that serializes changes to the catalogue.
     changing: Mutex<()>,
@@ -85,13 +85,13 @@ impl Registry {
         storage: Arc<dyn Storage>,
         options: RegistryOptions,
     ) -> Result<Arc<Self>, RegistryError> {
-        Self::of(Schema::builtin(), kinds, storage, options)
+        Self::from_schema(Schema::builtin(), kinds, storage, options)
     }
 
     /// Creates a registry of the resources in `schema`.
     ///
     /// *Errors*: the service address range is invalid.
-    pub fn of(
+    pub fn from_schema(
         schema: &Arc<Schema>,
         kinds: Kinds,
         storage: Arc<dyn Storage>,
@@ -102,7 +102,7 @@ impl Registry {
             "" => None,
             cidr => Some(Cidr::parse(cidr)?),
         };
-        let RegistryOptions { seams, plugins, issuer, plugins_off, .. } = options;
+        let RegistryOptions { seams, plugins, issuer, disabled_plugins, .. } = options;
         Ok(Arc::new(Self {
             kinds,
             storage,
@@ -110,7 +110,7 @@ impl Registry {
             addresses,
             plugins,
             issuer,
-            plugins_off,
+            disabled_plugins,
             catalogue: ArcSwap::from_pointee(catalogue),
             changing: Mutex::default(),
             restores: Restores::default(),
@@ -120,7 +120,8 @@ impl Registry {
     /// Starts the caches of all resources and waits until they are filled.
     pub async fn ready(&self) {
         let catalogue = self.catalogue();
-        let caches: Vec<_> = catalogue.resources().iter().map(|row| self.cache(row)).collect();
+        let caches: Vec<_> =
+            catalogue.resources().iter().map(|resource| self.cache(resource)).collect();
         for cache in caches {
             // Each wait times out after a few seconds, but the store may need longer.
             while cache.ready().await.is_err() {}
@@ -144,19 +145,19 @@ impl Registry {
     /// Stops serving the resources of a schema and closes their watches. Stored objects are kept.
     pub fn remove(&self, schema: &Arc<Schema>) {
         let _changing = self.changing.lock();
-        let (catalogue, gone) = self.catalogue.load().without(schema);
+        let (catalogue, removed) = self.catalogue.load().without(schema);
         self.catalogue.store(Arc::new(catalogue));
-        gone.iter().filter_map(|row| row.slot.get()).for_each(|cache| cache.end());
+        removed.iter().filter_map(|resource| resource.slot.get()).for_each(|cache| cache.stop());
     }
 
     /// Atomically replaces the custom resources of the `old` schemas with `new`, however many there
     /// are. Closes the watches of resources whose objects are decoded differently afterwards.
     /// Stored objects are kept.
-    pub fn exchange(&self, old: &[Arc<Schema>], new: &[CustomResource]) {
+    pub fn replace_custom(&self, old: &[Arc<Schema>], new: &[CustomResource]) {
         let _changing = self.changing.lock();
-        let (catalogue, gone) = self.catalogue.load().exchange(old, new);
+        let (catalogue, removed) = self.catalogue.load().replace_custom(old, new);
         self.catalogue.store(Arc::new(catalogue));
-        gone.iter().filter_map(|row| row.slot.get()).for_each(|cache| cache.end());
+        removed.iter().filter_map(|resource| resource.slot.get()).for_each(|cache| cache.stop());
     }
 
     /// Returns the current catalogue of served resources.
@@ -184,26 +185,26 @@ impl Registry {
     }
 
     /// Returns the cache of a resource, starting the cache on first use.
-    pub fn cache<'row>(&self, row: &'row ServedResource) -> &'row Arc<Cache> {
-        row.slot.get_or_init(|| {
+    pub fn cache<'row>(&self, resource: &'row ServedResource) -> &'row Arc<Cache> {
+        resource.slot.get_or_init(|| {
             let shape = ObjectShape {
-                prefix: row.folder.clone(),
-                namespaced: row.namespaced(),
-                reader: Some(match &row.custom {
+                prefix: resource.folder.clone(),
+                namespaced: resource.namespaced(),
+                reader: Some(match &resource.custom {
                     Some(rules) => Arc::clone(rules) as Arc<dyn StoredReader>,
-                    None => Arc::new(BuiltInReader::new(row, self.kinds)),
+                    None => Arc::new(BuiltInReader::new(resource, self.kinds)),
                 }),
                 fields: None,
             };
-            Cache::start_among(self.storage_of(row), shape, self.restores.clone())
+            Cache::start_in_group(self.storage_of(resource), shape, self.restores.clone())
         })
     }
 
     /// Notifies all caches that the history has been compacted up to `revision`.
-    pub fn compacted(&self, revision: Revision) {
-        for row in self.catalogue.load().resources() {
-            if let Some(cache) = row.slot.get() {
-                cache.compacted(revision);
+    pub fn record_compaction(&self, revision: Revision) {
+        for resource in self.catalogue.load().resources() {
+            if let Some(cache) = resource.slot.get() {
+                cache.record_compaction(revision);
             }
         }
     }
@@ -213,9 +214,9 @@ impl Registry {
     }
 
     /// Returns the storage that presents a resource's objects in that resource's stored version.
-    pub(crate) fn storage_of(&self, row: &ServedResource) -> Arc<dyn Storage> {
+    pub(crate) fn storage_of(&self, resource: &ServedResource) -> Arc<dyn Storage> {
         let inner = Arc::clone(&self.storage);
-        match row.custom.as_ref().filter(|rules| rules.versions.are_several()) {
+        match resource.custom.as_ref().filter(|rules| rules.versions.has_several_versions()) {
             Some(rules) => Arc::new(VersionStorage { inner, rules: Arc::clone(rules) }),
             None => inner,
         }
@@ -240,13 +241,13 @@ impl Registry {
 
     /// Returns whether the named admission plugin is enabled.
     pub(crate) fn runs_plugin(&self, name: &str) -> bool {
-        !self.plugins_off.iter().any(|off| off == name)
+        !self.disabled_plugins.iter().any(|disabled| disabled == name)
     }
 
     /// Returns the `namespaces` resource.
     pub(crate) fn namespaces(&self) -> Option<Arc<ServedResource>> {
         let catalogue = self.catalogue.load();
-        catalogue.resources().iter().find(|row| row.rule.is_namespace).cloned()
+        catalogue.resources().iter().find(|resource| resource.rule.is_namespace).cloned()
     }
 
     /// Returns the expected type of a request's body.
@@ -262,15 +263,15 @@ impl Registry {
         target: &Target,
         mut input: Input,
         options: &CreateOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         target.check_namespace()?;
         let admission = Admission { context, target, new: Some(&input.value), old: None };
         self.check_plugins(admission).await?;
         if !target.is_stored() {
-            let row = fields::scale::row_of(target, target.subresource.as_deref())?;
+            let resource = fields::scale::body_resource(target, target.subresource.as_deref())?;
             let now = self.seams().now_text();
-            let author = Author::of(context, target, &options.field_manager, now);
-            self.track(&row, &author, None, &mut input.value);
+            let author = Author::from_request(context, target, &options.field_manager, now);
+            self.track(&resource, &author, None, &mut input.value);
             self.admit_unstored(context, target, &mut input.value, options.dry_run).await?;
         }
         let creation = Creation { context, target, input, options };
@@ -283,7 +284,7 @@ impl Registry {
         _context: &RequestContext,
         target: &Target,
         options: &GetOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         target.check_namespace()?;
         match target.subresource.as_deref() {
             Some("scale") => self.get_scale(target, options).await,
@@ -304,7 +305,7 @@ impl Registry {
         // only for the selected objects.
         if options.field_selector.is_empty() && target.name.is_empty() && !options.is_metadata_only
         {
-            self.warn_of_unreadable(context, target);
+            self.warn_about_unreadable(context, target);
         }
         Ok(listed)
     }
@@ -326,7 +327,7 @@ impl Registry {
         target: &Target,
         input: Input,
         options: &UpdateOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         target.check_namespace()?;
         let omits_version = super::object::text(&input.value, "resourceVersion").is_empty();
         let marked = (omits_version && self.has_rules_for(context))
@@ -335,8 +336,8 @@ impl Registry {
         match target.subresource.as_deref() {
             Some("scale") => self.put_scale(context, target, input, options).await,
             other => {
-                let part = part_of(&target.resource, other);
-                let part = part.ok_or_else(|| self.later(target, "update"))?;
+                let part = update_part(&target.resource, other);
+                let part = part.ok_or_else(|| self.not_implemented(target, "update"))?;
                 self.update_object(context, target, part, input, options).await
             }
         }
@@ -350,36 +351,36 @@ impl Registry {
         kind: PatchKind,
         patch: &[u8],
         options: &PatchOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         if kind == PatchKind::ApplyYaml {
-            return self.apply_part(context, target, patch, options).await;
+            return self.server_side_apply(context, target, patch, options).await;
         }
-        let patching = self.read_patch(target, kind, patch, options)?;
+        let request = self.read_patch(target, kind, patch, options)?;
         target.check_namespace()?;
         match target.subresource.as_deref() {
-            Some("scale") => self.patch_scale(context, target, &patching, options).await,
+            Some("scale") => self.patch_scale(context, target, &request, options).await,
             other => {
-                let part = part_of(&target.resource, other);
-                let part = part.ok_or_else(|| self.later(target, "patch"))?;
-                self.patch_object(context, target, part, &patching, options).await
+                let part = update_part(&target.resource, other);
+                let part = part.ok_or_else(|| self.not_implemented(target, "patch"))?;
+                self.patch_object(context, target, part, &request, options).await
             }
         }
     }
 
     /// Handles a PATCH that uses server-side apply.
-    async fn apply_part(
+    async fn server_side_apply(
         &self,
         context: &RequestContext,
         target: &Target,
         patch: &[u8],
         options: &PatchOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         target.check_namespace()?;
         match target.subresource.as_deref() {
             Some("scale") => self.apply_scale(context, target, patch, options).await,
             other => {
-                let part = part_of(&target.resource, other);
-                let part = part.ok_or_else(|| self.later(target, "patch"))?;
+                let part = update_part(&target.resource, other);
+                let part = part.ok_or_else(|| self.not_implemented(target, "patch"))?;
                 self.apply(context, target, part, patch, options).await
             }
         }
@@ -391,7 +392,7 @@ impl Registry {
         context: &RequestContext,
         target: &Target,
         options: &DeleteOptions,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         self.delete_object(context, target, options).await
     }
 
@@ -407,22 +408,24 @@ impl Registry {
     }
 
     /// Returns the 501 error for a subresource that is not implemented.
-    pub(crate) fn later(&self, target: &Target, what: &str) -> Status {
-        let row = &target.resource;
-        let sub = target.subresource.as_deref().unwrap_or(what);
+    pub(crate) fn not_implemented(&self, target: &Target, verb: &str) -> Status {
+        let resource = &target.resource;
+        let sub = target.subresource.as_deref().unwrap_or(verb);
         Status::plain(
             501,
             crate::status::Reason::Unknown,
-            format!("{}/{sub} is not served yet", row.plural()),
+            format!("{}/{sub} is not served yet", resource.plural()),
         )
     }
 }
 
-fn part_of(row: &ServedResource, subresource: Option<&str>) -> Option<UpdatePart> {
+fn update_part(resource: &ServedResource, subresource: Option<&str>) -> Option<UpdatePart> {
     match subresource {
         None => Some(UpdatePart::Whole),
         Some("status") => Some(UpdatePart::Status),
         Some("finalize") => Some(UpdatePart::Finalizers),
-        Some(name) => row.parts.iter().find(|part| part.name == name).map(UpdatePart::Own),
+        Some(name) => {
+            resource.parts.iter().find(|part| part.name == name).map(UpdatePart::KindSpecific)
+        }
     }
 }

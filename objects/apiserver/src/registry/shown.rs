@@ -2,7 +2,7 @@
 //! back.
 //!
 //! Invariant: a mutated object is decoded, defaulted and converted like a client's request body.
-//! `shown` must be called inside `ServedResource::with_conversions`.
+//! `admission_view` must be called inside `ServedResource::with_conversions`.
 
 use schema::{Value, typed};
 
@@ -26,11 +26,11 @@ enum SubresourceForm {
 }
 
 impl SubresourceForm {
-    fn of(target: &Target, row: &ServedResource) -> Self {
+    fn from_target(target: &Target, resource: &ServedResource) -> Self {
         let subresource = target.subresource.as_deref();
-        match row.body_type(subresource) {
+        match resource.body_type(subresource) {
             _ if subresource == Some("scale") => Self::Scale,
-            Some(body) if body.kind != row.kind() => Self::Own,
+            Some(body) if body.kind != resource.kind() => Self::Own,
             _ => Self::Whole,
         }
     }
@@ -39,17 +39,17 @@ impl SubresourceForm {
 impl Registry {
     /// Converts a request's object to the form that admission sees, in the version of the given
     /// resource. The result includes `revision` if the object is already stored.
-    pub(crate) fn shown(
+    pub(crate) fn admission_view(
         &self,
         target: &Target,
-        row: &ServedResource,
+        resource: &ServedResource,
         object: &Value,
         revision: Revision,
     ) -> Result<Value, Status> {
-        match SubresourceForm::of(target, row) {
+        match SubresourceForm::from_target(target, resource) {
             SubresourceForm::Whole => {
-                let object = row.convert_custom(object.clone()).map_err(Status::internal)?;
-                self.served(row, object, revision)
+                let object = resource.convert_custom(object.clone()).map_err(Status::internal)?;
+                self.convert_to_served(resource, object, revision)
             }
             SubresourceForm::Scale if revision == Revision::NONE => {
                 let own =
@@ -61,19 +61,20 @@ impl Registry {
         }
     }
 
-    /// Decodes an object from `shown` after admission has changed it.
+    /// Decodes an object from `admission_view` after admission has changed it.
     ///
     /// *Errors*: 500 if the result is not a valid object of its kind.
-    pub(crate) fn read_shown(
+    pub(crate) fn decode_mutated(
         &self,
         target: &Target,
-        row: &ServedResource,
+        resource: &ServedResource,
         changed: Value,
     ) -> Result<Value, Status> {
-        let body = row.body_type(target.subresource.as_deref()).ok_or_else(Status::no_such_path)?;
-        let changed = typed::normalize_sent(&row.schema, body.type_id, changed);
+        let body =
+            resource.body_type(target.subresource.as_deref()).ok_or_else(Status::no_such_path)?;
+        let changed = typed::normalize_sent(&resource.schema, body.type_id, changed);
         let mut changed = changed.map_err(Status::internal)?;
-        if let Some(rules) = row.rules_of(&body) {
+        if let Some(rules) = resource.rules_of(&body) {
             rules.read(&mut changed).map_err(Status::internal)?;
         }
         Ok(changed)
@@ -82,14 +83,14 @@ impl Registry {
     /// Replaces `new` with the decoded result of a mutation, and returns any warnings.
     ///
     /// *Errors*: 400 if the mutation moved the object to another namespace.
-    pub(crate) async fn take_back(
+    pub(crate) async fn apply_mutated(
         &self,
         target: &Target,
-        row: &ServedResource,
+        resource: &ServedResource,
         mut changed: Value,
         new: &mut Value,
     ) -> Result<Vec<String>, Status> {
-        let form = SubresourceForm::of(target, row);
+        let form = SubresourceForm::from_target(target, resource);
         if matches!(form, SubresourceForm::Scale) {
             scale::set_replicas(target, new, changed["spec"]["replicas"].as_i64().unwrap_or(0));
             return Ok(Vec::new());
@@ -98,21 +99,24 @@ impl Registry {
             *new = changed;
             return Ok(Vec::new());
         }
-        let double = prepare::drop_double_owners(&mut changed);
+        let duplicates_warning = prepare::dedup_owner_references(&mut changed);
         prepare::check_namespace(&target.resource, &target.namespace, &mut changed)?;
         if matches!(form, SubresourceForm::Whole) {
-            changed = self.stored_version(row, changed)?;
-            if row.custom.is_some() {
+            changed = self.convert_to_stored(resource, changed)?;
+            if resource.custom.is_some() {
                 let convert = || target.resource.convert_custom(changed.clone());
-                changed = row.with_conversions(convert).await.map_err(Status::internal)?;
+                changed = resource.with_conversions(convert).await.map_err(Status::internal)?;
             }
-            (row.hooks.default)(&mut changed);
+            (resource.hooks.default)(&mut changed);
         }
         if object::text(&changed, "resourceVersion").is_empty() {
             object::keep(&mut changed, new, "resourceVersion");
         }
         *new = changed;
-        let since = "duplicate entries after mutating admission happens;";
-        Ok(double.map(|text| text.replace("duplicate entries;", since)).into_iter().collect())
+        let replacement = "duplicate entries after mutating admission happens;";
+        Ok(duplicates_warning
+            .map(|text| text.replace("duplicate entries;", replacement))
+            .into_iter()
+            .collect())
     }
 }

@@ -32,14 +32,14 @@ const WARNINGS_MAX: usize = 1000;
 impl Registry {
     /// Converts a request body or a patch result to the stored version and applies the defaults.
     pub(crate) fn convert(&self, target: &Target, mut new: Value) -> Result<UpdatedObject, Status> {
-        let row = &target.resource;
-        let warnings = prepare::drop_double_owners(&mut new).into_iter().collect();
-        prepare::check_namespace(row, &target.namespace, &mut new)?;
+        let resource = &target.resource;
+        let warnings = prepare::dedup_owner_references(&mut new).into_iter().collect();
+        prepare::check_namespace(resource, &target.namespace, &mut new)?;
         if !target.name.is_empty() {
             prepare::check_name(&target.name, &new)?;
         }
-        let mut new = self.stored_version(row, new)?;
-        (row.hooks.default)(&mut new);
+        let mut new = self.convert_to_stored(resource, new)?;
+        (resource.hooks.default)(&mut new);
         Ok((new, warnings))
     }
 
@@ -51,7 +51,7 @@ impl Registry {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        if matches!(change.part, UpdatePart::Made) {
+        if matches!(change.part, UpdatePart::Prepared) {
             return Ok(());
         }
         if old.is_none() {
@@ -61,7 +61,7 @@ impl Registry {
         let UpdateSpec { target, dry_run, .. } = *change;
         let rounds = MutationRounds::default();
         let mutation = Mutation { context, target, new: &mut *new, old, dry_run, rounds };
-        self.let_mutate(mutation, Some(change)).await?;
+        self.run_mutators(mutation, Some(change)).await?;
         if old.is_none() {
             let user = &context.user;
             let requester = Requester {
@@ -70,7 +70,7 @@ impl Registry {
                 groups: &user.groups,
                 extra: &user.extra,
             };
-            (target.resource.hooks.asked_by)(new, &requester);
+            (target.resource.hooks.record_requester)(new, &requester);
         }
         Ok(())
     }
@@ -86,7 +86,7 @@ impl Registry {
         prepare::check_namespace(&target.resource, &target.namespace, new)?;
         let rounds = MutationRounds::default();
         let mutation = Mutation { context, target, new: &mut *new, old: None, dry_run, rounds };
-        self.let_mutate(mutation, None).await?;
+        self.run_mutators(mutation, None).await?;
         self.review(Admission { context, target, new: Some(new), old: None }, dry_run).await
     }
 
@@ -100,13 +100,13 @@ impl Registry {
     ) -> Result<(), Status> {
         let (rounds, new) = (MutationRounds::default(), &mut *options);
         let mutation = Mutation { context, target, new, old: None, dry_run: false, rounds };
-        self.let_mutate(mutation, None).await?;
+        self.run_mutators(mutation, None).await?;
         self.review(Admission { context, target, new: Some(options), old: None }, false).await
     }
 
     /// Runs the mutating webhooks and policies, and then reinvokes the ones that request it. The
     /// built-in plugins run again between the two rounds.
-    async fn let_mutate(
+    async fn run_mutators(
         &self,
         mut mutation: Mutation<'_>,
         change: Option<&UpdateSpec<'_>>,
@@ -119,11 +119,11 @@ impl Registry {
         if !mutation.rounds.is_changed() {
             return Ok(());
         }
-        let left = mutation.new.clone();
+        let after_first_round = mutation.new.clone();
         if let Some(change) = change {
             self.fill(context, change, mutation.new, old).await?;
         }
-        mutation.rounds.next(*mutation.new != left);
+        mutation.rounds.start_second_round(*mutation.new != after_first_round);
         self.mutate(&mut mutation).await
     }
 
@@ -135,23 +135,23 @@ impl Registry {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        let row = &*change.target.resource;
+        let resource = &*change.target.resource;
         let is_part = match change.part {
             UpdatePart::Whole => false,
-            UpdatePart::Status | UpdatePart::Own(_) => true,
-            UpdatePart::Finalizers | UpdatePart::Made => return Ok(()),
+            UpdatePart::Status | UpdatePart::KindSpecific(_) => true,
+            UpdatePart::Finalizers | UpdatePart::Prepared => return Ok(()),
         };
         for plugin in self.plugins() {
             plugin.fill(self, change.target, new, old).await?;
         }
         if let (true, Some(old)) = (is_part, old) {
-            return row.behaviour.admit_part(self, context, change.target, new, old).await;
+            return resource.behaviour.admit_part(self, context, change.target, new, old).await;
         }
-        let own = row.hooks.admission;
-        if (old.is_none() || own.of_updates) && self.runs_plugin(own.plugin) {
+        let own = resource.hooks.admission;
+        if (old.is_none() || own.runs_on_update) && self.runs_plugin(own.plugin) {
             (own.fill)(new);
         }
-        row.behaviour.admit(self, context, change.target, new, old).await
+        resource.behaviour.admit(self, context, change.target, new, old).await
     }
 
     /// Sets server-owned fields and copies protected fields from the old object. Returns warnings
@@ -162,45 +162,45 @@ impl Registry {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<Vec<String>, Status> {
-        let row = &*change.target.resource;
+        let resource = &*change.target.resource;
         let Some(old) = old else {
             prepare::fill_system_metadata(self.seams(), new);
-            let warnings = (row.hooks.early_warnings)(new);
-            self.prepare_create(row, new)?;
+            let warnings = (resource.hooks.early_warnings)(new);
+            self.prepare_create(resource, new)?;
             return Ok(warnings);
         };
         match change.part {
             UpdatePart::Whole => {
-                self.prepare_update(row, new, old)?;
-                if row.rule.counts_empty_parts
-                    && change.empty_parts.is_some_and(|parts| parts.has_one_in_spec())
+                self.prepare_update(resource, new, old)?;
+                if resource.rule.counts_empty_parts
+                    && change.empty_parts.is_some_and(|parts| parts.has_any_in_spec())
                 {
                     prepare::next_generation(new, old);
                 }
             }
-            UpdatePart::Status => self.prepare_status(row, new, old)?,
+            UpdatePart::Status => self.prepare_status(resource, new, old)?,
             UpdatePart::Finalizers => {
                 object::keep_top(new, old, "status");
                 object::keep(new, old, "generation");
-                self.prepare_made(row, new, old)?;
+                self.prepare_made(resource, new, old)?;
             }
-            UpdatePart::Own(part) => {
+            UpdatePart::KindSpecific(part) => {
                 (part.keep_others)(new, old);
-                self.prepare_made(row, new, old)?;
-                count_generation(row, new, old);
+                self.prepare_made(resource, new, old)?;
+                count_generation(resource, new, old);
             }
-            UpdatePart::Made => self.prepare_made(row, new, old)?,
+            UpdatePart::Prepared => self.prepare_made(resource, new, old)?,
         }
         Ok(Vec::new())
     }
 
     fn prepare_made(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         new: &mut Value,
         old: &Value,
     ) -> Result<(), Status> {
-        self.normalize_stored(row, new)?;
+        self.normalize_stored(resource, new)?;
         prepare::keep_system_metadata(new, old);
         Ok(())
     }
@@ -212,9 +212,11 @@ impl Registry {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        let row = &*change.target.resource;
+        let resource = &*change.target.resource;
         match change.part {
-            UpdatePart::Whole => row.behaviour.reserve(self, row, new, old, change.dry_run).await,
+            UpdatePart::Whole => {
+                resource.behaviour.reserve(self, resource, new, old, change.dry_run).await
+            }
             _ => Ok(()),
         }
     }
@@ -228,8 +230,8 @@ impl Registry {
         new: &Value,
         old: Option<&Value>,
     ) -> Result<Vec<String>, Status> {
-        let row = &*change.target.resource;
-        let (hooks, namespaced) = (row.hooks, row.namespaced());
+        let resource = &*change.target.resource;
+        let (hooks, namespaced) = (resource.hooks, resource.namespaced());
         let mut errors = FieldErrors::new();
         let root = &At::root(new);
         match (change.part, &old.map(At::root)) {
@@ -240,73 +242,76 @@ impl Registry {
             (UpdatePart::Status | UpdatePart::Finalizers, Some(old)) => {
                 hooks.validate_status_update(root, old, namespaced, &mut errors);
             }
-            (UpdatePart::Own(part), Some(old)) => {
+            (UpdatePart::KindSpecific(part), Some(old)) => {
                 hooks.validate_part(part, root, old, namespaced, &mut errors);
             }
-            (UpdatePart::Made, Some(_)) => {}
+            (UpdatePart::Prepared, Some(_)) => {}
         }
         if let (UpdatePart::Whole, Some(parts)) = (change.part, change.empty_parts) {
-            parts.refuse(row.rule.non_empty_lists, &mut errors);
+            parts.reject_empty(resource.rule.non_empty_lists, &mut errors);
         }
-        let mut said = Vec::new();
-        if let (Some(rules), false) = (&row.custom, matches!(change.part, UpdatePart::Made)) {
+        let mut collected = Vec::new();
+        if let (Some(rules), false) =
+            (&resource.custom, matches!(change.part, UpdatePart::Prepared))
+        {
             let is_status = matches!(change.part, UpdatePart::Status);
-            said = rules.validate(new, old, is_status, &mut errors);
-            context.warnings.add(&said);
+            collected = rules.validate(new, old, is_status, &mut errors);
+            context.warnings.add(&collected);
         }
         if !errors.is_empty() {
             if let Some(parts) = change.empty_parts {
-                parts.show_in(&mut errors);
+                parts.restore_in_errors(&mut errors);
             }
-            return Err(self.invalid(row, new, errors));
+            return Err(self.invalid(resource, new, errors));
         }
         context.warnings.add(&warnings(change, new, old));
         let target = change.target;
         if let (UpdatePart::Status, Some(old)) = (change.part, old) {
-            row.behaviour.check_status(self, context, target, new, old).await?;
+            resource.behaviour.check_status(self, context, target, new, old).await?;
         }
-        if !matches!(change.part, UpdatePart::Whole | UpdatePart::Own(_)) {
-            return Ok(said);
+        if !matches!(change.part, UpdatePart::Whole | UpdatePart::KindSpecific(_)) {
+            return Ok(collected);
         }
-        row.behaviour.check(self, context, target, new, old).await?;
-        said.extend(self.check_valid(Admission { context, target, new: Some(new), old }).await?);
-        Ok(said)
+        resource.behaviour.check(self, context, target, new, old).await?;
+        collected
+            .extend(self.check_valid(Admission { context, target, new: Some(new), old }).await?);
+        Ok(collected)
     }
 
     /// Validates an update, runs validating admission, and then lets the plugins charge the object
     /// against quotas.
-    pub(super) async fn judge(
+    pub(super) async fn validate_and_charge(
         &self,
         context: &RequestContext,
         change: &UpdateSpec<'_>,
         new: &Value,
         old: Option<&Value>,
     ) -> Result<(Vec<String>, PluginCharges<'_>), Status> {
-        let said = self.validate(context, change, new, old).await?;
+        let warnings = self.validate(context, change, new, old).await?;
         let admission = Admission { context, target: change.target, new: Some(new), old };
-        if !matches!(change.part, UpdatePart::Made) {
+        if !matches!(change.part, UpdatePart::Prepared) {
             self.review(admission, change.dry_run).await?;
         }
-        Ok((said, self.charge(admission, change.dry_run).await?))
+        Ok((warnings, self.charge(admission, change.dry_run).await?))
     }
 
     /// Builds the 422 error for validation errors.
     pub(crate) fn invalid(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         object: &Value,
         errors: FieldErrors,
     ) -> Status {
         // Compat: the error names the group of the stored version.
-        Status::invalid(&row.stored.0, row.kind(), object::text(object, "name"), errors)
+        Status::invalid(&resource.stored.0, resource.kind(), object::text(object, "name"), errors)
     }
 
     /// Releases unused reservations. After a successful write, releases the reservations that only
     /// the old object holds. After a failed write, releases the reservations that only the new
     /// object holds. Releases nothing if the outcome is unknown (`None`).
-    pub(crate) async fn settle(
+    pub(crate) async fn release_unused(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         old: Option<&Value>,
         new: Option<&Value>,
         is_stored: Option<bool>,
@@ -317,7 +322,7 @@ impl Registry {
             None => return,
         };
         if let Some(gone) = gone {
-            row.behaviour.release(self, gone, stays).await;
+            resource.behaviour.release(self, gone, stays).await;
         }
     }
 }

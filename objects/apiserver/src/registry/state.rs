@@ -40,7 +40,7 @@ pub(crate) struct Current {
 /// The state of a write in progress.
 pub(crate) struct PendingWrite<'a> {
     registry: &'a Registry,
-    row: &'a ServedResource,
+    resource: &'a ServedResource,
     verb: &'static str,
     key: String,
     namespace: String,
@@ -58,119 +58,126 @@ pub(crate) enum Attempt {
     /// that state.
     Done(Revision),
     /// Another writer changed the object, so the write must be retried.
-    Again,
+    Retry,
 }
 
 impl Registry {
     /// Starts a write, using the cached object as a first guess of the current state.
-    pub(crate) async fn writing<'a>(
+    pub(crate) async fn begin_write<'a>(
         &'a self,
-        row: &'a ServedResource,
+        resource: &'a ServedResource,
         verb: &'static str,
         namespace: &str,
         name: &str,
     ) -> Result<PendingWrite<'a>, Status> {
-        let mut writing = PendingWrite {
+        let mut write = PendingWrite {
             registry: self,
-            row,
+            resource,
             verb,
-            key: row.key(namespace, name),
+            key: resource.key(namespace, name),
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             current: None,
             fresh: false,
             attempts: 0,
         };
-        let cache = self.cache(row);
-        let cached = cache.peek(row.namespaced().then_some(namespace), name);
+        let cache = self.cache(resource);
+        let cached = cache.peek(resource.namespaced().then_some(namespace), name);
         match cached.filter(|object| object.read_error().is_none()) {
-            Some(object) => writing.current = Some(Arc::new(of_cached(&object)?)),
-            None => writing.read_again().await?,
+            Some(object) => write.current = Some(Arc::new(to_current(&object)?)),
+            None => write.reload().await?,
         }
-        Ok(writing)
+        Ok(write)
     }
 
     /// Decodes a stored value of a resource.
     pub(crate) fn read_stored(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         stored: &StoredValue,
     ) -> Result<Current, Status> {
-        let object =
-            self.cache(row).read(stored).map_err(|error| refusals::of_cache(row, "get", error))?;
-        of_cached(&object)
+        let object = self
+            .cache(resource)
+            .read(stored)
+            .map_err(|error| refusals::from_cache_error(resource, "get", error))?;
+        to_current(&object)
     }
 
     /// Reads the latest state of an object from the storage.
-    pub(crate) async fn newest(
+    pub(crate) async fn get_latest(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         namespace: &str,
         name: &str,
     ) -> Result<Option<Current>, Status> {
         let got = self
-            .storage_of(row)
-            .get(&row.key(namespace, name))
+            .storage_of(resource)
+            .get(&resource.key(namespace, name))
             .await
-            .map_err(|error| refusals::of_storage(row, "get", &error))?;
-        got.stored.map(|stored| self.read_stored(row, &stored)).transpose()
+            .map_err(|error| refusals::from_storage_error(resource, "get", &error))?;
+        got.stored.map(|stored| self.read_stored(resource, &stored)).transpose()
     }
 
     /// Lists the objects of a resource from the cache, in one namespace or in all namespaces.
-    pub(crate) async fn all_cached(
+    pub(crate) async fn list_cached(
         &self,
         resource: (&str, &str, &str),
         namespace: Option<&str>,
     ) -> Result<Vec<Value>, Status> {
         let (namespace, resource_version) = (namespace.map(str::to_owned), Some("0".to_owned()));
-        self.all(resource, ListQuery { namespace, resource_version, ..ListQuery::default() }).await
+        self.list_values(
+            resource,
+            ListQuery { namespace, resource_version, ..ListQuery::default() },
+        )
+        .await
     }
 
     /// Lists all objects of a resource, including every write that the storage has acknowledged.
     ///
     /// *Errors*: the list fails, or one of the objects is unreadable.
-    pub(crate) async fn all_newest(
+    pub(crate) async fn list_latest(
         &self,
         resource: (&str, &str, &str),
     ) -> Result<Vec<Value>, Status> {
-        let all = self.all(resource, ListQuery::default()).await?;
-        if let Some(row) = self.resource(resource.0, resource.1, resource.2) {
-            self.check_readable(&row, None, None)?;
+        let all = self.list_values(resource, ListQuery::default()).await?;
+        if let Some(served) = self.resource(resource.0, resource.1, resource.2) {
+            self.check_readable(&served, None, None)?;
         }
         Ok(all)
     }
 
-    async fn all(
+    async fn list_values(
         &self,
         (group, version, plural): (&str, &str, &str),
         query: ListQuery,
     ) -> Result<Vec<Value>, Status> {
-        let Some(row) = self.resource(group, version, plural) else { return Ok(Vec::new()) };
-        let (cache, failed) = (self.cache(&row), |error| refusals::of_cache(&row, "list", error));
+        let Some(resource) = self.resource(group, version, plural) else { return Ok(Vec::new()) };
+        let (cache, failed) =
+            (self.cache(&resource), |error| refusals::from_cache_error(&resource, "list", error));
         cache.ready().await.map_err(failed)?;
         let items = cache.list(query).await.map_err(failed)?.items;
-        items.iter().map(|item| Ok(of_cached(item)?.value)).collect()
+        items.iter().map(|item| Ok(to_current(item)?.value)).collect()
     }
 
     /// Gets an object that another object refers to. Uses the cache, and falls back to the storage
     /// if the object is not cached.
-    pub(crate) async fn named(
+    pub(crate) async fn get_referenced(
         &self,
         (group, version, plural): (&str, &str, &str),
         namespace: &str,
         name: &str,
     ) -> Result<Option<Value>, Status> {
-        let Some(row) = self.resource(group, version, plural) else { return Ok(None) };
-        match self.cache(&row).peek(row.namespaced().then_some(namespace), name) {
+        let Some(resource) = self.resource(group, version, plural) else { return Ok(None) };
+        match self.cache(&resource).peek(resource.namespaced().then_some(namespace), name) {
             Some(found) => {
                 serde_json::from_slice(&found.json()).map(Some).map_err(Status::internal)
             }
-            None => Ok(self.newest(&row, namespace, name).await?.map(|found| found.value)),
+            None => Ok(self.get_latest(&resource, namespace, name).await?.map(|found| found.value)),
         }
     }
 }
 
-fn of_cached(object: &Object) -> Result<Current, Status> {
+fn to_current(object: &Object) -> Result<Current, Status> {
     let mut value: Value = serde_json::from_slice(&object.json()).map_err(Status::internal)?;
     object::metadata_mut(&mut value).remove("resourceVersion");
     Ok(Current { value, revision: object.revision(), is_outdated: object.is_outdated() })
@@ -178,8 +185,8 @@ fn of_cached(object: &Object) -> Result<Current, Status> {
 
 impl PendingWrite<'_> {
     /// Reloads the current state from the storage.
-    async fn read_again(&mut self) -> Result<(), Status> {
-        let newest = self.registry.newest(self.row, &self.namespace, &self.name).await?;
+    async fn reload(&mut self) -> Result<(), Status> {
+        let newest = self.registry.get_latest(self.resource, &self.namespace, &self.name).await?;
         self.current = newest.map(Arc::new);
         self.fresh = true;
         Ok(())
@@ -192,7 +199,7 @@ impl PendingWrite<'_> {
             return Ok(false);
         }
         let guess = self.current.as_ref().map(|current| current.revision);
-        self.read_again().await?;
+        self.reload().await?;
         Ok(guess != self.current.as_ref().map(|current| current.revision))
     }
 
@@ -208,31 +215,33 @@ impl PendingWrite<'_> {
         if let Some(revision) = self.revision_if_same(object, &bytes).await? {
             // A cached state that equals the new object may be stale and hide a newer state.
             if self.was_stale().await? {
-                return Ok(Attempt::Again);
+                return Ok(Attempt::Retry);
             }
             let is_due = self.is_write_due().await;
             if dry_run
-                || !is_due.map_err(|error| refusals::of_storage(self.row, self.verb, &error))?
+                || !is_due.map_err(|error| {
+                    refusals::from_storage_error(self.resource, self.verb, &error)
+                })?
             {
                 return Ok(self.done_without_write(revision));
             }
         }
         if dry_run {
             if self.was_stale().await? {
-                return Ok(Attempt::Again);
+                return Ok(Attempt::Retry);
             }
             let revision = self.current.as_ref().map_or(Revision::NONE, |c| c.revision);
             return Ok(self.done_without_write(revision));
         }
         // Invariant: only the storage can report that an object does not exist.
         assert!(self.current.is_some() || self.fresh, "{} is absent only by a guess", self.key);
-        let storage = self.registry.storage_of(self.row);
-        let bytes = super::object::escape_for_storage(self.row.rule, bytes);
+        let storage = self.registry.storage_of(self.resource);
+        let bytes = super::object::escape_for_storage(self.resource.rule, bytes);
         let written = match &self.current {
             Some(current) => storage.replace(&self.key, current.revision, bytes, ttl).await,
             None => storage.create(&self.key, bytes, ttl).await,
         };
-        self.settle(written, Some(object)).await
+        self.handle_outcome(written, Some(object)).await
     }
 
     /// Ends an attempt that sends no write, so that no compare-and-swap checks what it has read.
@@ -256,16 +265,17 @@ impl PendingWrite<'_> {
         }
         // Decoding may undo the fields that a write sets, so only the stored bytes can show that
         // nothing changes.
-        let got = self.registry.storage_of(self.row).get(&self.key).await;
-        let got = got.map_err(|error| refusals::of_storage(self.row, self.verb, &error))?;
+        let got = self.registry.storage_of(self.resource).get(&self.key).await;
+        let got =
+            got.map_err(|error| refusals::from_storage_error(self.resource, self.verb, &error))?;
         let same = got.stored.filter(|it| it.revision == current.revision && it.value == *bytes);
         Ok(same.map(|stored| stored.revision))
     }
 
     /// Returns whether the object must be written even though it is unchanged.
     async fn is_write_due(&self) -> Result<bool, StorageError> {
-        let storage = self.registry.storage_of(self.row);
-        if self.row.rule.writes_first_update
+        let storage = self.registry.storage_of(self.resource);
+        if self.resource.rule.writes_first_update
             && let Some(stored) = storage.get(&self.key).await?.stored
             && stored.revision == stored.create_revision
         {
@@ -275,26 +285,26 @@ impl PendingWrite<'_> {
     }
 
     /// Makes an object that was just written the current state for the next attempt.
-    pub(crate) fn go_on_from(&mut self, object: Value, revision: Revision) {
+    pub(crate) fn set_current(&mut self, object: Value, revision: Revision) {
         self.current = Some(Arc::new(Current { value: object, revision, is_outdated: false }));
         self.fresh = true;
     }
 
     /// Deletes the current object, provided that its revision is unchanged.
     pub(crate) async fn delete(&mut self, dry_run: bool) -> Result<Attempt, Status> {
-        let Some(current) = &self.current else { return Ok(Attempt::Again) };
+        let Some(current) = &self.current else { return Ok(Attempt::Retry) };
         if dry_run {
             let revision = current.revision;
             let stale = self.was_stale().await?;
-            return Ok(if stale { Attempt::Again } else { self.done_without_write(revision) });
+            return Ok(if stale { Attempt::Retry } else { self.done_without_write(revision) });
         }
         let written =
-            self.registry.storage_of(self.row).delete_if(&self.key, current.revision).await;
-        self.settle(written, None).await
+            self.registry.storage_of(self.resource).delete_if(&self.key, current.revision).await;
+        self.handle_outcome(written, None).await
     }
 
     /// Handles the result of a write. `object` is the written object, or `None` for a deletion.
-    async fn settle(
+    async fn handle_outcome(
         &mut self,
         written: Result<WriteOutcome, StorageError>,
         object: Option<&Value>,
@@ -307,26 +317,26 @@ impl PendingWrite<'_> {
                     return Err(Status::too_many_requests("too many writers of one object", 1));
                 }
                 self.fresh = true;
-                let read = current.map(|stored| self.registry.read_stored(self.row, &stored));
+                let read = current.map(|stored| self.registry.read_stored(self.resource, &stored));
                 self.current = read.transpose()?.map(Arc::new);
-                Ok(Attempt::Again)
+                Ok(Attempt::Retry)
             }
             Err(error @ StorageError::Unavailable { outcome: WriteCertainty::Unknown, .. }) => {
-                self.look(object, &error).await
+                self.resolve_unknown_outcome(object, &error).await
             }
-            Err(error) => Err(refusals::of_storage(self.row, self.verb, &error)),
+            Err(error) => Err(refusals::from_storage_error(self.resource, self.verb, &error)),
         }
     }
 
     /// Checks whether a write with an unknown outcome took effect. A write that is not visible yet
     /// may still take effect, so it is not retried. Only the client knows whether a retry is safe.
-    async fn look(
+    async fn resolve_unknown_outcome(
         &mut self,
         object: Option<&Value>,
         error: &StorageError,
     ) -> Result<Attempt, Status> {
         let before = self.current.take();
-        self.read_again().await?;
+        self.reload().await?;
         let done = match (&self.current, object) {
             (Some(now), Some(object)) => (now.value == *object).then_some(now.revision),
             // A different UID means that the object was deleted and another object has taken its

@@ -58,14 +58,14 @@ impl std::fmt::Debug for BuiltInReader {
 }
 
 impl BuiltInReader {
-    pub(super) fn new(row: &ServedResource, kinds: Kinds) -> Self {
+    pub(super) fn new(resource: &ServedResource, kinds: Kinds) -> Self {
         Self {
-            schema: Arc::clone(&row.schema),
-            type_id: row.stored_type_id,
-            kind: row.kind().to_owned(),
-            api_version: row.stored_api_version(),
-            hooks: row.hooks,
-            extract: row.rule.extract,
+            schema: Arc::clone(&resource.schema),
+            type_id: resource.stored_type_id,
+            kind: resource.kind().to_owned(),
+            api_version: resource.stored_api_version(),
+            hooks: resource.hooks,
+            extract: resource.rule.extract,
             kinds,
         }
     }
@@ -95,7 +95,7 @@ impl BuiltInReader {
 
     fn type_of(&self, old: Option<&OldVersion>) -> Result<(&Schema, TypeId), SchemaMismatch> {
         let Some(old) = old else { return Ok((&self.schema, self.type_id)) };
-        let found = Schema::of_stored(old.api_version, old.kind);
+        let found = Schema::find_stored_type(old.api_version, old.kind);
         found.ok_or(SchemaMismatch::NoSchema(*old))
     }
 

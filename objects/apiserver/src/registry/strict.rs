@@ -5,7 +5,7 @@ use super::served_resource::BodyType;
 use crate::status::Status;
 
 /// Returns the findings as warnings, ignores them, or rejects the request, depending on `mode`.
-pub(crate) fn judge(
+pub(crate) fn report_findings(
     findings: Vec<String>,
     mode: FieldValidation,
     body: &BodyType,
@@ -16,7 +16,7 @@ pub(crate) fn judge(
         FieldValidation::Strict if findings.is_empty() => Ok(findings),
         FieldValidation::Strict => Err(Status::bad_request(format!(
             "{kind} in version \"{version}\" cannot be handled as a {kind}: {}",
-            sentence(&findings),
+            format_findings(&findings),
             kind = body.kind,
             version = body.version,
         ))),
@@ -25,7 +25,7 @@ pub(crate) fn judge(
 
 /// Joins the findings into one message. Compat: findings with line numbers come from the YAML
 /// parser and are grouped into a single item.
-pub(crate) fn sentence(findings: &[String]) -> String {
+pub(crate) fn format_findings(findings: &[String]) -> String {
     let (lines, others): (Vec<_>, Vec<_>) =
         findings.iter().map(String::as_str).partition(|finding| finding.starts_with("line "));
     let mut parts = Vec::new();
@@ -41,13 +41,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_yaml_are_told_as_one_finding_before_the_others() {
+    fn yaml_line_errors_are_grouped_before_the_other_findings() {
         let findings = ["line 6: a", "line 7: b", "unknown field \"x\""].map(str::to_owned);
         assert_eq!(
-            sentence(&findings),
+            format_findings(&findings),
             "strict decoding error: yaml: unmarshal errors:\n  line 6: a\n  line 7: b, unknown \
              field \"x\""
         );
-        assert_eq!(sentence(&findings[2..]), "strict decoding error: unknown field \"x\"");
+        assert_eq!(format_findings(&findings[2..]), "strict decoding error: unknown field \"x\"");
     }
 }

@@ -30,7 +30,7 @@ pub(crate) enum SystemWrite {
 /// An internal client with which the server reads and writes the objects of one resource.
 pub(crate) struct SystemObjects<'a> {
     registry: &'a Registry,
-    row: Arc<ServedResource>,
+    resource: Arc<ServedResource>,
     /// The field manager name in `managedFields`.
     manager: &'static str,
 }
@@ -38,18 +38,18 @@ pub(crate) struct SystemObjects<'a> {
 impl<'a> SystemObjects<'a> {
     /// Creates a client for the `v1` version of a resource. Returns `None` if that version is not
     /// served.
-    pub(crate) fn of(registry: &'a Registry, group: &str, plural: &str) -> Option<Self> {
-        let row = registry.resource(group, "v1", plural)?;
-        Some(Self { registry, row, manager: "kube-apiserver" })
+    pub(crate) fn for_resource(registry: &'a Registry, group: &str, plural: &str) -> Option<Self> {
+        let resource = registry.resource(group, "v1", plural)?;
+        Some(Self { registry, resource, manager: "kube-apiserver" })
     }
 
     /// Sets the field manager name for `managedFields`.
-    pub(crate) fn by(self, manager: &'static str) -> Self {
+    pub(crate) fn with_manager(self, manager: &'static str) -> Self {
         Self { manager, ..self }
     }
 
     pub(crate) fn cache(&self) -> &Cache {
-        self.registry.cache(&self.row)
+        self.registry.cache(&self.resource)
     }
 
     /// Returns the cached state of an object.
@@ -76,7 +76,7 @@ impl<'a> SystemObjects<'a> {
         };
         let (registry, options) = (self.registry, &WriteOptions::default());
         let part = matches!(write, SystemWrite::UpdateStatus(_)).then_some("status");
-        let answer = match write {
+        let response = match write {
             SystemWrite::Create(object) => {
                 let target = Target { name: String::new(), ..self.target(&object, None) };
                 Box::pin(registry.create(context, &target, self.input(object)?, options)).await
@@ -100,7 +100,7 @@ impl<'a> SystemObjects<'a> {
                 Box::pin(registry.delete(context, &self.target(&object, None), &options)).await
             }
         };
-        answer.map(drop)
+        response.map(drop)
     }
 
     /// Returns a copy of the object in which `condition` replaces the condition of the same type,
@@ -126,7 +126,7 @@ impl<'a> SystemObjects<'a> {
     fn target(&self, object: &Value, subresource: Option<&str>) -> Target {
         let text = |name: &str| object["metadata"][name].as_str().unwrap_or_default().to_owned();
         Target {
-            resource: Arc::clone(&self.row),
+            resource: Arc::clone(&self.resource),
             namespace: text("namespace"),
             name: text("name"),
             subresource: subresource.map(str::to_owned),
@@ -134,13 +134,14 @@ impl<'a> SystemObjects<'a> {
     }
 
     fn with_type(&self, mut object: Value) -> Value {
-        object["apiVersion"] = self.row.facts.api_version().into();
-        object["kind"] = self.row.kind().into();
+        object["apiVersion"] = self.resource.facts.api_version().into();
+        object["kind"] = self.resource.kind().into();
         object
     }
 
     fn input(&self, object: Value) -> Result<Input, Status> {
-        let value = typed::normalize(&self.row.schema, self.row.type_id, self.with_type(object));
+        let value =
+            typed::normalize(&self.resource.schema, self.resource.type_id, self.with_type(object));
         Ok(Input { value: value.map_err(Status::internal)?, ..Input::default() })
     }
 }

@@ -5,7 +5,7 @@
 
 use super::options::{DeleteOptions, IGNORE_READ_ERRORS};
 use super::refusals;
-use super::request::{RequestContext, Target, VerbAnswer};
+use super::request::{RequestContext, Target, VerbResponse};
 use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::access::action::{ActedOn, Action};
@@ -22,29 +22,29 @@ impl Registry {
     /// limit the check.
     pub(crate) fn check_readable(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         namespace: Option<&str>,
         name: Option<&str>,
     ) -> Result<(), Status> {
-        let unreadable = self.cache(row).unreadable(namespace);
-        let mut meant = unreadable.iter().filter(|it| name.is_none_or(|name| it.name() == name));
-        match meant.find_map(|it| it.read_error()) {
-            Some(error) => Err(refusals::of_cache(row, "get", error.clone().into())),
+        let unreadable = self.cache(resource).unreadable(namespace);
+        let mut matching = unreadable.iter().filter(|it| name.is_none_or(|name| it.name() == name));
+        match matching.find_map(|it| it.read_error()) {
+            Some(error) => Err(refusals::from_cache_error(resource, "get", error.clone().into())),
             None => Ok(()),
         }
     }
 
     /// Adds warnings that name the unreadable objects that are missing from a list response or out
     /// of date in it.
-    pub(super) fn warn_of_unreadable(&self, context: &RequestContext, target: &Target) {
-        let row = &target.resource;
-        let unreadable = self.cache(row).unreadable(target.scope());
+    pub(super) fn warn_about_unreadable(&self, context: &RequestContext, target: &Target) {
+        let resource = &target.resource;
+        let unreadable = self.cache(resource).unreadable(target.scope());
         let warnings = unreadable.iter().take(WARNINGS_MAX).map(|object| {
             let effect = if object.is_placeholder() { "left out" } else { "shown as last read" };
             format!(
                 "{} {:?} cannot be read from the store, and is {effect}",
-                row.kind(),
-                object.place()
+                resource.kind(),
+                object.relative_key()
             )
         });
         context.warnings.add(&warnings.collect::<Vec<_>>());
@@ -61,47 +61,53 @@ impl Registry {
         context: &RequestContext,
         target: &Target,
         options: &DeleteOptions,
-    ) -> Result<Option<VerbAnswer>, Status> {
-        let row = &*target.resource;
+    ) -> Result<Option<VerbResponse>, Status> {
+        let resource = &*target.resource;
         if options.preconditions != Default::default() {
             return Ok(None);
         }
         let Some(stored) = self.unreadable_value(target).await else { return Ok(None) };
-        check_may_delete_unread(context, target)?;
+        authorize_unsafe_delete(context, target)?;
         // The object may be intact, and this server may merely lack its encryption key.
         if stored.decryption_fault().is_some() && !options.ignore_read_errors {
-            let why = format!(
+            let reason = format!(
                 "the stored object cannot be decrypted; if its key is permanently lost, delete it \
                  with the option {IGNORE_READ_ERRORS}=true"
             );
-            return Err(Status::forbidden(row.group(), row.plural(), &target.name, &why));
+            return Err(Status::forbidden(
+                resource.group(),
+                resource.plural(),
+                &target.name,
+                &reason,
+            ));
         }
         if !options.dry_run {
             let deleted = self.storage().delete_if(&stored.key, stored.revision).await;
-            let deleted = deleted.map_err(|error| refusals::of_storage(row, "delete", &error))?;
+            let deleted = deleted
+                .map_err(|error| refusals::from_storage_error(resource, "delete", &error))?;
             if !matches!(deleted, WriteOutcome::Done { .. }) {
-                return Err(Status::modified(row.group(), row.plural(), &target.name));
+                return Err(Status::modified(resource.group(), resource.plural(), &target.name));
             }
             let user = context.user.name.as_str();
             tracing::warn!(key = stored.key, user, "deleted a stored object that cannot be read");
         }
         let details = Details {
             name: target.name.clone(),
-            group: row.group().to_owned(),
-            kind: row.plural().to_owned(),
+            group: resource.group().to_owned(),
+            kind: resource.plural().to_owned(),
             ..Details::default()
         };
-        Ok(Some(VerbAnswer::status(200, success(None, Some(&details)))))
+        Ok(Some(VerbResponse::status(200, success(None, Some(&details)))))
     }
 
     async fn unreadable_value(&self, target: &Target) -> Option<StoredValue> {
-        let row = &*target.resource;
-        let key = row.key(&target.namespace, &target.name);
+        let resource = &*target.resource;
+        let key = resource.key(&target.namespace, &target.name);
         // Read a one-item page, because unlike a get it also returns a value that cannot be
         // decrypted.
         let page = PageRequest { prefix: &key, start: None, limit: 1, revision: Revision::NONE };
-        let stored = self.storage_of(row).page(page).await.ok()?.items.pop()?;
-        (stored.key == key && self.cache(row).read(&stored).is_err()).then_some(stored)
+        let stored = self.storage_of(resource).page(page).await.ok()?.items.pop()?;
+        (stored.key == key && self.cache(resource).read(&stored).is_err()).then_some(stored)
     }
 }
 
@@ -112,12 +118,12 @@ impl Target {
     }
 }
 
-fn check_may_delete_unread(context: &RequestContext, target: &Target) -> Result<(), Status> {
+fn authorize_unsafe_delete(context: &RequestContext, target: &Target) -> Result<(), Status> {
     let Some(authorizers) = &context.authorizers else { return Ok(()) };
-    let row = &target.resource;
+    let resource = &target.resource;
     let object = ActedOn {
-        group: row.group(),
-        resource: row.plural(),
+        group: resource.group(),
+        resource: resource.plural(),
         namespace: &target.namespace,
         name: &target.name,
         ..ActedOn::default()
@@ -125,8 +131,8 @@ fn check_may_delete_unread(context: &RequestContext, target: &Target) -> Result<
     if authorizers.verdict(&Action::on(&context.user, UNSAFE_DELETE, object)).is_allowed {
         return Ok(());
     }
-    let why = format!(
+    let reason = format!(
         "the stored object cannot be read, and deleting it needs the verb {UNSAFE_DELETE:?}"
     );
-    Err(Status::forbidden(row.group(), row.plural(), &target.name, &why))
+    Err(Status::forbidden(resource.group(), resource.plural(), &target.name, &reason))
 }

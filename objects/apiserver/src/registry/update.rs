@@ -14,7 +14,7 @@ use super::options::UpdateOptions;
 use super::plugin::Admission;
 use super::prepare;
 use super::refusals;
-use super::request::{Body, Input, RequestContext, Target, VerbAnswer};
+use super::request::{Body, Input, RequestContext, Target, VerbResponse};
 use super::served_resource::ServedResource;
 use super::serving::Registry;
 use super::state::{Attempt, Current, PendingWrite};
@@ -33,9 +33,9 @@ pub(crate) enum UpdatePart {
     /// The `spec.finalizers` field of a namespace.
     Finalizers,
     /// An update built by a subresource handler. The object is already prepared.
-    Made,
+    Prepared,
     /// The part that a kind-specific subresource, such as `pods/resize`, changes.
-    Own(&'static ObjectPart),
+    KindSpecific(&'static ObjectPart),
 }
 
 /// The new object in the storage version, and any warnings. The object's resourceVersion, if set,
@@ -70,105 +70,108 @@ impl Registry {
         part: UpdatePart,
         input: Input,
         options: &UpdateOptions,
-    ) -> Result<VerbAnswer, Status> {
-        let row = &target.resource;
+    ) -> Result<VerbResponse, Status> {
+        let resource = &target.resource;
         let body = self.body_type(target)?;
-        let mut said = strict::judge(input.findings, options.field_validation, &body)?;
-        let (new, more) = self.convert(target, input.value)?;
-        said.extend(more);
+        let mut warnings =
+            strict::report_findings(input.findings, options.field_validation, &body)?;
+        let (new, conversion_warnings) = self.convert(target, input.value)?;
+        warnings.extend(conversion_warnings);
         let uid = object::text(&new, "uid").to_owned();
         let empty_parts = SentEmptyParts::new(input.empty_parts);
         let change = UpdateSpec {
             target,
             part,
             dry_run: options.dry_run,
-            may_create: row.rule.create_on_update && matches!(part, UpdatePart::Whole),
+            may_create: resource.rule.create_on_update && matches!(part, UpdatePart::Whole),
             empty_parts: Some(&empty_parts),
         };
-        let author = Author::of(context, target, &options.field_manager, self.seams().now_text());
+        let author =
+            Author::from_request(context, target, &options.field_manager, self.seams().now_text());
         // Retries start from the serialized JSON, which is much smaller than a second copy of the
         // parsed value.
         let text = serde_json::to_vec(&new).map_err(Status::internal)?;
         let mut unused = Some(new);
         let changed = self
-            .change_or_drop_owners(context, &change, |current| {
+            .update_or_drop_managed_fields(context, &change, |current| {
                 check_uid(target, &uid, current)?;
                 let new = unused.take().map_or_else(|| serde_json::from_slice(&text), Ok);
                 let mut new = new.map_err(Status::internal)?;
-                self.track(row, &author, current.map(|current| &current.value), &mut new);
+                self.track(resource, &author, current.map(|current| &current.value), &mut new);
                 Ok((new, Vec::new()))
             })
             .await?;
-        let mut answer = self.changed_answer(row, changed)?;
-        answer.warnings.splice(0..0, said);
-        Ok(answer)
+        let mut response = self.update_response(resource, changed)?;
+        response.warnings.splice(0..0, warnings);
+        Ok(response)
     }
 
     /// Builds the response to an update.
-    pub(crate) fn changed_answer(
+    pub(crate) fn update_response(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         changed: UpdateOutcome,
-    ) -> Result<VerbAnswer, Status> {
-        let bytes = self.answer_bytes(row, changed.object, changed.revision)?;
+    ) -> Result<VerbResponse, Status> {
+        let bytes = self.response_bytes(resource, changed.object, changed.revision)?;
         let code = if changed.created { 201 } else { 200 };
-        Ok(VerbAnswer { code, body: Body::Object(bytes), warnings: changed.warnings })
+        Ok(VerbResponse { code, body: Body::Object(bytes), warnings: changed.warnings })
     }
 
-    /// Runs `change`, and retries without `managedFields` if the object is too large for the store.
-    /// Server-side apply cannot use this fallback, because it needs `managedFields`.
-    pub(super) async fn change_or_drop_owners(
+    /// Runs `guaranteed_update`, and retries without `managedFields` if the object is too large for
+    /// the store. Server-side apply cannot use this fallback, because it needs `managedFields`.
+    pub(super) async fn update_or_drop_managed_fields(
         &self,
         context: &RequestContext,
         change: &UpdateSpec<'_>,
-        mut make: impl FnMut(Option<&Current>) -> Result<UpdatedObject, Status> + Send,
+        mut build: impl FnMut(Option<&Current>) -> Result<UpdatedObject, Status> + Send,
     ) -> Result<UpdateOutcome, Status> {
-        let mut keeps_owners = true;
+        let mut keeps_managed_fields = true;
         loop {
-            let changing = self.change(context, change, |current| {
-                let (mut new, warnings) = make(current)?;
-                if !keeps_owners {
-                    object::drop_owners(&mut new);
+            let changing = self.guaranteed_update(context, change, |current| {
+                let (mut new, warnings) = build(current)?;
+                if !keeps_managed_fields {
+                    object::drop_managed_fields(&mut new);
                 }
                 Ok((new, warnings))
             });
             match changing.await {
-                Err(refusal) if keeps_owners && refusals::is_too_large(&refusal) => {}
+                Err(rejection) if keeps_managed_fields && refusals::is_too_large(&rejection) => {}
                 changed => return changed,
             }
-            keeps_owners = false;
+            keeps_managed_fields = false;
         }
     }
 
     /// Computes the new object from the current object and writes it. Retries until the object is
     /// written, is rejected, or turns out to be written already.
-    pub(crate) async fn change<F>(
+    pub(crate) async fn guaranteed_update<F>(
         &self,
         context: &RequestContext,
         change: &UpdateSpec<'_>,
-        mut make: F,
+        mut build: F,
     ) -> Result<UpdateOutcome, Status>
     where
         F: FnMut(Option<&Current>) -> Result<UpdatedObject, Status> + Send,
     {
         let target = change.target;
-        let row = &*target.resource;
-        let mut writing = self.writing(row, "update", &target.namespace, &target.name).await?;
+        let resource = &*target.resource;
+        let mut writing =
+            self.begin_write(resource, "update", &target.namespace, &target.name).await?;
         loop {
-            match self.attempt(context, change, &mut writing, &mut make).await {
+            match self.try_update(context, change, &mut writing, &mut build).await {
                 Ok(Some(changed)) => {
                     return Ok(UpdateOutcome {
-                        object: row.read_back(changed.object).await?,
+                        object: resource.read_back(changed.object).await?,
                         ..changed
                     });
                 }
                 Ok(None) => {}
-                Err(refusal) => match writing.was_stale().await {
+                Err(rejection) => match writing.was_stale().await {
                     Ok(true) => {}
                     // If both the attempt and the staleness check fail with a server error, the
                     // client gets the attempt's error.
-                    Err(failure) if refusal.code != 500 => return Err(failure),
-                    _ => return Err(refusal),
+                    Err(failure) if rejection.code != 500 => return Err(failure),
+                    _ => return Err(rejection),
                 },
             }
         }
@@ -176,79 +179,85 @@ impl Registry {
 
     /// Makes one attempt to compute and store the new object. Returns `None` if another writer
     /// changed the object in the meantime.
-    async fn attempt<F>(
+    async fn try_update<F>(
         &self,
         context: &RequestContext,
         change: &UpdateSpec<'_>,
         writing: &mut PendingWrite<'_>,
-        make: &mut F,
+        build: &mut F,
     ) -> Result<Option<UpdateOutcome>, Status>
     where
         F: FnMut(Option<&Current>) -> Result<UpdatedObject, Status> + Send,
     {
-        let row = &*change.target.resource;
+        let resource = &*change.target.resource;
         let current = writing.current.clone();
         let old = current.as_deref().map(|current| &current.value);
         if old.is_none() && !change.may_create {
-            return Err(Status::not_found(row.group(), row.plural(), &change.target.name));
+            return Err(Status::not_found(
+                resource.group(),
+                resource.plural(),
+                &change.target.name,
+            ));
         }
         if old.is_none() {
             check_may_create(context, change.target)?;
         }
-        let (mut new, mut warnings) = row.with_conversions(|| make(current.as_deref())).await?;
+        let (mut new, mut warnings) =
+            resource.with_conversions(|| build(current.as_deref())).await?;
         context.warnings.add(&warnings);
-        self.check_meant(change, &mut new, current.as_deref()).await?;
+        self.check_update_preconditions(change, &mut new, current.as_deref()).await?;
         let admission = Admission { context, target: change.target, new: Some(&new), old };
         self.check_plugins(admission).await?;
         self.admit(context, change, &mut new, old).await?;
         warnings.extend(self.prepare(change, &mut new, old)?);
         self.reserve(change, &mut new, old).await?;
-        let (admitted, charges) = match self.judge(context, change, &new, old).await {
-            Ok(judged) => judged,
-            Err(refusal) => {
-                self.settle(row, old, Some(&new), (!change.dry_run).then_some(false)).await;
-                return Err(refusal);
+        let (admitted, charges) = match self.validate_and_charge(context, change, &new, old).await {
+            Ok(validated) => validated,
+            Err(rejection) => {
+                self.release_unused(resource, old, Some(&new), (!change.dry_run).then_some(false))
+                    .await;
+                return Err(rejection);
             }
         };
         object::to_stored(&mut new);
         if let Some(old) = old {
             fields::keep_times(&mut new, old);
         }
-        let ends = old.is_some_and(|old| deletes(row, &new, old));
-        let attempt = if ends {
+        let is_deletion = old.is_some_and(|old| completes_deletion(resource, &new, old));
+        let attempt = if is_deletion {
             writing.delete(change.dry_run).await
         } else {
-            writing.write(&new, change.dry_run, row.rule.ttl).await
+            writing.write(&new, change.dry_run, resource.rule.ttl).await
         };
         let is_stored = if change.dry_run { None } else { is_stored(&attempt) };
         charges.settle(is_stored).await;
-        self.settle(row, old, (!ends).then_some(&new), is_stored).await;
+        self.release_unused(resource, old, (!is_deletion).then_some(&new), is_stored).await;
         let Attempt::Done(written) = attempt? else { return Ok(None) };
         warnings.extend(stages::warnings(change, &new, old));
         warnings.extend(admitted);
-        let revision = current.as_ref().filter(|_| ends).map_or(written, |old| old.revision);
+        let revision = current.as_ref().filter(|_| is_deletion).map_or(written, |old| old.revision);
         Ok(Some(UpdateOutcome { object: new, revision, created: old.is_none(), warnings }))
     }
 
     /// Checks that the new object's UID, resourceVersion and namespace fit the stored object, or
     /// allow its creation if there is no stored object.
-    async fn check_meant(
+    async fn check_update_preconditions(
         &self,
         change: &UpdateSpec<'_>,
         new: &mut Value,
         current: Option<&Current>,
     ) -> Result<(), Status> {
         let target = change.target;
-        let row = &*target.resource;
+        let resource = &*target.resource;
         let Some(old) = current else {
             if !object::text(new, "uid").is_empty() {
-                return Err(uid_conflict(row, target, object::text(new, "uid"), ""));
+                return Err(uid_conflict(resource, target, object::text(new, "uid"), ""));
             }
-            return self.check_namespace_alive(row, &target.namespace, &target.name).await;
+            return self.check_namespace_active(resource, &target.namespace, &target.name).await;
         };
-        check_version(row, &target.name, new, old)?;
+        check_version(resource, &target.name, new, old)?;
         object::set(new, "resourceVersion", Value::from(old.revision.to_string()));
-        prepare::check_namespace(row, &target.namespace, new)
+        prepare::check_namespace(resource, &target.namespace, new)
     }
 }
 
@@ -256,10 +265,10 @@ impl Registry {
 /// object. *Errors*: 403.
 fn check_may_create(context: &RequestContext, target: &Target) -> Result<(), Status> {
     let Some(authorizers) = &context.authorizers else { return Ok(()) };
-    let row = &target.resource;
+    let resource = &target.resource;
     let objects = ActedOn {
-        group: row.group(),
-        resource: row.plural(),
+        group: resource.group(),
+        resource: resource.plural(),
         namespace: &target.namespace,
         name: &target.name,
         ..ActedOn::default()
@@ -268,7 +277,7 @@ fn check_may_create(context: &RequestContext, target: &Target) -> Result<(), Sta
     if verdict.is_allowed {
         return Ok(());
     }
-    Err(Status::forbidden(row.group(), row.plural(), &target.name, &verdict.reason))
+    Err(Status::forbidden(resource.group(), resource.plural(), &target.name, &verdict.reason))
 }
 
 /// Checks that the new object's UID, if it has one, equals the UID of the stored object.
@@ -277,43 +286,48 @@ pub(crate) fn check_uid(
     uid: &str,
     current: Option<&Current>,
 ) -> Result<(), Status> {
-    let there = current.map_or("", |current| object::text(&current.value, "uid"));
-    if uid.is_empty() || current.is_none() || uid == there {
+    let stored_uid = current.map_or("", |current| object::text(&current.value, "uid"));
+    if uid.is_empty() || current.is_none() || uid == stored_uid {
         return Ok(());
     }
-    Err(uid_conflict(&target.resource, target, uid, there))
+    Err(uid_conflict(&target.resource, target, uid, stored_uid))
 }
 
 /// Builds the conflict error for a UID mismatch. Compat: the message is kube-apiserver's, which
 /// exposes details of its storage layer.
-fn uid_conflict(row: &ServedResource, target: &Target, wanted: &str, there: &str) -> Status {
-    let key = row.key(&target.namespace, &target.name);
-    let why = format!(
+fn uid_conflict(
+    resource: &ServedResource,
+    target: &Target,
+    expected_uid: &str,
+    stored_uid: &str,
+) -> Status {
+    let key = resource.key(&target.namespace, &target.name);
+    let reason = format!(
         "StorageError: invalid object, Code: 4, Key: /registry{key}, ResourceVersion: 0, \
-         AdditionalErrorMsg: Precondition failed: UID in precondition: {wanted}, UID in object \
-         meta: {there}"
+         AdditionalErrorMsg: Precondition failed: UID in precondition: {expected_uid}, UID in \
+         object meta: {stored_uid}"
     );
-    Status::conflict(row.group(), row.plural(), &target.name, &why)
+    Status::conflict(resource.group(), resource.plural(), &target.name, &reason)
 }
 
 fn check_version(
-    row: &ServedResource,
+    resource: &ServedResource,
     name: &str,
     new: &Value,
     old: &Current,
 ) -> Result<(), Status> {
     match object::text(new, "resourceVersion") {
-        "" | "0" if row.rule.unconditional_update => Ok(()),
+        "" | "0" if resource.rule.unconditional_update => Ok(()),
         "" | "0" => {
             let mut errors = FieldErrors::new();
             let path = FieldPath::new("metadata").child("resourceVersion");
             errors.invalid(&path, 0_i64, "must be specified for an update");
-            Err(Status::invalid(row.group(), row.plural(), name, errors))
+            Err(Status::invalid(resource.group(), resource.plural(), name, errors))
         }
         text => match text.parse::<u64>() {
             Ok(version) if version == old.revision.0 => Ok(()),
-            Ok(_) => Err(Status::modified(row.group(), row.plural(), name)),
-            Err(_) => Err(Status::unknown(crate::cache::parsed_as_uint(text))),
+            Ok(_) => Err(Status::modified(resource.group(), resource.plural(), name)),
+            Err(_) => Err(Status::unknown(crate::cache::parse_uint_error(text))),
         },
     }
 }
@@ -321,16 +335,19 @@ fn check_version(
 /// Returns whether an attempt stored its object, or `None` if the outcome is unknown.
 fn is_stored(attempt: &Result<Attempt, Status>) -> Option<bool> {
     match attempt {
-        Ok(Attempt::Again) => Some(false),
+        Ok(Attempt::Retry) => Some(false),
         other => refusals::is_stored(other),
     }
 }
 
 /// Returns whether an update deletes the object: the object is marked for deletion, no grace period
 /// is pending, and the last finalizer has been removed.
-fn deletes(row: &ServedResource, new: &Value, old: &Value) -> bool {
-    let waits = object::integer(old, "deletionGracePeriodSeconds").unwrap_or(0) != 0;
-    let held = row.rule.is_namespace
+fn completes_deletion(resource: &ServedResource, new: &Value, old: &Value) -> bool {
+    let has_grace_period = object::integer(old, "deletionGracePeriodSeconds").unwrap_or(0) != 0;
+    let has_spec_finalizers = resource.rule.is_namespace
         && new["spec"]["finalizers"].as_array().is_some_and(|list| !list.is_empty());
-    object::is_deleting(old) && !waits && !held && object::finalizers(new).is_empty()
+    object::is_deleting(old)
+        && !has_grace_period
+        && !has_spec_finalizers
+        && object::finalizers(new).is_empty()
 }

@@ -18,7 +18,7 @@ use crate::storage::Revision;
 impl ServedResource {
     /// Returns the JSON of a cached object in this resource's API version.
     #[must_use]
-    pub fn presented(&self, object: &Object) -> Bytes {
+    pub fn to_served_json(&self, object: &Object) -> Bytes {
         let api_version = self.facts.api_version();
         let plain = object.json_as(self.kind(), &api_version);
         let Some(conversion) = self.conversion else { return plain };
@@ -26,9 +26,12 @@ impl ServedResource {
             Ok(Value::Object(mut map)) => {
                 (conversion.from_stored)(&mut map);
                 match typed::normalize(&self.schema, self.type_id, Value::Object(map)) {
-                    Ok(value) => {
-                        object::answer(&value, self.kind(), &api_version, object.revision())
-                    }
+                    Ok(value) => object::to_response_json(
+                        &value,
+                        self.kind(),
+                        &api_version,
+                        object.revision(),
+                    ),
                     Err(_) => plain,
                 }
             }
@@ -66,37 +69,37 @@ impl ServedResource {
 
 impl Registry {
     /// Converts a normalized object from the resource's API version to the storage version.
-    pub(crate) fn stored_version(
+    pub(crate) fn convert_to_stored(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         mut object: Value,
     ) -> Result<Value, Status> {
         let Value::Object(map) = &mut object else {
             return Err(Status::bad_request("the request body is not an object"));
         };
-        map.insert("apiVersion".to_owned(), Value::from(row.stored_api_version()));
-        map.insert("kind".to_owned(), Value::from(row.kind()));
-        if let Some(conversion) = row.conversion {
+        map.insert("apiVersion".to_owned(), Value::from(resource.stored_api_version()));
+        map.insert("kind".to_owned(), Value::from(resource.kind()));
+        if let Some(conversion) = resource.conversion {
             (conversion.to_stored)(map);
-            self.normalize_stored(row, &mut object)?;
+            self.normalize_stored(resource, &mut object)?;
         }
         Ok(object)
     }
 
     /// Converts a stored object to the resource's API version and sets its resourceVersion.
-    pub(crate) fn served(
+    pub(crate) fn convert_to_served(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         mut object: Value,
         revision: Revision,
     ) -> Result<Value, Status> {
         if let Value::Object(map) = &mut object {
-            map.insert("apiVersion".to_owned(), Value::from(row.facts.api_version()));
-            map.insert("kind".to_owned(), Value::from(row.kind()));
-            if let Some(conversion) = row.conversion {
+            map.insert("apiVersion".to_owned(), Value::from(resource.facts.api_version()));
+            map.insert("kind".to_owned(), Value::from(resource.kind()));
+            if let Some(conversion) = resource.conversion {
                 (conversion.from_stored)(map);
-                object =
-                    typed::normalize(&row.schema, row.type_id, object).map_err(Status::internal)?;
+                object = typed::normalize(&resource.schema, resource.type_id, object)
+                    .map_err(Status::internal)?;
             }
         }
         if revision != Revision::NONE {
@@ -106,13 +109,18 @@ impl Registry {
     }
 
     /// Serializes a stored object as the JSON body of a response.
-    pub(crate) fn answer_bytes(
+    pub(crate) fn response_bytes(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         object: Value,
         revision: Revision,
     ) -> Result<Bytes, Status> {
-        let object = self.served(row, object, revision)?;
-        Ok(object::answer(&object, row.kind(), &row.facts.api_version(), revision))
+        let object = self.convert_to_served(resource, object, revision)?;
+        Ok(object::to_response_json(
+            &object,
+            resource.kind(),
+            &resource.facts.api_version(),
+            revision,
+        ))
     }
 }

@@ -10,10 +10,10 @@ use super::core::quota_charges::QuotaCharges;
 use super::pod_security::{self, PodSecurity};
 use crate::registry::Plugin;
 
-/// Returns the enabled admission plugins: all except those named in `off`. Order: the same as in
-/// Kubernetes.
+/// Returns the enabled admission plugins: all except those named in `disabled`. Order: the same as
+/// in Kubernetes.
 pub(crate) fn plugins(
-    off: &[String],
+    disabled: &[String],
     configuration: &AdmissionConfiguration,
 ) -> Vec<Arc<dyn Plugin>> {
     let (mutating_webhooks, validating_webhooks) = admission_webhooks::plugins();
@@ -26,6 +26,6 @@ pub(crate) fn plugins(
         ("ValidatingAdmissionWebhook", Arc::new(validating_webhooks)),
         ("ResourceQuota", Arc::new(QuotaCharges::new())),
     ];
-    let runs = |name: &str| !off.iter().any(|off| off == name);
-    all.into_iter().filter(|(name, _)| runs(name)).map(|(_, plugin)| plugin).collect()
+    let is_enabled = |name: &str| !disabled.iter().any(|disabled| disabled == name);
+    all.into_iter().filter(|(name, _)| is_enabled(name)).map(|(_, plugin)| plugin).collect()
 }

@@ -18,14 +18,14 @@ use crate::status::quoted;
 const KIND: &str = "AdmissionConfiguration";
 const VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
 const MEMBERS: [(&str, &[&str]); 1] = [("", &["apiVersion", "kind", "plugins"])];
-const PLUGIN_MEMBERS: [&str; 3] = ["name", "path", "configuration"];
+const PLUGIN_FIELDS: [&str; 3] = ["name", "path", "configuration"];
 
 /// The parsed admission configuration file.
 #[derive(Debug, Clone, Default)]
 pub struct AdmissionConfiguration {
     pub(super) pod_security: PodSecurityConfiguration,
     /// The names of the plugins that the file configures but whose configuration Engram ignores.
-    pub not_read: Vec<String>,
+    pub ignored_plugins: Vec<String>,
 }
 
 /// The admission configuration cannot be used.
@@ -69,60 +69,68 @@ impl AdmissionConfiguration {
         let in_file = AdmissionFileError::File;
         let text = std::fs::read_to_string(path)
             .map_err(|error| in_file(InvalidDocument::Open { path: path.to_owned(), error }))?;
-        let value = decoded(&text).map_err(in_file)?;
+        let value = decode_yaml(&text).map_err(in_file)?;
         check_type(&value, &text, &VERSIONS, KIND).map_err(in_file)?;
-        check_members(&value, &MEMBERS).map_err(in_file)?;
+        reject_unknown_fields(&value, &MEMBERS).map_err(in_file)?;
         let mut read = Self::default();
         let mut seen: Vec<&str> = Vec::new();
         for (at, plugin) in value["plugins"].as_array().into_iter().flatten().enumerate() {
-            let mut members = plugin.as_object().into_iter().flat_map(|map| map.keys());
-            if let Some(odd) = members.find(|name| !PLUGIN_MEMBERS.contains(&name.as_str())) {
-                return Err(in_file(InvalidDocument::UnknownField(format!("plugins[{at}].{odd}"))));
+            let mut fields = plugin.as_object().into_iter().flat_map(|map| map.keys());
+            if let Some(field) = fields.find(|name| !PLUGIN_FIELDS.contains(&name.as_str())) {
+                return Err(in_file(InvalidDocument::UnknownField(format!(
+                    "plugins[{at}].{field}"
+                ))));
             }
             let is_text = |member: &&str| plugin[*member].is_null() || plugin[*member].is_string();
-            if let Some(odd) = ["name", "path"].iter().find(|member| !is_text(member)) {
-                return Err(in_file(InvalidDocument::NotText(format!("plugins[{at}].{odd}"))));
+            if let Some(field) = ["name", "path"].iter().find(|member| !is_text(member)) {
+                return Err(in_file(InvalidDocument::NotText(format!("plugins[{at}].{field}"))));
             }
             let name = plugin["name"].as_str().unwrap_or_default();
             // Compat: if a plugin has several entries, only the first is used.
             if !seen.contains(&name) {
                 seen.push(name);
-                read.take(name, plugin, path)?;
+                read.read_plugin(name, plugin, path)?;
             }
         }
         Ok(read)
     }
 
-    fn take(&mut self, name: &str, plugin: &Value, file: &Path) -> Result<(), AdmissionFileError> {
-        let (own, path) = (&plugin["configuration"], plugin["path"].as_str().unwrap_or_default());
-        if own.is_null() && path.is_empty() {
+    fn read_plugin(
+        &mut self,
+        name: &str,
+        plugin: &Value,
+        file: &Path,
+    ) -> Result<(), AdmissionFileError> {
+        let (inline, path) =
+            (&plugin["configuration"], plugin["path"].as_str().unwrap_or_default());
+        if inline.is_null() && path.is_empty() {
             return Ok(());
         }
         if name != super::pod_security::NAME {
-            self.not_read.push(name.to_owned());
+            self.ignored_plugins.push(name.to_owned());
             return Ok(());
         }
         let failed = AdmissionFileError::PodSecurityFile;
-        let (value, text) = if own.is_null() {
+        let (value, text) = if inline.is_null() {
             let path = file.parent().unwrap_or(Path::new("")).join(path);
             let text = std::fs::read_to_string(&path)
                 .map_err(|error| failed(InvalidDocument::OpenPluginFile { path, error }))?;
-            (decoded(&text).map_err(failed)?, text)
+            (decode_yaml(&text).map_err(failed)?, text)
         } else {
-            (own.clone(), own.to_string())
+            (inline.clone(), inline.to_string())
         };
         let versions = ["v1", "v1beta1", "v1alpha1"];
         let versions = versions.map(|version| format!("{}/{version}", pod_security::GROUP));
         let versions = versions.each_ref().map(String::as_str);
         check_type(&value, &text, &versions, pod_security::KIND).map_err(failed)?;
-        check_members(&value, &pod_security::MEMBERS).map_err(failed)?;
+        reject_unknown_fields(&value, &pod_security::MEMBERS).map_err(failed)?;
         self.pod_security =
             PodSecurityConfiguration::read(&value).map_err(AdmissionFileError::PodSecurity)?;
         Ok(())
     }
 }
 
-fn decoded(text: &str) -> Result<Value, InvalidDocument> {
+fn decode_yaml(text: &str) -> Result<Value, InvalidDocument> {
     Ok(decode::yaml(text.as_bytes(), Limits::default())?.value)
 }
 
@@ -149,12 +157,12 @@ fn check_type(
 }
 
 /// Rejects unknown fields, because a misspelled field would silently disable a protection.
-fn check_members(value: &Value, known: &[(&str, &[&str])]) -> Result<(), InvalidDocument> {
+fn reject_unknown_fields(value: &Value, known: &[(&str, &[&str])]) -> Result<(), InvalidDocument> {
     for (place, names) in known {
         let (object, dot) = if place.is_empty() { (value, "") } else { (&value[*place], ".") };
-        let mut members = object.as_object().into_iter().flat_map(|map| map.keys());
-        if let Some(odd) = members.find(|name| !names.contains(&name.as_str())) {
-            return Err(InvalidDocument::UnknownField(format!("{place}{dot}{odd}")));
+        let mut fields = object.as_object().into_iter().flat_map(|map| map.keys());
+        if let Some(field) = fields.find(|name| !names.contains(&name.as_str())) {
+            return Err(InvalidDocument::UnknownField(format!("{place}{dot}{field}")));
         }
     }
     Ok(())
@@ -177,16 +185,16 @@ mod tests {
     }
 
     #[test]
-    fn a_plugin_is_configured_here_or_in_a_file_beside() {
+    fn plugin_configuration_is_read_from_a_referenced_file() {
         let text =
             format!("{HEAD}plugins: [{{name: PodSecurity, path: own}}, {{name: X, path: z}}]");
         let read = read(&text).expect("valid");
-        assert_eq!(read.not_read, ["X"]);
+        assert_eq!(read.ignored_plugins, ["X"]);
         assert!(format!("{:?}", read.pod_security).contains("namespaces: [\"a\"]"));
     }
 
     #[test]
-    fn what_is_misspelt_stops_the_start_in_the_words_of_kube_apiserver() {
+    fn invalid_configuration_is_rejected_with_kube_apiserver_messages() {
         let own =
             |text: &str| format!("{HEAD}plugins: [{{name: PodSecurity, configuration: {text}}}]");
         let version = "apiVersion: pod-security.admission.config.k8s.io/v1";
@@ -219,8 +227,8 @@ mod tests {
                 format!("{plugin}Object 'Kind' is missing in '{{\"defaults\":{{}}}}'"),
             ),
         ];
-        for (text, wanted) in table {
-            assert_eq!(read(&text).expect_err("it is wrong"), wanted);
+        for (text, expected) in table {
+            assert_eq!(read(&text).expect_err("it is wrong"), expected);
         }
     }
 }

@@ -13,10 +13,10 @@ use crate::tables::read::{at, text};
 
 /// Returns the index of the default class in `classes`. A class is marked as default if one of
 /// `annotations` is `true` on it.
-pub(crate) fn place(classes: &[&Value], annotations: &[&str]) -> Option<usize> {
+pub(crate) fn default_index(classes: &[&Value], annotations: &[&str]) -> Option<usize> {
     let is_default = |class: &Value| {
-        let said = at(class, "metadata.annotations");
-        annotations.iter().any(|annotation| said[*annotation] == "true")
+        let class_annotations = at(class, "metadata.annotations");
+        annotations.iter().any(|annotation| class_annotations[*annotation] == "true")
     };
     let candidates = classes.iter().enumerate().filter(|(_, class)| is_default(class));
     let newest = candidates.max_by(|(_, a), (_, b)| {
@@ -33,13 +33,13 @@ pub(crate) async fn name(
     (group, version, plural): (&str, &str, &str),
     annotations: &[&str],
 ) -> Result<Option<String>, Status> {
-    let Some(row) = registry.resource(group, version, plural) else { return Ok(None) };
+    let Some(resource) = registry.resource(group, version, plural) else { return Ok(None) };
     // Compat: kube-apiserver may miss a class that was just created; this list includes it.
-    let listed = registry.cache(&row).list(ListQuery::default()).await;
-    let listed = listed.map_err(|error| refusals::of_cache(&row, "list", error))?;
+    let listed = registry.cache(&resource).list(ListQuery::default()).await;
+    let listed = listed.map_err(|error| refusals::from_cache_error(&resource, "list", error))?;
     let classes = listed.items.iter().map(|class| serde_json::from_slice(&class.json()));
     let classes: Vec<Value> = classes.collect::<Result<_, _>>().map_err(Status::internal)?;
-    let place = place(&classes.iter().collect::<Vec<_>>(), annotations);
+    let place = default_index(&classes.iter().collect::<Vec<_>>(), annotations);
     Ok(place.map(|place| text(&classes[place], "metadata.name").to_owned()))
 }
 
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_default_is_that_of_objects_without_a_class() {
+    fn newest_class_marked_as_default_is_chosen() {
         let class = |name: &str, day: u8, is_default: &str| {
             json!({"metadata": {
                 "name": name,
@@ -64,7 +64,7 @@ mod tests {
             (vec![class("b", 2, "true"), class("a", 2, "true")], Some(1)),
         ];
         for (classes, wanted) in table {
-            let found = place(&classes.iter().collect::<Vec<_>>(), &["other", "default"]);
+            let found = default_index(&classes.iter().collect::<Vec<_>>(), &["other", "default"]);
             assert_eq!(found, wanted, "{classes:?}");
         }
     }

@@ -58,16 +58,16 @@ impl Base {
     fn prepared(&self, changes: &str) -> Value {
         let mut object = self.normalized(changed(&self.object, changes));
         self.renamed(&mut object, true);
-        let row = self.hooks();
-        (row.default)(&mut object);
-        (row.admission.fill)(&mut object);
-        let metadata = edit::make(&mut object, "metadata").expect("an object");
+        let hooks = self.hooks();
+        (hooks.default)(&mut object);
+        (hooks.admission.fill)(&mut object);
+        let metadata = edit::ensure_object(&mut object, "metadata").expect("an object");
         edit::set(metadata, "uid", UID);
         edit::set(metadata, "creationTimestamp", "2020-01-01T00:00:00Z");
         if self.namespaced {
             edit::fill(metadata, "namespace", "default");
         }
-        (row.prepare_create)(&mut object);
+        (hooks.prepare_create)(&mut object);
         if self.is_new_event() { object } else { self.normalized(object) }
     }
 
@@ -111,7 +111,7 @@ impl Base {
         self.hooks().validate_create(&self.root(&object), self.namespaced, &mut errors);
         let sent = changed(&self.object, changes);
         let parts = schema::typed::empty_parts(Schema::builtin(), self.type_id(), &sent);
-        SentEmptyParts::new(parts).show_in(&mut errors);
+        SentEmptyParts::new(parts).restore_in_errors(&mut errors);
         (object, errors)
     }
 
@@ -124,13 +124,13 @@ impl Base {
         self.renamed(&mut served, false);
         let mut new = self.normalized(changed(&served, changes));
         self.renamed(&mut new, true);
-        let row = self.hooks();
-        (row.default)(&mut new);
+        let hooks = self.hooks();
+        (hooks.default)(&mut new);
         let mut errors = FieldErrors::new();
         if status {
-            (row.prepare_status)(&mut new, &old);
+            (hooks.prepare_status)(&mut new, &old);
             keep_system_metadata(&mut new, &old);
-            row.validate_status_update(
+            hooks.validate_status_update(
                 &self.root(&new),
                 &self.root(&old),
                 self.namespaced,
@@ -140,12 +140,12 @@ impl Base {
             if old.get("status").is_some() {
                 edit::take_from(&mut new, &old, "status");
             }
-            if row.admission.of_updates {
-                (row.admission.fill)(&mut new);
+            if hooks.admission.runs_on_update {
+                (hooks.admission.fill)(&mut new);
             }
-            (row.prepare_update)(&mut new, &old);
+            (hooks.prepare_update)(&mut new, &old);
             keep_system_metadata(&mut new, &old);
-            row.validate_update(&self.root(&new), &self.root(&old), self.namespaced, &mut errors);
+            hooks.validate_update(&self.root(&new), &self.root(&old), self.namespaced, &mut errors);
         }
         errors
     }
@@ -153,7 +153,8 @@ impl Base {
 
 /// Preserves the metadata fields that the registry keeps regardless of what the client sends.
 fn keep_system_metadata(new: &mut Value, old: &Value) {
-    let (metadata, was) = (edit::make(new, "metadata").expect("an object"), &old["metadata"]);
+    let (metadata, was) =
+        (edit::ensure_object(new, "metadata").expect("an object"), &old["metadata"]);
     edit::take_from(metadata, was, "creationTimestamp");
     edit::take_from(metadata, was, "generation");
     edit::fill(metadata, "uid", UID);
@@ -238,7 +239,7 @@ fn causes(errors: &FieldErrors) -> Vec<String> {
     let lines: Vec<String> = errors
         .iter()
         .map(|error| {
-            let text = format!("{} {}: {}", error.kind.word(), error.path, error.body());
+            let text = format!("{} {}: {}", error.kind.cause_reason(), error.path, error.body());
             shortened(text.lines().next().unwrap_or_default())
         })
         .collect();
@@ -258,8 +259,8 @@ fn shortened(line: &str) -> String {
     parts.join("\"")
 }
 
-fn shown(mut object: Value) -> Value {
-    let metadata = edit::make(&mut object, "metadata").expect("an object");
+fn without_server_metadata(mut object: Value) -> Value {
+    let metadata = edit::ensure_object(&mut object, "metadata").expect("an object");
     for field in ["uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"] {
         edit::remove(metadata, field);
     }
@@ -295,9 +296,10 @@ fn check(base: &Base, verb: &str, changes: &str, expected: &[&str]) -> Option<St
             return Some(format!("refused: {found:?}"));
         }
         let theirs: Value = serde_json::from_str(causes[0]).expect("an object");
-        let shown = [shown(object.clone()), theirs].map(|object| base.without_priority(object));
-        let differs = first_difference("", &shown[0], &shown[1]);
-        return differs.or_else(|| said(base, &object, expected));
+        let compared = [without_server_metadata(object.clone()), theirs]
+            .map(|object| base.without_priority(object));
+        let differs = first_difference("", &compared[0], &compared[1]);
+        return differs.or_else(|| compare_warnings(base, &object, expected));
     }
     let wanted: Vec<&str> = if causes == ["ok"] { Vec::new() } else { causes };
     if found != wanted {
@@ -307,10 +309,14 @@ fn check(base: &Base, verb: &str, changes: &str, expected: &[&str]) -> Option<St
             wanted.join("\n           ")
         ));
     }
-    if verb == "create" && found.is_empty() { said(base, &object, expected) } else { None }
+    if verb == "create" && found.is_empty() {
+        compare_warnings(base, &object, expected)
+    } else {
+        None
+    }
 }
 
-fn said(base: &Base, object: &Value, expected: &[&str]) -> Option<String> {
+fn compare_warnings(base: &Base, object: &Value, expected: &[&str]) -> Option<String> {
     let ours = (base.hooks().warnings)(object, None);
     let theirs: Vec<&str> =
         expected.iter().filter_map(|line| line.strip_prefix("warning ")).collect();
@@ -348,8 +354,8 @@ fn run(text: &str) -> (Vec<String>, usize) {
                 let base = base.as_ref().expect("cases follow a base");
                 let skip = std::mem::take(&mut differs);
                 count += usize::from(!skip);
-                if !skip && let Some(why) = check(base, verb, rest, &expected) {
-                    failures.push(format!("{} {verb} {rest}: {why}", base.kind));
+                if !skip && let Some(reason) = check(base, verb, rest, &expected) {
+                    failures.push(format!("{} {verb} {rest}: {reason}", base.kind));
                 }
             }
         }
@@ -357,48 +363,48 @@ fn run(text: &str) -> (Vec<String>, usize) {
     (failures, count)
 }
 
-fn agree(text: &str, at_least: usize) {
+fn assert_matches_golden(text: &str, at_least: usize) {
     let (failures, count) = run(text);
     assert!(count >= at_least, "only {count} cases");
     assert!(failures.is_empty(), "{} of {count} differ:\n{}", failures.len(), failures.join("\n"));
 }
 
 #[test]
-fn pods_are_defaulted_and_refused_as_observed() {
-    agree(include_str!("golden/pods.txt"), 200);
+fn pod_defaults_and_validation_match_kube_apiserver() {
+    assert_matches_golden(include_str!("golden/pods.txt"), 200);
 }
 
 #[test]
-fn workloads_are_defaulted_and_refused_as_observed() {
-    agree(include_str!("golden/workloads.txt"), 160);
+fn workload_defaults_and_validation_match_kube_apiserver() {
+    assert_matches_golden(include_str!("golden/workloads.txt"), 160);
 }
 
 #[test]
-fn jobs_are_defaulted_and_refused_as_observed() {
-    agree(include_str!("golden/jobs.txt"), 115);
+fn job_defaults_and_validation_match_kube_apiserver() {
+    assert_matches_golden(include_str!("golden/jobs.txt"), 115);
 }
 
 #[test]
-fn core_kinds_are_defaulted_and_refused_as_observed() {
-    agree(include_str!("golden/core.txt"), 160);
+fn core_kind_defaults_and_validation_match_kube_apiserver() {
+    assert_matches_golden(include_str!("golden/core.txt"), 160);
 }
 
 #[test]
-fn network_kinds_are_defaulted_and_refused_as_observed() {
-    agree(include_str!("golden/network.txt"), 100);
+fn network_kind_defaults_and_validation_match_kube_apiserver() {
+    assert_matches_golden(include_str!("golden/network.txt"), 100);
 }
 
 #[test]
-fn drivers_certificates_and_flows_are_defaulted_and_refused_as_observed() {
-    agree(include_str!("golden/more.txt"), 100);
+fn driver_certificate_and_flow_control_validation_matches_kube_apiserver() {
+    assert_matches_golden(include_str!("golden/more.txt"), 100);
 }
 
 #[test]
-fn cluster_kinds_are_defaulted_and_refused_as_observed() {
-    agree(include_str!("golden/cluster.txt"), 125);
+fn cluster_kind_defaults_and_validation_match_kube_apiserver() {
+    assert_matches_golden(include_str!("golden/cluster.txt"), 125);
 }
 
 #[test]
-fn policies_devices_and_what_extends_the_api_are_judged_like_the_real_servers() {
-    agree(include_str!("golden/policies.txt"), 80);
+fn policy_device_and_api_extension_validation_matches_kube_apiserver() {
+    assert_matches_golden(include_str!("golden/policies.txt"), 80);
 }

@@ -35,18 +35,18 @@ fn objects() -> impl Iterator<Item = (String, String, Value)> {
 }
 
 /// Collects the JSON pointers of a value and of everything nested in it.
-fn places(value: &Value, path: &str, found: &mut Vec<String>) {
+fn collect_pointers(value: &Value, path: &str, found: &mut Vec<String>) {
     found.push(path.to_owned());
     match value {
         Value::Object(map) => {
             for (key, child) in map {
                 let key = key.replace('~', "~0").replace('/', "~1");
-                places(child, &format!("{path}/{key}"), found);
+                collect_pointers(child, &format!("{path}/{key}"), found);
             }
         }
         Value::Array(list) => {
             for (index, child) in list.iter().enumerate() {
-                places(child, &format!("{path}/{index}"), found);
+                collect_pointers(child, &format!("{path}/{index}"), found);
             }
         }
         _ => {}
@@ -54,34 +54,34 @@ fn places(value: &Value, path: &str, found: &mut Vec<String>) {
 }
 
 #[test]
-fn no_row_relies_on_the_shape_of_an_object() {
+fn hooks_do_not_panic_on_malformed_objects() {
     let odd = [json!(null), json!("x"), json!(-1), json!([{}]), json!({ "x": ["y"] })];
     let mut tried = 0;
     for (group, kind, object) in objects() {
-        let row = &KINDS.get(&group, &kind).hooks;
+        let hooks = &KINDS.get(&group, &kind).hooks;
         let mut whole = object.clone();
-        (row.default)(&mut whole);
+        (hooks.default)(&mut whole);
         let mut found = Vec::new();
-        places(&whole, "", &mut found);
+        collect_pointers(&whole, "", &mut found);
         for (place, value) in found.iter().flat_map(|place| odd.iter().map(move |it| (place, it))) {
             let mut strange = whole.clone();
             *strange.pointer_mut(place).expect("the pointer is valid") = value.clone();
             let mut errors = FieldErrors::new();
             let mut new = strange.clone();
-            (row.default)(&mut new);
-            (row.admission.fill)(&mut new);
-            (row.prepare_create)(&mut new);
-            row.validate_create(&At::root(&new), true, &mut errors);
-            let _ = (row.warnings)(&new, None);
+            (hooks.default)(&mut new);
+            (hooks.admission.fill)(&mut new);
+            (hooks.prepare_create)(&mut new);
+            hooks.validate_create(&At::root(&new), true, &mut errors);
+            let _ = (hooks.warnings)(&new, None);
             let strange = &strange;
             for (mut new, old) in
                 [(strange.clone(), &whole), (whole.clone(), strange), (strange.clone(), strange)]
             {
-                (row.prepare_update)(&mut new, old);
-                row.validate_update(&At::root(&new), &At::root(old), true, &mut errors);
-                (row.prepare_status)(&mut new, old);
-                row.validate_status_update(&At::root(&new), &At::root(old), true, &mut errors);
-                let _ = (row.warnings)(&new, Some(old));
+                (hooks.prepare_update)(&mut new, old);
+                hooks.validate_update(&At::root(&new), &At::root(old), true, &mut errors);
+                (hooks.prepare_status)(&mut new, old);
+                hooks.validate_status_update(&At::root(&new), &At::root(old), true, &mut errors);
+                let _ = (hooks.warnings)(&new, Some(old));
             }
             tried += 1;
         }

@@ -29,7 +29,7 @@ pub(crate) async fn is_simulated_pod(registry: &Registry, pod: &Value) -> Result
         (Some((runtime, _)), _) => Ok(runtime == "simulated"),
         (None, "") => Ok(false),
         (None, name) => {
-            let node = registry.named(("", "v1", "nodes"), "", name).await?;
+            let node = registry.get_referenced(("", "v1", "nodes"), "", name).await?;
             node.as_ref().map(is_simulated).ok_or_else(|| Status::not_found("", "nodes", name))
         }
     }

@@ -17,7 +17,7 @@ const ONE_OF: &str = "exactly one of nonResourceAttributes or resourceAttributes
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReviewSubject<'a> {
     /// The user who sent the review.
-    Asker(&'a User),
+    Caller(&'a User),
     /// The user named in the review.
     Named,
     /// The user named in the review, restricted to this namespace.
@@ -26,16 +26,16 @@ pub(super) enum ReviewSubject<'a> {
 
 /// Evaluates whether the reviewed action is allowed, and returns the review's status. *Errors*: 422
 /// for an invalid review.
-pub(super) fn answer(
+pub(super) fn evaluate(
     authorizers: &Authorizers,
     about: ReviewSubject<'_>,
     review: &Value,
 ) -> Result<Value, Status> {
     let spec = &review["spec"];
-    refuse(faults(about, review))?;
-    let named = named(spec);
-    let user = if let ReviewSubject::Asker(user) = about { user } else { &named };
-    let (fields, mut faults) = selected(&spec["resourceAttributes"]);
+    reject_if_invalid(validate_review(about, review))?;
+    let named = named_user(spec);
+    let user = if let ReviewSubject::Caller(user) = about { user } else { &named };
+    let (fields, mut faults) = parse_selectors(&spec["resourceAttributes"]);
     let verdict = authorizers.verdict(&action(user, spec, &fields));
     let Verdict { is_allowed, reason } = verdict;
     let mut status = json!({"allowed": is_allowed});
@@ -80,7 +80,7 @@ fn texts(value: &Value) -> Vec<String> {
 }
 
 /// Returns the user that a review names. Unlike the caller, that user gets no implicit groups.
-fn named(spec: &Value) -> User {
+fn named_user(spec: &Value) -> User {
     let extra = spec["extra"].as_object().into_iter().flatten();
     User {
         name: text(spec, "user").to_owned(),
@@ -110,7 +110,7 @@ fn action<'a>(user: &'a User, spec: &'a Value, fields: &'a [FieldTerm]) -> Actio
 
 /// Returns the field selector terms of a review, and a message for each selector that cannot be
 /// parsed.
-fn selected(on: &Value) -> (Vec<FieldTerm>, Vec<&'static str>) {
+fn parse_selectors(on: &Value) -> (Vec<FieldTerm>, Vec<&'static str>) {
     let mut faults = Vec::new();
     let selector = &on["fieldSelector"];
     let mut fields = match FieldSelector::terms_of(text(selector, "rawSelector")) {
@@ -133,45 +133,45 @@ fn selected(on: &Value) -> (Vec<FieldTerm>, Vec<&'static str>) {
     (fields, faults)
 }
 
-fn faults(about: ReviewSubject<'_>, review: &Value) -> FieldErrors {
+fn validate_review(about: ReviewSubject<'_>, review: &Value) -> FieldErrors {
     let mut errors = FieldErrors::new();
     let (path, spec) = (FieldPath::new("spec"), &review["spec"]);
     let (objects, page) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
     if objects.is_null() == page.is_null() {
         // Compat: the error shows the Go field names.
-        let shown = match page {
+        let bad_value = match page {
             Value::Null => "null".to_owned(),
             page => json!({"Path": text(page, "path"), "Verb": text(page, "verb")}).to_string(),
         };
-        errors.invalid(&path, BadValue::Raw(shown), ONE_OF);
+        errors.invalid(&path, BadValue::Raw(bad_value), ONE_OF);
     }
-    if !matches!(about, ReviewSubject::Asker(_)) {
-        let named = named(spec);
+    if !matches!(about, ReviewSubject::Caller(_)) {
+        let named = named_user(spec);
         if named.name.is_empty() && named.groups.is_empty() {
-            let words = "at least one of user or group must be specified";
-            errors.invalid(&path.child("user"), "", words);
+            let message = "at least one of user or group must be specified";
+            errors.invalid(&path.child("user"), "", message);
         }
     }
     for selector in ["fieldSelector", "labelSelector"] {
-        selector_faults(&objects[selector], &path, selector, &mut errors);
+        validate_selector(&objects[selector], &path, selector, &mut errors);
     }
     if let ReviewSubject::NamedIn(namespace) = about {
-        let words = "must match metadata.namespace";
+        let message = "must match metadata.namespace";
         if !objects.is_null() && text(objects, "namespace") != namespace {
             let path = path.child("resourceAttributes").child("namespace");
-            errors.invalid(&path, text(objects, "namespace"), words);
+            errors.invalid(&path, text(objects, "namespace"), message);
         }
         if !page.is_null() {
-            let shown = json!({"Path": text(page, "path"), "Verb": text(page, "verb")});
+            let bad_value = json!({"Path": text(page, "path"), "Verb": text(page, "verb")});
             let path = path.child("nonResourceAttributes");
-            let shown = BadValue::Raw(shown.to_string());
-            errors.invalid(&path, shown, "disallowed on this kind of request");
+            let bad_value = BadValue::Raw(bad_value.to_string());
+            errors.invalid(&path, bad_value, "disallowed on this kind of request");
         }
     }
     errors
 }
 
-fn selector_faults(selector: &Value, spec: &FieldPath, name: &str, errors: &mut FieldErrors) {
+fn validate_selector(selector: &Value, spec: &FieldPath, name: &str, errors: &mut FieldErrors) {
     if selector.is_null() {
         return;
     }
@@ -179,20 +179,20 @@ fn selector_faults(selector: &Value, spec: &FieldPath, name: &str, errors: &mut 
     let raw = text(selector, "rawSelector");
     let has_terms = selector["requirements"].as_array().is_some_and(|list| !list.is_empty());
     if !raw.is_empty() && has_terms {
-        let words = "may not specified at the same time as requirements";
-        errors.invalid(&path.child("rawSelector"), raw, words);
+        let message = "may not specified at the same time as requirements";
+        errors.invalid(&path.child("rawSelector"), raw, message);
     }
     if raw.is_empty() && !has_terms {
-        let words = format!(
+        let message = format!(
             "when spec.resourceAttributes.{name} is specified, requirements or rawSelector is \
              required"
         );
-        errors.required(&path.child("requirements"), words);
+        errors.required(&path.child("requirements"), message);
     }
 }
 
 /// Converts field errors to a 422 response. Compat: the error names no kind.
-fn refuse(errors: FieldErrors) -> Result<(), Status> {
+fn reject_if_invalid(errors: FieldErrors) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());
     }

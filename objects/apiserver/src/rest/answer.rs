@@ -119,57 +119,64 @@ impl HttpBody for Body {
 }
 
 /// An HTTP response of the API server.
-pub(crate) type Answer = Response<Body>;
+pub(crate) type HttpResponse = Response<Body>;
 
 /// Builds a response without a body.
-pub(crate) fn bare(code: StatusCode) -> Answer {
-    let mut answer = Response::new(Body::empty());
-    *answer.status_mut() = code;
-    answer
+pub(crate) fn bare(code: StatusCode) -> HttpResponse {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = code;
+    response
 }
 
 /// Builds a 101 response whose empty body stream runs the work on the upgraded connection. Code
 /// that ends a stream, or waits for its end, therefore also applies to this connection.
-pub(crate) fn switching(headers: HeaderMap, work: BoxFuture<'static, ()>) -> Answer {
-    let mut answer = Response::new(Body::stream(stream::once(work).map(|()| Bytes::new())));
-    *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    *answer.headers_mut() = headers;
-    answer
+pub(crate) fn switching(headers: HeaderMap, work: BoxFuture<'static, ()>) -> HttpResponse {
+    let mut response = Response::new(Body::stream(stream::once(work).map(|()| Bytes::new())));
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    *response.headers_mut() = headers;
+    response
 }
 
 /// Spawns the work of a [`switching`] response, because the HTTP layer does not poll the body of
 /// a 101.
-pub(crate) fn start_upgraded(answer: &mut Answer) {
-    if answer.status() == StatusCode::SWITCHING_PROTOCOLS
-        && let Content::Stream(work) = std::mem::replace(answer.body_mut(), Body::empty()).0
+pub(crate) fn start_upgraded(response: &mut HttpResponse) {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS
+        && let Content::Stream(work) = std::mem::replace(response.body_mut(), Body::empty()).0
     {
         tokio::spawn(work.count());
     }
 }
 
 /// Transforms the body of a response if the body is a stream.
-pub(crate) fn map_stream(answer: Answer, change: impl FnOnce(Chunks) -> Chunks) -> Answer {
-    answer.map(|body| match body.0 {
+pub(crate) fn map_stream(
+    response: HttpResponse,
+    change: impl FnOnce(Chunks) -> Chunks,
+) -> HttpResponse {
+    response.map(|body| match body.0 {
         Content::Stream(chunks) => Body(Content::Stream(change(chunks))),
         whole => Body(whole),
     })
 }
 
 /// Builds a response with the given content type.
-pub(crate) fn typed(code: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Answer {
-    let mut answer = Response::new(body.into());
-    *answer.status_mut() = code;
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    answer
+pub(crate) fn typed(
+    code: StatusCode,
+    content_type: &'static str,
+    body: impl Into<Body>,
+) -> HttpResponse {
+    let mut response = Response::new(body.into());
+    *response.status_mut() = code;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
 }
 
 /// Builds a plain-text response, as used for paths that do not exist.
-pub(crate) fn text(code: StatusCode, text: impl Into<String>) -> Answer {
+pub(crate) fn text(code: StatusCode, text: impl Into<String>) -> HttpResponse {
     let body = Bytes::from(text.into());
-    let mut answer = typed(code, "text/plain; charset=utf-8", body);
+    let mut response = typed(code, "text/plain; charset=utf-8", body);
     let name = HeaderName::from_static("x-content-type-options");
-    answer.headers_mut().insert(name, HeaderValue::from_static("nosniff"));
-    answer
+    response.headers_mut().insert(name, HeaderValue::from_static("nosniff"));
+    response
 }
 
 /// Marks a response that must not get the standard headers.
@@ -178,28 +185,28 @@ pub(crate) struct Bare;
 
 /// Builds the response to a malformed request. Compat: Go's HTTP server sends it before any handler
 /// runs.
-pub(crate) fn of_no_request(text: &'static str) -> Answer {
+pub(crate) fn malformed_request(text: &'static str) -> HttpResponse {
     let body = Bytes::from_static(text.as_bytes());
-    let mut answer = typed(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", body);
-    answer.extensions_mut().insert(Bare);
-    answer
+    let mut response = typed(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", body);
+    response.extensions_mut().insert(Bare);
+    response
 }
 
 /// Builds the plain-text 404 response for a path that does not exist.
-pub(crate) fn no_such_page() -> Answer {
+pub(crate) fn no_such_page() -> HttpResponse {
     text(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
 /// Builds the 429 response for a request that exceeds the concurrency limits.
-pub(crate) fn too_many() -> Answer {
-    let words = "Too many requests, please try again later.\n";
-    let mut answer = text(StatusCode::TOO_MANY_REQUESTS, words);
-    answer.headers_mut().insert(http::header::RETRY_AFTER, HeaderValue::from_static("1"));
-    answer
+pub(crate) fn too_many_requests() -> HttpResponse {
+    let message = "Too many requests, please try again later.\n";
+    let mut response = text(StatusCode::TOO_MANY_REQUESTS, message);
+    response.headers_mut().insert(http::header::RETRY_AFTER, HeaderValue::from_static("1"));
+    response
 }
 
 /// Builds a response that encodes a document in the negotiated format.
-pub(crate) fn document(code: StatusCode, form: ResponseForm, value: &Value) -> Answer {
+pub(crate) fn document(code: StatusCode, form: ResponseForm, value: &Value) -> HttpResponse {
     let text = match form.encoding {
         Encoding::Protobuf => return in_protobuf(code, form, value, value.to_string().into()),
         Encoding::Yaml => yaml::print(value),
@@ -210,7 +217,7 @@ pub(crate) fn document(code: StatusCode, form: ResponseForm, value: &Value) -> A
 }
 
 /// Builds a response from serialized JSON, converting it to the negotiated format if needed.
-pub(crate) fn json(code: StatusCode, form: ResponseForm, json: Bytes) -> Answer {
+pub(crate) fn json(code: StatusCode, form: ResponseForm, json: Bytes) -> HttpResponse {
     if form.encoding == Encoding::Json && !form.pretty {
         return typed(code, form.content_type(), json);
     }
@@ -223,31 +230,31 @@ pub(crate) fn json(code: StatusCode, form: ResponseForm, json: Bytes) -> Answer 
 }
 
 /// Builds a response from a list of cached objects.
-pub(crate) fn list(form: ResponseForm, list: ListJson) -> Answer {
+pub(crate) fn list(form: ResponseForm, list: ListJson) -> HttpResponse {
     if form.encoding == Encoding::Json && !form.pretty {
         return typed(StatusCode::OK, form.content_type(), Body(Content::List(Box::new(list))));
     }
-    json(StatusCode::OK, form, list.whole())
+    json(StatusCode::OK, form, list.into_bytes())
 }
 
 /// Builds an error response from a `Status`.
-pub(crate) fn refusal(status: &Status, form: ResponseForm) -> Answer {
+pub(crate) fn from_status(status: &Status, form: ResponseForm) -> HttpResponse {
     let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut answer = json(code, form, Bytes::from(status.to_json()));
+    let mut response = json(code, form, Bytes::from(status.to_json()));
     if let Some(seconds) = status.retry_after_seconds() {
-        answer.headers_mut().insert(http::header::RETRY_AFTER, seconds.into());
+        response.headers_mut().insert(http::header::RETRY_AFTER, seconds.into());
     }
-    answer
+    response
 }
 
 /// Builds the error response for a request that failed authorization.
-pub(crate) fn refusal_of_access(status: &Status, form: ResponseForm) -> Answer {
-    let mut answer = refusal(status, form);
+pub(crate) fn from_authorization_error(status: &Status, form: ResponseForm) -> HttpResponse {
+    let mut response = from_status(status, form);
     if status.code == 403 {
         let name = HeaderName::from_static("x-content-type-options");
-        answer.headers_mut().insert(name, HeaderValue::from_static("nosniff"));
+        response.headers_mut().insert(name, HeaderValue::from_static("nosniff"));
     }
-    answer
+    response
 }
 
 /// The JSON form of a protobuf response, kept for the audit log.
@@ -256,31 +263,31 @@ pub(crate) struct AuditedJson(pub(crate) Bytes);
 
 /// Builds a protobuf response. Compat: a document without a protobuf encoding, such as the list of
 /// paths, is sent as JSON.
-fn in_protobuf(code: StatusCode, form: ResponseForm, value: &Value, json: Bytes) -> Answer {
+fn in_protobuf(code: StatusCode, form: ResponseForm, value: &Value, json: Bytes) -> HttpResponse {
     let Ok(bytes) = protobuf::document(value) else {
         return typed(code, ResponseForm::PLAIN.content_type(), json);
     };
-    let mut answer = typed(code, form.content_type(), bytes);
-    answer.extensions_mut().insert(AuditedJson(json));
-    answer
+    let mut response = typed(code, form.content_type(), bytes);
+    response.extensions_mut().insert(AuditedJson(json));
+    response
 }
 
 /// Appends a header whose value may be arbitrary text from a client or an object.
-pub(crate) fn header(answer: &mut Answer, name: HeaderName, value: &str) {
+pub(crate) fn header(response: &mut HttpResponse, name: HeaderName, value: &str) {
     // Omit a value that is not valid in a header, rather than fail the response.
     if let Ok(value) = HeaderValue::from_str(value) {
-        answer.headers_mut().append(name, value);
+        response.headers_mut().append(name, value);
     }
 }
 
 /// Compresses a large response if the client accepts gzip.
-pub(crate) async fn compressed(answer: Answer, accept_encoding: &str) -> Answer {
-    let takes = accept_encoding.split(',').any(|one| one.trim().starts_with("gzip"));
-    let large = answer.body().size_hint().lower() > COMPRESS_FROM_BYTES;
-    let (mut head, body) = answer.into_parts();
+pub(crate) async fn compress(response: HttpResponse, accept_encoding: &str) -> HttpResponse {
+    let accepts_gzip = accept_encoding.split(',').any(|one| one.trim().starts_with("gzip"));
+    let large = response.body().size_hint().lower() > COMPRESS_FROM_BYTES;
+    let (mut head, body) = response.into_parts();
     let pieces: Box<dyn Iterator<Item = Bytes> + Send> = match body.0 {
-        Content::Pieces(pieces) if takes && large => Box::new(pieces.into_iter()),
-        Content::List(list) if takes && large => list,
+        Content::Pieces(pieces) if accepts_gzip && large => Box::new(pieces.into_iter()),
+        Content::List(list) if accepts_gzip && large => list,
         other => return Response::from_parts(head, Body(other)),
     };
     // Compressing a list of ten thousand objects is slow, so keep it off the threads that serve

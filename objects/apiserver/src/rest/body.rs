@@ -94,15 +94,15 @@ pub(crate) fn object(
     media: Media,
     bytes: &[u8],
 ) -> Result<Input, Status> {
-    let refused = |kind: &str, version: &str, why: &dyn std::fmt::Display| {
+    let rejected = |kind: &str, version: &str, reason: &dyn std::fmt::Display| {
         Status::bad_request(format!(
-            "{kind} in version {version:?} cannot be handled as a {}: {why}",
+            "{kind} in version {version:?} cannot be handled as a {}: {reason}",
             wanted.kind
         ))
     };
-    let unrecognized = |why: String| {
+    let unrecognized = |reason: String| {
         Status::bad_request(format!(
-            "the object provided is unrecognized (must be of type {}): {why} ({})",
+            "the object provided is unrecognized (must be of type {}): {reason} ({})",
             wanted.kind,
             summary(bytes)
         ))
@@ -118,14 +118,14 @@ pub(crate) fn object(
     if custom.is_some() {
         check_custom_kind(wanted, &meta, &value, bytes, &unrecognized)?;
     }
-    check_kind(schema, wanted, &meta, &refused, &unrecognized).map_err(|status| {
+    check_kind(schema, wanted, &meta, &rejected, &unrecognized).map_err(|status| {
         // Compat: the body is first decoded as the kind that it declares, and that error takes
         // precedence.
         let (group, version) = meta.api_version.split_once('/').unwrap_or(("", &meta.api_version));
         let itself = schema.kind(group, version, &meta.kind);
         let read = itself.map(|id| typed::normalize(schema, id, value.clone()));
         match read {
-            Some(Err(error)) => refused(&meta.kind, version, &error),
+            Some(Err(error)) => rejected(&meta.kind, version, &error),
             _ => status,
         }
     })?;
@@ -140,15 +140,17 @@ pub(crate) fn object(
     let mut value = typed::normalize_sent(schema, wanted.type_id, value).map_err(|error| {
         // Compat: the metadata of a custom object is decoded separately, which changes the error's
         // path.
-        let said = error.message.replace("ObjectMeta.metadata.", "ObjectMeta.");
-        let words: &dyn std::fmt::Display = if custom.is_some() { &said } else { &error };
-        refused(wanted.kind, wanted.version, words)
+        let custom_message = error.message.replace("ObjectMeta.metadata.", "ObjectMeta.");
+        let detail: &dyn std::fmt::Display =
+            if custom.is_some() { &custom_message } else { &error };
+        rejected(wanted.kind, wanted.version, detail)
     })?;
-    name_kind(&mut value, wanted);
+    set_type_meta(&mut value, wanted);
     if let Some(rules) = custom {
         let unknown = rules.read(&mut value);
-        findings
-            .extend(unknown.map_err(|why| refused(wanted.kind, wanted.version, &why.to_string()))?);
+        findings.extend(
+            unknown.map_err(|reason| rejected(wanted.kind, wanted.version, &reason.to_string()))?,
+        );
     }
     Ok(Input { value, findings, empty_parts })
 }
@@ -161,17 +163,17 @@ fn from_protobuf(
 ) -> Result<Input, Status> {
     let envelope = protobuf::envelope(bytes).map_err(|error| unrecognized(error.to_string()))?;
     let meta = TypeMeta { api_version: envelope.api_version, kind: envelope.kind };
-    let refused = |kind: &str, version: &str, why: &dyn std::fmt::Display| {
+    let rejected = |kind: &str, version: &str, reason: &dyn std::fmt::Display| {
         Status::bad_request(format!(
-            "{kind} in version {version:?} cannot be handled as a {}: {why}",
+            "{kind} in version {version:?} cannot be handled as a {}: {reason}",
             wanted.kind
         ))
     };
     // A kind or version that is missing from the envelope defaults to the expected value.
-    check_kind(schema, wanted, &meta, &refused, unrecognized)?;
+    check_kind(schema, wanted, &meta, &rejected, unrecognized)?;
     let mut value = protobuf::decode_request(schema, wanted.type_id, bytes)
-        .map_err(|error| refused(wanted.kind, wanted.version, &error))?;
-    name_kind(&mut value, wanted);
+        .map_err(|error| rejected(wanted.kind, wanted.version, &error))?;
+    set_type_meta(&mut value, wanted);
     Ok(Input { value, ..Input::default() })
 }
 
@@ -198,7 +200,7 @@ fn check_custom_kind(
     }
     if meta.kind != wanted.kind {
         let name = value["metadata"]["name"].as_str().unwrap_or_default();
-        return Err(refusals::other_custom_kind(wanted, &meta.kind, name));
+        return Err(refusals::custom_kind_mismatch(wanted, &meta.kind, name));
     }
     Ok(())
 }
@@ -208,7 +210,7 @@ fn check_kind(
     schema: &Schema,
     wanted: &BodyType,
     meta: &TypeMeta,
-    refused: &dyn Fn(&str, &str, &dyn std::fmt::Display) -> Status,
+    rejected: &dyn Fn(&str, &str, &dyn std::fmt::Display) -> Status,
     unrecognized: &dyn Fn(String) -> Status,
 ) -> Result<(), Status> {
     let kind = if meta.kind.is_empty() { wanted.kind } else { &meta.kind };
@@ -225,17 +227,17 @@ fn check_kind(
         return Ok(());
     }
     if schema.kind(group, version, kind).is_none() {
-        let why = UnregisteredKind::new(kind, &api_version(group, version)).to_string();
-        return Err(refused(kind, version, &why));
+        let reason = UnregisteredKind::new(kind, &api_version(group, version)).to_string();
+        return Err(rejected(kind, version, &reason));
     }
     if (group, kind) != (wanted.group, wanted.kind) {
         let internal = wanted.group.split('.').next().filter(|group| !group.is_empty());
         let internal = internal.unwrap_or("core");
-        let why = format!(
+        let reason = format!(
             "converting ({version}.{kind}) to ({internal}.{}): unknown conversion",
             wanted.kind
         );
-        return Err(refused(kind, version, &why));
+        return Err(rejected(kind, version, &reason));
     }
     Err(Status::bad_request(format!(
         "the API version in the data ({}) does not match the expected API version ({})",
@@ -248,7 +250,7 @@ fn api_version(group: &str, version: &str) -> String {
     if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") }
 }
 
-fn name_kind(value: &mut Value, wanted: &BodyType) {
+fn set_type_meta(value: &mut Value, wanted: &BodyType) {
     if let Value::Object(map) = value {
         map.insert("kind".to_owned(), wanted.kind.into());
         map.insert("apiVersion".to_owned(), api_version(wanted.group, wanted.version).into());
@@ -257,14 +259,14 @@ fn name_kind(value: &mut Value, wanted: &BodyType) {
 
 /// Formats the beginning of a body for error messages.
 fn summary(bytes: &[u8]) -> String {
-    const SHOWN: usize = 30;
-    let shown = &bytes[..bytes.len().min(SHOWN)];
-    let more = if bytes.len() > SHOWN { " ..." } else { "" };
-    match shown.first() {
+    const SUMMARY_BYTES_MAX: usize = 30;
+    let prefix = &bytes[..bytes.len().min(SUMMARY_BYTES_MAX)];
+    let more = if bytes.len() > SUMMARY_BYTES_MAX { " ..." } else { "" };
+    match prefix.first() {
         None => "<empty>".to_owned(),
-        Some(b'{') => format!("{}{more}", String::from_utf8_lossy(shown)),
+        Some(b'{') => format!("{}{more}", String::from_utf8_lossy(prefix)),
         Some(_) => {
-            let hex: String = shown.iter().map(|byte| format!("{byte:02x}")).collect();
+            let hex: String = prefix.iter().map(|byte| format!("{byte:02x}")).collect();
             format!("{hex}{more}")
         }
     }
@@ -280,7 +282,7 @@ pub(crate) fn delete_options(
         return Ok(None);
     }
     let media = Media::of(content_type)?;
-    let bad = |why: &dyn std::fmt::Display| Status::bad_request(why.to_string());
+    let bad = |reason: &dyn std::fmt::Display| Status::bad_request(reason.to_string());
     let id = schema.kind("", "v1", "DeleteOptions").ok_or_else(|| {
         Status::plain(500, Reason::InternalError, "the schema has no DeleteOptions")
     })?;
@@ -321,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn another_kind_or_version_is_refused_in_the_real_words() {
+    fn wrong_kind_or_version_is_rejected_with_the_kube_apiserver_message() {
         let table = [
             (
                 r#"{"kind":"Pod","apiVersion":"v1"}"#,
@@ -362,20 +364,20 @@ mod tests {
     }
 
     #[test]
-    fn a_duplicate_in_an_unknown_field_is_not_told() {
+    fn duplicated_unknown_field_is_reported_only_as_unknown() {
         let input = decoded(r#"{"metadata":{"name":"a"},"bar":2,"bar":3}"#).expect("valid");
         assert_eq!(input.findings, ["unknown field \"bar\""]);
     }
 
     #[test]
-    fn a_body_need_not_say_what_it_is() {
+    fn missing_kind_and_api_version_default_to_the_expected_type() {
         let input = decoded(r#"{"metadata":{"name":"a"}}"#).expect("valid");
         assert_eq!(input.value["kind"], "Namespace");
         assert_eq!(input.value["apiVersion"], "v1");
     }
 
     #[test]
-    fn media_types_are_told_apart() {
+    fn content_type_selects_the_decoder_or_returns_415() {
         let media = |text| Media::of(Some(text)).map_err(|status| status.code);
         assert_eq!(Media::of(None).map_err(|status| status.code), Ok(Media::Json));
         assert_eq!(media("application/json; charset=utf-8"), Ok(Media::Json));
@@ -386,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_operation_copy_makes_a_json_patch_large() {
+    fn json_patch_is_estimated_as_large_only_with_a_copy_operation() {
         let bytes =
             |text: &str| expanded_bytes(Some("application/json-patch+json"), text.as_bytes());
         assert_eq!(bytes(r#"[{"op":"copy"}]"#), BODY_BYTES_MAX);

@@ -10,12 +10,12 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 
-use super::answer::Answer;
+use super::answer::HttpResponse;
 use super::limits::FINISH_TIMEOUT;
 use crate::storage::WriteProgress;
 
 /// A channel for sending the client a response while the handler continues.
-pub(super) type EarlyResponse = oneshot::Sender<Answer>;
+pub(super) type EarlyResponse = oneshot::Sender<HttpResponse>;
 
 /// The write requests that are running, with or without a client.
 #[derive(Debug, Default)]
@@ -24,9 +24,9 @@ pub(crate) struct RunningWrites(watch::Sender<()>);
 impl RunningWrites {
     /// Runs a write handler. *Cancellation*: the handler is cancelled if it has not written to the
     /// store yet, and otherwise continues in the background for a limited time.
-    pub(super) async fn run<F>(&self, handler: impl FnOnce(EarlyResponse) -> F) -> Answer
+    pub(super) async fn run<F>(&self, handler: impl FnOnce(EarlyResponse) -> F) -> HttpResponse
     where
-        F: Future<Output = Answer> + Send + 'static,
+        F: Future<Output = HttpResponse> + Send + 'static,
     {
         let (sender, early) = oneshot::channel();
         let (progress, counted) = (WriteProgress::default(), self.0.subscribe());
@@ -50,7 +50,7 @@ impl RunningWrites {
 
 struct RunningWrite {
     /// The handler's future; `None` once it has completed.
-    handler: Option<BoxFuture<'static, Answer>>,
+    handler: Option<BoxFuture<'static, HttpResponse>>,
     progress: WriteProgress,
     counted: watch::Receiver<()>,
 }

@@ -49,10 +49,10 @@ type CurrentTls = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 pub(crate) async fn serve(
     listener: TcpListener,
     tls: CurrentTls,
-    door: Arc<ApiState>,
+    state: Arc<ApiState>,
     connections_max: usize,
 ) {
-    let (shutdown, mut connections) = (door.shutdown.clone(), JoinSet::new());
+    let (shutdown, mut connections) = (state.shutdown.clone(), JoinSet::new());
     let mut incoming = AcceptLoop::new(connections_max);
     loop {
         tokio::select! {
@@ -60,7 +60,7 @@ pub(crate) async fn serve(
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             ((socket, _), permit) = incoming.next(|| listener.accept()) => {
                 let stream = CountedSocket { socket, _permit: permit };
-                connections.spawn(connection(stream, Arc::clone(&tls), Arc::clone(&door)));
+                connections.spawn(connection(stream, Arc::clone(&tls), Arc::clone(&state)));
             }
         }
     }
@@ -69,49 +69,49 @@ pub(crate) async fn serve(
     // Connections that are still open after the timeout are closed by dropping their tasks.
     drop(tokio::time::timeout(REQUEST_TIMEOUT, ended).await);
     drop(connections);
-    door.writes.finished().await;
-    if let Some(log) = &door.audit {
+    state.writes.finished().await;
+    if let Some(log) = &state.audit {
         log.flush().await;
     }
 }
 
-async fn connection(stream: CountedSocket, tls: CurrentTls, door: Arc<ApiState>) {
+async fn connection(stream: CountedSocket, tls: CurrentTls, state: Arc<ApiState>) {
     let handshake = async {
         stream.socket.set_nodelay(true)?;
         socket2::SockRef::from(&stream.socket).set_tcp_keepalive(&TCP_KEEPALIVE)?;
         TlsAcceptor::from(tls()).accept(stream).await
     };
     let stream = tokio::select! {
-        () = door.shutdown.cancelled() => return,
+        () = state.shutdown.cancelled() => return,
         stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake) => match stream {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return tracing::debug!(%error, "a handshake failed"),
             Err(_) => return,
         },
     };
-    if let Err(error) = serve_http(stream, door).await {
+    if let Err(error) = serve_http(stream, state).await {
         tracing::debug!(%error, "a connection closed with an error");
     }
 }
 
 async fn serve_http(
     stream: TlsStream<CountedSocket>,
-    door: Arc<ApiState>,
+    state: Arc<ApiState>,
 ) -> Result<(), hyper::Error> {
     let (CountedSocket { socket, .. }, session) = stream.get_ref();
     let peer = socket.peer_addr().ok().map(|address| Peer(address.ip().to_canonical()));
-    let shown = Arc::new(ClientCertificates::new(session.peer_certificates()));
+    let presented = Arc::new(ClientCertificates::new(session.peer_certificates()));
     let is_http2 = session.alpn_protocol() == Some(b"h2");
-    let (shutdown, requests) = (door.shutdown.clone(), OpenRequests::default());
+    let (shutdown, requests) = (state.shutdown.clone(), OpenRequests::default());
     let counter = requests.clone();
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
-        let (door, shown) = (Arc::clone(&door), Arc::clone(&shown));
+        let (state, presented) = (Arc::clone(&state), Arc::clone(&presented));
         if let Some(peer) = peer {
             request.extensions_mut().insert(peer);
         }
         let open = counter.open();
         async move {
-            let response = door.answer(request.map(CallBody::Client), shown).await;
+            let response = state.serve_request(request.map(CallBody::Client), presented).await;
             Ok::<_, Infallible>(response.map(|body| body.keeping(open)))
         }
     });

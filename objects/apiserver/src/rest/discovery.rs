@@ -51,12 +51,14 @@ impl Discovery {
     /// Builds discovery from resources and extension servers, ordered by priority. The first
     /// version of a group is its preferred version.
     pub(crate) fn new<'a>(
-        rows: impl Iterator<Item = &'a Arc<ResourceFacts>>,
+        served: impl Iterator<Item = &'a Arc<ResourceFacts>>,
         extensions: &Extensions,
     ) -> Self {
         let mut groups = HashMap::new();
-        for row in rows {
-            version_in(&mut groups, &row.group, &row.version).resources.push(Arc::clone(row));
+        for resource in served {
+            version_in(&mut groups, &resource.group, &resource.version)
+                .resources
+                .push(Arc::clone(resource));
         }
         for extension in extensions.values() {
             let (group, version) = (&extension.server.group, &extension.server.version);
@@ -111,21 +113,21 @@ impl Discovery {
     pub(crate) fn resource_list(&self, group: &str, version: &str) -> Option<Value> {
         let group = self.group(group)?;
         let version = group.versions.iter().find(|one| one.name == version)?;
-        let mut rows: Vec<(&Name, Value)> = Vec::new();
+        let mut entries: Vec<(&Name, Value)> = Vec::new();
         for facts in &version.resources {
-            rows.push((&facts.plural, resource(facts)));
+            entries.push((&facts.plural, resource(facts)));
             for sub in &facts.subresources {
                 let name = format!("{}/{}", facts.plural, sub.name);
-                rows.push((&facts.plural, subresource(facts, sub, name)));
+                entries.push((&facts.plural, subresource(facts, sub, name)));
             }
         }
         // The stable sort keeps subresources after their resource, in their original order.
-        rows.sort_by_key(|(name, _)| *name);
-        let rows: Vec<Value> = rows.into_iter().map(|(_, row)| row).collect();
+        entries.sort_by_key(|(name, _)| *name);
+        let entries: Vec<Value> = entries.into_iter().map(|(_, entry)| entry).collect();
         let mut document = json!({
             "kind": "APIResourceList",
-            "groupVersion": group.with(&version.name),
-            "resources": rows,
+            "groupVersion": group.group_version(&version.name),
+            "resources": entries,
         });
         // Compat: the resource list of the core group has no `apiVersion`.
         if !group.name.is_empty() {
@@ -160,7 +162,7 @@ impl Discovery {
 
 impl ServedVersion {
     fn priorities(&self, group: &str) -> Priorities {
-        let local = || priorities::of_local(group, &self.name);
+        let local = || priorities::for_local(group, &self.name);
         self.extension.as_ref().map_or_else(local, |extension| extension.priorities)
     }
 }
@@ -192,14 +194,14 @@ impl Group {
     }
 
     /// Returns the group version string, such as `apps/v1`, or `v1` for the core group.
-    fn with(&self, version: &str) -> String {
+    fn group_version(&self, version: &str) -> String {
         if self.name.is_empty() { version.to_owned() } else { format!("{}/{version}", self.name) }
     }
 
     fn document(&self) -> Map<String, Value> {
         let version = |one: &ServedVersion| {
             let name = &one.name;
-            json!({"groupVersion": self.with(name), "version": name})
+            json!({"groupVersion": self.group_version(name), "version": name})
         };
         let versions: Vec<Value> = self.versions.iter().map(version).collect();
         let mut document = Map::new();
@@ -211,22 +213,22 @@ impl Group {
 }
 
 fn resource(facts: &ResourceFacts) -> Value {
-    let mut row = json!({
+    let mut entry = json!({
         "name": facts.plural,
         "singularName": facts.singular,
         "namespaced": facts.namespaced,
         "kind": facts.kind,
         "verbs": facts.verbs,
     });
-    names(&mut row, facts);
+    names(&mut entry, facts);
     if !facts.storage_version_hash.is_empty() {
-        row["storageVersionHash"] = facts.storage_version_hash.as_str().into();
+        entry["storageVersionHash"] = facts.storage_version_hash.as_str().into();
     }
-    row
+    entry
 }
 
 fn subresource(facts: &ResourceFacts, sub: &SubresourceFacts, name: String) -> Value {
-    let mut row = json!({
+    let mut entry = json!({
         "name": name,
         "singularName": "",
         "namespaced": facts.namespaced,
@@ -234,22 +236,22 @@ fn subresource(facts: &ResourceFacts, sub: &SubresourceFacts, name: String) -> V
         "verbs": sub.verbs,
     });
     if is_foreign(facts, sub) {
-        row["group"] = sub.group.as_str().into();
-        row["version"] = sub.version.as_str().into();
+        entry["group"] = sub.group.as_str().into();
+        entry["version"] = sub.version.as_str().into();
     }
-    row
+    entry
 }
 
 fn is_foreign(facts: &ResourceFacts, sub: &SubresourceFacts) -> bool {
     !sub.version.is_empty() && (&sub.group, &sub.version) != (&facts.group, &facts.version)
 }
 
-fn names(row: &mut Value, facts: &ResourceFacts) {
+fn names(entry: &mut Value, facts: &ResourceFacts) {
     if !facts.short_names.is_empty() {
-        row["shortNames"] = json!(facts.short_names);
+        entry["shortNames"] = json!(facts.short_names);
     }
     if !facts.categories.is_empty() {
-        row["categories"] = json!(facts.categories);
+        entry["categories"] = json!(facts.categories);
     }
 }
 
@@ -288,14 +290,14 @@ fn aggregated_group(group: &Group) -> Value {
 }
 
 fn aggregated_resource(facts: &ResourceFacts) -> Value {
-    let mut row = json!({
+    let mut entry = json!({
         "resource": facts.plural,
         "responseKind": {"group": "", "version": "", "kind": facts.kind},
         "scope": if facts.namespaced { "Namespaced" } else { "Cluster" },
         "singularResource": facts.singular,
         "verbs": facts.verbs,
     });
-    names(&mut row, facts);
+    names(&mut entry, facts);
     if !facts.subresources.is_empty() {
         let sub = |sub: &SubresourceFacts| {
             // Compat: group and version are left empty if they are the same as the parent
@@ -305,7 +307,7 @@ fn aggregated_resource(facts: &ResourceFacts) -> Value {
             let kind = json!({"group": group, "version": version, "kind": sub.kind});
             json!({"subresource": sub.name, "responseKind": kind, "verbs": sub.verbs})
         };
-        row["subresources"] = facts.subresources.iter().map(sub).collect();
+        entry["subresources"] = facts.subresources.iter().map(sub).collect();
     }
-    row
+    entry
 }

@@ -20,7 +20,7 @@ use crate::status::Status;
 /// A cache of the most recently built discovery and OpenAPI documents.
 #[derive(Debug)]
 pub(crate) struct Documents {
-    last: ArcSwap<OfOneMoment>,
+    last: ArcSwap<DocumentSnapshot>,
     aggregator: Arc<Aggregator>,
     /// A lock held while the OpenAPI v2 document is built, because that uses a lot of memory.
     v2_turn: Arc<Mutex<()>>,
@@ -28,7 +28,7 @@ pub(crate) struct Documents {
 
 /// The discovery and OpenAPI documents for one state of the catalogue.
 #[derive(Debug)]
-pub(crate) struct OfOneMoment {
+pub(crate) struct DocumentSnapshot {
     catalogue: Arc<Catalogue>,
     extensions: Arc<Extensions>,
     apis: Arc<RuntimeConfig>,
@@ -41,7 +41,7 @@ pub(crate) struct OfOneMoment {
     before: Option<Arc<OpenApi>>,
 }
 
-impl OfOneMoment {
+impl DocumentSnapshot {
     fn new(
         catalogue: Arc<Catalogue>,
         extensions: Arc<Extensions>,
@@ -62,13 +62,13 @@ impl OfOneMoment {
     }
 
     fn resources(&self) -> Vec<&Arc<ServedResource>> {
-        self.catalogue.resources().iter().filter(|row| self.apis.serves(row)).collect()
+        self.catalogue.resources().iter().filter(|resource| self.apis.serves(resource)).collect()
     }
 
     /// Returns the discovery documents, building them on first use.
     pub(crate) fn discovery(&self) -> &Discovery {
-        let rows = || self.resources().into_iter().map(|row| &row.facts);
-        self.discovery.get_or_init(|| Discovery::new(rows(), &self.extensions))
+        let facts = || self.resources().into_iter().map(|resource| &resource.facts);
+        self.discovery.get_or_init(|| Discovery::new(facts(), &self.extensions))
     }
 
     /// Returns the OpenAPI documents, building them on first use.
@@ -78,15 +78,15 @@ impl OfOneMoment {
 
     /// Returns the `/openapi/v3` index, including the documents of extension servers.
     pub(crate) fn open_api_index(&self) -> Bytes {
-        let ours = self.open_api().index().bytes;
-        open_api::merged_index(&ours, &self.extensions).map_or(ours, |it| it.to_string().into())
+        let local = self.open_api().index().bytes;
+        open_api::merged_index(&local, &self.extensions).map_or(local, |it| it.to_string().into())
     }
 
     /// Returns the `/openapi/v2` document, merged with those of extension servers, and its hash.
     fn open_api_v2(&self, in_protobuf: bool) -> (Bytes, String) {
-        let ours = self.open_api().document_v2();
+        let local = self.open_api().document_v2();
         let merged = self.merged_v2.get_or_init(|| {
-            let merged = open_api::merged_v2(&ours.bytes, &self.extensions)?;
+            let merged = open_api::merged_v2(&local.bytes, &self.extensions)?;
             let json = merged.to_string();
             let hash = sha256_hex(json.as_bytes());
             Some((json.into(), v2_in_protobuf(&merged).into(), hash))
@@ -95,14 +95,14 @@ impl OfOneMoment {
             (Some((bytes, _, hash)), false) | (Some((_, bytes, hash)), true) => {
                 (bytes.clone(), hash.clone())
             }
-            (None, false) => (ours.bytes, ours.hash),
-            (None, true) => (self.open_api().document_v2_protobuf(), ours.hash),
+            (None, false) => (local.bytes, local.hash),
+            (None, true) => (self.open_api().document_v2_protobuf(), local.hash),
         }
     }
 
     fn describe(&self) -> OpenApi {
-        let described = |row: &Arc<ServedResource>| {
-            let (schema, facts) = (Arc::clone(&row.schema), Arc::clone(&row.facts));
+        let described = |resource: &Arc<ServedResource>| {
+            let (schema, facts) = (Arc::clone(&resource.schema), Arc::clone(&resource.facts));
             DescribedResource { schema, facts }
         };
         let described: Vec<_> = self.resources().into_iter().map(described).collect();
@@ -117,7 +117,8 @@ impl Documents {
         aggregator: Arc<Aggregator>,
         apis: Arc<RuntimeConfig>,
     ) -> Self {
-        let first = OfOneMoment::new(registry.catalogue(), aggregator.extensions(), apis, None);
+        let first =
+            DocumentSnapshot::new(registry.catalogue(), aggregator.extensions(), apis, None);
         Self { last: ArcSwap::from_pointee(first), aggregator, v2_turn: Arc::default() }
     }
 
@@ -129,7 +130,7 @@ impl Documents {
         in_protobuf: bool,
     ) -> Result<(Bytes, String), Status> {
         let turn = Arc::clone(&self.v2_turn).lock_owned().await;
-        let now = self.now(registry);
+        let now = self.current(registry);
         let build = move || {
             let _turn = turn;
             now.open_api_v2(in_protobuf)
@@ -138,14 +139,14 @@ impl Documents {
     }
 
     /// Returns the documents for the currently served resources.
-    pub(crate) fn now(&self, registry: &Registry) -> Arc<OfOneMoment> {
+    pub(crate) fn current(&self, registry: &Registry) -> Arc<DocumentSnapshot> {
         let (known, catalogue) = (self.last.load_full(), registry.catalogue());
         let extensions = self.aggregator.extensions();
         if Arc::ptr_eq(&known.catalogue, &catalogue) && Arc::ptr_eq(&known.extensions, &extensions)
         {
             return known;
         }
-        let new = Arc::new(OfOneMoment::new(
+        let new = Arc::new(DocumentSnapshot::new(
             catalogue,
             extensions,
             Arc::clone(&known.apis),
@@ -159,7 +160,7 @@ impl Documents {
 #[cfg(test)]
 mod tests {
     use schema::Value;
-    use schema::facts::parse_own;
+    use schema::facts::parse_with_shared_types;
 
     use super::*;
     use crate::registry::RegistryOptions;
@@ -175,12 +176,12 @@ resource shop.example.com/v1 crontabs crontab CronTab namespaced verbs=get,list 
 ";
 
     #[tokio::test]
-    async fn discovery_and_openapi_follow_what_is_served() {
+    async fn discovery_and_openapi_update_when_a_resource_is_added_or_removed() {
         let (storage, options) = (Arc::new(MemoryStorage::new()), RegistryOptions::default());
         let registry = Registry::new(KINDS, storage, options).expect("no range of addresses");
         let documents = Documents::new(&registry, Arc::default(), Arc::default());
         let published = || {
-            let now = documents.now(&registry);
+            let now = documents.current(&registry);
             let list = now.discovery().resource_list("shop.example.com", "v1");
             let short = list.map(|list| list["resources"][0]["shortNames"][0].clone());
             let explained = now.open_api().document("apis/shop.example.com/v1").map(|document| {
@@ -190,16 +191,21 @@ resource shop.example.com/v1 crontabs crontab CronTab namespaced verbs=get,list 
             (short, explained, now.discovery().named().etag.clone())
         };
         let apps =
-            || documents.now(&registry).open_api().document("apis/apps/v1").expect("built-in");
+            || documents.current(&registry).open_api().document("apis/apps/v1").expect("built-in");
         let (before, apps_before) = (published(), apps());
         assert_eq!((&before.0, &before.1), (&None, &None));
 
-        let schema = Arc::new(parse_own(CRONTABS).expect("the facts are well-formed"));
+        let schema =
+            Arc::new(parse_with_shared_types(CRONTABS).expect("the facts are well-formed"));
         registry.add(&schema).expect("the path is free");
         let added = published();
         assert_eq!((added.0, added.1), (Some("ct".into()), Some(true)));
         assert_ne!(added.2, before.2);
-        assert_eq!(apps().bytes.as_ptr(), apps_before.bytes.as_ptr(), "other groups are not rebuilt");
+        assert_eq!(
+            apps().bytes.as_ptr(),
+            apps_before.bytes.as_ptr(),
+            "other groups are not rebuilt"
+        );
 
         registry.remove(&schema);
         assert_eq!(published(), before);

@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use tokio_util::sync::CancellationToken;
 
-use super::answer::{self, Answer};
+use super::answer::{self, HttpResponse};
 use super::completion::{EarlyResponse, RunningWrites};
 use super::documents::Documents;
 use super::health::Health;
@@ -35,7 +35,7 @@ use crate::access::impersonation;
 use crate::access::path::{self, Path};
 use crate::access::user::User;
 use crate::aggregation::Aggregator;
-use crate::audit::{AnswerFacts, AuditLog, AuditedBody, Record};
+use crate::audit::{AuditLog, AuditedBody, AuditedResponse, Record};
 use crate::calls::{CallBody, NodeCaller};
 use crate::fairness::RequestClass;
 use crate::registry::Registry;
@@ -50,7 +50,7 @@ type StreamRoute = for<'a> fn(
     &'a Arc<ApiState>,
     &'a RequestInfo,
     &'a mut CallBody,
-) -> Option<BoxFuture<'a, Answer>>;
+) -> Option<BoxFuture<'a, HttpResponse>>;
 
 /// The state shared by all request handlers of the API server.
 pub(crate) struct ApiState {
@@ -87,216 +87,221 @@ impl ApiState {
     /// Handles one request.
     ///
     /// *Cancellation*: a write that has reached the store continues; see `completion`.
-    pub(crate) async fn answer(
+    pub(crate) async fn serve_request(
         self: Arc<Self>,
         request: Request<CallBody>,
-        shown: Arc<ClientCertificates>,
-    ) -> Answer {
+        presented: Arc<ClientCertificates>,
+    ) -> HttpResponse {
         if !request_info::is_write(request.method()) {
-            return self.handle(request, shown, None).await;
+            return self.handle(request, presented, None).await;
         }
-        self.writes.run(|early| Arc::clone(&self).handle(request, shown, Some(early))).await
+        self.writes.run(|early| Arc::clone(&self).handle(request, presented, Some(early))).await
     }
 
     async fn handle(
         self: Arc<Self>,
         request: Request<CallBody>,
-        shown: Arc<ClientCertificates>,
+        presented: Arc<ClientCertificates>,
         early: Option<EarlyResponse>,
-    ) -> Answer {
+    ) -> HttpResponse {
         let (head, mut body) = request.into_parts();
-        let answer = self.answer_to(Request::from_parts(head, &mut body), &shown, early).await;
+        let response =
+            self.process_request(Request::from_parts(head, &mut body), &presented, early).await;
         // An HTTP/2 stream whose request is not fully read is reset, often before its response is
         // sent. Without draining, a client that is rejected early would not see the reason.
         drain(&mut body).await;
-        answer
+        response
     }
 
-    async fn answer_to(
+    async fn process_request(
         self: &Arc<Self>,
         request: Request<&mut CallBody>,
-        shown: &ClientCertificates,
+        presented: &ClientCertificates,
         early: Option<EarlyResponse>,
-    ) -> Answer {
+    ) -> HttpResponse {
         let began = Instant::now();
         let accept_encoding = request_info::header(request.headers(), ACCEPT_ENCODING).to_owned();
-        let mut notes = Notes { id: audit_id(request.headers()), early, ..Notes::default() };
-        let answered = AssertUnwindSafe(self.filtered(request, shown, &mut notes));
-        let answered = answered.catch_unwind().await;
-        let Notes { id, labels, record, class, .. } = notes;
-        let mut answer = match answered {
-            Ok(answer) => recorded::end(record, answer).await,
+        let mut notes =
+            RequestNotes { id: audit_id(request.headers()), early, ..RequestNotes::default() };
+        let outcome = AssertUnwindSafe(self.run_filters(request, presented, &mut notes));
+        let outcome = outcome.catch_unwind().await;
+        let RequestNotes { id, labels, record, class, .. } = notes;
+        let mut response = match outcome {
+            Ok(response) => recorded::end(record, response).await,
             Err(_) => {
                 tracing::error!("a request panicked");
                 if let Some(record) = record {
-                    record.panicked(&AnswerFacts { code: 500, ..AnswerFacts::default() }).await;
+                    record
+                        .log_panic(&AuditedResponse { code: 500, ..AuditedResponse::default() })
+                        .await;
                 }
                 let text = "This request caused apiserver to panic. Look in the logs.\n";
                 answer::text(StatusCode::INTERNAL_SERVER_ERROR, text)
             }
         };
-        answer::start_upgraded(&mut answer);
-        if answer.extensions_mut().remove::<answer::Bare>().is_none() {
-            stamp(answer.headers_mut(), &id);
+        answer::start_upgraded(&mut response);
+        if response.extensions_mut().remove::<answer::Bare>().is_none() {
+            add_standard_headers(response.headers_mut(), &id);
         }
         if let Some(class) = class {
-            inflight::name_class(&class, answer.headers_mut());
+            inflight::add_class_headers(&class, response.headers_mut());
         }
-        self.metrics.answered(labels, answer.status(), began.elapsed());
-        answer::compressed(answer, &accept_encoding).await
+        self.metrics.record_request(labels, response.status(), began.elapsed());
+        answer::compress(response, &accept_encoding).await
     }
 
     /// Runs a request through the filter chain, in order, and then through its handler.
-    async fn filtered(
+    async fn run_filters(
         self: &Arc<Self>,
         request: Request<&mut CallBody>,
-        shown: &ClientCertificates,
-        notes: &mut Notes,
-    ) -> Answer {
+        presented: &ClientCertificates,
+        notes: &mut RequestNotes,
+    ) -> HttpResponse {
         let (mut head, body) = request.into_parts();
-        let plain = request_info::refusal_form(&head.headers, None);
-        let user = match self.user(&mut head.headers, shown).await {
+        let plain = request_info::error_form(&head.headers, None);
+        let user = match self.authenticate(&mut head.headers, presented).await {
             Ok(user) => Arc::new(user),
-            Err(status) => return self.unknown(head, &status, plain, notes),
+            Err(status) => return self.reject_unauthenticated(head, &status, plain, notes),
         };
-        let ask = RequestInfo::read(head, Arc::clone(&user), &self.registry.catalogue());
-        let Ok(mut ask) = ask else { return answer::of_no_request("400 Bad Request") };
+        let info = RequestInfo::read(head, Arc::clone(&user), &self.registry.catalogue());
+        let Ok(mut info) = info else { return answer::malformed_request("400 Bad Request") };
         let log = self.audit.as_ref();
-        notes.record = log.and_then(|log| recorded::begin(log, &ask, Some(&user), &notes.id));
-        ask.annotations = notes.record.as_ref().map(Record::annotations);
+        notes.record = log.and_then(|log| recorded::begin(log, &info, Some(&user), &notes.id));
+        info.annotations = notes.record.as_ref().map(Record::annotations);
         if let Some(record) = &notes.record
-            && !record.received().await
+            && !record.log_received().await
         {
             let text = "Internal Server Error: failed to store audit event\n";
             return answer::text(StatusCode::INTERNAL_SERVER_ERROR, text);
         }
-        let authorized = self.authorize(&mut ask).await;
+        let authorized = self.authorize(&mut info).await;
         if let Some(record) = &mut notes.record {
-            if !Arc::ptr_eq(&user, &ask.attributes.user) {
-                record.impersonates(&ask.attributes.user);
+            if !Arc::ptr_eq(&user, &info.attributes.user) {
+                record.set_impersonated_user(&info.attributes.user);
             }
-            let verdict = self.authorizers.verdict(&ask.attributes.action());
+            let verdict = self.authorizers.verdict(&info.attributes.action());
             // If impersonation was denied, that is the only decision made for this request.
             let is_same = verdict.is_allowed == authorized.is_ok();
             let reason = if is_same { &verdict.reason[..] } else { "" };
-            record.decided(authorized.is_ok(), reason);
+            record.set_decision(authorized.is_ok(), reason);
         }
-        notes.class = self.seats.classify(&ask);
+        notes.class = self.seats.classify(&info);
         if let Err(status) = authorized {
-            return answer::refusal_of_access(&status, ask.refusal_form());
+            return answer::from_authorization_error(&status, info.error_form());
         }
-        notes.labels = Labels::of(&ask.attributes);
-        if self.is_switched_off(&ask.attributes.path) {
-            return answer::refusal(&Status::no_such_path(), ask.refusal_form());
+        notes.labels = Labels::of(&info.attributes);
+        if self.is_disabled(&info.attributes.path) {
+            return answer::from_status(&Status::no_such_path(), info.error_form());
         }
-        if let Some(stream) = (self.streams)(self, &ask, body) {
+        if let Some(stream) = (self.streams)(self, &info, body) {
             return stream.await;
         }
-        let body = AuditedBody { body, frames: notes.record.as_ref().map(Record::follow) };
-        self.limited(&ask, body, notes.class.as_deref(), &notes.id, notes.early.take()).await
+        let body = AuditedBody { body, frames: notes.record.as_ref().map(Record::body_buffer) };
+        self.apply_limits(&info, body, notes.class.as_deref(), &notes.id, notes.early.take()).await
     }
 
-    fn is_switched_off(&self, path: &Path) -> bool {
+    fn is_disabled(&self, path: &Path) -> bool {
         let Path::Resource(path) = path else { return false };
         let resource = self.registry.resource(&path.group, &path.version, &path.resource);
         resource.is_some_and(|resource| !self.apis.serves(&resource))
     }
 
     /// Handles a request within the concurrency limits and the request timeout.
-    async fn limited(
+    async fn apply_limits(
         self: &Arc<Self>,
-        ask: &RequestInfo,
+        info: &RequestInfo,
         body: AuditedBody<&mut CallBody>,
         class: Option<&RequestClass>,
         id: &str,
         early: Option<EarlyResponse>,
-    ) -> Answer {
-        let limit = timeout(ask).unwrap_or(REQUEST_TIMEOUT);
+    ) -> HttpResponse {
+        let limit = timeout(info).unwrap_or(REQUEST_TIMEOUT);
         let deadline = tokio::time::Instant::now() + limit;
         // Compat: a request waits for a seat for at most a quarter of its timeout.
-        let seat = self.seats.take(class, &self.registry, ask, limit / 4).await;
-        let Some(seat) = seat else { return answer::too_many() };
-        let extension = self.aggregator.route(&ask.attributes.path);
-        if ask.is_watch() && extension.is_none() {
-            return self.routed(ask, body).await;
+        let seat = self.seats.take(class, &self.registry, info, limit / 4).await;
+        let Some(seat) = seat else { return answer::too_many_requests() };
+        let extension = self.aggregator.route(&info.attributes.path);
+        if info.is_watch() && extension.is_none() {
+            return self.route(info, body).await;
         }
-        let gauge = if ask.writes() { &self.metrics.mutating } else { &self.metrics.reading };
+        let gauge = if info.writes() { &self.metrics.mutating } else { &self.metrics.reading };
         let _counted = GaugeGuard::new(gauge);
-        let answer = async {
-            let Some(extension) = extension else { return self.routed(ask, body).await };
+        let response = async {
+            let Some(extension) = extension else { return self.route(info, body).await };
             let body = std::mem::take(body.body);
             // Release the seat, so that a hanging extension server cannot hold it. That server has
             // its own limit.
             drop(seat);
-            Box::pin(proxy::answer(self, ask, &extension, id, body)).await
+            Box::pin(proxy::forward_request(self, info, &extension, id, body)).await
         };
-        let mut answer = std::pin::pin!(answer);
-        if let Ok(answer) = tokio::time::timeout_at(deadline, &mut answer).await {
-            return answer;
+        let mut response = std::pin::pin!(response);
+        if let Ok(response) = tokio::time::timeout_at(deadline, &mut response).await {
+            return response;
         }
-        let mut late = answer::refusal(&Status::timeout(TOO_LATE, 0), ask.refusal_form());
+        let mut late = answer::from_status(&Status::timeout(TOO_LATE, 0), info.error_form());
         let has_written = WriteProgress::current().is_some_and(|it| it.has_started());
         let Some(early) = early.filter(|_| has_written) else { return late };
-        stamp(late.headers_mut(), id);
+        add_standard_headers(late.headers_mut(), id);
         // The client may have disconnected.
         drop(early.send(late));
-        answer.await
+        response.await
     }
 
-    async fn routed<B>(self: &Arc<Self>, ask: &RequestInfo, body: B) -> Answer
+    async fn route<B>(self: &Arc<Self>, info: &RequestInfo, body: B) -> HttpResponse
     where
         B: http_body::Body<Data = Bytes> + Send,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let answered = match &ask.attributes.path {
-            Path::Resource(path) => verbs::answer(self, ask, path, body).await,
-            Path::Page(page) => pages::answer(self, ask, &path::segments_of(page)).await,
+        let outcome = match &info.attributes.path {
+            Path::Resource(path) => verbs::handle(self, info, path, body).await,
+            Path::Page(page) => pages::handle(self, info, &path::segments_of(page)).await,
         };
-        answered.unwrap_or_else(|status| answer::refusal(&status, ask.refusal_form()))
+        outcome.unwrap_or_else(|status| answer::from_status(&status, info.error_form()))
     }
 
     /// Authenticates the request. *Errors*: 401.
-    async fn user(
+    async fn authenticate(
         &self,
         headers: &mut HeaderMap,
-        shown: &ClientCertificates,
+        presented: &ClientCertificates,
     ) -> Result<User, Status> {
         websocket::move_token(headers)?;
-        let user = self.authenticator.user(shown, headers).await;
+        let user = self.authenticator.user(presented, headers).await;
         user.map_err(|_| Status::unauthorized())
     }
 
     /// Builds the response to a client whose credential is invalid.
-    fn unknown(
+    fn reject_unauthenticated(
         &self,
         head: Parts,
         status: &Status,
         form: ResponseForm,
-        notes: &mut Notes,
-    ) -> Answer {
+        notes: &mut RequestNotes,
+    ) -> HttpResponse {
         if let Some(log) = &self.audit
-            && let Ok(ask) = RequestInfo::read(head, Arc::default(), &self.registry.catalogue())
+            && let Ok(info) = RequestInfo::read(head, Arc::default(), &self.registry.catalogue())
         {
-            notes.record = recorded::begin(log, &ask, None, &notes.id).map(Record::of_refused);
+            notes.record =
+                recorded::begin(log, &info, None, &notes.id).map(Record::mark_unauthenticated);
         }
-        answer::refusal(status, form)
+        answer::from_status(status, form)
     }
 
     /// Applies impersonation, then authorizes the request. *Errors*: 400, 401, 403.
-    async fn authorize(&self, ask: &mut RequestInfo) -> Result<(), Status> {
-        self.authorizers.check_known(&ask.attributes)?;
-        if let Some(wanted) = impersonation::wanted(&ask.headers)? {
+    async fn authorize(&self, info: &mut RequestInfo) -> Result<(), Status> {
+        self.authorizers.check_anonymous_access(&info.attributes)?;
+        if let Some(wanted) = impersonation::requested_user(&info.headers)? {
             self.authorizers.ready().await?;
-            let user = impersonation::user(&self.authorizers, &ask.attributes, wanted)?;
-            ask.attributes.user = Arc::new(user);
+            let user = impersonation::impersonate(&self.authorizers, &info.attributes, wanted)?;
+            info.attributes.user = Arc::new(user);
         }
-        self.authorizers.authorize(&ask.attributes).await
+        self.authorizers.authorize(&info.attributes).await
     }
 }
 
 /// The information collected about a request as it passes through the filters.
 #[derive(Default)]
-struct Notes {
+struct RequestNotes {
     /// The audit ID.
     id: String,
     labels: Labels,
@@ -325,7 +330,7 @@ async fn drain<B: http_body::Body<Data = Bytes> + Unpin>(body: &mut B) {
 }
 
 /// Adds the headers that every response has: the audit ID and `Cache-Control`.
-fn stamp(headers: &mut HeaderMap, id: &str) {
+fn add_standard_headers(headers: &mut HeaderMap, id: &str) {
     let id = HeaderValue::from_str(id).expect("hexadecimal, or a header's text");
     headers.insert(AUDIT_ID, id);
     if !headers.contains_key(CACHE_CONTROL) {
@@ -346,8 +351,8 @@ fn audit_id(headers: &HeaderMap) -> String {
 }
 
 /// Parses the `timeout` query parameter as a Go duration, capped at the server's request timeout.
-fn timeout(ask: &RequestInfo) -> Option<Duration> {
-    let nanos = values::duration::parse(ask.query.first("timeout")?).ok()?;
+fn timeout(info: &RequestInfo) -> Option<Duration> {
+    let nanos = values::duration::parse(info.query.first("timeout")?).ok()?;
     let limit = Duration::from_nanos(u64::try_from(nanos).ok()?);
     Some(limit.min(REQUEST_TIMEOUT)).filter(|limit| !limit.is_zero())
 }

@@ -18,7 +18,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::answer::{self, Answer, Body};
+use super::answer::{self, Body, HttpResponse};
 use super::door::ApiState;
 use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
 use super::request_info::RequestInfo;
@@ -26,7 +26,7 @@ use crate::access::front_proxy::RequestHeaders;
 use crate::access::headers::text;
 
 /// The hop-by-hop headers, which are not forwarded. *Source*: RFC 9110, 7.6.1.
-const OF_CONNECTION: [&str; 9] = [
+const HOP_BY_HOP_HEADERS: [&str; 9] = [
     "connection",
     "keep-alive",
     "proxy-authenticate",
@@ -44,15 +44,16 @@ pub(crate) type ByteChunks = BoxStream<'static, io::Result<Bytes>>;
 
 /// Returns the client's headers to forward to the backend, with `more` added.
 pub(crate) fn headers(
-    door: &ApiState,
-    ask: &RequestInfo,
+    state: &ApiState,
+    info: &RequestInfo,
     more: &[(&'static str, &str)],
 ) -> Result<HeaderMap, http::Error> {
-    let (standard, configured) = (RequestHeaders::standard(), door.authenticator.request_headers());
-    let mut headers = end_to_end(&ask.headers, &|name| {
+    let (standard, configured) =
+        (RequestHeaders::standard(), state.authenticator.request_headers());
+    let mut headers = end_to_end(&info.headers, &|name| {
         matches!(name.as_str(), "authorization" | "expect" | "host")
             // A nonzero `Content-Length` is recomputed from the body.
-            || (name == "content-length" && ask.headers[name] != "0")
+            || (name == "content-length" && info.headers[name] != "0")
             || name.as_str().starts_with("impersonate-")
             || standard.contains(name)
             || configured.is_some_and(|configured| configured.contains(name))
@@ -63,13 +64,13 @@ pub(crate) fn headers(
         let cookies = HeaderValue::try_from(cookies.join(&b"; "[..]))?;
         headers.try_insert(COOKIE, cookies)?;
     }
-    let earlier = ask.headers.get_all("x-forwarded-for").iter().flat_map(text);
-    let peer = ask.peer.map(|peer| peer.to_string());
-    let way = earlier.chain(peer.as_deref()).collect::<Vec<_>>().join(", ");
+    let earlier = info.headers.get_all("x-forwarded-for").iter().flat_map(text);
+    let peer = info.peer.map(|peer| peer.to_string());
+    let forwarded_for = earlier.chain(peer.as_deref()).collect::<Vec<_>>().join(", ");
     let mut own = more.to_vec();
-    own.push(("x-forwarded-for", &way));
-    if ask.upgrade.is_some() {
-        own.extend([("connection", "Upgrade"), ("upgrade", ask.header(UPGRADE))]);
+    own.push(("x-forwarded-for", &forwarded_for));
+    if info.upgrade.is_some() {
+        own.extend([("connection", "Upgrade"), ("upgrade", info.header(UPGRADE))]);
     }
     for (name, value) in own {
         headers.try_insert(name, HeaderValue::from_str(value)?)?;
@@ -82,7 +83,7 @@ fn end_to_end(headers: &HeaderMap, is_dropped: &dyn Fn(&HeaderName) -> bool) -> 
     let kept = headers.iter().filter(|(name, _)| !is_dropped(name));
     let mut kept: HeaderMap = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
     let listed = headers.get_all(CONNECTION).iter().flat_map(text);
-    for name in listed.flat_map(|names| names.split(',')).chain(OF_CONNECTION) {
+    for name in listed.flat_map(|names| names.split(',')).chain(HOP_BY_HOP_HEADERS) {
         kept.remove(name.trim());
     }
     kept
@@ -97,25 +98,25 @@ pub(crate) struct InvalidUpgrade(StatusCode);
 /// connection.
 ///
 /// *Errors*: only one side wants to upgrade the protocol.
-pub(crate) fn answer(
-    ask: &RequestInfo,
+pub(crate) fn relay_response(
+    info: &RequestInfo,
     mut response: Response<Incoming>,
-) -> Result<Answer, InvalidUpgrade> {
+) -> Result<HttpResponse, InvalidUpgrade> {
     let code = response.status();
     let switches = code == StatusCode::SWITCHING_PROTOCOLS;
-    if let Some(client) = ask.upgrade.clone().filter(|_| switches) {
+    if let Some(client) = info.upgrade.clone().filter(|_| switches) {
         let server = hyper::upgrade::on(&mut response);
         let headers = response.into_parts().0.headers;
         return Ok(answer::switching(headers, Box::pin(tunnel(client, server))));
     }
-    if switches || (ask.upgrade.is_some() && code.as_u16() < 400) {
+    if switches || (info.upgrade.is_some() && code.as_u16() < 400) {
         return Err(InvalidUpgrade(code));
     }
     let (head, body) = response.into_parts();
-    let mut answer = Response::new(Body::fallible(chunks(body)));
-    *answer.status_mut() = code;
-    *answer.headers_mut() = end_to_end(&head.headers, &|_| false);
-    Ok(answer)
+    let mut relayed = Response::new(Body::fallible(chunks(body)));
+    *relayed.status_mut() = code;
+    *relayed.headers_mut() = end_to_end(&head.headers, &|_| false);
+    Ok(relayed)
 }
 
 /// Streams the bytes of a body as they arrive.

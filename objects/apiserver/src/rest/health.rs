@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use tokio::sync::watch;
 
-use super::answer::{self, Answer};
+use super::answer::{self, HttpResponse};
 use super::query::Query;
 
 /// A single health check, which passes or fails.
@@ -33,14 +33,18 @@ pub struct StartupStep {
 
 impl StartupStep {
     /// Creates a readiness check that fails with the given reason until it is marked as done.
-    pub fn new(name: &'static str, why: &str) -> Arc<Self> {
-        Arc::new(StartupStep { name, vital: false, open: watch::Sender::new(Some(why.to_owned())) })
+    pub fn new(name: &'static str, reason: &str) -> Arc<Self> {
+        Arc::new(StartupStep {
+            name,
+            vital: false,
+            open: watch::Sender::new(Some(reason.to_owned())),
+        })
     }
 
     /// Creates a check that also affects liveness, for a step without which the process cannot
     /// work.
-    pub fn vital(name: &'static str, why: &str) -> Arc<Self> {
-        let open = watch::Sender::new(Some(why.to_owned()));
+    pub fn vital(name: &'static str, reason: &str) -> Arc<Self> {
+        let open = watch::Sender::new(Some(reason.to_owned()));
         Arc::new(StartupStep { name, vital: true, open })
     }
 
@@ -50,8 +54,8 @@ impl StartupStep {
     }
 
     /// Marks the step as not done, so that the check fails with the given reason.
-    pub fn undone(&self, why: &str) {
-        self.open.send_replace(Some(why.to_owned()));
+    pub fn undone(&self, reason: &str) {
+        self.open.send_replace(Some(reason.to_owned()));
     }
 
     /// Waits until the step is done.
@@ -132,7 +136,7 @@ impl Health {
     }
 
     /// Handles a request to a health endpoint. `/livez` runs only the liveness checks.
-    pub(crate) fn answer(&self, page: &str, one: Option<&str>, query: &Query) -> Answer {
+    pub(crate) fn respond(&self, page: &str, one: Option<&str>, query: &Query) -> HttpResponse {
         let vital = page == "livez";
         let checks: Vec<_> = self.0.iter().filter(|check| !vital || check.is_vital()).collect();
         match one {
@@ -157,7 +161,7 @@ impl Health {
     }
 }
 
-fn single(check: &dyn HealthCheck) -> Answer {
+fn single(check: &dyn HealthCheck) -> HttpResponse {
     match check.fault() {
         // Compat: this response lacks the `X-Content-Type-Options` header of other plain-text
         // responses.
@@ -171,7 +175,7 @@ fn single(check: &dyn HealthCheck) -> Answer {
 
 /// Builds the report of several checks. Compat: failing checks are listed without their reasons,
 /// which are in the log.
-fn report(page: &str, checks: &[&Arc<dyn HealthCheck>], query: &Query) -> Answer {
+fn report(page: &str, checks: &[&Arc<dyn HealthCheck>], query: &Query) -> HttpResponse {
     let excluded: Vec<&str> = query.all("exclude").collect();
     let mut text = String::new();
     let mut failed = false;
@@ -203,14 +207,14 @@ mod tests {
     use super::*;
 
     async fn get(health: &Health, page: &str, one: Option<&str>, query: &str) -> (u16, String) {
-        let answer = health.answer(page, one, &Query::parse(Some(query)));
-        let code = answer.status().as_u16();
-        let body = answer.into_body().collect().await.expect("infallible").to_bytes();
+        let response = health.respond(page, one, &Query::parse(Some(query)));
+        let code = response.status().as_u16();
+        let body = response.into_body().collect().await.expect("infallible").to_bytes();
         (code, String::from_utf8_lossy(&body).into_owned())
     }
 
     #[tokio::test]
-    async fn a_step_that_is_open_makes_it_unready_but_not_dead() {
+    async fn pending_startup_step_fails_readyz_but_not_livez() {
         let step = StartupStep::new("informer-sync", "caches are being filled");
         let health = Health::new(vec![Arc::new(Ping), step.clone()]);
         let (code, text) = get(&health, "readyz", None, "").await;

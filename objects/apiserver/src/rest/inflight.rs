@@ -52,8 +52,8 @@ impl InflightLimits {
 
     /// Returns the flow schema and priority level of a request. Streaming connections to pods and
     /// nodes are not classified, and take no seat.
-    pub(super) fn classify(&self, ask: &RequestInfo) -> Option<Arc<RequestClass>> {
-        self.fairness().filter(|_| !ask.is_connection())?.classify(&ask.attributes.action())
+    pub(super) fn classify(&self, info: &RequestInfo) -> Option<Arc<RequestClass>> {
+        self.fairness().filter(|_| !info.is_connection())?.classify(&info.attributes.action())
     }
 
     /// Acquires a seat for a request. Returns `None` if no seat becomes free in time.
@@ -61,17 +61,17 @@ impl InflightLimits {
         &'a self,
         class: Option<&'a RequestClass>,
         registry: &Registry,
-        ask: &RequestInfo,
-        patience: Duration,
+        info: &RequestInfo,
+        timeout: Duration,
     ) -> Option<InflightPermit<'a>> {
         Some(match (self, class) {
             (_, Some(class)) => {
-                let seats = list_bytes(registry, ask).unwrap_or(0).div_ceil(BYTES_PER_SEAT);
-                let ticket = class.admit(&ask.attributes.action(), seats as u64, patience).await?;
+                let seats = list_bytes(registry, info).unwrap_or(0).div_ceil(BYTES_PER_SEAT);
+                let ticket = class.admit(&info.attributes.action(), seats as u64, timeout).await?;
                 InflightPermit { _ticket: Some(ticket), _permit: None }
             }
-            (InflightLimits::Plain { reads, writes }, _) if !ask.is_watch() => {
-                let permit = if ask.writes() { writes } else { reads }.try_acquire().ok()?;
+            (InflightLimits::Plain { reads, writes }, _) if !info.is_watch() => {
+                let permit = if info.writes() { writes } else { reads }.try_acquire().ok()?;
                 InflightPermit { _ticket: None, _permit: Some(permit) }
             }
             _ => InflightPermit::default(),
@@ -80,19 +80,19 @@ impl InflightLimits {
 }
 
 /// Adds the response headers that identify the request's flow schema and priority level.
-pub(super) fn name_class(class: &RequestClass, headers: &mut HeaderMap) {
+pub(super) fn add_class_headers(class: &RequestClass, headers: &mut HeaderMap) {
     let [schema, level] = class.uids.clone();
     headers.insert(SCHEMA_UID, schema);
     headers.insert(LEVEL_UID, level);
 }
 
 /// Estimates the response size of a list request. Returns `None` for other requests.
-fn list_bytes(registry: &Registry, ask: &RequestInfo) -> Option<usize> {
+fn list_bytes(registry: &Registry, info: &RequestInfo) -> Option<usize> {
     let facts =
-        ask.attributes.facts.as_ref().filter(|_| ask.attributes.verb == Some(Verb::List))?;
-    let ActionObject::Resource(objects) = ask.attributes.action().object else { return None };
-    let limit = ask.query.first("limit").and_then(|limit| limit.parse().ok());
+        info.attributes.facts.as_ref().filter(|_| info.attributes.verb == Some(Verb::List))?;
+    let ActionObject::Resource(objects) = info.attributes.action().object else { return None };
+    let limit = info.query.first("limit").and_then(|limit| limit.parse().ok());
     let limit = if objects.name.is_empty() { limit.filter(|limit| *limit > 0) } else { Some(1) };
-    let row = registry.resource(&facts.group, &facts.version, &facts.plural)?;
-    Some(registry.cache(&row).estimate_bytes(objects.namespace, limit.unwrap_or(usize::MAX)))
+    let resource = registry.resource(&facts.group, &facts.version, &facts.plural)?;
+    Some(registry.cache(&resource).estimate_bytes(objects.namespace, limit.unwrap_or(usize::MAX)))
 }

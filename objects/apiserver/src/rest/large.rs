@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_waiting_request_holds_its_memory_but_no_thread() {
+    async fn waiting_request_holds_its_memory_budget_but_no_thread() {
         let large = LargeRequests::new(2);
         let (finish, finished) = oneshot::channel::<()>();
         let mut waiting = pin!(large.run("ann", BODY_BYTES_MAX / 2, finished));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_requests_leave_the_budget_until_the_second_one_is_full() {
+    async fn slow_requests_move_to_the_second_budget_until_it_is_full() {
         let large = Arc::new(LargeRequests::new(2));
         let mut slow = Vec::new();
         for leaves in [true, true, false] {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_panic_returns_the_permits() {
+    async fn panicking_request_releases_its_permits() {
         let large = Arc::new(LargeRequests::new(2));
         let shared = Arc::clone(&large);
         let work = async { panic!("a faulty handler") };

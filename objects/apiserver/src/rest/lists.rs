@@ -6,7 +6,7 @@ use http::StatusCode;
 use schema::Value;
 use serde_json::json;
 
-use super::answer::{self, Answer, AuditedJson};
+use super::answer::{self, AuditedJson, HttpResponse};
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
 use super::shapes::Shaper;
@@ -15,30 +15,30 @@ use super::yaml;
 use crate::cache::ListPage;
 use crate::status::Status;
 
-/// Returns how many bytes [`answer`] has to decode: zero if it sends the cached JSON unchanged.
+/// Returns how many bytes [`respond`] has to decode: zero if it sends the cached JSON unchanged.
 pub(super) fn decoded_bytes(
-    asked: &ResourceRequest<'_>,
+    request: &ResourceRequest<'_>,
     listed: &ListPage,
     form: ResponseForm,
 ) -> usize {
-    if asked.sends_cached_json(form) {
+    if request.sends_cached_json(form) {
         return 0;
     }
     listed.items.iter().map(|item| item.body().len()).sum()
 }
 
 /// Builds the response to a list request.
-pub(crate) fn answer(
-    asked: &ResourceRequest<'_>,
+pub(crate) fn respond(
+    request: &ResourceRequest<'_>,
     listed: &ListPage,
     form: ResponseForm,
-) -> Result<Answer, Status> {
-    let resource = asked.resource();
+) -> Result<HttpResponse, Status> {
+    let resource = request.resource();
     let cached = || answer::list(form, resource.list(listed));
-    if asked.sends_cached_json(form) {
+    if request.sends_cached_json(form) {
         return Ok(cached());
     }
-    match convert(asked, listed, form) {
+    match convert(request, listed, form) {
         // An item cannot be decoded, so return the cached bytes for the client to see.
         Err(_) if form.shape == ResponseShape::Object && resource.is_stored_version() => {
             Ok(cached())
@@ -50,14 +50,15 @@ pub(crate) fn answer(
 /// Decodes, converts and encodes the items one at a time, because a decoded object may take a
 /// hundred times the memory of its JSON.
 fn convert(
-    asked: &ResourceRequest<'_>,
+    request: &ResourceRequest<'_>,
     listed: &ListPage,
     form: ResponseForm,
-) -> Result<Answer, Status> {
-    let (resource, shaper) = (asked.resource(), Shaper::new(asked)?);
+) -> Result<HttpResponse, Status> {
+    let (resource, shaper) = (request.resource(), Shaper::new(request)?);
     let decoded = || {
         listed.items.iter().map(|item| {
-            serde_json::from_slice::<Value>(&resource.presented(item)).map_err(Status::internal)
+            serde_json::from_slice::<Value>(&resource.to_served_json(item))
+                .map_err(Status::internal)
         })
     };
     let mut metadata = metadata(listed);
@@ -82,11 +83,11 @@ fn convert(
             return Ok(answer::document(StatusCode::OK, form, &empty));
         }
     };
-    let mut answer = answer::typed(StatusCode::OK, form.content_type(), body);
-    if form.encoding == Encoding::Protobuf && asked.ask.annotations.is_some() {
-        answer.extensions_mut().insert(AuditedJson(print_json(&empty, key, items(), false)?));
+    let mut response = answer::typed(StatusCode::OK, form.content_type(), body);
+    if form.encoding == Encoding::Protobuf && request.info.annotations.is_some() {
+        response.extensions_mut().insert(AuditedJson(print_json(&empty, key, items(), false)?));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Serializes a list as YAML, with the non-empty `items` as its field `key`.
@@ -140,18 +141,18 @@ fn print_json(
 }
 
 /// Builds a protobuf list response from the encoded messages that the cache keeps.
-pub(super) async fn in_protobuf(
-    asked: &ResourceRequest<'_>,
+pub(super) async fn respond_in_protobuf(
+    request: &ResourceRequest<'_>,
     encoder: &CachedEncoder,
     listed: &ListPage,
     form: ResponseForm,
-) -> Result<Answer, Status> {
+) -> Result<HttpResponse, Status> {
     let bytes = encoder.list(&metadata(listed), &listed.items).await?;
-    let mut answer = answer::typed(StatusCode::OK, form.content_type(), bytes);
-    if asked.ask.annotations.is_some() && form.shape == ResponseShape::Object {
-        answer.extensions_mut().insert(AuditedJson(asked.resource().list(listed).whole()));
+    let mut response = answer::typed(StatusCode::OK, form.content_type(), bytes);
+    if request.info.annotations.is_some() && form.shape == ResponseShape::Object {
+        response.extensions_mut().insert(AuditedJson(request.resource().list(listed).into_bytes()));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 fn metadata(listed: &ListPage) -> Value {

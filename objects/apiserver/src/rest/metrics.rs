@@ -40,20 +40,20 @@ pub(crate) struct Labels {
 impl Labels {
     /// Returns the labels of a request. Unknown resources get empty labels, so that clients cannot
     /// create series.
-    pub(crate) fn of(asked: &Attributes) -> Self {
-        let Path::Resource(path) = &asked.path else {
+    pub(crate) fn of(attributes: &Attributes) -> Self {
+        let Path::Resource(path) = &attributes.path else {
             return Labels { verb: "GET", ..Labels::default() };
         };
-        let Some(facts) = &asked.facts else { return Labels::default() };
+        let Some(facts) = &attributes.facts else { return Labels::default() };
         let scope = match (path.name.is_some(), path.namespace.is_empty()) {
             (true, _) => "resource",
             (_, false) => "namespace",
             _ => "cluster",
         };
-        let connection = super::verbs::connects(path);
+        let connection = super::verbs::connection_subresource(path);
         let sub = connection.or(path.subresource.as_deref()).and_then(|it| facts.subresource(it));
         Labels {
-            verb: connection.map(|_| "CONNECT").or(asked.verb.map(verb)).unwrap_or_default(),
+            verb: connection.map(|_| "CONNECT").or(attributes.verb.map(verb)).unwrap_or_default(),
             group: facts.group.clone(),
             version: facts.version.clone(),
             resource: facts.plural.clone(),
@@ -126,7 +126,7 @@ impl ApiMetrics {
 
     /// Records a completed request. For a watch, the duration is the time until the response
     /// headers.
-    pub(crate) fn answered(&self, labels: Labels, code: StatusCode, took: Duration) {
+    pub(crate) fn record_request(&self, labels: Labels, code: StatusCode, took: Duration) {
         let Labels { verb, group, version, resource, subresource, scope } = labels;
         let values = [
             verb,
@@ -144,12 +144,12 @@ impl ApiMetrics {
     }
 
     /// Counts an open watch until the returned guard is dropped.
-    pub(crate) fn watch_begins(&self) -> GaugeGuard {
+    pub(crate) fn track_watch(&self) -> GaugeGuard {
         GaugeGuard::new(&self.watching)
     }
 
     /// Counts an open connection to a pod, service or node until the returned guard is dropped.
-    pub(crate) fn connection_begins(&self) -> GaugeGuard {
+    pub(crate) fn track_connection(&self) -> GaugeGuard {
         GaugeGuard::new(&self.connections)
     }
 

@@ -108,14 +108,14 @@ pub(crate) fn choose_among(
     }
     let mut clauses: Vec<Clause<'_>> = accept.split(',').filter_map(Clause::parse).collect();
     clauses.sort_by(|a, b| b.quality.total_cmp(&a.quality));
-    let mut refusal = NegotiationError::UnknownType;
+    let mut error = NegotiationError::UnknownType;
     for clause in &clauses {
         let encoding = match clause.media {
             "*/*" | JSON => Encoding::Json,
             YAML if !matches!(offer, Offer::Watch | Offer::Json) => Encoding::Yaml,
             PROTOBUF if offer != Offer::Json => Encoding::Protobuf,
             YAML if offer != Offer::Json => {
-                refusal = NegotiationError::UnknownShape;
+                error = NegotiationError::UnknownShape;
                 continue;
             }
             _ => continue,
@@ -126,14 +126,14 @@ pub(crate) fn choose_among(
             _ => true,
         };
         let Some(shape) = clause.shape(offer).filter(exists) else {
-            refusal = NegotiationError::UnknownShape;
+            error = NegotiationError::UnknownShape;
             continue;
         };
-        let asked = clause.parameter("pretty").map(|value| value == "1" || value == "true");
-        let pretty = asked.or(pretty).unwrap_or(false);
+        let requested = clause.parameter("pretty").map(|value| value == "1" || value == "true");
+        let pretty = requested.or(pretty).unwrap_or(false);
         return Ok(ResponseForm { encoding, shape, pretty });
     }
-    Err(refusal)
+    Err(error)
 }
 
 /// Returns whether to indent the response, based on `pretty` in the query or on an interactive user
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_clause_that_can_be_served_wins_by_quality() {
+    fn supported_accept_clause_with_the_highest_quality_wins() {
         let object = |encoding| Ok((encoding, ResponseShape::Object));
         let table = [
             ("", object(Encoding::Json)),
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn kubectl_and_the_metadata_client_get_their_shapes() {
+    fn kubectl_gets_a_table_and_the_metadata_client_gets_partial_metadata() {
         let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
         let shape = form(kubectl, Offer::Objects).map(|(_, shape)| shape);
         assert_eq!(shape, Ok(ResponseShape::Table("meta.k8s.io/v1")));
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn aggregated_discovery_is_served_in_its_last_version_alone() {
+    fn aggregated_discovery_is_served_only_in_v2() {
         let accept = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList;\
                       profile=nopeer,application/json";
         assert_eq!(form(accept, Offer::Discovery), Ok((Encoding::Json, ResponseShape::Discovery)));
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_is_never_yaml() {
+    fn watch_does_not_support_yaml() {
         assert_eq!(form("application/yaml", Offer::Watch), Err(NegotiationError::UnknownShape));
         assert_eq!(
             form("application/json;stream=watch", Offer::Watch),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn people_get_it_pretty() {
+    fn curl_gets_indented_output_unless_the_query_overrides_it() {
         assert_eq!(wants_pretty(None, "curl/8.5"), Some(true));
         assert_eq!(wants_pretty(None, "kubectl/v1.37.0"), None);
         assert_eq!(wants_pretty(Some("false"), "curl/8.5"), Some(false));

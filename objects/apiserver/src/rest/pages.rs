@@ -6,9 +6,9 @@ use http::{HeaderValue, Method, StatusCode};
 use schema::Value;
 use serde_json::json;
 
-use super::answer::{self, Answer};
+use super::answer::{self, HttpResponse};
 use super::discovery::{Discovery, TaggedDocument};
-use super::documents::OfOneMoment;
+use super::documents::DocumentSnapshot;
 use super::door::ApiState;
 use super::negotiate::{Offer, ResponseShape};
 use super::request_info::RequestInfo;
@@ -21,116 +21,118 @@ pub const KUBERNETES_VERSION: &str = "v1.37.0";
 
 /// Handles a request for a non-resource path. *Errors*: the request is rejected. An unknown path is
 /// not an error, but a plain 404 response.
-pub(crate) async fn answer(
-    door: &ApiState,
-    ask: &RequestInfo,
+pub(crate) async fn handle(
+    state: &ApiState,
+    info: &RequestInfo,
     segments: &[&str],
-) -> Result<Answer, Status> {
-    let documents = door.documents.now(&door.registry);
+) -> Result<HttpResponse, Status> {
+    let documents = state.documents.current(&state.registry);
     match segments {
-        ["healthz" | "livez" | "readyz"] => Ok(door.health.answer(segments[0], None, &ask.query)),
-        ["healthz" | "livez" | "readyz", check @ ..] => {
-            Ok(door.health.answer(segments[0], Some(&check.join("/")), &ask.query))
+        ["healthz" | "livez" | "readyz"] => {
+            Ok(state.health.respond(segments[0], None, &info.query))
         }
-        ["version"] => version(ask),
+        ["healthz" | "livez" | "readyz", check @ ..] => {
+            Ok(state.health.respond(segments[0], Some(&check.join("/")), &info.query))
+        }
+        ["version"] => version(info),
         [".well-known", "openid-configuration"] => {
-            let page = door.registry.issuer().and_then(|it| it.configuration(&door.address));
-            of_issuer(ask, "application/json", page)
+            let page = state.registry.issuer().and_then(|it| it.configuration(&state.address));
+            serve_issuer_document(info, "application/json", page)
         }
         ["openid", "v1", "jwks"] => {
-            let issuer = door.registry.issuer();
-            let keys = issuer.filter(|it| it.configuration(&door.address).is_some());
-            of_issuer(ask, "application/jwk-set+json", keys.map(Issuer::key_set))
+            let issuer = state.registry.issuer();
+            let keys = issuer.filter(|it| it.configuration(&state.address).is_some());
+            serve_issuer_document(info, "application/jwk-set+json", keys.map(Issuer::key_set))
         }
         ["metrics"] => {
-            let mut families = door.metrics.collect();
-            families.push(door.aggregator.metrics());
-            families.push(door.certificates.metrics());
-            families.extend(door.seats.fairness().iter().flat_map(|fairness| fairness.metrics()));
-            families.extend(door.audit.iter().flat_map(|log| log.metrics()));
-            families.extend(door.registry.plugin_metrics());
-            let page = metrics::encode(&families) + &door.health.metrics();
+            let mut families = state.metrics.collect();
+            families.push(state.aggregator.metrics());
+            families.push(state.certificates.metrics());
+            families.extend(state.seats.fairness().iter().flat_map(|fairness| fairness.metrics()));
+            families.extend(state.audit.iter().flat_map(|log| log.metrics()));
+            families.extend(state.registry.plugin_metrics());
+            let page = metrics::encode(&families) + &state.health.metrics();
             Ok(answer::typed(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(page)))
         }
-        [""] => paths(door, ask, documents.discovery()),
-        ["openapi", "v3", path @ ..] => open_api(ask, &documents, path),
-        ["openapi", "v2"] => open_api_v2(door, ask).await,
+        [""] => paths(state, info, documents.discovery()),
+        ["openapi", "v3", path @ ..] => open_api(info, &documents, path),
+        ["openapi", "v2"] => open_api_v2(state, info).await,
         ["api"] => {
             let discovery = documents.discovery();
-            let plain = || discovery.api_versions(&door.address);
-            aggregated(ask, Offer::CoreDiscovery, discovery.core(), plain)
+            let plain = || discovery.api_versions(&state.address);
+            aggregated(info, Offer::CoreDiscovery, discovery.core(), plain)
         }
         ["apis"] => {
             let discovery = documents.discovery();
-            aggregated(ask, Offer::Discovery, discovery.named(), || discovery.group_list())
+            aggregated(info, Offer::Discovery, discovery.named(), || discovery.group_list())
         }
-        ["apis", group] => plain(ask, documents.discovery().api_group(group)),
+        ["apis", group] => plain(info, documents.discovery().api_group(group)),
         ["api", version] => {
-            only_get(ask)?;
-            resources(ask, documents.discovery(), ("", version), true)
+            require_get(info)?;
+            resources(info, documents.discovery(), ("", version), true)
         }
         ["apis", group, version] => {
-            only_get(ask)?;
-            let is_built_in = door.registry.catalogue().is_built_in(group);
-            resources(ask, documents.discovery(), (group, version), is_built_in)
+            require_get(info)?;
+            let is_built_in = state.registry.catalogue().is_built_in(group);
+            resources(info, documents.discovery(), (group, version), is_built_in)
         }
         _ => Ok(answer::no_such_page()),
     }
 }
 
-fn only_get(ask: &RequestInfo) -> Result<(), Status> {
-    if ask.method == Method::GET { Ok(()) } else { Err(Status::method_not_allowed()) }
+fn require_get(info: &RequestInfo) -> Result<(), Status> {
+    if info.method == Method::GET { Ok(()) } else { Err(Status::method_not_allowed()) }
 }
 
 /// Serves an OIDC discovery document, which other parties use to verify service account tokens.
-fn of_issuer(
-    ask: &RequestInfo,
+fn serve_issuer_document(
+    info: &RequestInfo,
     media: &'static str,
     page: Option<Value>,
-) -> Result<Answer, Status> {
+) -> Result<HttpResponse, Status> {
     let Some(page) = page else { return Ok(answer::no_such_page()) };
-    only_get(ask)?;
-    let mut answer = answer::typed(StatusCode::OK, media, Bytes::from(page.to_string()));
+    require_get(info)?;
+    let mut response = answer::typed(StatusCode::OK, media, Bytes::from(page.to_string()));
     let fresh = HeaderValue::from_static("public, max-age=3600");
-    answer.headers_mut().insert(CACHE_CONTROL, fresh);
-    Ok(answer)
+    response.headers_mut().insert(CACHE_CONTROL, fresh);
+    Ok(response)
 }
 
-fn plain(ask: &RequestInfo, document: Option<Value>) -> Result<Answer, Status> {
-    let form = ask.form(Offer::Documents)?;
+fn plain(info: &RequestInfo, document: Option<Value>) -> Result<HttpResponse, Status> {
+    let form = info.form(Offer::Documents)?;
     let document = document.map(|document| answer::document(StatusCode::OK, form, &document));
     Ok(document.unwrap_or_else(answer::no_such_page))
 }
 
 fn resources(
-    ask: &RequestInfo,
+    info: &RequestInfo,
     discovery: &Discovery,
     (group, version): (&str, &str),
     is_built_in: bool,
-) -> Result<Answer, Status> {
+) -> Result<HttpResponse, Status> {
     let document = discovery.resource_list(group, version);
     if document.is_none() && discovery.has_group(group) && is_built_in {
         return Err(Status::no_such_path());
     }
-    plain(ask, document)
+    plain(info, document)
 }
 
 fn aggregated(
-    ask: &RequestInfo,
+    info: &RequestInfo,
     offer: Offer,
     tagged: &TaggedDocument,
     plain_document: impl Fn() -> Value,
-) -> Result<Answer, Status> {
-    let form = ask.form(offer)?;
+) -> Result<HttpResponse, Status> {
+    let form = info.form(offer)?;
     if form.shape != ResponseShape::Discovery {
-        return plain(ask, Some(plain_document()));
+        return plain(info, Some(plain_document()));
     }
-    let mut answer = if ask.header(IF_NONE_MATCH) == tagged.etag {
+    let mut response = if info.header(IF_NONE_MATCH) == tagged.etag {
         answer::typed(StatusCode::NOT_MODIFIED, "application/json", Bytes::new())
     } else {
         answer::json(StatusCode::OK, form, tagged.document.clone())
     };
-    let headers = answer.headers_mut();
+    let headers = response.headers_mut();
     // Compat: clients pick their decoder by these parameters.
     let content_type =
         format!("{};g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList", form.content_type());
@@ -139,12 +141,12 @@ fn aggregated(
     headers.insert(ETAG, HeaderValue::from_str(&tagged.etag).expect("quoted hexadecimal"));
     headers.insert(VARY, HeaderValue::from_static("Accept"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("public"));
-    Ok(answer)
+    Ok(response)
 }
 
-fn version(ask: &RequestInfo) -> Result<Answer, Status> {
-    only_get(ask)?;
-    let form = ask.form(Offer::Json)?;
+fn version(info: &RequestInfo) -> Result<HttpResponse, Status> {
+    require_get(info)?;
+    let form = info.form(Offer::Json)?;
     let document = json!({
         "major": "1",
         "minor": "37",
@@ -173,13 +175,17 @@ fn concat_platform() -> String {
     format!("{}/{machine}", std::env::consts::OS)
 }
 
-fn paths(door: &ApiState, ask: &RequestInfo, discovery: &Discovery) -> Result<Answer, Status> {
-    let form = ask.form(Offer::Documents)?;
+fn paths(
+    state: &ApiState,
+    info: &RequestInfo,
+    discovery: &Discovery,
+) -> Result<HttpResponse, Status> {
+    let form = info.form(Offer::Documents)?;
     let mut paths = discovery.paths();
-    paths.extend(door.health.paths());
+    paths.extend(state.health.paths());
     paths.extend(["/metrics", "/openapi/v3", "/openapi/v3/", "/version"].map(str::to_owned));
     paths.push("/openapi/v2".to_owned());
-    if door.registry.issuer().is_some_and(|it| it.configuration(&door.address).is_some()) {
+    if state.registry.issuer().is_some_and(|it| it.configuration(&state.address).is_some()) {
         let pages = ["/.well-known/openid-configuration", "/openid/v1/jwks"];
         paths.extend(pages.map(str::to_owned));
     }
@@ -188,24 +194,28 @@ fn paths(door: &ApiState, ask: &RequestInfo, discovery: &Discovery) -> Result<An
 }
 
 /// Serves the legacy OpenAPI v2 document, which client-go requests in protobuf.
-async fn open_api_v2(door: &ApiState, ask: &RequestInfo) -> Result<Answer, Status> {
+async fn open_api_v2(state: &ApiState, info: &RequestInfo) -> Result<HttpResponse, Status> {
     const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
-    let in_protobuf = ask.header(ACCEPT).contains("proto-openapi.spec.v2");
-    let (bytes, hash) = door.documents.open_api_v2(&door.registry, in_protobuf).await?;
+    let in_protobuf = info.header(ACCEPT).contains("proto-openapi.spec.v2");
+    let (bytes, hash) = state.documents.open_api_v2(&state.registry, in_protobuf).await?;
     let (media, etag) = match in_protobuf {
         true => (PROTOBUF, format!("\"{hash}-protobuf\"")),
         false => ("application/json", format!("\"{hash}\"")),
     };
-    let mut answer = match ask.header(IF_NONE_MATCH) == etag {
+    let mut response = match info.header(IF_NONE_MATCH) == etag {
         true => answer::typed(StatusCode::NOT_MODIFIED, media, Bytes::new()),
         false => answer::typed(StatusCode::OK, media, bytes),
     };
-    answer::header(&mut answer, ETAG, &etag);
-    answer.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
-    Ok(answer)
+    answer::header(&mut response, ETAG, &etag);
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+    Ok(response)
 }
 
-fn open_api(ask: &RequestInfo, served: &OfOneMoment, path: &[&str]) -> Result<Answer, Status> {
+fn open_api(
+    info: &RequestInfo,
+    served: &DocumentSnapshot,
+    path: &[&str],
+) -> Result<HttpResponse, Status> {
     if path.iter().all(|segment| segment.is_empty()) {
         let index = served.open_api_index();
         // Compat: the index is JSON, but is served as `text/plain`.
@@ -214,13 +224,13 @@ fn open_api(ask: &RequestInfo, served: &OfOneMoment, path: &[&str]) -> Result<An
     let Some(document) = served.open_api().document(&path.join("/")) else {
         return Ok(answer::bare(StatusCode::NOT_FOUND));
     };
-    let wants_protobuf = ask.header(ACCEPT).contains("proto-openapi.spec.v3");
+    let wants_protobuf = info.header(ACCEPT).contains("proto-openapi.spec.v3");
     let etag = format!("\"{}\"", document.hash);
-    let asked = ask.query.first("hash");
-    let stale = asked.is_some_and(|hash| hash != document.hash);
-    let mut answer = if stale {
+    let requested_hash = info.query.first("hash");
+    let stale = requested_hash.is_some_and(|hash| hash != document.hash);
+    let mut response = if stale {
         answer::typed(StatusCode::MOVED_PERMANENTLY, "application/json", Bytes::new())
-    } else if ask.header(IF_NONE_MATCH) == etag {
+    } else if info.header(IF_NONE_MATCH) == etag {
         answer::typed(StatusCode::NOT_MODIFIED, "application/json", Bytes::new())
     } else if wants_protobuf {
         let media = "application/com.github.proto-openapi.spec.v3.v1.0+protobuf";
@@ -230,11 +240,11 @@ fn open_api(ask: &RequestInfo, served: &OfOneMoment, path: &[&str]) -> Result<An
         answer::typed(StatusCode::OK, "application/json", document.bytes)
     };
     if stale {
-        answer::header(&mut answer, LOCATION, &document.url);
-    } else if asked.is_some() {
-        answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
+        answer::header(&mut response, LOCATION, &document.url);
+    } else if requested_hash.is_some() {
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
     }
-    answer::header(&mut answer, ETAG, &etag);
-    answer.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
-    Ok(answer)
+    answer::header(&mut response, ETAG, &etag);
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+    Ok(response)
 }

@@ -55,11 +55,11 @@ pub(super) fn list(
 }
 
 /// Wraps an encoded object in a length-prefixed watch event.
-pub(super) fn event(word: &str, object: &[u8]) -> Bytes {
-    let length = field_bytes(word.len()) + field_bytes(field_bytes(object.len()));
+pub(super) fn event(event_type: &str, object: &[u8]) -> Bytes {
+    let length = field_bytes(event_type.len()) + field_bytes(field_bytes(object.len()));
     let mut out = Vec::with_capacity(LENGTH_BYTES + length);
     out.extend(u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
-    put_field(&mut out, 1, word.as_bytes());
+    put_field(&mut out, 1, event_type.as_bytes());
     put_length(&mut out, 2, field_bytes(object.len()));
     put_field(&mut out, 1, object);
     out.into()
@@ -77,11 +77,11 @@ impl CachedEncoder {
     /// Creates an encoder for a list or for single objects. Returns `None` if the cached encoding
     /// does not match the requested format.
     pub(super) fn new(
-        asked: &ResourceRequest<'_>,
+        request: &ResourceRequest<'_>,
         form: ResponseForm,
         is_list: bool,
     ) -> Option<Self> {
-        let resource = &asked.target.resource;
+        let resource = &request.target.resource;
         if form.encoding != Encoding::Protobuf || !resource.is_stored_version() {
             return None;
         }
@@ -96,7 +96,7 @@ impl CachedEncoder {
             _ => return None,
         };
         let kind = if is_list { format!("{kind}List") } else { kind.to_owned() };
-        let (resource, shaper) = (Arc::clone(resource), Shaper::new(asked).ok()?);
+        let (resource, shaper) = (Arc::clone(resource), Shaper::new(request).ok()?);
         Some(Self { resource, shaper, part, head: TypeHead { api_version, kind } })
     }
 

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_as_the_real_one_reads_them() {
+    fn query_values_are_parsed_like_kube_apiserver() {
         let query = Query::parse(Some("watch=foo&limit=5&a=x%20y+z&dryRun=All&dryRun=b&f=0&e="));
         assert_eq!(query.flag("watch"), Some(true));
         assert_eq!(query.flag("f"), Some(false));

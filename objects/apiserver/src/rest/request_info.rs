@@ -63,8 +63,8 @@ impl RequestInfo {
         };
         let attributes = Attributes::new(user, &head.method, path, selected, &find);
         let peer = head.extensions.get::<Peer>().map(|peer| peer.0);
-        let is_meant = || header(&head.headers, CONNECTION).to_lowercase().contains("upgrade");
-        let upgrade = head.extensions.get::<OnUpgrade>().filter(|_| is_meant()).cloned();
+        let wants_upgrade = || header(&head.headers, CONNECTION).to_lowercase().contains("upgrade");
+        let upgrade = head.extensions.get::<OnUpgrade>().filter(|_| wants_upgrade()).cloned();
         let request::Parts { method, headers, uri, .. } = head;
         Ok(RequestInfo {
             attributes,
@@ -86,7 +86,8 @@ impl RequestInfo {
     /// Returns whether the request opens a streaming connection to an object, which has no time
     /// limit.
     pub(crate) fn is_connection(&self) -> bool {
-        matches!(&self.attributes.path, Path::Resource(path) if verbs::connects(path).is_some())
+        matches!(&self.attributes.path,
+            Path::Resource(path) if verbs::connection_subresource(path).is_some())
     }
 
     /// Returns whether the request's method may modify data.
@@ -106,7 +107,7 @@ impl RequestInfo {
 
     /// Negotiates the response format. *Errors*: 406, with kube-apiserver's message.
     pub(crate) fn form(&self, offer: Offer) -> Result<ResponseForm, Status> {
-        self.choose(offer, true).map_err(|refusal| no_form(refusal, offer))
+        self.choose(offer, true).map_err(|error| not_acceptable(error, offer))
     }
 
     /// Negotiates like `form`, but returns the reason for a failure. `has_messages` is true only
@@ -120,8 +121,8 @@ impl RequestInfo {
     }
 
     /// Returns the format for an error response: the requested format if possible, otherwise JSON.
-    pub(crate) fn refusal_form(&self) -> ResponseForm {
-        refusal_form(&self.headers, self.query.first("pretty"))
+    pub(crate) fn error_form(&self) -> ResponseForm {
+        error_form(&self.headers, self.query.first("pretty"))
     }
 
     fn pretty(&self) -> Option<bool> {
@@ -135,7 +136,7 @@ pub(super) fn is_write(method: &Method) -> bool {
 }
 
 /// Returns the format for an error response, for use before the request has been parsed.
-pub(crate) fn refusal_form(headers: &HeaderMap, pretty: Option<&str>) -> ResponseForm {
+pub(crate) fn error_form(headers: &HeaderMap, pretty: Option<&str>) -> ResponseForm {
     let pretty = negotiate::wants_pretty(pretty, header(headers, USER_AGENT));
     let plain = ResponseForm { pretty: pretty.unwrap_or(false), ..ResponseForm::PLAIN };
     let form = negotiate::choose(header(headers, ACCEPT), Offer::Documents, pretty);
@@ -149,13 +150,13 @@ pub(crate) fn header(headers: &HeaderMap, name: http::HeaderName) -> &str {
 }
 
 /// Builds the 406 error for a failed negotiation, with kube-apiserver's message.
-pub(crate) fn no_form(refusal: NegotiationError, offer: Offer) -> Status {
+pub(crate) fn not_acceptable(error: NegotiationError, offer: Offer) -> Status {
     let mut types = match offer {
         Offer::Json => "application/json".to_owned(),
         Offer::Watch => format!("{OBJECT_TYPES}, {WATCH_TYPES}"),
         _ => OBJECT_TYPES.to_owned(),
     };
-    match refusal {
+    match error {
         // Compat: a different component of kube-apiserver returns this error, with a different
         // message.
         NegotiationError::UnknownType if offer != Offer::Discovery => {

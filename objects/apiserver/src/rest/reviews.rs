@@ -26,7 +26,7 @@ pub(crate) fn is_review(group: &str, plural: &str) -> bool {
 }
 
 /// Evaluates a review and returns the same object with its status filled in.
-pub(crate) fn answer(
+pub(crate) fn evaluate(
     authorizers: &Authorizers,
     user: &User,
     plural: &str,
@@ -48,12 +48,12 @@ pub(crate) fn answer(
             access_reviews::rules(authorizers, user, &namespace)
         }
         "selfsubjectaccessreviews" => {
-            access_reviews::answer(authorizers, ReviewSubject::Asker(user), &review)?
+            access_reviews::evaluate(authorizers, ReviewSubject::Caller(user), &review)?
         }
         "localsubjectaccessreviews" => {
-            access_reviews::answer(authorizers, ReviewSubject::NamedIn(namespace), &review)?
+            access_reviews::evaluate(authorizers, ReviewSubject::NamedIn(namespace), &review)?
         }
-        _ => access_reviews::answer(authorizers, ReviewSubject::Named, &review)?,
+        _ => access_reviews::evaluate(authorizers, ReviewSubject::Named, &review)?,
     };
     Ok(review)
 }

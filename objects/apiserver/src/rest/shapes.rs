@@ -9,7 +9,7 @@ use schema::Value;
 use schema::types::ResourceFacts;
 use serde_json::json;
 
-use super::answer::{self, Answer};
+use super::answer::{self, HttpResponse};
 use super::negotiate::{ResponseForm, ResponseShape};
 use super::verbs::ResourceRequest;
 use crate::registry::{CustomRules, Kinds};
@@ -32,23 +32,24 @@ pub(crate) struct Shaper {
 
 impl Shaper {
     /// Creates the converter for a request. *Errors*: `includeObject` has an unknown value.
-    pub(crate) fn new(asked: &ResourceRequest<'_>) -> Result<Self, Status> {
-        let include = asked.ask.query.first("includeObject").unwrap_or_default();
+    pub(crate) fn new(request: &ResourceRequest<'_>) -> Result<Self, Status> {
+        let include = request.info.query.first("includeObject").unwrap_or_default();
         let include = IncludeObject::parse(include).map_err(Status::bad_request)?;
-        let internal_annotation = asked.resource().rule.internal_annotation.map(|(name, _)| name);
-        let kinds = asked.door.registry.kinds();
-        let facts = Arc::clone(&asked.resource().facts);
-        let (list_kind, custom) = (asked.resource().list_kind(), asked.resource().custom.clone());
+        let internal_annotation = request.resource().rule.internal_annotation.map(|(name, _)| name);
+        let kinds = request.state.registry.kinds();
+        let facts = Arc::clone(&request.resource().facts);
+        let (list_kind, custom) =
+            (request.resource().list_kind(), request.resource().custom.clone());
         Ok(Shaper { kinds, facts, list_kind, custom, internal_annotation, include })
     }
 
     /// Builds the response for a single object.
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         &self,
         code: StatusCode,
         bytes: Bytes,
         form: ResponseForm,
-    ) -> Result<Answer, Status> {
+    ) -> Result<HttpResponse, Status> {
         if form.shape == ResponseShape::Object || form.shape == ResponseShape::Discovery {
             return Ok(answer::json(code, form, bytes));
         }
@@ -75,10 +76,10 @@ impl Shaper {
                 Ok(self.table(printer, [value], &value["metadata"], version, headers))
             }
             ResponseShape::Metadata(version) => {
-                Ok(versioned(tables::partial_object(value), version))
+                Ok(with_api_version(tables::partial_object(value), version))
             }
             ResponseShape::MetadataList(_) => {
-                Err(self.wrong("PartialObjectMetadataList", "not a list", ""))
+                Err(self.shape_mismatch("PartialObjectMetadataList", "not a list", ""))
             }
         }
     }
@@ -101,12 +102,12 @@ impl Shaper {
                 Ok(self.table(printer, items, metadata, version, Headers::Shown))
             }
             ResponseShape::Metadata(_) => {
-                Err(self.wrong("PartialObjectMetadata", "a list", "List"))
+                Err(self.shape_mismatch("PartialObjectMetadata", "a list", "List"))
             }
             ResponseShape::MetadataList(version) => {
                 let items = internal(items);
                 let items = items.iter().map(|item| &**item);
-                Ok(versioned(tables::partial_object_list(items, metadata), version))
+                Ok(with_api_version(tables::partial_object_list(items, metadata), version))
             }
             ResponseShape::Object | ResponseShape::Discovery => Ok(json!({
                 "kind": self.list_kind,
@@ -210,12 +211,15 @@ impl Shaper {
         headers: Headers,
     ) -> Value {
         let now = jiff::Timestamp::now();
-        versioned(tables::table(printer, items, metadata, self.include, headers, now), version)
+        with_api_version(
+            tables::table(printer, items, metadata, self.include, headers, now),
+            version,
+        )
     }
 
     /// Builds the 406 error for a representation that does not fit the object. Compat: the message
     /// names kube-apiserver's internal Go type.
-    fn wrong(&self, shape: &str, is: &str, suffix: &str) -> Status {
+    fn shape_mismatch(&self, shape: &str, is: &str, suffix: &str) -> Status {
         let group = self.facts.group.split('.').next().filter(|group| !group.is_empty());
         let message = format!(
             "you requested {shape}, but the requested object is {is} (*{}.{}{suffix})",
@@ -227,7 +231,7 @@ impl Shaper {
 }
 
 /// Sets the `meta.k8s.io` version on a document and on the objects in its rows.
-fn versioned(mut document: Value, version: &'static str) -> Value {
+fn with_api_version(mut document: Value, version: &'static str) -> Value {
     document["apiVersion"] = version.into();
     let rows = document.get_mut("rows").and_then(Value::as_array_mut);
     for row in rows.into_iter().flatten() {

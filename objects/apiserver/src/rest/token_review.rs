@@ -10,14 +10,14 @@ use super::door::ApiState;
 use crate::status::Status;
 
 /// Evaluates a TokenReview and returns the same object with its status filled in.
-pub(crate) async fn answer(door: &ApiState, mut review: Value) -> Result<Value, Status> {
+pub(crate) async fn evaluate(state: &ApiState, mut review: Value) -> Result<Value, Status> {
     let token = review["spec"]["token"].as_str().unwrap_or_default();
     if token.is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication"));
     }
     let audiences = review["spec"]["audiences"].as_array().into_iter().flatten();
     let audiences: Vec<String> = audiences.filter_map(Value::as_str).map(str::to_owned).collect();
-    let status = match door.authenticator.token(token, &audiences).await {
+    let status = match state.authenticator.token(token, &audiences).await {
         Ok(owner) => json!({
             "authenticated": true,
             "user": owner.user.to_json(),

@@ -11,7 +11,7 @@ use http::header::USER_AGENT;
 use schema::types::ResourceFacts;
 use serde_json::json;
 
-use super::answer::{self, Answer};
+use super::answer::{self, HttpResponse};
 use super::body::{self, Media};
 use super::door::ApiState;
 use super::negotiate::{Encoding, NegotiationError, Offer, ResponseForm, ResponseShape};
@@ -21,7 +21,7 @@ use super::shapes::Shaper;
 use super::warnings::{warn, warn_of_version};
 use super::{lists, reviews, token_review, watches};
 use crate::access::Verb;
-use crate::access::path::{ResourcePath, why_no_segment};
+use crate::access::path::{ResourcePath, path_segment_error};
 use crate::cache::ListPage;
 use crate::registry::options;
 use crate::registry::{
@@ -31,48 +31,50 @@ use crate::registry::{
 use crate::status::{Reason, Status};
 
 /// Handles a request for a resource.
-pub(crate) async fn answer<B>(
-    door: &Arc<ApiState>,
-    ask: &RequestInfo,
+pub(crate) async fn handle<B>(
+    state: &Arc<ApiState>,
+    info: &RequestInfo,
     path: &ResourcePath,
     body: B,
-) -> Result<Answer, Status>
+) -> Result<HttpResponse, Status>
 where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let Some(facts) = ask.attributes.facts.as_deref() else {
-        return no_such_resource(door, path);
+    let Some(facts) = info.attributes.facts.as_deref() else {
+        return no_such_resource(state, path);
     };
-    let verb = ask.attributes.verb.ok_or_else(Status::method_not_allowed)?;
+    let verb = info.attributes.verb.ok_or_else(Status::method_not_allowed)?;
     check_names(path)?;
     // Reject a write with a malformed query. kube-apiserver continues without the bad parameter,
     // which may be `dryRun` or a deletion's selector.
-    if ask.writes() {
-        ask.query.check_complete()?;
+    if info.writes() {
+        info.query.check_complete()?;
     }
-    let named = ResourceRoute { facts, path };
-    let mut answer = match dispatched(door, ask, &named, verb, body).await {
-        Ok(answer) => answer,
-        Err(VerbRefusal::ByRouter(status)) => return Err(status),
-        Err(VerbRefusal::ByResource(status)) => answer::refusal(&status, ask.refusal_form()),
+    let route = ResourceRoute { facts, path };
+    let mut response = match dispatch(state, info, &route, verb, body).await {
+        Ok(response) => response,
+        Err(VerbRejection::ByRouter(status)) => return Err(status),
+        Err(VerbRejection::ByResource(status)) => answer::from_status(&status, info.error_form()),
     };
     // Compat: every response for a deprecated version carries the warning.
-    let row = door.registry.resource(&facts.group, &facts.version, &facts.plural);
-    if let Some(row) = row {
-        warn_of_version(&mut answer, &row);
+    let resource = state.registry.resource(&facts.group, &facts.version, &facts.plural);
+    if let Some(resource) = resource {
+        warn_of_version(&mut response, &resource);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Builds the 404 for an unknown resource. Compat: an unknown path in a custom group gets the plain
 /// 404 page, as from apiextensions-apiserver.
-fn no_such_resource(door: &ApiState, path: &ResourcePath) -> Result<Answer, Status> {
-    let catalogue = door.registry.catalogue();
-    let row = catalogue.resource(&path.group, &path.version, &path.resource);
-    if let (Some(row), Some(_)) = (row.filter(|row| row.custom.is_some()), &path.subresource) {
+fn no_such_resource(state: &ApiState, path: &ResourcePath) -> Result<HttpResponse, Status> {
+    let catalogue = state.registry.catalogue();
+    let resource = catalogue.resource(&path.group, &path.version, &path.resource);
+    if let (Some(resource), Some(_)) =
+        (resource.filter(|resource| resource.custom.is_some()), &path.subresource)
+    {
         let name = path.name.as_deref().unwrap_or_default();
-        return Err(Status::not_found(row.group(), row.plural(), name));
+        return Err(Status::not_found(resource.group(), resource.plural(), name));
     }
     if catalogue.is_built_in(&path.group) {
         return Err(Status::no_such_path());
@@ -87,88 +89,88 @@ struct ResourceRoute<'a> {
 }
 
 /// The rejection of a request, by the layer that rejected it.
-enum VerbRefusal {
+enum VerbRejection {
     /// A rejection before the request reaches the resource. Compat: an unknown media type is
     /// rejected here, so the response has no deprecation warning.
     ByRouter(Status),
     ByResource(Status),
 }
 
-impl From<Status> for VerbRefusal {
+impl From<Status> for VerbRejection {
     fn from(status: Status) -> Self {
-        VerbRefusal::ByResource(status)
+        VerbRejection::ByResource(status)
     }
 }
 
-async fn dispatched<B>(
-    door: &Arc<ApiState>,
-    ask: &RequestInfo,
-    named: &ResourceRoute<'_>,
+async fn dispatch<B>(
+    state: &Arc<ApiState>,
+    info: &RequestInfo,
+    route: &ResourceRoute<'_>,
     verb: Verb,
     body: B,
-) -> Result<Answer, VerbRefusal>
+) -> Result<HttpResponse, VerbRejection>
 where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let path = named.path;
+    let path = route.path;
     let offer = if verb == Verb::Watch { Offer::Watch } else { Offer::Objects };
-    let form = form_for(door, ask, path, offer)?;
+    let form = form_for(state, info, path, offer)?;
     if verb == Verb::Watch {
-        return Ok(watches::answer(door, ask, &asked(door, ask, named)?, form).await?);
+        return Ok(watches::handle(state, info, &build_request(state, info, route)?, form).await?);
     }
-    let facts = named.facts;
+    let facts = route.facts;
     if verb == Verb::Create && reviews::is_review(&facts.group, &facts.plural) {
         // A review has no Table representation, so use the client's next accepted format.
         let form = match form.shape {
-            ResponseShape::Table(_) => form_for(door, ask, path, Offer::Documents)?,
+            ResponseShape::Table(_) => form_for(state, info, path, Offer::Documents)?,
             _ => form,
         };
-        return Ok(Box::pin(review(door, ask, named, body, form)).await?);
+        return Ok(Box::pin(review(state, info, route, body, form)).await?);
     }
     if facts.plural == "componentstatuses" && facts.group.is_empty() {
-        return Ok(component_statuses(door, path, form)?);
+        return Ok(component_statuses(state, path, form)?);
     }
-    let asked = asked(door, ask, named)?;
+    let request = build_request(state, info, route)?;
     if verb == Verb::Patch {
-        let kind = patch_kind(ask).ok_or_else(|| VerbRefusal::ByRouter(unknown_patch()))?;
-        return Ok(asked.patch(kind, body, form).await?);
+        let kind = patch_kind(info).ok_or_else(|| VerbRejection::ByRouter(unknown_patch()))?;
+        return Ok(request.patch(kind, body, form).await?);
     }
-    Ok(asked.answer(verb, body, form).await?)
+    Ok(request.handle(verb, body, form).await?)
 }
 
 /// Negotiates the response format. Custom resources have no protobuf encoding.
 fn form_for(
-    door: &ApiState,
-    ask: &RequestInfo,
+    state: &ApiState,
+    info: &RequestInfo,
     path: &ResourcePath,
     offer: Offer,
-) -> Result<ResponseForm, VerbRefusal> {
+) -> Result<ResponseForm, VerbRejection> {
     let is_custom = || {
-        let row = door.registry.resource(&path.group, &path.version, &path.resource);
-        row.is_some_and(|row| row.custom.is_some())
+        let resource = state.registry.resource(&path.group, &path.version, &path.resource);
+        resource.is_some_and(|resource| resource.custom.is_some())
     };
-    let choose = |offer| match ask.choose(offer, true) {
-        Ok(form) if form.encoding == Encoding::Protobuf && is_custom() => ask.choose(offer, false),
+    let choose = |offer| match info.choose(offer, true) {
+        Ok(form) if form.encoding == Encoding::Protobuf && is_custom() => info.choose(offer, false),
         form => form,
     };
-    choose(offer).map_err(|refusal| match refusal {
+    choose(offer).map_err(|error| match error {
         NegotiationError::UnknownType => {
-            VerbRefusal::ByRouter(request_info::no_form(refusal, offer))
+            VerbRejection::ByRouter(request_info::not_acceptable(error, offer))
         }
         // Compat: a watch is first negotiated like a list, and fails with the list's error, before
         // streaming formats are considered.
         NegotiationError::UnknownShape => {
             let offer = choose(Offer::Objects).map_or(Offer::Objects, |_| offer);
-            VerbRefusal::ByResource(request_info::no_form(refusal, offer))
+            VerbRejection::ByResource(request_info::not_acceptable(error, offer))
         }
     })
 }
 
 /// Returns the patch type for the request's media type.
-fn patch_kind(ask: &RequestInfo) -> Option<PatchKind> {
-    let media = body::media_type(ask.content_type());
-    let kind = media.as_deref().and_then(PatchKind::of_media_type);
+fn patch_kind(info: &RequestInfo) -> Option<PatchKind> {
+    let media = body::media_type(info.content_type());
+    let kind = media.as_deref().and_then(PatchKind::from_media_type);
     kind.filter(|kind| *kind != PatchKind::ApplyCbor)
 }
 
@@ -179,19 +181,21 @@ fn unknown_patch() -> Status {
 }
 
 /// Returns the subresource's name if it opens a connection to a node or pod.
-pub(crate) fn connects(path: &ResourcePath) -> Option<&str> {
+pub(crate) fn connection_subresource(path: &ResourcePath) -> Option<&str> {
     let first = path.subresource.as_deref()?.split('/').next()?;
     ["proxy", "exec", "attach", "portforward", "log"].into_iter().find(|name| *name == first)
 }
 
 /// Validates the name and namespace in a path. *Errors*: 400 if either is not a valid path segment.
 pub(crate) fn check_names(path: &ResourcePath) -> Result<(), Status> {
-    if let Some((name, why)) = path.name.as_deref().and_then(|n| Some((n, why_no_segment(n)?))) {
-        return Err(Status::bad_request(format!("Name parameter invalid: {name:?}: {why}")));
+    if let Some((name, reason)) =
+        path.name.as_deref().and_then(|n| Some((n, path_segment_error(n)?)))
+    {
+        return Err(Status::bad_request(format!("Name parameter invalid: {name:?}: {reason}")));
     }
-    if let Some(why) = why_no_segment(&path.namespace) {
+    if let Some(reason) = path_segment_error(&path.namespace) {
         let namespace = &path.namespace;
-        let text = format!("Namespace parameter invalid: {namespace:?}: {why}");
+        let text = format!("Namespace parameter invalid: {namespace:?}: {reason}");
         return Err(Status::bad_request(text));
     }
     Ok(())
@@ -199,19 +203,19 @@ pub(crate) fn check_names(path: &ResourcePath) -> Result<(), Status> {
 
 /// A resource request with its context and target, ready to be passed to its verb.
 pub(crate) struct ResourceRequest<'a> {
-    pub(crate) door: &'a Arc<ApiState>,
-    pub(crate) ask: &'a RequestInfo,
+    pub(crate) state: &'a Arc<ApiState>,
+    pub(crate) info: &'a RequestInfo,
     pub(crate) context: RequestContext,
     pub(crate) target: Target,
 }
 
-fn asked<'a>(
-    door: &'a Arc<ApiState>,
-    ask: &'a RequestInfo,
-    named: &ResourceRoute<'_>,
+fn build_request<'a>(
+    state: &'a Arc<ApiState>,
+    info: &'a RequestInfo,
+    route: &ResourceRoute<'_>,
 ) -> Result<ResourceRequest<'a>, Status> {
-    let (facts, path) = (named.facts, named.path);
-    let resource = door.registry.resource(&facts.group, &facts.version, &facts.plural);
+    let (facts, path) = (route.facts, route.path);
+    let resource = state.registry.resource(&facts.group, &facts.version, &facts.plural);
     let resource = resource.ok_or_else(Status::no_such_path)?;
     let target = Target {
         resource,
@@ -219,17 +223,17 @@ fn asked<'a>(
         name: path.name.clone().unwrap_or_default(),
         subresource: path.subresource.clone(),
     };
-    Ok(ResourceRequest { door, ask, context: context(door, ask), target })
+    Ok(ResourceRequest { state, info, context: context(state, info), target })
 }
 
-pub(crate) fn context(door: &ApiState, ask: &RequestInfo) -> RequestContext {
+pub(crate) fn context(state: &ApiState, info: &RequestInfo) -> RequestContext {
     RequestContext {
-        user: Arc::clone(&ask.attributes.user),
-        user_agent: ask.header(USER_AGENT).to_owned(),
-        verb: ask.attributes.action().verb.to_owned(),
-        authorizers: Some(Arc::clone(&door.authorizers)),
-        annotations: ask.annotations.clone(),
-        options: Arc::new(options::shown_write(ask.query.pairs())),
+        user: Arc::clone(&info.attributes.user),
+        user_agent: info.header(USER_AGENT).to_owned(),
+        verb: info.attributes.action().verb.to_owned(),
+        authorizers: Some(Arc::clone(&state.authorizers)),
+        annotations: info.annotations.clone(),
+        options: Arc::new(options::write_options_json(info.query.pairs())),
         ..RequestContext::default()
     }
 }
@@ -240,16 +244,20 @@ impl ResourceRequest<'_> {
         &self.target.resource
     }
 
-    async fn answer<B>(&self, verb: Verb, body: B, form: ResponseForm) -> Result<Answer, Status>
+    async fn handle<B>(
+        &self,
+        verb: Verb,
+        body: B,
+        form: ResponseForm,
+    ) -> Result<HttpResponse, Status>
     where
         B: http_body::Body<Data = Bytes> + Send,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let pairs = self.ask.query.pairs();
-        let registry = &self.door.registry;
+        let pairs = self.info.query.pairs();
+        let registry = &self.state.registry;
         let (context, target) = (&self.context, &self.target);
-        // The futures of writes are large, so they are boxed to keep every caller from copying
-        // them.
+        // The futures of writes are large, so they are boxed and callers do not copy them.
         match verb {
             // Watch and patch requests have their own handlers.
             Verb::Watch | Verb::Patch => Err(Status::method_not_allowed()),
@@ -262,7 +270,9 @@ impl ResourceRequest<'_> {
                     // large-request budget.
                     registry.wait_for_version(target, &options).await?;
                 }
-                let get = async { self.one(registry.get(context, target, &options).await?, form) };
+                let get = async {
+                    self.respond_with_object(registry.get(context, target, &options).await?, form)
+                };
                 self.run(bytes, get).await
             }
             Verb::Create => {
@@ -270,9 +280,9 @@ impl ResourceRequest<'_> {
                 let bytes = body::read(body).await?;
                 let create = Box::pin(async {
                     let input = self.input(&bytes)?;
-                    let said = field_warnings(&input, options.field_validation);
+                    let warnings = field_warnings(&input, options.field_validation);
                     let outcome = registry.create(context, target, input, &options).await;
-                    self.written(outcome, &said, form)
+                    self.write_response(outcome, &warnings, form)
                 });
                 self.run_write(&bytes, create).await
             }
@@ -281,9 +291,9 @@ impl ResourceRequest<'_> {
                 let bytes = body::read(body).await?;
                 let update = Box::pin(async {
                     let input = self.input(&bytes)?;
-                    let said = field_warnings(&input, options.field_validation);
+                    let warnings = field_warnings(&input, options.field_validation);
                     let outcome = registry.update(context, target, input, &options).await;
-                    self.written(outcome, &said, form)
+                    self.write_response(outcome, &warnings, form)
                 });
                 self.run_write(&bytes, update).await
             }
@@ -291,8 +301,9 @@ impl ResourceRequest<'_> {
                 let bytes = body::read(body).await?;
                 let delete = Box::pin(async {
                     let (options, context) = self.delete_options(&bytes)?;
-                    let said = self.said_of_delete(&options);
-                    self.written(registry.delete(&context, target, &options).await, &said, form)
+                    let warnings = self.delete_warnings(&options);
+                    let outcome = registry.delete(&context, target, &options).await;
+                    self.write_response(outcome, &warnings, form)
                 });
                 self.run_write(&bytes, delete).await
             }
@@ -303,11 +314,11 @@ impl ResourceRequest<'_> {
         }
     }
 
-    async fn list(&self, form: ResponseForm) -> Result<Answer, Status> {
-        let mut options = ListOptions::from_query(self.ask.query.pairs())?;
+    async fn list(&self, form: ResponseForm) -> Result<HttpResponse, Status> {
+        let mut options = ListOptions::from_query(self.info.query.pairs())?;
         options.is_metadata_only = form.is_metadata_only();
         let selectors = options.label_selector.len() + options.field_selector.len();
-        let listing = self.door.registry.list(&self.context, &self.target, &options);
+        let listing = self.state.registry.list(&self.context, &self.target, &options);
         let listed = self.run(selectors, listing).await?;
         self.respond_with_list(&listed, form).await
     }
@@ -317,27 +328,27 @@ impl ResourceRequest<'_> {
         list: &ListOptions,
         body: &[u8],
         form: ResponseForm,
-    ) -> Result<Answer, Status> {
-        let registry = &self.door.registry;
+    ) -> Result<HttpResponse, Status> {
+        let registry = &self.state.registry;
         // Objects are decoded one at a time, so the largest one decides the cost.
         let largest = match self.resource().facts.has_verb("watch") {
             true => registry.cache(self.resource()).largest_bytes(self.target.scope()),
             false => 0,
         };
-        let sent = body::expanded_bytes(self.ask.content_type(), body);
+        let sent = body::expanded_bytes(self.info.content_type(), body);
         let selectors = list.label_selector.len() + list.field_selector.len();
         let delete = async {
             let (options, context) = self.delete_options(body)?;
             let deleted = registry.delete_collection(&context, &self.target, &options, list).await;
-            Ok::<_, Status>((deleted, self.said_of_delete(&options)))
+            Ok::<_, Status>((deleted, self.delete_warnings(&options)))
         };
         match self.run(sent + selectors + largest, delete).await? {
             (Ok(deleted), warnings) => {
-                let mut answer = self.respond_with_list(&deleted, form).await?;
-                warn(&mut answer, &warnings);
-                Ok(answer)
+                let mut response = self.respond_with_list(&deleted, form).await?;
+                warn(&mut response, &warnings);
+                Ok(response)
             }
-            (Err(status), warnings) => self.written(Err(status), &warnings, form),
+            (Err(status), warnings) => self.write_response(Err(status), &warnings, form),
         }
     }
 
@@ -345,27 +356,27 @@ impl ResourceRequest<'_> {
         &self,
         listed: &ListPage,
         form: ResponseForm,
-    ) -> Result<Answer, Status> {
-        let mut answer = match CachedEncoder::new(self, form, true) {
-            Some(encoder) => lists::in_protobuf(self, &encoder, listed, form).await,
+    ) -> Result<HttpResponse, Status> {
+        let mut response = match CachedEncoder::new(self, form, true) {
+            Some(encoder) => lists::respond_in_protobuf(self, &encoder, listed, form).await,
             None => {
                 let bytes = lists::decoded_bytes(self, listed, form);
-                self.run(bytes, async { lists::answer(self, listed, form) }).await
+                self.run(bytes, async { lists::respond(self, listed, form) }).await
             }
         }?;
-        warn(&mut answer, &self.context.warnings.all());
-        Ok(answer)
+        warn(&mut response, &self.context.warnings.all());
+        Ok(response)
     }
 
     /// Runs work on about `bytes` of JSON. Large work is isolated so that it does not block other
     /// requests.
     fn run<F: Future>(&self, bytes: usize, work: F) -> impl Future<Output = F::Output> {
-        self.door.large.run(&self.context.user.name, bytes, work)
+        self.state.large.run(&self.context.user.name, bytes, work)
     }
 
     /// Runs a write, whose cost depends on its body and on the object that it changes.
     fn run_write<F: Future>(&self, body: &[u8], work: F) -> impl Future<Output = F::Output> {
-        let sent = body::expanded_bytes(self.ask.content_type(), body);
+        let sent = body::expanded_bytes(self.info.content_type(), body);
         self.run(sent.saturating_add(self.stored_bytes()), work)
     }
 
@@ -376,7 +387,7 @@ impl ResourceRequest<'_> {
             return 0;
         }
         let namespace = resource.namespaced().then_some(namespace.as_str());
-        let object = self.door.registry.cache(resource).peek(namespace, name);
+        let object = self.state.registry.cache(resource).peek(namespace, name);
         object.map_or(0, |object| object.body().len())
     }
 
@@ -387,88 +398,98 @@ impl ResourceRequest<'_> {
         is_plain && is_whole && self.resource().is_stored_version()
     }
 
-    async fn patch<B>(&self, kind: PatchKind, body: B, form: ResponseForm) -> Result<Answer, Status>
+    async fn patch<B>(
+        &self,
+        kind: PatchKind,
+        body: B,
+        form: ResponseForm,
+    ) -> Result<HttpResponse, Status>
     where
         B: http_body::Body<Data = Bytes> + Send,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let bytes = body::read(body).await?;
         let apply = matches!(kind, PatchKind::ApplyYaml | PatchKind::ApplyCbor);
-        let options = PatchOptions::from_query(self.ask.query.pairs(), apply)?;
-        let registry = &self.door.registry;
+        let options = PatchOptions::from_query(self.info.query.pairs(), apply)?;
+        let registry = &self.state.registry;
         let patch = Box::pin(async {
             let patched = registry.patch(&self.context, &self.target, kind, &bytes, &options).await;
-            self.written(patched, &[], form)
+            self.write_response(patched, &[], form)
         });
         self.run_write(&bytes, patch).await
     }
 
     /// Decodes the object in the body.
     fn input(&self, bytes: &[u8]) -> Result<registry::Input, Status> {
-        let media = Media::of(self.ask.content_type())?;
+        let media = Media::of(self.info.content_type())?;
         let wanted = self.resource().body_type(self.target.subresource.as_deref());
         let wanted = wanted.ok_or_else(Status::no_such_path)?;
-        let row = self.resource();
-        body::object(&row.schema, &wanted, row.rules_of(&wanted), media, bytes)
+        let served = self.resource();
+        body::object(&served.schema, &wanted, served.rules_of(&wanted), media, bytes)
     }
 
     /// Parses the options of a deletion, and returns them with a request context that includes
     /// them.
     fn delete_options(&self, bytes: &[u8]) -> Result<(DeleteOptions, RequestContext), Status> {
-        let media = self.ask.content_type();
-        let (options, shown) = match body::delete_options(&self.resource().schema, media, bytes)? {
-            Some(value) => (DeleteOptions::from_body(&value)?, value),
-            None => {
-                let query = self.ask.query.pairs();
-                (DeleteOptions::from_query(query)?, options::shown_deletion(query))
-            }
-        };
-        Ok((options, RequestContext { options: Arc::new(shown), ..self.context.clone() }))
+        let media = self.info.content_type();
+        let (options, sent_options) =
+            match body::delete_options(&self.resource().schema, media, bytes)? {
+                Some(value) => (DeleteOptions::from_body(&value)?, value),
+                None => {
+                    let query = self.info.query.pairs();
+                    (DeleteOptions::from_query(query)?, options::delete_options_json(query))
+                }
+            };
+        Ok((options, RequestContext { options: Arc::new(sent_options), ..self.context.clone() }))
     }
 
     /// Returns the warnings about a deletion's options.
-    fn said_of_delete(&self, options: &DeleteOptions) -> Vec<String> {
-        let said = self.door.registry.said_of_delete(&self.target, options);
-        said.into_iter().map(str::to_owned).collect()
+    fn delete_warnings(&self, options: &DeleteOptions) -> Vec<String> {
+        let warnings = self.state.registry.delete_warning(&self.target, options);
+        warnings.into_iter().map(str::to_owned).collect()
     }
 
     /// Turns the result of a write into a response. Warnings are attached to errors as well.
-    fn written(
+    fn write_response(
         &self,
-        outcome: Result<registry::VerbAnswer, Status>,
-        said: &[String],
+        outcome: Result<registry::VerbResponse, Status>,
+        extra_warnings: &[String],
         form: ResponseForm,
-    ) -> Result<Answer, Status> {
-        let mut answer = match outcome {
-            Ok(mut answered) => {
+    ) -> Result<HttpResponse, Status> {
+        let mut response = match outcome {
+            Ok(mut result) => {
                 // Order: keep warnings in order, including those of attempts that lost a conflict.
-                answered.warnings.splice(0..0, self.context.warnings.all());
-                self.one(answered, form)?
+                result.warnings.splice(0..0, self.context.warnings.all());
+                self.respond_with_object(result, form)?
             }
             Err(status) => {
                 let added = self.context.warnings.all();
-                if said.is_empty() && added.is_empty() {
+                if extra_warnings.is_empty() && added.is_empty() {
                     return Err(status);
                 }
-                let mut answer = answer::refusal(&status, form);
-                warn(&mut answer, said);
-                warn(&mut answer, &added);
-                return Ok(answer);
+                let mut response = answer::from_status(&status, form);
+                warn(&mut response, extra_warnings);
+                warn(&mut response, &added);
+                return Ok(response);
             }
         };
-        warn(&mut answer, said);
-        Ok(answer)
+        warn(&mut response, extra_warnings);
+        Ok(response)
     }
 
     /// Builds the response for a single object or `Status`.
-    fn one(&self, answered: registry::VerbAnswer, form: ResponseForm) -> Result<Answer, Status> {
-        let code = StatusCode::from_u16(answered.code).unwrap_or(StatusCode::OK);
-        let mut answer = match answered.body {
+    fn respond_with_object(
+        &self,
+        result: registry::VerbResponse,
+        form: ResponseForm,
+    ) -> Result<HttpResponse, Status> {
+        let code = StatusCode::from_u16(result.code).unwrap_or(StatusCode::OK);
+        let mut response = match result.body {
             registry::Body::Status(bytes) => answer::json(code, form, bytes),
-            registry::Body::Object(bytes) => Shaper::new(self)?.answer(code, bytes, form)?,
+            registry::Body::Object(bytes) => Shaper::new(self)?.respond(code, bytes, form)?,
         };
-        warn(&mut answer, &answered.warnings);
-        Ok(answer)
+        warn(&mut response, &result.warnings);
+        Ok(response)
     }
 }
 
@@ -482,46 +503,49 @@ fn field_warnings(input: &registry::Input, mode: FieldValidation) -> Vec<String>
 }
 
 async fn review<B>(
-    door: &Arc<ApiState>,
-    ask: &RequestInfo,
-    named: &ResourceRoute<'_>,
+    state: &Arc<ApiState>,
+    info: &RequestInfo,
+    route: &ResourceRoute<'_>,
     body: B,
     form: ResponseForm,
-) -> Result<Answer, Status>
+) -> Result<HttpResponse, Status>
 where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let facts = named.facts;
-    let resource = door.registry.resource(&facts.group, &facts.version, &facts.plural);
+    let facts = route.facts;
+    let resource = state.registry.resource(&facts.group, &facts.version, &facts.plural);
     let resource = resource.ok_or_else(Status::no_such_path)?;
     let wanted = resource.body_type(None).ok_or_else(Status::no_such_path)?;
-    let options = CreateOptions::for_create(ask.query.pairs())?;
+    let options = CreateOptions::for_create(info.query.pairs())?;
     let bytes = body::read(body).await?;
-    let media = Media::of(ask.content_type())?;
-    let asked = asked(door, ask, named)?;
+    let media = Media::of(info.content_type())?;
+    let request = build_request(state, info, route)?;
     let review = async {
         let mut input = body::object(&resource.schema, &wanted, None, media, &bytes)?;
-        door.registry.track_new(&asked.context, &asked.target, &options, &mut input.value).await;
-        let (user, namespace) = (&ask.attributes.user, &named.path.namespace);
+        state
+            .registry
+            .track_new(&request.context, &request.target, &options, &mut input.value)
+            .await;
+        let (user, namespace) = (&info.attributes.user, &route.path.namespace);
         let value = match facts.plural.as_str() {
-            "tokenreviews" => token_review::answer(door, input.value).await?,
-            plural => reviews::answer(&door.authorizers, user, plural, namespace, input.value)?,
+            "tokenreviews" => token_review::evaluate(state, input.value).await?,
+            plural => reviews::evaluate(&state.authorizers, user, plural, namespace, input.value)?,
         };
         Ok(answer::document(StatusCode::CREATED, form, &value))
     };
-    asked.run_write(&bytes, review).await
+    request.run_write(&bytes, review).await
 }
 
 /// Serves ComponentStatus. Compat: it is deprecated since 1.19; the store is the only component
 /// reported.
 fn component_statuses(
-    door: &ApiState,
+    state: &ApiState,
     path: &ResourcePath,
     form: ResponseForm,
-) -> Result<Answer, Status> {
+) -> Result<HttpResponse, Status> {
     const STORE: &str = "etcd-0";
-    let (status, message) = match door.health.fault("etcd") {
+    let (status, message) = match state.health.fault("etcd") {
         None => ("True", "ok".to_owned()),
         Some(fault) => ("False", fault),
     };
@@ -539,7 +563,7 @@ fn component_statuses(
         }
         Some(name) => return Err(Status::not_found("", "componentstatuses", name)),
     };
-    let mut answer = answer::document(StatusCode::OK, form, &document);
-    warn(&mut answer, &["v1 ComponentStatus is deprecated in v1.19+".to_owned()]);
-    Ok(answer)
+    let mut response = answer::document(StatusCode::OK, form, &document);
+    warn(&mut response, &["v1 ComponentStatus is deprecated in v1.19+".to_owned()]);
+    Ok(response)
 }

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use http::header::WARNING;
 
-use super::answer::{self, Answer};
+use super::answer::{self, HttpResponse};
 use crate::registry::ServedResource;
 
 const TOTAL_CHARS_MAX: usize = 4096;
@@ -19,22 +19,22 @@ const CUT_CHARS: usize = 256;
 struct SentWarnings(Vec<String>);
 
 /// Adds warnings to a response.
-pub(crate) fn warn(answer: &mut Answer, warnings: &[String]) {
+pub(crate) fn warn(response: &mut HttpResponse, warnings: &[String]) {
     if !warnings.is_empty() {
-        let SentWarnings(earlier) = answer.extensions_mut().remove().unwrap_or_default();
-        set_warnings(answer, earlier.iter().chain(warnings));
+        let SentWarnings(earlier) = response.extensions_mut().remove().unwrap_or_default();
+        set_warnings(response, earlier.iter().chain(warnings));
     }
 }
 
 /// Adds the deprecation warning of a resource's API version. Compat: it comes before all other
 /// warnings.
-pub(crate) fn warn_of_version(answer: &mut Answer, row: &ServedResource) {
-    let Some(warning) = row.deprecation_warning() else { return };
-    let SentWarnings(others) = answer.extensions_mut().remove().unwrap_or_default();
-    set_warnings(answer, std::iter::once(&warning).chain(&others));
+pub(crate) fn warn_of_version(response: &mut HttpResponse, resource: &ServedResource) {
+    let Some(warning) = resource.deprecation_warning() else { return };
+    let SentWarnings(others) = response.extensions_mut().remove().unwrap_or_default();
+    set_warnings(response, std::iter::once(&warning).chain(&others));
 }
 
-fn set_warnings<'a>(answer: &mut Answer, warnings: impl Iterator<Item = &'a String>) {
+fn set_warnings<'a>(response: &mut HttpResponse, warnings: impl Iterator<Item = &'a String>) {
     let (mut seen, mut sent) = (HashSet::new(), Vec::new());
     let (mut whole_chars, mut cut_chars) = (0, 0);
     for warning in warnings.filter(|warning| !warning.is_empty() && seen.insert(*warning)) {
@@ -47,14 +47,14 @@ fn set_warnings<'a>(answer: &mut Answer, warnings: impl Iterator<Item = &'a Stri
         }
     }
     let chars_max = if whole_chars > TOTAL_CHARS_MAX { CUT_CHARS } else { usize::MAX };
-    answer.headers_mut().remove(WARNING);
+    response.headers_mut().remove(WARNING);
     for warning in &sent {
         // Compat: characters not allowed in a quoted string are left out.
         let text: String = warning.chars().take(chars_max).filter(|c| !c.is_control()).collect();
         let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
-        answer::header(answer, WARNING, &format!("299 - \"{quoted}\""));
+        answer::header(response, WARNING, &format!("299 - \"{quoted}\""));
     }
-    answer.extensions_mut().insert(SentWarnings(sent));
+    response.extensions_mut().insert(SentWarnings(sent));
 }
 
 #[cfg(test)]
@@ -65,9 +65,9 @@ mod tests {
 
     /// Returns the length of each warning's text after the batches were added.
     fn lengths(batches: &[&[String]]) -> Vec<usize> {
-        let mut answer = answer::bare(StatusCode::OK);
-        batches.iter().for_each(|batch| warn(&mut answer, batch));
-        answer
+        let mut response = answer::bare(StatusCode::OK);
+        batches.iter().for_each(|batch| warn(&mut response, batch));
+        response
             .headers()
             .get_all(WARNING)
             .iter()

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn others_run_between_the_turns_and_a_stalled_watch_holds_up_nobody() {
+    async fn other_tasks_run_between_turns_and_a_stalled_watch_blocks_no_other_watch() {
         let turns = WatchTurns::start();
         let mut watches: Vec<_> = (0..10_000).map(|_| turns.wait().boxed()).collect();
         assert!(watches.iter_mut().all(|watch| watch.now_or_never().is_none()));

@@ -13,7 +13,7 @@ use schema::Value;
 use schema::typed::normalize;
 use serde_json::json;
 
-use super::answer::{self, Answer, Body};
+use super::answer::{self, Body, HttpResponse};
 use super::door::ApiState;
 use super::metrics::GaugeGuard;
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
@@ -32,13 +32,13 @@ const BATCH_BYTES: usize = 64 * 1024;
 const DEADLINE: &str = "context deadline exceeded";
 
 /// Handles a watch request and returns the streaming response.
-pub(crate) async fn answer(
-    door: &Arc<ApiState>,
-    ask: &RequestInfo,
-    asked: &ResourceRequest<'_>,
+pub(crate) async fn handle(
+    state: &Arc<ApiState>,
+    info: &RequestInfo,
+    request: &ResourceRequest<'_>,
     form: ResponseForm,
-) -> Result<Answer, Status> {
-    let mut pairs = ask.query.pairs().to_vec();
+) -> Result<HttpResponse, Status> {
+    let mut pairs = info.query.pairs().to_vec();
     // The legacy `/watch/` path requests a watch without the `watch` parameter.
     pairs.insert(0, ("watch".to_owned(), "true".to_owned()));
     let mut options = ListOptions::from_query(&pairs)?;
@@ -52,26 +52,27 @@ pub(crate) async fn answer(
         let line = error_line(form, &Status::plain(500, Reason::InternalError, DEADLINE));
         return Ok(answer::typed(StatusCode::OK, media, line));
     }
-    let watcher = asked.door.registry.watch(&asked.context, &asked.target, &options).await?;
+    let watcher = request.state.registry.watch(&request.context, &request.target, &options).await?;
     let lines = WatchLines {
-        door: Arc::clone(door),
+        state: Arc::clone(state),
         watcher,
-        writer: EventWriter::new(asked, form)?,
-        over: false,
-        _counted: door.metrics.watch_begins(),
+        writer: EventWriter::new(request, form)?,
+        is_done: false,
+        _counted: state.metrics.track_watch(),
     };
-    if let Some(upgrade) = websocket::upgrade_of(ask) {
-        let events = stream::unfold(lines, |mut lines| async { Some((lines.one().await?, lines)) });
-        return Ok(websocket::answer(ask, upgrade, form.encoding, events.boxed()));
+    if let Some(upgrade) = websocket::upgrade_of(info) {
+        let events =
+            stream::unfold(lines, |mut lines| async { Some((lines.next_line().await?, lines)) });
+        return Ok(websocket::serve_watch(info, upgrade, form.encoding, events.boxed()));
     }
     Ok(answer::typed(StatusCode::OK, media, Body::stream(lines.stream())))
 }
 
 struct WatchLines {
-    door: Arc<ApiState>,
+    state: Arc<ApiState>,
     watcher: Watcher,
     writer: EventWriter,
-    over: bool,
+    is_done: bool,
     _counted: GaugeGuard,
 }
 
@@ -84,12 +85,12 @@ impl WatchLines {
     }
 
     /// Waits for the next event and returns it encoded.
-    async fn one(&mut self) -> Option<Bytes> {
-        if self.over {
+    async fn next_line(&mut self) -> Option<Bytes> {
+        if self.is_done {
             return None;
         }
         let first = tokio::select! {
-            () = self.door.shutdown.cancelled() => return None,
+            () = self.state.shutdown.cancelled() => return None,
             event = self.watcher.next() => event?,
         };
         Some(self.line(first))
@@ -97,12 +98,12 @@ impl WatchLines {
 
     /// Waits for the next event, and batches it with the further events that are ready.
     async fn batch(&mut self) -> Option<Bytes> {
-        let first = self.one().await?;
-        self.door.watch_turns.wait().await;
+        let first = self.next_line().await?;
+        self.state.watch_turns.wait().await;
         let mut second = match self.watcher.next().now_or_never() {
-            Some(Some(event)) if !self.over => Some(event),
+            Some(Some(event)) if !self.is_done => Some(event),
             Some(None) => {
-                self.over = true;
+                self.is_done = true;
                 None
             }
             _ => None,
@@ -113,13 +114,13 @@ impl WatchLines {
         batch.extend_from_slice(&first);
         let line = self.line(event);
         batch.extend_from_slice(&line);
-        while batch.len() < BATCH_BYTES && !self.over {
+        while batch.len() < BATCH_BYTES && !self.is_done {
             match self.watcher.next().now_or_never() {
                 Some(Some(event)) => {
                     let line = self.line(event);
                     batch.extend_from_slice(&line);
                 }
-                Some(None) => self.over = true,
+                Some(None) => self.is_done = true,
                 None => break,
             }
         }
@@ -130,7 +131,7 @@ impl WatchLines {
         match self.writer.line(event) {
             Ok(line) => line,
             Err(status) => {
-                self.over = true;
+                self.is_done = true;
                 error_line(self.writer.form, &status)
             }
         }
@@ -149,11 +150,11 @@ struct EventWriter {
 }
 
 impl EventWriter {
-    fn new(asked: &ResourceRequest<'_>, form: ResponseForm) -> Result<Self, Status> {
-        let resource = Arc::clone(&asked.target.resource);
-        let encoder = CachedEncoder::new(asked, form, false);
+    fn new(request: &ResourceRequest<'_>, form: ResponseForm) -> Result<Self, Status> {
+        let resource = Arc::clone(&request.target.resource);
+        let encoder = CachedEncoder::new(request, form, false);
         Ok(EventWriter {
-            shaper: Shaper::new(asked)?,
+            shaper: Shaper::new(request)?,
             encoder,
             resource,
             form,
@@ -162,7 +163,7 @@ impl EventWriter {
     }
 
     fn line(&mut self, event: WatchEvent) -> Result<Bytes, Status> {
-        let (word, watched) = match event {
+        let (event_type, watched) = match event {
             WatchEvent::Added(object) => ("ADDED", object),
             WatchEvent::Modified(object) => ("MODIFIED", object),
             WatchEvent::Deleted(object) => ("DELETED", object),
@@ -171,30 +172,30 @@ impl EventWriter {
             }
             WatchEvent::Error(error) => return Err(registry::watch_refusal(&self.resource, error)),
         };
-        self.changed(word, &watched)
+        self.changed(event_type, &watched)
     }
 
-    fn changed(&mut self, word: &str, watched: &WatchedObject) -> Result<Bytes, Status> {
+    fn changed(&mut self, event_type: &str, watched: &WatchedObject) -> Result<Bytes, Status> {
         if let Some(encoder) = &self.encoder {
-            return Ok(protobuf::event(word, &encoder.object(watched.object())?));
+            return Ok(protobuf::event(event_type, &encoder.object(watched.object())?));
         }
         if self.form.shape == ResponseShape::Object {
             if self.resource.is_stored_version() {
                 return Ok(watched.line());
             }
-            let object = self.resource.presented(watched.object());
-            return event_of(self.form, word, &object);
+            let object = self.resource.to_served_json(watched.object());
+            return event_of(self.form, event_type, &object);
         }
-        let object = self.resource.presented(watched.object());
+        let object = self.resource.to_served_json(watched.object());
         let object: Value = serde_json::from_slice(&object).map_err(Status::internal)?;
-        self.shaped(word, &object)
+        self.shaped(event_type, &object)
     }
 
-    fn shaped(&mut self, word: &str, object: &Value) -> Result<Bytes, Status> {
+    fn shaped(&mut self, event_type: &str, object: &Value) -> Result<Bytes, Status> {
         let sent_columns = std::mem::replace(&mut self.sent_columns, true);
         let headers = if sent_columns { Headers::Hidden } else { Headers::Shown };
         let shaped = self.shaper.single(object, self.form, headers)?;
-        event_of(self.form, word, shaped.to_string().as_bytes())
+        event_of(self.form, event_type, shaped.to_string().as_bytes())
     }
 
     fn bookmark(&mut self, revision: &str, end: bool) -> Result<Bytes, Status> {
@@ -234,18 +235,18 @@ impl EventWriter {
 }
 
 /// Encodes a watch event in the requested encoding, from an object in JSON.
-fn event_of(form: ResponseForm, word: &str, object: &[u8]) -> Result<Bytes, Status> {
+fn event_of(form: ResponseForm, event_type: &str, object: &[u8]) -> Result<Bytes, Status> {
     if form.encoding != Encoding::Protobuf {
-        return Ok(line_of(word, object));
+        return Ok(line_of(event_type, object));
     }
     let object = serde_json::from_slice(object).map_err(Status::internal)?;
-    Ok(protobuf::event(word, &protobuf::document(&object)?))
+    Ok(protobuf::event(event_type, &protobuf::document(&object)?))
 }
 
-fn line_of(word: &str, object: &[u8]) -> Bytes {
-    let mut line = BytesMut::with_capacity(object.len() + word.len() + 24);
+fn line_of(event_type: &str, object: &[u8]) -> Bytes {
+    let mut line = BytesMut::with_capacity(object.len() + event_type.len() + 24);
     line.extend_from_slice(b"{\"type\":\"");
-    line.extend_from_slice(word.as_bytes());
+    line.extend_from_slice(event_type.as_bytes());
     line.extend_from_slice(b"\",\"object\":");
     line.extend_from_slice(object);
     line.extend_from_slice(b"}\n");

@@ -23,7 +23,7 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
-use super::answer::{self, Answer};
+use super::answer::{self, HttpResponse};
 use super::forward::ByteChunks;
 use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
 use super::negotiate::Encoding;
@@ -45,20 +45,20 @@ const RECEIVED_BYTES_MAX: usize = 64 * 1024;
 const UNSENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Returns whether a request asks to upgrade to WebSocket.
-fn is_asked(headers: &HeaderMap) -> bool {
+fn is_requested(headers: &HeaderMap) -> bool {
     request_info::header(headers, UPGRADE).eq_ignore_ascii_case("websocket")
 }
 
 /// Returns the pending connection upgrade if the request is for a WebSocket.
-pub(crate) fn upgrade_of(ask: &RequestInfo) -> Option<OnUpgrade> {
-    ask.upgrade.clone().filter(|_| is_asked(&ask.headers))
+pub(crate) fn upgrade_of(info: &RequestInfo) -> Option<OnUpgrade> {
+    info.upgrade.clone().filter(|_| is_requested(&info.headers))
 }
 
 /// Moves a token from the subprotocols to `Authorization`, so that it is never echoed or passed on.
 ///
 /// *Errors*: 401 for several tokens, an invalid one, or one without another subprotocol.
 pub(super) fn move_token(headers: &mut HeaderMap) -> Result<(), Status> {
-    if !is_asked(headers) {
+    if !is_requested(headers) {
         return Ok(());
     }
     if headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().any(|list| text(list).is_err()) {
@@ -89,63 +89,64 @@ pub(crate) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 }
 
 /// Completes the WebSocket handshake, then sends the watch events.
-pub(super) fn answer(
-    ask: &RequestInfo,
+pub(super) fn serve_watch(
+    info: &RequestInfo,
     upgrade: OnUpgrade,
     encoding: Encoding,
     events: BoxStream<'static, Bytes>,
-) -> Answer {
+) -> HttpResponse {
     let messages = events.map(move |event| match encoding {
         Encoding::Protobuf => Ok(Message::Binary(event.slice(LENGTH_BYTES..))),
         _ => event.try_into().map(Message::Text).map_err(io::Error::other),
     });
-    let answer = accept(ask, upgrade, protocols(&ask.headers).next(), messages.boxed());
+    let response = accept(info, upgrade, protocols(&info.headers).next(), messages.boxed());
     // Compat: the `Origin` header is required, but may have any value.
-    if answer.status().is_informational() && ask.header(ORIGIN).is_empty() {
+    if response.status().is_informational() && info.header(ORIGIN).is_empty() {
         return answer::bare(StatusCode::FORBIDDEN);
     }
-    answer
+    response
 }
 
 /// Completes the WebSocket handshake, then sends a log. Compat: the first message is empty.
-pub(crate) fn answer_log(ask: &RequestInfo, upgrade: OnUpgrade, log: ByteChunks) -> Answer {
-    let protocol = protocols(&ask.headers).find(|it| [BINARY_LOG, BASE64_LOG].contains(it));
-    if protocol.is_none() && protocols(&ask.headers).next().is_some() {
-        let why = format!("a log is sent by the subprotocol {BINARY_LOG} or {BASE64_LOG}");
-        return answer::text(StatusCode::FORBIDDEN, why);
+pub(crate) fn serve_log(info: &RequestInfo, upgrade: OnUpgrade, log: ByteChunks) -> HttpResponse {
+    let protocol = protocols(&info.headers).find(|it| [BINARY_LOG, BASE64_LOG].contains(it));
+    if protocol.is_none() && protocols(&info.headers).next().is_some() {
+        let reason = format!("a log is sent by the subprotocol {BINARY_LOG} or {BASE64_LOG}");
+        return answer::text(StatusCode::FORBIDDEN, reason);
     }
     let is_text = protocol == Some(BASE64_LOG);
     let messages = stream::iter([Ok(Bytes::new())]).chain(log).map_ok(move |chunk| {
         if is_text { Message::text(STANDARD.encode(chunk)) } else { Message::Binary(chunk) }
     });
-    accept(ask, upgrade, protocol, messages.boxed())
+    accept(info, upgrade, protocol, messages.boxed())
 }
 
 /// Completes the WebSocket handshake, then sends the messages. An error in the stream aborts the
 /// connection.
 pub(crate) fn accept(
-    ask: &RequestInfo,
+    info: &RequestInfo,
     upgrade: OnUpgrade,
     protocol: Option<&str>,
     messages: BoxStream<'static, io::Result<Message>>,
-) -> Answer {
-    let key = ask.header(SEC_WEBSOCKET_KEY);
+) -> HttpResponse {
+    let key = info.header(SEC_WEBSOCKET_KEY);
     if key.is_empty() {
         return answer::text(StatusCode::BAD_REQUEST, "mismatch challenge/response");
     }
-    if ask.header(SEC_WEBSOCKET_VERSION) != VERSION {
-        let mut answer = answer::text(StatusCode::BAD_REQUEST, "missing or bad WebSocket Version");
-        answer::header(&mut answer, SEC_WEBSOCKET_VERSION, VERSION);
-        return answer;
+    if info.header(SEC_WEBSOCKET_VERSION) != VERSION {
+        let mut response =
+            answer::text(StatusCode::BAD_REQUEST, "missing or bad WebSocket Version");
+        answer::header(&mut response, SEC_WEBSOCKET_VERSION, VERSION);
+        return response;
     }
-    let mut answer = answer::switching(HeaderMap::new(), Box::pin(send(upgrade, messages)));
-    answer::header(&mut answer, CONNECTION, "Upgrade");
-    answer::header(&mut answer, UPGRADE, "websocket");
-    answer::header(&mut answer, SEC_WEBSOCKET_ACCEPT, &derive_accept_key(key.as_bytes()));
+    let mut response = answer::switching(HeaderMap::new(), Box::pin(send(upgrade, messages)));
+    answer::header(&mut response, CONNECTION, "Upgrade");
+    answer::header(&mut response, UPGRADE, "websocket");
+    answer::header(&mut response, SEC_WEBSOCKET_ACCEPT, &derive_accept_key(key.as_bytes()));
     if let Some(protocol) = protocol {
-        answer::header(&mut answer, SEC_WEBSOCKET_PROTOCOL, protocol);
+        answer::header(&mut response, SEC_WEBSOCKET_PROTOCOL, protocol);
     }
-    answer
+    response
 }
 
 async fn send(upgrade: OnUpgrade, mut messages: BoxStream<'static, io::Result<Message>>) {

@@ -100,7 +100,7 @@ fn text(out: &mut String, value: &str, depth: usize) {
     }
     if is_plain(value) {
         folded(out, value, depth);
-    } else if value.chars().any(char::is_control) || reads_as_other(value) {
+    } else if value.chars().any(char::is_control) || parses_as_non_string(value) {
         // A JSON string is also a valid double-quoted YAML string.
         write!(out, "{}", Value::from(value)).expect("writing to a string cannot fail");
     } else {
@@ -165,11 +165,11 @@ fn is_plain(value: &str) -> bool {
         && !value.contains(": ")
         && !value.contains(" #")
         && !value.chars().any(char::is_control)
-        && !reads_as_other(value)
+        && !parses_as_non_string(value)
 }
 
 /// Returns whether YAML would parse the unquoted text as something other than a string.
-fn reads_as_other(value: &str) -> bool {
+fn parses_as_non_string(value: &str) -> bool {
     const WORDS: [&str; 11] =
         ["", "~", "null", "true", "false", "yes", "no", "on", "off", "y", "n"];
     let lower = value.to_ascii_lowercase();
@@ -206,16 +206,16 @@ mod tests {
 
     #[test]
     fn a_long_line_is_broken_at_a_space() {
-        let words = "only the following media types are accepted: application/json;stream=watch, \
+        let message = "only the following media types are accepted: application/json;stream=watch, \
                      application/vnd.kubernetes.protobuf;stream=watch";
         let wanted = "message: 'only the following media types are accepted: \
                       application/json;stream=watch,\n  \
                       application/vnd.kubernetes.protobuf;stream=watch'\n";
-        assert_eq!(print(&json!({"message": words})), wanted);
+        assert_eq!(print(&json!({"message": message})), wanted);
     }
 
     #[test]
-    fn an_object_looks_as_kubectl_prints_it() {
+    fn yaml_output_matches_the_kubectl_format() {
         let value = json!({
             "apiVersion": "v1",
             "kind": "Pod",

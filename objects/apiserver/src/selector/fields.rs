@@ -34,12 +34,12 @@ pub struct FieldLabels<'a> {
     /// Aliases of supported fields, as (requested name, stored name).
     pub renamed: &'a [(&'a str, &'a str)],
     /// The style of the error message for an unsupported field.
-    pub words: UnknownFieldWords,
+    pub message_style: UnknownFieldMessage,
 }
 
 /// The wording of the error for an unsupported field, which differs between kinds.
 #[derive(Clone, Copy, Debug)]
-pub enum UnknownFieldWords {
+pub enum UnknownFieldMessage {
     /// The wording for kinds that have no selectable fields besides name and namespace.
     OnlyMetadata,
     /// The wording for most kinds that have their own selectable fields.
@@ -55,31 +55,31 @@ impl<'a> FieldLabels<'a> {
     pub const METADATA: Self = Self {
         supported: &["metadata.name", "metadata.namespace"],
         renamed: &[],
-        words: UnknownFieldWords::OnlyMetadata,
+        message_style: UnknownFieldMessage::OnlyMetadata,
     };
 
     /// Declares these fields as selectable, with the most common error wording.
     pub const fn of(supported: &'a [&'a str]) -> Self {
-        Self { supported, renamed: &[], words: UnknownFieldWords::NotSupported }
+        Self { supported, renamed: &[], message_style: UnknownFieldMessage::NotSupported }
     }
 
     fn resolve<'text>(&'text self, field: &'text str) -> Result<&'text str, SelectorError> {
-        if let Some((_, meant)) = self.renamed.iter().find(|(asked, _)| *asked == field) {
-            return Ok(meant);
+        if let Some((_, stored_name)) = self.renamed.iter().find(|(alias, _)| *alias == field) {
+            return Ok(stored_name);
         }
         if self.supported.contains(&field) {
             return Ok(field);
         }
-        Err(SelectorError(match self.words {
-            UnknownFieldWords::OnlyMetadata => format!(
+        Err(SelectorError(match self.message_style {
+            UnknownFieldMessage::OnlyMetadata => format!(
                 "{} is not a known field selector: only \"metadata.name\", \"metadata.namespace\"",
                 quoted(field)
             ),
-            UnknownFieldWords::NotSupported => format!("field label not supported: {field}"),
-            UnknownFieldWords::NotSupportedForKind(kind) => {
+            UnknownFieldMessage::NotSupported => format!("field label not supported: {field}"),
+            UnknownFieldMessage::NotSupportedForKind(kind) => {
                 format!("field label {} not supported for {kind}", quoted(field))
             }
-            UnknownFieldWords::NotSupportedFor(kind) => {
+            UnknownFieldMessage::NotSupportedFor(kind) => {
                 format!("field label not supported for {kind}: {field}")
             }
         }))
@@ -94,9 +94,9 @@ impl FieldSelector {
     pub fn parse(text: &str, by: &FieldLabels<'_>) -> Result<Self, SelectorError> {
         let mut terms = Self::terms_of(text)?;
         for term in &mut terms {
-            let meant = by.resolve(&term.field)?;
-            if meant != term.field {
-                term.field = meant.to_owned();
+            let stored_name = by.resolve(&term.field)?;
+            if stored_name != term.field {
+                term.field = stored_name.to_owned();
             }
         }
         Ok(Self { terms })

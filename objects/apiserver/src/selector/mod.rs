@@ -6,7 +6,7 @@
 
 mod fields;
 
-pub use fields::{FieldLabels, FieldSelector, FieldTerm, UnknownFieldWords};
+pub use fields::{FieldLabels, FieldSelector, FieldTerm, UnknownFieldMessage};
 pub use values::selector::{LabelSelector, Lookup, Operator, Requirement, SelectorError};
 
 /// The filter of a list or watch: it selects objects whose labels and selectable fields both match.

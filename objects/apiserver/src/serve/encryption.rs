@@ -20,10 +20,10 @@ pub fn encrypted(
 ) -> EncryptedStorage {
     let catalogue = Catalogue::built_in(Schema::builtin(), KINDS);
     let catalogue = catalogue.expect("built-in paths are unique");
-    let folders = catalogue.resources().iter().map(|row| StoreFolder {
-        folder: row.folder.clone(),
-        group: row.stored.0.to_string(),
-        resource: row.plural().to_owned(),
+    let folders = catalogue.resources().iter().map(|resource| StoreFolder {
+        folder: resource.folder.clone(),
+        group: resource.stored.0.to_string(),
+        resource: resource.plural().to_owned(),
     });
     EncryptedStorage::new(storage, prefix, folders.collect(), configuration)
 }
@@ -35,7 +35,7 @@ impl HealthCheck for EncryptedStorage {
     }
 
     fn fault(&self) -> Option<String> {
-        self.plugin_fault()
+        self.plugin_health_error()
     }
 
     fn is_vital(&self) -> bool {

@@ -108,7 +108,7 @@ fn follow_user_cas(
     let own = own.filter(|path| Some(path) != provided.as_ref());
     let paths: Vec<PathBuf> = own.iter().cloned().chain(provided).collect();
     Reloading::new(move |reader| {
-        own.iter().try_for_each(|path| reader.fix_content(path))?;
+        own.iter().try_for_each(|path| reader.pin_content(path))?;
         reader.read_cas(&paths)
     })
 }

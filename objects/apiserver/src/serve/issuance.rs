@@ -182,9 +182,9 @@ impl Issuance {
         let has_serving_pair = self.provided_chain(Some(serving))?.is_some();
         if self.needs_ca(has_serving_pair) {
             let path = folder.join("ca.crt");
-            let shown = path.display().to_string();
-            if pki::plain_certificates(&pki::read(&path)?, &shown)? != ca {
-                return Err(PkiError::CaChanged(shown).into());
+            let path_text = path.display().to_string();
+            if pki::plain_certificates(&pki::read(&path)?, &path_text)? != ca {
+                return Err(PkiError::CaChanged(path_text).into());
             }
         }
         if self.options.front_proxy.generates {

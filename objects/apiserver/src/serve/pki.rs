@@ -442,7 +442,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn certificates_are_made_once_and_again_when_a_name_is_missing() {
+    fn certificate_is_reused_and_reissued_only_when_a_name_is_missing() {
         let folder = tempfile::tempdir().expect("a folder");
         let pki = Pki::open(folder.path(), "ca").expect("made");
         let names = |extra: &str| vec!["localhost".to_owned(), extra.to_owned()];
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_with_different_names_settle_on_one_certificate() {
+    fn servers_sharing_a_folder_converge_on_one_certificate_with_all_names() {
         let folder = tempfile::tempdir().expect("a folder");
         let pki = Pki::open(folder.path(), "ca").expect("made");
         let issue = |name: &str| pki.server(&[name.to_owned()]).expect("issued");
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_after_any_lost_file_has_a_valid_pair() {
+    fn startup_recovers_a_valid_certificate_and_key_after_any_file_is_lost() {
         let folder = tempfile::tempdir().expect("a folder");
         let user = User { name: "admin".to_owned(), ..User::default() };
         let lost: [&[&str]; 5] =

@@ -39,7 +39,7 @@ use crate::rest::{
 use crate::storage::{Compactor, EtcdTls, Storage};
 
 /// The interval and the timeout of the store's health probe.
-const ASK_STORE: Duration = Duration::from_secs(2);
+const STORE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The configuration of an API server.
 #[derive(Debug, Clone)]
@@ -274,22 +274,23 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let nodes = options.kubelets.caller(&options.cert_dir)?;
     let certificates = identity.expiries(&options, &nodes);
     let issuer = Arc::new(Issuer::open(options.tokens.clone(), &identity.token_key)?);
-    let rows = registry_options(&options, cidr, Arc::clone(&issuer));
-    let registry = Registry::new(KINDS, Arc::clone(&storage), rows)
+    let registry_config = registry_options(&options, cidr, Arc::clone(&issuer));
+    let registry = Registry::new(KINDS, Arc::clone(&storage), registry_config)
         .map_err(|error| ServeError::Option(error.to_string()))?;
     if options.simulated_metrics {
         crate::resources::metrics::serve(&registry);
     }
     let checks = token_checks(&registry, &issuer, options.bootstrap_tokens);
     let authenticator = authenticator.with_checks(checks, issuer.audiences().to_vec());
-    let forgetting = forget(Arc::clone(&registry), storage.clone(), options.compaction_interval);
+    let compacting =
+        run_compactor(Arc::clone(&registry), storage.clone(), options.compaction_interval);
     let (authorizers, following) =
         authorization::authorizers(&options.authorization, &registry, &options.policies);
     let steps = Steps::new(&options.authorization);
     let health = steps.health(options.kms_check).with(options.more_checks);
     let shutdown = CancellationToken::new();
     let aggregator = identity.aggregator();
-    let door = Arc::new(ApiState {
+    let state = Arc::new(ApiState {
         watch_turns: WatchTurns::start(),
         documents: Documents::new(&registry, Arc::clone(&aggregator), Arc::clone(&options.apis)),
         apis: options.apis,
@@ -311,14 +312,14 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     });
     let assumed = assumptions(&identity, cidr, options.advertise, address);
     let keeping = bootstrap::keep(registry, assumed, Arc::clone(&steps.objects), shutdown.clone());
-    let background = background(Arc::clone(&door), steps.clone());
+    let background = background(Arc::clone(&state), steps.clone());
     let cas = identity.client_cas.clone();
     let tls = move || tls.config(cas.current());
-    let serving = rest::serve(listener, Arc::new(tls), door, options.connections_max);
+    let serving = rest::serve(listener, Arc::new(tls), state, options.connections_max);
     let (renew_at_s, ca) = (identity.folder.renew_at_s, identity.folder.ca.certificate.clone());
     let renewing = issuance.keep_renewed(Arc::clone(&identity.serving), renew_at_s, ca);
-    let store = ask_store(storage, Arc::clone(&steps.store));
-    let beside = Box::pin(join5(background, following, store, forgetting, renewing));
+    let store = probe_store(storage, Arc::clone(&steps.store));
+    let beside = Box::pin(join5(background, following, store, compacting, renewing));
     let serving = tokio::spawn(run_beside(join(serving, keeping), beside));
     Ok(Server { address, identity, health, steps, shutdown, serving })
 }
@@ -330,7 +331,7 @@ fn registry_options(options: &Options, cidr: Cidr, issuer: Arc<Issuer>) -> Regis
         service_cidr: cidr.to_string(),
         plugins,
         issuer: Some(issuer),
-        plugins_off: options.plugins_off.clone(),
+        disabled_plugins: options.plugins_off.clone(),
         ..RegistryOptions::default()
     }
 }
@@ -376,22 +377,27 @@ fn token_checks(
 }
 
 /// Takes turns with other API servers at compacting the store, and notifies the caches.
-async fn forget(registry: Arc<Registry>, storage: Arc<dyn Storage>, interval: Option<Duration>) {
+async fn run_compactor(
+    registry: Arc<Registry>,
+    storage: Arc<dyn Storage>,
+    interval: Option<Duration>,
+) {
     let Some(interval) = interval else { return };
     let compactor = Compactor::start(storage, interval);
     let mut compacted = compactor.compacted();
     while compacted.changed().await.is_ok() {
-        registry.compacted(*compacted.borrow_and_update());
+        registry.record_compaction(*compacted.borrow_and_update());
     }
 }
 
 /// Runs the background tasks of the server while it serves requests.
-async fn background(door: Arc<ApiState>, steps: Steps) {
-    let (registry, aggregator) = (Arc::clone(&door.registry), Arc::clone(&door.aggregator));
+async fn background(state: Arc<ApiState>, steps: Steps) {
+    let (registry, aggregator) = (Arc::clone(&state.registry), Arc::clone(&state.aggregator));
     let (ready, routed) = tokio::sync::oneshot::channel();
-    let extensions = apiregistration::extensions::keep(Arc::clone(&registry), aggregator, ready);
+    let extensions =
+        apiregistration::extensions::run_controller(Arc::clone(&registry), aggregator, ready);
     let (ready, served) = tokio::sync::oneshot::channel();
-    let definitions = apiextensions::serving::keep(Arc::clone(&registry), ready);
+    let definitions = apiextensions::serving::run_controller(Arc::clone(&registry), ready);
     let caches = async {
         registry.ready().await;
         // Order: custom resources and extension APIs are served before the server reports that it
@@ -410,19 +416,23 @@ async fn background(door: Arc<ApiState>, steps: Steps) {
     // Order: no request needs these objects, so startup does not wait for them to be written.
     let after_start = async {
         steps.wait_done().await;
-        let fairness = flowcontrol::upkeep::keep(&registry, door.seats.fairness());
+        let fairness = flowcontrol::upkeep::keep(&registry, state.seats.fairness());
         let leaks = crate::resources::free_leaked_addresses(Arc::clone(&registry));
-        tokio::join!(fairness, leaks, apiregistration::local::keep(Arc::clone(&registry)));
+        tokio::join!(
+            fairness,
+            leaks,
+            apiregistration::local::run_controller(Arc::clone(&registry))
+        );
     };
-    tokio::join!(definitions, roles, extensions, after_start, door.certificates.warn_regularly());
+    tokio::join!(definitions, roles, extensions, after_start, state.certificates.warn_regularly());
 }
 
 /// Periodically probes the store and updates its health check.
-async fn ask_store(storage: Arc<dyn Storage>, step: Arc<StartupStep>) {
-    let mut pulse = tokio::time::interval(ASK_STORE);
+async fn probe_store(storage: Arc<dyn Storage>, step: Arc<StartupStep>) {
+    let mut pulse = tokio::time::interval(STORE_PROBE_INTERVAL);
     loop {
         pulse.tick().await;
-        match tokio::time::timeout(ASK_STORE, storage.current_revision()).await {
+        match tokio::time::timeout(STORE_PROBE_INTERVAL, storage.current_revision()).await {
             Ok(Ok(_)) => step.done(),
             Ok(Err(error)) => step.undone(&error.to_string()),
             Err(_) => step.undone("the store does not answer"),
@@ -499,8 +509,8 @@ fn published(advertise: Option<IpAddr>, address: SocketAddr) -> Option<Ipv4Addr>
 
 pub(super) fn url_of(address: SocketAddr) -> String {
     let loopback = SocketAddr::from(([127, 0, 0, 1], address.port()));
-    let shown = if address.ip().is_unspecified() { loopback } else { address };
-    format!("https://{shown}")
+    let reachable = if address.ip().is_unspecified() { loopback } else { address };
+    format!("https://{reachable}")
 }
 
 fn assumptions(

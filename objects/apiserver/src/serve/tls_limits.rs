@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn only_chosen_suites_of_tls_12_are_offered_and_all_of_13() {
+    fn offers_only_the_chosen_tls_12_suites_and_all_tls_13_suites() {
         let chosen = "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384";
         let weak = "TLS_RSA_WITH_AES_128_CBC_SHA";
         let limits = read("", &[chosen, weak, "TLS_AES_128_GCM_SHA256"]).expect("known names");
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_names_are_refused_in_the_words_of_kube_apiserver() {
+    fn unknown_version_or_suite_is_rejected_with_the_kube_apiserver_message() {
         assert_eq!(read("TLS1.3", &[]), Err("unknown tls version \"TLS1.3\"".to_owned()));
         let fault = "Cipher suite AES not supported or doesn't exist";
         assert_eq!(read("", &["AES"]), Err(fault.to_owned()));

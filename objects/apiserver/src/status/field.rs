@@ -89,7 +89,7 @@ pub enum FieldErrorKind {
 impl FieldErrorKind {
     /// Returns the `reason` of the corresponding cause in a `Status`, such as `FieldValueInvalid`.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn cause_reason(self) -> &'static str {
         match self {
             Self::NotFound => "FieldValueNotFound",
             Self::Required => "FieldValueRequired",

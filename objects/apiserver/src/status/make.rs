@@ -84,12 +84,12 @@ impl Status {
         status
     }
 
-    /// Returns 409 for an object that is not in the state that the request expects. `why` ends the
-    /// message.
+    /// Returns 409 for an object that is not in the state that the request expects. `reason` ends
+    /// the message.
     #[must_use]
-    pub fn conflict(group: &str, resource: &str, name: &str, why: &str) -> Self {
+    pub fn conflict(group: &str, resource: &str, name: &str, reason: &str) -> Self {
         let message = format!(
-            "Operation cannot be fulfilled on {} {}: {why}",
+            "Operation cannot be fulfilled on {} {}: {reason}",
             qualified(group, resource),
             quoted(name)
         );
@@ -99,9 +99,9 @@ impl Status {
     /// Returns 409 for a request whose resourceVersion differs from the object's.
     #[must_use]
     pub fn modified(group: &str, resource: &str, name: &str) -> Self {
-        let why = "the object has been modified; please apply your changes to the latest version \
+        let reason = "the object has been modified; please apply your changes to the latest version \
                    and try again";
-        Self::conflict(group, resource, name, why)
+        Self::conflict(group, resource, name, reason)
     }
 
     /// Returns 422 for an object that failed validation. `kind` is the name of the kind, not of the
@@ -117,7 +117,7 @@ impl Status {
         status.details.get_or_insert_default().causes = errors
             .iter()
             .map(|error| Cause {
-                reason: error.kind.word().to_owned(),
+                reason: error.kind.cause_reason().to_owned(),
                 message: error.body(),
                 field: error.path.clone(),
             })
@@ -137,13 +137,13 @@ impl Status {
         Self::plain(401, Reason::Unauthorized, "Unauthorized")
     }
 
-    /// Returns 403 for a request that is not allowed. `why` ends the message.
+    /// Returns 403 for a request that is not allowed. `reason` ends the message.
     #[must_use]
-    pub fn forbidden(group: &str, resource: &str, name: &str, why: &str) -> Self {
+    pub fn forbidden(group: &str, resource: &str, name: &str, reason: &str) -> Self {
         let message = match (resource, name) {
-            ("", _) => format!("forbidden: {why}"),
-            (_, "") => format!("{} is forbidden: {why}", qualified(group, resource)),
-            _ => format!("{} {} is forbidden: {why}", qualified(group, resource), quoted(name)),
+            ("", _) => format!("forbidden: {reason}"),
+            (_, "") => format!("{} is forbidden: {reason}", qualified(group, resource)),
+            _ => format!("{} {} is forbidden: {reason}", qualified(group, resource), quoted(name)),
         };
         Self::on((403, Reason::Forbidden), (group, resource, name), message)
     }
@@ -181,8 +181,8 @@ impl Status {
 
     /// Returns 413 for a body or object that is too large.
     #[must_use]
-    pub fn too_large(why: &str) -> Self {
-        let message = format!("Request entity too large: {why}");
+    pub fn too_large(reason: &str) -> Self {
+        let message = format!("Request entity too large: {reason}");
         Self::plain(413, Reason::RequestEntityTooLarge, message)
     }
 
@@ -237,9 +237,9 @@ impl Status {
 
     /// Returns 500 for an internal failure of the server.
     #[must_use]
-    pub fn internal(why: impl std::fmt::Display) -> Self {
-        let message = format!("Internal error occurred: {why}");
-        Self::plain(500, Reason::InternalError, message).with_cause("", why.to_string(), "")
+    pub fn internal(reason: impl std::fmt::Display) -> Self {
+        let message = format!("Internal error occurred: {reason}");
+        Self::plain(500, Reason::InternalError, message).with_cause("", reason.to_string(), "")
     }
 
     /// Returns 500 with only a message and no reason, as for an untyped error.

@@ -71,7 +71,7 @@ pub enum Reason {
 impl Reason {
     /// Returns the reason as it appears in JSON; empty for [`Reason::Unknown`].
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "",
             Self::Unauthorized => "Unauthorized",

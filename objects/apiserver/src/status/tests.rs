@@ -20,7 +20,7 @@ fn not_found_names_the_resource_with_its_group() {
 }
 
 #[test]
-fn fields_stand_in_the_order_of_the_real_answer() {
+fn status_fields_are_in_the_same_order_as_in_kube_apiserver() {
     let text = String::from_utf8(Status::already_exists("", "configmaps", "a").to_json());
     assert_eq!(
         text.expect("JSON is UTF-8"),
@@ -58,7 +58,7 @@ fn invalid_lists_several_errors_in_brackets_and_each_as_a_cause() {
 }
 
 #[test]
-fn a_single_error_stands_plain_and_equal_ones_are_said_once() {
+fn duplicate_field_errors_appear_once_in_the_message_without_brackets() {
     let name = FieldPath::new("metadata").child("name");
     let mut errors = FieldErrors::new();
     errors.required(&name, "name or generateName is required");
@@ -73,7 +73,7 @@ fn a_single_error_stands_plain_and_equal_ones_are_said_once() {
 }
 
 #[test]
-fn each_kind_of_field_error_has_its_words() {
+fn each_kind_of_field_error_has_its_own_message() {
     let path = FieldPath::new("spec").child("ports").index(2).child("name");
     let mut errors = FieldErrors::new();
     errors.not_supported(&path, "x", &["A", "B"]);
@@ -140,7 +140,7 @@ fn strings_are_quoted_as_go_quotes_them() {
 }
 
 #[test]
-fn forbidden_names_what_is_known() {
+fn forbidden_message_includes_resource_and_name_if_known() {
     assert_eq!(Status::forbidden("", "", "", "no").message, "forbidden: no");
     assert_eq!(Status::forbidden("", "pods", "", "no").message, "pods is forbidden: no");
     assert_eq!(

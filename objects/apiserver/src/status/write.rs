@@ -88,7 +88,7 @@ impl Status {
             status: "Failure",
             message: &self.message,
             reason: match self.own_reason.as_str() {
-                "" => self.reason.word(),
+                "" => self.reason.as_str(),
                 own => own,
             },
             details: self.details.as_deref().map(wire_details),

@@ -46,7 +46,7 @@ impl Compactor {
             let mut known = CompactionRound::default();
             loop {
                 tokio::time::sleep(interval).await;
-                match round(&*storage, known).await {
+                match run_round(&*storage, known).await {
                     Ok(now) => known = now,
                     Err(error) => tracing::warn!(%error, "a round of compaction failed"),
                 }
@@ -71,7 +71,7 @@ impl Drop for Compactor {
     }
 }
 
-async fn round(
+async fn run_round(
     storage: &dyn Storage,
     known: CompactionRound,
 ) -> Result<CompactionRound, StorageError> {
@@ -80,8 +80,8 @@ async fn round(
     let known = if is_restored { CompactionRound::default() } else { known };
     let now = storage.compaction_round(known).await?;
     // The server that updated the record must compact to the revision that it recorded.
-    let ours = now.number == known.number + 1 && now.compacted == known.revision;
-    if ours && now.compacted != Revision::NONE {
+    let won_round = now.number == known.number + 1 && now.compacted == known.revision;
+    if won_round && now.compacted != Revision::NONE {
         match storage.compact(now.compacted).await {
             Ok(()) | Err(StorageError::Compacted { .. }) => {}
             Err(error) => return Err(error),
@@ -96,7 +96,7 @@ mod tests {
     use crate::storage::{MemoryStorage, PageRequest};
 
     #[tokio::test]
-    async fn servers_that_take_turns_forget_what_is_older_than_their_rounds() {
+    async fn two_servers_compact_old_history_and_both_learn_the_revision() {
         let storage = MemoryStorage::new();
         let interval = Duration::from_millis(20);
         let start = || Compactor::start(Arc::new(storage.clone()), interval);
@@ -118,9 +118,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rounds_begin_again_after_a_restore() {
+    async fn compaction_rounds_restart_after_a_restore() {
         let lost = CompactionRound { number: 9, revision: Revision(900), compacted: Revision(800) };
-        let now = round(&MemoryStorage::new(), lost).await.expect("memory");
+        let now = run_round(&MemoryStorage::new(), lost).await.expect("memory");
         assert_eq!(now.compacted, Revision::NONE);
     }
 }

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    ChangeBatch, ChangeKind, CompactionRound, KeyChange, KeyState, PageAnswer, PageRequest,
+    ChangeBatch, ChangeKind, CompactionRound, KeyChange, KeyState, PageRequest, PageResponse,
     Revision, Storage, StorageError, StorageWatch, StoredValue, WatchFrom, WriteOutcome,
 };
 
@@ -201,7 +201,7 @@ impl Storage for MemoryStorage {
         Ok(KeyState { stored: state.read(key, state.revision), revision: state.revision })
     }
 
-    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageResponse, StorageError> {
         let state = self.shared.state.lock();
         let revision = state.at(page.revision)?;
         let start = page.start.unwrap_or(page.prefix).max(page.prefix);
@@ -213,7 +213,7 @@ impl Storage for MemoryStorage {
         let limit = if page.limit == 0 { usize::MAX } else { page.limit };
         let items: Vec<StoredValue> = range.by_ref().take(limit).collect();
         let left = range.count();
-        Ok(PageAnswer { count: items.len() + left, more: left > 0, items, revision })
+        Ok(PageResponse { count: items.len() + left, more: left > 0, items, revision })
     }
 
     async fn create(
@@ -244,13 +244,13 @@ impl Storage for MemoryStorage {
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
         // At most one progress request is queued, because the next response serves all earlier
         // requests.
-        let (ask, asked) = mpsc::channel(1);
+        let (request_progress, progress_requests) = mpsc::channel(1);
         let watcher = LogCursor {
             shared: Arc::clone(&self.shared),
             newest: self.shared.newest.subscribe(),
             prefix: watch.prefix.to_owned(),
             next: watch.revision,
-            asked,
+            progress_requests,
         };
         let batches = futures::stream::unfold(Some(watcher), |watcher| async move {
             let mut watcher = watcher?;
@@ -260,7 +260,7 @@ impl Storage for MemoryStorage {
             }
         });
         Ok(StorageWatch::new(batches.boxed(), move || {
-            let _ = ask.try_send(());
+            let _ = request_progress.try_send(());
         }))
     }
 
@@ -307,7 +307,7 @@ struct LogCursor {
     newest: watch::Receiver<Revision>,
     prefix: String,
     next: Revision,
-    asked: mpsc::Receiver<()>,
+    progress_requests: mpsc::Receiver<()>,
 }
 
 impl LogCursor {
@@ -321,7 +321,7 @@ impl LogCursor {
                 changed = self.newest.changed() => {
                     changed.map_err(|_| StorageError::unavailable("the storage is gone"))?;
                 }
-                Some(()) = self.asked.recv() => {
+                Some(()) = self.progress_requests.recv() => {
                     // Read pending changes first: a progress report may only cover changes that
                     // were delivered.
                     if let Some(batch) = self.read()? {
@@ -356,7 +356,7 @@ mod tests {
     use crate::storage::suite;
 
     #[tokio::test]
-    async fn memory_behaves_as_a_storage_must() {
+    async fn memory_storage_passes_the_storage_suite() {
         suite::run(Arc::new(MemoryStorage::new())).await;
     }
 }

@@ -33,8 +33,8 @@ pub use error::{StorageError, WriteCertainty};
 pub use etcd::{EtcdOptions, EtcdStorage, EtcdTls, GrpcService, ServiceError};
 pub use memory::MemoryStorage;
 pub use types::{
-    ChangeBatch, ChangeKind, KeyChange, KeyState, PageAnswer, PageRequest, Revision, StorageWatch,
-    StoredValue, WatchFrom, WatchingParts, WriteOutcome,
+    ChangeBatch, ChangeKind, KeyChange, KeyState, PageRequest, PageResponse, Revision,
+    StorageWatch, StoredValue, WatchFrom, WatchingParts, WriteOutcome,
 };
 pub(crate) use write_progress::WriteProgress;
 
@@ -51,7 +51,7 @@ pub trait Storage: Send + Sync + 'static {
     ///
     /// *Errors*: [`StorageError::Compacted`] or [`StorageError::FutureRevision`] if the requested
     /// revision is not available.
-    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError>;
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageResponse, StorageError>;
 
     /// Returns the keys under a prefix at a revision, in order, each with the revision of its last
     /// write. The read is linearizable.

@@ -16,7 +16,7 @@ use super::{
 };
 
 /// The longest a watch may take to report a change.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs all checks in sequence.
 ///
@@ -29,11 +29,11 @@ pub async fn run(storage: Arc<dyn Storage>) {
     a_deletion_has_a_revision_and_is_conditional(storage).await;
     pages_walk_a_range_at_one_revision(storage).await;
     a_watch_delivers_every_change_once_in_order(storage).await;
-    progress_follows_what_was_delivered(storage).await;
-    of_writers_at_one_revision_one_wins(storage).await;
-    values_with_a_time_to_live_go_away(storage).await;
+    progress_is_reported_only_after_the_changes_it_covers(storage).await;
+    only_one_concurrent_write_at_the_same_revision_succeeds(storage).await;
+    values_with_a_ttl_expire(storage).await;
     api_servers_take_turns_compacting(storage).await;
-    compaction_ends_old_reads_and_watches(storage).await;
+    reads_and_watches_at_compacted_revisions_fail(storage).await;
 }
 
 fn value(text: &str) -> Bytes {
@@ -104,9 +104,9 @@ async fn pages_walk_a_range_at_one_revision(storage: &dyn Storage) {
     }
     put(storage, "/suite-page-behind/x", "other").await;
     let first = PageRequest { prefix, start: None, limit: 4, revision: Revision::NONE };
-    let answer = storage.page(first).await.expect("read");
-    assert_eq!((answer.items.len(), answer.more, answer.count), (4, true, 10));
-    let revision = answer.revision;
+    let page = storage.page(first).await.expect("read");
+    assert_eq!((page.items.len(), page.more, page.count), (4, true, 10));
+    let revision = page.revision;
     put(storage, "/suite-page/9", "new").await;
     put(storage, "/suite-page/91", "new").await;
     let eight = storage.get("/suite-page/8").await.expect("read").stored.expect("there");
@@ -130,7 +130,7 @@ async fn pages_walk_a_range_at_one_revision(storage: &dyn Storage) {
 }
 
 async fn next_batch(watching: &mut StorageWatch) -> ChangeBatch {
-    let next = tokio::time::timeout(PATIENCE, watching.next()).await;
+    let next = tokio::time::timeout(WATCH_TIMEOUT, watching.next()).await;
     next.expect("the watch responds in time").expect("the watch goes on").expect("no error")
 }
 
@@ -166,7 +166,7 @@ async fn a_watch_delivers_every_change_once_in_order(storage: &dyn Storage) {
     assert!(first < second);
 }
 
-async fn progress_follows_what_was_delivered(storage: &dyn Storage) {
+async fn progress_is_reported_only_after_the_changes_it_covers(storage: &dyn Storage) {
     let start = storage.current_revision().await.expect("read").next();
     let from = WatchFrom { prefix: "/suite-progress/", revision: start };
     let mut watching = storage.watch(from).await.expect("opened");
@@ -174,7 +174,7 @@ async fn progress_follows_what_was_delivered(storage: &dyn Storage) {
     let other = put(storage, "/suite-elsewhere/a", "1").await;
     assert!(storage.current_revision().await.expect("read") >= other);
     let mut seen = 0;
-    let end = tokio::time::Instant::now() + PATIENCE;
+    let end = tokio::time::Instant::now() + WATCH_TIMEOUT;
     loop {
         watching.request_progress();
         // A watch that is still catching up ignores a progress request, so the request is repeated.
@@ -192,7 +192,7 @@ async fn progress_follows_what_was_delivered(storage: &dyn Storage) {
     assert_eq!(seen, 1, "the change is delivered before the progress report");
 }
 
-async fn of_writers_at_one_revision_one_wins(storage: &dyn Storage) {
+async fn only_one_concurrent_write_at_the_same_revision_succeeds(storage: &dyn Storage) {
     let key = "/suite-race/a";
     let first = put(storage, key, "0").await;
     let race = (0..8).map(|at| storage.replace(key, first, value(&at.to_string()), None));
@@ -201,7 +201,7 @@ async fn of_writers_at_one_revision_one_wins(storage: &dyn Storage) {
     assert_eq!(ended.iter().filter(won).count(), 1, "{ended:?}");
 }
 
-async fn values_with_a_time_to_live_go_away(storage: &dyn Storage) {
+async fn values_with_a_ttl_expire(storage: &dyn Storage) {
     let ttl = Some(Duration::from_secs(1));
     let start = storage.current_revision().await.expect("read").next();
     let from = WatchFrom { prefix: "/suite-ttl/", revision: start };
@@ -230,7 +230,7 @@ async fn api_servers_take_turns_compacting(storage: &dyn Storage) {
     assert_eq!((late.number, late.compacted), (next.number, next.compacted));
 }
 
-async fn compaction_ends_old_reads_and_watches(storage: &dyn Storage) {
+async fn reads_and_watches_at_compacted_revisions_fail(storage: &dyn Storage) {
     let prefix = "/suite-compact/";
     let first = put(storage, "/suite-compact/a", "1").await;
     let second = put(storage, "/suite-compact/a", "2").await;
@@ -245,7 +245,7 @@ async fn compaction_ends_old_reads_and_watches(storage: &dyn Storage) {
     assert!(matches!(again, Err(StorageError::Compacted { .. })), "{again:?}");
 
     let mut watching = storage.watch(WatchFrom { prefix, revision: first }).await.expect("opened");
-    let end = tokio::time::timeout(PATIENCE, watching.next()).await.expect("fails in time");
+    let end = tokio::time::timeout(WATCH_TIMEOUT, watching.next()).await.expect("fails in time");
     assert!(matches!(end, Some(Err(StorageError::Compacted { .. }))), "{end:?}");
     assert!(watching.next().await.is_none(), "nothing follows an error");
     let mut watching = storage.watch(WatchFrom { prefix, revision: third }).await.expect("opened");

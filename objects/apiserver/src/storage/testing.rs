@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{
-    CompactionRound, KeyState, MemoryStorage, PageAnswer, PageRequest, Revision, Storage,
+    CompactionRound, KeyState, MemoryStorage, PageRequest, PageResponse, Revision, Storage,
     StorageError, StorageWatch, WatchFrom, WriteCertainty, WriteOutcome,
 };
 
@@ -31,7 +31,7 @@ pub(crate) struct Breakable {
     /// A counter that is incremented to cut all open watches.
     cut: watch::Sender<u64>,
     /// While set, no watch can be opened.
-    refuse: watch::Sender<bool>,
+    reject: watch::Sender<bool>,
     /// While set, open watches deliver nothing.
     hold: watch::Sender<bool>,
     /// While set, new watches do not report their progress.
@@ -45,7 +45,7 @@ impl Breakable {
         Arc::new(Breakable {
             memory: MemoryStorage::new(),
             cut: watch::Sender::new(0),
-            refuse: watch::Sender::new(false),
+            reject: watch::Sender::new(false),
             hold: watch::Sender::new(false),
             silent: AtomicBool::new(false),
             lose: Mutex::new(None),
@@ -56,8 +56,8 @@ impl Breakable {
         self.cut.send_modify(|count| *count += 1);
     }
 
-    pub(crate) fn refuse(&self, refuse: bool) {
-        self.refuse.send_replace(refuse);
+    pub(crate) fn reject_watches(&self, reject: bool) {
+        self.reject.send_replace(reject);
     }
 
     pub(crate) fn hold(&self, hold: bool) {
@@ -68,7 +68,7 @@ impl Breakable {
         self.silent.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn lose_next_answer(&self, lost: LostWrite) {
+    pub(crate) fn lose_next_response(&self, lost: LostWrite) {
         *self.lose.lock() = Some(lost);
     }
 
@@ -96,7 +96,7 @@ impl Storage for Breakable {
         self.memory.get(key).await
     }
 
-    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageResponse, StorageError> {
         self.memory.page(page).await
     }
 
@@ -124,7 +124,7 @@ impl Storage for Breakable {
     }
 
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
-        if *self.refuse.borrow() {
+        if *self.reject.borrow() {
             return Err(StorageError::unavailable("refused on purpose"));
         }
         let (inner, request_progress) = self.memory.watch(watch).await?.into_parts();

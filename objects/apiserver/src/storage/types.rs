@@ -34,7 +34,7 @@ impl Revision {
     }
 
     /// Converts from etcd's signed representation. etcd has no negative revisions.
-    pub(crate) fn of(signed: i64) -> Revision {
+    pub(crate) fn from_signed(signed: i64) -> Revision {
         Revision(u64::try_from(signed).unwrap_or(0))
     }
 }
@@ -112,7 +112,7 @@ pub struct PageRequest<'a> {
 
 /// A page of a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PageAnswer {
+pub struct PageResponse {
     /// The keys, in order.
     pub items: Vec<StoredValue>,
     /// Whether more keys remain beyond the limit.
@@ -197,7 +197,7 @@ pub type WatchingParts =
 pub struct StorageWatch {
     batches: BoxStream<'static, Result<ChangeBatch, StorageError>>,
     request_progress: Box<dyn Fn() + Send + Sync>,
-    tells_progress: bool,
+    reports_progress: bool,
 }
 
 impl StorageWatch {
@@ -206,19 +206,23 @@ impl StorageWatch {
         batches: BoxStream<'static, Result<ChangeBatch, StorageError>>,
         request_progress: impl Fn() + Send + Sync + 'static,
     ) -> Self {
-        StorageWatch { batches, request_progress: Box::new(request_progress), tells_progress: true }
+        StorageWatch {
+            batches,
+            request_progress: Box::new(request_progress),
+            reports_progress: true,
+        }
     }
 
     /// Disables progress requests on this watch, for a store whose progress reports are unreliable.
     #[must_use]
     pub fn without_progress(self) -> Self {
-        StorageWatch { tells_progress: false, ..self }
+        StorageWatch { reports_progress: false, ..self }
     }
 
     /// Returns whether the watch supports progress requests.
     #[must_use]
-    pub fn tells_progress(&self) -> bool {
-        self.tells_progress
+    pub fn reports_progress(&self) -> bool {
+        self.reports_progress
     }
 
     /// Splits the watch into its stream of batches and its function for progress requests.
@@ -237,7 +241,7 @@ impl StorageWatch {
     /// Requests a progress report, which arrives as a batch with `progress`. The store ignores the
     /// request while the watch is catching up, so repeat it after a while.
     pub fn request_progress(&self) {
-        if self.tells_progress {
+        if self.reports_progress {
             (self.request_progress)();
         }
     }

@@ -40,10 +40,10 @@ impl CustomColumn {
         let text = |name: &str| column[name].as_str().unwrap_or_default().to_owned();
         let path = text("jsonPath");
         let description = match text("description") {
-            said if said.is_empty() => {
+            given if given.is_empty() => {
                 format!("Custom resource definition column (in JSONPath format): {path}")
             }
-            said => said,
+            given => given,
         };
         Some(Self {
             name: text("name"),
@@ -51,7 +51,7 @@ impl CustomColumn {
             format: text("format"),
             description,
             priority: column["priority"].as_i64().unwrap_or(0),
-            path: JsonPath::read(&path)?,
+            path: JsonPath::parse(&path)?,
         })
     }
 

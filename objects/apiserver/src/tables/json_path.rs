@@ -46,7 +46,7 @@ const OPERATORS: [(&str, Operator); 6] = [
 
 impl JsonPath {
     /// Parses a JSONPath expression. Returns `None` if it is invalid.
-    pub(crate) fn read(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut steps = Vec::new();
         let mut rest = text.trim();
         while !rest.is_empty() {
@@ -55,7 +55,7 @@ impl JsonPath {
                 b'.' if rest.starts_with("..") => (Some(JsonPathStep::Below), &rest[1..]),
                 b'.' => field(&rest[1..]),
                 b'[' => {
-                    let end = closing(rest)?;
+                    let end = find_closing_bracket(rest)?;
                     (Some(bracket(&rest[1..end])?), &rest[end + 1..])
                 }
                 _ => return None,
@@ -95,7 +95,7 @@ fn field(rest: &str) -> (Option<JsonPathStep>, &str) {
 }
 
 /// Returns the position of the bracket that closes the leading bracket, skipping quoted text.
-fn closing(text: &str) -> Option<usize> {
+fn find_closing_bracket(text: &str) -> Option<usize> {
     let (mut depth, mut quote) = (0, None);
     for (at, c) in text.char_indices() {
         match (quote, c) {
@@ -126,7 +126,7 @@ fn bracket(inner: &str) -> Option<JsonPathStep> {
     let Some((at, word, operator)) =
         found.min_by_key(|(at, word, _)| (*at, usize::MAX - word.len()))
     else {
-        let path = JsonPath::read(condition)?;
+        let path = JsonPath::parse(condition)?;
         return Some(JsonPathStep::Filter { path, operator: Operator::Exists, value: Value::Null });
     };
     let right = condition[at + word.len()..].trim();
@@ -134,7 +134,7 @@ fn bracket(inner: &str) -> Option<JsonPathStep> {
         Some(text) => text.into(),
         None => serde_json::from_str(right).ok()?,
     };
-    let path = JsonPath::read(&condition[..at])?;
+    let path = JsonPath::parse(&condition[..at])?;
     Some(JsonPathStep::Filter { path, operator: *operator, value })
 }
 
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_find_what_columns_show() {
+    fn json_paths_select_fields_indexes_wildcards_and_filters() {
         let object = json!({
             "metadata": {"labels": {"a.b/c": "l"}},
             "spec": {"ports": [{"n": 1}, {"n": 2}]},
@@ -220,10 +220,10 @@ mod tests {
             ("..status", json!({"conditions": object["status"]["conditions"]})),
         ];
         for (path, wanted) in table {
-            let read = JsonPath::read(path).expect(path);
+            let read = JsonPath::parse(path).expect(path);
             assert_eq!(read.first(&object), Some(&wanted), "{path}");
         }
-        assert_eq!(JsonPath::read(".spec.absent").expect("a path").first(&object), None);
-        assert!(["spec", ".a[", ".a[?(b)]"].iter().all(|text| JsonPath::read(text).is_none()));
+        assert_eq!(JsonPath::parse(".spec.absent").expect("a path").first(&object), None);
+        assert!(["spec", ".a[", ".a[?(b)]"].iter().all(|text| JsonPath::parse(text).is_none()));
     }
 }

@@ -72,7 +72,7 @@ pub(crate) fn condition<'a>(conditions: &'a [Value], kind: &str) -> Option<&'a V
 }
 
 /// Returns whether the object's first condition of the given type has the status `True`.
-pub(crate) fn holds(object: &Value, kind: &str) -> bool {
+pub(crate) fn is_condition_true(object: &Value, kind: &str) -> bool {
     condition(items(object, "status.conditions"), kind)
         .is_some_and(|condition| text(condition, "status") == "True")
 }
@@ -107,7 +107,11 @@ pub(crate) fn is_being_deleted(object: &Value) -> bool {
 }
 
 /// Joins one field of all containers of a pod template with commas.
-pub(crate) fn of_containers(object: &Value, template: &'static str, member: &'static str) -> Value {
+pub(crate) fn join_container_field(
+    object: &Value,
+    template: &'static str,
+    member: &'static str,
+) -> Value {
     let containers = items(at(object, template), "spec.containers");
     let members: Vec<_> = containers.iter().map(|container| text(container, member)).collect();
     json!(members.join(","))

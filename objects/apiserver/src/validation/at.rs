@@ -29,7 +29,7 @@ enum FieldStep<'a> {
 pub(crate) struct At<'p, 'v> {
     /// The value of the field; null if it is absent.
     pub(crate) value: &'v Value,
-    above: Option<&'p At<'p, 'v>>,
+    parent: Option<&'p At<'p, 'v>>,
     step: FieldStep<'p>,
     check: FieldCheck,
 }
@@ -37,7 +37,7 @@ pub(crate) struct At<'p, 'v> {
 impl<'p, 'v> At<'p, 'v> {
     /// Returns a cursor at the root of an object.
     pub(crate) fn root(value: &'v Value) -> Self {
-        At { value, above: None, step: FieldStep::Field(""), check: FieldCheck::BUILT_IN }
+        At { value, parent: None, step: FieldStep::Field(""), check: FieldCheck::BUILT_IN }
     }
 
     /// Returns the root of an object of a built-in type, whose paths must exist in that type.
@@ -55,26 +55,26 @@ impl<'p, 'v> At<'p, 'v> {
     #[track_caller]
     pub(crate) fn at<'b>(&'b self, fields: &'static str) -> At<'b, 'v> {
         let (value, check) = (reach(self.value, fields), self.check.field(fields));
-        At { value, above: Some(self), step: FieldStep::Field(fields), check }
+        At { value, parent: Some(self), step: FieldStep::Field(fields), check }
     }
 
     /// Returns a place that exists only in messages, and has no value. Compat: Kubernetes reports
     /// some errors under Go's spelling (`status.Phase`), or under the path of an internal type.
     pub(crate) fn reported_as<'b>(&'b self, fields: &'b str) -> At<'b, 'v> {
         let step = FieldStep::Field(fields);
-        At { value: &NULL, above: Some(self), step, check: FieldCheck::BUILT_IN }
+        At { value: &NULL, parent: Some(self), step, check: FieldCheck::BUILT_IN }
     }
 
     /// Returns a cursor at a list element, which need not exist.
     pub(crate) fn index<'b>(&'b self, index: usize) -> At<'b, 'v> {
         let value = self.value.get(index).unwrap_or(&NULL);
-        At { value, above: Some(self), step: FieldStep::Index(index), check: self.check.element() }
+        At { value, parent: Some(self), step: FieldStep::Index(index), check: self.check.element() }
     }
 
     /// Returns a cursor at a map entry. The path shows its key in brackets.
     pub(crate) fn key<'b>(&'b self, key: &'b str) -> At<'b, 'v> {
         let value = self.value.get(key).unwrap_or(&NULL);
-        At { value, above: Some(self), step: FieldStep::Key(key), check: self.check.element() }
+        At { value, parent: Some(self), step: FieldStep::Key(key), check: self.check.element() }
     }
 
     /// Returns a cursor with the same path and another value, for validating a computed value.
@@ -82,7 +82,7 @@ impl<'p, 'v> At<'p, 'v> {
     where
         'v: 'b,
     {
-        At { value, above: self.above, step: self.step, check: FieldCheck::BUILT_IN }
+        At { value, parent: self.parent, step: self.step, check: FieldCheck::BUILT_IN }
     }
 
     /// Returns this place for a rule that several types share, although only some have its fields.
@@ -105,7 +105,7 @@ impl<'p, 'v> At<'p, 'v> {
                 key.as_str(),
                 At {
                     value,
-                    above: Some(self),
+                    parent: Some(self),
                     step: FieldStep::Key(key),
                     check: self.check.element(),
                 },
@@ -185,8 +185,8 @@ impl<'p, 'v> At<'p, 'v> {
     }
 
     fn write_path(&self, text: &mut String) {
-        if let Some(above) = self.above {
-            above.write_path(text);
+        if let Some(parent) = self.parent {
+            parent.write_path(text);
         }
         match self.step {
             FieldStep::Field(field) => {
@@ -231,29 +231,29 @@ impl At<'_, '_> {
     pub(crate) fn invalid_as(
         &self,
         errors: &mut FieldErrors,
-        shown: impl Into<BadValue>,
+        bad_value: impl Into<BadValue>,
         detail: impl Into<String>,
     ) {
-        self.report(errors, FieldErrorKind::Invalid, shown, detail);
+        self.report(errors, FieldErrorKind::Invalid, bad_value, detail);
     }
 
     /// Reports that the value is not one of those listed.
     pub(crate) fn not_supported(&self, errors: &mut FieldErrors, allowed: &[&str]) {
-        let shown = if self.value.is_null() { BadValue::from("") } else { self.value.into() };
-        self.not_supported_as(errors, shown, allowed);
+        let bad_value = if self.value.is_null() { BadValue::from("") } else { self.value.into() };
+        self.not_supported_as(errors, bad_value, allowed);
     }
 
     /// Reports an unsupported value, with the given value in the error message.
     pub(crate) fn not_supported_as(
         &self,
         errors: &mut FieldErrors,
-        shown: BadValue,
+        bad_value: BadValue,
         allowed: &[&str],
     ) {
         let quoted: Vec<String> = allowed.iter().map(|word| format!("\"{word}\"")).collect();
         let detail = format!("supported values: {}", quoted.join(", "));
         let detail = if allowed.is_empty() { String::new() } else { detail };
-        self.report(errors, FieldErrorKind::NotSupported, shown, detail);
+        self.report(errors, FieldErrorKind::NotSupported, bad_value, detail);
     }
 
     /// Reports that the value duplicates another entry.
@@ -262,18 +262,18 @@ impl At<'_, '_> {
     }
 
     /// Reports a duplicate, with the given value in the error message.
-    pub(crate) fn duplicate_as(&self, errors: &mut FieldErrors, shown: impl Into<BadValue>) {
-        self.report(errors, FieldErrorKind::Duplicate, shown, "");
+    pub(crate) fn duplicate_as(&self, errors: &mut FieldErrors, bad_value: impl Into<BadValue>) {
+        self.report(errors, FieldErrorKind::Duplicate, bad_value, "");
     }
 
     /// Reports a duplicate, with the given value and a detail in the error message.
     pub(crate) fn duplicate_because(
         &self,
         errors: &mut FieldErrors,
-        shown: impl Into<BadValue>,
+        bad_value: impl Into<BadValue>,
         detail: impl Into<String>,
     ) {
-        self.report(errors, FieldErrorKind::Duplicate, shown, detail);
+        self.report(errors, FieldErrorKind::Duplicate, bad_value, detail);
     }
 
     /// Reports that the value refers to something that does not exist.
@@ -286,10 +286,10 @@ impl At<'_, '_> {
     pub(crate) fn not_found_as(
         &self,
         errors: &mut FieldErrors,
-        shown: impl Into<BadValue>,
+        bad_value: impl Into<BadValue>,
         detail: impl Into<String>,
     ) {
-        self.report(errors, FieldErrorKind::NotFound, shown, detail);
+        self.report(errors, FieldErrorKind::NotFound, bad_value, detail);
     }
 
     /// Reports that this field, or its value, is forbidden.

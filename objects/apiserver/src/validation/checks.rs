@@ -118,7 +118,7 @@ pub(crate) fn immutable_text(new: &At, old: &At, errors: &mut FieldErrors) {
 /// Checks that an update does not change the field, without showing the new value in the error.
 ///
 /// Compat: kinds whose validation Kubernetes generates show null.
-pub(crate) fn immutable_unshown(new: &At, old: &At, errors: &mut FieldErrors) {
+pub(crate) fn immutable_without_value(new: &At, old: &At, errors: &mut FieldErrors) {
     if new.value != old.value {
         new.invalid_as(errors, Value::Null, IMMUTABLE);
     }
@@ -152,7 +152,7 @@ pub(crate) fn labels(at: &At, errors: &mut FieldErrors) {
 
 /// Formats a label selector for an error message. Compat: the fields are in the order of the Go
 /// struct.
-pub(crate) fn selector_shown(selector: &At) -> BadValue {
+pub(crate) fn format_selector(selector: &At) -> BadValue {
     let fields = ["matchLabels", "matchExpressions"].into_iter().filter(|name| selector.has(name));
     let fields: Vec<String> =
         fields.map(|name| format!("\"{name}\":{}", selector.at(name).value)).collect();

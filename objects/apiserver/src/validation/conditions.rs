@@ -64,11 +64,11 @@ fn reason(text: &str) -> formats::Faults {
     if is_reason {
         return Vec::new();
     }
-    let words = "a condition reason must start with alphabetic character, optionally followed by a \
+    let message = "a condition reason must start with alphabetic character, optionally followed by a \
                  string of alphanumeric characters or '_,:', and must end with an alphanumeric \
                  character or '_'";
     let examples = ["my_name", "MY_NAME", "MyName", "ReasonA,ReasonB", "ReasonA:ReasonB"];
-    vec![formats::mismatch(words, "[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?", &examples)]
+    vec![formats::mismatch(message, "[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?", &examples)]
 }
 
 #[cfg(test)]
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_fault_of_a_condition_is_named_where_it_is() {
+    fn condition_errors_name_the_invalid_field() {
         let good = json!({"type": "Ready", "status": "True", "reason": "A:b",
             "lastTransitionTime": "2026-01-01T00:00:00Z"});
         let faults = |list: serde_json::Value| {
@@ -99,8 +99,8 @@ mod tests {
         ] {
             let mut condition = good.clone();
             condition[field] = value;
-            let said = faults(json!([condition]));
-            assert!(said.contains(fault), "{field}: {said}");
+            let reported = faults(json!([condition]));
+            assert!(reported.contains(fault), "{field}: {reported}");
         }
     }
 }

@@ -74,7 +74,7 @@ pub(crate) fn find<'v>(object: &'v mut Value, fields: &'static str) -> Option<&'
 
 /// Returns the object in a field, creating it if it is absent. Returns `None` if the field or its
 /// parent is not an object.
-pub(crate) fn make<'v>(object: &'v mut Value, field: &str) -> Option<&'v mut Value> {
+pub(crate) fn ensure_object<'v>(object: &'v mut Value, field: &str) -> Option<&'v mut Value> {
     let map = object.as_object_mut()?;
     let there = map.entry(field).or_insert(Value::Null);
     if there.is_null() {
@@ -114,7 +114,7 @@ pub(crate) fn keep_labels(new: &mut Value, old: &Value) {
 
 /// Adds a finalizer, as the admission plugin StorageObjectInUseProtection does.
 pub(crate) fn add_finalizer(object: &mut Value, finalizer: &str) {
-    let Some(metadata) = make(object, "metadata") else { return };
+    let Some(metadata) = ensure_object(object, "metadata") else { return };
     let mut list =
         metadata.get("finalizers").and_then(Value::as_array).cloned().unwrap_or_default();
     if !list.iter().any(|name| name == finalizer) {

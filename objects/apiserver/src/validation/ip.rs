@@ -42,24 +42,27 @@ pub(crate) fn parse(text: &str) -> Option<IpAddr> {
 pub(crate) fn warning(at: &At) -> Option<String> {
     let text = at.text();
     let address = parse(text)?;
-    let usual = address.to_canonical().to_string();
+    let canonical_text = address.to_canonical().to_string();
     let mapped = matches!(address, IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some());
-    let words = match address {
-        _ if text == usual => return None,
+    let message = match address {
+        _ if text == canonical_text => return None,
         IpAddr::V6(_) if !mapped => {
-            format!("IPv6 address \"{text}\" should be in RFC 5952 canonical format (\"{usual}\")")
+            format!(
+                "IPv6 address \"{text}\" should be in RFC 5952 canonical format \
+                 (\"{canonical_text}\")"
+            )
         }
-        _ => format!("non-standard IP address \"{text}\" is invalid: use \"{usual}\""),
+        _ => format!("non-standard IP address \"{text}\" is invalid: use \"{canonical_text}\""),
     };
-    Some(format!("{}: {words}", at.path()))
+    Some(format!("{}: {message}", at.path()))
 }
 
 /// Rejects an IP address that is not in canonical form.
 pub(crate) fn canonical(at: &At, errors: &mut FieldErrors) {
     let text = at.text();
-    let usual = parse(text).map(|address| address.to_string());
-    if let Some(usual) = usual.filter(|usual| usual != text) {
-        at.invalid_as(errors, text, format!("must be in canonical form (\"{usual}\")"));
+    let canonical_text = parse(text).map(|address| address.to_string());
+    if let Some(canonical_text) = canonical_text.filter(|canonical_text| canonical_text != text) {
+        at.invalid_as(errors, text, format!("must be in canonical form (\"{canonical_text}\")"));
     }
 }
 
@@ -74,7 +77,7 @@ pub(crate) fn usable(at: &At, errors: &mut FieldErrors) {
             (head & 0xffc0 == 0xfe80, head & 0xff0f == 0xff02)
         }
     };
-    for (is, words) in [
+    for (is, message) in [
         (address.is_unspecified(), format!("may not be unspecified ({address})")),
         (address.is_loopback(), "may not be in the loopback range (127.0.0.0/8, ::1/128)".into()),
         (link_local, "may not be in the link-local range (169.254.0.0/16, fe80::/10)".into()),
@@ -84,7 +87,7 @@ pub(crate) fn usable(at: &At, errors: &mut FieldErrors) {
         ),
     ] {
         if is {
-            at.invalid_as(errors, at.text(), words);
+            at.invalid_as(errors, at.text(), message);
         }
     }
 }
@@ -114,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_fields_take_addresses_as_they_are_shown() {
+    fn canonical_check_rejects_non_canonical_addresses() {
         for (text, faults) in
             [("10.0.0.1", 0), ("2001:db8::1", 0), ("2001:0db8::1", 1), ("010.0.0.1", 1)]
         {
@@ -125,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_and_networks_are_told_from_other_texts() {
+    fn valid_addresses_and_cidrs_parse_and_invalid_ones_do_not() {
         for text in ["10.0.0.1", "010.0.0.001", "::1", "0.0.0.0"] {
             assert!(parse(text).is_some(), "{text}");
         }

@@ -81,13 +81,13 @@ pub(crate) fn validate(metadata: &At, rule: NameRule, namespaced: bool, errors: 
         (false, true) => {}
         (false, false) => namespace.forbidden(errors, "not allowed on this type"),
     }
-    shape(metadata, errors);
+    validate_common(metadata, errors);
     finalizers(&metadata.at("finalizers"), errors);
 }
 
 /// Validates the metadata that both creates and updates check: generation, labels, annotations,
 /// owners and managed fields.
-fn shape(metadata: &At, errors: &mut FieldErrors) {
+fn validate_common(metadata: &At, errors: &mut FieldErrors) {
     checks::non_negative(&metadata.at("generation"), errors);
     checks::labels(&metadata.at("labels"), errors);
     annotations(&metadata.at("annotations"), errors);
@@ -136,7 +136,7 @@ pub(crate) fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     for field in ["creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         checks::immutable(&new.at(field), &old.at(field), errors);
     }
-    shape(new, errors);
+    validate_common(new, errors);
 }
 
 pub(crate) fn annotations(at: &At, errors: &mut FieldErrors) {
@@ -186,7 +186,7 @@ fn owners(at: &At, errors: &mut FieldErrors) {
                 Some(_) if errors.is_full() => return,
                 Some(first) => at.invalid_as(
                     errors,
-                    shown_owners(at),
+                    format_owners(at),
                     format!(
                         "Only one reference can have Controller set to true. Found \"true\" in \
                          references for {first} and {this}"
@@ -198,7 +198,7 @@ fn owners(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Formats owner references for an error message, with the fields in the order of the Go struct.
-fn shown_owners(at: &At) -> BadValue {
+fn format_owners(at: &At) -> BadValue {
     const FIELDS: [&str; 6] =
         ["apiVersion", "kind", "name", "uid", "controller", "blockOwnerDeletion"];
     let owner = |owner: At| {
@@ -221,8 +221,8 @@ fn finalizers(at: &At, errors: &mut FieldErrors) {
         }
     }
     if has("orphan") && has("foregroundDeletion") {
-        let words = "finalizer orphan and foregroundDeletion cannot be both set";
-        at.invalid(errors, words);
+        let message = "finalizer orphan and foregroundDeletion cannot be both set";
+        at.invalid(errors, message);
     }
 }
 
@@ -238,8 +238,8 @@ pub(crate) fn known_finalizers(list: &At, errors: &mut FieldErrors) {
 /// Checks that a finalizer is standard or has a domain. Reports the error at `place`.
 pub(crate) fn known_finalizer(place: &At, name: &str, errors: &mut FieldErrors) {
     if !name.contains('/') && !KNOWN_FINALIZERS.contains(&name) {
-        let words = "name is neither a standard finalizer name nor is it fully qualified";
-        place.invalid_as(errors, name, words);
+        let message = "name is neither a standard finalizer name nor is it fully qualified";
+        place.invalid_as(errors, name, message);
     }
 }
 
@@ -256,7 +256,7 @@ fn no_new_finalizers(new: &At, old: &At, errors: &mut FieldErrors) {
     extra.sort_unstable();
     extra.dedup();
     let listed: Vec<String> = extra.iter().map(|name| format!("\"{name}\"")).collect();
-    let words = "no new finalizers can be added if the object is being deleted, found new \
+    let message = "no new finalizers can be added if the object is being deleted, found new \
         finalizers";
-    new.forbidden(errors, format!("{words} []string{{{}}}", listed.join(", ")));
+    new.forbidden(errors, format!("{message} []string{{{}}}", listed.join(", ")));
 }

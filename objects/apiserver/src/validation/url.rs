@@ -10,11 +10,11 @@ use crate::status::quoted;
 /// Returns Go's parse error for the text, or `None` if it is a valid URL.
 pub(crate) fn fault(text: &str) -> Option<String> {
     let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
-    let (shown, why) = match parse(url) {
-        Err(why) => (url, why),
+    let (displayed, reason) = match parse(url) {
+        Err(reason) => (url, reason),
         Ok(()) => (text, escapes(fragment, false).err()?),
     };
-    Some(format!("parse {}: {why}", quoted(shown)))
+    Some(format!("parse {}: {reason}", quoted(displayed)))
 }
 
 fn parse(url: &str) -> Result<(), String> {
@@ -85,8 +85,8 @@ fn host(scheme: &str, host: &str) -> Result<(), String> {
             return match address.parse::<Ipv6Addr>() {
                 Ok(_) => Ok(()),
                 Err(_) => {
-                    let shown = quoted(address);
-                    Err(format!("invalid host: ParseAddr({shown}): unable to parse IP"))
+                    let displayed = quoted(address);
+                    Err(format!("invalid host: ParseAddr({displayed}): unable to parse IP"))
                 }
             };
         }
@@ -119,8 +119,8 @@ fn escapes(text: &str, is_host: bool) -> Result<(), String> {
             // In a host, escapes are allowed only for non-ASCII bytes and for `%25`.
             let is_right = code.is_some_and(|it| !is_host || it.as_bytes()[0] > b'7' || it == "25");
             if !is_right {
-                let shown: String = rest.chars().take(3).collect();
-                return Err(format!("invalid URL escape {}", quoted(&shown)));
+                let displayed: String = rest.chars().take(3).collect();
+                return Err(format!("invalid URL escape {}", quoted(&displayed)));
             }
             passed = 3;
         } else if is_host && " \\^`{|}".contains(letter) {
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_go_cannot_read_is_refused_in_its_words() {
+    fn invalid_urls_are_rejected_with_the_same_message_as_in_go() {
         for (text, wanted) in [
             ("https://a b/", r#"parse "https://a b/": invalid character " " in host name"#),
             (r"https://b\c/", r#"parse "https://b\\c/": invalid character "\\" in host name"#),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_reads_is_taken() {
+    fn urls_that_go_accepts_are_accepted() {
         for text in [
             "https://a.example:443/x?y#z",
             "https://[::1]:8/x",

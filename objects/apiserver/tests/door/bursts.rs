@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn thousands_of_cancelled_requests_do_not_end_a_connection() {
+async fn thousands_of_cancelled_requests_do_not_close_the_connection() {
     const HEADERS: u8 = 1;
     const RST_STREAM: u8 = 3;
     const GOAWAY: u8 = 7;

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn an_object_of_the_empty_namespace_is_told_that_its_namespace_is_missing() {
+async fn requests_with_an_empty_namespace_report_the_missing_namespace() {
     let server = TestServer::new(|_| {}).await;
     let all = "/api/v1/namespaces//configmaps";
     let one = format!("{all}/a");
@@ -16,27 +16,27 @@ async fn an_object_of_the_empty_namespace_is_told_that_its_namespace_is_missing(
         ("DELETE", &one, JSON, ""),
         ("DELETE", all, JSON, ""),
     ] {
-        let answer = server.ask(method, path, &[header], body).await;
-        assert_eq!(answer.code, 400, "{method} {path}: {}", answer.message());
-        assert_eq!(answer.message(), "Namespace parameter required.", "{method} {path}");
-        assert!(answer.json().get("details").is_none(), "{method} {path}");
+        let response = server.request(method, path, &[header], body).await;
+        assert_eq!(response.code, 400, "{method} {path}: {}", response.message());
+        assert_eq!(response.message(), "Namespace parameter required.", "{method} {path}");
+        assert!(response.json().get("details").is_none(), "{method} {path}");
     }
-    let created = server.ask("POST", all, &[JSON], body).await;
-    let why = "ConfigMap \"a\" is invalid: metadata.namespace: Required value";
-    assert_eq!((created.code, created.message().as_str()), (422, why));
+    let created = server.request("POST", all, &[JSON], body).await;
+    let expected = "ConfigMap \"a\" is invalid: metadata.namespace: Required value";
+    assert_eq!((created.code, created.message().as_str()), (422, expected));
     assert_eq!(server.get(all).await.code, 200);
     assert_eq!(server.get("/api/v1/namespaces//nodes").await.code, 404);
 }
 
 #[tokio::test]
-async fn a_deleted_collection_is_answered_in_the_version_that_was_asked_for() {
+async fn delete_collection_responds_in_the_requested_api_version() {
     let server = TestServer::new(|_| {}).await;
     let all = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers";
     let body = r#"{"apiVersion":"autoscaling/v1","kind":"HorizontalPodAutoscaler",
         "metadata":{"name":"a"},"spec":{"maxReplicas":3,"targetCPUUtilizationPercentage":70,
         "scaleTargetRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"a"}}}"#;
-    assert_eq!(server.ask("POST", all, &[JSON], body).await.code, 201);
-    let gone = server.ask("DELETE", all, &[], "").await.json();
+    assert_eq!(server.request("POST", all, &[JSON], body).await.code, 201);
+    let gone = server.request("DELETE", all, &[], "").await.json();
     assert_eq!(gone["apiVersion"], "autoscaling/v1");
     assert_eq!(gone["items"][0]["spec"]["targetCPUUtilizationPercentage"], 70, "{gone}");
     assert!(gone["items"][0].get("kind").is_none(), "{gone}");
@@ -44,46 +44,47 @@ async fn a_deleted_collection_is_answered_in_the_version_that_was_asked_for() {
 }
 
 #[tokio::test]
-async fn the_status_of_a_flow_schema_takes_no_metadata_along() {
+async fn flow_schema_status_update_ignores_metadata_changes() {
     let server = TestServer::new(|_| {}).await;
     let one = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas/mine";
     let body = r#"{"apiVersion":"flowcontrol.apiserver.k8s.io/v1","kind":"FlowSchema",
         "metadata":{"name":"mine","labels":{"a":"b"}},
         "spec":{"priorityLevelConfiguration":{"name":"global-default"}}}"#;
     let all = one.trim_end_matches("/mine");
-    assert_eq!(server.ask("POST", all, &[JSON], body).await.code, 201);
+    assert_eq!(server.request("POST", all, &[JSON], body).await.code, 201);
     let merge = ("content-type", "application/merge-patch+json");
     let patch = r#"{"metadata":{"labels":{"a":"c"},"annotations":{"x":"y"}}}"#;
-    let patched = server.ask("PATCH", &format!("{one}/status"), &[merge], patch).await;
+    let patched = server.request("PATCH", &format!("{one}/status"), &[merge], patch).await;
     assert_eq!((patched.code, &patched.json()["metadata"]["labels"]["a"]), (200, &"b".into()));
     assert!(patched.json()["metadata"].get("annotations").is_none());
 }
 
 #[tokio::test]
-async fn a_refused_deletion_of_a_job_comes_with_its_warning() {
+async fn failed_job_deletion_still_warns_that_child_pods_are_preserved() {
     let server = TestServer::new(|_| {}).await;
     let job = "/apis/batch/v1/namespaces/default/jobs/absent";
-    let refused = server.ask("DELETE", job, &[], "").await;
-    assert_eq!(refused.code, 404);
+    let rejected = server.request("DELETE", job, &[], "").await;
+    assert_eq!(rejected.code, 404);
     assert!(
-        refused.header("warning").contains("child pods are preserved"),
+        rejected.header("warning").contains("child pods are preserved"),
         "{:?}",
-        refused.headers
+        rejected.headers
     );
-    let said = server.ask("DELETE", &format!("{job}?propagationPolicy=Orphan"), &[], "").await;
-    assert_eq!((said.code, said.header("warning")), (404, ""));
+    let orphaned =
+        server.request("DELETE", &format!("{job}?propagationPolicy=Orphan"), &[], "").await;
+    assert_eq!((orphaned.code, orphaned.header("warning")), (404, ""));
     let all = "/apis/batch/v1/namespaces/default/jobs";
-    assert!(server.ask("DELETE", all, &[], "").await.header("warning").contains("child pods"));
+    assert!(server.request("DELETE", all, &[], "").await.header("warning").contains("child pods"));
 }
 
 #[tokio::test]
-async fn the_counter_of_a_daemon_sets_templates_stands_where_its_whole_object_does() {
+async fn daemon_set_template_generation_annotation_appears_only_on_full_objects() {
     let server = TestServer::new(|_| {}).await;
     let all = "/apis/apps/v1/namespaces/default/daemonsets";
     let body = r#"{"apiVersion":"apps/v1","kind":"DaemonSet","metadata":{"name":"d"},"spec":{
         "selector":{"matchLabels":{"a":"b"}},"template":{"metadata":{"labels":{"a":"b"}},
         "spec":{"containers":[{"name":"c","image":"d"}]}}}}"#;
-    assert_eq!(server.ask("POST", all, &[JSON], body).await.code, 201);
+    assert_eq!(server.request("POST", all, &[JSON], body).await.code, 201);
     const COUNTER: &str = "deprecated.daemonset.template.generation";
     let one = format!("{all}/d");
     let whole = server.get(&one).await.json();
@@ -95,8 +96,8 @@ async fn the_counter_of_a_daemon_sets_templates_stands_where_its_whole_object_do
         (&one, "PartialObjectMetadata", "/metadata"),
         (all, "PartialObjectMetadataList", "/items/0/metadata"),
     ] {
-        let answer = server.ask("GET", path, &[("accept", &shaped(kind))], "").await.json();
-        let metadata = answer.pointer(at).unwrap_or_else(|| panic!("{path} {kind}: {answer}"));
+        let response = server.request("GET", path, &[("accept", &shaped(kind))], "").await.json();
+        let metadata = response.pointer(at).unwrap_or_else(|| panic!("{path} {kind}: {response}"));
         assert_eq!(metadata["name"], "d", "{path} {kind}");
         assert!(metadata.get("annotations").is_none(), "{path} {kind}: {metadata}");
     }
@@ -112,38 +113,41 @@ async fn the_counter_of_a_daemon_sets_templates_stands_where_its_whole_object_do
 }
 
 #[tokio::test]
-async fn a_service_without_a_name_is_told_of_the_address_that_it_cannot_have() {
+async fn creating_a_nameless_service_reports_an_ip_allocation_failure() {
     let server = TestServer::new(|_| {}).await;
     let all = "/api/v1/namespaces/default/services";
-    let ask = async |path: &str, spec: &str| {
+    let first_cause = async |path: &str, spec: &str| {
         let head = r#"{"apiVersion":"v1","kind":"Service","metadata":{},"spec":"#;
-        let answer = server.ask("POST", path, &[JSON], format!("{head}{spec}}}")).await;
-        assert_eq!(answer.code, 422, "{}", answer.message());
-        answer.json()["details"]["causes"][0]["message"].as_str().unwrap_or_default().to_owned()
+        let response = server.request("POST", path, &[JSON], format!("{head}{spec}}}")).await;
+        assert_eq!(response.code, 422, "{}", response.message());
+        response.json()["details"]["causes"][0]["message"].as_str().unwrap_or_default().to_owned()
     };
-    let cause = ask(all, r#"{"ports":[{"port":80}]}"#).await;
+    let cause = first_cause(all, r#"{"ports":[{"port":80}]}"#).await;
     assert!(cause.starts_with("Invalid value: [\"\"]: failed to allocate IP: "), "{cause}");
     assert!(cause.ends_with("is invalid: spec.parentRef.name: Required value"), "{cause}");
-    let cause = ask(all, r#"{"clusterIP":"10.0.0.77","ports":[{"port":80}]}"#).await;
+    let cause = first_cause(all, r#"{"clusterIP":"10.0.0.77","ports":[{"port":80}]}"#).await;
     let named = "Invalid value: [\"10.0.0.77\"]: failed to allocate IP 10.0.0.77: ";
     assert!(cause.starts_with(named), "{cause}");
     let nameless = "Required value: name or generateName is required";
-    assert_eq!(ask(&format!("{all}?dryRun=All"), r#"{"ports":[{"port":80}]}"#).await, nameless);
-    assert_eq!(ask(all, r#"{"clusterIP":"None","ports":[{"port":80}]}"#).await, nameless);
+    assert_eq!(
+        first_cause(&format!("{all}?dryRun=All"), r#"{"ports":[{"port":80}]}"#).await,
+        nameless
+    );
+    assert_eq!(first_cause(all, r#"{"clusterIP":"None","ports":[{"port":80}]}"#).await, nameless);
 }
 
 #[tokio::test]
-async fn a_controller_revision_is_stored_with_gos_escapes() {
+async fn controller_revision_is_stored_with_go_html_escapes() {
     const ALL: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
     let storage = Arc::new(MemoryStorage::default());
-    let server = TestServer::over(Arc::clone(&storage), |_| {}).await;
+    let server = TestServer::with_storage(Arc::clone(&storage), |_| {}).await;
     let one = format!("{ALL}/a");
     let merge = ("content-type", "application/merge-patch+json");
     let revision = r#"{"metadata":{"name":"a"},"revision":1,"data":{"run":"a<b && c>d"}}"#;
     for (method, path, header, body) in
         [("POST", ALL, JSON, revision), ("PATCH", &one, merge, r#"{"revision":2}"#)]
     {
-        let response = server.ask(method, path, &[header], body).await;
+        let response = server.request(method, path, &[header], body).await;
         assert_eq!(response.json()["data"]["run"], "a<b && c>d", "{}", response.message());
         let state = storage.get("/controllerrevisions/default/a").await;
         let stored = state.expect("it is read").stored.expect("it exists").value;

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_second_server_on_a_port_is_refused_and_a_stopped_one_frees_it() {
+async fn a_second_server_cannot_bind_the_port_until_the_first_stops() {
     let first = TestServer::new(|_| {}).await;
     let address = first.server.address();
     let folder = tempfile::tempdir().expect("a folder");
@@ -19,26 +19,26 @@ async fn a_second_server_on_a_port_is_refused_and_a_stopped_one_frees_it() {
 }
 
 /// Advances the clock of the server, which runs on this thread.
-async fn pass(time: Duration) {
+async fn advance_clock(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;
     tokio::time::resume();
 }
 
 #[tokio::test]
-async fn an_idle_connection_is_kept_longer_than_clients_keep_it() {
+async fn idle_connections_stay_open_for_at_least_85_seconds() {
     let started = TestServer::new(|_| {}).await;
     let stream = TokioIo::new(started.connect(b"http/1.1").await);
     let (mut sender, connection) = http1::handshake(stream).await.expect("HTTP/1.1");
     tokio::spawn(connection);
     for idle_seconds in [0, 11, 85] {
-        pass(Duration::from_secs(idle_seconds)).await;
+        advance_clock(Duration::from_secs(idle_seconds)).await;
         let request = http::Request::get("/livez").header("host", "x");
         let request = request.header("authorization", "Bearer secret");
         let request = request.body(Full::new(Bytes::new())).expect("a request");
-        let answer = sender.send_request(request).await.expect("the connection is there");
-        assert_eq!(answer.status(), 200, "after {idle_seconds} s");
-        answer.into_body().collect().await.expect("all of it");
+        let response = sender.send_request(request).await.expect("the connection is there");
+        assert_eq!(response.status(), 200, "after {idle_seconds} s");
+        response.into_body().collect().await.expect("all of it");
     }
 }
 
@@ -63,17 +63,17 @@ async fn an_idle_http2_connection_is_closed_but_one_with_a_watch_is_kept() {
     // The steps are short, and each has a round trip, so that the clients respond to all pings.
     for step in 0..60 {
         assert!(step > 15 || !idle.is_finished(), "closed after {step} steps");
-        pass(Duration::from_secs(4)).await;
+        advance_clock(Duration::from_secs(4)).await;
         assert_eq!(started.get("/livez").await.code, 200);
     }
     let request = http::Request::get("https://localhost/livez").body(Full::new(Bytes::new()));
     watcher.send_request(request.expect("a request")).await.expect("it is still open");
-    tokio::time::timeout(PATIENCE, idle).await.expect("closed").expect("no panic").expect("GOAWAY");
-    drop(tokio::time::timeout(PATIENCE, silent).await.expect("closed"));
+    tokio::time::timeout(TIMEOUT, idle).await.expect("closed").expect("no panic").expect("GOAWAY");
+    drop(tokio::time::timeout(TIMEOUT, silent).await.expect("closed"));
 }
 
 #[tokio::test]
-async fn a_request_under_way_is_answered_when_the_server_stops() {
+async fn an_in_flight_request_completes_during_shutdown() {
     let started = TestServer::new(|_| {}).await;
     let mut stream = started.connect(b"http/1.1").await;
     let object = br#"{"metadata":{"name":"late"}}"#;
@@ -94,19 +94,21 @@ async fn a_request_under_way_is_answered_when_the_server_stops() {
         tokio::task::yield_now().await;
     }
     // Simulate a client on a slow network.
-    pass(Duration::from_secs(30)).await;
+    advance_clock(Duration::from_secs(30)).await;
     stream.write_all(&object[9..]).await.expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("answered");
-    assert!(answer.starts_with("HTTP/1.1 201 "), "{answer}");
-    tokio::time::timeout(PATIENCE, stopping).await.expect("in time").expect("no panic");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("answered");
+    assert!(response.starts_with("HTTP/1.1 201 "), "{response}");
+    tokio::time::timeout(TIMEOUT, stopping).await.expect("in time").expect("no panic");
 }
 
 #[tokio::test]
-async fn the_endpoints_of_the_service_kubernetes_are_the_servers_that_live() {
+async fn kubernetes_service_endpoints_list_the_running_servers() {
     let storage = Arc::new(MemoryStorage::default());
     let at = |ip: [u8; 4]| {
-        TestServer::over(storage.clone(), move |options| options.advertise = Some(ip.into()))
+        TestServer::with_storage(storage.clone(), move |options| {
+            options.advertise = Some(ip.into())
+        })
     };
     let (one, two) = (at([192, 0, 2, 7]).await, at([192, 0, 2, 8]).await);
     let addresses = async || {
@@ -126,9 +128,9 @@ async fn the_endpoints_of_the_service_kubernetes_are_the_servers_that_live() {
 }
 
 #[tokio::test]
-async fn the_objects_that_everybody_assumes_are_there() {
+async fn bootstrap_objects_exist_after_startup() {
     let server = TestServer::new(|options| options.advertise = Some([192, 0, 2, 7].into())).await;
-    let part = |answer: &WholeResponse, path: &str| answer.json().pointer(path).cloned();
+    let part = |response: &WholeResponse, path: &str| response.json().pointer(path).cloned();
     let service = server.get("/api/v1/namespaces/default/services/kubernetes").await;
     assert_eq!(part(&service, "/spec/clusterIP"), Some("10.0.0.1".into()));
     let endpoints = server.get("/api/v1/namespaces/default/endpoints/kubernetes").await;
@@ -146,11 +148,11 @@ async fn the_objects_that_everybody_assumes_are_there() {
 }
 
 #[tokio::test]
-async fn more_writes_than_seats_are_sent_away_and_reads_go_on() {
+async fn writes_over_the_in_flight_limit_get_429_while_reads_succeed() {
     let server =
         TestServer::new(|options| (options.fairness, options.writes_max) = (false, 0)).await;
     let path = "/api/v1/namespaces/default/configmaps";
-    let answer = server.ask("POST", path, &[JSON], r#"{"metadata":{"name":"a"}}"#).await;
-    assert_eq!((answer.code, answer.header("retry-after")), (429, "1"));
+    let response = server.request("POST", path, &[JSON], r#"{"metadata":{"name":"a"}}"#).await;
+    assert_eq!((response.code, response.header("retry-after")), (429, "1"));
     assert_eq!(server.get(path).await.code, 200);
 }

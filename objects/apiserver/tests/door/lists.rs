@@ -15,7 +15,10 @@ async fn every_encoding_of_a_list_holds_the_same_document() {
             "metadata": {"name": name, "annotations": {"text": "two\nlines\n"}},
             "spec": {"maxReplicas": 3, "scaleTargetRef": target},
         });
-        assert_eq!(server.ask("POST", AUTOSCALERS, &[JSON], object.to_string()).await.code, 201);
+        assert_eq!(
+            server.request("POST", AUTOSCALERS, &[JSON], object.to_string()).await.code,
+            201
+        );
     }
     // The store's revision and the ages in a table change between requests.
     let items = |list: &Value| match list["rows"].as_array() {
@@ -30,7 +33,7 @@ async fn every_encoding_of_a_list_holds_the_same_document() {
                     _ => format!("application/{encoding};as={shape};v=v1;g=meta.k8s.io"),
                 };
                 let path = format!("{path}?includeObject=Object&pretty={pretty}");
-                server.ask("GET", &path, &[("accept", &accept)], "").await
+                server.request("GET", &path, &[("accept", &accept)], "").await
             };
             let (wanted, pretty) =
                 (items(&get("json", false).await.json()), get("json", true).await);
@@ -49,10 +52,10 @@ async fn a_list_in_another_version_is_sent_in_protobuf() {
     let server = TestServer::new(|_| {}).await;
     let object = r#"{"metadata":{"name":"a"},"spec":{"maxReplicas":3,
         "scaleTargetRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"its-target"}}}"#;
-    assert_eq!(server.ask("POST", AUTOSCALERS, &[JSON], object).await.code, 201);
+    assert_eq!(server.request("POST", AUTOSCALERS, &[JSON], object).await.code, 201);
     let accept = [("accept", "application/vnd.kubernetes.protobuf")];
     for method in ["GET", "DELETE"] {
-        let list = server.ask(method, AUTOSCALERS, &accept, "").await;
+        let list = server.request(method, AUTOSCALERS, &accept, "").await;
         let text = String::from_utf8_lossy(&list.body);
         assert!(text.starts_with("k8s\0"), "{method}: {text}");
         for part in ["autoscaling/v1", "HorizontalPodAutoscalerList", "its-target"] {

@@ -28,7 +28,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const JSON: (&str, &str) = ("content-type", "application/json");
 
 struct TestServer {
@@ -58,10 +58,10 @@ impl WholeResponse {
 
 impl TestServer {
     async fn new(change: impl FnOnce(&mut Options)) -> Self {
-        Self::over(Arc::new(MemoryStorage::default()), change).await
+        Self::with_storage(Arc::new(MemoryStorage::default()), change).await
     }
 
-    async fn over(storage: Arc<impl Storage>, change: impl FnOnce(&mut Options)) -> Self {
+    async fn with_storage(storage: Arc<impl Storage>, change: impl FnOnce(&mut Options)) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let tokens = folder.path().join("tokens");
         std::fs::write(&tokens, "secret,joe,1\n").expect("written");
@@ -69,16 +69,16 @@ impl TestServer {
         options.token_file = Some(tokens);
         change(&mut options);
         let server = serve(options, storage).await.expect("it starts");
-        tokio::time::timeout(PATIENCE, server.ready()).await.expect("it gets ready");
+        tokio::time::timeout(TIMEOUT, server.ready()).await.expect("it gets ready");
         TestServer { server, _folder: folder }
     }
 
     async fn connect(&self, alpn: &[u8]) -> TlsStream<TcpStream> {
         let versions = rustls::DEFAULT_VERSIONS;
-        self.connect_by(versions, alpn).await.expect("it is trusted")
+        self.connect_with_versions(versions, alpn).await.expect("it is trusted")
     }
 
-    async fn connect_by(
+    async fn connect_with_versions(
         &self,
         versions: &[&'static rustls::SupportedProtocolVersion],
         alpn: &[u8],
@@ -99,7 +99,7 @@ impl TestServer {
     }
 
     /// Sends a request with the token of a known user.
-    async fn ask(
+    async fn request(
         &self,
         method: &str,
         path: &str,
@@ -108,14 +108,14 @@ impl TestServer {
     ) -> WholeResponse {
         let mut all = vec![("authorization", "Bearer secret")];
         all.extend_from_slice(headers);
-        self.ask_as(&all, method, path, body).await
+        self.request_as(&all, method, path, body).await
     }
 
     async fn get(&self, path: &str) -> WholeResponse {
-        self.ask("GET", path, &[], "").await
+        self.request("GET", path, &[], "").await
     }
 
-    async fn ask_as(
+    async fn request_as(
         &self,
         headers: &[(&str, &str)],
         method: &str,
@@ -130,18 +130,18 @@ impl TestServer {
             request = request.header(*name, *value);
         }
         let request = request.body(Full::new(body.into())).expect("a request");
-        let answer = async {
-            let answer = sender.send_request(request).await.expect("answered");
-            let (head, body) = answer.into_parts();
+        let response = async {
+            let response = sender.send_request(request).await.expect("answered");
+            let (head, body) = response.into_parts();
             let body = body.collect().await.expect("all of it").to_bytes();
             WholeResponse { code: head.status.as_u16(), headers: head.headers, body }
         };
-        tokio::time::timeout(PATIENCE, answer).await.unwrap_or_else(|_| panic!("{path} hangs"))
+        tokio::time::timeout(TIMEOUT, response).await.unwrap_or_else(|_| panic!("{path} hangs"))
     }
 }
 
 #[tokio::test]
-async fn paths_that_name_nothing_are_not_found_and_change_nothing() {
+async fn unknown_paths_return_not_found() {
     let server = TestServer::new(|_| {}).await;
     let status = "the server could not find the requested resource";
     let table = [
@@ -156,20 +156,24 @@ async fn paths_that_name_nothing_are_not_found_and_change_nothing() {
         ("/api/v1/namespaces/default/pods/x/nope", status),
     ];
     for (path, wanted) in table {
-        let answer = server.get(path).await;
-        assert_eq!((answer.code, answer.message().as_str()), (404, wanted), "{path}");
+        let response = server.get(path).await;
+        assert_eq!((response.code, response.message().as_str()), (404, wanted), "{path}");
     }
     for path in ["/nope", "/apis/nope", "/apis/nope/v1/x", "/livez/nope"] {
-        let answer = server.get(path).await;
-        assert_eq!((answer.code, &answer.body[..]), (404, &b"404 page not found\n"[..]), "{path}");
+        let response = server.get(path).await;
+        assert_eq!(
+            (response.code, &response.body[..]),
+            (404, &b"404 page not found\n"[..]),
+            "{path}"
+        );
     }
-    let answer = server.get("/api/v1/namespaces/default/pods/%2e%2e").await;
-    assert_eq!(answer.message(), "Name parameter invalid: \"..\": may not be '..'");
+    let response = server.get("/api/v1/namespaces/default/pods/%2e%2e").await;
+    assert_eq!(response.message(), "Name parameter invalid: \"..\": may not be '..'");
     assert_eq!(server.get("/api/v1/namespaces/default/pods/%zz").await.code, 400);
 }
 
 #[tokio::test]
-async fn methods_that_a_resource_does_not_have_are_refused() {
+async fn unsupported_methods_return_405() {
     let server = TestServer::new(|_| {}).await;
     let table = [
         ("DELETE", "/api/v1/namespaces"),
@@ -182,73 +186,77 @@ async fn methods_that_a_resource_does_not_have_are_refused() {
         ("GET", "/apis/authorization.k8s.io/v1/subjectaccessreviews"),
     ];
     for (method, path) in table {
-        let answer = server.ask(method, path, &[], "").await;
-        assert_eq!(answer.code, 405, "{method} {path}");
-        assert_eq!(answer.json()["reason"], "MethodNotAllowed", "{method} {path}");
+        let response = server.request(method, path, &[], "").await;
+        assert_eq!(response.code, 405, "{method} {path}");
+        assert_eq!(response.json()["reason"], "MethodNotAllowed", "{method} {path}");
     }
-    assert_eq!(server.ask("HEAD", "/api/v1/namespaces", &[], "").await.code, 405);
+    assert_eq!(server.request("HEAD", "/api/v1/namespaces", &[], "").await.code, 405);
 }
 
 #[tokio::test]
-async fn bodies_that_cannot_be_read_are_refused() {
+async fn oversized_and_malformed_bodies_are_rejected() {
     let server = TestServer::new(|_| {}).await;
     let path = "/api/v1/namespaces/default/configmaps";
     let large = " ".repeat(3 * 1024 * 1024 + 1);
-    let answer = server.ask("POST", path, &[JSON], large).await;
-    assert_eq!(answer.code, 413);
-    assert_eq!(answer.message(), "Request entity too large: limit is 3145728");
-    let answer = server.ask("POST", path, &[("content-type", "text/plain")], "x").await;
-    assert_eq!(answer.code, 415);
-    assert!(answer.message().starts_with("the body of the request was in an unknown format"));
+    let response = server.request("POST", path, &[JSON], large).await;
+    assert_eq!(response.code, 413);
+    assert_eq!(response.message(), "Request entity too large: limit is 3145728");
+    let response = server.request("POST", path, &[("content-type", "text/plain")], "x").await;
+    assert_eq!(response.code, 415);
+    assert!(response.message().starts_with("the body of the request was in an unknown format"));
     let deep = "[".repeat(100_000);
     for body in ["", "{", "[]", "\"x\"", "{\"kind\":5}", "{\"metadata\":[]}", deep.as_str()] {
-        let answer = server.ask("POST", path, &[JSON], body.to_owned()).await;
-        let shown = &body[..body.len().min(20)];
-        assert_eq!(answer.code, 400, "{shown}: {:?}", answer.body);
-        assert_eq!(answer.json()["reason"], "BadRequest", "{shown}");
+        let response = server.request("POST", path, &[JSON], body.to_owned()).await;
+        let prefix = &body[..body.len().min(20)];
+        assert_eq!(response.code, 400, "{prefix}: {:?}", response.body);
+        assert_eq!(response.json()["reason"], "BadRequest", "{prefix}");
     }
     let yaml = ("content-type", "application/yaml");
     let bomb = "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\n\
                 c: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\nd: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\n\
                 e: &e [*d,*d,*d,*d,*d,*d,*d,*d,*d]\nf: &f [*e,*e,*e,*e,*e,*e,*e,*e,*e]\n\
                 g: &g [*f,*f,*f,*f,*f,*f,*f,*f,*f]\nh: [*g,*g,*g,*g,*g,*g,*g,*g,*g]\n";
-    assert_eq!(server.ask("POST", path, &[yaml], bomb).await.code, 400);
+    assert_eq!(server.request("POST", path, &[yaml], bomb).await.code, 400);
     let protobuf = ("content-type", "application/vnd.kubernetes.protobuf");
     for body in ["x", "k8s\0", "k8s\0\u{1}\u{2}\u{3}"] {
-        assert_eq!(server.ask("POST", path, &[protobuf], body).await.code, 400, "{body:?}");
+        assert_eq!(server.request("POST", path, &[protobuf], body).await.code, 400, "{body:?}");
     }
-    let answer = server.get(path).await;
-    assert_eq!(answer.json()["items"].as_array().map(Vec::len), Some(0), "nothing was created");
+    let response = server.get(path).await;
+    assert_eq!(response.json()["items"].as_array().map(Vec::len), Some(0), "nothing was created");
 }
 
 #[tokio::test]
-async fn unknown_and_duplicate_fields_are_told_or_refused() {
+async fn field_validation_warns_about_or_rejects_unknown_and_duplicate_fields() {
     let server = TestServer::new(|_| {}).await;
     let path = "/api/v1/namespaces/default/configmaps?dryRun=All&fieldValidation=";
     let body = r#"{"metadata":{"name":"a"},"data":{"x":"1","x":"2"},"nope":1}"#;
-    let ask = async |mode: &str| server.ask("POST", &format!("{path}{mode}"), &[JSON], body).await;
-    let warned = ask("Warn").await;
+    let send =
+        async |mode: &str| server.request("POST", &format!("{path}{mode}"), &[JSON], body).await;
+    let warned = send("Warn").await;
     assert_eq!(warned.code, 201);
     let warnings: Vec<_> = warned.headers.get_all("warning").iter().collect();
     assert_eq!(warnings.len(), 2, "{warnings:?}");
-    assert_eq!(ask("Ignore").await.header("warning"), "");
-    let strict = ask("Strict").await;
+    assert_eq!(send("Ignore").await.header("warning"), "");
+    let strict = send("Strict").await;
     assert_eq!(strict.code, 400);
     assert!(strict.message().contains("strict decoding error: "), "{}", strict.message());
     assert!(strict.message().contains("unknown field \"nope\""), "{}", strict.message());
     assert!(strict.message().contains("duplicate field \"data.x\""), "{}", strict.message());
-    assert_eq!(ask("Nonsense").await.code, 422);
+    assert_eq!(send("Nonsense").await.code, 422);
 }
 
 #[tokio::test]
-async fn forms_that_are_not_served_are_refused() {
+async fn unsupported_accept_types_return_406() {
     let server = TestServer::new(|_| {}).await;
     let path = "/api/v1/namespaces/default";
     let accept =
-        async |path: &str, text: &str| server.ask("GET", path, &[("accept", text)], "").await;
+        async |path: &str, text: &str| server.request("GET", path, &[("accept", text)], "").await;
     for text in ["text/plain", "application/cbor"] {
-        let answer = accept(path, text).await;
-        assert_eq!((answer.code, answer.json()["reason"].as_str()), (406, Some("NotAcceptable")));
+        let response = accept(path, text).await;
+        assert_eq!(
+            (response.code, response.json()["reason"].as_str()),
+            (406, Some("NotAcceptable"))
+        );
     }
     let yaml = accept(path, "application/yaml").await;
     assert_eq!(yaml.header("content-type"), "application/yaml");
@@ -265,77 +273,77 @@ async fn forms_that_are_not_served_are_refused() {
 async fn discovery_is_not_sent_again_to_a_client_that_has_it() {
     let server = TestServer::new(|_| {}).await;
     let form = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
-    let first = server.ask("GET", "/apis", &[("accept", form)], "").await;
+    let first = server.request("GET", "/apis", &[("accept", form)], "").await;
     assert_eq!(first.header("content-type"), form);
     assert_eq!(first.json()["kind"], "APIGroupDiscoveryList");
     let etag = first.header("etag").to_owned();
     let headers = [("accept", form), ("if-none-match", etag.as_str())];
-    let again = server.ask("GET", "/apis", &headers, "").await;
+    let again = server.request("GET", "/apis", &headers, "").await;
     assert_eq!((again.code, again.body.len()), (304, 0));
     let gzip = [("accept", form), ("accept-encoding", "gzip")];
-    let small = server.ask("GET", "/api", &gzip, "").await;
+    let small = server.request("GET", "/api", &gzip, "").await;
     assert_eq!(small.header("content-encoding"), "", "too small to be worth it");
-    let large = server.ask("GET", "/openapi/v3/api/v1", &gzip[1..], "").await;
+    let large = server.request("GET", "/openapi/v3/api/v1", &gzip[1..], "").await;
     assert_eq!(large.header("content-encoding"), "gzip");
     assert!(large.body.starts_with(&[0x1f, 0x8b]));
 }
 
 #[tokio::test]
-async fn missing_and_invalid_credentials_are_refused() {
+async fn missing_and_invalid_credentials_are_rejected() {
     let server = TestServer::new(|_| {}).await;
-    let nobody = server.ask_as(&[], "GET", "/api/v1/pods", "").await;
-    assert_eq!((nobody.code, nobody.message().as_str()), (401, "Unauthorized"));
-    assert_eq!(server.ask_as(&[], "GET", "/healthz", "").await.code, 200);
-    assert_eq!(server.ask_as(&[], "GET", "/version", "").await.code, 200);
+    let anonymous = server.request_as(&[], "GET", "/api/v1/pods", "").await;
+    assert_eq!((anonymous.code, anonymous.message().as_str()), (401, "Unauthorized"));
+    assert_eq!(server.request_as(&[], "GET", "/healthz", "").await.code, 200);
+    assert_eq!(server.request_as(&[], "GET", "/version", "").await.code, 200);
     let wrong = [("authorization", "Bearer nonsense")];
-    assert_eq!(server.ask_as(&wrong, "GET", "/healthz", "").await.code, 401);
+    assert_eq!(server.request_as(&wrong, "GET", "/healthz", "").await.code, 401);
     let review = r#"{"spec":{"token":"secret"}}"#;
     let path = "/apis/authentication.k8s.io/v1/tokenreviews";
-    let answer = server.ask("POST", path, &[JSON], review).await;
-    assert_eq!(answer.json()["status"]["user"]["username"], "joe");
+    let response = server.request("POST", path, &[JSON], review).await;
+    assert_eq!(response.json()["status"]["user"]["username"], "joe");
     let other = [("impersonate-user", "ann"), JSON];
     let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
-    let answer = server.ask("POST", path, &other, "{}").await;
-    assert_eq!(answer.json()["status"]["userInfo"]["username"], "ann");
+    let response = server.request("POST", path, &other, "{}").await;
+    assert_eq!(response.json()["status"]["userInfo"]["username"], "ann");
 }
 
 #[tokio::test]
-async fn where_nobody_may_be_unknown_even_health_takes_a_credential() {
+async fn health_checks_need_credentials_when_anonymous_auth_is_off() {
     let server = TestServer::new(|options| options.anonymous = false).await;
-    assert_eq!(server.ask_as(&[], "GET", "/healthz", "").await.code, 401);
+    assert_eq!(server.request_as(&[], "GET", "/healthz", "").await.code, 401);
     assert_eq!(server.get("/healthz").await.code, 200);
 }
 
 #[tokio::test]
-async fn a_client_with_an_older_tls_than_the_least_is_refused() {
+async fn a_client_below_the_minimum_tls_version_is_rejected() {
     let tls_12: &[_] = &[&rustls::version::TLS12];
     let server = TestServer::new(|_| {}).await;
-    server.connect_by(tls_12, b"h2").await.expect("1.2 is the default minimum");
+    server.connect_with_versions(tls_12, b"h2").await.expect("1.2 is the default minimum");
     let limits = TlsLimits::read("VersionTLS13", &[]).expect("valid");
     let server = TestServer::new(|options| options.tls = limits).await;
-    server.connect_by(tls_12, b"h2").await.expect_err("1.3 is the minimum");
+    server.connect_with_versions(tls_12, b"h2").await.expect_err("1.3 is the minimum");
     server.connect(b"h2").await;
 }
 
 #[tokio::test]
-async fn every_answer_has_its_headers() {
+async fn every_response_has_audit_id_and_cache_control_headers() {
     let server = TestServer::new(|_| {}).await;
     for path in ["/api/v1/pods", "/nope", "/api/v1/nope", "/healthz"] {
-        let answer = server.get(path).await;
-        assert_eq!(answer.header("audit-id").len(), 36, "{path}");
-        assert_eq!(answer.header("cache-control"), "no-cache, private", "{path}");
+        let response = server.get(path).await;
+        assert_eq!(response.header("audit-id").len(), 36, "{path}");
+        assert_eq!(response.header("cache-control"), "no-cache, private", "{path}");
     }
 }
 
 #[tokio::test]
-async fn a_watch_tells_what_happens_and_ends_in_time() {
+async fn a_watch_delivers_events_and_ends_at_its_timeout() {
     let server = TestServer::new(|_| {}).await;
     let path = "/api/v1/namespaces/default/configmaps";
     let watch = format!("{path}?watch=1&timeoutSeconds=2&allowWatchBookmarks=true");
     let watching = server.get(&watch);
     let making = async {
         let body = r#"{"metadata":{"name":"a"}}"#;
-        assert_eq!(server.ask("POST", path, &[JSON], body).await.code, 201);
+        assert_eq!(server.request("POST", path, &[JSON], body).await.code, 201);
     };
     let began = Instant::now();
     let (watched, ()) = tokio::join!(watching, making);
@@ -358,7 +366,7 @@ async fn http2_carries_many_requests_at_once() {
     let (sender, connection) =
         http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
     tokio::spawn(connection);
-    let ask = |at: usize| {
+    let send = |at: usize| {
         let mut sender = sender.clone();
         async move {
             let request = http::Request::get(format!("https://localhost/api/v1/pods?limit={at}"))
@@ -369,7 +377,7 @@ async fn http2_carries_many_requests_at_once() {
             sender.send_request(request).await.expect("answered").status().as_u16()
         }
     };
-    let codes = futures::future::join_all((0..50).map(ask)).await;
+    let codes = futures::future::join_all((0..50).map(send)).await;
     assert!(codes.iter().all(|code| *code == 200), "{codes:?}");
 }
 
@@ -399,7 +407,7 @@ async fn frames_of_stream(stream: &mut TlsStream<TcpStream>) -> Vec<(u8, u8)> {
 }
 
 #[tokio::test]
-async fn an_early_refusal_over_http2_waits_for_the_body_instead_of_resetting_the_stream() {
+async fn early_http2_rejection_waits_for_the_body_instead_of_resetting_the_stream() {
     let server = TestServer::new(|_| {}).await;
     let mut stream = server.connect(b"h2").await;
     let literal = |name: &str, value: &str| {
@@ -425,7 +433,7 @@ async fn an_early_refusal_over_http2_waits_for_the_body_instead_of_resetting_the
     let early = tokio::time::timeout(moment, frames_of_stream(&mut stream)).await;
     assert!(early.is_err(), "answered and over before the body: {early:?}");
     stream.write_all(&frame(0, 1, 1, b"{}")).await.expect("sent");
-    let frames = tokio::time::timeout(PATIENCE, frames_of_stream(&mut stream)).await;
+    let frames = tokio::time::timeout(TIMEOUT, frames_of_stream(&mut stream)).await;
     let kinds: Vec<u8> = frames.expect("answered").iter().map(|(kind, _)| *kind).collect();
     assert_eq!(kinds, [1, 0], "the headers and the body of the rejection, and no reset");
 }
@@ -433,22 +441,22 @@ async fn an_early_refusal_over_http2_waits_for_the_body_instead_of_resetting_the
 #[tokio::test]
 async fn openapi_v2_is_not_sent_again_to_a_client_that_has_it() {
     let server = TestServer::new(|_| {}).await;
-    let first = server.ask("GET", "/openapi/v2", &[], "").await;
+    let first = server.request("GET", "/openapi/v2", &[], "").await;
     let known = [("if-none-match", first.header("etag"))];
-    let again = server.ask("GET", "/openapi/v2", &known, "").await;
+    let again = server.request("GET", "/openapi/v2", &known, "").await;
     assert_eq!((first.code, again.code, again.body.len()), (200, 304, 0));
-    let stale = server.ask("GET", "/openapi/v2", &[("if-none-match", "\"other\"")], "").await;
+    let stale = server.request("GET", "/openapi/v2", &[("if-none-match", "\"other\"")], "").await;
     assert!(stale.body == first.body);
 }
 
 #[tokio::test]
-async fn a_review_has_no_table() {
+async fn an_access_review_cannot_be_returned_as_a_table() {
     let server = TestServer::new(|_| {}).await;
     let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
     let review = r#"{"spec": {"nonResourceAttributes": {"path": "/", "verb": "get"}}}"#;
     for (second_choice, code) in [("", 406), (",application/json", 201)] {
         let accept = format!("application/json;as=Table;v=v1;g=meta.k8s.io{second_choice}");
         let headers = [("accept", accept.as_str()), ("content-type", "application/json")];
-        assert_eq!(server.ask("POST", path, &headers, review).await.code, code);
+        assert_eq!(server.request("POST", path, &headers, review).await.code, code);
     }
 }

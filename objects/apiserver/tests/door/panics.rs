@@ -1,7 +1,7 @@
 //! A panic in a handler fails its own request and no other.
 
 use apiserver::storage::{
-    CompactionRound, KeyState, PageAnswer, PageRequest, Revision, Storage, StorageError,
+    CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage, StorageError,
     StorageWatch, WatchFrom, WriteOutcome,
 };
 
@@ -24,7 +24,7 @@ impl Storage for FaultyStorage {
         self.0.get(key).await
     }
 
-    async fn page(&self, page: PageRequest<'_>) -> Stored<PageAnswer> {
+    async fn page(&self, page: PageRequest<'_>) -> Stored<PageResponse> {
         self.0.page(page).await
     }
 
@@ -61,12 +61,12 @@ impl Storage for FaultyStorage {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_panic_in_a_handler_returns_500_and_later_requests_succeed() {
-    let server = TestServer::over(Arc::new(FaultyStorage::default()), |_| {}).await;
+    let server = TestServer::with_storage(Arc::new(FaultyStorage::default()), |_| {}).await;
     let create = async |name: &str, bytes: usize| {
         let data = serde_json::json!({"key": "x".repeat(bytes)});
         let object = serde_json::json!({"metadata": {"name": name}, "data": data});
         let path = "/api/v1/namespaces/default/configmaps";
-        server.ask("POST", path, &[JSON], object.to_string()).await.code
+        server.request("POST", path, &[JSON], object.to_string()).await.code
     };
     // Four large requests would use up the user's budget if a panic kept its share.
     for bytes in [1, 1_000_000, 1_000_000, 1_000_000, 1_000_000] {

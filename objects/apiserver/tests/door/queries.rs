@@ -7,7 +7,7 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 async fn server_with_one_config_map() -> TestServer {
     let server = TestServer::new(|_| {}).await;
     let body = r#"{"metadata":{"name":"a"}}"#;
-    assert_eq!(server.ask("POST", CONFIG_MAPS, &[JSON], body).await.code, 201);
+    assert_eq!(server.request("POST", CONFIG_MAPS, &[JSON], body).await.code, 201);
     server
 }
 
@@ -17,7 +17,7 @@ async fn count(server: &TestServer, query: &str) -> usize {
 }
 
 #[tokio::test]
-async fn a_read_ignores_the_parameters_that_go_drops() {
+async fn a_read_ignores_malformed_query_parameters_as_go_does() {
     let server = server_with_one_config_map().await;
     let among = |others: usize| format!("labelSelector=x{}", "&".repeat(others));
     for (query, items) in [
@@ -36,10 +36,10 @@ async fn a_read_ignores_the_parameters_that_go_drops() {
 }
 
 #[tokio::test]
-async fn a_write_with_a_parameter_that_go_drops_is_rejected() {
+async fn a_write_with_a_malformed_query_parameter_is_rejected() {
     let server = server_with_one_config_map().await;
     for query in ["labelSelector=a;b", "labelSelector=100%", "pretty=1;dryRun=All"] {
-        let response = server.ask("DELETE", &format!("{CONFIG_MAPS}?{query}"), &[], "").await;
+        let response = server.request("DELETE", &format!("{CONFIG_MAPS}?{query}"), &[], "").await;
         assert_eq!(response.code, 400, "{query}");
         assert!(response.message().starts_with("invalid query: "), "{}", response.message());
     }

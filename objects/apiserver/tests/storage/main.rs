@@ -14,7 +14,7 @@ use engram_apiserver::storage::{
 use etcd::Etcd;
 
 /// The timeout for any step in these tests.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn options() -> EtcdOptions {
     EtcdOptions { deadline: Duration::from_secs(5), ..EtcdOptions::default() }
@@ -26,7 +26,7 @@ fn storage(endpoints: &[String]) -> EtcdStorage {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn the_real_etcd_behaves_as_a_storage_must() {
+async fn etcd_passes_the_storage_suite() {
     let etcd = Etcd::start();
     let storage = storage(&[etcd.url()]);
     etcd.ready(&storage).await;
@@ -35,14 +35,14 @@ async fn the_real_etcd_behaves_as_a_storage_must() {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn keys_stand_under_the_prefix_and_prefixes_do_not_see_each_other() {
+async fn keys_are_stored_under_the_prefix_and_prefixes_are_isolated() {
     let etcd = Etcd::start();
-    let ours = storage(&[etcd.url()]);
-    etcd.ready(&ours).await;
+    let prefixed = storage(&[etcd.url()]);
+    etcd.ready(&prefixed).await;
     let bare = EtcdOptions { prefix: String::new(), ..options() };
     let bare = EtcdStorage::remote(&[etcd.url()], bare).expect("fine");
     let key = "/configmaps/default/a";
-    ours.create(key, Bytes::from_static(b"{}"), None).await.expect("written");
+    prefixed.create(key, Bytes::from_static(b"{}"), None).await.expect("written");
     let full = bare.get("/registry/configmaps/default/a").await.expect("read");
     assert!(full.stored.is_some());
     let other = EtcdOptions { prefix: "other/".to_owned(), ..options() };
@@ -52,7 +52,7 @@ async fn keys_stand_under_the_prefix_and_prefixes_do_not_see_each_other() {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn a_dead_endpoint_is_left_for_the_next_one() {
+async fn calls_fail_over_from_a_dead_endpoint() {
     let etcd = Etcd::start();
     let port = programs::free_ports(1).expect("a free port")[0];
     let dead = format!("http://127.0.0.1:{port}");
@@ -65,12 +65,12 @@ async fn a_dead_endpoint_is_left_for_the_next_one() {
     let mut watching = storage.watch(from).await.expect("opened");
     let first = watching.next().await.expect("open").expect("told");
     assert_eq!(first.changes[0].key, "/a");
-    assert!(watching.tells_progress(), "this etcd reports progress");
+    assert!(watching.reports_progress(), "this etcd reports progress");
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn a_store_that_is_gone_is_told_in_time_and_found_again_when_it_is_back() {
+async fn a_store_outage_is_reported_in_time_and_calls_recover_after_a_restart() {
     let mut etcd = Etcd::start();
     let storage = storage(&[etcd.url()]);
     etcd.ready(&storage).await;
@@ -80,7 +80,7 @@ async fn a_store_that_is_gone_is_told_in_time_and_found_again_when_it_is_back() 
     let mut watching = storage.watch(from).await.expect("opened");
 
     etcd.kill();
-    let end = tokio::time::timeout(PATIENCE, watching.next()).await.expect("fails in time");
+    let end = tokio::time::timeout(TIMEOUT, watching.next()).await.expect("fails in time");
     assert!(matches!(end, Some(Err(StorageError::Unavailable { .. }))), "{end:?}");
     let began = Instant::now();
     let failed = storage.get("/a").await;

@@ -70,7 +70,7 @@ pub struct Expression {
 #[derive(Debug, Default)]
 pub struct PolicyVariables {
     pub(super) list: Vec<(String, Expression)>,
-    pub(super) places: HashMap<String, usize>,
+    pub(super) indexes: HashMap<String, usize>,
 }
 
 /// Compiles expressions, and remembers the variables that were defined so far.
@@ -106,10 +106,10 @@ impl AdmissionCompiler {
         let expression = self.compile(text, Purpose::Variable);
         let result = expression.program.as_ref().map_or(&Type::Dyn, Program::result_type);
         self.environment.policy_variables.insert(name.to_owned(), declared_type(result, 0));
-        let place = self.variables.list.len();
-        self.variables.places.insert(name.to_owned(), place);
+        let index = self.variables.list.len();
+        self.variables.indexes.insert(name.to_owned(), index);
         self.variables.list.push((name.to_owned(), expression));
-        &self.variables.list[place].1
+        &self.variables.list[index].1
     }
 
     /// Compiles an expression.

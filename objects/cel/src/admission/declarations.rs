@@ -58,8 +58,8 @@ fn namespace() -> Arc<Shape> {
             ("deletionGracePeriodSeconds", &Shape::int()),
         ],
     );
-    let words = ["type", "status", "reason", "message"];
-    let condition = object("NamespaceCondition", &words, &[("lastTransitionTime", &time)]);
+    let string_fields = ["type", "status", "reason", "message"];
+    let condition = object("NamespaceCondition", &string_fields, &[("lastTransitionTime", &time)]);
     let conditions = Shape::list(condition, 0);
     let status = object("NamespaceStatus", &["phase"], &[("conditions", &conditions)]);
     let spec = object("NamespaceSpec", &[], &[("finalizers", &texts)]);

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use values::quote::quoted;
 
 use super::compiler::{Expression, PolicyVariables};
-use crate::authorizer::{Authorizer, Question, authorizer_value, resource_check_value};
+use crate::authorizer::{AuthorizationCheck, Authorizer, authorizer_value, resource_check_value};
 use crate::limits::{CALL_COST_MAX, NESTING_MAX, OBJECT_COST_MAX};
 use crate::shape::ANY;
 use crate::value::{Entries, EvalResult, Key};
@@ -89,7 +89,11 @@ impl<'a> Evaluator<'a> {
 
     /// Gives expressions access to an authorizer. `resource` describes the resource of the request.
     #[must_use]
-    pub fn with_authorizer(self, authorizer: Arc<dyn Authorizer>, resource: Question) -> Self {
+    pub fn with_authorizer(
+        self,
+        authorizer: Arc<dyn Authorizer>,
+        resource: AuthorizationCheck,
+    ) -> Self {
         let check = resource_check_value(Arc::clone(&authorizer), resource);
         let bindings = self.bindings.value("authorizer", authorizer_value(authorizer));
         Self { bindings: bindings.value("authorizer.requestResource", check), ..self }
@@ -132,7 +136,9 @@ impl<'a> Evaluator<'a> {
             let outcome = match &expression.program {
                 Err(fault) => Err(format!("compile: {fault}")),
                 Ok(program) => match self.run(program, place)? {
-                    RunEnd::Done(outcome) => outcome.map_err(|why| format!("evaluate: {why}")),
+                    RunEnd::Done(outcome) => {
+                        outcome.map_err(|reason| format!("evaluate: {reason}"))
+                    }
                     RunEnd::Needs(earlier) => {
                         waiting.extend([place, earlier]);
                         continue;
@@ -142,8 +148,8 @@ impl<'a> Evaluator<'a> {
             if let Ok(value) = &outcome {
                 self.check_size(value, 0)?;
             }
-            self.values[place] = Some(outcome.map_err(|why| {
-                Failure::error(format!("composited variable {} fails to {why}", quoted(name)))
+            self.values[place] = Some(outcome.map_err(|reason| {
+                Failure::error(format!("composited variable {} fails to {reason}", quoted(name)))
             }));
         }
         Ok(())
@@ -153,7 +159,7 @@ impl<'a> Evaluator<'a> {
     fn run(&mut self, program: &'a Program, visible: usize) -> Result<RunEnd<'a>, BudgetExceeded> {
         let (variables, needed) = (self.variables, Cell::new(None));
         let lookup = |name: Option<&str>| -> EvalResult<'a> {
-            let places = match name.map(|name| variables.places.get(name)) {
+            let places = match name.map(|name| variables.indexes.get(name)) {
                 None => 0..visible,
                 Some(Some(&place)) if place < visible => place..place + 1,
                 Some(_) => 0..0,

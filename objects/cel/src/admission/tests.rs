@@ -43,13 +43,13 @@ fn a_long_chain_of_variables_does_not_overflow_the_stack() {
 }
 
 #[test]
-fn a_variable_does_not_see_itself() {
+fn a_variable_cannot_refer_to_itself() {
     let error = chain("dyn(variables).v0", "", 0, "variables.v0", 100).unwrap_err();
     assert!(error.ends_with("fails to evaluate: no such key: v0"), "{error}");
 }
 
 #[test]
-fn a_patch_is_no_larger_than_a_request() {
+fn a_patch_above_the_request_size_limit_is_rejected() {
     let text = format!("'{}'", "x".repeat(1_000));
     let error = chain(&text, "[$, $]", 13, "variables.v13", 1_000).unwrap_err();
     assert_eq!(error, "the patch is larger than 3145728 bytes");

@@ -42,7 +42,7 @@ impl Validation<'_> {
                     (element.value.id, inner(of_type, element.optional))
                 });
                 let types: Vec<_> = types.collect();
-                self.same(&types, 1);
+                self.require_same_type(&types, 1);
             }
             ExprKind::Map(entries) if !mixed => {
                 let keys = entries
@@ -52,8 +52,8 @@ impl Validation<'_> {
                     (entry.value.id, inner(self.checked.type_of(&entry.value), entry.optional))
                 });
                 let (keys, values): (Vec<_>, Vec<_>) = (keys.collect(), values.collect());
-                self.same(&keys, usize::MAX);
-                self.same(&values, usize::MAX);
+                self.require_same_type(&keys, usize::MAX);
+                self.require_same_type(&values, usize::MAX);
             }
             _ => {}
         }
@@ -64,7 +64,7 @@ impl Validation<'_> {
     }
 
     /// Reports up to `reported_max` elements whose type differs from that of the first element.
-    fn same(&mut self, types: &[(u32, Type)], reported_max: usize) {
+    fn require_same_type(&mut self, types: &[(u32, Type)], reported_max: usize) {
         let Some(((_, first), rest)) = types.split_first() else { return };
         let others = rest.iter().filter(|(_, other)| !is_equivalent(first, other));
         for (id, other) in others.take(reported_max) {
@@ -106,8 +106,8 @@ impl Validation<'_> {
                 return self.report(node.id, format!("index {next} out of range"));
             };
             next += 1;
-            if let Some((id, name)) = self.refused(letter, element) {
-                let message = string_format::refusal(letter, &name);
+            if let Some((id, name)) = self.rejected_argument(letter, element) {
+                let message = string_format::wrong_type_message(letter, &name);
                 return self.report(id, format!("error during formatting: {message}"));
             }
         }
@@ -121,7 +121,7 @@ impl Validation<'_> {
     }
 
     /// Returns the node ID and type name of an argument that the format clause does not accept.
-    fn refused(&self, letter: char, element: &Element) -> Option<(u32, String)> {
+    fn rejected_argument(&self, letter: char, element: &Element) -> Option<(u32, String)> {
         let of_type = self.checked.type_of(&element.value);
         let accepted = match letter {
             _ if *of_type == Type::Dyn => true,

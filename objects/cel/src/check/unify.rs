@@ -134,10 +134,10 @@ fn is_nullable(of: &Type) -> bool {
 
 /// Returns the more general of two compatible types.
 pub(crate) fn most_general(one: Type, other: Type) -> Type {
-    if says_no_more(&one, &other) { one } else { other }
+    if is_at_least_as_general(&one, &other) { one } else { other }
 }
 
-fn says_no_more(one: &Type, other: &Type) -> bool {
+fn is_at_least_as_general(one: &Type, other: &Type) -> bool {
     if matches!(one, Type::Dyn) || one.is_open() {
         return true;
     }
@@ -147,9 +147,11 @@ fn says_no_more(one: &Type, other: &Type) -> bool {
         (Type::Type(_), Type::Type(_)) => true,
         (Type::List(_), Type::List(_))
         | (Type::Map(_), Type::Map(_))
-        | (Type::Optional(_), Type::Optional(_)) => {
-            one.parts().into_iter().zip(other.parts()).all(|(one, other)| says_no_more(one, other))
-        }
+        | (Type::Optional(_), Type::Optional(_)) => one
+            .parts()
+            .into_iter()
+            .zip(other.parts())
+            .all(|(one, other)| is_at_least_as_general(one, other)),
         _ => one == other,
     }
 }

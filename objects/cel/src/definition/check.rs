@@ -29,10 +29,11 @@ pub fn check_rules(schema: &Json, path: &str) -> Vec<RuleFault> {
     }
     if path_bytes > PATH_BYTES_MAX {
         let detail = "the paths of the fields and rules exceed 32 MiB in total; use shorter names";
-        check.note(path.to_owned(), FaultReason::Forbidden, None, detail);
+        check.report(path.to_owned(), FaultReason::Forbidden, None, detail);
         return check.faults;
     }
-    let root = SchemaPart { schema, path: path.to_owned(), times_max: Some(1), lost_at: None };
+    let root =
+        SchemaPart { schema, path: path.to_owned(), times_max: Some(1), uncorrelatable_at: None };
     check.part(&root, true);
     check.finish(path)
 }
@@ -59,7 +60,7 @@ struct SchemaPart<'j> {
     times_max: Option<u64>,
     /// The path of the enclosing list whose elements cannot be correlated with their old values, if
     /// there is one.
-    lost_at: Option<String>,
+    uncorrelatable_at: Option<String>,
 }
 
 struct RuleChecker {
@@ -79,7 +80,7 @@ impl RuleChecker {
         let place = format!("{}.x-kubernetes-validations", part.path);
         let Some(shape) = Shape::from_schema(part.schema, "self", is_resource) else {
             let detail = "unable to convert structural schema to CEL declarations";
-            return self.note(place, FaultReason::Invalid, None, detail);
+            return self.report(place, FaultReason::Invalid, None, detail);
         };
         let environments = RuleEnvironments::new(&shape);
         for (index, rule) in rules.iter().enumerate() {
@@ -87,7 +88,7 @@ impl RuleChecker {
         }
     }
 
-    fn note(
+    fn report(
         &mut self,
         path: String,
         reason: FaultReason,
@@ -106,13 +107,13 @@ impl RuleChecker {
             Ok(program) if *program.result_type() == Type::Bool => program,
             Ok(_) => {
                 let detail = "cel expression must evaluate to a bool";
-                return self.note(path, FaultReason::Invalid, Some(shown(rule)), detail);
+                return self.report(path, FaultReason::Invalid, Some(format_rule(rule)), detail);
             }
             Err(error) => {
                 let stage =
                     if error.problems.is_empty() { "program instantiation" } else { "compilation" };
                 let detail = format!("{stage} failed: {error}");
-                return self.note(path, FaultReason::Invalid, Some(shown(rule)), detail);
+                return self.report(path, FaultReason::Invalid, Some(format_rule(rule)), detail);
             }
         };
         let times = part.times_max.unwrap_or_else(|| all.shape.cardinality_max());
@@ -120,12 +121,12 @@ impl RuleChecker {
         self.charge(path.clone(), "estimated rule cost", cost);
         self.message(rule, place, environment);
         if program.uses("oldSelf") {
-            if let Some(lost_at) = &part.lost_at {
+            if let Some(uncorrelatable_at) = &part.uncorrelatable_at {
                 let detail = format!(
                     "oldSelf cannot be used on the uncorrelatable portion of the schema within \
-                     {lost_at}"
+                     {uncorrelatable_at}"
                 );
-                self.note(
+                self.report(
                     path,
                     FaultReason::Invalid,
                     Some(FaultValue::Json(json!(source))),
@@ -135,7 +136,7 @@ impl RuleChecker {
         } else if let Some(flag) = rule.get("optionalOldSelf").filter(|flag| !flag.is_null()) {
             let detail = "may not be set if oldSelf is not used in rule";
             let path = format!("{place}.optionalOldSelf");
-            self.note(path, FaultReason::Invalid, Some(FaultValue::Json(flag.clone())), detail);
+            self.report(path, FaultReason::Invalid, Some(FaultValue::Json(flag.clone())), detail);
         }
     }
 
@@ -153,13 +154,13 @@ impl RuleChecker {
             Ok(_) => "messageExpression must evaluate to a string".to_owned(),
             Err(error) => format!("messageExpression compilation failed: {error}"),
         };
-        self.note(path, FaultReason::Invalid, Some(shown(rule)), detail);
+        self.report(path, FaultReason::Invalid, Some(format_rule(rule)), detail);
     }
 
     fn charge(&mut self, path: String, what: &str, cost: u64) {
         if cost > RULE_COST_MAX {
-            let detail = excess(what, cost, RULE_COST_MAX);
-            self.note(path.clone(), FaultReason::Forbidden, None, detail);
+            let detail = excess_cost_message(what, cost, RULE_COST_MAX);
+            self.report(path.clone(), FaultReason::Forbidden, None, detail);
         }
         self.total = self.total.saturating_add(cost);
         if cost >= SCHEMA_COST_MAX / 100 {
@@ -174,12 +175,12 @@ impl RuleChecker {
             for (_, path) in std::mem::take(&mut self.expensive) {
                 let detail = "contributed to estimated rule cost total exceeding cost limit for \
                               entire OpenAPIv3 schema";
-                self.note(path, FaultReason::Forbidden, None, detail);
+                self.report(path, FaultReason::Forbidden, None, detail);
             }
             let what =
                 "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
-            let detail = excess(what, self.total, SCHEMA_COST_MAX);
-            self.note(path.to_owned(), FaultReason::Forbidden, None, detail);
+            let detail = excess_cost_message(what, self.total, SCHEMA_COST_MAX);
+            self.report(path.to_owned(), FaultReason::Forbidden, None, detail);
         }
         self.faults
     }
@@ -201,7 +202,7 @@ impl<'j> SchemaPart<'j> {
             schema,
             path,
             times_max,
-            lost_at: self.lost_at.clone(),
+            uncorrelatable_at: self.uncorrelatable_at.clone(),
         };
         let properties = schema.get("properties").and_then(Json::as_object).into_iter().flatten();
         let properties = properties
@@ -209,16 +210,19 @@ impl<'j> SchemaPart<'j> {
         let values = values.map(|inner| part(inner, format!("{}.additionalProperties", self.path)));
         let items = schema.get("items").filter(|items| items.is_object()).map(|inner| {
             // Only the elements of a list with map keys can be correlated with their old values.
-            let is_lost = text(schema, "x-kubernetes-list-type") != "map";
-            let lost_at = self.lost_at.clone().or_else(|| is_lost.then(|| self.path.clone()));
-            SchemaPart { lost_at, ..part(inner, format!("{}.items", self.path)) }
+            let is_uncorrelatable = text(schema, "x-kubernetes-list-type") != "map";
+            let uncorrelatable_at = self
+                .uncorrelatable_at
+                .clone()
+                .or_else(|| is_uncorrelatable.then(|| self.path.clone()));
+            SchemaPart { uncorrelatable_at, ..part(inner, format!("{}.items", self.path)) }
         });
         properties.chain(values).chain(items).collect()
     }
 }
 
 /// Formats a rule as Kubernetes does in errors: all fields, in the order of the Go struct.
-fn shown(rule: &Json) -> FaultValue {
+fn format_rule(rule: &Json) -> FaultValue {
     let fields = [
         ("Rule", "rule", json!("")),
         ("Message", "message", json!("")),
@@ -237,7 +241,7 @@ fn shown(rule: &Json) -> FaultValue {
 }
 
 /// Builds the message that reports by what factor a cost exceeds its limit.
-fn excess(what: &str, cost: u64, cost_max: u64) -> String {
+fn excess_cost_message(what: &str, cost: u64, cost_max: u64) -> String {
     let times = cost as f64 / cost_max as f64;
     let factor = if times > 100.0 {
         "more than 100x".to_owned()

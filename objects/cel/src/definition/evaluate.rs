@@ -126,7 +126,7 @@ impl RuleRun<'_> {
                 self.node(inner, &format!("{path}[{name:.NAME_CHARS_MAX$}]"), value, before)?;
             }
             if let Some(inner) = node.properties.get(name) {
-                self.node(inner, &joined(path, name), value, before)?;
+                self.node(inner, &join_path(path, name), value, before)?;
             }
         }
         Ok(())
@@ -163,7 +163,7 @@ impl RuleRun<'_> {
         self.budget = budget;
         match evaluation.outcome {
             Ok(Value::Bool(true)) => Ok(()),
-            Ok(_) => self.broken(rule, node, path, value, before, &bindings),
+            Ok(_) => self.report_violation(rule, node, path, value, before, &bindings),
             Err(failure @ Failure::TooExpensive) => Err(self.stop(
                 path,
                 node,
@@ -209,7 +209,7 @@ impl RuleRun<'_> {
         Stopped
     }
 
-    fn broken(
+    fn report_violation(
         &mut self,
         rule: &CompiledRule,
         node: &RuleNode,
@@ -224,7 +224,7 @@ impl RuleRun<'_> {
         } else if rule.field_path.is_empty() {
             path.to_owned()
         } else {
-            joined(path, &rule.field_path)
+            join_path(path, &rule.field_path)
         };
         let is_unchanged = before.is_unchanged && !rule.uses_old;
         let (detail, spent) = match message {
@@ -297,6 +297,6 @@ fn key_of<'j>(keys: &[String], element: &'j Json) -> Vec<Option<&'j Json>> {
     keys.iter().map(|key| element.get(key)).collect()
 }
 
-fn joined(path: &str, name: &str) -> String {
+fn join_path(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }

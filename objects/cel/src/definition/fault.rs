@@ -18,7 +18,7 @@ pub enum FaultReason {
 
 impl FaultReason {
     /// Parses the `reason` field of a rule.
-    pub(super) fn named(name: &str) -> FaultReason {
+    pub(super) fn from_name(name: &str) -> FaultReason {
         match name {
             "FieldValueForbidden" => FaultReason::Forbidden,
             "FieldValueRequired" => FaultReason::Required,

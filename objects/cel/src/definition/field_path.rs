@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_written_as_refusals_write_them() {
+    fn field_paths_are_normalized_for_error_messages() {
         let text = json!({"type": "string"});
         let labels = json!({"type": "object", "additionalProperties": text});
         let inner = json!({"type": "object", "properties": {"labels": labels, "a.b": text}});

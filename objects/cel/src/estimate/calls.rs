@@ -70,8 +70,8 @@ impl<'s> Estimator<'s> {
         costs: &[Range],
     ) -> Estimate {
         let args = costs.iter().fold(Range::fixed(0), |sum, cost| sum + *cost);
-        let extended = self.of_extension(call, overload);
-        if let Some((cost, size)) = extended.or_else(|| self.of_kubernetes(call, overload)) {
+        let extended = self.estimate_extension(call, overload);
+        if let Some((cost, size)) = extended.or_else(|| self.estimate_kubernetes(call, overload)) {
             return (cost + args, size);
         }
         match overload {
@@ -79,7 +79,7 @@ impl<'s> Estimator<'s> {
             "logical_or" | "logical_and" => (Range { min: costs[0].min, max: args.max }, None),
             "conditional" => self.conditional(expr, call, costs),
             _ => {
-                let (cost, size) = self.of_language(expr, call, overload);
+                let (cost, size) = self.estimate_builtin(expr, call, overload);
                 (cost + args, size)
             }
         }
@@ -101,7 +101,7 @@ impl<'s> Estimator<'s> {
         call.target.as_ref().map_or(Range::ANY, |target| self.size_or_any(target))
     }
 
-    fn of_language(&mut self, expr: &'s Expr, call: &'s CallExpr, overload: &str) -> Estimate {
+    fn estimate_builtin(&mut self, expr: &'s Expr, call: &'s CallExpr, overload: &str) -> Estimate {
         match overload {
             "string_format" => (self.target(call).as_text(), None),
             "string_to_bytes" => {
@@ -152,7 +152,7 @@ impl<'s> Estimator<'s> {
     /// Returns the estimate for the functions of cel-go's list and set extensions.
     ///
     /// *Source*: `ext/lists.go` and `ext/sets.go`.
-    fn of_extension(&mut self, call: &'s CallExpr, overload: &str) -> Option<Estimate> {
+    fn estimate_extension(&mut self, call: &'s CallExpr, overload: &str) -> Option<Estimate> {
         let int = |at: usize, other: u64| {
             let value = call.args.get(at).and_then(constant_int);
             value.map_or(other, |value| u64::try_from(value).unwrap_or(0))
@@ -192,7 +192,7 @@ impl<'s> Estimator<'s> {
 
     /// Returns Kubernetes' estimate for the functions that it defines or adds; `None` for other
     /// functions.
-    fn of_kubernetes(&mut self, call: &'s CallExpr, overload: &str) -> Option<Estimate> {
+    fn estimate_kubernetes(&mut self, call: &'s CallExpr, overload: &str) -> Option<Estimate> {
         let has_target = call.target.is_some();
         Some(match call.function.as_str() {
             "check" => (Range::fixed(350_000), None),
@@ -216,7 +216,7 @@ impl<'s> Estimator<'s> {
             }
             "replace" if has_target && call.args.len() >= 2 => {
                 let (text, old, new) = (self.target(call), self.arg(call, 0), self.arg(call, 1));
-                (text.by(0.2), Some(replaced(text, old, new)))
+                (text.by(0.2), Some(size_after_replace(text, old, new)))
             }
             "split" if has_target => {
                 let size = self.target(call);
@@ -312,7 +312,7 @@ fn regex(text: Range, pattern: Range) -> Range {
 
 /// Estimates the length of a string after `replace`. The maximum assumes the most and longest
 /// replacements, the minimum the fewest and shortest.
-fn replaced(text: Range, old: Range, new: Range) -> Range {
+fn size_after_replace(text: Range, old: Range, new: Range) -> Range {
     let times = |size: u64, one: u64| by_factor(size, 1.0).div_ceil(one.max(1));
     let (most, kept_max) = if old.min == 0 {
         (text.max.saturating_add(1), text.max)

@@ -13,12 +13,12 @@ use crate::value::{Failure, Value};
 pub(super) const FUNCTIONS: Functions = &[
     ("ip", |a| match a.get(0)? {
         Value::Extended(ExtensionValue::Cidr(cidr)) => outcome(ExtensionValue::Ip(cidr.addr())),
-        _ => outcome(ExtensionValue::Ip(parsed_ip(a.text(0)?)?)),
+        _ => outcome(ExtensionValue::Ip(parse_ip(a.text(0)?)?)),
     }),
-    ("isIP", |a| Ok(Value::Bool(parsed_ip(a.text(0)?).is_ok()))),
+    ("isIP", |a| Ok(Value::Bool(parse_ip(a.text(0)?).is_ok()))),
     ("ip.isCanonical", |a| {
         let text = a.text(0)?;
-        Ok(Value::Bool(parsed_ip(text)?.to_string() == **text))
+        Ok(Value::Bool(parse_ip(text)?.to_string() == **text))
     }),
     ("family", |a| Ok(Value::Int(if address(a)?.is_ipv4() { 4 } else { 6 }))),
     ("isUnspecified", |a| Ok(Value::Bool(address(a)?.is_unspecified()))),
@@ -26,22 +26,22 @@ pub(super) const FUNCTIONS: Functions = &[
     ("isLinkLocalMulticast", |a| Ok(Value::Bool(is_link_local_multicast(address(a)?)))),
     ("isLinkLocalUnicast", |a| Ok(Value::Bool(is_link_local(address(a)?)))),
     ("isGlobalUnicast", |a| Ok(Value::Bool(is_global_unicast(address(a)?)))),
-    ("cidr", |a| outcome(ExtensionValue::Cidr(parsed_cidr(a.text(0)?)?))),
-    ("isCIDR", |a| Ok(Value::Bool(parsed_cidr(a.text(0)?).is_ok()))),
+    ("cidr", |a| outcome(ExtensionValue::Cidr(parse_cidr(a.text(0)?)?))),
+    ("isCIDR", |a| Ok(Value::Bool(parse_cidr(a.text(0)?).is_ok()))),
     ("prefixLength", |a| Ok(Value::Int(cidr(a, 0)?.prefix_len().into()))),
     ("masked", |a| outcome(ExtensionValue::Cidr(cidr(a, 0)?.trunc()))),
     ("containsIP", |a| {
         let other = match a.get(1)? {
             Value::Extended(ExtensionValue::Ip(address)) => *address,
             // Compat: this is the only message for an invalid address.
-            _ => parsed_ip(a.text(1)?).map_err(|_| Failure::no_overload())?,
+            _ => parse_ip(a.text(1)?).map_err(|_| Failure::no_overload())?,
         };
         Ok(Value::Bool(cidr(a, 0)?.contains(&other)))
     }),
     ("containsCIDR", |a| {
         let other = match a.get(1)? {
             Value::Extended(ExtensionValue::Cidr(cidr)) => *cidr,
-            _ => parsed_cidr(a.text(1)?)?,
+            _ => parse_cidr(a.text(1)?)?,
         };
         Ok(Value::Bool(cidr(a, 0)?.contains(&other)))
     }),
@@ -65,7 +65,7 @@ fn is_mapped(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.to_ipv4_mapped().is_some())
 }
 
-fn parsed_ip(text: &str) -> Result<IpAddr, Failure> {
+fn parse_ip(text: &str) -> Result<IpAddr, Failure> {
     if let Some((address, zone)) = text.split_once('%')
         && !zone.is_empty()
         && address.parse::<Ipv6Addr>().is_ok()
@@ -74,10 +74,10 @@ fn parsed_ip(text: &str) -> Result<IpAddr, Failure> {
         return Err(Failure::error(message));
     }
     let address: IpAddr = text.parse().map_err(|_| {
-        let shown = quoted(text);
-        let why = address_fault(text);
+        let quoted_text = quoted(text);
+        let reason = address_fault(text);
         Failure::error(format!(
-            "IP Address {shown} parse error during conversion from string: ParseAddr({shown}): {why}"
+            "IP Address {quoted_text} parse error during conversion from string: ParseAddr({quoted_text}): {reason}"
         ))
     })?;
     if is_mapped(address) {
@@ -126,10 +126,10 @@ fn v4_fault(text: &str) -> &'static str {
 }
 
 /// Parses a network as Go's `netip.ParsePrefix` does. `IpNet`'s own parser accepts leading zeros.
-fn parsed_cidr(text: &str) -> Result<IpNet, Failure> {
+fn parse_cidr(text: &str) -> Result<IpNet, Failure> {
     const PLACE: &str = "network address parse error during conversion from string";
-    let fail = |why: &str| {
-        Failure::error(format!("{PLACE}: {PLACE}: netip.ParsePrefix({}): {why}", quoted(text)))
+    let fail = |reason: &str| {
+        Failure::error(format!("{PLACE}: {PLACE}: netip.ParsePrefix({}): {reason}", quoted(text)))
     };
     let (address, prefix) = text.rsplit_once('/').ok_or_else(|| fail("no '/'"))?;
     let address: IpAddr = address
@@ -144,9 +144,9 @@ fn parsed_cidr(text: &str) -> Result<IpNet, Failure> {
     let network = prefix.parse().ok().and_then(|prefix| IpNet::new(address, prefix).ok());
     let network = network.ok_or_else(|| fail("prefix length out of range"))?;
     if is_mapped(address) {
-        let shown = quoted(text);
+        let quoted_text = quoted(text);
         return Err(Failure::error(format!(
-            "{PLACE}: IPv4-mapped IPv6 address {shown} is not allowed"
+            "{PLACE}: IPv4-mapped IPv6 address {quoted_text} is not allowed"
         )));
     }
     Ok(network)

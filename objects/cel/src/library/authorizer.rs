@@ -10,33 +10,38 @@ use super::extended::outcome;
 use super::{Arguments, Functions};
 use crate::value::extension::ExtensionValue;
 use crate::value::extension::access::{Access, Stage};
-pub use crate::value::extension::access::{Asker, Authorizer, Decision, Question};
+pub use crate::value::extension::access::{
+    AuthorizationCheck, Authorizer, CheckPrincipal, Decision,
+};
 use crate::value::{EvalResult, Failure, Value};
 
 /// Returns the value of the variable `authorizer`.
 #[must_use]
 pub fn authorizer_value<'a>(authorizer: Arc<dyn Authorizer>) -> Value<'a> {
-    let question = Question::default();
+    let attributes = AuthorizationCheck::default();
     Value::Extended(ExtensionValue::Access(Arc::new(Access {
         authorizer,
-        question,
+        attributes,
         stage: Stage::Authorizer,
     })))
 }
 
 /// Returns the value of `authorizer.requestResource`: a resource check that lacks only its verb.
 #[must_use]
-pub fn resource_check_value<'a>(authorizer: Arc<dyn Authorizer>, question: Question) -> Value<'a> {
+pub fn resource_check_value<'a>(
+    authorizer: Arc<dyn Authorizer>,
+    attributes: AuthorizationCheck,
+) -> Value<'a> {
     Value::Extended(ExtensionValue::Access(Arc::new(Access {
         authorizer,
-        question,
+        attributes,
         stage: Stage::Resource,
     })))
 }
 
 pub(super) const FUNCTIONS: Functions = &[
     ("path", |a| {
-        let path = filled(a, 1)?;
+        let path = non_blank_text(a, 1)?;
         next(a, Stage::Path, |question| question.path = Some(path))
     }),
     ("group", |a| {
@@ -44,7 +49,7 @@ pub(super) const FUNCTIONS: Functions = &[
         next(a, Stage::Group, |question| question.group = group)
     }),
     ("resource", |a| {
-        let resource = filled(a, 1)?;
+        let resource = non_blank_text(a, 1)?;
         next(a, Stage::Resource, |question| question.resource = resource)
     }),
     ("subresource", |a| with(a, |question, text| question.subresource = text)),
@@ -55,7 +60,7 @@ pub(super) const FUNCTIONS: Functions = &[
     ("serviceAccount", service_account),
     ("check", |a| {
         let access = access(a)?;
-        let mut question = access.question.clone();
+        let mut question = access.attributes.clone();
         question.verb = a.text(1)?.to_string();
         let decision = access.authorizer.decide(&question);
         next(a, Stage::Decided(decision), |_| {})
@@ -81,7 +86,7 @@ fn decision<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v Decision, Failure> 
 }
 
 /// Returns a string argument, or an error if it is blank.
-fn filled(arguments: &Arguments<'_, '_>, at: usize) -> Result<String, Failure> {
+fn non_blank_text(arguments: &Arguments<'_, '_>, at: usize) -> Result<String, Failure> {
     let text = arguments.text(at)?;
     if !text.trim().is_empty() {
         return Ok(text.to_string());
@@ -93,16 +98,19 @@ fn filled(arguments: &Arguments<'_, '_>, at: usize) -> Result<String, Failure> {
 fn next<'a>(
     arguments: &Arguments<'_, 'a>,
     stage: Stage,
-    change: impl FnOnce(&mut Question),
+    change: impl FnOnce(&mut AuthorizationCheck),
 ) -> EvalResult<'a> {
     let mut next = Access { stage, ..access(arguments)?.clone() };
-    change(&mut next.question);
+    change(&mut next.attributes);
     outcome(ExtensionValue::Access(Arc::new(next)))
 }
 
-fn with<'a>(arguments: &Arguments<'_, 'a>, change: fn(&mut Question, String)) -> EvalResult<'a> {
+fn with<'a>(
+    arguments: &Arguments<'_, 'a>,
+    change: fn(&mut AuthorizationCheck, String),
+) -> EvalResult<'a> {
     let text = arguments.text(1)?.to_string();
-    next(arguments, Stage::Resource, |question| change(question, text))
+    next(arguments, Stage::Resource, |attributes| change(attributes, text))
 }
 
 fn service_account<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
@@ -113,6 +121,6 @@ fn service_account<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     if !formats::dns_label(&namespace).is_empty() {
         return Err(Failure::error("Invalid service account namespace"));
     }
-    let asker = Asker::ServiceAccount { namespace, name };
-    next(arguments, Stage::Authorizer, |question| question.asker = asker)
+    let principal = CheckPrincipal::ServiceAccount { namespace, name };
+    next(arguments, Stage::Authorizer, |attributes| attributes.principal = principal)
 }

@@ -15,14 +15,14 @@ use crate::value::{EvalResult, Failure, Value, time};
 pub(crate) const NAMED_REGEX_SIZE: u64 = 128;
 
 /// The named formats, each with the pattern length from which Kubernetes computes its cost.
-const ROWS: [FormatEntry; 13] = [
+const FORMATS: [FormatEntry; 13] = [
     ("dns1123Label", formats::dns_label, 30),
     ("dns1123Subdomain", formats::dns_subdomain, 60),
     ("dns1035Label", formats::dns_1035_label, 30),
     ("qualifiedName", formats::qualified_name, 60),
-    ("dns1123LabelPrefix", |text| formats::dns_label(&completed(text)), 30),
-    ("dns1123SubdomainPrefix", |text| formats::dns_subdomain(&completed(text)), 60),
-    ("dns1035LabelPrefix", |text| formats::dns_1035_label(&completed(text)), 30),
+    ("dns1123LabelPrefix", |text| formats::dns_label(&mask_trailing_dash(text)), 30),
+    ("dns1123SubdomainPrefix", |text| formats::dns_subdomain(&mask_trailing_dash(text)), 60),
+    ("dns1035LabelPrefix", |text| formats::dns_1035_label(&mask_trailing_dash(text)), 30),
     ("labelValue", formats::label_value, 40),
     ("uri", |text| url::parse(text).err().into_iter().map(Cow::Owned).collect(), 1103),
     ("uuid", |text| fault(is_uuid(text), "does not match the UUID format"), 70),
@@ -50,8 +50,11 @@ pub(super) const FUNCTIONS: Functions = &[
 ];
 
 fn named(name: &str) -> Option<ExtensionValue> {
-    static TABLE: [FormatEntry; 13] = ROWS;
-    TABLE.iter().find(|row| row.0 == name).map(|row| ExtensionValue::Format(NamedFormat(row)))
+    static TABLE: [FormatEntry; 13] = FORMATS;
+    TABLE
+        .iter()
+        .find(|entry| entry.0 == name)
+        .map(|entry| ExtensionValue::Format(NamedFormat(entry)))
 }
 
 fn known<'a>(name: &str) -> EvalResult<'a> {
@@ -60,15 +63,15 @@ fn known<'a>(name: &str) -> EvalResult<'a> {
 
 /// Appends a letter in place of a trailing dash, because a `generateName` prefix may end with a
 /// dash.
-fn completed(prefix: &str) -> Cow<'_, str> {
+fn mask_trailing_dash(prefix: &str) -> Cow<'_, str> {
     match prefix.strip_suffix('-') {
         Some(rest) if !rest.is_empty() => Cow::Owned(format!("{rest}a")),
         _ => Cow::Borrowed(prefix),
     }
 }
 
-fn fault(fits: bool, words: &'static str) -> Faults {
-    if fits { Vec::new() } else { vec![Cow::Borrowed(words)] }
+fn fault(fits: bool, message: &'static str) -> Faults {
+    if fits { Vec::new() } else { vec![Cow::Borrowed(message)] }
 }
 
 fn is_uuid(text: &str) -> bool {

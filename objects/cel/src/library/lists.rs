@@ -121,7 +121,8 @@ fn includes<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
 
 fn slice<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let (list, start, end) = (arguments.list(0)?, arguments.int(1)?, arguments.int(2)?);
-    let fail = |why: &str| Err(Failure::error(format!("cannot slice({start}, {end}), {why}")));
+    let fail =
+        |reason: &str| Err(Failure::error(format!("cannot slice({start}, {end}), {reason}")));
     let (Ok(from), Ok(to)) = (usize::try_from(start), usize::try_from(end)) else {
         return fail("negative indexes not supported");
     };
@@ -190,7 +191,7 @@ fn distinct<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let mut keys = std::collections::BTreeSet::new();
     let mut unique: Vec<Value<'a>> = Vec::new();
     for element in arguments.list(0)?.iter() {
-        let is_new = match Key::of(&element) {
+        let is_new = match Key::from_value(&element) {
             Some(key) => keys.insert(key),
             None => !unique.iter().any(|one| equal(one, &element)),
         };

@@ -45,13 +45,13 @@ pub(super) fn add<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         (Value::Bytes(one), Value::Bytes(other)) => {
             Ok(Value::Bytes([&**one, other].concat().into()))
         }
-        (Value::List(one), Value::List(other)) => Ok(one.clone().joined(other)),
+        (Value::List(one), Value::List(other)) => Ok(one.clone().concat(other)),
         (Value::Duration(one), Value::Duration(other)) => {
             checked(one.checked_add(*other), Value::Duration, INT)
         }
         (Value::Timestamp(moment), Value::Duration(nanos))
         | (Value::Duration(nanos), Value::Timestamp(moment)) => {
-            time::moved(moment, (*nanos).into())
+            time::add_nanos(moment, (*nanos).into())
         }
         _ => Err(Failure::no_overload()),
     }
@@ -72,7 +72,7 @@ fn subtract<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
             checked(nanos.ok(), Value::Duration, INT)
         }
         (Value::Timestamp(moment), Value::Duration(nanos)) => {
-            time::moved(moment, -i128::from(*nanos))
+            time::add_nanos(moment, -i128::from(*nanos))
         }
         _ => Err(Failure::no_overload()),
     }

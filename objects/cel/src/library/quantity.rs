@@ -16,8 +16,8 @@ pub(super) const FUNCTIONS: Functions = &[
         outcome(ExtensionValue::Quantity(Arc::new(parsed)))
     }),
     ("isQuantity", |a| Ok(Value::Bool(Quantity::parse(a.text(0)?).is_ok()))),
-    ("isInteger", |a| Ok(Value::Bool(whole(of(a, 0)?).is_some()))),
-    ("asInteger", |a| match whole(of(a, 0)?) {
+    ("isInteger", |a| Ok(Value::Bool(to_integer(of(a, 0)?).is_some()))),
+    ("asInteger", |a| match to_integer(of(a, 0)?) {
         Some(value) => Ok(Value::Int(value)),
         None => Err(Failure::error("cannot convert value to integer")),
     }),
@@ -27,8 +27,8 @@ pub(super) const FUNCTIONS: Functions = &[
         let sign = if quantity.is_negative() { -1 } else { i64::from(!quantity.is_zero()) };
         Ok(Value::Int(sign))
     }),
-    ("add", |a| combined(a, |sum, other| *sum += other)),
-    ("sub", |a| combined(a, |sum, other| *sum -= other)),
+    ("add", |a| combine(a, |sum, other| *sum += other)),
+    ("sub", |a| combine(a, |sum, other| *sum -= other)),
 ];
 
 fn of<'v>(arguments: &Arguments<'v, '_>, at: usize) -> Result<&'v Quantity, Failure> {
@@ -39,7 +39,7 @@ fn of<'v>(arguments: &Arguments<'v, '_>, at: usize) -> Result<&'v Quantity, Fail
 }
 
 /// Returns the quantity as an integer, or `None` if it has a fraction or is too large.
-fn whole(quantity: &Quantity) -> Option<i64> {
+fn to_integer(quantity: &Quantity) -> Option<i64> {
     let value = i64::try_from(quantity.amount().thousandths() / 1000).ok()?;
     // `amount()` saturates while the quantity does not, so check that the integer equals the
     // quantity.
@@ -48,14 +48,14 @@ fn whole(quantity: &Quantity) -> Option<i64> {
 }
 
 fn approximate(quantity: &Quantity) -> f64 {
-    match whole(quantity) {
+    match to_integer(quantity) {
         Some(value) => value as f64,
         None => quantity.amount().thousandths() as f64 / 1000.0,
     }
 }
 
 /// Adds or subtracts a quantity or an integer.
-fn combined<'a>(
+fn combine<'a>(
     arguments: &Arguments<'_, 'a>,
     change: fn(&mut Quantity, &Quantity),
 ) -> EvalResult<'a> {

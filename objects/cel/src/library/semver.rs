@@ -9,8 +9,10 @@ use crate::value::extension::semver::{SemanticVersion, parse};
 use crate::value::{Failure, Value};
 
 pub(super) const FUNCTIONS: Functions = &[
-    ("semver", |a| outcome(ExtensionValue::Semver(Arc::new(parsed(a)?.map_err(Failure::error)?)))),
-    ("isSemver", |a| Ok(Value::Bool(parsed(a)?.is_ok()))),
+    ("semver", |a| {
+        outcome(ExtensionValue::Semver(Arc::new(parse_argument(a)?.map_err(Failure::error)?)))
+    }),
+    ("isSemver", |a| Ok(Value::Bool(parse_argument(a)?.is_ok()))),
     ("major", |a| Ok(number(version(a)?.numbers[0]))),
     ("minor", |a| Ok(number(version(a)?.numbers[1]))),
     ("patch", |a| Ok(number(version(a)?.numbers[2]))),
@@ -29,18 +31,20 @@ fn version<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v SemanticVersion, Fai
 
 /// Parses the first argument as a version. If the second argument is true, forms such as `v1` and
 /// `1.2` are accepted.
-fn parsed(arguments: &Arguments<'_, '_>) -> Result<Result<SemanticVersion, String>, Failure> {
+fn parse_argument(
+    arguments: &Arguments<'_, '_>,
+) -> Result<Result<SemanticVersion, String>, Failure> {
     let text = arguments.text(0)?;
     let lenient = match arguments.values.get(1) {
         None | Some(Value::Bool(false)) => false,
         Some(Value::Bool(true)) => true,
         Some(_) => return Err(Failure::no_overload()),
     };
-    Ok(if lenient { completed(text).and_then(|text| parse(&text)) } else { parse(text) })
+    Ok(if lenient { normalize(text).and_then(|text| parse(&text)) } else { parse(text) })
 }
 
 /// Normalizes a version to three numbers without leading zeros.
-fn completed(text: &str) -> Result<String, String> {
+fn normalize(text: &str) -> Result<String, String> {
     let text = text.strip_prefix('v').unwrap_or(text);
     let mut parts: Vec<String> = text.splitn(3, '.').map(without_zeros).collect();
     let last = parts.last().map(String::as_str).unwrap_or_default();

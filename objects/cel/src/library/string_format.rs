@@ -74,9 +74,10 @@ fn format<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
                 let value =
                     value.ok_or_else(|| Failure::error(format!("index {next} out of range")))?;
                 next += 1;
-                let shown = shown(letter, precision, &value)
-                    .map_err(|why| Failure::error(format!("error during formatting: {why}")))?;
-                out.push_str(&shown);
+                let formatted = format_argument(letter, precision, &value).map_err(|reason| {
+                    Failure::error(format!("error during formatting: {reason}"))
+                })?;
+                out.push_str(&formatted);
             }
         }
     }
@@ -84,7 +85,7 @@ fn format<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
 }
 
 /// Returns the error message for an argument type that a clause does not accept.
-pub(crate) fn refusal(letter: char, name: &str) -> String {
+pub(crate) fn wrong_type_message(letter: char, name: &str) -> String {
     let rule = match letter {
         's' => {
             "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, \
@@ -100,29 +101,39 @@ pub(crate) fn refusal(letter: char, name: &str) -> String {
     format!("{rule}, was given {name}")
 }
 
-fn shown(letter: char, precision: usize, value: &Value<'_>) -> Result<String, String> {
-    let refused = || refusal(letter, value.type_of().runtime_name());
+fn format_argument(letter: char, precision: usize, value: &Value<'_>) -> Result<String, String> {
+    let wrong_type = || wrong_type_message(letter, value.type_of().runtime_name());
     Ok(match (letter, value) {
         ('s', value) => text(value)?,
         ('d', Value::Int(value)) => value.to_string(),
         ('d', Value::Uint(value)) => value.to_string(),
-        ('f', value) => number(value).map(|value| fixed(value, precision)).ok_or_else(refused)?,
+        ('f', value) => {
+            number(value).map(|value| fixed(value, precision)).ok_or_else(wrong_type)?
+        }
         ('e', value) => {
-            number(value).map(|value| scientific(value, precision)).ok_or_else(refused)?
+            number(value).map(|value| scientific(value, precision)).ok_or_else(wrong_type)?
         }
         ('b', Value::Bool(value)) => u8::from(*value).to_string(),
-        ('b', value) => based(value, |value| format!("{value:b}")).ok_or_else(refused)?,
-        ('o', value) => based(value, |value| format!("{value:o}")).ok_or_else(refused)?,
+        ('b', value) => {
+            format_in_base(value, |value| format!("{value:b}")).ok_or_else(wrong_type)?
+        }
+        ('o', value) => {
+            format_in_base(value, |value| format!("{value:o}")).ok_or_else(wrong_type)?
+        }
         ('x' | 'X', Value::String(value)) => hex(value.as_bytes(), letter),
         ('x' | 'X', Value::Bytes(value)) => hex(value, letter),
-        ('x', value) => based(value, |value| format!("{value:x}")).ok_or_else(refused)?,
-        ('X', value) => based(value, |value| format!("{value:X}")).ok_or_else(refused)?,
-        _ => return Err(refused()),
+        ('x', value) => {
+            format_in_base(value, |value| format!("{value:x}")).ok_or_else(wrong_type)?
+        }
+        ('X', value) => {
+            format_in_base(value, |value| format!("{value:X}")).ok_or_else(wrong_type)?
+        }
+        _ => return Err(wrong_type()),
     })
 }
 
 /// Formats an integer in another base, with its sign.
-fn based(value: &Value<'_>, print: fn(u64) -> String) -> Option<String> {
+fn format_in_base(value: &Value<'_>, print: fn(u64) -> String) -> Option<String> {
     match value {
         Value::Int(value) => {
             let sign = if *value < 0 { "-" } else { "" };
@@ -206,13 +217,13 @@ fn text(value: &Value<'_>) -> Result<String, String> {
         Value::Null => Ok("null".to_owned()),
         Value::List(list) => {
             let parts: Result<Vec<String>, String> =
-                list.iter().map(|element| within(&element)).collect();
+                list.iter().map(|element| format_nested(&element)).collect();
             Ok(format!("[{}]", parts?.join(", ")))
         }
         Value::Map(map) if map.object_name().is_none() => {
             let mut parts = Vec::with_capacity(map.len());
             for (key, value) in map.iter() {
-                parts.push((within(&key)?, within(&value)?));
+                parts.push((format_nested(&key)?, format_nested(&value)?));
             }
             parts.sort();
             let parts: Vec<String> =
@@ -220,7 +231,7 @@ fn text(value: &Value<'_>) -> Result<String, String> {
             Ok(format!("{{{}}}", parts.join(", ")))
         }
         Value::Optional(_) | Value::Extended(_) | Value::Map(_) => {
-            Err(refusal('s', value.type_of().runtime_name()))
+            Err(wrong_type_message('s', value.type_of().runtime_name()))
         }
         other => {
             let arguments = Arguments::from(std::slice::from_ref(other));
@@ -232,7 +243,7 @@ fn text(value: &Value<'_>) -> Result<String, String> {
 }
 
 /// Formats an element of a list or map as a CEL literal.
-fn within(value: &Value<'_>) -> Result<String, String> {
+fn format_nested(value: &Value<'_>) -> Result<String, String> {
     Ok(match value {
         Value::String(text) => quoted(text),
         Value::Bytes(bytes) => format!("b{}", quoted_bytes(&String::from_utf8_lossy(bytes))),

@@ -49,7 +49,7 @@ fn char_at<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
 }
 
 /// Converts the byte offset of a match to a code point index, or -1 if there is no match.
-fn found<'a>(text: &str, at: Option<usize>) -> Value<'a> {
+fn match_index<'a>(text: &str, at: Option<usize>) -> Value<'a> {
     at.map_or(Value::Int(-1), |at| int(text[..at].chars().count()))
 }
 
@@ -66,7 +66,7 @@ fn index_of<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let (text, part) = (arguments.text(0)?, arguments.text(1)?);
     let from = if arguments.len() == 3 { arguments.int(2)? } else { 0 };
     let start = byte_at(text, place(from)?);
-    Ok(found(text, text[start..].find(&**part).map(|at| start + at)))
+    Ok(match_index(text, text[start..].find(&**part).map(|at| start + at)))
 }
 
 fn last_index_of<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
@@ -75,7 +75,7 @@ fn last_index_of<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     }
     let (text, part) = (arguments.text(0)?, arguments.text(1)?);
     if arguments.len() == 2 {
-        return Ok(found(text, text.rfind(&**part)));
+        return Ok(match_index(text, text.rfind(&**part)));
     }
     let from = place(arguments.int(2)?)?;
     let length = text.chars().count();
@@ -87,7 +87,7 @@ fn last_index_of<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     }
     let starts = text[..byte_at(text, from + 1)].char_indices().rev();
     let at = starts.map(|(at, _)| at).find(|at| text[*at..].starts_with(&**part));
-    Ok(found(text, at))
+    Ok(match_index(text, at))
 }
 
 fn replace<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {

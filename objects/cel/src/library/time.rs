@@ -75,7 +75,7 @@ pub(crate) fn is_timestamp(text: &str) -> bool {
 }
 
 /// Adds nanoseconds to a timestamp, and fails on overflow.
-pub(super) fn moved<'a>(moment: &Moment, nanos: i128) -> EvalResult<'a> {
+pub(super) fn add_nanos<'a>(moment: &Moment, nanos: i128) -> EvalResult<'a> {
     let moved = Moment { nanos: moment.nanos + nanos, ..*moment };
     if is_in_range(&moved) {
         Ok(Value::Timestamp(moved))

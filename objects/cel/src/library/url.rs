@@ -33,7 +33,7 @@ fn url<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v Url, Failure> {
 }
 
 /// Decodes a key or value of a query; `None` if an escape is invalid.
-fn unescaped(text: &str) -> Option<String> {
+fn unescape(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, after)) = rest.split_first() {
@@ -57,7 +57,7 @@ fn query<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         url(arguments)?.query.split('&').filter(|pair| !pair.is_empty() && !pair.contains(';'))
     {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        if let (Some(key), Some(value)) = (unescaped(key), unescaped(value)) {
+        if let (Some(key), Some(value)) = (unescape(key), unescape(value)) {
             found.entry(key).or_default().push(Value::text(value));
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Local, Run};
 use crate::environment::VARIABLES;
 use crate::plan::{AccessStep, Attribute, Root, StepKey};
-use crate::value::{EvalResult, Failure, Value, misfit};
+use crate::value::{EvalResult, Failure, Value, schema_mismatch};
 
 /// The result of one access step; `None` if an optional access finds nothing.
 type StepResult<'a> = Result<Option<Value<'a>>, Failure>;
@@ -105,21 +105,21 @@ impl<'a> Run<'a, '_> {
             StepKey::Constant(key) => key.clone(),
             StepKey::Computed(attribute) => self.attribute(attribute)?,
         };
-        let found = taken(of, &key, optional);
+        let found = look_up(of, &key, optional);
         if !matches!(found, Ok(None)) {
             self.charge(1)?;
         }
         if let Ok(Some(value)) = &found
-            && let Some(why) = misfit(of, &key, value)
+            && let Some(reason) = schema_mismatch(of, &key, value)
         {
-            return Err(Failure::error(format!("invalid data, {why}")));
+            return Err(Failure::error(format!("invalid data, {reason}")));
         }
         found
     }
 }
 
 /// Looks up a key in a map or an index in a list.
-fn taken<'a>(of: &Value<'a>, key: &Value<'a>, optional: bool) -> StepResult<'a> {
+fn look_up<'a>(of: &Value<'a>, key: &Value<'a>, optional: bool) -> StepResult<'a> {
     let missing = |message: String| if optional { Ok(None) } else { Err(Failure::error(message)) };
     match of {
         Value::Map(map) => match map.get(key).or_else(|| map.fallback()) {

@@ -79,17 +79,17 @@ impl ExpectedTokens {
         ExpectedTokens::of(&[word])
     }
 
-    pub(crate) fn and(self, words: &[&'static str]) -> ExpectedTokens {
-        ExpectedTokens(self.0 | ExpectedTokens::of(words).0)
+    pub(crate) fn and(self, names: &[&'static str]) -> ExpectedTokens {
+        ExpectedTokens(self.0 | ExpectedTokens::of(names).0)
     }
 
-    pub(crate) const fn of(words: &[&'static str]) -> ExpectedTokens {
+    pub(crate) const fn of(names: &[&'static str]) -> ExpectedTokens {
         let mut bits = 0;
         let mut word = 0;
-        while word < words.len() {
+        while word < names.len() {
             let mut place = 0;
             while place < ORDER.len() {
-                if equal(ORDER[place].as_bytes(), words[word].as_bytes()) {
+                if equal(ORDER[place].as_bytes(), names[word].as_bytes()) {
                     bits |= 1 << place;
                 }
                 place += 1;
@@ -99,13 +99,13 @@ impl ExpectedTokens {
         ExpectedTokens(bits)
     }
 
-    fn words(self) -> impl Iterator<Item = &'static str> {
+    fn names(self) -> impl Iterator<Item = &'static str> {
         ORDER.iter().enumerate().filter(move |(bit, _)| self.0 & (1 << bit) != 0).map(|(_, w)| *w)
     }
 
     /// Returns whether the token is in this set.
     pub(crate) fn accepts(self, token: SyntaxToken<'_>) -> bool {
-        self.words().any(|word| match token.word {
+        self.names().any(|word| match token.word {
             Word::Sign => {
                 word.strip_prefix('\'').and_then(|w| w.strip_suffix('\'')) == Some(token.text)
             }
@@ -123,8 +123,8 @@ impl ExpectedTokens {
 
 impl fmt::Display for ExpectedTokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words: Vec<&str> = self.words().collect();
-        match words.as_slice() {
+        let names: Vec<&str> = self.names().collect();
+        match names.as_slice() {
             [one] => f.write_str(one),
             many => write!(f, "{{{}}}", many.join(", ")),
         }

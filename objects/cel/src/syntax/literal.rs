@@ -4,7 +4,7 @@ use super::tree::Literal;
 
 /// Parses a quoted literal and resolves its escapes. A `b` before the quote makes it a bytes
 /// literal.
-pub(crate) fn unquoted(literal: &str, is_bytes: bool) -> Result<Literal, &'static str> {
+pub(crate) fn unquote(literal: &str, is_bytes: bool) -> Result<Literal, &'static str> {
     let normal = literal.replace("\r\n", "\n").replace('\r', "\n");
     let text = if is_bytes { &normal[1..] } else { normal.as_str() };
     let raw = text.starts_with(['r', 'R']);
@@ -12,14 +12,14 @@ pub(crate) fn unquoted(literal: &str, is_bytes: bool) -> Result<Literal, &'stati
     let long = text.len() >= 6 && (text.starts_with("\"\"\"") || text.starts_with("'''"));
     let quotes = if long { 3 } else { 1 };
     let body = &text[quotes..text.len() - quotes];
-    let bytes = if raw { body.as_bytes().to_vec() } else { resolved(body, is_bytes)? };
+    let bytes = if raw { body.as_bytes().to_vec() } else { resolve_escapes(body, is_bytes)? };
     if is_bytes {
         return Ok(Literal::Bytes(bytes));
     }
     String::from_utf8(bytes).map(Literal::String).map_err(|_| "invalid unicode code point")
 }
 
-fn resolved(body: &str, is_bytes: bool) -> Result<Vec<u8>, &'static str> {
+fn resolve_escapes(body: &str, is_bytes: bool) -> Result<Vec<u8>, &'static str> {
     let mut out = Vec::with_capacity(body.len());
     let mut rest = body;
     while let Some(at) = rest.find('\\') {

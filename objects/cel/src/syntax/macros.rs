@@ -142,7 +142,7 @@ impl Builder<'_, '_> {
         let parts = match kind {
             Loop::All | Loop::Exists => self.quantifier(kind, body),
             Loop::ExistsOne => self.exists_one(body),
-            _ => self.gathering(kind, args, body),
+            _ => self.collecting_loop(kind, args, body),
         };
         let [initial, condition, step, result] = parts;
         let accumulator = ACCUMULATOR.to_owned();
@@ -182,7 +182,12 @@ impl Builder<'_, '_> {
     }
 
     /// Builds the parts of a loop that collects a list or map, with an optional filter.
-    fn gathering(&mut self, kind: Loop, mut names: Vec<Expr>, mut body: Vec<Expr>) -> [Expr; 4] {
+    fn collecting_loop(
+        &mut self,
+        kind: Loop,
+        mut names: Vec<Expr>,
+        mut body: Vec<Expr>,
+    ) -> [Expr; 4] {
         let transform =
             if kind == Loop::Filter { names.remove(0) } else { body.remove(body.len() - 1) };
         let makes_map = matches!(kind, Loop::Map | Loop::Entries);

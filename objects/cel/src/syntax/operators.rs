@@ -31,13 +31,17 @@ pub(super) fn operator(token: SyntaxToken<'_>) -> Option<(&'static str, u8)> {
 }
 
 /// Builds a balanced tree of the terms, whose inner nodes are the operators in source order.
-pub(super) fn balanced(function: &str, ids: &[Id], terms: &mut impl Iterator<Item = Expr>) -> Expr {
+pub(super) fn build_balanced_tree(
+    function: &str,
+    ids: &[Id],
+    terms: &mut impl Iterator<Item = Expr>,
+) -> Expr {
     if ids.is_empty() {
         return terms.next().expect("there is one term more than operators");
     }
     let middle = ids.len() / 2;
-    let left = balanced(function, &ids[..middle], terms);
-    let right = balanced(function, &ids[middle + 1..], terms);
+    let left = build_balanced_tree(function, &ids[..middle], terms);
+    let right = build_balanced_tree(function, &ids[middle + 1..], terms);
     let call = CallExpr { function: function.to_owned(), target: None, args: vec![left, right] };
     Expr { id: ids[middle], kind: ExprKind::Call(Box::new(call)) }
 }

@@ -5,7 +5,7 @@
 //! bounded by [`limits::NESTING_MAX`].
 
 use super::expected::{ExpectedTokens, FOLLOWING, PRIMARY};
-use super::operators::{LOGIC, balanced, is_reserved, operator};
+use super::operators::{LOGIC, build_balanced_tree, is_reserved, operator};
 use super::source::{CompileError, Problem, SourceText};
 use super::token::{SyntaxToken, Word, tokens};
 use super::tree::{
@@ -43,7 +43,7 @@ pub(crate) struct Parser<'s> {
     /// The current nesting depth of expressions.
     depth: usize,
     /// Whether the parser is recovering: no token has matched since the last error.
-    recovers: bool,
+    is_recovering: bool,
     /// Whether `cel.bind` is a macro.
     pub(super) binds: bool,
     pub(super) places: Vec<u32>,
@@ -62,10 +62,10 @@ pub(crate) fn parse(text: &str, binds: bool) -> Result<ParsedExpression, Compile
     }
     let mut problems = Vec::new();
     let tokens = tokens(&source, &mut problems);
-    let (recovers, places) = (false, Vec::new());
+    let (is_recovering, places) = (false, Vec::new());
     let mut parser =
-        Parser { source: &source, tokens, at: 0, depth: 0, recovers, binds, places, problems };
-    let root = parser.whole();
+        Parser { source: &source, tokens, at: 0, depth: 0, is_recovering, binds, places, problems };
+    let root = parser.parse_root();
     let (places, problems) = (parser.places, parser.problems);
     match root {
         Ok(root) if problems.is_empty() => Ok(ParsedExpression { root, source, places }),
@@ -74,7 +74,7 @@ pub(crate) fn parse(text: &str, binds: bool) -> Result<ParsedExpression, Compile
 }
 
 impl<'s> Parser<'s> {
-    fn whole(&mut self) -> Parse<Expr> {
+    fn parse_root(&mut self) -> Parse<Expr> {
         let root = self.expr()?;
         if self.peek().word != Word::End {
             self.unexpected(ExpectedTokens::one("<EOF>"));
@@ -95,7 +95,7 @@ impl<'s> Parser<'s> {
 
     /// Consumes the current token as a match, which ends error recovery.
     fn next(&mut self) -> SyntaxToken<'s> {
-        self.recovers = false;
+        self.is_recovering = false;
         self.skip()
     }
 
@@ -129,7 +129,7 @@ impl<'s> Parser<'s> {
         }
         let expected = ExpectedTokens::one(name);
         if !expected.accepts(self.after()) && then.accepts(token) {
-            self.complain(token, format!("missing {name} at '{}'", token.text));
+            self.syntax_error(token, format!("missing {name} at '{}'", token.text));
             return Some(token);
         }
         self.unexpected(expected).then(|| self.next())
@@ -160,7 +160,7 @@ impl<'s> Parser<'s> {
         let (token, after) = (self.peek(), self.after());
         let passes = token.word != Word::End && expected.accepts(after);
         let fault = if passes { "extraneous" } else { "mismatched" };
-        self.complain(token, format!("{fault} input '{}' expecting {expected}", token.text));
+        self.syntax_error(token, format!("{fault} input '{}' expecting {expected}", token.text));
         if passes {
             self.skip();
         }
@@ -168,16 +168,16 @@ impl<'s> Parser<'s> {
     }
 
     /// Records a syntax error, unless the parser is still recovering from an earlier error.
-    fn complain(&mut self, token: SyntaxToken<'s>, message: String) {
-        if !self.recovers {
+    fn syntax_error(&mut self, token: SyntaxToken<'s>, message: String) {
+        if !self.is_recovering {
             let message = format!("Syntax error: {message}");
             self.problems.push(self.source.problem(token.offset, message));
         }
-        self.recovers = true;
+        self.is_recovering = true;
     }
 
     /// Skips an invalid expression and returns a placeholder node.
-    fn nothing(&mut self) -> Expr {
+    fn skip_invalid(&mut self) -> Expr {
         self.skip_to(FOLLOWING);
         let place = self.peek().offset;
         self.node(place, ExprKind::Literal(Literal::Null))
@@ -218,7 +218,7 @@ impl<'s> Parser<'s> {
                 let one = self.operators(0)?;
                 let other = match self.expect(":", "':'", PRIMARY) {
                     Some(_) => self.expr()?,
-                    None => self.nothing(),
+                    None => self.skip_invalid(),
                 };
                 self.call(id, "_?_:_", None, vec![condition, one, other])
             }
@@ -253,7 +253,7 @@ impl<'s> Parser<'s> {
             terms.push(self.operators(binds + 1)?);
             ids.push(self.id(mark.offset));
         }
-        Ok(balanced(function, &ids, &mut terms.into_iter()))
+        Ok(build_balanced_tree(function, &ids, &mut terms.into_iter()))
     }
 
     /// Parses a member expression with any number of leading `!`, or of leading `-`.
@@ -286,7 +286,7 @@ impl<'s> Parser<'s> {
             let mark = self.peek();
             if self.accept(".").is_some() {
                 target = self.field_or_method(target, mark)?;
-                if self.recovers {
+                if self.is_recovering {
                     return Ok(target);
                 }
             } else if self.accept("[").is_some() {
@@ -329,7 +329,7 @@ impl<'s> Parser<'s> {
         } else {
             format!("no viable alternative at input '{}{text}'", dot.text)
         };
-        self.complain(name, message);
+        self.syntax_error(name, message);
         self.skip_to(FOLLOWING);
     }
 
@@ -370,7 +370,7 @@ impl<'s> Parser<'s> {
 
     fn primary(&mut self) -> Parse<Expr> {
         if !PRIMARY.accepts(self.peek()) && !self.unexpected(PRIMARY) {
-            return Ok(self.nothing());
+            return Ok(self.skip_invalid());
         }
         let token = self.next();
         match token.word {
@@ -401,8 +401,8 @@ impl<'s> Parser<'s> {
             return self.constant(sign, number, true);
         }
         let text = if number.word == Word::End { "" } else { number.text };
-        self.complain(number, format!("no viable alternative at input '{}{text}'", sign.text));
-        self.nothing()
+        self.syntax_error(number, format!("no viable alternative at input '{}{text}'", sign.text));
+        self.skip_invalid()
     }
 
     /// Parses a number or quoted literal. `start` is the minus sign, if there is one.
@@ -418,7 +418,7 @@ impl<'s> Parser<'s> {
                 let signed = value.map(|value| if negative { -value } else { value });
                 signed.map(Literal::Double).ok_or("invalid double literal")
             }
-            word => literal::unquoted(text, word == Word::Bytes),
+            word => literal::unquote(text, word == Word::Bytes),
         };
         match value {
             Ok(value) => self.node(start.offset, ExprKind::Literal(value)),
@@ -430,7 +430,7 @@ impl<'s> Parser<'s> {
         if self.peek().word != Word::Identifier {
             let name = self.peek();
             self.no_field_name(dot, name);
-            return Ok(self.nothing());
+            return Ok(self.skip_invalid());
         }
         let name = self.next();
         self.name(name, Some(dot))

@@ -32,20 +32,20 @@ pub struct Problem {
 pub struct CompileError {
     /// The errors, sorted by position; empty if the failure is a constant that cannot be computed.
     pub problems: Vec<Problem>,
-    shown: String,
+    formatted: String,
 }
 
 impl CompileError {
     /// Creates the error for a constant that cannot be computed, such as `int("a")`. It has no
     /// position.
-    pub(crate) fn of_constant(message: String) -> CompileError {
-        CompileError { problems: Vec::new(), shown: message }
+    pub(crate) fn from_constant(message: String) -> CompileError {
+        CompileError { problems: Vec::new(), formatted: message }
     }
 }
 
 impl std::fmt::Display for CompileError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.shown)
+        f.write_str(&self.formatted)
     }
 }
 
@@ -83,12 +83,12 @@ impl SourceText {
     pub(crate) fn error(&self, mut problems: Vec<Problem>) -> CompileError {
         problems.sort_by_key(|problem| (problem.line, problem.column));
         let hidden = problems.len().saturating_sub(SHOWN_PROBLEMS_MAX);
-        let mut shown: Vec<String> =
+        let mut formatted: Vec<String> =
             problems.iter().take(SHOWN_PROBLEMS_MAX).map(|problem| self.show(problem)).collect();
         if hidden > 0 {
-            shown.push(format!("{hidden} more errors were truncated"));
+            formatted.push(format!("{hidden} more errors were truncated"));
         }
-        CompileError { shown: shown.join("\n"), problems }
+        CompileError { formatted: formatted.join("\n"), problems }
     }
 
     fn show(&self, problem: &Problem) -> String {
@@ -96,22 +96,22 @@ impl SourceText {
         if *line == 0 {
             return format!("ERROR: <input>:-1:0: {message}");
         }
-        let mut shown = format!("ERROR: <input>:{line}:{}: {message}", column + 1);
+        let mut formatted = format!("ERROR: <input>:{line}:{}: {message}", column + 1);
         let text = self.text.split('\n').nth(*line as usize - 1).unwrap_or_default();
         if text.len() <= SHOWN_LINE_BYTES_MAX {
             let text = text.replace('\t', " ");
-            let _ = write!(shown, "\n | {text}\n | ");
+            let _ = write!(formatted, "\n | {text}\n | ");
             let mut characters = text.chars();
             // Wide characters get wide dots, so that the caret stands below its column.
             for character in characters.by_ref().take(*column as usize) {
-                shown.push(if character.is_ascii() { '.' } else { '\u{ff0e}' });
+                formatted.push(if character.is_ascii() { '.' } else { '\u{ff0e}' });
             }
-            shown.push(if characters.next().is_none_or(|c| c.is_ascii()) {
+            formatted.push(if characters.next().is_none_or(|c| c.is_ascii()) {
                 '^'
             } else {
                 '\u{ff3e}'
             });
         }
-        shown
+        formatted
     }
 }

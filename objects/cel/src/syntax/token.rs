@@ -63,8 +63,8 @@ pub(crate) fn tokens<'s>(
             }
             Err(bytes) => {
                 let text = lexer.take(bytes);
-                let shown = text.replace('\n', "\\n").replace('\t', "\\t").replace('\r', "\\r");
-                let message = format!("Syntax error: token recognition error at: '{shown}'");
+                let escaped = text.replace('\n', "\\n").replace('\t', "\\t").replace('\r', "\\r");
+                let message = format!("Syntax error: token recognition error at: '{escaped}'");
                 problems.push(source.problem(offset, message));
             }
         }

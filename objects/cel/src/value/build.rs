@@ -35,7 +35,7 @@ pub(crate) fn insert_entry<'a>(
             return Err(Failure::error(message));
         }
     };
-    let Some(place) = Key::of(&key) else {
+    let Some(place) = Key::from_value(&key) else {
         let name = key.type_of();
         return Err(Failure::error(format!("unsupported key type: {}", name.runtime_name())));
     };

@@ -80,28 +80,28 @@ fn identity(kind: &ListKind, element: &Value<'_>) -> String {
                 Map::Json(json) => json.value(key),
                 Map::Made(_) => map.field(key),
             };
-            let fields = keys.iter().map(|key| field(key).map(|value| shown(&value)));
+            let fields = keys.iter().map(|key| field(key).map(|value| canonical_text(&value)));
             format!("{:?}", fields.collect::<Vec<_>>())
         }
-        _ => shown(element),
+        _ => canonical_text(element),
     }
 }
 
-fn shown(value: &Value<'_>) -> String {
+fn canonical_text(value: &Value<'_>) -> String {
     match value {
         Value::String(text) => format!("{:?}", &**text),
         Value::List(list) => {
-            format!("{:?}", list.iter().map(|one| shown(&one)).collect::<Vec<_>>())
+            format!("{:?}", list.iter().map(|one| canonical_text(&one)).collect::<Vec<_>>())
         }
         Value::Map(map) => {
             let mut entries: Vec<String> = map
                 .iter()
-                .map(|(key, value)| format!("{}:{}", shown(&key), shown(&value)))
+                .map(|(key, value)| format!("{}:{}", canonical_text(&key), canonical_text(&value)))
                 .collect();
             entries.sort();
             format!("{entries:?}")
         }
-        other => match Key::of(other) {
+        other => match Key::from_value(other) {
             Some(key) => format!("{key:?}"),
             None => format!("{other:?}"),
         },
@@ -110,7 +110,7 @@ fn shown(value: &Value<'_>) -> String {
 
 /// Merges two set or map lists. A later element replaces an earlier element with the same identity,
 /// and keeps its position.
-pub(super) fn merged<'a>(kind: &'a ListKind, one: &List<'a>, other: &List<'a>) -> Value<'a> {
+pub(super) fn merge_lists<'a>(kind: &'a ListKind, one: &List<'a>, other: &List<'a>) -> Value<'a> {
     let mut places = std::collections::BTreeMap::new();
     let mut elements: Vec<Value<'a>> = Vec::with_capacity(one.len() + other.len());
     for element in one.iter().chain(other.iter()) {

@@ -28,7 +28,7 @@ impl Failure {
 
 /// Adds the function name and argument types to a `no such overload` error, in the cases where
 /// cel-go does.
-pub(crate) fn explained(error: Failure, function: &str, values: &[Value<'_>]) -> Failure {
+pub(crate) fn add_overload_detail(error: Failure, function: &str, values: &[Value<'_>]) -> Failure {
     if error != Failure::no_overload() {
         return error;
     }

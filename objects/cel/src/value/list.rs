@@ -69,12 +69,12 @@ impl<'a> List<'a> {
     }
 
     /// Concatenates the lists. An unshared list grows in place, which is how loops build lists.
-    pub(crate) fn joined(self, other: &List<'a>) -> Value<'a> {
+    pub(crate) fn concat(self, other: &List<'a>) -> Value<'a> {
         if self.is_empty() {
             return Value::List(other.clone());
         }
         if let Some(kind) = self.distinct_kind() {
-            return super::equality::merged(kind, &self, other);
+            return super::equality::merge_lists(kind, &self, other);
         }
         let mut elements = match self {
             List::Made(elements) => elements,

@@ -58,7 +58,7 @@ pub(crate) enum Key<'a> {
 
 impl<'a> Key<'a> {
     /// Converts a value to a map key; `None` for values that cannot be keys, such as lists.
-    pub(crate) fn of(value: &Value<'a>) -> Option<Key<'a>> {
+    pub(crate) fn from_value(value: &Value<'a>) -> Option<Key<'a>> {
         Some(match value {
             Value::Bool(value) => Key::Bool(*value),
             Value::Int(value) => Key::Whole(i128::from(*value)),
@@ -90,7 +90,7 @@ impl<'a> Map<'a> {
     pub fn len(&self) -> usize {
         match self {
             Map::Json(json) => json.fields.len(),
-            Map::Made(made) => made.entries.len(),
+            Map::Made(built) => built.entries.len(),
         }
     }
 
@@ -105,7 +105,7 @@ impl<'a> Map<'a> {
         match self {
             Map::Json(JsonMap { shape: FieldShapes::Named(object), .. }) => Some(&object.name),
             Map::Json(_) => None,
-            Map::Made(made) => made.object_name.as_deref(),
+            Map::Made(built) => built.object_name.as_deref(),
         }
     }
 
@@ -122,9 +122,9 @@ impl<'a> Map<'a> {
                     value.map(|value| read(value, &field.shape))
                 }
             },
-            Map::Made(made) => {
+            Map::Made(built) => {
                 let key = Key::Text(Text::Shared(name.into()));
-                made.entries.get(&key).map(|(_, value)| value.clone())
+                built.entries.get(&key).map(|(_, value)| value.clone())
             }
         }
     }
@@ -134,15 +134,15 @@ impl<'a> Map<'a> {
         match (self, key) {
             (_, Value::String(name)) if matches!(self, Map::Json(_)) => self.field(name),
             (Map::Json(_), _) => None,
-            (Map::Made(made), key) => {
-                made.entries.get(&Key::of(key)?).map(|(_, value)| value.clone())
+            (Map::Made(built), key) => {
+                built.entries.get(&Key::from_value(key)?).map(|(_, value)| value.clone())
             }
         }
     }
 
     /// Returns the default value for missing keys; `None` if a missing key is an error.
     pub(crate) fn fallback(&self) -> Option<Value<'a>> {
-        if let Map::Made(made) = self { made.fallback.clone() } else { None }
+        if let Map::Made(built) = self { built.fallback.clone() } else { None }
     }
 
     /// Iterates over the entries in a deterministic order.
@@ -152,22 +152,22 @@ impl<'a> Map<'a> {
                 let names = json.fields.keys().filter_map(|name| Some((name, json.value(name)?)));
                 Box::new(names.map(|(name, value)| (Value::String(Text::Borrowed(name)), value)))
             }
-            Map::Made(made) => Box::new(made.entries.values().cloned()),
+            Map::Made(built) => Box::new(built.entries.values().cloned()),
         }
     }
 
     /// Returns the map with one more entry; `None` if it already has the key. An unshared map grows
     /// in place, which is how loops build maps.
     pub(crate) fn with(self, key: Value<'a>, value: Value<'a>) -> Option<Map<'a>> {
-        let mut made = match self {
-            Map::Made(made) => made,
+        let mut built = match self {
+            Map::Made(built) => built,
             Map::Json(_) => {
-                let entries = self.iter().filter_map(|(k, v)| Some((Key::of(&k)?, (k, v))));
+                let entries = self.iter().filter_map(|(k, v)| Some((Key::from_value(&k)?, (k, v))));
                 Arc::new(Entries { entries: entries.collect(), ..Entries::default() })
             }
         };
-        let place = Key::of(&key)?;
-        let old = Arc::make_mut(&mut made).entries.insert(place, (key, value));
-        old.is_none().then_some(Map::Made(made))
+        let place = Key::from_value(&key)?;
+        let old = Arc::make_mut(&mut built).entries.insert(place, (key, value));
+        old.is_none().then_some(Map::Made(built))
     }
 }

@@ -12,7 +12,7 @@ use crate::shape::{ANY, Fit, ListKind, Shape, ShapeKind};
 const ATOMIC: &ListKind = &ListKind::Atomic;
 
 /// Converts a JSON value to a CEL value. A value that does not match the shape is converted by its
-/// JSON type; see [`misfit`].
+/// JSON type; see [`schema_mismatch`].
 pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
     match (json, &shape.kind) {
         (Json::Null, _) => Value::Null,
@@ -48,7 +48,11 @@ pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
 
 /// Returns an error message if the value at a key of a list or map does not match its schema. That
 /// happens to objects that were stored before their schema changed.
-pub(crate) fn misfit(of: &Value<'_>, key: &Value<'_>, found: &Value<'_>) -> Option<String> {
+pub(crate) fn schema_mismatch(
+    of: &Value<'_>,
+    key: &Value<'_>,
+    found: &Value<'_>,
+) -> Option<String> {
     let shape = match of {
         Value::List(List::Json(list)) => list.shape,
         Value::Map(Map::Json(map)) => match map.shape {

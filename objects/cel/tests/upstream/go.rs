@@ -67,14 +67,14 @@ impl Go {
                 let [one, other, literal] = parts?.try_into().ok()?;
                 Some(format!("{one} == {literal} && {literal} == {one} && {one} == {other}"))
             }
-            Go::Call(name, args) if name == "fmt.Sprintf" => formatted(args),
+            Go::Call(name, args) if name == "fmt.Sprintf" => sprintf(args),
             _ => None,
         }
     }
 }
 
 /// Evaluates `fmt.Sprintf` for the few verbs that the test tables use.
-fn formatted(args: &[Go]) -> Option<String> {
+fn sprintf(args: &[Go]) -> Option<String> {
     let mut out = String::new();
     let format = args.first()?.as_text()?;
     let mut args = args[1..].iter();

@@ -33,7 +33,9 @@ pub(crate) fn expectation(test: &Message) -> Option<(String, Option<String>)> {
         ProtoField::Text(text) => String::from_utf8(text.clone()).ok()?,
         _ => return None,
     };
-    if test.iter().any(|(name, _)| !known.contains(&name.as_str())) || of_other_parts(&expression) {
+    if test.iter().any(|(name, _)| !known.contains(&name.as_str()))
+        || uses_unsupported_features(&expression)
+    {
         return None;
     }
     match (get(test, "value"), get(test, "eval_error")) {
@@ -46,7 +48,7 @@ pub(crate) fn expectation(test: &Message) -> Option<(String, Option<String>)> {
 
 /// Returns whether an expression uses protobuf messages, or library versions that Kubernetes does
 /// not have.
-fn of_other_parts(expression: &str) -> bool {
+fn uses_unsupported_features(expression: &str) -> bool {
     let newer =
         [".format(", "indexOf('a', 30)", "lastIndexOf('a', 30)", ".?null_key.", "[?true].absent"];
     let others = ["google.protobuf.", "TestAllTypes"];

@@ -58,7 +58,7 @@ impl Accounts {
 
 struct AccountToken {
     header: HeaderValue,
-    renewed_at: Instant,
+    renew_at: Instant,
 }
 
 struct Account {
@@ -86,31 +86,31 @@ impl Account {
 
     async fn header(&self) -> Result<HeaderValue, kube::Error> {
         let now = Instant::now();
-        if let Some(token) = self.token.lock().as_ref().filter(|token| now < token.renewed_at) {
+        if let Some(token) = self.token.lock().as_ref().filter(|token| now < token.renew_at) {
             return Ok(token.header.clone());
         }
         // Several requests may fetch a token concurrently. That is harmless, because each gets a
         // valid token.
-        let asked = match self.ask().await {
+        let issued = match self.request_token().await {
             Err(error) if is_not_found(&error) => {
-                self.make().await?;
-                self.ask().await
+                self.create_account().await?;
+                self.request_token().await
             }
             other => other,
         }?;
-        let token = asked.status.and_then(|status| status.token).unwrap_or_default();
+        let token = issued.status.and_then(|status| status.token).unwrap_or_default();
         let mut header = HeaderValue::try_from(format!("Bearer {token}"))
             .map_err(|error| kube::Error::Service(error.into()))?;
         header.set_sensitive(true);
-        let seconds = asked.spec.and_then(|spec| spec.expiration_seconds);
+        let seconds = issued.spec.and_then(|spec| spec.expiration_seconds);
         let seconds = seconds.and_then(|seconds| u32::try_from(seconds).ok());
         let lifetime = Duration::from_secs(seconds.unwrap_or(TOKEN_SECONDS).into());
-        let token = AccountToken { header: header.clone(), renewed_at: now + lifetime * 3 / 4 };
+        let token = AccountToken { header: header.clone(), renew_at: now + lifetime * 3 / 4 };
         *self.token.lock() = Some(token);
         Ok(header)
     }
 
-    async fn ask(&self) -> Result<TokenRequest, kube::Error> {
+    async fn request_token(&self) -> Result<TokenRequest, kube::Error> {
         let spec = TokenRequestSpec {
             expiration_seconds: Some(TOKEN_SECONDS.into()),
             ..TokenRequestSpec::default()
@@ -122,7 +122,7 @@ impl Account {
         call.returning().await
     }
 
-    async fn make(&self) -> Result<(), kube::Error> {
+    async fn create_account(&self) -> Result<(), kube::Error> {
         let mut account = ServiceAccount::default();
         account.metadata.name = Some(self.name.to_owned());
         match self.accounts.create(&PostParams::default(), &account).await {
@@ -139,18 +139,19 @@ mod tests {
     use super::*;
 
     /// Returns a client for a fake server that records each request with its credential and
-    /// responds with the result of `answer`.
+    /// responds with the result of `respond`.
     fn server(
         seen: &Arc<Mutex<Vec<String>>>,
-        answer: impl Fn(usize, &str) -> (u16, Value) + Clone + Send + 'static,
+        respond: impl Fn(usize, &str) -> (u16, Value) + Clone + Send + 'static,
     ) -> Client {
         let seen = Arc::clone(seen);
         let send = service_fn(move |request: Request<Body>| {
-            let shown = request.headers().get(AUTHORIZATION).map(|it| it.to_str().expect("text"));
+            let presented =
+                request.headers().get(AUTHORIZATION).map(|it| it.to_str().expect("text"));
             let line = format!("{} {}", request.method(), request.uri().path());
             let mut seen = seen.lock();
-            let (code, body) = answer(seen.len(), &line);
-            seen.push(format!("{line} {}", shown.unwrap_or("-")));
+            let (code, body) = respond(seen.len(), &line);
+            seen.push(format!("{line} {}", presented.unwrap_or("-")));
             let response =
                 Response::builder().status(code).body(Body::from(body.to_string().into_bytes()));
             async move { Ok::<_, BoxError>(response.expect("a response")) }
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_account_is_made_once_and_its_token_is_renewed() {
+    async fn service_account_is_created_once_and_its_token_is_renewed() {
         let (by_owner, by_account) = (Arc::default(), Arc::default());
         let owner = server(&by_owner, |count, line| match (count, line) {
             (0, _) => (
@@ -179,23 +180,23 @@ mod tests {
             ),
             _ => (201, json!({"metadata": {"name": "job-controller"}})),
         });
-        let refusals = |count: usize, _: &str| (if count == 2 { 401 } else { 200 }, json!({}));
-        let anonymous = AnonymousClient(server(&by_account, refusals));
+        let reject_third = |count: usize, _: &str| (if count == 2 { 401 } else { 200 }, json!({}));
+        let anonymous = AnonymousClient(server(&by_account, reject_third));
         let client = Accounts::new(owner, anonymous).client("job-controller");
-        let ask = async || {
+        let send_request = async || {
             let request = Request::get("/version").body(Body::empty()).expect("a request");
             client.send(request).await.expect("a response");
         };
-        ask().await;
+        send_request().await;
         tokio::time::advance(Duration::from_secs(749)).await;
-        ask().await;
+        send_request().await;
         tokio::time::advance(Duration::from_secs(1)).await;
-        ask().await;
-        ask().await;
+        send_request().await;
+        send_request().await;
         let token = "POST /api/v1/namespaces/kube-system/serviceaccounts/job-controller/token -";
-        let made = "POST /api/v1/namespaces/kube-system/serviceaccounts -";
-        assert_eq!(*by_owner.lock(), [token, made, token, token, token]);
-        let shown = ["t2", "t2", "t3", "t4"].map(|it| format!("GET /version Bearer {it}"));
-        assert_eq!(*by_account.lock(), shown, "a rejected token is not sent again");
+        let created = "POST /api/v1/namespaces/kube-system/serviceaccounts -";
+        assert_eq!(*by_owner.lock(), [token, created, token, token, token]);
+        let presented = ["t2", "t2", "t3", "t4"].map(|it| format!("GET /version Bearer {it}"));
+        assert_eq!(*by_account.lock(), presented, "a rejected token is not sent again");
     }
 }

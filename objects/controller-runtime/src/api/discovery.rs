@@ -32,7 +32,7 @@ impl ResourceType {
     }
 
     /// Returns whether the resource supports all of these verbs.
-    pub fn can(&self, verbs: &[&str]) -> bool {
+    pub fn supports(&self, verbs: &[&str]) -> bool {
         verbs.iter().all(|verb| self.verbs.iter().any(|v| v == verb))
     }
 
@@ -60,7 +60,7 @@ impl ResourceType {
 /// Discovers all resources with aggregated discovery, or group by group if the server does not
 /// support that.
 ///
-/// # Errors Fails if the server is unreachable or the discovery of a group fails.
+/// *Errors*: fails if the server is unreachable or the discovery of a group fails.
 pub async fn discover(client: &Client) -> Result<Vec<Arc<ResourceType>>, kube::Error> {
     let found = match Discovery::new(client.clone()).run_aggregated().await {
         Ok(found) => found,
@@ -83,7 +83,7 @@ pub async fn discover(client: &Client) -> Result<Vec<Arc<ResourceType>>, kube::E
 /// Returns the API versions whose resources are unknown because their extension server is not
 /// responding.
 ///
-/// # Errors Fails if the server is unreachable.
+/// *Errors*: fails if the server is unreachable.
 pub async fn stale_versions(client: &Client) -> Result<BTreeSet<String>, kube::Error> {
     let mut stale = BTreeSet::new();
     for group in client.list_api_groups_aggregated().await?.items {

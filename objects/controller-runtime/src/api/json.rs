@@ -50,7 +50,9 @@ fn without_managed_fields(text: &str) -> String {
 
 fn name_in(error: serde_json::Error, text: &str) -> Error {
     Error::SerdeError(match parse_identity(text) {
-        Some(meta) => serde_json::Error::custom(format!("{}: {error}", ObjectKey::of_meta(&meta))),
+        Some(meta) => {
+            serde_json::Error::custom(format!("{}: {error}", ObjectKey::from_meta(&meta)))
+        }
         None => error,
     })
 }
@@ -149,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_day_stays_in_the_future_and_texts_keep_their_values() {
+    fn latest_possible_time_stays_in_the_future_and_annotations_are_unchanged() {
         let node: Node = parse(&node("9999-12-31T23:59:59Z").to_string()).unwrap();
         let added = node.spec.unwrap().taints.unwrap()[0].time_added.clone().unwrap();
         assert!(added.0 > Timestamp::now());
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_year_that_json_cannot_express_becomes_the_nearest_one_that_it_can() {
+    fn out_of_range_year_is_clamped_to_the_rfc3339_range() {
         for (read, written) in [
             ("10000-01-01T22:59:59Z", "9999-12-31T23:59:59Z"),
             ("-0001-12-31T23:00:00Z", "0000-01-01T00:00:00Z"),
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_zero_time_is_read_where_a_time_is_required() {
+    fn null_is_accepted_for_a_required_timestamp() {
         let status =
             json!({"disruptedPods": {"a": null}, "conditions": [{"lastTransitionTime": null}]});
         parse::<PodDisruptionBudget>(&json!({"status": status}).to_string()).unwrap();
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreadable_object_keeps_its_name_and_spares_its_neighbours() {
+    fn unparsable_object_is_named_in_the_error_and_does_not_affect_other_items() {
         let deep = "[".repeat(500) + &"]".repeat(500);
         let odd = format!(r#"{{"data": {deep}, "metadata": {{"name": "a", "namespace": "n"}}}}"#);
         let list = format!(r#"{{"count": 2, "items": [{odd}, {{}}]}}"#);

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_adds_no_term_to_a_field_selector() {
+    fn field_selector_value_is_escaped() {
         assert_eq!(field_equals("a", r"b,c=d\"), r"a=b\,c\=d\\");
     }
 }

@@ -11,7 +11,8 @@ use crate::api::{ResourceEndpoint, body};
 
 /// Authenticates and authorizes a `GET` request.
 ///
-/// # Errors Returns the status code to respond with: 401, 403, or 500 if the API server could not decide.
+/// *Errors*: returns the status code to respond with: 401, 403, or 500 if the API server could not
+/// decide.
 pub async fn authorize_path(client: &Client, token: &str, path: &str) -> Result<(), StatusCode> {
     let spec = json!({"token": token});
     let status = review(client, "authentication.k8s.io/v1", "TokenReview", spec).await?;

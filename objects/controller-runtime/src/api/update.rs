@@ -9,27 +9,39 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Api, body};
+use crate::error::is_conflict;
+
+/// The maximum number of attempts of an update that has no resource version as a precondition.
+const ATTEMPTS_MAX: u32 = 5;
 
 impl<K: DeserializeOwned> Api<K> {
     /// Reads an object, sets `fields` in it as a merge patch would, and updates the object or its
     /// `subresource`. The caller needs the verbs `get` and `update`.
     ///
     /// *Errors*: a conflict, if the object changed after the `metadata.resourceVersion` in
-    /// `fields`, or otherwise after it was read.
+    /// `fields`. Without that precondition, a conflict is retried first.
     pub async fn update_fields(
         &self,
         name: &str,
         subresource: Option<&'static str>,
         fields: &Value,
     ) -> Result<K> {
-        let mut object: Value = self.call(|to| to.get(name)).returning().await?;
-        merge(&mut object, fields);
-        let (params, object) = (PostParams::default(), body(&object));
-        let update = self.call(|to| match subresource {
-            Some(subresource) => to.replace_subresource(subresource, name, &params, object),
-            None => to.replace(name, &params, object),
-        });
-        update.returning().await
+        let is_conditional = !fields["metadata"]["resourceVersion"].is_null();
+        let mut attempts_left = if is_conditional { 1 } else { ATTEMPTS_MAX };
+        loop {
+            let mut object: Value = self.call(|to| to.get(name)).returning().await?;
+            merge(&mut object, fields);
+            let (params, object) = (PostParams::default(), body(&object));
+            let update = self.call(|to| match subresource {
+                Some(subresource) => to.replace_subresource(subresource, name, &params, object),
+                None => to.replace(name, &params, object),
+            });
+            attempts_left -= 1;
+            match update.returning().await {
+                Err(error) if is_conflict(&error) && attempts_left > 0 => {}
+                result => return result,
+            }
+        }
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) struct FieldOwnersFilter {
 
 impl FieldOwnersFilter {
     /// Filters the next chunk and returns the bytes to keep.
-    pub(super) fn pass(&mut self, chunk: &[u8]) -> Vec<u8> {
+    pub(super) fn filter_chunk(&mut self, chunk: &[u8]) -> Vec<u8> {
         let mut kept = Vec::with_capacity(chunk.len());
         let mut from = 0;
         for (at, &byte) in chunk.iter().enumerate() {
@@ -77,13 +77,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_objects_own_list_is_cut_wherever_the_chunks_end() {
+    fn only_top_level_managed_fields_are_removed_for_any_chunk_size() {
         let event = r#"{"object":{"spec":{"managedFields":[1],"metadata":{"managedFields":[2]}},
             "metadata":{"a":"\"managedFields\":[\\","managedFields":OWNERS,"b":[3]}}}"#;
         let stream = event.replace("OWNERS", r#"[{"k:{\"a\":\"]\"}":{}},[]]"#).repeat(2);
         for size in 1..=stream.len() {
             let mut filter = FieldOwnersFilter::default();
-            let kept = stream.as_bytes().chunks(size).flat_map(|chunk| filter.pass(chunk));
+            let kept = stream.as_bytes().chunks(size).flat_map(|chunk| filter.filter_chunk(chunk));
             let kept = String::from_utf8(kept.collect()).unwrap();
             assert_eq!(kept, event.replace("OWNERS", "null").repeat(2));
         }

@@ -17,7 +17,7 @@ use kube::{Client, Config};
 
 use self::tls::TlsSource;
 
-pub use transport::AnswerBytesMax;
+pub use transport::ResponseBytesMax;
 
 /// A client for the API server that sends no credentials.
 #[derive(Clone)]
@@ -58,7 +58,7 @@ pub enum ConnectError {
 /// Builds a client from the text of a kubeconfig. `server` overrides the server address. No
 /// connection is opened yet. Must be called within a Tokio runtime.
 pub async fn connect(kubeconfig: &str, server: Option<&str>) -> Result<Client, ConnectError> {
-    let (config, source) = configuration(kubeconfig, server).await?;
+    let (config, source) = load_config(kubeconfig, server).await?;
     client(&config, source)
 }
 
@@ -68,7 +68,7 @@ pub async fn connect_anonymously(
     kubeconfig: &str,
     server: Option<&str>,
 ) -> Result<AnonymousClient, ConnectError> {
-    let (config, source) = configuration(kubeconfig, server).await?;
+    let (config, source) = load_config(kubeconfig, server).await?;
     anonymous_client(config, source)
 }
 
@@ -79,7 +79,7 @@ pub async fn connect_following(
     kubeconfig: &str,
     server: Option<&str>,
 ) -> Result<(Client, AnonymousClient), ConnectError> {
-    let (config, source) = configuration(kubeconfig, server).await?;
+    let (config, source) = load_config(kubeconfig, server).await?;
     // A pipe cannot be read again.
     let source = TlsSource { file: path.is_file().then(|| path.to_owned()), ..source };
     Ok((client(&config, source.clone())?, anonymous_client(config, source)?))
@@ -101,7 +101,7 @@ pub async fn connect_directly(kubeconfig: Kubeconfig) -> Result<Client, ConnectE
     client(&config, TlsSource { kubeconfig, ..TlsSource::default() })
 }
 
-async fn configuration(
+async fn load_config(
     kubeconfig: &str,
     server: Option<&str>,
 ) -> Result<(Config, TlsSource), ConnectError> {
@@ -124,14 +124,14 @@ pub fn connect_plainly(server: &str) -> Result<Client, ConnectError> {
 
 fn client(config: &Config, source: TlsSource) -> Result<Client, ConnectError> {
     // Compat: as in Go, a server on the loopback interface is never reached through a proxy.
-    if let Some(proxy) = config.proxy_url.as_ref().filter(|_| !is_here(&config.cluster_url)) {
+    if let Some(proxy) = config.proxy_url.as_ref().filter(|_| !is_loopback(&config.cluster_url)) {
         // Report only the host, because the full proxy URL may contain a password.
         return Err(ConnectError::Proxy(proxy.host().unwrap_or_default().to_owned()));
     }
     transport::client(config, source)
 }
 
-fn is_here(address: &Uri) -> bool {
+fn is_loopback(address: &Uri) -> bool {
     let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_proxy_is_refused_but_for_a_server_on_this_machine() {
+    async fn proxy_is_rejected_unless_the_server_is_on_loopback() {
         let table = [
             ("https://127.0.0.1:6443", true),
             ("https://[::1]:6443", true),
@@ -152,9 +152,9 @@ mod tests {
         for (address, works) in table {
             let mut config = Config::new(address.parse().expect("an address"));
             config.proxy_url = Some("http://proxy.example.com:3128".parse().expect("an address"));
-            let refused =
+            let rejected =
                 matches!(client(&config, TlsSource::default()), Err(ConnectError::Proxy(_)));
-            assert_eq!(refused, !works, "{address}");
+            assert_eq!(rejected, !works, "{address}");
         }
     }
 }

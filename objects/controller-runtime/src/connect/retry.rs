@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_repeated_only_when_the_server_asks_for_it() {
+    fn request_is_retried_only_with_a_retry_after_header() {
         for code in [429, 500, 503, 504] {
             assert_eq!(count_retries(code, None), 0, "{code}");
             assert_eq!(count_retries(code, Some("1")), 10, "{code}");

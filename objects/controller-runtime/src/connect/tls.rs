@@ -41,8 +41,8 @@ impl TlsSource {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let trust = match read_field(&cluster, "certificate-authority", reader)? {
             _ if config.accept_invalid_certs => ServerTrust::anyone(Arc::clone(&provider)),
-            Some(file) => ServerTrust::of_cas(Arc::clone(&provider), read_cas(&file)?),
-            None => ServerTrust::of_system(Arc::clone(&provider)),
+            Some(file) => ServerTrust::from_cas(Arc::clone(&provider), read_cas(&file)?),
+            None => ServerTrust::from_system(Arc::clone(&provider)),
         };
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

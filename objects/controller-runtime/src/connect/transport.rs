@@ -36,8 +36,8 @@ const CALL_MAX: Duration = Duration::from_secs(50);
 /// closed.
 const PEER_SILENT_MAX: Duration = Duration::from_secs(45);
 /// The idle time before the first TCP keepalive probe, and the interval between later probes.
-const PEER_ASKED_AFTER: Duration = Duration::from_secs(15);
-const PEER_ASKED_EVERY: Duration = Duration::from_secs(10);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The time after which an unused pooled connection is closed. It is shorter than [`CALL_MAX`], so
 /// that after a request times out on a dead connection, the next request cannot pick an equally old
 /// connection.
@@ -47,10 +47,10 @@ const _: () = assert!(IDLE_MAX.as_secs() < CALL_MAX.as_secs());
 
 /// A request extension that limits the size of the response. A larger response is an error.
 #[derive(Debug, Clone, Copy)]
-pub struct AnswerBytesMax(pub usize);
+pub struct ResponseBytesMax(pub usize);
 
 /// Builds a connection pool with the certificates that are currently in the files.
-fn pool(
+fn build_pool(
     config: &Config,
     source: &TlsSource,
     reader: &mut FileReader,
@@ -59,8 +59,8 @@ fn pool(
     tcp.set_nodelay(true);
     tcp.enforce_http(false);
     tcp.set_connect_timeout(config.connect_timeout);
-    tcp.set_keepalive(Some(PEER_ASKED_AFTER));
-    tcp.set_keepalive_interval(Some(PEER_ASKED_EVERY));
+    tcp.set_keepalive(Some(KEEPALIVE_IDLE));
+    tcp.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
     #[cfg(target_os = "linux")]
     tcp.set_tcp_user_timeout(Some(PEER_SILENT_MAX));
     let tls = source.read(config, reader)?;
@@ -81,7 +81,7 @@ pub(super) fn client(config: &Config, source: TlsSource) -> Result<Client, Conne
     // Build a new pool when the certificates change, because a busy connection would otherwise
     // outlive the old certificates.
     let settings = config.clone();
-    let pools = Reloading::new(move |reader| pool(&settings, &source, reader))?;
+    let pools = Reloading::new(move |reader| build_pool(&settings, &source, reader))?;
     let retries = config.default_retry.then(|| RetryLayer::new(RetryAfter::default()));
 
     let service = ServiceBuilder::new()
@@ -89,7 +89,9 @@ pub(super) fn client(config: &Config, source: TlsSource) -> Result<Client, Conne
         .option_layer(retries)
         .option_layer(config.auth_layer().map_err(Box::new)?)
         .layer(config.extra_headers_layer().map_err(Box::new)?)
-        .service(service_fn(move |request| answer(HttpClient::clone(&pools.current()), request)));
+        .service(service_fn(move |request| {
+            send_request(HttpClient::clone(&pools.current()), request)
+        }));
     Ok(Client::new(service, config.default_namespace.clone()))
 }
 
@@ -98,7 +100,7 @@ type TransportResponse = Response<Either<BoxBody<Bytes, hyper::Error>, Body>>;
 
 /// Sends a request and returns the response. The body is streamed for a watch and fully buffered
 /// otherwise.
-async fn answer<C>(
+async fn send_request<C>(
     http: HttpClient<C, Body>,
     request: Request<Body>,
 ) -> Result<TransportResponse, BoxError>
@@ -106,25 +108,25 @@ where
     C: Connect + Clone + Send + Sync + 'static,
 {
     let is_watch = is_watch(request.uri());
-    let bytes_max = request.extensions().get::<AnswerBytesMax>().map_or(usize::MAX, |it| it.0);
-    let answered = async {
+    let bytes_max = request.extensions().get::<ResponseBytesMax>().map_or(usize::MAX, |it| it.0);
+    let exchange = async {
         let response = http.request(request).await?;
         if is_watch && response.status().is_success() {
             let (head, body) = response.into_parts();
             let mut filter = FieldOwnersFilter::default();
-            let body =
-                body.map_frame(move |it| it.map_data(|data| Bytes::from(filter.pass(&data))));
+            let body = body
+                .map_frame(move |it| it.map_data(|data| Bytes::from(filter.filter_chunk(&data))));
             return Ok(Response::from_parts(head, Either::Left(body.boxed())));
         }
         let (head, body) = response.into_parts();
         let body = Limited::new(body, bytes_max).collect().await?.to_bytes();
         Ok(Response::from_parts(head, Either::Right(Body::from(body))))
     };
-    let late = |_| {
+    let timeout_error = |_| {
         let text = format!("the API server did not answer within {} s", CALL_MAX.as_secs());
         BoxError::from(io::Error::new(io::ErrorKind::TimedOut, text))
     };
-    tokio::time::timeout(CALL_MAX, answered).await.map_err(late)?
+    tokio::time::timeout(CALL_MAX, exchange).await.map_err(timeout_error)?
 }
 
 fn is_watch(uri: &Uri) -> bool {

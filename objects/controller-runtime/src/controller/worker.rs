@@ -77,7 +77,7 @@ async fn run_workers<T>(
                 let result = result.unwrap_or(Err(Error::Panicked));
                 health.reconciles.fetch_add(1, Relaxed);
                 health.failures.fetch_add(result.is_err().into(), Relaxed);
-                settle(name, &queue, key, result);
+                finish_key(name, &queue, key, result);
             }
         }));
     }
@@ -85,14 +85,14 @@ async fn run_workers<T>(
     tasks.wait().await;
 }
 
-fn settle<T>(name: &'static str, queue: &Queue<T>, key: T, result: ReconcileResult)
+fn finish_key<T>(name: &'static str, queue: &Queue<T>, key: T, result: ReconcileResult)
 where
     T: QueueKey + Display,
 {
     match result {
-        Ok(again) => {
+        Ok(requeue_after) => {
             queue.forget(&key);
-            if let Some(delay) = again {
+            if let Some(delay) = requeue_after {
                 queue.revisit(key.clone(), delay);
             }
         }

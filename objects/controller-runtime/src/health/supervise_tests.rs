@@ -105,13 +105,13 @@ fn a_panic_is_logged_with_its_controller_and_object() {
 }
 
 #[tokio::test]
-async fn a_handler_that_panics_does_not_keep_a_change_from_the_others() {
+async fn panicking_handler_does_not_stop_other_handlers_from_receiving_a_change() {
     let ((health, task), informer) = (leading(), Informer::<ConfigMap>::detached());
     let queue = Queue::new();
     task.supervise(async { informer.subscribe(|_| panic!("a bug")) }).await;
     let target = queue.clone();
     informer.subscribe(move |_| target.add("seen"));
-    informer.take(Update::Applied(ConfigMap::default()));
+    informer.apply(Update::Applied(ConfigMap::default()));
     assert_eq!(queue.waiting(), 1);
     assert!(health.metrics().contains(&format!("{PANICS} 1\n")));
 }
@@ -136,7 +136,7 @@ async fn a_controller_whose_task_has_ended_is_unhealthy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_namespace_leaves_a_worker_free_and_only_a_full_stall_is_unhealthy() {
+async fn one_namespace_cannot_block_all_workers_and_only_a_full_stall_is_unhealthy() {
     let ((health, task), queue) = (leading(), Queue::new());
     let (begun, mut reconciled) = unbounded_channel();
     let (context, begun) = (context(&health, 200), Arc::new(begun));

@@ -259,12 +259,12 @@ struct ObjectName<'a>(&'a ObjectMeta);
 
 impl fmt::Display for ObjectName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        ObjectKey::of_meta(self.0).fmt(f)
+        ObjectKey::from_meta(self.0).fmt(f)
     }
 }
 
 fn key_of(object: &SharedObject) -> ObjectKey {
-    ObjectKey::of_meta(object.metadata())
+    ObjectKey::from_meta(object.metadata())
 }
 
 fn terms_of(object: &SharedObject) -> Vec<IndexTerm> {

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_is_found_by_its_present_values_and_leaves_nothing_behind() {
+    fn index_follows_updates_and_is_empty_after_deletion() {
         let object = |value: &str| {
             let mut object = ConfigMap::default();
             object.metadata.finalizers = Some(vec![value.to_owned()]);

@@ -113,7 +113,7 @@ impl<K: InformerKind> Informer<K> {
 
     /// Returns the object with this key, or `None` if it is known not to exist.
     ///
-    /// # Errors Fails if the object exists but cannot be parsed.
+    /// *Errors*: fails if the object exists but cannot be parsed.
     pub fn try_get(&self, key: &ObjectKey) -> Result<Option<Arc<K>>, Error> {
         self.cache.get(key).as_ref().map(try_typed).transpose()
     }
@@ -207,7 +207,7 @@ fn typed<K: InformerKind>(object: &SharedObject) -> Option<Arc<K>> {
 
 fn try_typed<K: InformerKind>(object: &SharedObject) -> Result<Arc<K>, Error> {
     let typed = typed(object).filter(|_| UnreadableObject::of(object).is_none());
-    typed.ok_or_else(|| Error::Unreadable(ObjectKey::of_meta(object.metadata())))
+    typed.ok_or_else(|| Error::Unreadable(ObjectKey::from_meta(object.metadata())))
 }
 
 fn all_typed<K: InformerKind>(objects: Vec<SharedObject>) -> Vec<Arc<K>> {
@@ -293,7 +293,7 @@ impl<K: InformerKind> Informer<K> {
     }
 
     /// Applies an update as if the watch had sent it.
-    pub fn take(&self, update: Update<K>) {
+    pub fn apply(&self, update: Update<K>) {
         let share = |object: K| -> SharedObject { Arc::new(object) };
         self.cache.apply(match update {
             Update::Applied(object) => Update::Applied(share(object)),
@@ -350,20 +350,20 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_tells_of_what_went_missing() {
+    fn relist_reports_missing_objects_as_deleted() {
         let informer = Informer::detached();
-        informer.take(Update::Restarted(vec![config_map("a", None), config_map("b", None)]));
-        informer.take(Update::Deleted(config_map("a", None)));
+        informer.apply(Update::Restarted(vec![config_map("a", None), config_map("b", None)]));
+        informer.apply(Update::Deleted(config_map("a", None)));
         let log = seen(&informer);
-        informer.take(Update::Restarted(vec![config_map("c", None)]));
+        informer.apply(Update::Restarted(vec![config_map("c", None)]));
         assert_eq!(*log.lock(), ["added b", "deleted b", "added c"]);
         assert!(informer.is_synced());
     }
 
     #[test]
-    fn an_unreadable_object_is_not_taken_for_deleted() {
+    fn unparsable_object_is_not_treated_as_deleted() {
         let informer = Informer::detached();
-        informer.take(Update::Applied(config_map("a", Some("x"))));
+        informer.apply(Update::Applied(config_map("a", Some("x"))));
         let log = seen(&informer);
         let unreadable = |name| stand_in(config_map(name, Some("x")).metadata).unwrap();
         informer.cache.apply(Update::Restarted(vec![unreadable("a"), unreadable("b")]));
@@ -373,7 +373,7 @@ mod tests {
         }
         assert!(informer.check_controlled_by("x").is_err());
         informer.cache.apply(Update::Deleted(unreadable("a")));
-        informer.take(Update::Applied(config_map("b", Some("x"))));
+        informer.apply(Update::Applied(config_map("b", Some("x"))));
         assert!(informer.check_controlled_by("x").is_ok());
         assert_eq!(*log.lock(), ["added a", "updated a", "deleted a", "added b"]);
     }
@@ -391,10 +391,10 @@ mod tests {
             Labels::from([("app".into(), app.to_string()), ("tier".into(), "web".into())])
         };
         (0..100).for_each(|app| {
-            informer.take(Update::Applied(set(app.to_string(), Some(labels(app)))))
+            informer.apply(Update::Applied(set(app.to_string(), Some(labels(app)))))
         });
-        informer.take(Update::Applied(set("by-expression".into(), None)));
-        informer.take(Update::Applied(set("8".into(), Some(labels(7)))));
+        informer.apply(Update::Applied(set("by-expression".into(), None)));
+        informer.apply(Update::Applied(set("8".into(), Some(labels(7)))));
         let names = |sets: Vec<Arc<ReplicaSet>>| {
             Vec::from_iter(sets.iter().map(|it| ObjectKey::of(&**it).name))
         };
@@ -405,17 +405,17 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_found_by_its_present_controller_only() {
+    fn object_is_indexed_only_under_its_current_controller() {
         let informer = Informer::detached();
-        informer.take(Update::Applied(config_map("a", Some("x"))));
+        informer.apply(Update::Applied(config_map("a", Some("x"))));
         assert_eq!(informer.controlled_by("x").len(), 1);
-        informer.take(Update::Applied(config_map("a", Some("y"))));
+        informer.apply(Update::Applied(config_map("a", Some("y"))));
         assert_eq!(informer.controlled_by("x").len(), 0);
         assert_eq!(informer.controlled_by("y").len(), 1);
         assert_eq!(informer.claimable(&owner(), None).len(), 0);
-        informer.take(Update::Applied(config_map("a", None)));
+        informer.apply(Update::Applied(config_map("a", None)));
         assert_eq!(informer.claimable(&owner(), None).len(), 1);
-        informer.take(Update::Deleted(config_map("a", Some("y"))));
+        informer.apply(Update::Deleted(config_map("a", Some("y"))));
         assert_eq!(informer.controlled_by("y").len(), 0);
         assert_eq!(informer.in_namespace("n").len(), 0);
     }

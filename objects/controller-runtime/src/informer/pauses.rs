@@ -13,7 +13,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(800);
 /// The maximum backoff delay, before jitter.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The backoff resets after this long without a failure.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
+const RESET_AFTER: Duration = Duration::from_secs(120);
 
 /// The backoff state of one retry loop.
 #[derive(Debug, Default)]
@@ -24,16 +24,16 @@ pub(super) struct Pauses {
 
 impl Pauses {
     /// Returns the next delay, which is capped at `max` before jitter is added.
-    pub(super) fn next(&mut self, max: Duration) -> Duration {
-        self.spread(max, rand::random())
+    pub(super) fn next_delay(&mut self, max: Duration) -> Duration {
+        self.next_delay_with_jitter(max, rand::random())
     }
 
-    fn spread(&mut self, max: Duration, by: f64) -> Duration {
+    fn next_delay_with_jitter(&mut self, max: Duration, jitter: f64) -> Duration {
         let now = Instant::now();
-        let last = self.last.filter(|(_, at)| now.duration_since(*at) < FORGOTTEN_AFTER);
+        let last = self.last.filter(|(_, at)| now.duration_since(*at) < RESET_AFTER);
         let length = last.map_or(PAUSE_MIN, |(length, _)| length * 2).min(max);
         self.last = Some((length, now));
-        length.mul_f64(1.0 + by)
+        length.mul_f64(1.0 + jitter)
     }
 }
 
@@ -42,18 +42,18 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn pauses_double_up_to_half_a_minute_and_begin_anew_after_two_good_minutes() {
+    async fn backoff_doubles_up_to_30_seconds_and_resets_after_two_minutes() {
         let mut pauses = Pauses::default();
         let mut lengths = Vec::new();
         for _ in 0..8 {
-            let pause = pauses.spread(PAUSE_MAX, 0.0);
+            let pause = pauses.next_delay_with_jitter(PAUSE_MAX, 0.0);
             lengths.push(pause.as_millis());
             tokio::time::advance(pause).await;
         }
         assert_eq!(lengths, [800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 30_000]);
-        tokio::time::advance(FORGOTTEN_AFTER).await;
-        assert_eq!(pauses.spread(PAUSE_MAX, 0.5), Duration::from_millis(1200));
-        let pause = pauses.next(PAUSE_MAX);
+        tokio::time::advance(RESET_AFTER).await;
+        assert_eq!(pauses.next_delay_with_jitter(PAUSE_MAX, 0.5), Duration::from_millis(1200));
+        let pause = pauses.next_delay(PAUSE_MAX);
         assert!(pause >= PAUSE_MIN * 2 && pause < PAUSE_MIN * 4, "{pause:?}");
     }
 }

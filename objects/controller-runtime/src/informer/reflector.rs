@@ -36,7 +36,7 @@ use crate::informer::pauses::{PAUSE_MAX, Pauses};
 
 /// The maximum backoff while the server is unreachable. It is short, because a retry costs the
 /// server nothing and the caller sees no changes until the server is back.
-const ABSENT_PAUSE_MAX: Duration = Duration::from_secs(2);
+const UNREACHABLE_BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// A watch that ends in less than this time counts as failed.
 const WATCH_MIN: Duration = Duration::from_secs(1);
 
@@ -68,21 +68,21 @@ enum WatchEnd {
     Failed(kube::Error),
 }
 
-/// Follows all objects that `api` selects and calls `tell` with each change in order, until
+/// Follows all objects that `api` selects and calls `on_update` with each change in order, until
 /// `shutdown`. `selector` narrows the request (fields and labels).
 pub async fn follow<K>(
     api: Api<K>,
     selector: WatchParams,
     shutdown: CancellationToken,
-    tell: impl FnMut(Update<K>) + Send + 'static,
+    on_update: impl FnMut(Update<K>) + Send + 'static,
 ) where
     K: Resource + DeserializeOwned + Send + 'static,
 {
-    let reader = ObjectReader { parse: parse::<K>, stand_in: of_metadata, metadata: K::meta };
-    follow_with(reader, api.endpoint, selector, shutdown, Box::new(tell)).await;
+    let reader = ObjectReader { parse: parse::<K>, stand_in: from_metadata, metadata: K::meta };
+    follow_with(reader, api.endpoint, selector, shutdown, Box::new(on_update)).await;
 }
 
-fn of_metadata<K: DeserializeOwned>(metadata: ObjectMeta) -> Option<K> {
+fn from_metadata<K: DeserializeOwned>(metadata: ObjectMeta) -> Option<K> {
     parse(&json!({"metadata": metadata}).to_string()).ok()
 }
 
@@ -104,9 +104,9 @@ pub(crate) async fn follow_with<K>(
     endpoint: ResourceEndpoint,
     selector: WatchParams,
     shutdown: CancellationToken,
-    tell: UpdateHandler<K>,
+    on_update: UpdateHandler<K>,
 ) {
-    let mut reflector = Reflector::new(reader, endpoint, selector, tell);
+    let mut reflector = Reflector::new(reader, endpoint, selector, on_update);
     let health = supervise::current();
     let mut pauses = Pauses::default();
     loop {
@@ -114,7 +114,7 @@ pub(crate) async fn follow_with<K>(
         let began = Instant::now();
         let end = tokio::select! {
             () = shutdown.cancelled() => return,
-            end = health.guard_async(&"the watch", reflector.once()) => end,
+            end = health.guard_async(&"the watch", reflector.watch_once()) => end,
         };
         // After a panic it is unknown which changes were passed on, so everything is listed again.
         let end = end.unwrap_or(Ok(WatchEnd::Expired)).unwrap_or_else(WatchEnd::Failed);
@@ -136,7 +136,7 @@ pub(crate) async fn follow_with<K>(
                 PAUSE_MAX
             }
             WatchEnd::Failed(error) => {
-                if !had_state && reflector.streaming && refuses_streaming(&error) {
+                if !had_state && reflector.streaming && is_streaming_unsupported(&error) {
                     reflector.streaming = false;
                     continue;
                 }
@@ -146,25 +146,25 @@ pub(crate) async fn follow_with<K>(
                 } else {
                     tracing::debug!(url, %error, "watch broke off");
                 }
-                if status_of(&error).is_some() { PAUSE_MAX } else { ABSENT_PAUSE_MAX }
+                if status_of(&error).is_some() { PAUSE_MAX } else { UNREACHABLE_BACKOFF_MAX }
             }
         };
         tokio::select! {
             () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(pauses.next(pause_max)) => {}
+            () = tokio::time::sleep(pauses.next_delay(pause_max)) => {}
         }
     }
 }
 
 /// Returns whether the error means that the server does not support streaming lists, because it is
 /// older or has them disabled.
-fn refuses_streaming(error: &kube::Error) -> bool {
+fn is_streaming_unsupported(error: &kube::Error) -> bool {
     matches!(status_of(error), Some(400 | 422))
 }
 
 struct Reflector<K> {
     reader: ObjectReader<K>,
-    tell: UpdateHandler<K>,
+    on_update: UpdateHandler<K>,
     endpoint: ResourceEndpoint,
     selector: WatchParams,
     /// The last revision seen, or `None` before the initial state is complete.
@@ -183,12 +183,12 @@ impl<K> Reflector<K> {
         reader: ObjectReader<K>,
         endpoint: ResourceEndpoint,
         selector: WatchParams,
-        tell: UpdateHandler<K>,
+        on_update: UpdateHandler<K>,
     ) -> Self {
         let health = supervise::current();
         Self {
             reader,
-            tell,
+            on_update,
             endpoint,
             selector,
             revision: None,
@@ -205,7 +205,7 @@ impl<K> Reflector<K> {
 
     fn pass_on(&mut self, update: Update<K>) {
         let _busy = self.handling.mark_busy(0);
-        (self.tell)(update);
+        (self.on_update)(update);
     }
 
     /// Parses an object, falling back to a placeholder with its metadata. *Errors*: the text is not
@@ -223,7 +223,7 @@ impl<K> Reflector<K> {
         })
     }
 
-    async fn once(&mut self) -> Result<WatchEnd, kube::Error> {
+    async fn watch_once(&mut self) -> Result<WatchEnd, kube::Error> {
         if self.revision.is_none() && !self.streaming {
             self.list().await?;
         }
@@ -367,11 +367,11 @@ mod tests {
     use super::*;
 
     /// Returns how long the reflector waits on a watch that goes silent after these bookmarks.
-    async fn listens(bookmarks: &[&str]) -> Duration {
+    async fn idle_timeout_after(bookmarks: &[&str]) -> Duration {
         let client = crate::connect::connect_plainly("http://127.0.0.1:1").expect("a client");
         let reader = ObjectReader {
             parse: parse::<ConfigMap>,
-            stand_in: of_metadata,
+            stand_in: from_metadata,
             metadata: ConfigMap::meta,
         };
         let endpoint = Api::<ConfigMap>::all(client).endpoint;
@@ -391,8 +391,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silence_ends_a_watch_soon_only_where_the_server_sends_bookmarks() {
-        assert_eq!(listens(&[INITIAL_EVENTS_END]).await, WATCH_IDLE);
-        assert_eq!(listens(&[INITIAL_EVENTS_END, "other"]).await, BOOKMARK_IDLE);
+    async fn idle_watch_times_out_sooner_if_the_server_sends_bookmarks() {
+        assert_eq!(idle_timeout_after(&[INITIAL_EVENTS_END]).await, WATCH_IDLE);
+        assert_eq!(idle_timeout_after(&[INITIAL_EVENTS_END, "other"]).await, BOOKMARK_IDLE);
     }
 }

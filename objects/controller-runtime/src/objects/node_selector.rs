@@ -21,6 +21,6 @@ pub fn term_selects_node(term: &NodeSelectorTerm, node: &Node) -> bool {
 
 fn is_met(requirement: &NodeSelectorRequirement, value: Option<&String>) -> bool {
     let values = requirement.values.as_deref().unwrap_or_default();
-    Operator::of_nodes(&requirement.operator)
+    Operator::from_node_selector_name(&requirement.operator)
         .is_some_and(|operator| operator.holds(value.map(String::as_str), values))
 }

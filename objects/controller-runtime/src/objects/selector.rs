@@ -23,7 +23,7 @@ pub fn selects(selector: &LabelSelector, labels: Option<&Labels>) -> bool {
 fn requirement_met(requirement: &LabelSelectorRequirement, labels: &Labels) -> bool {
     let label = labels.get(&requirement.key).map(String::as_str);
     let values = requirement.values.as_deref().unwrap_or_default();
-    let operator = Operator::of_labels(&requirement.operator);
+    let operator = Operator::from_label_selector_name(&requirement.operator);
     operator.is_some_and(|operator| operator.holds(label, values))
 }
 
@@ -34,7 +34,7 @@ pub fn is_empty(selector: &LabelSelector) -> bool {
 }
 
 /// Formats a selector for messages. Compat: the format is the one in which Go prints the struct.
-pub fn as_go_prints(selector: Option<&LabelSelector>) -> String {
+pub fn format_like_go(selector: Option<&LabelSelector>) -> String {
     let Some(selector) = selector else { return "nil".to_owned() };
     let mut text = "&LabelSelector{MatchLabels:map[string]string{".to_owned();
     for (key, value) in selector.match_labels.iter().flatten() {

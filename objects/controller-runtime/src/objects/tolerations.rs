@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Taint, Toleration};
 
 /// Returns whether the toleration matches the taint, regardless of `tolerationSeconds`.
 pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    let same = |said: &Option<String>, is: &str| said.as_deref().unwrap_or("") == is;
+    let same = |field: &Option<String>, expected: &str| field.as_deref().unwrap_or("") == expected;
     let effect = same(&toleration.effect, "") || same(&toleration.effect, &taint.effect);
     let key = same(&toleration.key, "") || same(&toleration.key, &taint.key);
     let value = match toleration.operator.as_deref() {

@@ -181,7 +181,7 @@ impl<T: QueueKey> Queue<T> {
         loop {
             let until = {
                 let mut state = self.inner.state.lock();
-                state.ripen(Instant::now());
+                state.promote_due_keys(Instant::now());
                 if let Some(key) = state.take() {
                     if state.ready.has_next() || state.next_time().is_some() {
                         self.inner.changed.notify_one();
@@ -234,7 +234,7 @@ impl<T: QueueKey> QueueState<T> {
         true
     }
 
-    fn ripen(&mut self, now: Instant) {
+    fn promote_due_keys(&mut self, now: Instant) {
         while let Some((at, _)) = self.delayed.first()
             && *at <= now
             && let Some((at, key)) = self.delayed.pop_first()
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn namespaces_take_turns() {
+    async fn namespaces_are_served_round_robin() {
         let queue = Queue::new();
         for (namespace, name) in [("a", "1"), ("a", "2"), ("a", "3"), ("b", "1"), ("b", "2")] {
             queue.add(ObjectKey::new(namespace, name));
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_delay_beyond_the_clock_is_shortened() {
+    async fn delay_that_would_overflow_the_clock_is_capped() {
         let (queue, start) = (Queue::new(), Instant::now());
         queue.revisit("a", Duration::MAX);
         queue.add_after("a", Duration::MAX);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn failures_wait_longer_each_time_until_forgotten() {
+    async fn retry_delay_doubles_until_the_key_is_forgotten() {
         let queue = Queue::new();
         let mut waits = Vec::new();
         for _ in 0..4 {
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_paced_key_rests_before_it_follows_upon_itself() {
+    async fn paced_queue_delays_a_key_that_was_added_again_during_processing() {
         let pace = Duration::from_millis(20);
         let queue = Queue::paced(pace);
         let start = Instant::now();

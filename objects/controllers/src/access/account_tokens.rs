@@ -28,7 +28,7 @@ const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 /// Runs the token controller until shutdown. Does nothing without a signing key.
 pub async fn run(context: Context, key: Option<SigningKey>, root_ca: Option<String>) {
     let Some(key) = key else { return };
-    let filler = Arc::new(Filler {
+    let controller = Arc::new(TokenSecretController {
         client: context.client.clone(),
         root_ca,
         key,
@@ -36,11 +36,11 @@ pub async fn run(context: Context, key: Option<SigningKey>, root_ca: Option<Stri
         accounts: context.informer(),
         queue: Queue::new(),
     });
-    if !all_synced!(context, filler.secrets, filler.accounts) {
+    if !all_synced!(context, controller.secrets, controller.accounts) {
         return;
     }
-    queue_changes(&filler.secrets, &filler.queue, |change| is_token(change.object()));
-    on_change(&filler.accounts, &filler, |it, change| {
+    queue_changes(&controller.secrets, &controller.queue, |change| is_token(change.object()));
+    on_change(&controller.accounts, &controller, |it, change| {
         let Change::Deleted(account) = change else { return };
         let namespace = account.namespace().unwrap_or_default();
         let all = it.secrets.in_namespace(&namespace);
@@ -51,8 +51,8 @@ pub async fn run(context: Context, key: Option<SigningKey>, root_ca: Option<Stri
         &context,
         "serviceaccount-token",
         context.workers,
-        &filler.queue,
-        &filler,
+        &controller.queue,
+        &controller,
         |it, key| it.reconcile(key).boxed(),
     )
     .await;
@@ -66,7 +66,7 @@ fn names_account(secret: &Secret, name: &str) -> bool {
     is_token(secret) && annotation(secret, ACCOUNT_NAME) == name
 }
 
-struct Filler {
+struct TokenSecretController {
     client: Client,
     root_ca: Option<String>,
     key: SigningKey,
@@ -75,23 +75,23 @@ struct Filler {
     queue: Queue<ObjectKey>,
 }
 
-impl Filler {
+impl TokenSecretController {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(secret) = self.secrets.try_get(key)? else {
-            self.forget(key).await?;
+            self.remove_references(key).await?;
             return Ok(None);
         };
         let api = Api::<Secret>::namespaced(self.client.clone(), &key.namespace);
         let Some(account) = self.account(&secret, &key.namespace).await? else {
             let preconditions = Preconditions { uid: secret.uid(), resource_version: None };
-            let how = DeleteParams::default().preconditions(preconditions);
-            return match ignore_not_found(api.delete(&key.name, &how).await) {
+            let params = DeleteParams::default().preconditions(preconditions);
+            return match ignore_not_found(api.delete(&key.name, &params).await) {
                 // The conflict means that another Secret has taken this name in the meantime.
                 Err(error) if is_conflict(&error) => Ok(None),
                 other => Ok(other.map(|_| None)?),
             };
         };
-        let wanted = self.missing(&secret, &account)?;
+        let wanted = self.missing_data(&secret, &account)?;
         if wanted.as_object().is_some_and(|data| data.is_empty()) {
             return Ok(None);
         }
@@ -131,7 +131,7 @@ impl Filler {
     }
 
     /// Returns the data entries that a token Secret is missing.
-    fn missing(&self, secret: &Secret, account: &ServiceAccount) -> Result<Value, Error> {
+    fn missing_data(&self, secret: &Secret, account: &ServiceAccount) -> Result<Value, Error> {
         let has = |key: &str| {
             let data = secret.data.as_ref().and_then(|data| data.get(key));
             data.map(|bytes| &bytes.0[..]).unwrap_or_default()
@@ -156,7 +156,7 @@ impl Filler {
     }
 
     /// Removes a deleted Secret from the ServiceAccounts that list it.
-    async fn forget(&self, key: &ObjectKey) -> Result<(), Error> {
+    async fn remove_references(&self, key: &ObjectKey) -> Result<(), Error> {
         for account in self.accounts.in_namespace(&key.namespace) {
             let listed = account.secrets.iter().flatten();
             let is_gone = |name: Option<&str>| name == Some(key.name.as_str());

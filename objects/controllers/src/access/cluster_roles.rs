@@ -22,36 +22,36 @@ use serde_json::json;
 
 /// Runs the aggregation controller until shutdown.
 pub async fn run(context: Context) {
-    let gatherer = Arc::new(RuleGatherer {
+    let aggregator = Arc::new(RoleAggregator {
         client: context.client.clone(),
         roles: context.informer(),
         queue: Queue::new(),
     });
-    if !all_synced!(context, gatherer.roles) {
+    if !all_synced!(context, aggregator.roles) {
         return;
     }
 
     // Any role may match a selector before or after the change, so requeue all aggregated roles.
-    on_change(&gatherer.roles, &gatherer, |it, _| it.wake_all());
+    on_change(&aggregator.roles, &aggregator, |it, _| it.enqueue_all());
     reconcile_keys(
         &context,
         "clusterrole-aggregation",
         context.workers,
-        &gatherer.queue,
-        &gatherer,
+        &aggregator.queue,
+        &aggregator,
         |it, role| it.reconcile(role).boxed(),
     )
     .await;
 }
 
-struct RuleGatherer {
+struct RoleAggregator {
     client: Client,
     roles: Informer<ClusterRole>,
     queue: Queue<String>,
 }
 
-impl RuleGatherer {
-    fn wake_all(&self) {
+impl RoleAggregator {
+    fn enqueue_all(&self) {
         for role in self.roles.list() {
             if role.aggregation_rule.is_some() {
                 self.queue.add(role.name_any());
@@ -61,7 +61,7 @@ impl RuleGatherer {
 
     async fn reconcile(&self, name: &str) -> ReconcileResult {
         let Some(role) = self.roles.get(&ObjectKey::new("", name)) else { return Ok(None) };
-        let Some(rules) = gathered(&role, self.roles.list()) else { return Ok(None) };
+        let Some(rules) = aggregate_rules(&role, self.roles.list()) else { return Ok(None) };
         if role.rules.as_deref().unwrap_or_default() == rules {
             return Ok(None);
         }
@@ -74,7 +74,7 @@ impl RuleGatherer {
 
 /// Returns the deduplicated rules that an aggregated role should have; `None` if the role has no
 /// aggregation rule.
-fn gathered(role: &ClusterRole, mut all: Vec<Arc<ClusterRole>>) -> Option<Vec<PolicyRule>> {
+fn aggregate_rules(role: &ClusterRole, mut all: Vec<Arc<ClusterRole>>) -> Option<Vec<PolicyRule>> {
     let selectors = role.aggregation_rule.as_ref()?.cluster_role_selectors.iter().flatten();
     all.retain(|other| other.name_any() != role.name_any());
     all.sort_by_key(|other| other.name_any());
@@ -104,12 +104,12 @@ mod tests {
     }
 
     fn verbs(of: &ClusterRole, all: &[Arc<ClusterRole>]) -> Option<Vec<String>> {
-        let rules = gathered(of, all.to_vec())?;
+        let rules = aggregate_rules(of, all.to_vec())?;
         Some(rules.into_iter().flat_map(|rule| rule.verbs).collect())
     }
 
     #[test]
-    fn a_role_has_the_rules_of_all_that_it_selects() {
+    fn an_aggregated_role_has_the_rules_of_all_selected_roles() {
         let all = [
             role("z-edit", "edit", &["update", "get"], &[]),
             role("a-edit", "edit", &["get", "create"], &[]),
@@ -123,17 +123,17 @@ mod tests {
     }
 
     #[test]
-    fn roles_that_gather_each_other_come_to_rest() {
+    fn roles_that_aggregate_each_other_converge() {
         let mut all = [role("a", "x", &["get"], &["y"]), role("b", "y", &["list"], &["x"])];
         for _ in 0..3 {
             for at in 0..all.len() {
-                let rules = gathered(&all[at], all.to_vec());
+                let rules = aggregate_rules(&all[at], all.to_vec());
                 Arc::make_mut(&mut all[at]).rules = rules;
             }
         }
         let settled = all.clone();
         for role in &all {
-            assert_eq!(gathered(role, settled.to_vec()), role.rules);
+            assert_eq!(aggregate_rules(role, settled.to_vec()), role.rules);
         }
     }
 }

@@ -33,7 +33,7 @@ const DESCRIPTION: &str = "kubernetes.io/description";
 /// ServiceAccount exists.
 ///
 /// *Errors*: the server does not respond, or the watch breaks.
-pub async fn pods_can_be_made(client: &Client) -> Result<(), kube::Error> {
+pub async fn wait_for_default_account(client: &Client) -> Result<(), kube::Error> {
     let accounts = Api::<ServiceAccount>::namespaced(client.clone(), "default");
     let this_one = WatchParams::default().fields(&format!("metadata.name={ACCOUNT}"));
     // A watch from resource version 0 begins with the existing objects.

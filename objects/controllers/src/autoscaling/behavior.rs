@@ -23,11 +23,11 @@ const fn note(reason: &'static str, message: &'static str) -> ScalingNote {
 }
 
 const STEADY: ScalingNote = note("ReadyForNewScale", "recommended size matches current size");
-const HELD_LOW: ScalingNote = note(
+const SCALE_UP_STABILIZED: ScalingNote = note(
     "ScaleUpStabilized",
     "recent recommendations were lower than current one, applying the lowest recent recommendation",
 );
-const HELD_HIGH: ScalingNote = note(
+const SCALE_DOWN_STABILIZED: ScalingNote = note(
     "ScaleDownStabilized",
     "recent recommendations were higher than current one, applying the highest recent \
      recommendation",
@@ -109,13 +109,13 @@ impl ScalingHistory {
         // up.
         let stable = if behavior.is_some() { current.clamp(lowest, highest) } else { highest };
         let stabilization = match stable.cmp(&recommended) {
-            std::cmp::Ordering::Less => HELD_LOW,
+            std::cmp::Ordering::Less => SCALE_UP_STABILIZED,
             std::cmp::Ordering::Equal => STEADY,
-            std::cmp::Ordering::Greater => HELD_HIGH,
+            std::cmp::Ordering::Greater => SCALE_DOWN_STABILIZED,
         };
         let doubled = current.saturating_mul(2).max(4);
-        let ceiling = up.map_or(doubled, |rules| self.reach(rules, 1.0, current, now));
-        let floor = down.map_or(0, |rules| self.reach(rules, -1.0, current, now));
+        let ceiling = up.map_or(doubled, |rules| self.rate_limit(rules, 1.0, current, now));
+        let floor = down.map_or(0, |rules| self.rate_limit(rules, -1.0, current, now));
         let (min, max) = (spec.min_replicas.unwrap_or(1), spec.max_replicas);
         let upper = if ceiling < max { (ceiling, RISES_TOO_FAST) } else { (max, TOO_MANY) };
         let lower = if floor > min { (floor, FALLS_TOO_FAST) } else { (min, TOO_FEW) };
@@ -131,7 +131,13 @@ impl ScalingHistory {
 
     /// Returns the highest or lowest replica count that the rate policies currently allow.
     /// `direction` is 1 for scaling up and -1 for scaling down.
-    fn reach(&self, rules: &HPAScalingRules, direction: f64, current: i32, now: Instant) -> i32 {
+    fn rate_limit(
+        &self,
+        rules: &HPAScalingRules,
+        direction: f64,
+        current: i32,
+        now: Instant,
+    ) -> i32 {
         let current = f64::from(current);
         let distances = rules.policies.iter().flatten().map(|policy| {
             let changes = recent(&self.changes, seconds(policy.period_seconds), now);
@@ -180,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn by_default_a_target_doubles_at_once_and_shrinks_after_the_window() {
+    fn default_behavior_doubles_immediately_and_scales_down_after_the_window() {
         assert_eq!(sizes(Value::Null, 5, &[i32::MAX; 3]), [10, 20, 30]);
         assert_eq!(sizes(Value::Null, 9, &[0, 6, 0, 0, 0]), [9, 9, 9, 6, 2]);
     }

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_follows_the_load_outside_of_the_tolerance() {
+    fn replica_count_follows_load_outside_the_tolerance() {
         assert_eq!(size(&[Value(90); 2]), Some(4));
         assert_eq!(size(&[Value(55); 2]), Some(2));
         assert_eq!(size(&[Value(56); 2]), Some(3));
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_without_a_sample_weaken_a_change() {
+    fn pods_without_a_sample_dampen_scaling() {
         assert_eq!(size(&[Value(90), Startup, Startup]), Some(3));
         assert_eq!(size(&[Value(200), Unknown]), Some(4));
         assert_eq!(size(&[Value(5), Value(5), Value(5), Unknown]), Some(3));
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_metric_from_outside_scales_to_zero_and_back() {
+    fn external_metric_scales_to_zero_and_back() {
         assert_eq!(estimator(3).by_share(0, 10, 3), 0);
         assert_eq!(estimator(0).by_share(0, 10, 0), 0);
         assert_eq!(estimator(0).by_share(25, 10, 0), 3);

@@ -48,22 +48,22 @@ impl<'a> AutoscalerEvaluation<'a> {
     pub(super) async fn run(mut self) -> HorizontalPodAutoscalerStatus {
         let (path, scale) = match self.read_scale().await {
             Ok(found) => found,
-            Err(why) => {
-                self.warn("FailedGetScale", &why);
+            Err(cause) => {
+                self.warn("FailedGetScale", &cause);
                 let message = "the HPA controller was unable to get the target's current scale";
-                self.set(ABLE, false, "FailedGetScale", &format!("{message}: {why}"));
+                self.set_condition(ABLE, false, "FailedGetScale", &format!("{message}: {cause}"));
                 return self.status;
             }
         };
         let message = "the HPA controller was able to get the target's current scale";
-        self.set(ABLE, true, "SucceededGetScale", message);
+        self.set_condition(ABLE, true, "SucceededGetScale", message);
         let current = replicas(&scale);
         self.with_history(|history| history.start(current, Instant::now()));
         self.status.observed_generation = self.autoscaler.metadata.generation;
         self.status.current_replicas = Some(current).filter(|count| *count != 0);
         self.status.current_metrics = None;
         match self.decide(&scale).await {
-            Err(why) => self.warn("FailedComputeMetricsReplicas", &why),
+            Err(cause) => self.warn("FailedComputeMetricsReplicas", &cause),
             Ok((size, _)) if size == current => self.status.desired_replicas = size,
             Ok((size, reason)) => self.rescale(&path, scale, size, &reason).await,
         }
@@ -84,7 +84,7 @@ impl<'a> AutoscalerEvaluation<'a> {
         let min = spec.min_replicas.unwrap_or(1);
         if current == 0 && !self.may_leave_zero() {
             let message = "scaling is disabled since the replica count of the target is zero";
-            self.set(ACTIVE, false, "ScalingDisabled", message);
+            self.set_condition(ACTIVE, false, "ScalingDisabled", message);
             return Ok((0, String::new()));
         } else if current > spec.max_replicas {
             return Ok((spec.max_replicas, ABOVE_MAX.to_owned()));
@@ -96,8 +96,8 @@ impl<'a> AutoscalerEvaluation<'a> {
         let step = self.with_history(|history| {
             history.next_step(spec, window, current, proposal.replicas, Instant::now())
         });
-        self.set(ABLE, true, step.stabilization.reason, step.stabilization.message);
-        self.set(LIMITED, step.is_limited(), step.limit.reason, step.limit.message);
+        self.set_condition(ABLE, true, step.stabilization.reason, step.stabilization.message);
+        self.set_condition(LIMITED, step.is_limited(), step.limit.reason, step.limit.message);
         let reason = if proposal.replicas > current {
             format!("{} above target", proposal.description)
         } else if proposal.replicas < current {
@@ -151,7 +151,7 @@ impl<'a> AutoscalerEvaluation<'a> {
             highest.filter(|it| failures.is_empty() || it.replicas >= replicas(scale))
         {
             let message = "the HPA was able to successfully calculate a replica count from";
-            self.set(
+            self.set_condition(
                 ACTIVE,
                 true,
                 "ValidMetricFound",
@@ -161,7 +161,7 @@ impl<'a> AutoscalerEvaluation<'a> {
         }
         let first = failures.first().ok_or("the autoscaler has no metrics")?;
         let message = format!("the HPA was unable to compute the replica count: {}", first.cause);
-        self.set(ACTIVE, false, &first.reason, &message);
+        self.set_condition(ACTIVE, false, &first.reason, &message);
         let counts = format!("{} invalid out of {}", failures.len(), self.metrics().len());
         Err(format!(
             "invalid metrics ({counts}), first error is: {}: {}",
@@ -171,45 +171,49 @@ impl<'a> AutoscalerEvaluation<'a> {
 
     fn select_pods(&mut self, text: &str) -> Result<(LabelSelector, Vec<Arc<Pod>>), String> {
         if text.is_empty() {
-            let why = "selector is required";
-            self.warn("SelectorRequired", why);
-            self.set(
+            let cause = "selector is required";
+            self.warn("SelectorRequired", cause);
+            self.set_condition(
                 ACTIVE,
                 false,
                 "InvalidSelector",
                 "the HPA target's scale is missing a selector",
             );
-            return Err(why.to_owned());
+            return Err(cause.to_owned());
         }
         let selector = LabelSelector::parse(text).map_err(|error| {
-            let why = "couldn't convert selector into a corresponding internal selector object";
-            self.deactivate("InvalidSelector", format!("{why}: {}", error.0))
+            let cause = "couldn't convert selector into a corresponding internal selector object";
+            self.deactivate("InvalidSelector", format!("{cause}: {}", error.0))
         })?;
-        let pods = self.controller.exclusive_pods(&self.key, &selector).map_err(|rival| {
-            let (first, second) = ((&self.key).min(&rival), (&self.key).max(&rival));
-            let why = format!("are controlled by more than one HPA (e.g. [{first} {second}])");
-            self.deactivate("AmbiguousSelector", format!("pods by selector {text} {why}"))
-        })?;
+        let pods =
+            self.controller.exclusive_pods(&self.key, &selector).map_err(|other_autoscaler| {
+                let (first, second) =
+                    ((&self.key).min(&other_autoscaler), (&self.key).max(&other_autoscaler));
+                let cause =
+                    format!("are controlled by more than one HPA (e.g. [{first} {second}])");
+                self.deactivate("AmbiguousSelector", format!("pods by selector {text} {cause}"))
+            })?;
         Ok((selector, pods))
     }
 
     async fn rescale(&mut self, path: &str, scale: Scale, size: i32, reason: &str) {
-        let (before, news) = (replicas(&scale), format!("New size: {size}; reason: {reason}"));
+        let (before, event_message) =
+            (replicas(&scale), format!("New size: {size}; reason: {reason}"));
         if let Err(error) = self.write_scale(path, scale, size).await {
-            let why = message_of(&error);
-            self.warn("FailedRescale", &format!("{news}; error: {why}"));
+            let cause = message_of(&error);
+            self.warn("FailedRescale", &format!("{event_message}; error: {cause}"));
             let message =
-                format!("the HPA controller was unable to update the target scale: {why}");
-            return self.set(ABLE, false, "FailedUpdateScale", &message);
+                format!("the HPA controller was unable to update the target scale: {cause}");
+            return self.set_condition(ABLE, false, "FailedUpdateScale", &message);
         }
-        self.controller.recorder.normal(self.autoscaler, "SuccessfulRescale", news);
+        self.controller.recorder.normal(self.autoscaler, "SuccessfulRescale", event_message);
         let message = format!("the HPA controller was able to update the target scale to {size}");
-        self.set(ABLE, true, "SucceededRescale", &message);
+        self.set_condition(ABLE, true, "SucceededRescale", &message);
         let (reason, message) = match size {
             0 => (AT_ZERO, "the HPA controller scaled the workload to zero"),
             _ => ("NotScaledToZero", "the HPA controller did not scale the workload to zero"),
         };
-        self.set(AT_ZERO, size == 0, reason, message);
+        self.set_condition(AT_ZERO, size == 0, reason, message);
         if self.autoscaler.spec.behavior.is_some() {
             self.with_history(|history| history.record_change(before, size, Instant::now()));
         }
@@ -253,7 +257,7 @@ impl<'a> AutoscalerEvaluation<'a> {
     /// message.
     fn deactivate(&mut self, reason: &str, message: String) -> String {
         self.warn(reason, &message);
-        self.set(ACTIVE, false, reason, &message);
+        self.set_condition(ACTIVE, false, reason, &message);
         message
     }
 
@@ -261,7 +265,7 @@ impl<'a> AutoscalerEvaluation<'a> {
         self.controller.recorder.warning(self.autoscaler, reason, message);
     }
 
-    fn set(&mut self, type_: &str, holds: bool, reason: &str, message: &str) {
+    fn set_condition(&mut self, type_: &str, holds: bool, reason: &str, message: &str) {
         let status = if holds { "True" } else { "False" };
         let mut stored =
             self.autoscaler.status.iter().flat_map(|it| it.conditions.iter().flatten());

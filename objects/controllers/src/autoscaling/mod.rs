@@ -159,12 +159,12 @@ impl Autoscalers {
         let pods = index.select(&key.namespace, selector);
         let mut selectors = self.selectors.lock();
         selectors.insert(key.clone(), selector.clone());
-        let rival = selectors
+        let overlapping = selectors
             .range(ObjectKey::new(&key.namespace, "")..)
             .take_while(|(other, _)| other.namespace == key.namespace)
-            .find(|(other, theirs)| {
-                *other != key && pods.iter().any(|pod| theirs.matches(pod.labels()))
+            .find(|(other, other_selector)| {
+                *other != key && pods.iter().any(|pod| other_selector.matches(pod.labels()))
             });
-        rival.map_or(Ok(pods), |(other, _)| Err(other.clone()))
+        overlapping.map_or(Ok(pods), |(other, _)| Err(other.clone()))
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use controller_runtime::clock::Clock;
 use controller_runtime::objects::pods;
-use controller_runtime::objects::selector::as_go_prints;
+use controller_runtime::objects::selector::format_like_go;
 use k8s_openapi::api::autoscaling::v2::{
     ContainerResourceMetricStatus, ExternalMetricSource, ExternalMetricStatus, MetricIdentifier,
     MetricSpec, MetricStatus, MetricTarget, MetricValueStatus, ObjectMetricSource,
@@ -102,9 +102,9 @@ impl ScaleTarget<'_> {
         };
         let samples = self.sources.resource(self.namespace, &self.selector, name, container).await;
         let (replicas, current) = samples
-            .map_err(|why| format!("unable to get metrics for resource {name}: {why}"))
+            .map_err(|cause| format!("unable to get metrics for resource {name}: {cause}"))
             .and_then(|samples| self.measure_pods(&samples, target, name, container))
-            .map_err(|why| format!("failed to get {name} {measure}: {why}"))?;
+            .map_err(|cause| format!("failed to get {name} {measure}: {cause}"))?;
         let (mut status, name) = (MetricStatus::default(), name.to_owned());
         match container.map(str::to_owned) {
             Some(container) => {
@@ -119,9 +119,9 @@ impl ScaleTarget<'_> {
     async fn by_pods(&self, source: &PodsMetricSource) -> Result<MetricProposal, String> {
         let PodsMetricSource { metric, target } = source.clone();
         let target = target.average_value.as_ref().and_then(thousandths).ok_or(NO_TARGET)?;
-        let samples = self.sources.of_pods(self.namespace, &self.selector, &metric).await;
+        let samples = self.sources.pods_metric(self.namespace, &self.selector, &metric).await;
         let samples =
-            samples.map_err(|why| format!("unable to get metric {}: {why}", metric.name))?;
+            samples.map_err(|cause| format!("unable to get metric {}: {cause}", metric.name))?;
         let (replicas, current) =
             self.measure_pods(&samples, PodTarget::Value(target), "", None)?;
         let description = format!("pods metric {}", metric.name);
@@ -136,10 +136,12 @@ impl ScaleTarget<'_> {
         let is_shared = target.type_ == "AverageValue";
         let goal = goal(&target, is_shared, "object")?;
         let value =
-            self.sources.of_object(namespace, &described_object, &metric).await.map_err(|why| {
-                let object = format!("{kind} {namespace}/{}", described_object.name);
-                format!("unable to get metric {} on {object}: {why}", metric.name)
-            })?;
+            self.sources.object_metric(namespace, &described_object, &metric).await.map_err(
+                |cause| {
+                    let object = format!("{kind} {namespace}/{}", described_object.name);
+                    format!("unable to get metric {} on {object}: {cause}", metric.name)
+                },
+            )?;
         let (replicas, current) = self.measure_total(value, goal, is_shared)?;
         // Compat: Kubernetes describes an object metric with an `AverageValue` target as an
         // external metric.
@@ -160,14 +162,14 @@ impl ScaleTarget<'_> {
         let ExternalMetricSource { metric, target } = source.clone();
         let is_shared = target.average_value.is_some();
         let goal = goal(&target, is_shared, "external")?;
-        let value = self.sources.external(self.namespace, &metric).await.map_err(|why| {
+        let value = self.sources.external(self.namespace, &metric).await.map_err(|cause| {
             let name = format!(
                 "{}/{}/{}",
                 self.namespace,
                 metric.name,
-                as_go_prints(metric.selector.as_ref())
+                format_like_go(metric.selector.as_ref())
             );
-            format!("unable to get external metric {name}: {why}")
+            format!("unable to get external metric {name}: {cause}")
         })?;
         let (replicas, current) = self.measure_total(value, goal, is_shared)?;
         let description = external_description(&metric);
@@ -250,5 +252,5 @@ fn failure_detail(metric: &MetricSpec) -> String {
 }
 
 fn external_description(metric: &MetricIdentifier) -> String {
-    format!("external metric {}({})", metric.name, as_go_prints(metric.selector.as_ref()))
+    format!("external metric {}({})", metric.name, format_like_go(metric.selector.as_ref()))
 }

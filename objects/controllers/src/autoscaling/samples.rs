@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
 use serde_json::json;
 use values::quantity::Amount;
-use values::usage::{ResourceSide, asked_of_spec};
+use values::usage::{ResourceSide, resources_of_spec};
 
 use super::AutoscalerSettings;
 use super::estimate::PodLoad;
@@ -68,7 +68,7 @@ fn is_past_startup(
 pub(super) fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<i64, String> {
     let (name, Some(spec)) = (pod.name_any(), &pod.spec) else { return Ok(0) };
     if container.is_none() && spec.resources.as_ref().is_some_and(|it| it.requests.is_some()) {
-        let requests = asked_of_spec(&json!({"spec": spec}), ResourceSide::Requests);
+        let requests = resources_of_spec(&json!({"spec": spec}), ResourceSide::Requests);
         let request = requests.get(resource).map(|request| saturate(request.amount()));
         return request
             .ok_or_else(|| format!("missing pod-level request for {resource} in Pod {name}"));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn quantities_have_their_shortest_form() {
+    fn quantities_are_formatted_in_canonical_form() {
         let cases = [(90, false), (2000, false), (0, true), (3000 << 20, true), (1500, true)];
         assert_eq!(
             cases.map(|(value, bytes)| quantity(value, bytes).0),

@@ -79,7 +79,7 @@ impl MetricSources {
         Ok(items.iter().filter_map(|item| resource_sample(item, resource, container)).collect())
     }
 
-    pub(super) async fn of_pods(
+    pub(super) async fn pods_metric(
         &self,
         namespace: &str,
         selector: &str,
@@ -98,14 +98,15 @@ impl MetricSources {
         Ok(items.iter().filter_map(sample).collect())
     }
 
-    pub(super) async fn of_object(
+    pub(super) async fn object_metric(
         &self,
         namespace: &str,
         object: &CrossVersionObjectReference,
         metric: &MetricIdentifier,
     ) -> Result<i64, String> {
         let (root, series) = (self.custom_root().await?, series(metric, "metricLabelSelector")?);
-        let (_, plural) = self.find_kind(object).await.map_err(|why| unfetched("custom", &why))?;
+        let (_, plural) =
+            self.find_kind(object).await.map_err(|cause| fetch_error("custom", &cause))?;
         let name = || segment("resource name", &object.name).map_err(|error| error.to_string());
         let place = match (group_of(object), plural.as_str()) {
             // Ignore the given name, because an autoscaler may only read the metrics of its own
@@ -119,8 +120,8 @@ impl MetricSources {
             .items("custom", &path, &format!("{plural}.{CUSTOM_GROUP} {}", object.name))
             .await?;
         if items.len() > 1 {
-            let why = format!("returned {} results when we asked for exactly one", items.len());
-            return Err(unfetched("custom", &format!("the custom metrics API server {why}")));
+            let cause = format!("returned {} results when we asked for exactly one", items.len());
+            return Err(fetch_error("custom", &format!("the custom metrics API server {cause}")));
         }
         total("custom", &items)
     }
@@ -142,8 +143,10 @@ impl MetricSources {
     /// Fetches a list of metrics and returns its items. An empty list is an error. `subject` names
     /// the request in error messages.
     async fn items(&self, api: &str, path: &str, subject: &str) -> Result<Vec<Value>, String> {
-        let mut list: Value =
-            self.get(path).await.map_err(|error| unfetched(api, &explain(&error, subject)))?;
+        let mut list: Value = self
+            .get(path)
+            .await
+            .map_err(|error| fetch_error(api, &error_message(&error, subject)))?;
         match list.get_mut("items").map(Value::take) {
             Some(Value::Array(items)) if !items.is_empty() => Ok(items),
             _ => Err(format!("no metrics returned from {api} metrics API")),
@@ -151,10 +154,12 @@ impl MetricSources {
     }
 
     async fn custom_root(&self) -> Result<String, String> {
-        let roots =
-            self.version_roots(CUSTOM_GROUP).await.map_err(|why| unfetched("custom", &why))?;
+        let roots = self
+            .version_roots(CUSTOM_GROUP)
+            .await
+            .map_err(|cause| fetch_error("custom", &cause))?;
         let missing =
-            || unfetched("custom", &format!("no custom metrics API ({CUSTOM_GROUP}) registered"));
+            || fetch_error("custom", &format!("no custom metrics API ({CUSTOM_GROUP}) registered"));
         roots.into_iter().next().ok_or_else(missing)
     }
 
@@ -222,7 +227,7 @@ fn resource_sample(
 
 fn total(api: &str, items: &[Value]) -> Result<i64, String> {
     sum(items.iter().map(|item| &item["value"]))
-        .ok_or_else(|| unfetched(api, "a value is not a quantity"))
+        .ok_or_else(|| fetch_error(api, "a value is not a quantity"))
 }
 
 /// Adds up quantities. Returns `None` if there are none or if any is invalid.
@@ -231,7 +236,7 @@ fn sum<'a>(quantities: impl Iterator<Item = &'a Value>) -> Option<i64> {
 }
 
 fn amount(quantity: &Value) -> Option<i64> {
-    Amount::of_json(quantity).filter(|_| !quantity.is_null()).map(saturate)
+    Amount::from_json(quantity).filter(|_| !quantity.is_null()).map(saturate)
 }
 
 fn elements(list: &Value) -> std::slice::Iter<'_, Value> {
@@ -254,19 +259,19 @@ fn series(metric: &MetricIdentifier, parameter: &str) -> Result<String, String> 
     ))
 }
 
-fn unfetched(api: &str, why: &str) -> String {
-    format!("unable to fetch metrics from {api} metrics API: {why}")
+fn fetch_error(api: &str, cause: &str) -> String {
+    format!("unable to fetch metrics from {api} metrics API: {cause}")
 }
 
 /// Formats the error of a metrics request. Compat: when an adapter is missing or down, the server
 /// responds with plain text instead of a Status. Kubernetes' messages are used in that case,
 /// because users search for them.
-fn explain(error: &kube::Error, subject: &str) -> String {
-    let words = match (status_of(error), reason_of(error)) {
+fn error_message(error: &kube::Error, subject: &str) -> String {
+    let message = match (status_of(error), reason_of(error)) {
         (_, "NotFound" | "ServiceUnavailable") => return message_of(error),
         (Some(404), _) => "the server could not find the requested resource",
         (Some(503), _) => "the server is currently unable to handle the request",
         _ => return message_of(error),
     };
-    format!("{words} (get {subject})")
+    format!("{message} (get {subject})")
 }

@@ -12,7 +12,7 @@ use super::*;
 
 /// Returns the fake server's response for a URI. The Deployment `web` has two ready pods, each of
 /// which requests 200m of CPU and uses 300m.
-fn answer(uri: &str, replicas: i32) -> Option<Value> {
+fn fake_response(uri: &str, replicas: i32) -> Option<Value> {
     let of_pods = |item: &dyn Fn(&str) -> Value| json!({"items": [item("a"), item("b")]});
     let usage = |name: &str, cpu: &str| json!({"name": name, "usage": {"cpu": cpu}});
     let (api, resource) = uri.split_once("/namespaces/shop/").unwrap_or((uri, ""));
@@ -72,7 +72,7 @@ async fn evaluate(replicas: i32, metrics: Value, status: &Value) -> (Option<i64>
                 *sink.lock() =
                     serde_json::from_slice::<Value>(&body).unwrap()["spec"]["replicas"].as_i64();
             }
-            let text = answer(&uri, replicas).map(|it| it.to_string());
+            let text = fake_response(&uri, replicas).map(|it| it.to_string());
             let text = text.or_else(|| uri.starts_with("/api/v1/pods").then(pod_events));
             let response = http::Response::builder().status(if text.is_some() { 200 } else { 404 });
             Ok::<_, Infallible>(
@@ -108,7 +108,7 @@ fn external(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn each_kind_of_source_scales_the_target() {
+async fn every_metric_source_type_scales_the_target() {
     let (full, load) = (json!({"averageUtilization": 100}), json!({"name": "load"}));
     let object = json!({"describedObject": web(), "metric": load, "target": {"value": "10"}});
     for (metric, size) in [
@@ -135,7 +135,7 @@ async fn a_broken_metric_prevents_a_scale_down_but_not_a_scale_up() {
 }
 
 #[tokio::test]
-async fn a_target_returns_from_zero_only_if_the_autoscaler_put_it_there() {
+async fn target_scales_up_from_zero_only_if_the_autoscaler_scaled_it_to_zero() {
     let (written, status) = evaluate(2, json!([external("idle")]), &Value::Null).await;
     assert_eq!(written, Some(0));
     let (written, status) = evaluate(0, json!([external("bus|depth")]), &status).await;

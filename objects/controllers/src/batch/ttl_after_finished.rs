@@ -19,7 +19,7 @@ use k8s_openapi::api::batch::v1::Job;
 use kube::api::{DeleteParams, Preconditions};
 use kube::{Client, ResourceExt};
 
-use super::job::end_of;
+use super::job::terminal_condition;
 
 /// Runs the TTL-after-finished controller until shutdown.
 pub async fn run(context: Context) {
@@ -60,6 +60,6 @@ impl JobExpiry {
 
 fn expiry(job: &Job) -> Option<Timestamp> {
     let ttl = SignedDuration::from_secs(job.spec.as_ref()?.ttl_seconds_after_finished?.into());
-    let end = end_of(job.status.as_ref()?)?.last_transition_time.as_ref()?;
+    let end = terminal_condition(job.status.as_ref()?)?.last_transition_time.as_ref()?;
     end.0.checked_add(ttl).ok().filter(|_| !is_being_deleted(&job.metadata))
 }

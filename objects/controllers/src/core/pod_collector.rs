@@ -38,7 +38,7 @@ const QUARANTINE: Duration = Duration::from_secs(40);
 const SWEEP_AFTER: Duration = Duration::from_secs(10);
 /// How many pods are deleted at the same time.
 const DELETIONS: usize = 16;
-const LEAVING: &str = "being deleted";
+const TERMINATING: &str = "being deleted";
 const FINISHED: &str = "finished";
 
 /// Runs the pod garbage collector until shutdown.
@@ -50,7 +50,7 @@ pub async fn run(context: Context, finished_max: usize) {
         nodes: context.informer(),
         pods: context.informer(),
         ending: Lookup::new(&context.informer::<Pod>(), |pod| {
-            let leaving = is_being_deleted(&pod.metadata).then_some(LEAVING);
+            let leaving = is_being_deleted(&pod.metadata).then_some(TERMINATING);
             Vec::from_iter(
                 leaving.or(pods::is_finished(pod).then_some(FINISHED)).map(str::to_owned),
             )
@@ -69,9 +69,9 @@ pub async fn run(context: Context, finished_max: usize) {
         1,
         &controller.queue,
         &controller,
-        |it, duty| match duty {
-            CollectorDuty::LostNode(node) => it.collect_orphans(node).boxed(),
-            CollectorDuty::Sweep => it.sweep().boxed(),
+        |it, task| match task {
+            PodGcTask::LostNode(node) => it.collect_orphans(node).boxed(),
+            PodGcTask::Sweep => it.sweep().boxed(),
         },
     )
     .await;
@@ -79,16 +79,16 @@ pub async fn run(context: Context, finished_max: usize) {
 
 /// A work item of the pod garbage collector.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum CollectorDuty {
+enum PodGcTask {
     /// Check whether this node is gone, and if so delete its pods.
     LostNode(String),
     /// Check the pods that are finished or being deleted.
     Sweep,
 }
 
-impl QueueKey for CollectorDuty {}
+impl QueueKey for PodGcTask {}
 
-impl fmt::Display for CollectorDuty {
+impl fmt::Display for PodGcTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LostNode(node) => f.write_str(node),
@@ -102,9 +102,9 @@ struct PodCollector {
     finished_max: usize,
     nodes: Informer<Node>,
     pods: Informer<Pod>,
-    /// The pods that may be garbage, indexed under [`LEAVING`] or [`FINISHED`].
+    /// The pods that may be garbage, indexed under [`TERMINATING`] or [`FINISHED`].
     ending: Lookup<Pod>,
-    queue: Queue<CollectorDuty>,
+    queue: Queue<PodGcTask>,
     /// Whether a sweep is on the queue.
     sweep_is_due: AtomicBool,
     clock: Clock,
@@ -114,11 +114,11 @@ impl PodCollector {
     fn node_changed(&self, change: &Change<Node>) {
         match change {
             Change::Deleted(node) => {
-                self.queue.add_after(CollectorDuty::LostNode(node.name_any()), QUARANTINE);
+                self.queue.add_after(PodGcTask::LostNode(node.name_any()), QUARANTINE);
             }
             Change::Added(node) | Change::Updated { new: node, .. } => {
                 if garbage::is_out_of_service(node) {
-                    self.ask_for_sweep();
+                    self.schedule_sweep();
                 }
             }
         }
@@ -135,11 +135,11 @@ impl PodCollector {
             && let Some(node) = pods::node_name(pod)
             && self.node(node).is_none()
         {
-            self.queue.add_after(CollectorDuty::LostNode(node.to_owned()), QUARANTINE);
+            self.queue.add_after(PodGcTask::LostNode(node.to_owned()), QUARANTINE);
         }
         let has_limit = self.finished_max > 0 && self.ending.count(FINISHED) > self.finished_max;
         if (has_limit && pods::is_finished(pod)) || self.is_stranded(pod) {
-            self.ask_for_sweep();
+            self.schedule_sweep();
         }
     }
 
@@ -152,9 +152,9 @@ impl PodCollector {
         garbage::is_stranded(pod, node.as_deref())
     }
 
-    fn ask_for_sweep(&self) {
+    fn schedule_sweep(&self) {
         if !self.sweep_is_due.swap(true, Ordering::SeqCst) {
-            self.queue.add_after(CollectorDuty::Sweep, SWEEP_AFTER);
+            self.queue.add_after(PodGcTask::Sweep, SWEEP_AFTER);
         }
     }
 
@@ -178,16 +178,16 @@ impl PodCollector {
         self.delete_all(&lost, Some("PodGC: node no longer exists")).await
     }
 
-    async fn delete_all(&self, pods: &[Arc<Pod>], why: Option<&str>) -> ReconcileResult {
+    async fn delete_all(&self, pods: &[Arc<Pod>], message: Option<&str>) -> ReconcileResult {
         let deletions =
-            stream::iter(pods.to_vec()).map(|pod| async move { self.delete(&pod, why).await });
+            stream::iter(pods.to_vec()).map(|pod| async move { self.delete(&pod, message).await });
         let results: Vec<_> = deletions.buffer_unordered(DELETIONS).collect().await;
         results.into_iter().find_map(Result::err).map_or(Ok(None), Err)
     }
 
-    /// Force-deletes a pod. `why` is the message of a `DisruptionTarget` condition that explains
-    /// the deletion.
-    async fn delete(&self, pod: &Pod, why: Option<&str>) -> Result<(), Error> {
+    /// Force-deletes a pod. `message` is the message of a `DisruptionTarget` condition that
+    /// explains the deletion.
+    async fn delete(&self, pod: &Pod, message: Option<&str>) -> Result<(), Error> {
         let namespace = pod.namespace().unwrap_or_default();
         let api = Api::<Pod>::namespaced(self.client.clone(), &namespace);
         let name = pod.name_any();
@@ -196,12 +196,12 @@ impl PodCollector {
             // vanished.
             let generation = pod.metadata.generation;
             let mut status = json!({"phase": "Failed", "observedGeneration": generation});
-            if let Some(why) = why {
+            if let Some(message) = message {
                 status["conditions"] = json!([{
                     "type": "DisruptionTarget",
                     "status": "True",
                     "reason": "DeletionByPodGC",
-                    "message": why,
+                    "message": message,
                     "lastTransitionTime": Time(self.clock.now()),
                     "observedGeneration": generation,
                 }]);

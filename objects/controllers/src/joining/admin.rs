@@ -17,14 +17,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::api::{ClusterApi, ClusterEndpoint, JoinError, POD_RANGE, PUBLIC_CONFIG_MAPS};
-use super::discovery::{CLUSTER_INFO, takes_no_nodes, verified_ca};
+use super::discovery::{CLUSTER_INFO, joining_disabled_error, verified_ca};
 use super::join_approver::{self, OwnNode, TOKEN_GROUP};
 use super::serving_approver;
 use super::token::JoinToken;
 use crate::network::ip_range::IpRange;
 
-const SIGNED_WITHIN: Duration = Duration::from_secs(20);
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const SIGNING_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The keys of `rights.json`. Order: each role comes before its binding.
 const RIGHTS: [&str; 4] = [
     "clusterroles",
@@ -86,9 +86,9 @@ impl ClusterAdmin {
     }
 
     /// Creates a bootstrap token for a machine that already has the cluster's CA.
-    pub async fn create_token(&self, life: Duration) -> Result<JoinToken, JoinError> {
+    pub async fn create_token(&self, ttl: Duration) -> Result<JoinToken, JoinError> {
         let token = JoinToken::random();
-        let end = Clock::SYSTEM.now().checked_add(life).unwrap_or(Timestamp::MAX);
+        let end = Clock::SYSTEM.now().checked_add(ttl).unwrap_or(Timestamp::MAX);
         let secret = json!({
             "metadata": {"name": format!("bootstrap-token-{}", token.id)},
             "type": "bootstrap.kubernetes.io/token",
@@ -105,17 +105,17 @@ impl ClusterAdmin {
 
     /// Creates a bootstrap token that includes the CA's digest, and waits until a new machine can
     /// use it.
-    pub async fn invite(&self, life: Duration) -> Result<JoinToken, JoinError> {
-        if let Err(JoinError::Refusal(404, _)) = self.api.get(CLUSTER_INFO).await {
-            return Err(takes_no_nodes());
+    pub async fn invite(&self, ttl: Duration) -> Result<JoinToken, JoinError> {
+        if let Err(JoinError::Rejected(404, _)) = self.api.get(CLUSTER_INFO).await {
+            return Err(joining_disabled_error());
         }
-        let token = self.create_token(life).await?;
-        let deadline = Instant::now() + SIGNED_WITHIN.min(life);
+        let token = self.create_token(ttl).await?;
+        let deadline = Instant::now() + SIGNING_TIMEOUT.min(ttl);
         while Instant::now() < deadline {
             if let Ok(ca_data) = verified_ca(&self.api.get(CLUSTER_INFO).await?, &token) {
                 return Ok(JoinToken { ca_digest: Some(sha256_hex(ca_data.as_bytes())), ..token });
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let text = "cluster-info was not signed with the token in time: the controllers need \
                     --controllers=*,bootstrapsigner,tokencleaner";
@@ -149,7 +149,7 @@ impl ClusterAdmin {
     async fn server_addresses(&self) -> Result<Vec<IpAddr>, JoinError> {
         let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
         let slice = match self.api.get(path).await {
-            Err(JoinError::Refusal(404, _)) => Value::Null,
+            Err(JoinError::Rejected(404, _)) => Value::Null,
             slice => slice?,
         };
         let endpoints = slice["endpoints"].as_array().into_iter().flatten();

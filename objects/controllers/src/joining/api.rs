@@ -4,7 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use controller_runtime::clock::Clock;
-use controller_runtime::connect::{AnswerBytesMax, ConnectError, connect_directly};
+use controller_runtime::connect::{ConnectError, ResponseBytesMax, connect_directly};
 use http::{Method, Request, header};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -19,8 +19,8 @@ use crate::network::ip_range::IpRange;
 
 /// The maximum size of a response, which exceeds that of any object. A limit is needed because the
 /// server is not verified yet during discovery.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const PUBLIC_CONFIG_MAPS: &str = "/api/v1/namespaces/kube-public/configmaps";
 /// The ConfigMap in which the first node publishes the cluster's pod range.
 pub(super) const POD_RANGE: &str = "engram-pod-range";
@@ -33,7 +33,7 @@ pub enum JoinError {
     Unreachable(String),
     /// The server rejected the request with this status code and message.
     #[error("the API server returned {0}: {1}")]
-    Refusal(u16, String),
+    Rejected(u16, String),
     /// A token, an address or a kubeconfig is wrong.
     #[error("{0}")]
     Input(String),
@@ -99,10 +99,10 @@ impl ClusterApi {
     /// Fetches the node with this name, if it exists.
     pub async fn node(&self, name: &str) -> Result<Option<NodeSummary>, JoinError> {
         match self.get(&format!("/api/v1/nodes/{name}")).await {
-            Err(JoinError::Refusal(404, _)) => Ok(None),
+            Err(JoinError::Rejected(404, _)) => Ok(None),
             node => {
                 let node = serde_json::from_str::<Node>(&node?.to_string());
-                Ok(node.ok().as_ref().map(NodeSummary::of))
+                Ok(node.ok().as_ref().map(NodeSummary::from_node))
             }
         }
     }
@@ -121,16 +121,18 @@ impl ClusterApi {
         let object = match self.get(&format!("{PUBLIC_CONFIG_MAPS}/{POD_RANGE}")).await {
             // Status 403 means that the first node runs an earlier release, which does not grant
             // this permission.
-            Err(JoinError::Refusal(403 | 404, _)) => return Ok(None),
+            Err(JoinError::Rejected(403 | 404, _)) => return Ok(None),
             object => object?,
         };
         let range = object["data"]["range"].as_str().unwrap_or_default().parse();
-        range.map(Some).map_err(|why| JoinError::Input(format!("kube-public/{POD_RANGE}: {why}")))
+        range
+            .map(Some)
+            .map_err(|error| JoinError::Input(format!("kube-public/{POD_RANGE}: {error}")))
     }
 
     /// Returns an error message if this machine's clock differs from the API server's by more than
     /// `seconds_max`.
-    pub async fn clock_fault(&self, seconds_max: i64) -> Result<Option<String>, JoinError> {
+    pub async fn check_clock_skew(&self, seconds_max: i64) -> Result<Option<String>, JoinError> {
         let before = Clock::SYSTEM.now().as_second();
         let (head, _) = self.send(Method::GET, "/version", &Value::Null).await?;
         let date = head.headers.get(header::DATE);
@@ -163,7 +165,7 @@ impl ClusterApi {
     /// left unchanged.
     pub async fn create(&self, path: &str, object: &Value) -> Result<(), JoinError> {
         match self.call(Method::POST, path, object).await {
-            Ok(_) | Err(JoinError::Refusal(409, _)) => Ok(()),
+            Ok(_) | Err(JoinError::Rejected(409, _)) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -177,12 +179,13 @@ impl ClusterApi {
     }
 
     async fn call(&self, method: Method, path: &str, body: &Value) -> Result<Value, JoinError> {
-        let (head, answer) = self.send(method, path, body).await?;
+        let (head, response_body) = self.send(method, path, body).await?;
         if head.status.is_success() {
-            return Ok(answer);
+            return Ok(response_body);
         }
-        let message = answer["message"].as_str().unwrap_or(path).replace(char::is_control, " ");
-        Err(JoinError::Refusal(head.status.as_u16(), message))
+        let message =
+            response_body["message"].as_str().unwrap_or(path).replace(char::is_control, " ");
+        Err(JoinError::Rejected(head.status.as_u16(), message))
     }
 
     async fn send(
@@ -196,20 +199,21 @@ impl ClusterApi {
             .method(method)
             .uri(path)
             .header(header::CONTENT_TYPE, "application/json")
-            .extension(AnswerBytesMax(ANSWER_BYTES_MAX))
+            .extension(ResponseBytesMax(RESPONSE_BYTES_MAX))
             .body(Body::from(bytes))
             .map_err(|error| JoinError::Input(format!("{path}: {error}")))?;
-        let response = tokio::time::timeout(ANSWER_WITHIN, self.0.send(request)).await;
-        let late = |_| JoinError::Unreachable("the request timed out".to_owned());
-        let (head, body) = response.map_err(late)?.map_err(|it| first_cause(&it))?.into_parts();
-        let bytes = body.collect_bytes().await.map_err(|it| first_cause(&it))?;
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.0.send(request)).await;
+        let timeout_error = |_| JoinError::Unreachable("the request timed out".to_owned());
+        let (head, body) =
+            response.map_err(timeout_error)?.map_err(|it| root_cause(&it))?.into_parts();
+        let bytes = body.collect_bytes().await.map_err(|it| root_cause(&it))?;
         Ok((head, serde_json::from_slice(&bytes).unwrap_or_default()))
     }
 }
 
-fn first_cause(error: &dyn Error) -> JoinError {
+fn root_cause(error: &dyn Error) -> JoinError {
     match error.source() {
-        Some(cause) => first_cause(cause),
+        Some(cause) => root_cause(cause),
         None => JoinError::Unreachable(error.to_string()),
     }
 }

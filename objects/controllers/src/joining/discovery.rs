@@ -20,17 +20,17 @@ pub async fn discover(server: &str, token: &JoinToken) -> Result<ClusterEndpoint
     let unverified = json!({"server": server, "insecure-skip-tls-verify": true});
     let api = ClusterApi::new(&kubeconfig(&unverified, &json!({}))).await?;
     let info = match api.get(CLUSTER_INFO).await {
-        Err(JoinError::Refusal(401 | 403 | 404, _)) => return Err(takes_no_nodes()),
+        Err(JoinError::Rejected(401 | 403 | 404, _)) => return Err(joining_disabled_error()),
         info => info?,
     };
     let ca_data = verified_ca(&info, token)?;
-    match api.clock_fault(CLOCK_DIFFERENCE_SECONDS_MAX).await? {
+    match api.check_clock_skew(CLOCK_DIFFERENCE_SECONDS_MAX).await? {
         Some(fault) => Err(JoinError::Input(fault)),
         None => Ok(ClusterEndpoint { server: server.to_owned(), ca_data }),
     }
 }
 
-pub(super) fn takes_no_nodes() -> JoinError {
+pub(super) fn joining_disabled_error() -> JoinError {
     let text = "the cluster does not publish kube-public/cluster-info: start its first node with \
                 `engram dev --containers` or `engram node --kubeconfig FILE`";
     JoinError::Input(text.to_owned())
@@ -38,19 +38,22 @@ pub(super) fn takes_no_nodes() -> JoinError {
 
 pub(super) fn verified_ca(info: &Value, token: &JoinToken) -> Result<String, JoinError> {
     let (data, id) = (&info["data"], &token.id);
-    let refuse = |why: &str| {
-        Err(JoinError::Input(format!("the token {id} {why}; create a new one with `engram node token`")))
+    let reject = |problem: &str| {
+        Err(JoinError::Input(format!(
+            "the token {id} {problem}; create a new one with `engram node token`"
+        )))
     };
     let content = data["kubeconfig"].as_str().unwrap_or_default();
     let Some(signature) = data[format!("jws-kubeconfig-{id}")].as_str() else {
-        return refuse("has expired, or the cluster does not know it");
+        return reject("has expired, or the cluster does not know it");
     };
     if signature != detached_signature(content, id, &token.secret) {
-        return refuse("has another secret in this cluster");
+        return reject("has another secret in this cluster");
     }
-    let ca_data = ClusterEndpoint::from_kubeconfig(content).ok_or_else(takes_no_nodes)?.ca_data;
+    let ca_data =
+        ClusterEndpoint::from_kubeconfig(content).ok_or_else(joining_disabled_error)?.ca_data;
     if token.ca_digest.as_ref().is_some_and(|digest| *digest != sha256_hex(ca_data.as_bytes())) {
-        return refuse("was created for a cluster with another CA");
+        return reject("was created for a cluster with another CA");
     }
     Ok(ca_data)
 }

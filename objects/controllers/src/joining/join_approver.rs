@@ -88,7 +88,7 @@ fn node_name(object: &CertificateSigningRequest) -> Option<String> {
 async fn node_exists(context: &Context, name: &str) -> Result<bool, Error> {
     match ClusterApi(context.client.clone()).get(&format!("/api/v1/nodes/{name}")).await {
         Ok(_) => Ok(true),
-        Err(JoinError::Refusal(404, _)) => Ok(false),
+        Err(JoinError::Rejected(404, _)) => Ok(false),
         Err(error) => Err(Error::Object(format!("cannot read the Node {name}: {error}"))),
     }
 }

@@ -35,7 +35,7 @@ pub struct NodeSummary {
 }
 
 impl NodeSummary {
-    pub(super) fn of(node: &Node) -> Self {
+    pub(super) fn from_node(node: &Node) -> Self {
         let addresses = node.status.iter().flat_map(|it| it.addresses.iter().flatten());
         let mut internal = addresses.filter(|it| it.type_ == "InternalIP");
         let ranges = node.spec.iter().flat_map(|it| it.pod_cidrs.iter().flatten());
@@ -53,7 +53,7 @@ impl NodeSummary {
     }
 
     pub(super) fn all(context: &Context) -> Vec<Self> {
-        context.informer::<Node>().list().iter().map(|node| Self::of(node)).collect()
+        context.informer::<Node>().list().iter().map(|node| Self::from_node(node)).collect()
     }
 }
 

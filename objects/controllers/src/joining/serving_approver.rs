@@ -28,7 +28,7 @@ use crate::network::ip_range::IpRange;
 
 /// The retry delay for a certificate request that arrives before its Node is in the cache.
 const AWAIT_NODE: Duration = Duration::from_millis(250);
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The names and addresses by which clients reach the API server.
 pub(super) struct ServerNames {
@@ -84,7 +84,7 @@ async fn decide(context: &Context, names: &ServerNames, key: &ObjectKey) -> Reco
     );
     let recorder = context.recorder(COMPONENT);
     recorder.record(node_reference(name), Severity::Warning, "CertificatePending", message);
-    Ok(Some(LOOK_AGAIN))
+    Ok(Some(RECHECK_INTERVAL))
 }
 
 impl ServerNames {
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_gets_no_name_or_address_of_others() {
+    fn node_is_denied_the_names_and_addresses_of_other_nodes_and_the_api_server() {
         let ranges = vec!["10.96.0.0/16".parse().unwrap()];
         let own_address = [192, 0, 2, 1].into();
         let names = ServerNames { own_node: "one".into(), own_address, host: "api".into(), ranges };

@@ -64,10 +64,11 @@ impl Migrator {
     async fn reconcile(&self, resource: &str) -> ReconcileResult {
         let open = self.migrations.list().into_iter().filter(|migration| {
             resource_of(migration) == resource
-                && (is(migration, "Running") || !has_ended(migration))
+                && (is_condition_true(migration, "Running") || !has_ended(migration))
         });
-        let next =
-            open.min_by_key(|it| (!is(it, "Running"), it.creation_timestamp(), it.name_any()));
+        let next = open.min_by_key(|it| {
+            (!is_condition_true(it, "Running"), it.creation_timestamp(), it.name_any())
+        });
         let Some(before) = next else { return Ok(None) };
         let mut migration = (*before).clone();
         let result = self.step(resource, &mut migration).await;
@@ -87,7 +88,7 @@ impl Migrator {
         let now = self.context.clock.now();
         let definition =
             MigratedDefinition::get(&self.context.client, resource, self.context.clock).await?;
-        if !is(migration, "Running") {
+        if !is_condition_true(migration, "Running") {
             if let Some(definition) = definition {
                 definition.begin(&migration.name_any()).await?;
             }
@@ -96,9 +97,16 @@ impl Migrator {
         }
         if has_ended(migration) {
             if let Some(definition) = definition {
-                definition.end(is(migration, "Succeeded")).await?;
+                definition.end(is_condition_true(migration, "Succeeded")).await?;
             }
-            set(migration, now, "Running", "False", "MigrationCompleted", "Migration completed");
+            set_condition(
+                migration,
+                now,
+                "Running",
+                "False",
+                "MigrationCompleted",
+                "Migration completed",
+            );
             return Ok(None);
         }
         let version = definition.as_ref().map(MigratedDefinition::storage_version);
@@ -112,7 +120,9 @@ impl Migrator {
             return Ok(None);
         };
         if definition.is_some_and(|it| !it.is_stored_as(found.storage_version_hash())) {
-            return Err(Error::Behind(format!("{resource} is not using its new storage version yet")));
+            return Err(Error::Behind(format!(
+                "{resource} is not using its new storage version yet"
+            )));
         }
         self.migrate(&found, migration).await
     }
@@ -122,14 +132,14 @@ impl Migrator {
         resource: &MigratedResource,
         migration: &mut StorageVersionMigration,
     ) -> ReconcileResult {
-        if let Some(why) = resource.why_not_migratable() {
-            set_failed(migration, self.context.clock.now(), &why);
+        if let Some(cause) = resource.unsupported_reason() {
+            set_failed(migration, self.context.clock.now(), &cause);
             return Ok(None);
         }
         let (key, uid) = (ObjectKey::of(migration), migration.uid());
-        let noted = &mut migration.status.get_or_insert_default().resource_version;
-        let Some(checkpoint) = noted.as_deref() else {
-            *noted = Some(resource.latest_version().await?);
+        let recorded_version = &mut migration.status.get_or_insert_default().resource_version;
+        let Some(checkpoint) = recorded_version.as_deref() else {
+            *recorded_version = Some(resource.latest_version().await?);
             return Ok(None);
         };
         let Ok(checkpoint) = checkpoint.parse() else {
@@ -161,17 +171,18 @@ fn report(
         None if left > 0 => {}
         None => {
             let reason = "StorageVersionMigrationSucceeded";
-            set(migration, now, "Succeeded", "True", reason, "Migration completed");
+            set_condition(migration, now, "Succeeded", "True", reason, "Migration completed");
         }
         Some(error) if matches!(status_of(&error), None | Some(401 | 429 | 500..)) => {
-            let why = message_of(&error);
-            let more = format!(", {left}/{total} objects not yet migrated; transient error: {why}");
+            let cause = message_of(&error);
+            let more =
+                format!(", {left}/{total} objects not yet migrated; transient error: {cause}");
             set_running(migration, now, &more);
             return Err(error.into());
         }
         Some(error) => {
-            let why = format!("migration encountered unhandled error: {}", message_of(&error));
-            set_failed(migration, now, &format!("{left}/{total} not yet migrated. {why}"));
+            let cause = format!("migration encountered unhandled error: {}", message_of(&error));
+            set_failed(migration, now, &format!("{left}/{total} not yet migrated. {cause}"));
         }
     }
     Ok(None)
@@ -184,17 +195,17 @@ fn resource_of(migration: &StorageVersionMigration) -> String {
     resource.map(|it| format!("{}.{}", it.resource, it.group)).unwrap_or_default()
 }
 
-fn is(migration: &StorageVersionMigration, kind: &str) -> bool {
+fn is_condition_true(migration: &StorageVersionMigration, kind: &str) -> bool {
     let mut conditions = migration.status.iter().flat_map(|it| it.conditions.iter().flatten());
     conditions.any(|condition| condition.type_ == kind && condition.status == "True")
 }
 
 fn has_ended(migration: &StorageVersionMigration) -> bool {
-    is(migration, "Succeeded") || is(migration, "Failed")
+    is_condition_true(migration, "Succeeded") || is_condition_true(migration, "Failed")
 }
 
 fn set_running(migration: &mut StorageVersionMigration, now: Timestamp, more: &str) {
-    set(
+    set_condition(
         migration,
         now,
         "Running",
@@ -205,10 +216,10 @@ fn set_running(migration: &mut StorageVersionMigration, now: Timestamp, more: &s
 }
 
 fn set_failed(migration: &mut StorageVersionMigration, now: Timestamp, message: &str) {
-    set(migration, now, "Failed", "True", "StorageVersionMigrationFailed", message);
+    set_condition(migration, now, "Failed", "True", "StorageVersionMigrationFailed", message);
 }
 
-fn set(
+fn set_condition(
     migration: &mut StorageVersionMigration,
     now: Timestamp,
     kind: &str,

@@ -64,7 +64,7 @@ impl MigratedResource {
         self.discovered.storage_version_hash.as_deref()
     }
 
-    pub(super) fn why_not_migratable(&self) -> Option<String> {
+    pub(super) fn unsupported_reason(&self) -> Option<String> {
         let ApiResource { group, version, plural, .. } = &self.api;
         let has_verbs = VERBS.iter().all(|verb| self.discovered.verbs.iter().any(|it| it == verb));
         (!has_verbs).then(|| {

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_knows_its_hosts_and_its_neighbour() {
+    fn ip_range_parses_cidr_checks_hosts_and_finds_the_next_range() {
         let range = |text: &str| text.parse::<IpRange>().unwrap();
         let hosts = ["10.0.0.0", "10.0.0.1", "10.0.0.255", "10.0.1.1", "a00:1::"];
         let found = hosts.map(|host| range("10.0.0.9/24").has_host(host.parse().unwrap()));

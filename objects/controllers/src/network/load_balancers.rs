@@ -88,8 +88,8 @@ impl LoadBalancers {
         let present = addresses(&service);
         let chosen = match self.choose(key, spec, &present) {
             Ok(chosen) => chosen,
-            Err(why) => {
-                self.recorder.warning(&service, "SyncLoadBalancerFailed", why);
+            Err(cause) => {
+                self.recorder.warning(&service, "SyncLoadBalancerFailed", cause);
                 return Ok(None);
             }
         };
@@ -124,22 +124,25 @@ impl LoadBalancers {
                 families.join(" or ")
             ));
         };
-        let wish = spec.load_balancer_ip.as_ref().filter(|text| !text.is_empty()).map(|text| {
-            let ip = text.parse().ok().filter(|ip| ranges.iter().any(|it| it.has_host(*ip)));
-            ip.ok_or_else(|| format!("loadBalancerIP {text:?} is not an address of {first}"))
-        });
-        let wish = wish.transpose()?;
+        let requested_ip =
+            spec.load_balancer_ip.as_ref().filter(|text| !text.is_empty()).map(|text| {
+                let ip = text.parse().ok().filter(|ip| ranges.iter().any(|it| it.has_host(*ip)));
+                ip.ok_or_else(|| format!("loadBalancerIP {text:?} is not an address of {first}"))
+            });
+        let requested_ip = requested_ip.transpose()?;
         let mut own = present.to_vec();
         own.extend(self.reservations.lock().get(key).into_iter().flatten());
-        let pick = |range: &IpRange| match wish.iter().chain(&own).find(|ip| range.has_host(**ip)) {
-            Some(ip) if own.contains(ip) || !self.in_use().contains(ip) => Ok(*ip),
-            Some(ip) => Err(format!("another Service has the loadBalancerIP {ip}")),
-            None => {
-                let in_use = self.in_use();
-                let free = range.hosts().find(|ip| !in_use.contains(ip));
-                free.ok_or_else(|| format!("all addresses of {range} are in use"))
-            }
-        };
+        let pick =
+            |range: &IpRange| match requested_ip.iter().chain(&own).find(|ip| range.has_host(**ip))
+            {
+                Some(ip) if own.contains(ip) || !self.in_use().contains(ip) => Ok(*ip),
+                Some(ip) => Err(format!("another Service has the loadBalancerIP {ip}")),
+                None => {
+                    let in_use = self.in_use();
+                    let free = range.hosts().find(|ip| !in_use.contains(ip));
+                    free.ok_or_else(|| format!("all addresses of {range} are in use"))
+                }
+            };
         ranges.into_iter().map(pick).collect()
     }
 

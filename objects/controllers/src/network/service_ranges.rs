@@ -69,10 +69,12 @@ impl ServiceRanges {
                 range.finalizers_mut().push(FINALIZER.to_owned());
                 range = update(&self.client, &range).await?;
             }
-            return self.show(range, ["True", "", "Kubernetes Service CIDR is ready"]).await;
+            return self
+                .set_ready_condition(range, ["True", "", "Kubernetes Service CIDR is ready"])
+                .await;
         };
         if self.is_needed(&range) {
-            return self.show(range, ["False", "Terminating", IN_USE]).await;
+            return self.set_ready_condition(range, ["False", "Terminating", IN_USE]).await;
         }
         let waited =
             Duration::try_from(self.clock.now().duration_since(deleted)).unwrap_or_default();
@@ -100,10 +102,14 @@ impl ServiceRanges {
             .any(|ip| covers(&own, ip) && !covers(&others, ip))
     }
 
-    async fn show(&self, mut range: ServiceCIDR, ready: [&str; 3]) -> ReconcileResult {
+    async fn set_ready_condition(
+        &self,
+        mut range: ServiceCIDR,
+        ready: [&str; 3],
+    ) -> ReconcileResult {
         let conditions = range.status.get_or_insert_default().conditions.get_or_insert_default();
-        let shown = conditions.iter().find(|condition| condition.type_ == "Ready");
-        if shown.is_some_and(|it| [it.status.as_str(), &it.reason, &it.message] == ready) {
+        let current = conditions.iter().find(|condition| condition.type_ == "Ready");
+        if current.is_some_and(|it| [it.status.as_str(), &it.reason, &it.message] == ready) {
             return Ok(None);
         }
         let [status, reason, message] = ready.map(str::to_owned);

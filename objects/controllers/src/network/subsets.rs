@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_not_multiplied_by_ports() {
+    fn canonical_form_stays_bounded_with_many_ports_and_addresses() {
         let mut subsets = vec![listing(0..10_000, 0..10_000)];
         assert!(canonical(&subsets) == subsets);
         subsets.extend((0..10_000).map(|port| listing(port..port + 1, 10_000..10_001)));

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_does_not_swing_when_a_cluster_stays_near_a_step() {
+    fn ttl_does_not_flap_when_the_cluster_size_is_near_a_threshold() {
         let mut seconds = 0;
         for (nodes, expected) in
             [(100, 0), (101, 15), (90, 15), (89, 0), (95, 0), (3000, 300), (460, 30)]

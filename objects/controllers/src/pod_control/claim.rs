@@ -57,7 +57,8 @@ pub(crate) fn claim<O: Resource, K: Resource>(
 /// Performs adoptions and releases, and returns all objects that the owner then controls. Newly
 /// adopted objects are included as the server returned them.
 ///
-/// # Errors Fails if an adoption or release fails; the others are still performed. Also fails if an object of the owner cannot be parsed, because the owner would otherwise replace it.
+/// *Errors*: fails if an adoption or release fails; the others are still performed. Also fails if
+/// an object of the owner cannot be parsed, because the owner would otherwise replace it.
 pub(crate) async fn claim_all<O, K>(
     client: &Client,
     owner: &O,
@@ -74,7 +75,7 @@ where
 /// Like [`claim_all`], but also adds the finalizer to adopted objects and removes it from released
 /// ones.
 ///
-/// # Errors Fails if an adoption or release fails, or if an object of the owner cannot be parsed.
+/// *Errors*: fails if an adoption or release fails, or if an object of the owner cannot be parsed.
 pub(crate) async fn claim_tracked<O, K>(
     client: &Client,
     owner: &O,
@@ -107,13 +108,13 @@ where
     informer.check_controlled_by(meta.uid.as_deref().unwrap_or_default())?;
     let candidates = informer.claimable(meta, selector.match_labels.as_ref());
     let api = Api::<K>::namespaced(client.clone(), namespace);
-    let (mut mine, mut failure, mut alive) = (Vec::new(), None, None);
+    let (mut owned, mut failure, mut alive) = (Vec::new(), None, None);
     for object in candidates {
         let result = match claim(owner, selector, &*object) {
             Claim::Ignore => continue,
             Claim::Adopt if !is_eligible(&object) => continue,
             Claim::Keep if is_eligible(&object) => {
-                mine.push(object);
+                owned.push(object);
                 continue;
             }
             Claim::Keep | Claim::Release => {
@@ -130,11 +131,11 @@ where
             }
         };
         match result {
-            Ok(adopted) => mine.extend(adopted.map(Arc::new)),
+            Ok(adopted) => owned.extend(adopted.map(Arc::new)),
             Err(error) => failure = Some(error),
         }
     }
-    failure.map_or(Ok(mine), |error| Err(error.into()))
+    failure.map_or(Ok(owned), |error| Err(error.into()))
 }
 
 async fn is_alive<O>(client: &Client, owner: &O) -> Result<bool, kube::Error>

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The timeout after which an expected event is considered lost.
-const LAPSE: Duration = Duration::from_secs(5 * 60);
+const EXPECTATIONS_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// The expectations of all owners of one controller.
 #[derive(Debug, Default)]
@@ -63,11 +63,11 @@ impl Expectations {
     /// Records that an expected creation was observed, or that it failed and will never be
     /// observed.
     pub(crate) fn creation_seen(&self, owner: &ObjectKey) {
-        self.creations_lapsed(owner, 1);
+        self.cancel_creations(owner, 1);
     }
 
     /// Cancels `count` expected creations that will never be observed because they were not made.
-    pub(crate) fn creations_lapsed(&self, owner: &ObjectKey, count: usize) {
+    pub(crate) fn cancel_creations(&self, owner: &ObjectKey, count: usize) {
         if let Some(expected) = self.owners.lock().get_mut(owner) {
             // Another client's creation may have been counted, so the count stops at zero.
             let count = i64::try_from(count).expect("a count of pods fits");
@@ -89,7 +89,7 @@ impl Expectations {
         let is_met = owners.get(owner).is_none_or(|expected| {
             assert!(expected.creations >= 0, "a creation is counted off at most once");
             let all_seen = expected.creations == 0 && expected.deletions.is_empty();
-            all_seen || expected.since.elapsed() > LAPSE
+            all_seen || expected.since.elapsed() > EXPECTATIONS_TIMEOUT
         });
         if is_met {
             // Drop expired expectations too, so that a lost event does not also delay the next
@@ -126,12 +126,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lost_event_delays_and_does_not_stop() {
+    async fn expectations_expire_if_an_event_is_lost() {
         let expectations = Expectations::default();
         let owner = ObjectKey::new("n", "a");
         expectations.expect_creations(&owner, 1);
         assert!(!expectations.met(&owner));
-        tokio::time::advance(LAPSE + Duration::from_secs(1)).await;
+        tokio::time::advance(EXPECTATIONS_TIMEOUT + Duration::from_secs(1)).await;
         assert!(expectations.met(&owner));
     }
 }

@@ -51,7 +51,7 @@ impl CreationRate {
     const PODS_PER_SECOND: usize = 20;
 
     /// Returns the creation rate for an owner that wants `wanted` pods at a time.
-    pub(crate) fn of(wanted: i32) -> Self {
+    pub(crate) fn for_pod_count(wanted: i32) -> Self {
         Self { is_limited: wanted > Self::UNLIMITED_PODS_MAX }
     }
 
@@ -160,22 +160,23 @@ impl OwnedPods {
         }
     }
 
-    /// Creates `count` pods from a template. `make` builds each pod from its position just before
-    /// the pod is sent.
+    /// Creates `count` pods from a template. `build_pod` builds each pod from its position just
+    /// before the pod is sent.
     ///
-    /// # Errors Returns the first rejection; pods that were already created are kept. A terminating namespace is not an error, because the owner is deleted with it.
+    /// *Errors*: returns the first rejection; pods that were already created are kept. A
+    /// terminating namespace is not an error, because the owner is deleted with it.
     pub(crate) async fn create<K>(
         &self,
         key: &ObjectKey,
         owner: &K,
         template: &PodTemplateSpec,
         count: usize,
-        make: &(dyn Fn(usize) -> Pod + Sync),
+        build_pod: &(dyn Fn(usize) -> Pod + Sync),
     ) -> Result<(), Error>
     where
         K: Resource<DynamicType = ()>,
     {
-        self.create_for(key, &reference_to(owner), template, count, make).await
+        self.create_for(key, &reference_to(owner), template, count, build_pod).await
     }
 
     async fn create_for(
@@ -184,17 +185,18 @@ impl OwnedPods {
         owner: &ObjectReference,
         template: &PodTemplateSpec,
         count: usize,
-        make: &(dyn Fn(usize) -> Pod + Sync),
+        build_pod: &(dyn Fn(usize) -> Pod + Sync),
     ) -> Result<(), Error> {
         if count == 0 {
             return Ok(());
         }
         let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
         self.expectations.expect_creations(key, count);
-        let send =
-            |position| self.create_one(owner, api.create(&PostParams::default(), &make(position)));
+        let send = |position| {
+            self.create_one(owner, api.create(&PostParams::default(), &build_pod(position)))
+        };
         let (created, result) = slow_start(0..count, creations_max(template), send).await;
-        self.expectations.creations_lapsed(key, count - created);
+        self.expectations.cancel_creations(key, count - created);
         match result {
             Err(error) if is_namespace_terminating(&error) => Ok(()),
             other => other.map_err(Into::into),
@@ -229,7 +231,8 @@ impl OwnedPods {
 
     /// Deletes pods of an owner concurrently.
     ///
-    /// # Errors Fails if any pod could not be deleted. A pod that is already gone counts as deleted.
+    /// *Errors*: fails if any pod could not be deleted. A pod that is already gone counts as
+    /// deleted.
     pub(crate) async fn delete<K>(
         &self,
         key: &ObjectKey,
@@ -306,13 +309,13 @@ pub(crate) fn creations_max(template: &PodTemplateSpec) -> usize {
     (TEMPLATE_BYTES_MAX / body(template).len().max(1)).clamp(1, CALLS_MAX)
 }
 
-/// Calls `one` for the items in batches of 1, 2, 4 and so on, until all are done or a batch has a
-/// failure. Returns the number of successes and the first failure. At most `calls_max` calls run
-/// concurrently.
+/// Calls `operation` for the items in batches of 1, 2, 4 and so on, until all are done or a batch
+/// has a failure. Returns the number of successes and the first failure. At most `calls_max` calls
+/// run concurrently.
 pub(crate) async fn slow_start<T, F, R, E>(
     mut items: impl ExactSizeIterator<Item = T>,
     calls_max: usize,
-    one: F,
+    operation: F,
 ) -> (usize, Result<(), E>)
 where
     F: Fn(T) -> R,
@@ -320,7 +323,7 @@ where
 {
     let (mut done, mut batch) = (0, 1);
     while items.len() > 0 {
-        let calls = stream::iter(items.by_ref().take(batch).map(&one));
+        let calls = stream::iter(items.by_ref().take(batch).map(&operation));
         let (mut calls, mut failure) = (calls.buffer_unordered(calls_max), None);
         // Only the first error is kept, because an error may quote the whole pod.
         while let Some(result) = calls.next().await {
@@ -342,18 +345,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_refused_template_costs_one_call() {
+    async fn slow_start_stops_after_one_call_if_it_fails() {
         let calls = Cell::new(0);
-        let refuse = |_| {
+        let reject = |_| {
             calls.set(calls.get() + 1);
             async { Err("no") }
         };
-        assert_eq!(slow_start(0..500, CALLS_MAX, refuse).await, (0, Err("no")));
+        assert_eq!(slow_start(0..500, CALLS_MAX, reject).await, (0, Err("no")));
         assert_eq!(calls.get(), 1);
     }
 
     #[tokio::test]
-    async fn batches_double_up_to_the_count() {
+    async fn slow_start_processes_every_item_exactly_once() {
         let calls = Cell::new(0);
         let accept = |_| {
             calls.set(calls.get() + 1);

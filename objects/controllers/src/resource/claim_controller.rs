@@ -59,11 +59,11 @@ pub async fn run(context: Context) {
         it.claim_queue.add(key);
     });
     let of_pods = reconcile_keys(&context, NAME, context.workers, &it.pod_queue, &it, |it, key| {
-        it.provide(key).boxed()
+        it.reconcile_pod(key).boxed()
     });
     let of_claims =
         reconcile_keys(&context, NAME, context.workers, &it.claim_queue, &it, |it, key| {
-            it.release(key).boxed()
+            it.reconcile_claim(key).boxed()
         });
     tokio::join!(of_pods, of_claims);
 }
@@ -116,7 +116,7 @@ impl ResourceClaimController {
         }
     }
 
-    async fn provide(&self, key: &ObjectKey) -> ReconcileResult {
+    async fn reconcile_pod(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(pod) = self.pods.get(key).filter(|pod| pods::is_active(pod)) else {
             self.created.lock().remove(key);
             return Ok(None);
@@ -128,8 +128,8 @@ impl ResourceClaimController {
             let in_status = known.map(|key| key.name);
             let name = match self.find(&pod, entry, in_status.clone(), &owned).await? {
                 Some(name) => name,
-                None => self.create(&pod, entry).await.map_err(|why| {
-                    let message = format!("PodResourceClaim {}: {why}", entry.name);
+                None => self.create(&pod, entry).await.map_err(|error| {
+                    let message = format!("PodResourceClaim {}: {error}", entry.name);
                     self.recorder.warning(&*pod, "FailedResourceClaimCreation", &message);
                     Error::Object(message)
                 })?,
@@ -201,7 +201,7 @@ impl ResourceClaimController {
         claim.annotations_mut().insert(ENTRY_ANNOTATION.to_owned(), entry.name.clone());
         let created = self.api(&key).create(&PostParams::default(), &claim).await;
         let name = created
-            .map_err(|why| format!("create ResourceClaim : {}", message_of(&why)))?
+            .map_err(|error| format!("create ResourceClaim : {}", message_of(&error)))?
             .name_any();
         self.created.lock().entry(key).or_default().insert(entry.name.clone(), name.clone());
         Ok(name)
@@ -222,7 +222,7 @@ impl ResourceClaimController {
         Ok(())
     }
 
-    async fn release(&self, key: &ObjectKey) -> ReconcileResult {
+    async fn reconcile_claim(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(mut claim) = self.claims.get(key) else { return Ok(None) };
         let mut remaining = Vec::new();
         for consumer in claims::consumers(&claim) {

@@ -74,7 +74,7 @@ async fn run_now(client: Client, options: Options, shutdown: CancellationToken) 
 async fn start(controller: &Controller, context: Context, options: Arc<Options>) {
     let mut context = context.with_own_events();
     if let Some(account) = controller.account {
-        context = context.by_account(account);
+        context = context.with_account(account);
     }
     (controller.run)(context, &options).await;
 }

@@ -39,7 +39,7 @@ const OFF_BY_DEFAULT: [&str; 2] = ["bootstrap-signer-controller", "token-cleaner
 
 /// The controllers of kube-controller-manager that Engram does not implement.
 /// kube-controller-manager does not run them by default either.
-const WITHOUT_ROW: &[&str] = &[
+const UNIMPLEMENTED: &[&str] = &[
     "podgroup-protection-controller",
     "resourcepoolstatusrequest-controller",
     "selinux-warning-controller",
@@ -55,21 +55,24 @@ const COMPANIONS: [(&str, &str); 3] = [
 ];
 
 /// Returns the controllers that these `--controllers` values enable. *Errors*: a name is unknown.
-pub(crate) fn select(words: &[&str]) -> Result<BTreeSet<&'static str>, UnknownController> {
+pub(crate) fn select(items: &[&str]) -> Result<BTreeSet<&'static str>, UnknownController> {
     let mut switches = BTreeMap::new();
     let mut implied = BTreeMap::new();
-    for word in words.iter().filter(|word| **word != "*") {
-        let (name, is_on) = word.strip_prefix('-').map_or((*word, true), |name| (name, false));
+    for item in items.iter().filter(|item| **item != "*") {
+        let (name, is_on) = item.strip_prefix('-').map_or((*item, true), |name| (name, false));
         switches.insert(full_name(name)?, is_on);
         implied.extend(COMPANIONS.iter().filter(|pair| pair.0 == name).map(|pair| (pair.1, is_on)));
     }
-    let all = defaults().filter(|_| words.contains(&"*")).map(|name| (name, true));
+    let all = defaults().filter(|_| items.contains(&"*")).map(|name| (name, true));
     let all: BTreeMap<_, _> = all.chain(implied).chain(switches).collect();
     Ok(all.into_iter().filter_map(|(name, is_on)| is_on.then_some(name)).collect())
 }
 
 pub(crate) fn defaults() -> impl Iterator<Item = &'static str> {
-    CONTROLLERS.iter().map(|row| row.name).filter(|name| !OFF_BY_DEFAULT.contains(name))
+    CONTROLLERS
+        .iter()
+        .map(|controller| controller.name)
+        .filter(|name| !OFF_BY_DEFAULT.contains(name))
 }
 
 /// Logs a warning for each selected controller that Engram does not have.
@@ -80,11 +83,12 @@ pub(crate) fn warn_of_missing(selected: &BTreeSet<&'static str>) {
     }
 }
 
-fn full_name(word: &str) -> Result<&'static str, UnknownController> {
-    let short = ALIASES.iter().find(|(alias, _)| *alias == word).map_or(word, |(_, name)| name);
-    let mut known = CONTROLLERS.iter().map(|row| row.name).chain(WITHOUT_ROW.iter().copied());
-    let found = known.find(|name| *name == word || name.strip_suffix("-controller") == Some(short));
-    found.ok_or_else(|| UnknownController(word.to_owned()))
+fn full_name(item: &str) -> Result<&'static str, UnknownController> {
+    let short = ALIASES.iter().find(|(alias, _)| *alias == item).map_or(item, |(_, name)| name);
+    let mut known =
+        CONTROLLERS.iter().map(|controller| controller.name).chain(UNIMPLEMENTED.iter().copied());
+    let found = known.find(|name| *name == item || name.strip_suffix("-controller") == Some(short));
+    found.ok_or_else(|| UnknownController(item.to_owned()))
 }
 
 #[cfg(test)]
@@ -98,7 +102,10 @@ mod tests {
     #[test]
     fn the_reference_lists_every_controller_and_alias() {
         let page = include_str!("../../../../docs/reference/controllers.md");
-        let names = CONTROLLERS.iter().map(|row| row.name).chain(WITHOUT_ROW.iter().copied());
+        let names = CONTROLLERS
+            .iter()
+            .map(|controller| controller.name)
+            .chain(UNIMPLEMENTED.iter().copied());
         for name in names.map(|name| name.trim_end_matches("-controller")) {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }
@@ -108,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_line_of_kubeadm_adds_the_controllers_that_are_off_by_default() {
+    fn kubeadm_controllers_flag_enables_the_controllers_that_are_off_by_default() {
         assert_eq!(selected("*").len(), CONTROLLERS.len() - 2);
         assert_eq!(selected("*,bootstrapsigner,tokencleaner").len(), CONTROLLERS.len());
         assert!(!selected("-nodeipam,*").contains(&"node-ipam-controller"));
@@ -116,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_released_name_still_switches_all_that_it_did() {
+    fn controller_name_from_an_earlier_release_also_toggles_its_companion() {
         assert_eq!(
             selected("endpointslice-controller"),
             ["endpoints-controller", "endpointslice-controller"]

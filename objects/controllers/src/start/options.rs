@@ -108,9 +108,9 @@ impl Options {
     /// controllers, `name` enables one, and `-name` disables one. An explicit name takes precedence
     /// over `*`.
     ///
-    /// # Errors Fails if a name is unknown.
-    pub fn select(&mut self, words: &[impl AsRef<str>]) -> Result<(), names::UnknownController> {
-        self.controllers = names::select(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())?;
+    /// *Errors*: fails if a name is unknown.
+    pub fn select(&mut self, items: &[impl AsRef<str>]) -> Result<(), names::UnknownController> {
+        self.controllers = names::select(&items.iter().map(AsRef::as_ref).collect::<Vec<_>>())?;
         Ok(())
     }
 }

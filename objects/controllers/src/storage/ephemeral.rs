@@ -31,10 +31,9 @@ pub async fn run(context: Context) {
     let controller = Arc::new(EphemeralVolumes {
         client: context.client.clone(),
         recorder: context.recorder("ephemeral_volume"),
-        pods_by_claim: Lookup::new(
-            &pods,
-            |pod| if has_any(pod) { claim_names(pod) } else { Vec::new() },
-        ),
+        pods_by_claim: Lookup::new(&pods, |pod| {
+            if has_ephemeral_volume(pod) { claim_names(pod) } else { Vec::new() }
+        }),
         pods,
         claims: context.informer(),
         queue: Queue::new(),
@@ -43,7 +42,7 @@ pub async fn run(context: Context) {
         return;
     }
     let (queue, workers) = (&controller.queue, context.workers);
-    queue_changes(&controller.pods, queue, |change| has_any(change.object()));
+    queue_changes(&controller.pods, queue, |change| has_ephemeral_volume(change.object()));
     on_change(&controller.claims, &controller, |it, change| {
         if let Change::Deleted(claim) = change {
             queue_all(&it.queue, it.pods_by_claim.get(&ObjectKey::of(&**claim).to_string()));
@@ -55,7 +54,7 @@ pub async fn run(context: Context) {
     .await;
 }
 
-fn has_any(pod: &Pod) -> bool {
+fn has_ephemeral_volume(pod: &Pod) -> bool {
     volumes_of(pod).iter().any(|volume| volume.ephemeral.is_some())
 }
 
@@ -75,7 +74,7 @@ impl EphemeralVolumes {
         for volume in volumes_of(&pod) {
             let Some(claim) = claim_for(&pod, volume) else { continue };
             let name = ObjectKey::of(&claim);
-            let why = match self.claims.get(&name) {
+            let reason = match self.claims.get(&name) {
                 Some(existing) if is_controlled_by(&existing.metadata, &*pod) => continue,
                 Some(_) => format!("PVC {name} was not created for pod {key} (pod is not owner)"),
                 None => match create(&self.client, &claim).await {
@@ -86,7 +85,7 @@ impl EphemeralVolumes {
                     Err(error) => format!("create PVC {}: {}", name.name, message_of(&error)),
                 },
             };
-            let message = format!("ephemeral volume {}: {why}", volume.name);
+            let message = format!("ephemeral volume {}: {reason}", volume.name);
             self.recorder.warning(&*pod, "FailedBinding", &message);
             return Err(Error::Object(message));
         }

@@ -63,7 +63,7 @@ impl VolumeExpander {
         if claim.requested_size() <= claim.granted_size() && !is_growing {
             return Ok(None);
         }
-        let message = match MigratedVolume::of(&volume) {
+        let message = match MigratedVolume::from_volume(&volume) {
             None => "waiting for an external controller to expand this PVC".to_owned(),
             Some(MigratedVolume { plugin, driver, .. }) => {
                 let mut marked = PersistentVolumeClaim::clone(&claim);

@@ -26,7 +26,7 @@ pub(super) struct MigratedVolume {
 }
 
 impl MigratedVolume {
-    pub(super) fn of(volume: &PersistentVolume) -> Option<Self> {
+    pub(super) fn from_volume(volume: &PersistentVolume) -> Option<Self> {
         let spec = volume.spec.as_ref()?;
         let last_part = |id: &str| id.trim_end_matches('/').rsplit('/').next().map(str::to_owned);
         let sources = [

@@ -78,7 +78,7 @@ impl Cluster {
     pub(crate) async fn ready(&self) -> Client {
         let client = self.client();
         let begin = Instant::now();
-        let mut looks = tokio::time::interval(crate::world::LOOK);
+        let mut ticks = tokio::time::interval(crate::world::POLL_INTERVAL);
         let namespaces = Api::<Namespace>::all(client.clone());
         loop {
             if matches!(namespaces.get_opt("default").await, Ok(Some(_))) {
@@ -86,7 +86,7 @@ impl Cluster {
             }
             let log = self.folder.path().join("kube-apiserver.log");
             assert!(begin.elapsed() < Duration::from_secs(60), "not ready: {}", log.display());
-            looks.tick().await;
+            ticks.tick().await;
         }
     }
 }

@@ -19,8 +19,8 @@ fn owned_by(uid: &str, name: &str, block: bool) -> Value {
 
 async fn config_map(world: &World, name: &str, owners: Value) -> String {
     let meta = json!({"name": name, "ownerReferences": owners});
-    let made: ConfigMap = world.create_object(json!({"metadata": meta})).await;
-    made.uid().expect("the server gives a uid")
+    let created: ConfigMap = world.create_object(json!({"metadata": meta})).await;
+    created.uid().expect("the server gives a uid")
 }
 
 pub(crate) async fn a_background_deletion_takes_all_dependents(world: World) {

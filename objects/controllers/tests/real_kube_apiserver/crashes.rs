@@ -13,7 +13,7 @@ use crate::world::{World, image, serving};
 struct ControllerProcess(Runtime);
 
 impl ControllerProcess {
-    fn begin(client: &Client) -> Self {
+    fn start(client: &Client) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -35,9 +35,9 @@ pub(crate) async fn crashes_in_a_rollout_double_and_lose_nothing(
     // Creates new connections for each restart of the controllers.
     connect: impl Fn() -> Client,
 ) {
-    let mut life = ControllerProcess::begin(&connect());
-    let how = json!({"maxSurge": 2, "maxUnavailable": 1});
-    world.deploy(5, json!({"type": "RollingUpdate", "rollingUpdate": how})).await;
+    let mut process = ControllerProcess::start(&connect());
+    let limits = json!({"maxSurge": 2, "maxUnavailable": 1});
+    world.deploy(5, json!({"type": "RollingUpdate", "rollingUpdate": limits})).await;
     world.rolled_out().await;
     let watch = world.watch_pods(|pods| {
         let (serving, active) = (serving(pods), pods.iter().filter(|p| is_active(p)).count());
@@ -51,13 +51,13 @@ pub(crate) async fn crashes_in_a_rollout_double_and_lose_nothing(
                 world.list().await.iter().any(|pod| image(pod) == new)
             })
             .await;
-        life.crash();
-        life = ControllerProcess::begin(&connect());
+        process.crash();
+        process = ControllerProcess::start(&connect());
     }
     world.rolled_out().await;
-    watch.must_be_content().await;
+    watch.assert_no_violations().await;
     let pods = world.active_pods().await;
     assert_eq!(pods.len(), 5);
     assert!(pods.iter().all(|pod| image(pod) == "demo:5"));
-    life.crash();
+    process.crash();
 }

@@ -53,20 +53,20 @@ pub(crate) async fn a_budget_lets_all_pods_be_evicted_a_few_at_a_time(world: Wor
     });
     let old: Vec<_> = world.active_pods().await.iter().map(ResourceExt::name_any).collect();
     let pods = world.api::<Pod>();
-    let mut refusals = 0;
+    let mut rejections = 0;
     for name in &old {
-        let mut looks = tokio::time::interval(crate::world::LOOK);
+        let mut ticks = tokio::time::interval(crate::world::POLL_INTERVAL);
         loop {
             match pods.evict(name, &EvictParams::default()).await {
                 Ok(_) => break,
-                Err(Error::Api(refusal)) if refusal.code == 429 => refusals += 1,
+                Err(Error::Api(status)) if status.code == 429 => rejections += 1,
                 Err(error) => panic!("{name}: {error}"),
             }
-            looks.tick().await;
+            ticks.tick().await;
         }
     }
-    watch.must_be_content().await;
-    assert!(refusals > 0, "the second eviction came before the first pod was replaced");
+    watch.assert_no_violations().await;
+    assert!(rejections > 0, "the second eviction came before the first pod was replaced");
     world.until("all are replaced", || async { counts(&world).await == [4, 3, 4, 1] }).await;
     let new = world.active_pods().await;
     assert!(new.iter().all(|pod| !old.contains(&pod.name_any())));

@@ -32,7 +32,7 @@ async fn status(world: &World, name: &str) -> JobStatus {
 }
 
 /// Waits until the Job has the given terminal condition, and returns the condition's reason.
-async fn ended(world: &World, name: &str, how: &str) -> String {
+async fn wait_for_end(world: &World, name: &str, how: &str) -> String {
     world.until(how, || async { condition(&world.get::<Job>(name).await, how).is_some() }).await;
     condition(&world.get::<Job>(name).await, how).expect("it was there")
 }
@@ -45,8 +45,8 @@ pub(crate) async fn a_job_runs_to_its_number_of_completions(world: World) {
             pods.iter().filter(|p| controller_runtime::objects::pods::is_active(p)).count();
         (active > 2).then(|| format!("{active} run at a time"))
     });
-    assert_eq!(ended(&world, "five", "Complete").await, "CompletionsReached");
-    watch.must_be_content().await;
+    assert_eq!(wait_for_end(&world, "five", "Complete").await, "CompletionsReached");
+    watch.assert_no_violations().await;
     let done = status(&world, "five").await;
     assert_eq!((done.succeeded, done.active.unwrap_or_default()), (Some(5), 0));
     let pods = world.list::<Pod>().await;
@@ -56,7 +56,7 @@ pub(crate) async fn a_job_runs_to_its_number_of_completions(world: World) {
 
 pub(crate) async fn a_job_fails_after_its_retries(world: World) {
     world.create_object::<Job>(job("never", "exit 1", json!({"backoffLimit": 0}))).await;
-    assert_eq!(ended(&world, "never", "Failed").await, "BackoffLimitExceeded");
+    assert_eq!(wait_for_end(&world, "never", "Failed").await, "BackoffLimitExceeded");
     assert_eq!(world.list::<Pod>().await.len(), 1);
 }
 
@@ -78,7 +78,9 @@ pub(crate) async fn finished_pods_that_are_deleted_are_not_run_again(world: Worl
             .await;
         for pod in world.list::<Pod>().await {
             if controller_runtime::objects::pods::phase(&pod) == "Succeeded" {
-                api.delete(&pod.name_any(), &DeleteParams::default()).await.expect("the object exists");
+                api.delete(&pod.name_any(), &DeleteParams::default())
+                    .await
+                    .expect("the object exists");
                 let name = pod.name_any();
                 world
                     .until("it is gone", || async {
@@ -89,8 +91,8 @@ pub(crate) async fn finished_pods_that_are_deleted_are_not_run_again(world: Worl
             }
         }
     }
-    ended(&world, "four", "Complete").await;
-    made.must_be_content().await;
+    wait_for_end(&world, "four", "Complete").await;
+    made.assert_no_violations().await;
     assert_eq!(status(&world, "four").await.succeeded, Some(4));
     assert_eq!(world.list::<Pod>().await.len() + deleted, 4, "no work was repeated");
 }
@@ -99,7 +101,7 @@ pub(crate) async fn restarts_of_containers_count_towards_the_limit(world: World)
     let mut restarting = job("migrate", "exit 1", json!({"backoffLimit": 1}));
     restarting["spec"]["template"]["spec"]["restartPolicy"] = json!("OnFailure");
     world.create_object::<Job>(restarting).await;
-    assert_eq!(ended(&world, "migrate", "Failed").await, "BackoffLimitExceeded");
+    assert_eq!(wait_for_end(&world, "migrate", "Failed").await, "BackoffLimitExceeded");
 }
 
 pub(crate) async fn a_pod_that_nobody_ends_is_replaced(world: World) {
@@ -135,7 +137,7 @@ pub(crate) async fn a_suspension_longer_than_the_deadline_does_not_fail_a_job(wo
         .until("it runs again", || async { status(&world, "later").await.active == Some(1) })
         .await;
     assert_eq!(condition(&world.get("later").await, "FailureTarget"), None);
-    assert_eq!(ended(&world, "later", "Failed").await, "DeadlineExceeded");
+    assert_eq!(wait_for_end(&world, "later", "Failed").await, "DeadlineExceeded");
 }
 
 pub(crate) async fn policies_decide_over_the_end_of_a_job(world: World) {
@@ -149,11 +151,11 @@ pub(crate) async fn policies_decide_over_the_end_of_a_job(world: World) {
     let limited = json!({"completionMode": "Indexed", "completions": 3, "parallelism": 3,
         "backoffLimitPerIndex": 0});
     world.create_object::<Job>(job("each-once", "exit 1", limited)).await;
-    assert_eq!(ended(&world, "hopeless", "Failed").await, "PodFailurePolicy");
+    assert_eq!(wait_for_end(&world, "hopeless", "Failed").await, "PodFailurePolicy");
     assert_eq!(status(&world, "hopeless").await.failed, Some(1));
-    assert_eq!(ended(&world, "one-is-enough", "Complete").await, "SuccessPolicy");
+    assert_eq!(wait_for_end(&world, "one-is-enough", "Complete").await, "SuccessPolicy");
     assert_eq!(status(&world, "one-is-enough").await.completed_indexes.as_deref(), Some("0"));
-    assert_eq!(ended(&world, "each-once", "Failed").await, "FailedIndexes");
+    assert_eq!(wait_for_end(&world, "each-once", "Failed").await, "FailedIndexes");
     assert_eq!(status(&world, "each-once").await.failed_indexes.as_deref(), Some("0-2"));
 }
 

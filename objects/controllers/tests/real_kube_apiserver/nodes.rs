@@ -53,18 +53,18 @@ pub(crate) async fn a_pod_that_fits_nowhere_says_why_and_is_placed_when_it_fits(
         "containers": [{ "name": "c", "image": "demo" }],
     });
     run(&world, "choosy", spec).await;
-    let refused = || async {
+    let is_unschedulable = || async {
         let status = world.get::<Pod>("choosy").await.status.unwrap_or_default();
         let conditions = status.conditions.unwrap_or_default();
         conditions.iter().any(|it| {
-            let why = "0/3 nodes are available: 3 node(s) didn't match Pod's node \
+            let message = "0/3 nodes are available: 3 node(s) didn't match Pod's node \
                  affinity/selector. preemption: 0/3 nodes are available: 3 Preemption is not \
                  helpful for scheduling.";
             (it.type_.as_str(), it.status.as_str()) == ("PodScheduled", "False")
-                && it.message.as_deref() == Some(why)
+                && it.message.as_deref() == Some(message)
         })
     };
-    world.until("unschedulable", refused).await;
+    world.until("unschedulable", is_unschedulable).await;
     let nodes: Api<Node> = Api::all(world.client.clone());
     let patch = Patch::Merge(json!({ "metadata": { "labels": { "room": "yes" } } }));
     nodes.patch("node-2", &PatchParams::default(), &patch).await.expect("labelled");

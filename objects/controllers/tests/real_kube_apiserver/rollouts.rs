@@ -87,7 +87,7 @@ pub(crate) async fn a_rolling_update_keeps_its_promise_and_is_undone(world: Worl
     assert_eq!(before, after, "the old set is used again");
     let revisions: BTreeSet<_> = sets.iter().map(revision).collect();
     assert_eq!(revisions, BTreeSet::from(["2".to_owned(), "3".to_owned()]));
-    watch.must_be_content().await;
+    watch.assert_no_violations().await;
 
     for version in 3..6 {
         world.patch::<Deployment>("web", json!({"spec": {"revisionHistoryLimit": 1}})).await;
@@ -107,7 +107,7 @@ pub(crate) async fn recreate_never_runs_old_and_new_together(world: World) {
     world.set_image("demo:2").await;
     world.rolled_out().await;
     assert!(world.active_pods().await.iter().all(|pod| image(pod) == "demo:2"));
-    watch.must_be_content().await;
+    watch.assert_no_violations().await;
 }
 
 pub(crate) async fn a_paused_deployment_waits(world: World) {

@@ -50,9 +50,9 @@ pub(crate) struct World {
 }
 
 /// The time within which a condition must become true, or else its scenario fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which a condition is polled.
-pub(crate) const LOOK: Duration = Duration::from_millis(50);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl World {
     pub(crate) async fn create(client: Client, scenario: &str) -> Self {
@@ -99,21 +99,21 @@ impl World {
         self.list().await
     }
 
-    /// Waits until `holds` returns true. On timeout, panics with `what` in the message.
-    pub(crate) async fn until<F, R>(&self, what: &str, holds: F)
+    /// Waits until `holds` returns true. On timeout, panics with `description` in the message.
+    pub(crate) async fn until<F, R>(&self, description: &str, holds: F)
     where
         F: Fn() -> R,
         R: Future<Output = bool>,
     {
-        let mut looks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         let wait = async {
             while !holds().await {
-                looks.tick().await;
+                ticks.tick().await;
             }
         };
         let namespace = &self.namespace;
-        let done = tokio::time::timeout(PATIENCE, wait).await;
-        assert!(done.is_ok(), "{namespace}: {what} did not come true");
+        let done = tokio::time::timeout(TIMEOUT, wait).await;
+        assert!(done.is_ok(), "{namespace}: {description} did not come true");
     }
 
     pub(crate) async fn deploy(&self, replicas: i32, strategy: Value) -> Deployment {
@@ -153,15 +153,15 @@ impl World {
         .await;
     }
 
-    /// Watches the namespace's pods, calls `judge` on each state, and collects the violations that
+    /// Watches the namespace's pods, calls `check` on each state, and collects the violations that
     /// it returns until the watch is stopped.
-    pub(crate) fn watch_pods<F>(&self, judge: F) -> PodWatch
+    pub(crate) fn watch_pods<F>(&self, check: F) -> PodWatch
     where
         F: Fn(&[Pod]) -> Option<String> + Send + 'static,
     {
         let stop = CancellationToken::new();
-        let complaints = Arc::new(Mutex::new(Vec::new()));
-        let to = complaints.clone();
+        let violations = Arc::new(Mutex::new(Vec::new()));
+        let to = violations.clone();
         let api =
             controller_runtime::api::Api::<Pod>::namespaced(self.client.clone(), &self.namespace);
         let mut pods: Vec<Pod> = Vec::new();
@@ -174,26 +174,26 @@ impl World {
                 }
                 Update::Deleted(pod) => pods.retain(|p| p.uid() != pod.uid()),
             }
-            to.lock().extend(judge(&pods));
+            to.lock().extend(check(&pods));
         });
-        PodWatch { stop, complaints, task: tokio::spawn(following) }
+        PodWatch { stop, violations, task: tokio::spawn(following) }
     }
 }
 
 /// A running watch of pods.
 pub(crate) struct PodWatch {
     stop: CancellationToken,
-    complaints: Arc<Mutex<Vec<String>>>,
+    violations: Arc<Mutex<Vec<String>>>,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl PodWatch {
     /// Stops the watch, and panics if it found any violation.
-    pub(crate) async fn must_be_content(self) {
+    pub(crate) async fn assert_no_violations(self) {
         self.stop.cancel();
         self.task.await.expect("the watch ends");
-        let complaints = self.complaints.lock();
-        assert!(complaints.is_empty(), "{}", complaints.join("; "));
+        let violations = self.violations.lock();
+        assert!(violations.is_empty(), "{}", violations.join("; "));
     }
 }
 

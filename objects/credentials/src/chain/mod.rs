@@ -50,7 +50,7 @@ impl Purpose {
 #[derive(Debug, thiserror::Error)]
 enum ChainError {
     #[error("certificate signed by unknown authority: its issuer lacks CA:TRUE or keyCertSign")]
-    IssuerIsNoCa,
+    IssuerIsNotCa,
     #[error("too many intermediates for path length constraint")]
     PathLength,
     #[error("a root or intermediate certificate is not authorized to sign for this name")]
@@ -80,7 +80,7 @@ impl TrustedCertificates {
 
     /// Trusts the certificates of a CA file, and logs a warning if some cannot be parsed.
     #[must_use]
-    pub fn of_file(path: &Path, certificates: &[CertificateDer<'_>]) -> Self {
+    pub fn from_file(path: &Path, certificates: &[CertificateDer<'_>]) -> Self {
         let trusted = Self::new(certificates);
         let (path, count) = (path.display(), certificates.len() - trusted.0.len());
         if count > 0 {
@@ -91,7 +91,7 @@ impl TrustedCertificates {
 
     /// Returns the CAs of the operating system, which are read once.
     #[must_use]
-    pub fn of_system() -> Self {
+    pub fn from_system() -> Self {
         static SYSTEM: LazyLock<TrustedCertificates> = LazyLock::new(|| {
             TrustedCertificates::new(&rustls_native_certs::load_native_certs().certs)
         });
@@ -187,7 +187,7 @@ impl<'a> PathSearch<'a> {
                 continue;
             }
             if !may_sign(issuer, is_root) {
-                self.first_error.get_or_insert(ChainError::IssuerIsNoCa.into());
+                self.first_error.get_or_insert(ChainError::IssuerIsNotCa.into());
                 continue;
             }
             path.push(issuer);

@@ -28,7 +28,7 @@ pub(super) fn are_satisfied(path: &[&Certificate]) -> bool {
         if policies.mappings.iter().any(|(from, to)| from == ANY_POLICY || to == ANY_POLICY) {
             return false;
         }
-        let valid = continued(&expected, policies, any_policy > 0 || is_self_issued);
+        let valid = valid_policies(&expected, policies, any_policy > 0 || is_self_issued);
         expected.clone_from(&valid);
         for (from, _) in &policies.mappings {
             expected.remove(&from[..]);
@@ -47,11 +47,11 @@ pub(super) fn are_satisfied(path: &[&Certificate]) -> bool {
     }
     let policies = &leaf.extensions.policies;
     let is_required = optional <= 1 || policies.optional_for == Some(0);
-    !is_required || !continued(&expected, policies, any_policy > 0).is_empty()
+    !is_required || !valid_policies(&expected, policies, any_policy > 0).is_empty()
 }
 
 /// Returns the expected policies that remain valid after a certificate.
-fn continued<'a>(
+fn valid_policies<'a>(
     expected: &BTreeSet<&'a [u8]>,
     policies: &'a Policies,
     allows_any_policy: bool,

@@ -54,9 +54,10 @@ impl NameConstraints {
     /// in a permitted subtree if there are any for its type.
     pub(crate) fn allows(&self, name: &AlternativeName) -> bool {
         let Some(domain) = comparable_domain(name) else { return false };
-        let mut permitted = self.permitted.iter().filter_map(|it| it.holds(name, domain, false));
+        let mut permitted = self.permitted.iter().filter_map(|it| it.contains(name, domain, false));
         let is_permitted = permitted.next().is_none_or(|first| first || permitted.any(|it| it));
-        is_permitted && !self.excluded.iter().any(|it| it.holds(name, domain, true) == Some(true))
+        is_permitted
+            && !self.excluded.iter().any(|it| it.contains(name, domain, true) == Some(true))
     }
 }
 
@@ -124,7 +125,7 @@ fn split_mailbox(address: &str) -> Option<(&str, &str)> {
 impl Subtree {
     /// Returns whether the subtree contains a name, or `None` if the name has another type. With
     /// `partly`, a wildcard counts as contained if any host that it matches is contained.
-    fn holds(&self, name: &AlternativeName, domain: &str, partly: bool) -> Option<bool> {
+    fn contains(&self, name: &AlternativeName, domain: &str, partly: bool) -> Option<bool> {
         Some(match (self, name) {
             (Subtree::Email(mailbox), AlternativeName::Email(address)) if mailbox.contains('@') => {
                 let ((local, host), given) = (mailbox.split_once('@')?, address.split_once('@')?);

@@ -22,7 +22,7 @@ fn may_be_stricter(case: &Value, topics: &[&str]) -> bool {
 }
 
 fn generate() -> Vec<Value> {
-    let setting = |name, usual: &str| std::env::var(name).unwrap_or_else(|_| usual.to_owned());
+    let setting = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let output = Command::new("go")
         .args(["-C", "tests/chains", "run", "."])
         .args([setting("CHAINS_SEED", "1"), setting("CHAINS_COUNT", "3000")])
@@ -58,7 +58,7 @@ fn verify(case: &Value) -> Result<(), rustls::Error> {
         host => {
             let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
             let host = ServerName::try_from(host).expect("a host");
-            let trust = ServerTrust::of_cas(provider, cas);
+            let trust = ServerTrust::from_cas(provider, cas);
             trust.verify_server_cert(leaf, intermediates, &host, &[], now).map(drop)
         }
     }

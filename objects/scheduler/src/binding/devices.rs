@@ -32,10 +32,10 @@ pub(super) async fn reserve(writer: &SchedulerWriter, placement: &Placement) -> 
             let patch = json!({ "metadata": { "finalizers": [claims::FINALIZER] } });
             claim = writer.edit(writer.api(pod), &*claim, &|_| Ok(Some(patch.clone()))).await?;
         }
-        let make = |live: &ResourceClaim| {
-            reservation(&claim, live, allocation.as_ref(), pod, writer.context.clock.now())
+        let build_patch = |live: &ResourceClaim| {
+            reservation_patch(&claim, live, allocation.as_ref(), pod, writer.context.clock.now())
         };
-        written.push(writer.edit(writer.api(pod), &*claim, &make).await?);
+        written.push(writer.edit(writer.api(pod), &*claim, &build_patch).await?);
     }
     if written.iter().any(|claim| {
         claims::devices_are_ready(claim, timeout, writer.context.clock.now()) == Ok(false)
@@ -70,9 +70,9 @@ async fn create(
     claim: &ResourceClaim,
 ) -> Result<ResourceClaim, String> {
     let pod = &*placement.pod;
-    let place = writer.calls.acquire().await;
+    let permit = writer.calls.acquire().await;
     let created = writer.api(pod).create(&PostParams::default(), claim).await;
-    drop(place);
+    drop(permit);
     let created = created.map_err(|error| message_of(&error))?;
     let patch = json!({ "status": { "extendedResourceClaimStatus": {
         "resourceClaimName": claim.metadata.name,
@@ -82,7 +82,7 @@ async fn create(
     Ok(created)
 }
 
-fn reservation(
+fn reservation_patch(
     before: &ResourceClaim,
     claim: &ResourceClaim,
     new: Option<&AllocationResult>,
@@ -94,7 +94,7 @@ fn reservation(
     match (new, claims::allocation(claim)) {
         _ if is_being_deleted(&claim.metadata) => return changed("deleted"),
         (Some(_), Some(_)) => return changed("allocated elsewhere"),
-        (None, now) if now != claims::allocation(before) => {
+        (None, current) if current != claims::allocation(before) => {
             return changed("deallocated elsewhere");
         }
         (None, _) => {}
@@ -117,7 +117,7 @@ pub(super) async fn unreserve(writer: &SchedulerWriter, placement: &Placement) {
     if placement.abort.is_cancelled() {
         return;
     }
-    let _place = writer.calls.acquire().await;
+    let _permit = writer.calls.acquire().await;
     let api = writer.api::<ResourceClaim>(&placement.pod);
     let entry = json!({ "$patch": "delete", "uid": placement.pod.uid });
     let patch = Patch::Strategic(json!({ "status": { "reservedFor": [entry] } }));
@@ -135,14 +135,14 @@ pub(crate) async fn free_claim(
     pod: &PodInfo,
     claim: &ResourceClaim,
 ) -> Result<(), String> {
-    let make = |claim: &ResourceClaim| {
+    let build_patch = |claim: &ResourceClaim| {
         let is_unused = claims::consumers(claim).iter().all(|consumer| consumer.uid == pod.uid);
         let status = json!({ "allocation": null, "reservedFor": null, "devices": null });
         Ok(is_unused.then(|| json!({ "status": status })))
     };
-    writer.edit(writer.api(pod), claim, &make).await?;
+    writer.edit(writer.api(pod), claim, &build_patch).await?;
     if claim.annotations().contains_key(extended::ANNOTATION) {
-        let _place = writer.calls.acquire().await;
+        let _permit = writer.calls.acquire().await;
         let api = writer.api::<ResourceClaim>(pod);
         let deleted = api.delete(&claim.name_any(), &DeleteParams::default()).await;
         ignore_not_found(deleted).map_err(|error| message_of(&error))?;

@@ -25,10 +25,10 @@ impl Placement {
         if self.is_slow() {
             Box::pin(self.prepare(writer)).await?;
         }
-        let place = writer.calls.acquire().await;
+        let permit = writer.calls.acquire().await;
         // The future is boxed, so that the many tasks that wait for a permit stay small.
         Box::pin(self.bind(writer)).await?;
-        drop(place);
+        drop(permit);
         let note = format!("Successfully assigned {} to {}", self.pod.key, self.node);
         writer.events.record(PodEvent::new(&self.pod, "Scheduled", "Binding", note));
         Ok(())

@@ -19,7 +19,7 @@ pub(super) async fn bind(writer: &SchedulerWriter, placement: &Placement) -> Res
     for VolumeChoice { claim, volume, .. } in &placement.volumes {
         versions.push(if let Some(volume) = volume {
             let api = Api::all(writer.context.client.clone());
-            version(&*writer.edit(api, &**volume, &|volume| set_aside(volume, claim)).await?)
+            version(&*writer.edit(api, &**volume, &|volume| prebind_patch(volume, claim)).await?)
         } else {
             let api = writer.api(&placement.pod);
             version(&*writer.edit(api, &**claim, &|claim| select_node(claim, node)).await?)
@@ -34,7 +34,7 @@ pub(super) async fn bind(writer: &SchedulerWriter, placement: &Placement) -> Res
     placement.unless_aborted(wait).await.map_err(|error| format!("binding volumes: {error}"))
 }
 
-fn set_aside(
+fn prebind_patch(
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,
 ) -> Result<Option<Value>, String> {

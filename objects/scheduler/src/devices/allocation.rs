@@ -18,7 +18,8 @@ pub(super) fn describe(
 ) -> AllocationResult {
     let results = Some(picks.iter().map(|pick| result(pick)).collect());
     let config = Some(configuration(claim, picks)).filter(|config| !config.is_empty());
-    let term = Some(reach(picks, node)).filter(|term| *term != NodeSelectorTerm::default());
+    let term =
+        Some(node_selector_term(picks, node)).filter(|term| *term != NodeSelectorTerm::default());
     AllocationResult {
         allocation_timestamp: None,
         devices: Some(DeviceAllocationResult { config, results }),
@@ -77,7 +78,7 @@ fn configuration(
 
 /// Builds the selector term for the nodes that can access all picked devices. It is empty if every
 /// node can.
-fn reach(picks: &[&DeviceCandidate<'_>], node: &Node) -> NodeSelectorTerm {
+fn node_selector_term(picks: &[&DeviceCandidate<'_>], node: &Node) -> NodeSelectorTerm {
     let mut term = NodeSelectorTerm::default();
     for DeviceCandidate { device, .. } in picks {
         if device.node_name().is_some() || device.spec().binds_to_node == Some(true) {

@@ -14,7 +14,7 @@ use k8s_openapi::api::resource::v1::AllocationResult;
 use kube::ResourceExt;
 
 use super::allocation::describe;
-use super::capacity::{CapacityShare, has_room, share_of};
+use super::capacity::{CapacityShare, has_capacity, share_of};
 use super::inventory::DeviceInventory;
 use super::pool::{DevicePool, PoolDevice};
 use super::requests::{ClaimRequests, RequestAlternative};
@@ -96,7 +96,7 @@ pub(crate) fn allocate(
         |offer: &DeviceOffer<'_>| offer.candidates.len() < offer.count && offer.error.is_none();
     let mut picks = Vec::new();
     if requests.iter().any(|offers| offers.iter().all(is_hopeless))
-        || !search.serve(&requests, &mut picks)?
+        || !search.satisfy(&requests, &mut picks)?
     {
         return Err(AllocationError::NoDevices(
             if search.pools.iter().any(|pool| pool.is_invalid) {
@@ -106,7 +106,7 @@ pub(crate) fn allocate(
             },
         ));
     }
-    Ok(claims.iter().map(|claim| describe(claim, &of_claim(&picks, claim), node)).collect())
+    Ok(claims.iter().map(|claim| describe(claim, &picks_for_claim(&picks, claim), node)).collect())
 }
 
 impl<'a> DeviceSearch<'a> {
@@ -154,7 +154,7 @@ impl<'a> DeviceSearch<'a> {
     }
 
     /// Tries to satisfy the requests in order. If it returns `false`, `picks` is unchanged.
-    fn serve(
+    fn satisfy(
         &self,
         requests: &'a [Vec<DeviceOffer<'a>>],
         picks: &mut DevicePicks<'a>,
@@ -179,7 +179,7 @@ impl<'a> DeviceSearch<'a> {
         picks: &mut DevicePicks<'a>,
     ) -> Result<bool, String> {
         if count == 0 {
-            return self.serve(later, picks);
+            return self.satisfy(later, picks);
         }
         if picks.len() == POD_DEVICES_MAX {
             return Err(format!("a pod can get at most {POD_DEVICES_MAX} devices"));
@@ -188,7 +188,7 @@ impl<'a> DeviceSearch<'a> {
             && let Some(candidate) = candidates.split_off_first()
         {
             self.check_time()?;
-            let siblings = of_claim(picks, candidate.claim);
+            let siblings = picks_for_claim(picks, candidate.claim);
             if siblings.len() + count <= CLAIM_DEVICES_MAX
                 && meets_constraints(candidate, &siblings)
                 && self.is_free(candidate, picks)
@@ -233,7 +233,7 @@ impl<'a> DeviceSearch<'a> {
             let shares = stored.chain(same.map(|pick| &pick.share)).chain([&candidate.share]);
             return device.is_shareable()
                 && self.inventory.uses(device).all(|it| it.share_id.is_some())
-                && has_room(device.spec(), &shares.collect::<Vec<_>>());
+                && has_capacity(device.spec(), &shares.collect::<Vec<_>>());
         }
         device.consumes.iter().all(|(name, amount)| {
             let used =
@@ -253,7 +253,7 @@ impl<'a> DeviceSearch<'a> {
     }
 }
 
-fn of_claim<'a>(picks: &DevicePicks<'a>, claim: &ClaimRequests) -> DevicePicks<'a> {
+fn picks_for_claim<'a>(picks: &DevicePicks<'a>, claim: &ClaimRequests) -> DevicePicks<'a> {
     picks.iter().copied().filter(|pick| ptr::eq(pick.claim, claim)).collect()
 }
 

@@ -32,7 +32,7 @@ pub(super) fn share_of(device: &Device, request: &ExactDeviceRequest) -> Option<
 }
 
 /// Returns whether the device has enough capacity for all of these shares.
-pub(super) fn has_room(device: &Device, shares: &[&CapacityShare]) -> bool {
+pub(super) fn has_capacity(device: &Device, shares: &[&CapacityShare]) -> bool {
     device.capacity.iter().flatten().all(|(name, capacity)| {
         let amounts = shares.iter().filter_map(|share| share.get(name));
         amounts.map(thousandths).sum::<i128>() <= thousandths(&capacity.value)

@@ -116,7 +116,7 @@ impl PoolDevice {
     }
 
     pub(super) fn cel_value(&self) -> Value<'static> {
-        let make = || {
+        let build = || {
             let attributes = self.spec().attributes.iter().flatten().filter_map(|(name, it)| {
                 let text = it.string.as_deref().map(Value::text);
                 let plain = it.bool.map(Value::Bool).or(it.int.map(Value::Int)).or(text);
@@ -132,6 +132,6 @@ impl PoolDevice {
                 capacity.collect(),
             )
         };
-        self.cel_value.get_or_init(make).clone()
+        self.cel_value.get_or_init(build).clone()
     }
 }

@@ -74,7 +74,8 @@ impl RequestAlternative {
         ] {
             for (at, selector) in list.into_iter().flatten().enumerate() {
                 let text = selector.cel.as_ref().map_or("", |cel| &cel.expression);
-                let program = Program::compile(text, &ENVIRONMENT).map_err(|why| why.to_string());
+                let program =
+                    Program::compile(text, &ENVIRONMENT).map_err(|cause| cause.to_string());
                 selectors.push((format!("{source}: selector #{at}"), program));
             }
         }
@@ -101,10 +102,11 @@ impl RequestAlternative {
 
     pub(super) fn selects(&self, device: &PoolDevice) -> Result<bool, String> {
         for (source, program) in &self.selectors {
-            let program =
-                program.as_ref().map_err(|why| format!("{source}: CEL compile error: {why}"))?;
+            let program = program
+                .as_ref()
+                .map_err(|cause| format!("{source}: CEL compile error: {cause}"))?;
             let bindings = Bindings::new().value("device", device.cel_value());
-            let why = match program.evaluate(&bindings, limits::CALL_COST_MAX).outcome {
+            let cause = match program.evaluate(&bindings, limits::CALL_COST_MAX).outcome {
                 Ok(value) => match value.as_bool() {
                     Some(true) => continue,
                     Some(false) => return Ok(false),
@@ -112,9 +114,9 @@ impl RequestAlternative {
                 },
                 Err(failure) => failure.to_string(),
             };
-            let hint = if why.contains("no such key:") { MISSING_KEY_HINT } else { "" };
+            let hint = if cause.contains("no such key:") { MISSING_KEY_HINT } else { "" };
             return Err(format!(
-                "{source} on device {}: CEL runtime error: {why}{hint}",
+                "{source} on device {}: CEL runtime error: {cause}{hint}",
                 device.id
             ));
         }

@@ -32,7 +32,11 @@ fn pool(slices: &[&str]) -> DeviceInventory {
 }
 
 /// Allocates a claim, and returns the names of its devices or the error.
-fn take_within(inventory: &mut DeviceInventory, devices: &str, timeout: Duration) -> String {
+fn allocate_claim_within(
+    inventory: &mut DeviceInventory,
+    devices: &str,
+    timeout: Duration,
+) -> String {
     let name = format!("c{}", rand::random::<u64>());
     let claim = ClaimRequests::new(object(&name, &format!("devices: {{{devices}}}")), inventory);
     let node: Arc<k8s_openapi::api::core::v1::Node> = object("here", "");
@@ -46,8 +50,8 @@ fn take_within(inventory: &mut DeviceInventory, devices: &str, timeout: Duration
     }
 }
 
-fn take(inventory: &mut DeviceInventory, devices: &str) -> String {
-    take_within(inventory, devices, Duration::ZERO)
+fn allocate_claim(inventory: &mut DeviceInventory, devices: &str) -> String {
+    allocate_claim_within(inventory, devices, Duration::ZERO)
 }
 
 fn request(more: &str) -> String {
@@ -55,13 +59,13 @@ fn request(more: &str) -> String {
 }
 
 #[test]
-fn a_device_goes_to_one_claim_and_to_any_admin() {
+fn device_is_allocated_to_one_claim_but_stays_available_for_admin_access() {
     let it = &mut pool(&["devices: [{name: a}, {name: b}]"]);
-    assert_eq!(take(it, ONE), "a");
-    assert!(take(it, &request("allocationMode: All")).contains("cannot allocate"));
-    assert_eq!(take(it, &request("allocationMode: All, adminAccess: true")), "ab");
-    assert_eq!(take(it, ONE), "b");
-    assert!(take(it, ONE).contains("cannot allocate"));
+    assert_eq!(allocate_claim(it, ONE), "a");
+    assert!(allocate_claim(it, &request("allocationMode: All")).contains("cannot allocate"));
+    assert_eq!(allocate_claim(it, &request("allocationMode: All, adminAccess: true")), "ab");
+    assert_eq!(allocate_claim(it, ONE), "b");
+    assert!(allocate_claim(it, ONE).contains("cannot allocate"));
 }
 
 #[test]
@@ -78,17 +82,17 @@ fn selectors_see_attributes_versions_and_quantities() {
         ("device.colour", "CEL compile error"),
     ] {
         let selectors = format!("selectors: [{{cel: {{expression: {expression:?}}}}}]");
-        let found = take(&mut pool(&[devices]), &request(&selectors));
+        let found = allocate_claim(&mut pool(&[devices]), &request(&selectors));
         assert!(found == wanted || (wanted.len() > 1 && found.contains(wanted)), "{found}");
     }
 }
 
 #[test]
-fn the_search_goes_back_to_meet_a_constraint() {
+fn search_backtracks_to_satisfy_a_constraint() {
     let it = &mut pool(&["devices: [{name: a, attributes: {bus: {int: 1}}}, \
         {name: b, attributes: {bus: {int: 2}}}, {name: c, attributes: {bus: {int: 2}}}]"]);
     let pair = request("count: 2") + ", constraints: [{matchAttribute: gpu.test/bus}]";
-    assert_eq!(take(it, &pair), "bc");
+    assert_eq!(allocate_claim(it, &pair), "bc");
 }
 
 #[test]
@@ -99,18 +103,18 @@ fn partitions_share_the_counters_of_their_pool() {
     };
     let devices = format!("devices: [{}, {}, {}]", part("a", 1), part("b", 2), part("c", 1));
     let it = &mut pool(&[&devices, "sharedCounters: [{name: s, counters: {m: {value: 2Gi}}}]"]);
-    assert_eq!([take(it, ONE), take(it, ONE)], ["a", "c"]);
-    assert!(take(it, ONE).contains("cannot allocate"));
-    assert!(take(&mut pool(&[&devices]), ONE).contains("invalid resource pools"));
+    assert_eq!([allocate_claim(it, ONE), allocate_claim(it, ONE)], ["a", "c"]);
+    assert!(allocate_claim(it, ONE).contains("cannot allocate"));
+    assert!(allocate_claim(&mut pool(&[&devices]), ONE).contains("invalid resource pools"));
 }
 
 #[test]
-fn shares_are_rounded_up_and_end_with_the_capacity() {
+fn capacity_requests_are_rounded_up_and_fail_once_capacity_is_exhausted() {
     let it = &mut pool(&["devices: [{name: a, allowMultipleAllocations: true, capacity: \
         {m: {value: 9Gi, requestPolicy: {default: 2Gi, validRange: {min: 2Gi, step: 2Gi}}}}}]"]);
     let three = request("capacity: {requests: {m: 3Gi}}");
-    assert_eq!([take(it, &three), take(it, &three)], ["a", "a"]);
-    assert!(take(it, &three).contains("cannot allocate"));
+    assert_eq!([allocate_claim(it, &three), allocate_claim(it, &three)], ["a", "a"]);
+    assert!(allocate_claim(it, &three).contains("cannot allocate"));
 }
 
 #[test]
@@ -119,11 +123,11 @@ fn a_search_with_too_many_combinations_times_out() {
     let it =
         &mut pool(&[&format!("devices: [{}]", Vec::from_iter((0..120).map(device)).join(","))]);
     let claim = request("count: 31") + ", constraints: [{distinctAttribute: gpu.test/bus}]";
-    assert!(take_within(it, &claim, Duration::from_millis(20)).contains("timed out"));
+    assert!(allocate_claim_within(it, &claim, Duration::from_millis(20)).contains("timed out"));
 }
 
 #[test]
-fn the_claims_of_a_pod_are_found_without_a_scan_for_each_entry() {
+fn resolving_the_claims_of_a_pod_takes_linear_time() {
     // The pod has so many entries that scanning the statuses for each one would take minutes.
     const COUNT: usize = 200_000;
     let entry = |at| PodResourceClaim { name: format!("e{at:06}"), ..PodResourceClaim::default() };

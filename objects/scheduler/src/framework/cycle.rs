@@ -86,7 +86,7 @@ impl<'a> Cycle<'a> {
         for plugin in &self.profile.filters {
             match plugin.filter.map_or(Ok(None), |prepare| prepare(self)) {
                 Ok(filter) => chain.filters.extend(filter.map(|filter| (*plugin, filter))),
-                Err(why) => return Err(self.early_failure(plugin, &why, &chain).await),
+                Err(rejection) => return Err(self.early_failure(plugin, &rejection, &chain).await),
             }
         }
         if let Some(node) = self.snapshot.nomination(&self.pod.uid)
@@ -95,19 +95,24 @@ impl<'a> Cycle<'a> {
             return Ok(node);
         }
         let names = node_affinity::named_nodes(self.pod);
-        let (nodes, otherwise) = match names.filter(|_| self.profile.filters_by("NodeAffinity")) {
-            Some(names) => (
-                names.iter().filter_map(|name| self.snapshot.node(name)).collect(),
-                "node(s) didn't satisfy plugin(s) [NodeAffinity]",
-            ),
-            None => (self.snapshot.nodes_from(*start).collect(), ""),
-        };
+        let (nodes, default_reason) =
+            match names.filter(|_| self.profile.filters_by("NodeAffinity")) {
+                Some(names) => (
+                    names.iter().filter_map(|name| self.snapshot.node(name)).collect(),
+                    "node(s) didn't satisfy plugin(s) [NodeAffinity]",
+                ),
+                None => (self.snapshot.nodes_from(*start).collect(), ""),
+            };
         let search = self.search(&chain, nodes).await?;
         *start = (*start + search.feasible.len() + search.rejections.len()) % total;
-        if let Some(best) = self.best(&search.feasible).await {
+        if let Some(best) = self.best_node(&search.feasible).await {
             return Ok(best);
         }
-        let message = summary(total, search.rejections.iter().map(|(_, why)| why), otherwise);
+        let message = summary(
+            total,
+            search.rejections.iter().map(|(_, rejection)| rejection),
+            default_reason,
+        );
         Err(self.failure(message, &chain, search).await)
     }
 
@@ -125,12 +130,16 @@ impl<'a> Cycle<'a> {
         for node in nodes {
             match chain.check(node, &[]) {
                 Ok(()) => search.feasible.push(node),
-                Err((plugin, why)) if why.kind == RejectionKind::Error => {
-                    return Err(format!("running {:?} filter plugin: {}", plugin.name, why.text()));
+                Err((plugin, rejection)) if rejection.kind == RejectionKind::Error => {
+                    return Err(format!(
+                        "running {:?} filter plugin: {}",
+                        plugin.name,
+                        rejection.text()
+                    ));
                 }
-                Err((plugin, why)) => {
+                Err((plugin, rejection)) => {
                     search.triggers.extend(plugin.triggers);
-                    search.rejections.push((node, why));
+                    search.rejections.push((node, rejection));
                 }
             }
             if search.feasible.len() == enough {
@@ -144,7 +153,7 @@ impl<'a> Cycle<'a> {
     }
 
     /// Returns the node with the highest score. Ties go to the node with the fewest pods.
-    async fn best(&self, nodes: &[&'a NodeInfo]) -> Option<&'a NodeInfo> {
+    async fn best_node(&self, nodes: &[&'a NodeInfo]) -> Option<&'a NodeInfo> {
         if nodes.len() <= 1 {
             return nodes.first().copied();
         }
@@ -170,11 +179,11 @@ impl<'a> Cycle<'a> {
     async fn early_failure(
         &self,
         plugin: &SchedulerPlugin,
-        why: &Rejection,
+        rejection: &Rejection,
         chain: &FilterChain<'_>,
     ) -> SchedulingFailure {
         let total = self.snapshot.node_count();
-        let message = format!("0/{total} nodes are available: {}.", why.text());
+        let message = format!("0/{total} nodes are available: {}.", rejection.text());
         let mut search = NodeSearch::default();
         search.triggers.extend(plugin.triggers);
         let mut failure = self.failure(message.clone(), chain, search).await;
@@ -226,7 +235,9 @@ impl FilterChain<'_> {
         let run = |added: &[&Arc<PodInfo>]| {
             let view = NodeView { node, added, removed };
             let mut filters = self.filters.iter();
-            filters.try_for_each(|(plugin, filter)| filter(&view).map_err(|why| (*plugin, why)))
+            filters.try_for_each(|(plugin, filter)| {
+                filter(&view).map_err(|rejection| (*plugin, rejection))
+            })
         };
         if !node.nominees.is_empty() {
             let others = node.nominees.iter().filter(|other| other.uid != self.pod.uid);

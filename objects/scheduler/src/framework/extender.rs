@@ -104,21 +104,21 @@ impl Extender {
         if self.filter_verb.is_empty() || search.feasible.is_empty() {
             return Ok(());
         }
-        let answer = match self.call(&self.filter_verb, self.question(pod, &search.feasible)).await
-        {
-            Ok(answer) => answer,
-            Err(error) => return self.fail_unless_ignorable(error),
-        };
-        let passed: HashSet<_> = match field(&answer, "NodeNames").as_array() {
+        let response =
+            match self.call(&self.filter_verb, self.build_args(pod, &search.feasible)).await {
+                Ok(response) => response,
+                Err(error) => return self.fail_unless_ignorable(error),
+            };
+        let passed: HashSet<_> = match field(&response, "NodeNames").as_array() {
             Some(names) if self.node_cache_capable => {
                 names.iter().filter_map(Value::as_str).collect()
             }
-            _ => items(field(field(&answer, "Nodes"), "items"))
+            _ => items(field(field(&response, "Nodes"), "items"))
                 .filter_map(|node| node["metadata"]["name"].as_str())
                 .collect(),
         };
         for node in search.feasible.extract_if(.., |node| !passed.contains(node.name.as_str())) {
-            let reason = |list| field(&answer, list)[&node.name].as_str().map(str::to_owned);
+            let reason = |list| field(&response, list)[&node.name].as_str().map(str::to_owned);
             let rejection = match (reason("FailedAndUnresolvableNodes"), reason("FailedNodes")) {
                 (None, Some(reason)) => Rejection::occupied(reason),
                 (reason, _) => Rejection::unsuitable(reason.unwrap_or_default()),
@@ -127,7 +127,7 @@ impl Extender {
             // The scheduler cannot know which change the extender waits for, so any change requeues
             // the pod.
             search.triggers.extend([
-                Trigger::Room,
+                Trigger::Capacity,
                 Trigger::Topology,
                 Trigger::Storage,
                 Trigger::Devices,
@@ -142,10 +142,11 @@ impl Extender {
         if self.prioritize_verb.is_empty() {
             return None;
         }
-        let answer = self.call(&self.prioritize_verb, self.question(pod, nodes)).await;
-        let answer =
-            answer.inspect_err(|error| tracing::warn!(error, "no scores from an extender")).ok()?;
-        let scores: HashMap<_, _> = items(&answer)
+        let response = self.call(&self.prioritize_verb, self.build_args(pod, nodes)).await;
+        let response = response
+            .inspect_err(|error| tracing::warn!(error, "no scores from an extender"))
+            .ok()?;
+        let scores: HashMap<_, _> = items(&response)
             .filter_map(|it| field(it, "Host").as_str().zip(field(it, "Score").as_i64()))
             .collect();
         Some(
@@ -173,13 +174,13 @@ impl Extender {
         }
         let name =
             if self.node_cache_capable { "NodeNameToMetaVictims" } else { "NodeNameToVictims" };
-        let question = json!({ "Pod": *cycle.pod.object, name: by_node });
-        let answer = match self.call(&self.preempt_verb, question).await {
-            Ok(answer) => answer,
+        let args = json!({ "Pod": *cycle.pod.object, name: by_node });
+        let response = match self.call(&self.preempt_verb, args).await {
+            Ok(response) => response,
             Err(error) => return self.fail_unless_ignorable(error),
         };
         candidates.retain_mut(|candidate| {
-            let entry = &field(&answer, "NodeNameToMetaVictims")[&candidate.node];
+            let entry = &field(&response, "NodeNameToMetaVictims")[&candidate.node];
             let victims = items(field(entry, "Pods")).map(|victim| {
                 let pods = &cycle.snapshot.node(&candidate.node)?.pods;
                 pods.iter().find(|pod| *field(victim, "UID") == pod.uid).cloned()
@@ -192,13 +193,13 @@ impl Extender {
     }
 
     pub(crate) async fn bind(&self, pod: &PodInfo, node: &str) -> Result<(), String> {
-        let question = json!({
+        let args = json!({
             "PodName": pod.key.name,
             "PodNamespace": pod.key.namespace,
             "PodUID": pod.uid,
             "Node": node,
         });
-        self.call(&self.bind_verb, question).await.map(drop)
+        self.call(&self.bind_verb, args).await.map(drop)
     }
 
     pub(crate) fn fail_unless_ignorable(&self, error: String) -> Result<(), String> {
@@ -207,25 +208,24 @@ impl Extender {
         Ok(())
     }
 
-    fn question(&self, pod: &PodInfo, nodes: &[&NodeInfo]) -> Value {
-        let mut question = json!({ "Pod": *pod.object, "Nodes": null, "NodeNames": null });
+    fn build_args(&self, pod: &PodInfo, nodes: &[&NodeInfo]) -> Value {
+        let mut args = json!({ "Pod": *pod.object, "Nodes": null, "NodeNames": null });
         if self.node_cache_capable {
-            question["NodeNames"] = nodes.iter().map(|node| node.name.as_str()).collect();
+            args["NodeNames"] = nodes.iter().map(|node| node.name.as_str()).collect();
         } else {
             let nodes: Vec<_> = nodes.iter().map(|node| &*node.object).collect();
-            question["Nodes"] = json!({ "metadata": {}, "items": nodes });
+            args["Nodes"] = json!({ "metadata": {}, "items": nodes });
         }
-        question
+        args
     }
 
-    async fn call(&self, verb: &str, question: Value) -> Result<Value, String> {
+    async fn call(&self, verb: &str, args: Value) -> Result<Value, String> {
         let url = format!("{}/{verb}", self.url_prefix.trim_end_matches('/'));
         let exchange = async {
             let client = self.client.get_or_try_init(|| self.connect()).await?;
             let request =
                 Request::post(format!("/{verb}")).header("content-type", "application/json");
-            let response =
-                client.send(request.body(serde_json::to_vec(&question)?.into())?).await?;
+            let response = client.send(request.body(serde_json::to_vec(&args)?.into())?).await?;
             Ok::<_, tower::BoxError>((
                 response.status(),
                 response.into_body().collect_bytes().await?,
@@ -241,10 +241,10 @@ impl Extender {
             let code = status.as_u16();
             return Err(format!("failed {verb} with extender at URL {url}, code {code}"));
         }
-        let answer = serde_json::from_slice(&body).map_err(|why| format!("Post {url:?}: {why}"))?;
-        let error = field(&answer, "Error").as_str().unwrap_or_default();
+        let result = serde_json::from_slice(&body).map_err(|why| format!("Post {url:?}: {why}"))?;
+        let error = field(&result, "Error").as_str().unwrap_or_default();
         require(error.is_empty(), error)?;
-        Ok(answer)
+        Ok(result)
     }
 
     async fn connect(&self) -> Result<Client, controller_runtime::connect::ConnectError> {

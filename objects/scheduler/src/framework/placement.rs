@@ -34,10 +34,10 @@ impl Placement {
     ) -> Result<Self, Rejection> {
         let (mut volumes, mut devices) = (Vec::new(), DevicePlan::default());
         if profile.filters_by("VolumeBinding") {
-            volumes = VolumeNeeds::of(cycle)?.choose(node)?;
+            volumes = VolumeNeeds::from_cycle(cycle)?.choose(node)?;
         }
         if profile.filters_by("DynamicResources") {
-            devices = DeviceNeeds::of(cycle)?.choose(cycle, node)?;
+            devices = DeviceNeeds::from_cycle(cycle)?.choose(cycle, node)?;
         }
         let abort = CancellationToken::new();
         Ok(Self { pod, node: node.name.clone(), volumes, devices, abort, profile })

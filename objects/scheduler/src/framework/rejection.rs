@@ -41,13 +41,13 @@ impl Rejection {
 }
 
 /// Returns a message of the form `0/3 nodes are available: 1 …, 2 ….` Nodes without a rejection are
-/// counted under the reason `otherwise`.
+/// counted under the reason `default_reason`.
 pub(crate) fn summary<'a>(
     nodes: usize,
     rejections: impl ExactSizeIterator<Item = &'a Rejection>,
-    otherwise: &'a str,
+    default_reason: &'a str,
 ) -> String {
-    let mut counts = BTreeMap::from([(otherwise, nodes.saturating_sub(rejections.len()))]);
+    let mut counts = BTreeMap::from([(default_reason, nodes.saturating_sub(rejections.len()))]);
     for reason in rejections.flat_map(|rejection| &rejection.reasons) {
         *counts.entry(reason).or_default() += 1;
     }

@@ -112,9 +112,9 @@ impl Snapshot {
     /// Nominates a pod for a node, or clears its nomination. Returns whether this frees capacity on
     /// a previously nominated node.
     pub(crate) fn nominate(&mut self, pod: &Arc<PodInfo>, node: Option<&str>) -> bool {
-        let mut frees_room = false;
+        let mut frees_capacity = false;
         if let Some(slot) = self.slot_by_nominee.remove(&pod.uid) {
-            frees_room = node != Some(&self.slots[slot].name);
+            frees_capacity = node != Some(&self.slots[slot].name);
             self.slots[slot].nominees.retain(|other| other.uid != pod.uid);
             self.free_if_unused(slot);
         }
@@ -123,7 +123,7 @@ impl Snapshot {
             self.slot_by_nominee.insert(pod.uid.clone(), slot);
             self.slots[slot].nominees.push(pod.clone());
         }
-        frees_room
+        frees_capacity
     }
 
     fn count(&mut self, pod: &PodInfo, slot: usize, step: i64) {

@@ -88,14 +88,15 @@ pub(super) fn requests(pod: &Pod, spec: &PodSpec, for_scores: bool) -> Resources
             amounts
         }));
     }
-    if let Some(of_pod) = requests_in(&spec.resources) {
+    if let Some(pod_level) = requests_in(&spec.resources) {
         let status = pod.status.as_ref().filter(|status| status.resources.is_some());
-        let mut largest = Resources::parse((!is_infeasible || status.is_none()).then_some(of_pod));
+        let mut largest =
+            Resources::parse((!is_infeasible || status.is_none()).then_some(pod_level));
         if let Some(status) = status {
             largest.raise_to(&Resources::parse(status.allocated_resources.as_ref()));
             largest.raise_to(&Resources::parse(requests_in(&status.resources)));
         }
-        for name in of_pod.keys() {
+        for name in pod_level.keys() {
             *total.entry(name) = largest.get(name);
         }
     }

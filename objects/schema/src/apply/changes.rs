@@ -42,14 +42,14 @@ impl Changes {
         }
     }
 
-    fn put(&mut self, name: String, fate: FieldMembership, inner: Changes) {
+    fn put(&mut self, name: String, membership: FieldMembership, inner: Changes) {
         for (set, inner, own) in [
             (&mut self.removed, inner.removed, FieldMembership::Removed),
             (&mut self.modified, inner.modified, FieldMembership::Modified),
             (&mut self.added, inner.added, FieldMembership::Added),
         ] {
-            if fate == own || !inner.is_empty() {
-                set.put(name.clone(), fate == own, inner);
+            if membership == own || !inner.is_empty() {
+                set.put(name.clone(), membership == own, inner);
             }
         }
     }
@@ -87,18 +87,18 @@ fn compare(
             Ok((FieldMembership::Modified, Changes::default()))
         }
         (LayoutForm::Members, LayoutForm::Members) => {
-            Ok((FieldMembership::Same, members(layout, old, new)?))
+            Ok((FieldMembership::Same, compare_members(layout, old, new)?))
         }
         // Where no type is known, null counts as an object without members.
         (LayoutForm::Members, _) | (_, LayoutForm::Members) if old.is_null() || new.is_null() => {
-            Ok((FieldMembership::Same, members(layout, old, new)?))
+            Ok((FieldMembership::Same, compare_members(layout, old, new)?))
         }
         (before, after) if before == after => {
-            Ok((FieldMembership::Same, items(layout, after, old, new)?))
+            Ok((FieldMembership::Same, compare_items(layout, after, old, new)?))
         }
         // The value has changed its type, so all nested fields are replaced.
         _ => {
-            let (removed, added) = (all_inside(layout, old)?, all_inside(layout, new)?);
+            let (removed, added) = (nested_fields(layout, old)?, nested_fields(layout, new)?);
             Ok((FieldMembership::Modified, Changes { removed, added, ..Changes::default() }))
         }
     }
@@ -113,7 +113,11 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-fn members(layout: Layout<'_>, old: &Value, new: &Value) -> Result<Changes, UnnamedElement> {
+fn compare_members(
+    layout: Layout<'_>,
+    old: &Value,
+    new: &Value,
+) -> Result<Changes, UnnamedElement> {
     let none = Map::new();
     let (old, new) = (old.as_object().unwrap_or(&none), new.as_object().unwrap_or(&none));
     let mut found = Changes::default();
@@ -122,15 +126,15 @@ fn members(layout: Layout<'_>, old: &Value, new: &Value) -> Result<Changes, Unna
         match old.get(name) {
             Some(before) if before == value => {}
             Some(before) => {
-                let (fate, inner) = compare(inside, before, value)?;
-                found.put(element::member(name), fate, inner);
+                let (membership, inner) = compare(inside, before, value)?;
+                found.put(element::member(name), membership, inner);
             }
-            None => found.put_added(element::member(name), all_inside(inside, value)?),
+            None => found.put_added(element::member(name), nested_fields(inside, value)?),
         }
     }
     for (name, value) in old.iter().filter(|(name, _)| !new.contains_key(*name)) {
         let Some((inside, _)) = layout.member(name) else { continue };
-        found.put_removed(element::member(name), all_inside(inside, value)?);
+        found.put_removed(element::member(name), nested_fields(inside, value)?);
     }
     Ok(found)
 }
@@ -146,17 +150,18 @@ pub(super) fn by_name<'v>(
 ) -> Result<ElementsByName<'v>, UnnamedElement> {
     let mut named = ElementsByName::new();
     for (index, item) in list.as_array().into_iter().flatten().enumerate() {
-        let name = element::of(layout, form, item)
-            .map_err(|UnnamedElement(why)| UnnamedElement(format!("element {index}: {why}")))?;
+        let name = element::item_name(layout, form, item).map_err(|UnnamedElement(reason)| {
+            UnnamedElement(format!("element {index}: {reason}"))
+        })?;
         named
             .entry(name)
-            .and_modify(|(_, again): &mut (&Value, Vec<&Value>)| again.push(item))
+            .and_modify(|(_, duplicates): &mut (&Value, Vec<&Value>)| duplicates.push(item))
             .or_insert((item, Vec::new()));
     }
     Ok(named)
 }
 
-fn items(
+fn compare_items(
     layout: Layout<'_>,
     form: LayoutForm<'_>,
     old: &Value,
@@ -165,52 +170,60 @@ fn items(
     let mut old = by_name(layout, form, old)?;
     let element = layout.element();
     let mut found = Changes::default();
-    for (name, (item, again)) in by_name(layout, form, new)? {
+    for (name, (item, duplicates)) in by_name(layout, form, new)? {
         match old.remove(&name) {
-            None if again.is_empty() => found.put_added(name, all_inside(element, item)?),
+            None if duplicates.is_empty() => found.put_added(name, nested_fields(element, item)?),
             None => found.put_added(name, FieldSet::default()),
-            Some((before, before_again)) => match (before_again.is_empty(), again.is_empty()) {
-                (true, true) => {
-                    let (fate, inner) = compare(element, before, item)?;
-                    found.put(name, fate, inner);
+            Some((before, old_duplicates)) => {
+                match (old_duplicates.is_empty(), duplicates.is_empty()) {
+                    (true, true) => {
+                        let (membership, inner) = compare(element, before, item)?;
+                        found.put(name, membership, inner);
+                    }
+                    (false, false) if before == item && old_duplicates == duplicates => {}
+                    (false, false) => {
+                        found.put(name, FieldMembership::Modified, Changes::default())
+                    }
+                    // A duplicated element counts as a single field without nested fields.
+                    (false, true) => {
+                        found.put_removed(name.clone(), FieldSet::default());
+                        found.put_added(name, nested_fields(element, item)?);
+                    }
+                    (true, false) => {
+                        found.put_removed(name.clone(), nested_fields(element, before)?);
+                        found.put_added(name, FieldSet::default());
+                    }
                 }
-                (false, false) if before == item && before_again == again => {}
-                (false, false) => found.put(name, FieldMembership::Modified, Changes::default()),
-                // A duplicated element counts as a single field without nested fields.
-                (false, true) => {
-                    found.put_removed(name.clone(), FieldSet::default());
-                    found.put_added(name, all_inside(element, item)?);
-                }
-                (true, false) => {
-                    found.put_removed(name.clone(), all_inside(element, before)?);
-                    found.put_added(name, FieldSet::default());
-                }
-            },
+            }
         }
     }
-    for (name, (item, again)) in old {
-        let inner = if again.is_empty() { all_inside(element, item)? } else { FieldSet::default() };
+    for (name, (item, duplicates)) in old {
+        let inner =
+            if duplicates.is_empty() { nested_fields(element, item)? } else { FieldSet::default() };
         found.put_removed(name, inner);
     }
     Ok(found)
 }
 
 /// Returns all fields nested in a value that exists in only one of the two states.
-fn all_inside(layout: Layout<'_>, value: &Value) -> Result<FieldSet, UnnamedElement> {
+fn nested_fields(layout: Layout<'_>, value: &Value) -> Result<FieldSet, UnnamedElement> {
     let mut all = FieldSet::default();
     match (layout.form(value), value) {
         (LayoutForm::Members, Value::Object(members)) => {
             for (name, value) in members {
                 if let Some((inside, _)) = layout.member(name) {
-                    all.put(element::member(name), true, all_inside(inside, value)?);
+                    all.put(element::member(name), true, nested_fields(inside, value)?);
                 }
             }
         }
         (form @ (LayoutForm::Set | LayoutForm::Keyed(_)), Value::Array(_)) => {
-            for (name, (item, again)) in by_name(layout, form, value)? {
-                let is_one = again.is_empty();
-                let inner =
-                    if is_one { all_inside(layout.element(), item)? } else { FieldSet::default() };
+            for (name, (item, duplicates)) in by_name(layout, form, value)? {
+                let is_one = duplicates.is_empty();
+                let inner = if is_one {
+                    nested_fields(layout.element(), item)?
+                } else {
+                    FieldSet::default()
+                };
                 all.put(name, true, inner);
             }
         }

@@ -24,7 +24,7 @@ pub(super) fn member(name: &str) -> String {
 }
 
 /// Returns the field name for a list element.
-pub(super) fn of(
+pub(super) fn item_name(
     list: Layout<'_>,
     form: LayoutForm<'_>,
     item: &Value,
@@ -36,13 +36,13 @@ pub(super) fn of(
 }
 
 fn scalar(item: &Value) -> Result<String, UnnamedElement> {
-    let why = match item {
+    let reason = match item {
         Value::Object(_) => "associative list without keys has an element that's a map type",
         Value::Array(_) => "not supported: associative list with lists as elements",
         Value::Null => "associative list without keys has an element that's an explicit null",
         item => return Ok(json_name("v:", item)),
     };
-    Err(UnnamedElement(why.to_owned()))
+    Err(UnnamedElement(reason.to_owned()))
 }
 
 fn keyed(
@@ -112,12 +112,12 @@ pub enum FieldSetError {
 ///
 /// *Errors*: the name is malformed.
 pub(super) fn canonical(name: &str) -> Result<Option<String>, FieldSetError> {
-    let Some((sort, rest)) = name.split_at_checked(2).filter(|(sort, _)| sort.ends_with(':'))
+    let Some((prefix, rest)) = name.split_at_checked(2).filter(|(prefix, _)| prefix.ends_with(':'))
     else {
         return Err(FieldSetError::MissingPrefix(name.to_owned()));
     };
     let json = || serde_json::from_str::<Value>(rest);
-    match sort {
+    match prefix {
         "f:" => Ok(Some(name.to_owned())),
         "v:" => Ok(Some(json_name("v:", &json()?))),
         "k:" => match json()? {
@@ -131,9 +131,9 @@ pub(super) fn canonical(name: &str) -> Result<Option<String>, FieldSetError> {
 
 /// Formats a field name as a path segment: `.spec`, `[name="c"]`, `[="v"]`, `[3]`.
 pub(super) fn in_path(name: &str) -> String {
-    let (sort, rest) = name.split_at_checked(2).unwrap_or(("", name));
+    let (prefix, rest) = name.split_at_checked(2).unwrap_or(("", name));
     let json = || serde_json::from_str::<Value>(rest).unwrap_or_default();
-    match sort {
+    match prefix {
         "k:" => {
             let keys = json();
             let keys = keys.as_object().into_iter().flatten();

@@ -10,7 +10,7 @@ use crate::decode::FINDINGS_BYTES_MAX;
 use crate::patch::{go_text, go_type};
 
 /// Validates an applied object. Returns the error message, or `None` if the object is valid.
-pub fn fault(layout: Layout<'_>, value: &Value) -> Option<String> {
+pub fn validation_error(layout: Layout<'_>, value: &Value) -> Option<String> {
     let mut search = FaultSearch::default();
     check(layout, value, &mut search);
     match search.faults.as_slice() {
@@ -115,7 +115,7 @@ fn check_items(layout: Layout<'_>, list: &Value, items: &[Value], search: &mut F
     for (index, item) in items.iter().enumerate() {
         let place = match form {
             LayoutForm::Whole | LayoutForm::Members => format!("[{index}]"),
-            form => match element::of(layout, form, item) {
+            form => match element::item_name(layout, form, item) {
                 Ok(name) => {
                     let place = element::in_path(&name);
                     if !seen.insert(name) {
@@ -123,7 +123,7 @@ fn check_items(layout: Layout<'_>, list: &Value, items: &[Value], search: &mut F
                     }
                     place
                 }
-                Err(why) => return search.report(&format!("element {index}: {why}")),
+                Err(reason) => return search.report(&format!("element {index}: {reason}")),
             },
         };
         search.below(&[&place], |search| check(layout.element(), item, search));

@@ -125,7 +125,7 @@ impl<'s> Layout<'s> {
                     Self::Type(types, id).member(name)
                 }
                 Self::Structural(schema) => match schema.member(name) {
-                    Some(inside) => Some((Self::Structural(inside), schema.names(name))),
+                    Some(inside) => Some((Self::Structural(inside), schema.has_property(name))),
                     None => schema.keeps_unknown_fields().then_some((Self::Free, false)),
                 },
                 Self::Whole => Some((Self::Whole, false)),

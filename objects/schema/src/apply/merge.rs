@@ -27,7 +27,7 @@ pub fn merge(layout: Layout<'_>, live: &mut Value, applied: &Value) -> Result<()
         (LayoutForm::Set | LayoutForm::Keyed(_), Value::Array(items), Value::Array(applied))
             if !(items.is_empty() && applied.is_empty()) =>
         {
-            *items = merged_list(layout, form, std::mem::take(items), applied)?;
+            *items = merge_lists(layout, form, std::mem::take(items), applied)?;
         }
         // Compat: an applied null leaves a non-empty, non-atomic map or list unchanged.
         (LayoutForm::Members, Value::Object(members), Value::Null) if !members.is_empty() => {}
@@ -45,13 +45,13 @@ enum ElementSource {
 }
 
 /// Returns the elements of both lists, merging the elements that occur in both.
-fn merged_list(
+fn merge_lists(
     layout: Layout<'_>,
     form: LayoutForm<'_>,
     live: Vec<Value>,
     applied: &[Value],
 ) -> Result<Vec<Value>, UnnamedElement> {
-    let name = |item: &Value| element::of(layout, form, item);
+    let name = |item: &Value| element::item_name(layout, form, item);
     let live_names = live.iter().map(name).collect::<Result<Vec<_>, _>>()?;
     let names = applied.iter().map(name).collect::<Result<Vec<_>, _>>()?;
     let mut live: Vec<Option<Value>> = live.into_iter().map(Some).collect();
@@ -61,7 +61,7 @@ fn merged_list(
         places.entry(name).and_modify(|place| *place = None).or_insert(Some(at));
     }
     let mut merged = Vec::with_capacity(live.len() + names.len());
-    for source in order(&live_names, &names) {
+    for source in merged_order(&live_names, &names) {
         let at = match source {
             ElementSource::Live(at) => {
                 merged.extend(live[at].take());
@@ -82,7 +82,7 @@ fn merged_list(
 
 /// Returns the order of a merged list. Applied elements keep their applied order, and every other
 /// element keeps its position between its neighbors.
-fn order(live: &[String], applied: &[String]) -> Vec<ElementSource> {
+fn merged_order(live: &[String], applied: &[String]) -> Vec<ElementSource> {
     let known: HashSet<&str> = live.iter().map(String::as_str).collect();
     let wanted: HashSet<&str> = applied.iter().map(String::as_str).collect();
     // The remaining names that occur in both lists.

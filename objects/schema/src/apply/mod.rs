@@ -3,7 +3,7 @@
 //! [`FieldSet`] is a set of fields in the format of `metadata.managedFields`. [`Layout`] describes
 //! how each position in an object is merged, and guides all traversals: [`changes`] compares two
 //! states, [`fields_of`] lists the fields of an object, [`merge()`] and [`prune`] modify an object,
-//! and [`fault`] reports why an object cannot be applied.
+//! and [`validation_error`] reports why an object cannot be applied.
 //!
 //! Invariants: a value is traversed once, to its full depth (which decoding bounds). No traversal
 //! panics on a value that does not match its type. Must not know: managers, versions, requests.
@@ -22,10 +22,10 @@ mod set;
 pub use changes::{Changes, changes};
 pub use element::FieldSetError;
 pub use element::UnnamedElement;
-pub use fault::fault;
+pub use fault::validation_error;
 pub use layout::{Layout, LayoutForm};
 pub use merge::merge;
-pub use owned::{fields_of, settled, with_named_fields};
+pub use owned::{fields_of, reconcile_with_schema, with_named_fields};
 pub use prune::prune;
 pub use set::{FieldSet, Mask};
 

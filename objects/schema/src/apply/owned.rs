@@ -11,26 +11,26 @@ use crate::Value;
 ///
 /// *Errors*: a list has an element that cannot be distinguished from the others.
 pub fn fields_of(layout: Layout<'_>, value: &Value) -> Result<FieldSet, UnnamedElement> {
-    inside(layout, value).map(|(_, fields)| fields)
+    collect_fields(layout, value).map(|(_, fields)| fields)
 }
 
 /// Returns whether a value is itself a field, and the fields nested in it.
-fn inside(layout: Layout<'_>, value: &Value) -> Result<(bool, FieldSet), UnnamedElement> {
+fn collect_fields(layout: Layout<'_>, value: &Value) -> Result<(bool, FieldSet), UnnamedElement> {
     let mut fields = FieldSet::default();
     match (layout.form(value), value) {
         (LayoutForm::Whole, _) => return Ok((true, fields)),
         (LayoutForm::Members, Value::Object(members)) => {
             for (name, value) in members {
                 let Some((member, is_declared)) = layout.member(name) else { continue };
-                let (is_field, inner) = inside(member, value)?;
+                let (is_field, inner) = collect_fields(member, value)?;
                 let is_bare = value.is_null() || value.as_object().is_some_and(|it| it.is_empty());
                 fields.put(element::member(name), is_field || is_bare || !is_declared, inner);
             }
         }
         (form @ (LayoutForm::Set | LayoutForm::Keyed(_)), Value::Array(_)) => {
-            for (name, (item, again)) in by_name(layout, form, value)? {
-                let inner = match again.is_empty() {
-                    true => inside(layout.element(), item)?.1,
+            for (name, (item, duplicates)) in by_name(layout, form, value)? {
+                let inner = match duplicates.is_empty() {
+                    true => collect_fields(layout.element(), item)?.1,
                     false => FieldSet::default(),
                 };
                 fields.put(name, true, inner);
@@ -44,14 +44,14 @@ fn inside(layout: Layout<'_>, value: &Value) -> Result<(bool, FieldSet), Unnamed
 /// Returns the set extended by the declared struct fields that enclose its fields.
 #[must_use]
 pub fn with_named_fields(layout: Layout<'_>, fields: &FieldSet) -> FieldSet {
-    named(layout, fields.root())
+    add_named_fields(layout, fields.root())
 }
 
-fn named(layout: Layout<'_>, fields: SetNode<'_>) -> FieldSet {
+fn add_named_fields(layout: Layout<'_>, fields: SetNode<'_>) -> FieldSet {
     let mut all = FieldSet::default();
     for (name, node) in fields.nodes() {
-        let (inside, is_declared) = entered(layout, name);
-        all.put(name.to_owned(), node.is_member() || is_declared, named(inside, node));
+        let (inside, is_declared) = child_layout(layout, name);
+        all.put(name.to_owned(), node.is_member() || is_declared, add_named_fields(inside, node));
     }
     all
 }
@@ -59,38 +59,38 @@ fn named(layout: Layout<'_>, fields: SetNode<'_>) -> FieldSet {
 /// Adapts the set to types that have become atomic: ownership of a part becomes ownership of the
 /// whole value. Returns `None` if nothing changes.
 #[must_use]
-pub fn settled(layout: Layout<'_>, fields: &FieldSet) -> Option<FieldSet> {
+pub fn reconcile_with_schema(layout: Layout<'_>, fields: &FieldSet) -> Option<FieldSet> {
     let root = fields.root();
-    has_divided(layout, root).then(|| undivided(layout, root))
+    has_parts_of_atomic(layout, root).then(|| collapse_atomic(layout, root))
 }
 
 /// Returns whether the set contains parts of an atomic value.
-fn has_divided(layout: Layout<'_>, fields: SetNode<'_>) -> bool {
+fn has_parts_of_atomic(layout: Layout<'_>, fields: SetNode<'_>) -> bool {
     fields.nodes().any(|(name, node)| {
-        let (inside, _) = entered(layout, name);
-        node.has_inner() && (is_one_value(inside) || has_divided(inside, node))
+        let (inside, _) = child_layout(layout, name);
+        node.has_inner() && (is_atomic(inside) || has_parts_of_atomic(inside, node))
     })
 }
 
-fn undivided(layout: Layout<'_>, fields: SetNode<'_>) -> FieldSet {
+fn collapse_atomic(layout: Layout<'_>, fields: SetNode<'_>) -> FieldSet {
     let mut all = FieldSet::default();
     for (name, node) in fields.nodes() {
-        let (inside, _) = entered(layout, name);
-        match node.has_inner() && is_one_value(inside) {
+        let (inside, _) = child_layout(layout, name);
+        match node.has_inner() && is_atomic(inside) {
             true => all.put(name.to_owned(), true, FieldSet::default()),
-            false => all.put(name.to_owned(), node.is_member(), undivided(inside, node)),
+            false => all.put(name.to_owned(), node.is_member(), collapse_atomic(inside, node)),
         }
     }
     all
 }
 
 /// Returns whether the layout is an atomic map or list.
-fn is_one_value(layout: Layout<'_>) -> bool {
+fn is_atomic(layout: Layout<'_>) -> bool {
     (layout.is_map() || layout.is_list()) && layout.form(&Value::Null) == LayoutForm::Whole
 }
 
 /// Returns the layout for a field name in a set, and whether a type declares the field.
-fn entered<'s>(layout: Layout<'s>, name: &str) -> (Layout<'s>, bool) {
+fn child_layout<'s>(layout: Layout<'s>, name: &str) -> (Layout<'s>, bool) {
     match name.strip_prefix("f:") {
         // A field that the type does not know any more is left unchanged.
         Some(member) => layout.member(member).unwrap_or((Layout::Free, false)),

@@ -7,10 +7,10 @@ use crate::Value;
 
 /// Removes the fields of a set from a value. A map or list that ends up empty becomes null.
 pub fn prune(layout: Layout<'_>, value: &mut Value, fields: &FieldSet) {
-    take_out(layout, value, fields.root());
+    remove_fields(layout, value, fields.root());
 }
 
-fn take_out(layout: Layout<'_>, value: &mut Value, fields: SetNode<'_>) {
+fn remove_fields(layout: Layout<'_>, value: &mut Value, fields: SetNode<'_>) {
     match (layout.form(value), &mut *value) {
         (LayoutForm::Members, Value::Object(members)) => {
             for (name, node) in fields.nodes() {
@@ -20,7 +20,7 @@ fn take_out(layout: Layout<'_>, value: &mut Value, fields: SetNode<'_>) {
                 } else if let (Some(inner), Some((inside, _))) =
                     (members.get_mut(name), layout.member(name))
                 {
-                    take_out(inside, inner, node);
+                    remove_fields(inside, inner, node);
                 }
             }
             if members.is_empty() {
@@ -29,10 +29,10 @@ fn take_out(layout: Layout<'_>, value: &mut Value, fields: SetNode<'_>) {
         }
         (form @ (LayoutForm::Set | LayoutForm::Keyed(_)), Value::Array(items)) => {
             items.retain_mut(|item| {
-                let name = element::of(layout, form, item).unwrap_or_default();
+                let name = element::item_name(layout, form, item).unwrap_or_default();
                 let Some(node) = fields.node(&name) else { return true };
                 if !node.is_member() {
-                    take_out(layout.element(), item, node);
+                    remove_fields(layout.element(), item, node);
                 }
                 !node.is_member()
             });

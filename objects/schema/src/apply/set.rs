@@ -50,7 +50,7 @@ impl FieldSet {
     }
 
     /// Wraps a field set that this module wrote, without validating it.
-    pub fn of_own(fields: Value) -> Self {
+    pub fn from_trusted(fields: Value) -> Self {
         match fields {
             Value::Object(members) => Self(members),
             _ => Self::default(),
@@ -76,7 +76,7 @@ impl FieldSet {
             None => {
                 self.0.insert(name, node(is_member, inner.0));
             }
-            Some(there) => unite_nodes(there, &node(is_member, inner.0)),
+            Some(existing) => unite_nodes(existing, &node(is_member, inner.0)),
         }
     }
 
@@ -101,7 +101,7 @@ impl FieldSet {
 
     /// Returns a set that contains only the field at `path`.
     #[must_use]
-    pub fn of_path(path: &[&str]) -> Self {
+    pub fn from_path(path: &[&str]) -> Self {
         path.iter().rev().enumerate().fold(Self::default(), |inner, (depth, name)| {
             let mut set = Self::default();
             set.put(element::member(name), depth == 0, inner);
@@ -113,7 +113,7 @@ impl FieldSet {
     pub fn add(&mut self, other: &FieldSet) {
         for (name, inner) in &other.0 {
             match self.0.get_mut(name) {
-                Some(there) => unite_nodes(there, inner),
+                Some(existing) => unite_nodes(existing, inner),
                 None => {
                     self.0.insert(name.clone(), inner.clone());
                 }
@@ -129,7 +129,7 @@ impl FieldSet {
 
     /// Returns the fields that are in both sets.
     #[must_use]
-    pub fn shared(&self, other: &FieldSet) -> FieldSet {
+    pub fn intersection(&self, other: &FieldSet) -> FieldSet {
         Self(shared(&self.0, &other.0))
     }
 
@@ -139,7 +139,7 @@ impl FieldSet {
             Mask::Without(paths) => {
                 for path in paths {
                     let path: Vec<&str> = path.split('.').collect();
-                    cut(&mut self.0, &path);
+                    remove_subtree(&mut self.0, &path);
                 }
             }
             Mask::Only(paths) => {
@@ -156,7 +156,7 @@ impl FieldSet {
     /// The list ends when its text has used up `bytes_left`.
     pub fn paths(&self, bytes_left: &mut usize) -> Vec<String> {
         let mut paths = Vec::new();
-        list(&self.0, "", &mut paths, bytes_left);
+        collect_paths(&self.0, "", &mut paths, bytes_left);
         paths
     }
 }
@@ -199,20 +199,20 @@ fn node(is_member: bool, mut inner: Map<String, Value>) -> Value {
     Value::Object(inner)
 }
 
-fn unite_nodes(there: &mut Value, other: &Value) {
-    let is_member = is_member(there) || is_member(other);
-    let (Value::Object(there), Value::Object(other)) = (there, other) else { return };
-    there.remove(SELF);
+fn unite_nodes(existing: &mut Value, other: &Value) {
+    let is_member = is_member(existing) || is_member(other);
+    let (Value::Object(existing), Value::Object(other)) = (existing, other) else { return };
+    existing.remove(SELF);
     for (name, inner) in other.iter().filter(|(name, _)| *name != SELF) {
-        match there.get_mut(name) {
-            Some(there) => unite_nodes(there, inner),
+        match existing.get_mut(name) {
+            Some(existing) => unite_nodes(existing, inner),
             None => {
-                there.insert(name.clone(), inner.clone());
+                existing.insert(name.clone(), inner.clone());
             }
         }
     }
-    if is_member && !there.is_empty() {
-        there.insert(SELF.to_owned(), Value::Object(Map::new()));
+    if is_member && !existing.is_empty() {
+        existing.insert(SELF.to_owned(), Value::Object(Map::new()));
     }
 }
 
@@ -225,17 +225,17 @@ fn take(from: &mut Map<String, Value>, other: &Map<String, Value>) {
         other.iter().collect()
     };
     for (name, gone) in named.into_iter().filter(|(name, _)| *name != SELF) {
-        let Some(Value::Object(there)) = from.get_mut(name) else { continue };
+        let Some(Value::Object(existing)) = from.get_mut(name) else { continue };
         let Value::Object(gone) = gone else { continue };
-        let stays = SetNode(there).is_member() && !SetNode(gone).is_member();
-        there.remove(SELF);
-        take(there, gone);
-        match (there.is_empty(), stays) {
+        let stays = SetNode(existing).is_member() && !SetNode(gone).is_member();
+        existing.remove(SELF);
+        take(existing, gone);
+        match (existing.is_empty(), stays) {
             (true, false) => {
                 from.remove(name);
             }
             (false, true) => {
-                there.insert(SELF.to_owned(), Value::Object(Map::new()));
+                existing.insert(SELF.to_owned(), Value::Object(Map::new()));
             }
             _ => {}
         }
@@ -258,20 +258,20 @@ fn shared(one: &Map<String, Value>, other: &Map<String, Value>) -> Map<String, V
 }
 
 /// Removes a field with all its nested fields.
-fn cut(from: &mut Map<String, Value>, path: &[&str]) {
+fn remove_subtree(from: &mut Map<String, Value>, path: &[&str]) {
     let Some((first, rest)) = path.split_first() else { return };
     let name = element::member(first);
     if rest.is_empty() {
         from.remove(&name);
         return;
     }
-    let Some(Value::Object(there)) = from.get_mut(&name) else { return };
-    let was_member = SetNode(there).is_member();
-    cut(there, rest);
-    if there.is_empty() && !was_member {
+    let Some(Value::Object(existing)) = from.get_mut(&name) else { return };
+    let was_member = SetNode(existing).is_member();
+    remove_subtree(existing, rest);
+    if existing.is_empty() && !was_member {
         from.remove(&name);
-    } else if there.len() == 1 {
-        there.remove(SELF);
+    } else if existing.len() == 1 {
+        existing.remove(SELF);
     }
 }
 
@@ -300,7 +300,12 @@ fn keep_only(fields: &mut Map<String, Value>, paths: &[&[&str]]) {
     });
 }
 
-fn list(fields: &Map<String, Value>, before: &str, paths: &mut Vec<String>, left: &mut usize) {
+fn collect_paths(
+    fields: &Map<String, Value>,
+    before: &str,
+    paths: &mut Vec<String>,
+    left: &mut usize,
+) {
     let named = || fields.iter().filter(|(name, _)| *name != SELF);
     for (name, _) in named().filter(|(_, inner)| is_member(inner)) {
         if *left == 0 {
@@ -312,7 +317,7 @@ fn list(fields: &Map<String, Value>, before: &str, paths: &mut Vec<String>, left
     }
     for (name, inner) in named() {
         if let Some(inner) = inner.as_object().filter(|inner| !inner.is_empty() && *left > 0) {
-            list(inner, &format!("{before}{}", element::in_path(name)), paths, left);
+            collect_paths(inner, &format!("{before}{}", element::in_path(name)), paths, left);
         }
     }
 }

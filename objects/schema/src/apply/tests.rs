@@ -20,7 +20,7 @@ fn containers(containers: Value) -> Value {
 }
 
 #[test]
-fn an_applied_object_owns_its_values_and_the_elements_around_them() {
+fn applier_owns_its_values_and_the_enclosing_list_elements() {
     let applied = json!({
         "metadata": {"name": "s", "finalizers": ["a/b"], "labels": {"x": "y"}, "annotations": null},
         "spec": {"selector": {"a": "b"}, "ports": [{"port": 80, "name": "<"}]},
@@ -51,7 +51,7 @@ fn changes_are_found_by_the_keys_of_elements_whatever_their_order() {
 }
 
 #[test]
-fn what_is_there_twice_is_one_field_without_parts() {
+fn duplicate_list_element_is_one_field_without_nested_fields() {
     let one = containers(json!([{"name": "a", "image": "1"}]));
     let two = containers(json!([{"name": "a", "image": "1"}, {"name": "a", "image": "2"}]));
     let found = changes(layout("apps", "Deployment"), &one, &two).expect("both have keys");
@@ -60,7 +60,7 @@ fn what_is_there_twice_is_one_field_without_parts() {
 }
 
 #[test]
-fn merged_lists_keep_the_applied_order_and_others_their_place() {
+fn list_merge_uses_the_applied_order_and_keeps_other_elements_in_place() {
     let table: [(&[&str], &[&str], &[&str]); 7] = [
         (&["a", "b", "c"], &["c", "a"], &["b", "c", "a"]),
         (&["a", "b"], &["c"], &["a", "b", "c"]),
@@ -79,7 +79,7 @@ fn merged_lists_keep_the_applied_order_and_others_their_place() {
 }
 
 #[test]
-fn merging_keeps_what_is_not_named_and_replaces_what_is_one_value() {
+fn merge_keeps_omitted_fields_and_replaces_atomic_values() {
     let mut live = json!({"spec": {"replicas": 3, "selector": {"matchLabels": {"a": "1"}},
         "template": {"spec": {"containers": [{"name": "a", "image": "1", "args": ["x"]}]}}}});
     let applied = json!({"spec": {"replicas": null, "selector": {"matchLabels": {"b": "2"}},
@@ -91,7 +91,7 @@ fn merging_keeps_what_is_not_named_and_replaces_what_is_one_value() {
 }
 
 #[test]
-fn taking_fields_out_leaves_null_where_nothing_is_left() {
+fn pruning_the_last_field_of_a_map_leaves_null() {
     let mut object = json!({"data": {"a": "1"}, "metadata": {"name": "c", "labels": {"x": "y"}}});
     let fields = set(json!({"f:data": {"f:a": {}}, "f:metadata": {"f:labels": {".": {}}}}));
     prune(layout("", "ConfigMap"), &mut object, &fields);
@@ -99,14 +99,14 @@ fn taking_fields_out_leaves_null_where_nothing_is_left() {
 }
 
 #[test]
-fn sets_are_united_shared_and_taken_from_each_other_field_by_field() {
+fn field_sets_support_union_intersection_and_difference() {
     let one = || set(json!({"f:a": {".": {}, "f:b": {}}, "f:c": {}}));
     let other = set(json!({"f:a": {"f:b": {}, "f:d": {}}, "f:e": {}}));
     let mut both = one();
     both.add(&other);
     let united = json!({"f:a": {".": {}, "f:b": {}, "f:d": {}}, "f:c": {}, "f:e": {}});
     assert_eq!(both.into_value(), united);
-    assert_eq!(one().shared(&other).into_value(), json!({"f:a": {"f:b": {}}}));
+    assert_eq!(one().intersection(&other).into_value(), json!({"f:a": {"f:b": {}}}));
     let mut left = one();
     left.take(&other);
     assert_eq!(left.into_value(), json!({"f:a": {}, "f:c": {}}));
@@ -119,7 +119,7 @@ fn sets_are_united_shared_and_taken_from_each_other_field_by_field() {
 }
 
 #[test]
-fn masks_keep_back_whole_parts_or_let_only_some_through() {
+fn masks_exclude_or_select_subtrees_of_a_field_set() {
     let fields = || {
         set(json!({
             "f:metadata": {"f:labels": {".": {}, "f:a": {}}, "f:annotations": {}},
@@ -138,7 +138,7 @@ fn masks_keep_back_whole_parts_or_let_only_some_through() {
 }
 
 #[test]
-fn sets_that_clients_wrote_are_read_in_any_form_and_refused_if_they_are_none() {
+fn client_field_sets_are_normalized_and_malformed_ones_are_rejected() {
     let read = |fields: Value| FieldSet::read(&fields).map(FieldSet::into_value);
     let keys = json!({"k:{ \"b\": 1, \"a\": \"<\" }": {}, "x:new": {}});
     assert_eq!(read(keys).unwrap(), json!({"k:{\"a\":\"\\u003c\",\"b\":1}": {}}));
@@ -148,17 +148,18 @@ fn sets_that_clients_wrote_are_read_in_any_form_and_refused_if_they_are_none() {
 }
 
 #[test]
-fn owners_of_parts_own_the_whole_once_it_is_one_value() {
+fn owner_of_a_part_owns_the_whole_value_once_it_becomes_atomic() {
     let fields = set(json!({"f:spec": {"f:selector": {"f:matchLabels": {}}, "f:replicas": {}}}));
-    let settled_fields = settled(layout("apps", "Deployment"), &fields).expect("it changes");
+    let settled_fields =
+        reconcile_with_schema(layout("apps", "Deployment"), &fields).expect("it changes");
     let expected = json!({"f:spec": {"f:selector": {}, "f:replicas": {}}});
     assert_eq!(settled_fields.into_value(), expected);
     let fields = set(json!({"f:spec": {"f:selector": {}}}));
-    assert_eq!(settled(layout("apps", "Deployment"), &fields), None);
+    assert_eq!(reconcile_with_schema(layout("apps", "Deployment"), &fields), None);
 }
 
 #[test]
-fn what_cannot_be_applied_is_refused_in_the_real_words() {
+fn invalid_applied_objects_are_rejected_with_kube_apiserver_messages() {
     let table = [
         (
             json!({"spec": {"replicas": "1"}}),
@@ -188,15 +189,18 @@ fn what_cannot_be_applied_is_refused_in_the_real_words() {
              {}{\"a\":1}}",
         ),
     ];
-    for (object, why) in table {
-        assert_eq!(fault(layout("apps", "Deployment"), &object).as_deref(), Some(why));
+    for (object, message) in table {
+        assert_eq!(
+            validation_error(layout("apps", "Deployment"), &object).as_deref(),
+            Some(message)
+        );
     }
     let valid = containers(json!([{"name": "c", "resources": {"limits": {"cpu": 1}}}]));
-    assert_eq!(fault(layout("apps", "Deployment"), &valid), None);
+    assert_eq!(validation_error(layout("apps", "Deployment"), &valid), None);
 }
 
 #[test]
-fn without_a_type_objects_are_merged_by_their_members_and_lists_as_a_whole() {
+fn untyped_objects_merge_by_member_and_untyped_lists_are_atomic() {
     let mut live = json!({"a": {"b": 1, "c": 2}, "l": [1, 2]});
     let applied = json!({"a": {"b": 3}, "l": [4]});
     merge(Layout::Free, &mut live, &applied).expect("anything can be merged");

@@ -25,7 +25,7 @@ const KEPT_BYTES_MAX: usize = 32 << 20;
 
 /// Reads the first document of a stream.
 pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, DecodeError> {
-    let text = readable(bytes)?;
+    let text = decode_text(bytes)?;
     let text = text.as_ref();
     let mut options = Options::default();
     options.emit_anchor_events = true;
@@ -55,7 +55,7 @@ pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, Deco
 }
 
 /// Decodes the text as UTF-16 or UTF-8, according to its byte order mark, and drops the mark.
-fn readable(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
+fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => Cow::Owned(utf_16(rest, u16::from_le_bytes)?),
         [0xfe, 0xff, rest @ ..] => Cow::Owned(utf_16(rest, u16::from_be_bytes)?),
@@ -100,7 +100,7 @@ fn failure(text: impl std::fmt::Display) -> DecodeError {
     DecodeError::Yaml(format!("yaml: {text}"))
 }
 
-fn too_much() -> DecodeError {
+fn excessive_aliasing() -> DecodeError {
     failure("document contains excessive aliasing")
 }
 
@@ -137,7 +137,9 @@ impl Loader<'_> {
             let (event, span) = match self.parser.next_event() {
                 None => return Ok((Event::StreamEnd, 0)),
                 Some(Ok(found)) => found,
-                Some(Err(error)) => return Err(failure(yaml_errors::of(&error, self.text))),
+                Some(Err(error)) => {
+                    return Err(failure(yaml_errors::error_message(&error, self.text)));
+                }
             };
             let line = span.start.line();
             let event = match event {
@@ -184,7 +186,7 @@ impl Loader<'_> {
             self.kept_bytes += memory_bytes(&value);
             self.kept_nodes += self.nodes - nodes;
             if self.kept_bytes > KEPT_BYTES_MAX || self.kept_nodes > self.limits.nodes_max {
-                return Err(too_much());
+                return Err(excessive_aliasing());
             }
             let kept = Anchor {
                 value: value.clone(),
@@ -246,9 +248,9 @@ impl Loader<'_> {
                 merge(&mut object, value)?;
                 continue;
             }
-            let (name, shown) = key_name(key, &value)?;
+            let (name, display) = key_name(key, &value)?;
             if object.contains_key(&name) && self.duplicates.len() < self.limits.duplicates_max {
-                self.duplicates.push(format!("line {line}: key {shown} already set in map"));
+                self.duplicates.push(format!("line {line}: key {display} already set in map"));
             }
             object.insert(name, value);
         }
@@ -265,8 +267,8 @@ impl Loader<'_> {
         }
         self.alias_nodes += nodes;
         self.count(nodes, text_bytes)?;
-        if self.alias_nodes > 100 && self.nodes > 1000 && self.mostly_aliases() {
-            return Err(too_much());
+        if self.alias_nodes > 100 && self.nodes > 1000 && self.has_too_many_aliases() {
+            return Err(excessive_aliasing());
         }
         self.count_objects(objects)?;
         Ok(self.anchors.get(&id).map(|anchor| anchor.value.clone()).unwrap_or_default())
@@ -274,7 +276,7 @@ impl Loader<'_> {
 
     /// Returns whether too many values come from aliases. Compat: go-yaml allows 99% in a small
     /// document and 10% in a large document, and interpolates between those sizes.
-    fn mostly_aliases(&self) -> bool {
+    fn has_too_many_aliases(&self) -> bool {
         const SMALL: f64 = 400_000.0;
         const LARGE: f64 = 4_000_000.0;
         let nodes = self.nodes as f64;
@@ -286,7 +288,7 @@ impl Loader<'_> {
         self.nodes += nodes;
         self.text_bytes += text_bytes;
         if self.nodes > self.limits.nodes_max || self.text_bytes > self.limits.text_bytes_max {
-            return Err(too_much());
+            return Err(excessive_aliasing());
         }
         Ok(())
     }
@@ -313,7 +315,7 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, De
         None if style == ScalarStyle::Plain => ScalarKind::Untagged,
         None => ScalarKind::Text,
         Some(tag) => match (tag.handle(), tag.suffix()) {
-            ("tag:yaml.org,2002:", suffix) => ScalarKind::of_suffix(suffix),
+            ("tag:yaml.org,2002:", suffix) => ScalarKind::from_suffix(suffix),
             _ => ScalarKind::Text,
         },
     };
@@ -339,8 +341,8 @@ fn merge(object: &mut Map<String, Value>, value: Value) -> Result<(), DecodeErro
 fn key_name(key: Value, value: &Value) -> Result<(String, String), DecodeError> {
     match key {
         Value::String(text) => {
-            let shown = quoted(&text);
-            Ok((text, shown))
+            let display = quoted(&text);
+            Ok((text, display))
         }
         Value::Bool(_) | Value::Number(_) => {
             let text = key.to_string();

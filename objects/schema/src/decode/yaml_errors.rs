@@ -7,7 +7,7 @@
 use granit_parser::{ErrorKind, ScanError};
 
 /// Returns the message for an error, without the `yaml: ` prefix.
-pub(super) fn of(error: &ScanError, text: &str) -> String {
+pub(super) fn error_message(error: &ScanError, text: &str) -> String {
     let line = error.marker().line();
     let last_line = text.matches('\n').count() + 1;
     let problem = match error.kind() {
@@ -27,9 +27,9 @@ pub(super) fn of(error: &ScanError, text: &str) -> String {
         kind => kind,
     };
     let before = before(error, text);
-    match of_parser(problem, before) {
-        Some(words) => parser(line, words),
-        None => scanner(line, &of_scanner(problem)),
+    match parser_message(problem, before) {
+        Some(message) => parser(line, message),
+        None => scanner(line, &scanner_message(problem)),
     }
 }
 
@@ -39,7 +39,7 @@ fn before<'a>(error: &ScanError, text: &'a str) -> &'a str {
 }
 
 /// Returns the message for an error that go-yaml's parser detects.
-fn of_parser(kind: &ErrorKind, before: &str) -> Option<&'static str> {
+fn parser_message(kind: &ErrorKind, before: &str) -> Option<&'static str> {
     Some(match kind {
         ErrorKind::ExpectedNodeContent
         | ErrorKind::UnexpectedEofBlockMapping
@@ -63,8 +63,8 @@ fn of_parser(kind: &ErrorKind, before: &str) -> Option<&'static str> {
 
 /// Returns the message for an error that go-yaml's scanner detects. Other errors keep the message
 /// of Engram's YAML parser.
-fn of_scanner(kind: &ErrorKind) -> String {
-    let words = match kind {
+fn scanner_message(kind: &ErrorKind) -> String {
+    let message = match kind {
         ErrorKind::MappingValueNotAllowed
         | ErrorKind::InvalidColonPlacement
         | ErrorKind::InvalidMappingValueWhitespace => {
@@ -87,7 +87,7 @@ fn of_scanner(kind: &ErrorKind) -> String {
         ErrorKind::RecursionLimitExceeded => "exceeded max depth",
         other => return other.to_string(),
     };
-    words.to_owned()
+    message.to_owned()
 }
 
 /// Returns the message for a document that is nested too deeply.

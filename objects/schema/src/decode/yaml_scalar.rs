@@ -23,7 +23,7 @@ pub(super) enum ScalarKind {
 
 impl ScalarKind {
     /// Returns the type for the suffix of a standard YAML tag. An unknown tag means a string.
-    pub(super) fn of_suffix(suffix: &str) -> Self {
+    pub(super) fn from_suffix(suffix: &str) -> Self {
         match suffix {
             "bool" => Self::Bool,
             "int" => Self::Int,
@@ -69,7 +69,7 @@ pub(super) fn value(text: &str, kind: ScalarKind) -> Result<Value, String> {
             .map_err(|_| "yaml: !!binary value contains invalid base64 data".to_owned())?;
         return Ok(Value::from(String::from_utf8_lossy(&bytes).into_owned()));
     }
-    let plain = plain(text);
+    let plain = resolve_plain(text);
     let found = match plain {
         Plain::Text => ScalarKind::Text,
         Plain::Null => ScalarKind::Null,
@@ -96,12 +96,12 @@ pub(super) fn value(text: &str, kind: ScalarKind) -> Result<Value, String> {
 /// Converts a float as a round trip through JSON does in Go: whole numbers become integers.
 fn json_float(float: f64) -> Result<Value, String> {
     if !float.is_finite() {
-        let shown = match float {
+        let display = match float {
             float if float.is_nan() => "NaN",
             float if float > 0.0 => "+Inf",
             _ => "-Inf",
         };
-        return Err(format!("json: unsupported value: {shown}"));
+        return Err(format!("json: unsupported value: {display}"));
     }
     if float.fract() == 0.0 && float.abs() < 1e21 {
         // Use the shortest decimal form, as Go does. Above 2^53, it differs from the float's exact
@@ -113,7 +113,7 @@ fn json_float(float: f64) -> Result<Value, String> {
     Ok(Value::from(float))
 }
 
-fn plain(text: &str) -> Plain {
+fn resolve_plain(text: &str) -> Plain {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Plain::Null,
         "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {

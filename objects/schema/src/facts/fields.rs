@@ -106,15 +106,16 @@ impl TypeReader {
         if names.into_iter().any(|pair| json(pair[0]) == json(pair[1])) {
             return Err("duplicate field name".to_owned());
         }
-        result.always =
-            (0..count).filter(|index| always(&result.fields[usize::from(*index)])).collect();
+        result.always = (0..count)
+            .filter(|index| is_always_written(&result.fields[usize::from(*index)]))
+            .collect();
         Ok(self.result)
     }
 }
 
 /// Returns whether Go serializes the field even when it is zero. `omitempty` does not omit a
 /// struct; only `omitzero` does.
-fn always(field: &Field) -> bool {
+fn is_always_written(field: &Field) -> bool {
     match field.omit {
         Omit::Never => true,
         Omit::Empty => !field.pointer && field.shape.is_struct(),

@@ -22,19 +22,23 @@ pub(super) fn add(schema: &mut Schema) {
             kind: kind.to_owned(),
         });
     }
-    let rows = &mut schema.resources;
-    let Some(served) = rows.iter().find(|row| row.group == GROUP && row.plural == "cronjobs")
+    let resources = &mut schema.resources;
+    let Some(served) =
+        resources.iter().find(|resource| resource.group == GROUP && resource.plural == "cronjobs")
     else {
         return;
     };
-    let mut row = ResourceFacts::clone(served);
-    row.version = VERSION.into();
-    row.deprecated = Some(Deprecation {
+    let mut resource = ResourceFacts::clone(served);
+    resource.version = VERSION.into();
+    resource.deprecated = Some(Deprecation {
         since: "1.21".into(),
         removed_in: Some("1.25".into()),
         replacement: Some(("batch/v1".into(), "CronJob".into())),
     });
-    row.subresources.iter_mut().for_each(|subresource| subresource.version = VERSION.into());
-    let behind = rows.iter().rposition(|row| row.group == GROUP).map_or(rows.len(), |at| at + 1);
-    rows.insert(behind, Arc::new(row));
+    resource.subresources.iter_mut().for_each(|subresource| subresource.version = VERSION.into());
+    let behind = resources
+        .iter()
+        .rposition(|resource| resource.group == GROUP)
+        .map_or(resources.len(), |at| at + 1);
+    resources.insert(behind, Arc::new(resource));
 }

@@ -11,7 +11,7 @@ pub(super) fn resource(rest: &str, schema: &Schema) -> Result<ResourceFacts, Lin
         return Err("a resource line needs at least five words".to_owned());
     };
     let (group, version) = split_group_version(group_version);
-    let mut row = ResourceFacts {
+    let mut resource = ResourceFacts {
         group: group.into(),
         version: version.into(),
         plural: (*plural).into(),
@@ -34,15 +34,15 @@ pub(super) fn resource(rest: &str, schema: &Schema) -> Result<ResourceFacts, Lin
         // Split at the first `=`, because a base64 hash itself ends in `=`.
         let (name, value) = option.split_once('=').ok_or("an option without its value")?;
         match name {
-            "verbs" => row.verbs = names(value),
-            "short" => row.short_names = names(value),
-            "categories" => row.categories = names(value),
-            "hash" => row.storage_version_hash = value.into(),
-            "deletion" if value == "object" => row.returns_deleted = true,
+            "verbs" => resource.verbs = names(value),
+            "short" => resource.short_names = names(value),
+            "categories" => resource.categories = names(value),
+            "hash" => resource.storage_version_hash = value.into(),
+            "deletion" if value == "object" => resource.returns_deleted = true,
             other => return Err(format!("unknown word {other:?}")),
         }
     }
-    Ok(row)
+    Ok(resource)
 }
 
 pub(super) fn subresource(rest: &str) -> Result<SubresourceFacts, LineError> {

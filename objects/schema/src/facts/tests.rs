@@ -14,8 +14,10 @@ fn the_checked_in_facts_are_read() {
 fn the_builtin_schema_serves_cron_jobs_in_both_versions() {
     let schema = Schema::builtin();
     assert_eq!(schema.resources().len(), 73);
-    let batch: Vec<_> = schema.resources().iter().filter(|row| row.group == "batch").collect();
-    let names: Vec<_> = batch.iter().map(|row| (&*row.version, &*row.plural)).collect();
+    let batch: Vec<_> =
+        schema.resources().iter().filter(|resource| resource.group == "batch").collect();
+    let names: Vec<_> =
+        batch.iter().map(|resource| (&*resource.version, &*resource.plural)).collect();
     assert_eq!(names, [("v1", "cronjobs"), ("v1", "jobs"), ("v1beta1", "cronjobs")]);
     assert_eq!(batch[2].short_names, ["cj"]);
     assert_eq!(batch[2].subresources[0].version, "v1beta1");
@@ -56,7 +58,7 @@ fn an_inlined_struct_is_flat_in_json_and_a_message_in_protobuf() {
 }
 
 #[test]
-fn options_are_kinds_of_every_known_group_version() {
+fn delete_options_is_a_kind_in_every_known_group_version() {
     let schema = Schema::builtin();
     let options = schema.named("meta/v1.DeleteOptions");
     assert_eq!(schema.kind("apps", "v1", "DeleteOptions"), options);
@@ -67,21 +69,21 @@ fn options_are_kinds_of_every_known_group_version() {
 #[test]
 fn every_resource_and_subresource_has_a_type() {
     let schema = Schema::builtin();
-    for row in schema.resources() {
-        let known = schema.kind(&row.group, &row.version, &row.kind);
-        assert!(known.is_some(), "{} {}", row.api_version(), row.kind);
-        for sub in &row.subresources {
+    for resource in schema.resources() {
+        let known = schema.kind(&resource.group, &resource.version, &resource.kind);
+        assert!(known.is_some(), "{} {}", resource.api_version(), resource.kind);
+        for sub in &resource.subresources {
             let known = schema.kind(&sub.group, &sub.version, &sub.kind);
-            assert!(known.is_some(), "{}/{} {}", row.plural, sub.name, sub.kind);
+            assert!(known.is_some(), "{}/{} {}", resource.plural, sub.name, sub.kind);
         }
     }
 }
 
 #[test]
-fn kinds_of_ones_own_have_what_every_object_has() {
+fn added_kinds_can_use_the_shared_meta_types() {
     let text = "type shop/v1.Order com.example.shop\nkind shop.example.com/v1 Order\n \
         metadata meta/v1.ObjectMeta 1\n items []string 2 omitempty\n";
-    let schema = parse_own(text).expect("the facts are well-formed");
+    let schema = parse_with_shared_types(text).expect("the facts are well-formed");
     let order = schema.get(schema.kind("shop.example.com", "v1", "Order").expect("a kind"));
     let Shape::Object(metadata) = order.field("metadata").expect("a field").shape else {
         panic!("{order:?}");
@@ -89,11 +91,14 @@ fn kinds_of_ones_own_have_what_every_object_has() {
     assert!(schema.get(metadata).field("labels").is_some());
     assert!(schema.kind("shop.example.com", "v1", "DeleteOptions").is_some());
     assert!(schema.kind("", "v1", "Pod").is_none() && schema.resources().is_empty());
-    assert_eq!(parse_own("type shop/v1.Order x\n a strang 1").expect_err("refused").line, 2);
+    assert_eq!(
+        parse_with_shared_types("type shop/v1.Order x\n a strang 1").expect_err("refused").line,
+        2
+    );
 }
 
 #[test]
-fn a_file_that_does_not_hold_to_the_format_is_refused_with_its_line() {
+fn malformed_facts_file_is_rejected_with_the_line_number() {
     for (text, line) in [
         (" name string 1", 1),
         ("type core/v1.A io.k8s\n name strang 1", 2),

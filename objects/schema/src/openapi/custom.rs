@@ -2,20 +2,20 @@
 
 use serde_json::{Map, json};
 
-use super::schemas::{beside_others, describe, group_version_kind, reference};
+use super::schemas::{describe, group_version_kind, reference, wrap_reference};
 use crate::Value;
 use crate::types::{CustomVersion, Gvk};
 
 /// Returns the OpenAPI schema of a custom kind. `metadata` is the reference to `ObjectMeta`.
 pub(super) fn object(version: &CustomVersion, metadata: &Value) -> Value {
-    let said = serde_json::from_str(&version.schema).unwrap_or_default();
-    let mut schema = match said {
+    let declared = serde_json::from_str(&version.schema).unwrap_or_default();
+    let mut schema = match declared {
         Value::Object(map) if !map.is_empty() => map,
         _ => return with_kind(json!({"type": "object"}), version, &version.facts.kind),
     };
     let properties = schema.entry("properties").or_insert_with(|| json!({}));
     if let Some(properties) = properties.as_object_mut() {
-        each_resource(properties, metadata);
+        complete_embedded_resources(properties, metadata);
         add_common(properties, metadata);
     }
     with_kind(schema.into(), version, &version.facts.kind)
@@ -26,8 +26,8 @@ pub(super) fn list(version: &CustomVersion, metadata: Value) -> Value {
     let items = reference(&version.openapi_name(&version.facts.kind));
     let mut properties = Map::new();
     add_common(&mut properties, &metadata);
-    let words = "The objects of the list.";
-    let items = json!({"type": "array", "description": words, "items": items});
+    let description = "The objects of the list.";
+    let items = json!({"type": "array", "description": description, "items": items});
     properties.insert("items".to_owned(), items);
     let schema = json!({"type": "object", "required": ["items"], "properties": properties});
     with_kind(schema, version, &version.list_kind)
@@ -53,19 +53,19 @@ fn add_common(properties: &mut Map<String, Value>, metadata: &Value) {
             _ => Map::from_iter([("type".to_owned(), json!("string"))]),
         };
         describe(name, &mut property);
-        properties.insert(name.to_owned(), beside_others(property).into());
+        properties.insert(name.to_owned(), wrap_reference(property).into());
     }
 }
 
 /// Adds `apiVersion`, `kind` and `metadata` to every embedded resource among the properties,
 /// recursively.
-fn each_resource(properties: &mut Map<String, Value>, metadata: &Value) {
+fn complete_embedded_resources(properties: &mut Map<String, Value>, metadata: &Value) {
     for schema in properties.values_mut() {
         let Some(schema) = schema.as_object_mut() else { continue };
         for name in ["items", "additionalProperties"] {
             if let Some(inner) = schema.remove(name) {
                 let mut one = Map::from_iter([(name.to_owned(), inner)]);
-                each_resource(&mut one, metadata);
+                complete_embedded_resources(&mut one, metadata);
                 schema.extend(one);
             }
         }
@@ -74,7 +74,7 @@ fn each_resource(properties: &mut Map<String, Value>, metadata: &Value) {
             schema.entry("properties").or_insert_with(|| json!({}));
         }
         if let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) {
-            each_resource(properties, metadata);
+            complete_embedded_resources(properties, metadata);
             if is_resource {
                 add_common(properties, metadata);
             }

@@ -12,10 +12,10 @@ pub(super) fn any(value: &Value) -> Message {
 }
 
 /// Encodes each member of a map as a pair of its name and its encoded value.
-pub(super) fn named(tag: u32, map: &Value, of: impl Fn(&Value) -> Message) -> Message {
+pub(super) fn named(tag: u32, map: &Value, encode: impl Fn(&Value) -> Message) -> Message {
     let members = map.as_object().into_iter().flatten();
     members.fold(Message::default(), |message, (name, value)| {
-        message.part(tag, Message::default().bytes(1, name.as_bytes()).part(2, of(value)))
+        message.part(tag, Message::default().bytes(1, name.as_bytes()).part(2, encode(value)))
     })
 }
 
@@ -85,13 +85,13 @@ impl Message {
     }
 
     /// Adds a nested message that encodes the value, unless the value is null or missing.
-    pub(super) fn optional(self, tag: u32, value: &Value, of: impl Fn(&Value) -> Self) -> Self {
-        if value.is_null() { self } else { self.part(tag, of(value)) }
+    pub(super) fn optional(self, tag: u32, value: &Value, encode: impl Fn(&Value) -> Self) -> Self {
+        if value.is_null() { self } else { self.part(tag, encode(value)) }
     }
 
     /// Adds a nested message for each element of a list.
-    pub(super) fn each(self, tag: u32, list: &Value, of: impl Fn(&Value) -> Self) -> Self {
-        items(list).iter().fold(self, |message, it| message.part(tag, of(it)))
+    pub(super) fn each(self, tag: u32, list: &Value, encode: impl Fn(&Value) -> Self) -> Self {
+        items(list).iter().fold(self, |message, it| message.part(tag, encode(it)))
     }
 
     pub(super) fn extensions(self, tag: u32, object: &Value) -> Self {

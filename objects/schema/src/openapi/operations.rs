@@ -10,7 +10,7 @@ use crate::Value;
 use crate::types::{Gvk, Shape, Type};
 
 /// The media types of responses that contain objects.
-const ANSWERED: &[&str] = &["application/json", "application/yaml"];
+const RESPONSE_TYPES: &[&str] = &["application/json", "application/yaml"];
 /// The media types of patches. The last, strategic merge patch, needs list merge strategies, which
 /// custom kinds do not have.
 const PATCHES: [&str; 3] = [
@@ -106,7 +106,7 @@ pub(super) struct OperationSchemas {
     /// The body of the request, if it has one.
     pub(super) request: Option<Value>,
     /// The schema of the response body.
-    pub(super) answer: Value,
+    pub(super) response: Value,
     /// Whether the operation is for a custom resource.
     pub(super) is_custom: bool,
 }
@@ -116,7 +116,7 @@ pub(super) fn operation(
     action: OperationAction,
     id: String,
     kind: &Gvk,
-    spoken: OperationSchemas,
+    schemas: OperationSchemas,
 ) -> Value {
     let mut operation = Map::new();
     operation.insert("operationId".to_owned(), id.into());
@@ -124,9 +124,9 @@ pub(super) fn operation(
     if !parameters.is_empty() {
         operation.insert("parameters".to_owned(), parameters.into());
     }
-    if let Some(schema) = spoken.request {
+    if let Some(schema) = schemas.request {
         let (types, required) = match action {
-            OperationAction::Patch if spoken.is_custom => (&PATCHES[..2], true),
+            OperationAction::Patch if schemas.is_custom => (&PATCHES[..2], true),
             OperationAction::Patch => (&PATCHES[..], true),
             OperationAction::Delete | OperationAction::DeleteCollection => (&["*/*"][..], false),
             _ => (&["*/*"][..], true),
@@ -137,7 +137,7 @@ pub(super) fn operation(
         }
         operation.insert("requestBody".to_owned(), body);
     }
-    operation.insert("responses".to_owned(), responses(action, &spoken.answer));
+    operation.insert("responses".to_owned(), responses(action, &schemas.response));
     operation.insert("x-kubernetes-action".to_owned(), action.name().into());
     let extension = "x-kubernetes-group-version-kind".to_owned();
     operation.insert(extension, group_version_kind(kind));
@@ -145,41 +145,42 @@ pub(super) fn operation(
 }
 
 /// Builds the operation of a discovery endpoint.
-pub(super) fn discovery(id: String, answer: &Value) -> Value {
-    json!({"operationId": id, "responses": {"200": answered(&content(ANSWERED, answer))}})
+pub(super) fn discovery(id: String, response: &Value) -> Value {
+    let ok = ok_response(&content(RESPONSE_TYPES, response));
+    json!({"operationId": id, "responses": {"200": ok}})
 }
 
 /// Changes an operation's response to text. A subresource with its own options, such as logs,
 /// returns text regardless of its kind.
-pub(super) fn answer_text(operation: &mut Value) {
+pub(super) fn set_text_response(operation: &mut Value) {
     let mut types = vec!["text/plain"];
-    types.extend(ANSWERED);
+    types.extend(RESPONSE_TYPES);
     let text = json!({"type": "string"});
     operation["responses"]["200"]["content"] = content(&types, &text).into();
 }
 
-fn responses(action: OperationAction, answer: &Value) -> Value {
-    let types = if action == OperationAction::Connect { &["*/*"][..] } else { ANSWERED };
-    let mut content = content(types, answer);
+fn responses(action: OperationAction, response: &Value) -> Value {
+    let types = if action == OperationAction::Connect { &["*/*"][..] } else { RESPONSE_TYPES };
+    let mut content = content(types, response);
     if action == OperationAction::List {
-        let stream = json!({"schema": answer});
+        let stream = json!({"schema": response});
         content.insert("application/json;stream=watch".to_owned(), stream);
     }
-    let answered = answered(&content);
+    let success = ok_response(&content);
     let mut responses = Map::new();
-    responses.insert("200".to_owned(), answered.clone());
+    responses.insert("200".to_owned(), success.clone());
     let others: &[&str] = match action {
         OperationAction::Create => &["201", "202"],
         OperationAction::Replace | OperationAction::Patch => &["201"],
         OperationAction::Delete => &["202"],
         _ => &[],
     };
-    responses.extend(others.iter().map(|code| ((*code).to_owned(), answered.clone())));
+    responses.extend(others.iter().map(|code| ((*code).to_owned(), success.clone())));
     responses.insert("401".to_owned(), json!({"description": "Unauthorized"}));
     responses.into()
 }
 
-fn answered(content: &Map<String, Value>) -> Value {
+fn ok_response(content: &Map<String, Value>) -> Value {
     json!({"description": "OK", "content": content})
 }
 
@@ -197,7 +198,7 @@ fn parameter(place: &str, name: &str, kind: &str) -> Value {
 
 /// Returns the parameters shared by all operations of a path: its path variables and, optionally,
 /// `pretty`.
-pub(super) fn of_path(path: &str, pretty: bool) -> Vec<Value> {
+pub(super) fn path_parameters(path: &str, pretty: bool) -> Vec<Value> {
     let named = ["name", "namespace", "path"].into_iter();
     let mut parameters: Vec<Value> = named
         .filter(|name| path.contains(&format!("{{{name}}}")))

@@ -174,7 +174,7 @@ impl<'schema> Roots<'schema> {
         if let Some(key) = &field.merge_key {
             property.insert("x-kubernetes-patch-merge-key".to_owned(), json!(key));
         }
-        beside_others(property)
+        wrap_reference(property)
     }
 
     fn shape(&mut self, shape: &'schema Shape) -> Map<String, Value> {
@@ -245,7 +245,7 @@ pub(super) fn reference(name: &str) -> Value {
 }
 
 /// Moves a `$ref` into an `allOf` if it has sibling keywords, which OpenAPI would otherwise ignore.
-pub(super) fn beside_others(mut property: Map<String, Value>) -> Map<String, Value> {
+pub(super) fn wrap_reference(mut property: Map<String, Value>) -> Map<String, Value> {
     if property.len() > 1
         && let Some(target) = property.remove("$ref")
     {
@@ -312,7 +312,7 @@ fn describe_metadata(name: &str, property: &mut Map<String, Value>) {
 
 fn set_description(text: &str, property: &mut Map<String, Value>) {
     property.insert("description".to_owned(), json!(text));
-    *property = beside_others(std::mem::take(property));
+    *property = wrap_reference(std::mem::take(property));
 }
 
 fn map_type(map: MapType, schema: &mut Map<String, Value>) {

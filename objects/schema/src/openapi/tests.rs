@@ -20,8 +20,8 @@ fn parsed(path: &str) -> Value {
 fn the_index_names_every_group_version_with_its_hash() {
     let index: Value = serde_json::from_slice(&builtin().index().bytes).expect("JSON");
     let index_paths = index["paths"].as_object().expect("paths");
-    for row in Schema::builtin().resources() {
-        let path = paths::root(&row.group, &row.version);
+    for resource in Schema::builtin().resources() {
+        let path = paths::root(&resource.group, &resource.version);
         assert!(index_paths.contains_key(path.trim_matches('/')), "{path}");
     }
     assert!(["api", "apis", "apis/apps"].iter().all(|path| index_paths.contains_key(*path)));
@@ -39,7 +39,7 @@ fn documents_are_built_once_and_shared() {
 }
 
 #[test]
-fn a_patch_of_every_kind_takes_what_kubectl_probes_for() {
+fn every_patch_operation_lists_field_validation_and_dry_run() {
     let mut patches = 0;
     for path in builtin().documents.keys() {
         for (name, item) in parsed(path)["paths"].as_object().expect("paths") {
@@ -83,7 +83,7 @@ fn every_reference_has_its_schema() {
 }
 
 #[test]
-fn cron_jobs_are_explained_in_both_versions() {
+fn cron_job_schema_is_published_in_v1_and_v1beta1() {
     for version in ["v1", "v1beta1"] {
         let document = parsed(&format!("apis/batch/{version}"));
         let cron_job = &document["components"]["schemas"]["io.k8s.api.batch.v1.CronJob"];
@@ -94,7 +94,7 @@ fn cron_jobs_are_explained_in_both_versions() {
 }
 
 #[test]
-fn the_old_document_says_the_same_in_protobuf() {
+fn v2_protobuf_document_contains_the_expected_definitions() {
     /// Returns the first length-delimited protobuf field with this number.
     fn field(mut message: &[u8], tag: u64) -> Option<&[u8]> {
         let number = |message: &mut &[u8]| {

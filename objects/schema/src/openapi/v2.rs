@@ -60,7 +60,7 @@ fn definition(schema: Value) -> Value {
             map.retain(|name, _| [KINDS, SELECTABLE, "type"].contains(&name.as_str()));
             map.into()
         }
-        Value::Object(map) if is_custom(&map) => of_custom(map).into(),
+        Value::Object(map) if is_custom(&map) => convert_custom(map).into(),
         Value::Object(map) if map.contains_key("oneOf") => {
             // A value that is either a number or a string is declared as a string.
             let format = map.get("format").map(|format| ("format".to_owned(), format.clone()));
@@ -87,7 +87,7 @@ fn is_custom(map: &Map<String, Value>) -> bool {
 /// Converts the schema of a custom resource to v2. A value that is nullable, has two types or
 /// preserves unknown fields gets no type, because clients would otherwise reject objects that the
 /// server accepts.
-fn of_custom(map: Map<String, Value>) -> Map<String, Value> {
+fn convert_custom(map: Map<String, Value>) -> Map<String, Value> {
     let is_free =
         ["nullable", "x-kubernetes-preserve-unknown-fields", "x-kubernetes-int-or-string"]
             .iter()

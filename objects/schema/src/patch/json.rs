@@ -102,7 +102,7 @@ fn undecodable(value: &Value, target: &str) -> PatchError {
 pub(super) fn apply(mut document: Value, operations: &[Operation]) -> Result<Value, PatchError> {
     let mut cost = PatchCost::default();
     for operation in operations {
-        done(&mut document, operation, &mut cost).map_err(PatchError::unprocessable)?;
+        apply_operation(&mut document, operation, &mut cost).map_err(PatchError::unprocessable)?;
         if cost.touched_bytes > TOUCHED_BYTES_MAX {
             return Err(PatchError::too_large("the JSON patch moves too much data"));
         }
@@ -110,7 +110,11 @@ pub(super) fn apply(mut document: Value, operations: &[Operation]) -> Result<Val
     Ok(document)
 }
 
-fn done(document: &mut Value, operation: &Operation, cost: &mut PatchCost) -> Result<(), String> {
+fn apply_operation(
+    document: &mut Value,
+    operation: &Operation,
+    cost: &mut PatchCost,
+) -> Result<(), String> {
     let op = operation.op.as_deref().unwrap_or_default();
     let path = || operation.path.as_deref().ok_or("operation without a path");
     let from = || operation.from.as_deref().ok_or("operation without a from");
@@ -126,9 +130,9 @@ fn done(document: &mut Value, operation: &Operation, cost: &mut PatchCost) -> Re
         "replace" => replace(document, path()?, operation.value.clone()),
         "test" => test(document, path()?, &operation.value),
         "move" => {
-            let key = reach(document, op, "doc is missing from path", from()?)?;
+            let key = require_parent(document, op, "doc is missing from path", from()?)?;
             let value = take(document, from()?, &format!("error in move for path: '{key}'"), cost)?;
-            reach(document, op, "doc is missing destination path", path()?)?;
+            require_parent(document, op, "doc is missing destination path", path()?)?;
             if level(path()?) > level(from()?) {
                 cost.touched_bytes += memory_bytes(&value);
                 check_depth(path()?, &value)?;
@@ -136,8 +140,8 @@ fn done(document: &mut Value, operation: &Operation, cost: &mut PatchCost) -> Re
             add(document, path()?, value, cost)
         }
         "copy" => {
-            reach(document, op, "doc is missing from path", from()?)?;
-            reach(document, op, "doc is missing destination path", path()?)?;
+            require_parent(document, op, "doc is missing from path", from()?)?;
+            require_parent(document, op, "doc is missing destination path", path()?)?;
             let value = get(document, from()?)?;
             cost.copied_json_bytes += value.map_or(0, |value| value.to_string().len());
             cost.copied_memory_bytes += value.map_or(0, memory_bytes);
@@ -183,7 +187,7 @@ fn missing(operation: &str, path: &str) -> String {
 }
 
 fn add(document: &mut Value, path: &str, value: Value, cost: &mut PatchCost) -> Result<(), String> {
-    match place(document, path).map_err(|_| missing("add", &quoted(path)))? {
+    match resolve_parent(document, path).map_err(|_| missing("add", &quoted(path)))? {
         (Value::Object(object), key) => {
             object.insert(key, value);
         }
@@ -192,7 +196,8 @@ fn add(document: &mut Value, path: &str, value: Value, cost: &mut PatchCost) -> 
             // The index refers to the list after the insertion, so it may be one past the current
             // end.
             let index = index(&key, items.len() + 1);
-            let index = index.map_err(|why| format!("error in add for path: '{path}': {why}"))?;
+            let index =
+                index.map_err(|reason| format!("error in add for path: '{path}': {reason}"))?;
             cost.touched_bytes += (items.len() - index) * VALUE_BYTES;
             items.insert(index, value);
         }
@@ -202,9 +207,14 @@ fn add(document: &mut Value, path: &str, value: Value, cost: &mut PatchCost) -> 
 }
 
 /// Returns the last segment of a path. *Errors*: its parent is missing.
-fn reach(document: &mut Value, op: &str, what: &str, path: &str) -> Result<String, String> {
+fn require_parent(
+    document: &mut Value,
+    op: &str,
+    what: &str,
+    path: &str,
+) -> Result<String, String> {
     let missing = |_| format!("{op} operation does not apply: {what}: {path}: missing value");
-    place(document, path).map(|(_, key)| key).map_err(missing)
+    resolve_parent(document, path).map(|(_, key)| key).map_err(missing)
 }
 
 /// Removes a value; errors begin with `context`.
@@ -214,8 +224,8 @@ fn take(
     context: &str,
     cost: &mut PatchCost,
 ) -> Result<Value, String> {
-    let failed = |why: String| format!("{context}: {why}");
-    match place(document, path).map_err(|_| missing("remove", &quoted(path)))? {
+    let failed = |reason: String| format!("{context}: {reason}");
+    match resolve_parent(document, path).map_err(|_| missing("remove", &quoted(path)))? {
         (Value::Object(object), key) => object.remove(&key).ok_or_else(|| {
             failed(format!("Unable to remove nonexistent key: {key}: missing value"))
         }),
@@ -237,7 +247,7 @@ fn replace(document: &mut Value, path: &str, value: Value) -> Result<(), String>
         *document = value;
         return Ok(());
     }
-    match place(document, path).map_err(|_| missing("replace", path))? {
+    match resolve_parent(document, path).map_err(|_| missing("replace", path))? {
         (Value::Object(object), key) => {
             object.insert(key, value);
         }
@@ -254,7 +264,7 @@ fn test(document: &mut Value, path: &str, expected: &Value) -> Result<(), String
     let equal = match path {
         "" => document == expected,
         path => {
-            reach(document, "test", "is missing path", path)?;
+            require_parent(document, "test", "is missing path", path)?;
             get(document, path)?.unwrap_or(&Value::Null) == expected
         }
     };
@@ -264,7 +274,7 @@ fn test(document: &mut Value, path: &str, expected: &Value) -> Result<(), String
 /// Returns the value at a path. A missing object member is `None`; anything else that is missing is
 /// an error.
 fn get<'a>(document: &'a mut Value, path: &str) -> Result<Option<&'a Value>, String> {
-    match place(document, path)? {
+    match resolve_parent(document, path)? {
         (Value::Object(object), key) => Ok(object.get(&key)),
         (Value::Array(items), key) => {
             let index = index(&key, items.len())?;
@@ -275,7 +285,10 @@ fn get<'a>(document: &'a mut Value, path: &str) -> Result<Option<&'a Value>, Str
 }
 
 /// Returns the parent container of a path, and the path's last segment.
-fn place<'a>(document: &'a mut Value, path: &str) -> Result<(&'a mut Value, String), String> {
+fn resolve_parent<'a>(
+    document: &'a mut Value,
+    path: &str,
+) -> Result<(&'a mut Value, String), String> {
     let mut parts = path.split('/').skip(1).map(unescaped).peekable();
     let mut container = document;
     loop {

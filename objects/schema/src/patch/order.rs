@@ -48,7 +48,7 @@ impl<'a> Positions<'a> {
 
 /// Orders the elements of a merged list. `before` is the list as it was, `wanted` names elements in
 /// the order in which they should come.
-pub(super) fn ordered(
+pub(super) fn order_elements(
     merged: Vec<Value>,
     wanted: &[Value],
     before: &[Value],
@@ -60,17 +60,17 @@ pub(super) fn ordered(
         merged.into_iter().partition(|element| wanted.of(element).is_some());
     named.sort_by_key(|element| wanted.of(element));
     rest.sort_by_key(|element| before.of(element));
-    interleaved(rest, named, &before)
+    interleave(rest, named, &before)
 }
 
 /// Merges two ordered lists, taking from `rest` while its next element came before the next element
 /// of `named` in the original list.
-fn interleaved(rest: Vec<Value>, named: Vec<Value>, before: &Positions<'_>) -> Vec<Value> {
+fn interleave(rest: Vec<Value>, named: Vec<Value>, before: &Positions<'_>) -> Vec<Value> {
     let mut all = Vec::with_capacity(rest.len() + named.len());
     let (mut rest, mut named) = (rest.into_iter().peekable(), named.into_iter().peekable());
     while let (Some(left), Some(right)) = (rest.peek(), named.peek()) {
-        let stood = (before.of(left), before.of(right));
-        let from_rest = matches!(stood, (Some(left), Some(right)) if left < right);
+        let positions = (before.of(left), before.of(right));
+        let from_rest = matches!(positions, (Some(left), Some(right)) if left < right);
         all.extend(if from_rest { rest.next() } else { named.next() });
     }
     all.extend(rest);

@@ -93,7 +93,7 @@ fn restore(
             },
         },
         Shape::Bool | Shape::Int32 | Shape::Int64 | Shape::Float64 | Shape::String => {
-            scalar(shape, go_type, value)
+            restore_scalar(shape, go_type, value)
         }
         Shape::Time | Shape::MicroTime | Shape::Duration | Shape::IntOrString
             if !value.is_string() =>
@@ -104,7 +104,11 @@ fn restore(
     }
 }
 
-fn scalar(shape: &Shape, go_type: Option<&str>, value: &mut Value) -> Result<(), RestoreError> {
+fn restore_scalar(
+    shape: &Shape,
+    go_type: Option<&str>,
+    value: &mut Value,
+) -> Result<(), RestoreError> {
     let wanted = go_type.unwrap_or(kind_name(shape));
     let inconvertible = |from| RestoreError::Number { from, to: wanted.to_owned() };
     let whole = value.as_f64().filter(|float| float.fract() == 0.0);
@@ -117,8 +121,9 @@ fn scalar(shape: &Shape, go_type: Option<&str>, value: &mut Value) -> Result<(),
                 (None, Some(float)) => float as i64,
                 (None, None) => return Err(inconvertible("float64")),
             };
-            let cut = if *shape == Shape::Int32 { i64::from(integer as i32) } else { integer };
-            *value = Value::from(cut);
+            let truncated =
+                if *shape == Shape::Int32 { i64::from(integer as i32) } else { integer };
+            *value = Value::from(truncated);
         }
         (Shape::String, Value::Number(number)) if !number.is_f64() => {
             return Err(inconvertible("int64"));

@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 use serde_json::Map;
 
 use super::go_text::go_type;
-use super::order::{ElementIdentity, ordered};
+use super::order::{ElementIdentity, order_elements};
 use super::strategic_errors::{
     bad_directive, expected, kind_name, no_field, no_merge_key, unknown_field,
 };
@@ -46,15 +46,15 @@ pub(super) fn apply(
     });
     let merger = Merger { schema, merged_again_bytes: Cell::new(0) };
     let shape = Shape::Object(kind);
-    let mut merged = Value::Object(merger.map(original, &mut patch, &shape)?);
+    let mut merged = Value::Object(merger.merge_map(original, &mut patch, &shape)?);
     restore::restore_types(schema, kind, &mut merged)
         .map_err(|error| invalid(&patch, error.to_string()))?;
     Ok(merged)
 }
 
-fn invalid(patch: &JsonObject, wrong: String) -> PatchError {
+fn invalid(patch: &JsonObject, message: String) -> PatchError {
     let value = go_text(&Value::Object(patch.clone()));
-    PatchError::new(super::PatchErrorClass::Invalid { value }, wrong)
+    PatchError::new(super::PatchErrorClass::Invalid { value }, message)
 }
 
 struct Merger<'a> {
@@ -71,7 +71,7 @@ struct FieldStrategy<'a> {
 
 impl<'a> Merger<'a> {
     /// Merges a patch into an object, removing the processed directives from the patch.
-    fn map(
+    fn merge_map(
         &self,
         mut original: JsonObject,
         patch: &mut JsonObject,
@@ -90,12 +90,12 @@ impl<'a> Merger<'a> {
         retain_keys(&mut original, patch)?;
         self.set_element_orders(&mut original, patch, shape)?;
         for (name, value) in patch.iter_mut() {
-            self.member(&mut original, name, value, shape)?;
+            self.merge_member(&mut original, name, value, shape)?;
         }
         Ok(original)
     }
 
-    fn member(
+    fn merge_member(
         &self,
         original: &mut JsonObject,
         name: &str,
@@ -124,18 +124,18 @@ impl<'a> Merger<'a> {
         };
         match (old.take(), value) {
             (Value::Object(old), Value::Object(patch)) => {
-                let place = self.place(shape, name)?;
-                let merged = match place.strategy {
+                let field_strategy = self.field_strategy(shape, name)?;
+                let merged = match field_strategy.strategy {
                     PatchStrategy::Replace => patch.clone(),
-                    _ => self.map(old, patch, place.shape)?,
+                    _ => self.merge_map(old, patch, field_strategy.shape)?,
                 };
                 original.insert(name.to_owned(), Value::Object(merged));
             }
             (Value::Array(old), Value::Array(patch)) => {
-                let place = self.list_place(shape, name)?;
-                let merged = match (deletes, place.strategy.merges()) {
-                    (true, _) => self.list(old, patch, &place, true)?,
-                    (false, true) => self.list(old, patch, &place, false)?,
+                let field_strategy = self.list_field_strategy(shape, name)?;
+                let merged = match (deletes, field_strategy.strategy.merges()) {
+                    (true, _) => self.merge_list(old, patch, &field_strategy, true)?,
+                    (false, true) => self.merge_list(old, patch, &field_strategy, false)?,
                     (false, false) => patch.clone(),
                 };
                 original.insert(name.to_owned(), Value::Array(merged));
@@ -147,11 +147,11 @@ impl<'a> Merger<'a> {
 
     /// Merges a list from the patch into the original list. Both may contain any values; elements
     /// that cannot be merged cause an error.
-    fn list(
+    fn merge_list(
         &self,
         original: Vec<Value>,
         patch: &mut [Value],
-        place: &FieldStrategy<'_>,
+        field_strategy: &FieldStrategy<'_>,
         deletes: bool,
     ) -> Result<Vec<Value>, PatchError> {
         if original.is_empty() && patch.is_empty() {
@@ -159,28 +159,29 @@ impl<'a> Merger<'a> {
         }
         if element_type(&original, patch)? != go_type(&Value::Object(JsonObject::new())) {
             if deletes {
-                let gone: HashSet<_> = patch.iter().collect();
-                return Ok(original.into_iter().filter(|value| !gone.contains(value)).collect());
+                let deleted: HashSet<_> = patch.iter().collect();
+                return Ok(original.into_iter().filter(|value| !deleted.contains(value)).collect());
             }
             let merged = distinct(original.iter().chain(patch.iter()));
-            return Ok(ordered(merged, patch, &original, ElementIdentity::Scalar));
+            return Ok(order_elements(merged, patch, &original, ElementIdentity::Scalar));
         }
-        let Some(merge_key) = place.merge_key else {
+        let Some(merge_key) = field_strategy.merge_key else {
             return Err(PatchError::internal(format!(
                 "cannot merge lists without merge key for {}",
-                kind_name(place.shape)
+                kind_name(field_strategy.shape)
             )));
         };
-        let (original, mut patch) = element_directives(original, patch, merge_key)?;
-        let merged = self.elements(original.clone(), &mut patch, merge_key, place.shape)?;
+        let (original, mut patch) = apply_element_directives(original, patch, merge_key)?;
+        let merged =
+            self.merge_elements(original.clone(), &mut patch, merge_key, field_strategy.shape)?;
         require_merge_key(&merged, merge_key)?;
         require_merge_key(&original, merge_key)?;
-        Ok(ordered(merged, &patch, &original, ElementIdentity::Key(merge_key)))
+        Ok(order_elements(merged, &patch, &original, ElementIdentity::Key(merge_key)))
     }
 
     /// Merges list elements that have the same merge key, and appends the other elements of the
     /// patch.
-    fn elements(
+    fn merge_elements(
         &self,
         mut merged: Vec<Value>,
         patch: &mut [Value],
@@ -210,7 +211,7 @@ impl<'a> Merger<'a> {
                         Value::Object(old_map) => old_map,
                         _ => JsonObject::new(),
                     };
-                    *old = Value::Object(self.map(old_map, patch, shape)?);
+                    *old = Value::Object(self.merge_map(old_map, patch, shape)?);
                 }
                 None => {
                     positions.insert(key.clone(), merged.len());
@@ -250,19 +251,20 @@ impl<'a> Merger<'a> {
             };
             let before = original.get(name).cloned().map(as_list).transpose()?;
             let change = patch.get(name).cloned().map(as_list).transpose()?;
-            let place = self.list_place(shape, name)?;
-            check_order(change.as_deref().unwrap_or_default(), &wanted, place.merge_key)?;
+            let field_strategy = self.list_field_strategy(shape, name)?;
+            check_order(change.as_deref().unwrap_or_default(), &wanted, field_strategy.merge_key)?;
             let merged = match (before.clone(), change) {
                 (None, None) => continue,
                 (Some(before), None) => before,
                 (None, Some(change)) => without_directives(change),
-                (Some(before), Some(mut change)) if place.strategy.merges() => {
-                    self.list(before, &mut change, &place, false)?
+                (Some(before), Some(mut change)) if field_strategy.strategy.merges() => {
+                    self.merge_list(before, &mut change, &field_strategy, false)?
                 }
                 (Some(_), Some(change)) => change,
             };
             let before = before.unwrap_or_default();
-            let sorted = self.in_wanted_order(merged, &wanted, &before, place.merge_key)?;
+            let sorted =
+                self.in_wanted_order(merged, &wanted, &before, field_strategy.merge_key)?;
             original.insert(name.to_owned(), Value::Array(sorted));
             patch.remove(name);
         }
@@ -277,17 +279,21 @@ impl<'a> Merger<'a> {
         merge_key: Option<&str>,
     ) -> Result<Vec<Value>, PatchError> {
         let Some(merge_key) = merge_key else {
-            return Ok(ordered(merged, wanted, before, ElementIdentity::Scalar));
+            return Ok(order_elements(merged, wanted, before, ElementIdentity::Scalar));
         };
         for list in [&merged[..], wanted, before] {
             require_merge_key(list, merge_key)?;
         }
-        Ok(ordered(merged, wanted, before, ElementIdentity::Key(merge_key)))
+        Ok(order_elements(merged, wanted, before, ElementIdentity::Key(merge_key)))
     }
 
     /// Looks up the type and merge strategy of a struct field. Only structs have fields that can be
     /// merged.
-    fn place<'s>(&'s self, shape: &'s Shape, name: &str) -> Result<FieldStrategy<'s>, PatchError> {
+    fn field_strategy<'s>(
+        &'s self,
+        shape: &'s Shape,
+        name: &str,
+    ) -> Result<FieldStrategy<'s>, PatchError> {
         let id = match shape {
             Shape::Object(id) => *id,
             other => return Err(no_field(other, name)),
@@ -302,13 +308,13 @@ impl<'a> Merger<'a> {
     }
 
     /// Looks up the merge strategy of a list field and the shape of its elements.
-    fn list_place<'s>(
+    fn list_field_strategy<'s>(
         &'s self,
         shape: &'s Shape,
         name: &str,
     ) -> Result<FieldStrategy<'s>, PatchError> {
-        let place = self.place(shape, name)?;
-        let element = match place.shape {
+        let field_strategy = self.field_strategy(shape, name)?;
+        let element = match field_strategy.shape {
             Shape::List(element) | Shape::WrappedList(element) => element,
             _ => {
                 return Err(PatchError::internal(format!(
@@ -317,13 +323,13 @@ impl<'a> Merger<'a> {
                 )));
             }
         };
-        Ok(FieldStrategy { shape: element, ..place })
+        Ok(FieldStrategy { shape: element, ..field_strategy })
     }
 }
 
 /// Sets a member to the patch's value, or removes the member if that value is a `$patch` directive.
 fn set(original: &mut JsonObject, name: &str, value: &Value) {
-    match kept(value) {
+    match strip_directives(value) {
         Some(value) => {
             original.insert(name.to_owned(), value);
         }
@@ -334,19 +340,22 @@ fn set(original: &mut JsonObject, name: &str, value: &Value) {
 }
 
 /// Returns a patch value with all objects that contain a `$patch` directive left out.
-fn kept(value: &Value) -> Option<Value> {
+fn strip_directives(value: &Value) -> Option<Value> {
     match value {
         Value::Object(object) if object.contains_key(DIRECTIVE) => None,
         Value::Object(object) => Some(Value::Object(
-            object.iter().filter_map(|(name, v)| Some((name.clone(), kept(v)?))).collect(),
+            object
+                .iter()
+                .filter_map(|(name, v)| Some((name.clone(), strip_directives(v)?)))
+                .collect(),
         )),
-        Value::Array(items) => Some(items.iter().filter_map(kept).collect()),
+        Value::Array(items) => Some(items.iter().filter_map(strip_directives).collect()),
         scalar => Some(scalar.clone()),
     }
 }
 
 fn without_directives(list: Vec<Value>) -> Vec<Value> {
-    list.iter().filter_map(kept).collect()
+    list.iter().filter_map(strip_directives).collect()
 }
 
 /// Removes null members from objects at any depth. Null list elements are kept.
@@ -364,8 +373,8 @@ fn discard_nulls(value: &mut Value) {
 /// Removes the members that `$retainKeys` does not list.
 fn retain_keys(original: &mut JsonObject, patch: &mut JsonObject) -> Result<(), PatchError> {
     let Some(retained) = patch.remove(RETAIN_KEYS) else { return Ok(()) };
-    let wrong = || PatchError::bad_request("invalid patch format of retainKeys");
-    let Value::Array(retained) = retained else { return Err(wrong()) };
+    let format_error = || PatchError::bad_request("invalid patch format of retainKeys");
+    let Value::Array(retained) = retained else { return Err(format_error()) };
     let retained: HashSet<_> = retained.iter().filter_map(Value::as_str).collect();
     let named = |(name, value): (&String, &Value)| {
         value.is_null()
@@ -374,7 +383,7 @@ fn retain_keys(original: &mut JsonObject, patch: &mut JsonObject) -> Result<(), 
             || retained.contains(name.as_str())
     };
     if !patch.iter().all(named) {
-        return Err(wrong());
+        return Err(format_error());
     }
     original.retain(|name, _| retained.contains(name.as_str()));
     Ok(())
@@ -382,7 +391,7 @@ fn retain_keys(original: &mut JsonObject, patch: &mut JsonObject) -> Result<(), 
 
 /// Applies the `$patch` directives among the elements of a patch list. Returns the remaining
 /// elements of the original list and of the patch list.
-fn element_directives(
+fn apply_element_directives(
     original: Vec<Value>,
     patch: &[Value],
     merge_key: &str,

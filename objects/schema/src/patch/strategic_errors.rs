@@ -32,16 +32,16 @@ pub(super) fn no_merge_key(object: &Map<String, Value>, merge_key: &str) -> Patc
     ))
 }
 
-pub(super) fn unknown_field(of: &str, name: &str) -> PatchError {
+pub(super) fn unknown_field(struct_name: &str, name: &str) -> PatchError {
     PatchError::internal(format!(
-        "unable to find api field in struct {of} for the json field {}",
+        "unable to find api field in struct {struct_name} for the json field {}",
         values::quote::quoted(name)
     ))
 }
 
 /// Returns the error for patching a field of a value that is not a struct in the schema.
 pub(super) fn no_field(shape: &Shape, name: &str) -> PatchError {
-    let of = match shape {
+    let struct_name = match shape {
         Shape::Raw(RawForm::Extension) => "RawExtension",
         Shape::Raw(RawForm::Json) => "JSON",
         Shape::Raw(RawForm::FieldsV1) => "FieldsV1",
@@ -60,7 +60,7 @@ pub(super) fn no_field(shape: &Shape, name: &str) -> PatchError {
             ));
         }
     };
-    unknown_field(of, name)
+    unknown_field(struct_name, name)
 }
 
 /// Returns the name of the Go `reflect.Kind` that corresponds to a shape.

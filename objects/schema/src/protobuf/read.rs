@@ -97,13 +97,13 @@ impl<'schema> MessageDecoder<'schema> {
         data: &[u8],
         map: &mut Map<String, Value>,
     ) -> DecodeResult {
-        let facts = self.schema.get(id);
-        self.members(facts, &facts.wire, data, map)
+        let message_type = self.schema.get(id);
+        self.members(message_type, &message_type.wire, data, map)
     }
 
     fn members(
         &mut self,
-        facts: &'schema Type,
+        message_type: &'schema Type,
         members: &'schema [WireMember],
         data: &[u8],
         map: &mut Map<String, Value>,
@@ -113,10 +113,10 @@ impl<'schema> MessageDecoder<'schema> {
             return Err(too_large());
         }
         self.depth += 1;
-        let mut reader = WireReader::new(data, facts.short_name());
+        let mut reader = WireReader::new(data, message_type.short_name());
         while let Some((tag, wire)) = reader.next()? {
             let tag_of = |member: &WireMember| match member {
-                WireMember::Field(index) => facts.fields[usize::from(*index)].tag,
+                WireMember::Field(index) => message_type.fields[usize::from(*index)].tag,
                 WireMember::Inline { tag, .. } => *tag,
             };
             let Ok(at) = members.binary_search_by_key(&tag, tag_of) else {
@@ -125,10 +125,10 @@ impl<'schema> MessageDecoder<'schema> {
             };
             match (&members[at], wire) {
                 (WireMember::Field(index), wire) => {
-                    self.field(&facts.fields[usize::from(*index)], wire, map)?;
+                    self.field(&message_type.fields[usize::from(*index)], wire, map)?;
                 }
                 (WireMember::Inline { members, .. }, WireField::Bytes(data)) => {
-                    self.members(facts, members, data, map)?;
+                    self.members(message_type, members, data, map)?;
                 }
                 (WireMember::Inline { .. }, wire) => return Err(wrong_wire(wire, "Inline")),
             }
@@ -154,11 +154,11 @@ impl<'schema> MessageDecoder<'schema> {
                 let Value::Object(inner) = slot else { return Ok(()) };
                 self.message_into(*id, data, inner)
             }
-            (shape, wire) => self.single(shape, wire).map(|value| *slot = value),
+            (shape, wire) => self.decode_value(shape, wire).map(|value| *slot = value),
         };
         read.map_err(|error| match error {
             ProtobufError::Malformed(text) if text.ends_with("for field ") => {
-                ProtobufError::Malformed(text + &capitalised(&field.json))
+                ProtobufError::Malformed(text + &capitalize(&field.json))
             }
             other => other,
         })
@@ -178,14 +178,14 @@ impl<'schema> MessageDecoder<'schema> {
         if let (true, WireField::Bytes(data)) = (packable, wire) {
             let mut reader = WireReader::new(data, "");
             while let Some(varint) = reader.packed()? {
-                items.push(self.single(element, WireField::Varint(varint))?);
+                items.push(self.decode_value(element, WireField::Varint(varint))?);
             }
             return Ok(());
         }
         if matches!(element, Shape::Object(_)) {
             self.items_left = self.items_left.checked_sub(1).ok_or_else(too_large)?;
         }
-        items.push(self.single(element, wire)?);
+        items.push(self.decode_value(element, wire)?);
         Ok(())
     }
 
@@ -201,7 +201,7 @@ impl<'schema> MessageDecoder<'schema> {
         while let Some((tag, wire)) = reader.next()? {
             match (tag, wire) {
                 (FIRST, WireField::Bytes(bytes)) => key = text(bytes),
-                (SECOND, wire) => value = self.single(element, wire)?,
+                (SECOND, wire) => value = self.decode_value(element, wire)?,
                 (_, wire) => reader.skip(wire)?,
             }
         }
@@ -214,7 +214,7 @@ impl<'schema> MessageDecoder<'schema> {
         Ok(())
     }
 
-    fn single(&mut self, shape: &'schema Shape, wire: WireField<'_>) -> DecodeResult<Value> {
+    fn decode_value(&mut self, shape: &'schema Shape, wire: WireField<'_>) -> DecodeResult<Value> {
         Ok(match (shape, wire) {
             (Shape::Bool, WireField::Varint(varint)) => Value::Bool(varint != 0),
             (Shape::Int32, WireField::Varint(varint)) => Value::from(int32(varint)),
@@ -233,7 +233,9 @@ impl<'schema> MessageDecoder<'schema> {
             (Shape::Quantity, WireField::Bytes(data)) => quantity(data)?,
             (Shape::IntOrString, WireField::Bytes(data)) => int_or_string(data)?,
             (Shape::Raw(form), WireField::Bytes(data)) => self.raw(*form, data)?,
-            (Shape::WrappedList(element), WireField::Bytes(data)) => self.wrapped(element, data)?,
+            (Shape::WrappedList(element), WireField::Bytes(data)) => {
+                self.decode_wrapped_list(element, data)?
+            }
             (Shape::Object(id), WireField::Bytes(data)) => self.message(*id, data)?,
             (Shape::SchemaOr(id, other), WireField::Bytes(data)) => {
                 self.schema_or(*id, *other, data)?
@@ -247,7 +249,7 @@ impl<'schema> MessageDecoder<'schema> {
         })
     }
 
-    fn wrapped(&mut self, element: &'schema Shape, data: &[u8]) -> DecodeResult<Value> {
+    fn decode_wrapped_list(&mut self, element: &'schema Shape, data: &[u8]) -> DecodeResult<Value> {
         let mut list = Value::Array(Vec::new());
         let mut reader = WireReader::new(data, "");
         while let Some((tag, wire)) = reader.next()? {
@@ -294,7 +296,7 @@ impl<'schema> MessageDecoder<'schema> {
             return Ok(Value::Null);
         };
         if form == RawForm::Extension && raw.starts_with(&MAGIC) {
-            return self.nested(raw);
+            return self.decode_nested_envelope(raw);
         }
         match serde_json::from_slice(raw) {
             Ok(value) => Ok(value),
@@ -305,14 +307,14 @@ impl<'schema> MessageDecoder<'schema> {
         }
     }
 
-    fn nested(&mut self, data: &[u8]) -> DecodeResult<Value> {
+    fn decode_nested_envelope(&mut self, data: &[u8]) -> DecodeResult<Value> {
         let envelope = super::envelope(data)?;
         let (_, id) = super::kind_of(self.schema, &envelope)?;
         let mut map = Map::new();
         self.message_into(id, envelope.raw, &mut map)?;
         map.insert("apiVersion".to_owned(), Value::String(envelope.api_version));
         map.insert("kind".to_owned(), Value::String(envelope.kind));
-        super::normalized(self.schema, id, Value::Object(map))
+        super::normalize_decoded(self.schema, id, Value::Object(map))
     }
 }
 
@@ -332,7 +334,7 @@ fn wrong_wire(wire: WireField<'_>, field: &str) -> ProtobufError {
     malformed(&format!("proto: wrong wireType = {} for field {field}", wire.wire_type()))
 }
 
-fn capitalised(json: &str) -> String {
+fn capitalize(json: &str) -> String {
     let mut letters = json.chars();
     letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }

@@ -24,11 +24,11 @@ fn pod() -> (TypeId, Value) {
         },
         "status": {"phase": "Running", "startTime": "2026-01-02T03:04:05Z"},
     });
-    (id, normalized(schema, id, value).expect("a pod"))
+    (id, normalize_decoded(schema, id, value).expect("a pod"))
 }
 
 #[test]
-fn an_object_comes_back_from_its_bytes() {
+fn object_round_trips_through_protobuf() {
     let schema = Schema::builtin();
     let (id, pod) = pod();
     let bytes = encode(schema, id, &pod).expect("encodes");
@@ -57,37 +57,37 @@ fn a_list_of_integers_may_be_packed() {
 }
 
 #[test]
-fn what_is_no_object_is_refused_in_kubernetes_words() {
+fn invalid_protobuf_is_rejected_with_kubernetes_messages() {
     let schema = Schema::builtin();
-    let refused = |data: &[u8]| decode(schema, data).expect_err("rejected").to_string();
-    assert_eq!(refused(b""), "empty data");
-    assert_eq!(refused(b"k8s\0"), "empty body");
+    let error_of = |data: &[u8]| decode(schema, data).expect_err("rejected").to_string();
+    assert_eq!(error_of(b""), "empty data");
+    assert_eq!(error_of(b"k8s\0"), "empty body");
     assert_eq!(
-        refused(b"{\"a\":1}"),
+        error_of(b"{\"a\":1}"),
         "provided data does not appear to be a protobuf message, expected prefix [107 56 115 0]"
     );
     let unknown = b"k8s\0\x0a\x08\x0a\x02v1\x12\x02No";
-    assert_eq!(refused(unknown), "no kind \"No\" is registered for version \"v1\"");
+    assert_eq!(error_of(unknown), "no kind \"No\" is registered for version \"v1\"");
     let cut = b"k8s\0\x0a\x09\x0a\x02v1\x12\x03Pod\x12\x05\x0a";
-    assert_eq!(refused(cut), "unexpected EOF");
+    assert_eq!(error_of(cut), "unexpected EOF");
     let wrong = b"k8s\0\x0a\x09\x0a\x02v1\x12\x03Pod\x12\x02\x08\x01";
-    assert_eq!(refused(wrong), "proto: wrong wireType = 0 for field Metadata");
-    assert!(refused(b"k8s\0\x0a\x04\x0a\x02v1").starts_with("Object 'Kind' is missing"));
-    assert_eq!(refused(b"k8s\0\x00"), "proto: Unknown: illegal tag 0 (wire type 0)");
+    assert_eq!(error_of(wrong), "proto: wrong wireType = 0 for field Metadata");
+    assert!(error_of(b"k8s\0\x0a\x04\x0a\x02v1").starts_with("Object 'Kind' is missing"));
+    assert_eq!(error_of(b"k8s\0\x00"), "proto: Unknown: illegal tag 0 (wire type 0)");
     let inside = b"k8s\0\x0a\x09\x0a\x02v1\x12\x03Pod\x12\x03\x0a\x01\x04";
-    assert_eq!(refused(inside), "proto: ObjectMeta: illegal tag 0 (wire type 4)");
+    assert_eq!(error_of(inside), "proto: ObjectMeta: illegal tag 0 (wire type 4)");
     let no_type = b"k8s\0\x0a\x09\x0a\x02v1\x12\x03Pod\x12\x01\x0f";
-    assert_eq!(refused(no_type), "proto: wrong wireType = 7 for field Metadata");
+    assert_eq!(error_of(no_type), "proto: wrong wireType = 7 for field Metadata");
 }
 
 #[test]
-fn messages_that_are_too_deep_or_too_many_are_refused() {
+fn too_deeply_nested_or_too_many_messages_are_rejected() {
     let schema = Schema::builtin();
     let id = schema.named("apiextensions/v1.JSONSchemaProps").expect("a type");
     let tag = schema.get(id).field("not").expect("a field").tag;
     let mut deep = Vec::new();
     for _ in 0..1000 {
-        let mut out = wire::Backwards::default();
+        let mut out = wire::ReverseWriter::default();
         out.bytes_field(tag, &deep);
         deep = out.into_bytes().to_vec();
     }
@@ -98,11 +98,11 @@ fn messages_that_are_too_deep_or_too_many_are_refused() {
 }
 
 #[test]
-fn an_enveloped_item_of_a_list_is_read() {
+fn list_item_with_its_own_envelope_is_decoded() {
     let schema = Schema::builtin();
     let (id, pod) = pod();
     let item = encode(schema, id, &pod).expect("encodes");
-    let mut out = wire::Backwards::default();
+    let mut out = wire::ReverseWriter::default();
     let before = out.len();
     out.bytes_field(1, &item);
     out.length(2, before);
@@ -125,7 +125,7 @@ proptest! {
     }
 
     #[test]
-    fn corrupted_objects_never_panic_and_what_is_read_is_written(
+    fn corrupted_bytes_never_panic_and_round_trip_if_they_decode(
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
     ) {
         let schema = Schema::builtin();

@@ -114,7 +114,7 @@ impl<'data, 'name> WireReader<'data, 'name> {
     fn varint(&mut self) -> Result<u64, ProtobufError> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
-            let (first, rest) = self.rest.split_first().ok_or_else(end)?;
+            let (first, rest) = self.rest.split_first().ok_or_else(unexpected_eof)?;
             self.rest = rest;
             value |= u64::from(first & 0x7f) << shift;
             if first & 0x80 == 0 {
@@ -126,37 +126,37 @@ impl<'data, 'name> WireReader<'data, 'name> {
 
     fn fixed64(&mut self) -> Result<u64, ProtobufError> {
         let bytes = self.take(8)?;
-        bytes.try_into().map(u64::from_le_bytes).map_err(|_| end())
+        bytes.try_into().map(u64::from_le_bytes).map_err(|_| unexpected_eof())
     }
 
     fn bytes(&mut self) -> Result<&'data [u8], ProtobufError> {
         let length = self.varint()?;
-        self.take(usize::try_from(length).map_err(|_| end())?)
+        self.take(usize::try_from(length).map_err(|_| unexpected_eof())?)
     }
 
     fn take(&mut self, count: usize) -> Result<&'data [u8], ProtobufError> {
-        let (taken, rest) = self.rest.split_at_checked(count).ok_or_else(end)?;
+        let (taken, rest) = self.rest.split_at_checked(count).ok_or_else(unexpected_eof)?;
         self.rest = rest;
         Ok(taken)
     }
 }
 
-pub(super) fn malformed(what: &str) -> ProtobufError {
-    ProtobufError::Malformed(what.to_owned())
+pub(super) fn malformed(message: &str) -> ProtobufError {
+    ProtobufError::Malformed(message.to_owned())
 }
 
-fn end() -> ProtobufError {
+fn unexpected_eof() -> ProtobufError {
     malformed("unexpected EOF")
 }
 
 /// Writes a message from its end to its beginning, so that every length is known when it is
 /// written. The buffer holds the bytes in reverse order.
 #[derive(Default)]
-pub(super) struct Backwards {
+pub(super) struct ReverseWriter {
     reversed: Vec<u8>,
 }
 
-impl Backwards {
+impl ReverseWriter {
     pub(super) fn len(&self) -> usize {
         self.reversed.len()
     }

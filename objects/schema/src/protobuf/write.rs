@@ -9,7 +9,7 @@ use values::duration;
 use values::time::{Time, TimeError};
 
 use super::read::{FIRST, FOURTH, RAW, SECOND, THIRD};
-use super::wire::Backwards;
+use super::wire::ReverseWriter;
 use super::{MAGIC, ProtobufError};
 use crate::Value;
 use crate::types::{Field, Schema, SchemaOr, Shape, Type, TypeId, WireMember};
@@ -17,7 +17,7 @@ use crate::types::{Field, Schema, SchemaOr, Shape, Type, TypeId, WireMember};
 type EncodeResult = Result<(), ProtobufError>;
 
 pub(super) fn message(schema: &Schema, id: TypeId, value: &Value) -> Result<Bytes, ProtobufError> {
-    let mut write = Write { schema, out: Backwards::default() };
+    let mut write = MessageEncoder { schema, out: ReverseWriter::default() };
     write.message(id, value)?;
     Ok(write.out.into_bytes())
 }
@@ -27,7 +27,7 @@ pub(super) fn enveloped(
     id: TypeId,
     value: &Value,
 ) -> Result<Bytes, ProtobufError> {
-    let mut write = Write { schema, out: Backwards::default() };
+    let mut write = MessageEncoder { schema, out: ReverseWriter::default() };
     write.out.bytes_field(FOURTH, b"");
     write.out.bytes_field(THIRD, b"");
     let before = write.out.len();
@@ -43,35 +43,35 @@ pub(super) fn enveloped(
     Ok(write.out.into_bytes())
 }
 
-struct Write<'schema> {
+struct MessageEncoder<'schema> {
     schema: &'schema Schema,
-    out: Backwards,
+    out: ReverseWriter,
 }
 
-impl<'schema> Write<'schema> {
+impl<'schema> MessageEncoder<'schema> {
     fn message(&mut self, id: TypeId, value: &Value) -> EncodeResult {
         if !value.is_object() && !value.is_null() {
             return Err(mismatch(value, "an object"));
         }
-        let facts = self.schema.get(id);
-        self.members(facts, &facts.wire, value)
+        let message_type = self.schema.get(id);
+        self.members(message_type, &message_type.wire, value)
     }
 
     fn members(
         &mut self,
-        facts: &'schema Type,
+        message_type: &'schema Type,
         members: &'schema [WireMember],
         value: &Value,
     ) -> EncodeResult {
         for member in members.iter().rev() {
             match member {
                 WireMember::Field(index) => {
-                    let field = &facts.fields[usize::from(*index)];
+                    let field = &message_type.fields[usize::from(*index)];
                     self.field(field, value.get(&*field.json).unwrap_or(&Value::Null))?;
                 }
                 WireMember::Inline { tag, pointer, members } => {
                     let before = self.out.len();
-                    self.members(facts, members, value)?;
+                    self.members(message_type, members, value)?;
                     if !pointer || self.out.len() > before {
                         self.out.length(*tag, before);
                     }
@@ -90,26 +90,26 @@ impl<'schema> Write<'schema> {
             ) => Ok(()),
             (_, Value::Null) if field.pointer => Ok(()),
             (Shape::List(element), Value::Array(items)) => {
-                items.iter().rev().try_for_each(|item| self.tagged(field.tag, element, item))
+                items.iter().rev().try_for_each(|item| self.write_tagged(field.tag, element, item))
             }
             (Shape::Map(element), Value::Object(entries)) => {
                 for (key, item) in entries.iter().rev() {
                     let before = self.out.len();
                     // A map entry omits its value if that is a nil byte slice in Go.
                     if !(item.is_null() && **element == Shape::Bytes) {
-                        self.tagged(SECOND, element, item)?;
+                        self.write_tagged(SECOND, element, item)?;
                     }
                     self.out.bytes_field(FIRST, key.as_bytes());
                     self.out.length(field.tag, before);
                 }
                 Ok(())
             }
-            (shape, value) => self.tagged(field.tag, shape, value),
+            (shape, value) => self.write_tagged(field.tag, shape, value),
         }
     }
 
     /// Writes a value with its field key. Null is written as the zero value.
-    fn tagged(&mut self, tag: u32, shape: &'schema Shape, value: &Value) -> EncodeResult {
+    fn write_tagged(&mut self, tag: u32, shape: &'schema Shape, value: &Value) -> EncodeResult {
         match shape {
             Shape::Bool => {
                 let varint = zero_or(value, value.as_bool(), "a boolean")?;
@@ -130,13 +130,13 @@ impl<'schema> Write<'schema> {
             _ => {}
         }
         let before = self.out.len();
-        self.delimited(shape, value)?;
+        self.write_delimited(shape, value)?;
         self.out.length(tag, before);
         Ok(())
     }
 
     /// Writes the payload of a length-delimited field.
-    fn delimited(&mut self, shape: &'schema Shape, value: &Value) -> EncodeResult {
+    fn write_delimited(&mut self, shape: &'schema Shape, value: &Value) -> EncodeResult {
         match shape {
             Shape::String => self.out.bytes(text(value)?.as_bytes()),
             Shape::Bytes => {
@@ -169,7 +169,7 @@ impl<'schema> Write<'schema> {
             Shape::SchemaOr(id, other) => self.schema_or(*id, *other, value)?,
             Shape::List(element) | Shape::WrappedList(element) => {
                 let items = value.as_array().map(Vec::as_slice).unwrap_or_default();
-                items.iter().rev().try_for_each(|item| self.tagged(FIRST, element, item))?;
+                items.iter().rev().try_for_each(|item| self.write_tagged(FIRST, element, item))?;
             }
             _ => return Err(mismatch(value, "something that protobuf carries")),
         }

@@ -23,7 +23,7 @@ static NULL: Value = Value::Null;
 
 /// The keywords allowed at the schema root if the status subresource is enabled, with the names and
 /// order of Go's struct fields.
-const AT_ROOT: [&str; 22] = [
+const ROOT_KEYWORDS_WITH_STATUS: [&str; 22] = [
     "Description",
     "Type",
     "Format",
@@ -55,23 +55,23 @@ pub fn check(at: &SchemaPath<'_>, schema: &Value, has_status: bool) -> Vec<Fault
     let mut faults = Vec::new();
     let map = members(schema);
     if has_status {
-        faults.extend(beside_status(at, schema, map));
+        faults.extend(check_root_with_status(at, schema, map));
     }
     if is_true(map, "nullable") {
-        let words = "nullable cannot be true at the root";
-        faults.push(Fault::forbidden(&at.field("nullable"), words));
+        let message = "nullable cannot be true at the root";
+        faults.push(Fault::forbidden(&at.field("nullable"), message));
     }
     let read = StructuralSchema::read(schema);
     if let Ok(read) = &read {
-        let of_structure = structure::check(at, schema);
-        if of_structure.is_empty() {
+        let structure_faults = structure::check(at, schema);
+        if structure_faults.is_empty() {
             faults.extend(defaults::check(at, schema, read));
         }
-        faults.extend(of_structure);
+        faults.extend(structure_faults);
     }
     faults.extend(openapi::check(at, schema));
-    if let (true, Err(why)) = (faults.is_empty(), read) {
-        faults.push(Fault::invalid(at, "", why.to_string()));
+    if let (true, Err(reason)) = (faults.is_empty(), read) {
+        faults.push(Fault::invalid(at, "", reason.to_string()));
     }
     faults
 }
@@ -82,26 +82,30 @@ pub fn check_structure(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
     structure::check(at, schema)
 }
 
-fn beside_status(at: &SchemaPath<'_>, schema: &Value, map: &Map<String, Value>) -> Option<Fault> {
+fn check_root_with_status(
+    at: &SchemaPath<'_>,
+    schema: &Value,
+    map: &Map<String, Value>,
+) -> Option<Fault> {
     let kind = map.get("type").and_then(Value::as_str).unwrap_or_default();
     if !kind.is_empty() && kind != "object" {
-        let words = "only \"object\" is allowed as the type at the root of the schema if the \
+        let message = "only \"object\" is allowed as the type at the root of the schema if the \
                      status subresource is enabled";
-        return Some(Fault::invalid(&at.field("type"), kind, words));
+        return Some(Fault::invalid(&at.field("type"), kind, message));
     }
     let is_allowed = |name: &String| {
         let name = name.replace("x-kubernetes-", "x-").replace('-', "");
-        AT_ROOT.iter().any(|known| known.eq_ignore_ascii_case(&name))
+        ROOT_KEYWORDS_WITH_STATUS.iter().any(|known| known.eq_ignore_ascii_case(&name))
     };
     if map.keys().all(is_allowed) {
         return None;
     }
-    let allowed = AT_ROOT.join(" ");
-    let words = format!(
+    let allowed = ROOT_KEYWORDS_WITH_STATUS.join(" ");
+    let message = format!(
         "only [{allowed}] fields are allowed at the root of the schema if the status subresource \
          is enabled"
     );
-    Some(Fault::invalid(at, schema.clone(), words))
+    Some(Fault::invalid(at, schema.clone(), message))
 }
 
 /// Returns the members of a schema, or an empty map if the schema is not an object.
@@ -128,6 +132,6 @@ fn properties(map: &Map<String, Value>) -> &Map<String, Value> {
 
 /// Returns the child schema under a keyword, or `None` if the keyword is missing or holds a boolean
 /// or a list.
-fn below<'a>(map: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
+fn child_schema<'a>(map: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     map.get(name).filter(|value| value.is_object())
 }

@@ -8,15 +8,15 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 /// A function that checks whether a string has a format.
-type Fits = fn(&str) -> bool;
+type FormatCheck = fn(&str) -> bool;
 
 /// The check for each format, keyed by the format's name without dashes.
-const FORMATS: [(&str, Fits); 25] = [
+const FORMATS: [(&str, FormatCheck); 25] = [
     ("bsonobjectid", |text| text.len() == 24 && is_hex(text)),
     ("uri", is_uri),
     ("email", is_email),
     ("hostname", is_hostname),
-    ("ipv4", |text| text.contains('.') && address(text).is_some()),
+    ("ipv4", |text| text.contains('.') && parse_ip_address(text).is_some()),
     ("ipv6", |text| text.parse::<Ipv6Addr>().is_ok()),
     ("cidr", is_cidr),
     ("mac", is_mac),
@@ -40,7 +40,7 @@ const FORMATS: [(&str, Fits); 25] = [
 ];
 
 /// Returns the check for a format, or `None` if the format is unknown.
-pub(super) fn of(format: &str) -> Option<Fits> {
+pub(super) fn find_check(format: &str) -> Option<FormatCheck> {
     let name = format.replace('-', "");
     if name == "k8slongname" {
         return Some(|text| text.len() <= 253 && text.split('.').all(is_label));
@@ -53,7 +53,7 @@ pub(super) fn of(format: &str) -> Option<Fits> {
 #[must_use]
 pub fn is_known(kind: &str, format: &str) -> bool {
     match kind {
-        "" | "string" | "int-or-string" => !format.is_empty() && of(format).is_some(),
+        "" | "string" | "int-or-string" => !format.is_empty() && find_check(format).is_some(),
         "integer" => matches!(format, "int32" | "int64"),
         "number" => matches!(format, "float" | "double"),
         _ => false,
@@ -163,7 +163,7 @@ fn is_hostname(text: &str) -> bool {
 }
 
 /// Parses an IP address. Compat: IPv4 octets may have leading zeros.
-fn address(text: &str) -> Option<IpAddr> {
+fn parse_ip_address(text: &str) -> Option<IpAddr> {
     if text.contains(':') {
         return text.parse().ok().map(IpAddr::V6);
     }
@@ -179,7 +179,7 @@ fn address(text: &str) -> Option<IpAddr> {
 fn is_cidr(text: &str) -> bool {
     let Some((net, bits)) = text.split_once('/') else { return false };
     let is_number = !bits.is_empty() && bits.bytes().all(|byte| byte.is_ascii_digit());
-    let most = match address(net) {
+    let most = match parse_ip_address(net) {
         Some(IpAddr::V4(_)) => 32,
         Some(IpAddr::V6(_)) => 128,
         None => return false,
@@ -197,12 +197,12 @@ fn is_mac(text: &str) -> bool {
 }
 
 /// Returns the bytes of a string without whitespace and dashes.
-fn bare(text: &str) -> Vec<u8> {
+fn strip_separators(text: &str) -> Vec<u8> {
     text.bytes().filter(|byte| !byte.is_ascii_whitespace() && *byte != b'-').collect()
 }
 
 fn is_isbn10(text: &str) -> bool {
-    let digits = bare(text);
+    let digits = strip_separators(text);
     let value = |(index, byte): (usize, &u8)| match byte {
         b'0'..=b'9' => Some(usize::from(byte - b'0') * (index + 1)),
         b'X' if index == 9 => Some(100),
@@ -213,7 +213,7 @@ fn is_isbn10(text: &str) -> bool {
 }
 
 fn is_isbn13(text: &str) -> bool {
-    let digits = bare(text);
+    let digits = strip_separators(text);
     let value = |(index, byte): (usize, &u8)| {
         let digit = byte.is_ascii_digit().then(|| usize::from(byte - b'0'))?;
         Some(digit * if index % 2 == 0 { 1 } else { 3 })
@@ -300,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_held_to_their_formats() {
+    fn each_format_accepts_valid_and_rejects_invalid_strings() {
         let table = [
             ("date-time", "2024-02-29T23:59:59.5Z", "2023-02-29T00:00:00Z"),
             ("date", "2024-12-31", "2024-13-01"),
@@ -326,7 +326,7 @@ mod tests {
             ("k8s-long-name", "a.b", "a..b"),
         ];
         for (format, good, bad) in table {
-            let fits = of(format).expect(format);
+            let fits = find_check(format).expect(format);
             assert!(fits(good), "{good} is a {format}");
             assert!(!fits(bad), "{bad} is not a {format}");
         }

@@ -32,8 +32,8 @@ impl StructuralSchema {
             }
             Value::Array(items) => {
                 match &self.list {
-                    ListType::Set => repeated(at, items.iter().cloned(), faults),
-                    ListType::Map(keys) => by_keys(at, keys, items, faults),
+                    ListType::Set => report_duplicates(at, items.iter().cloned(), faults),
+                    ListType::Map(keys) => find_duplicate_keys(at, keys, items, faults),
                     ListType::Unstated | ListType::Atomic => {}
                 }
                 if let Some(schema) = self.items() {
@@ -47,27 +47,31 @@ impl StructuralSchema {
     }
 }
 
-fn by_keys(
+fn find_duplicate_keys(
     at: &SchemaPath<'_>,
     keys: &[crate::types::Name],
     items: &[Value],
     faults: &mut Vec<Fault>,
 ) {
-    let odd = items.iter().position(|item| !item.is_object() && !item.is_null());
-    if let Some(index) = odd {
-        let words = "must be an object for an array of list-type map";
-        faults.push(Fault::invalid(&at.index(index), items[index].clone(), words));
+    let non_object = items.iter().position(|item| !item.is_object() && !item.is_null());
+    if let Some(index) = non_object {
+        let message = "must be an object for an array of list-type map";
+        faults.push(Fault::invalid(&at.index(index), items[index].clone(), message));
         return;
     }
     let key_of = |item: &Value| {
         let key = |name: &crate::types::Name| Some((name.to_string(), item.get(&**name)?.clone()));
         Value::Object(keys.iter().filter_map(key).collect())
     };
-    repeated(at, items.iter().map(key_of), faults);
+    report_duplicates(at, items.iter().map(key_of), faults);
 }
 
 /// Compat: a duplicate is reported once, at its second occurrence.
-fn repeated(at: &SchemaPath<'_>, items: impl Iterator<Item = Value>, faults: &mut Vec<Fault>) {
+fn report_duplicates(
+    at: &SchemaPath<'_>,
+    items: impl Iterator<Item = Value>,
+    faults: &mut Vec<Fault>,
+) {
     let mut seen: HashMap<String, usize> = HashMap::new();
     for (index, item) in items.enumerate() {
         let times = seen.entry(item.to_string()).or_default();

@@ -51,19 +51,19 @@ impl<'a> SchemaPath<'a> {
     fn write(&self, text: &mut String) {
         match self {
             Self::Root(name) => text.push_str(name),
-            Self::Field(above, name) => {
-                above.write(text);
+            Self::Field(parent, name) => {
+                parent.write(text);
                 if !text.is_empty() {
                     text.push('.');
                 }
                 push_name(text, name);
             }
-            Self::Index(above, index) => {
-                above.write(text);
+            Self::Index(parent, index) => {
+                parent.write(text);
                 write!(text, "[{index}]").expect("writing to a string cannot fail");
             }
-            Self::Key(above, key) => {
-                above.write(text);
+            Self::Key(parent, key) => {
+                parent.write(text);
                 text.push('[');
                 push_name(text, key);
                 text.push(']');

@@ -7,7 +7,7 @@ use crate::Value;
 use crate::decode::FINDINGS_BYTES_MAX;
 
 /// The fields that every resource has, regardless of its schema.
-const OF_EVERY_RESOURCE: [&str; 3] = ["apiVersion", "kind", "metadata"];
+const META_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 impl StructuralSchema {
     /// Turns pruning off at every level, as a CRD's `spec.preserveUnknownFields` does. The schema
@@ -125,7 +125,7 @@ impl Pruning {
         at: &SchemaPath<'_>,
     ) {
         map.retain(|name, value| {
-            if is_resource && OF_EVERY_RESOURCE.contains(&name.as_str()) {
+            if is_resource && META_FIELDS.contains(&name.as_str()) {
                 return true;
             }
             let place = at.field(name);

@@ -55,7 +55,7 @@ impl StructuralSchema {
                 "granular" => MapType::Granular,
                 _ => MapType::Unstated,
             },
-            items: one(map.get("items"))?,
+            items: read_child(map.get("items"))?,
             properties: properties(map)?,
             additional: additional(map.get("additionalProperties"))?,
             limits: limits(map)?,
@@ -105,12 +105,15 @@ fn list_type(map: &Map<String, Value>) -> ListType {
 
 type ChildSchema = Option<Box<StructuralSchema>>;
 
-fn one(schema: Option<&Value>) -> Result<ChildSchema, UnsupportedSchema> {
+fn read_child(schema: Option<&Value>) -> Result<ChildSchema, UnsupportedSchema> {
     let schema = schema.filter(|schema| schema.is_object());
     schema.map(|schema| StructuralSchema::read(schema).map(Box::new)).transpose()
 }
 
-fn all(map: &Map<String, Value>, name: &str) -> Result<Vec<StructuralSchema>, UnsupportedSchema> {
+fn read_children(
+    map: &Map<String, Value>,
+    name: &str,
+) -> Result<Vec<StructuralSchema>, UnsupportedSchema> {
     list(map, name).iter().map(StructuralSchema::read).collect()
 }
 
@@ -121,9 +124,9 @@ fn properties(
     members.map(|(name, schema)| Ok((name.into(), StructuralSchema::read(schema)?))).collect()
 }
 
-fn additional(said: Option<&Value>) -> Result<AdditionalProperties, UnsupportedSchema> {
-    Ok(match said {
-        Some(Value::Bool(may)) => AdditionalProperties::Any(*may),
+fn additional(keyword: Option<&Value>) -> Result<AdditionalProperties, UnsupportedSchema> {
+    Ok(match keyword {
+        Some(Value::Bool(allowed)) => AdditionalProperties::Any(*allowed),
         Some(schema) if schema.is_object() => {
             AdditionalProperties::Of(Box::new(StructuralSchema::read(schema)?))
         }
@@ -178,9 +181,9 @@ fn limits(map: &Map<String, Value>) -> Result<Option<Box<Limits>>, UnsupportedSc
         properties_min: count("minProperties"),
         required: names(map, "required"),
         allowed: list(map, "enum").to_vec(),
-        all_of: all(map, "allOf")?,
-        any_of: all(map, "anyOf")?,
-        one_of: all(map, "oneOf")?,
-        not: one(map.get("not"))?,
+        all_of: read_children(map, "allOf")?,
+        any_of: read_children(map, "anyOf")?,
+        one_of: read_children(map, "oneOf")?,
+        not: read_child(map.get("not"))?,
     })))
 }

@@ -105,9 +105,9 @@ fn normalize(
     let path = |finding: String| Some(finding.split_once('"')?.1.trim_end_matches('"').to_owned());
     let prefix = prefix.trim_start_matches("unknown field \"");
     dropped.extend(unknown.filter_map(path).map(|path| format!("{prefix}{path}")));
-    let shown = metadata.clone();
+    let original = metadata.clone();
     *metadata = typed::normalize(schema, id, metadata.take())
-        .map_err(|error| Fault::invalid(&place, shown, error.message))?;
+        .map_err(|error| Fault::invalid(&place, original, error.message))?;
     Ok(())
 }
 
@@ -122,14 +122,18 @@ fn check_type(at: &SchemaPath<'_>, resource: &Value, faults: &mut Vec<Fault>) {
         if text.is_empty() {
             faults.push(Fault::invalid(&place, text, "must not be empty"));
         } else if name == "kind" {
-            let wrong = formats::dns_1035_label(&text.to_lowercase());
-            if !wrong.is_empty() {
-                let words = "may have mixed case, but should otherwise match: ";
-                faults.push(Fault::invalid(&place, text, format!("{words}{}", wrong.join(","))));
+            let problems = formats::dns_1035_label(&text.to_lowercase());
+            if !problems.is_empty() {
+                let message = "may have mixed case, but should otherwise match: ";
+                faults.push(Fault::invalid(
+                    &place,
+                    text,
+                    format!("{message}{}", problems.join(",")),
+                ));
             }
         } else if text.matches('/').count() > 1 {
-            let words = format!("unexpected GroupVersion string: {text}");
-            faults.push(Fault::invalid(&place, text, words));
+            let message = format!("unexpected GroupVersion string: {text}");
+            faults.push(Fault::invalid(&place, text, message));
         }
     }
 }

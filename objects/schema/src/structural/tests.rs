@@ -15,7 +15,7 @@ fn texts(faults: &[Fault]) -> Vec<String> {
 }
 
 #[test]
-fn what_the_schema_does_not_know_is_pruned_and_named() {
+fn unknown_fields_are_pruned_and_their_paths_returned() {
     let schema = read(json!({"type": "object", "properties": {"spec": {
         "type": "object",
         "properties": {
@@ -39,7 +39,7 @@ fn what_the_schema_does_not_know_is_pruned_and_named() {
 }
 
 #[test]
-fn defaults_are_added_also_to_what_came_with_one() {
+fn defaults_are_also_applied_inside_a_defaulted_value() {
     let schema = read(json!({"type": "object", "properties": {"spec": {
         "type": "object", "default": {}, "properties": {
             "size": {"type": "integer", "default": 1},
@@ -56,7 +56,7 @@ fn defaults_are_added_also_to_what_came_with_one() {
 }
 
 #[test]
-fn values_are_refused_in_the_real_words() {
+fn invalid_values_are_rejected_with_kube_apiserver_messages() {
     let schema = read(json!({"type": "object", "required": ["spec"], "properties": {"spec": {
         "type": "object", "required": ["size"], "properties": {
             "size": {"type": "integer", "minimum": 1, "maximum": 5},
@@ -92,7 +92,7 @@ fn values_are_refused_in_the_real_words() {
 }
 
 #[test]
-fn elements_that_must_differ_are_told_at_their_second_place() {
+fn duplicate_list_elements_are_reported_at_their_second_occurrence() {
     let schema = read(json!({"type": "object", "properties": {
         "set": {"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "string"}},
         "map": {"type": "array", "x-kubernetes-list-type": "map",
@@ -103,7 +103,7 @@ fn elements_that_must_differ_are_told_at_their_second_place() {
 }
 
 #[test]
-fn a_schema_that_is_not_structural_is_refused() {
+fn non_structural_schema_is_rejected() {
     let schema = json!({"type": "object", "properties": {
         "untyped": {"description": "x"},
         "list": {"type": "array"},
@@ -133,7 +133,7 @@ fn a_schema_that_is_not_structural_is_refused() {
 }
 
 #[test]
-fn a_repeated_unicode_class_is_matched() {
+fn pattern_with_a_repeated_unicode_class_matches() {
     let pattern = json!({"pattern": r"^\pL{1,255}$"});
     let is_valid = |schema: &Value, text: &str| {
         read(schema.clone()).validate("", &text.into(), None).is_empty()
@@ -143,7 +143,7 @@ fn a_repeated_unicode_class_is_matched() {
 }
 
 #[test]
-fn a_stored_invalid_pattern_rejects_every_text() {
+fn stored_invalid_pattern_rejects_every_string() {
     let faults = read(json!({"type": "string", "pattern": "("})).validate("", &"a".into(), None);
     assert!(faults[0].detail.contains("invalid pattern: error parsing regexp"), "{faults:?}");
 }

@@ -23,8 +23,9 @@ impl StructuralSchema {
     /// paths start with `root`.
     #[must_use]
     pub fn validate(&self, root: &str, value: &Value, old: Option<&Value>) -> Vec<Fault> {
-        let old = old.map(|value| Old { value, schema: self });
-        let mut faults = self.judge(&SchemaPath::Root(""), value, old).faults.into_vec();
+        let old = old.map(|value| OldValue { value, schema: self });
+        let mut faults =
+            self.check_with_ratcheting(&SchemaPath::Root(""), value, old).faults.into_vec();
         let mut seen = HashSet::new();
         faults.retain(|fault| seen.insert(fault.clone()));
         if !root.is_empty() {
@@ -37,62 +38,72 @@ impl StructuralSchema {
     }
 
     /// Validates a value, ignoring its errors if the value is unchanged from the old one.
-    fn judge(&self, at: &SchemaPath<'_>, value: &Value, old: Option<Old<'_>>) -> Judgement {
-        let mut judgement = self.check(at, value, old);
-        if !judgement.faults.is_empty() && old.is_some_and(|old| old.value == value) {
-            judgement = Judgement { passes: judgement.passes, ..Judgement::default() };
+    fn check_with_ratcheting(
+        &self,
+        at: &SchemaPath<'_>,
+        value: &Value,
+        old: Option<OldValue<'_>>,
+    ) -> ValidationOutcome {
+        let mut outcome = self.check(at, value, old);
+        if !outcome.faults.is_empty() && old.is_some_and(|old| old.value == value) {
+            outcome = ValidationOutcome { passes: outcome.passes, ..ValidationOutcome::default() };
         }
-        judgement
+        outcome
     }
 
-    fn check(&self, at: &SchemaPath<'_>, value: &Value, old: Option<Old<'_>>) -> Judgement {
+    fn check(
+        &self,
+        at: &SchemaPath<'_>,
+        value: &Value,
+        old: Option<OldValue<'_>>,
+    ) -> ValidationOutcome {
         static NONE: std::sync::LazyLock<Limits> = std::sync::LazyLock::new(Limits::default);
         let limits = self.limits.as_deref().unwrap_or(&NONE);
-        let mut judgement = Judgement::default();
+        let mut outcome = ValidationOutcome::default();
         let has_type = !self.types().is_empty() || !limits.format.is_empty();
         if value.is_null() {
-            judgement.add(self.type_fault(limits, at, value));
-            judgement.add(allowed(limits, at, value));
-            return judgement;
+            outcome.add(self.type_fault(limits, at, value));
+            outcome.add(check_enum(limits, at, value));
+            return outcome;
         }
         if has_type {
             let fault = self.type_fault(limits, at, value);
-            judgement.passes += if fault.is_none() { 2 } else { 1 };
-            judgement.add(fault);
+            outcome.passes += if fault.is_none() { 2 } else { 1 };
+            outcome.add(fault);
         }
-        judgement.merge(alternatives(limits, at, value, old));
-        judgement.passes += 1;
+        outcome.merge(check_alternatives(limits, at, value, old));
+        outcome.passes += 1;
         match value {
             Value::String(text) => {
-                judgement.passes += 1;
-                judgement.add(text_fault(limits, at, text));
-                if !limits.format.is_empty() && formats::of(&limits.format).is_some() {
-                    judgement.passes += 1;
-                    judgement.add(format_fault(limits, at, text));
+                outcome.passes += 1;
+                outcome.add(text_fault(limits, at, text));
+                if !limits.format.is_empty() && formats::find_check(&limits.format).is_some() {
+                    outcome.passes += 1;
+                    outcome.add(format_fault(limits, at, text));
                 }
             }
             Value::Number(_) => {
-                judgement.passes += 2;
+                outcome.passes += 2;
                 if let Some(number) = Number::of(value) {
                     self.number_faults(limits, at, value, number)
                         .into_iter()
-                        .for_each(|fault| judgement.add(Some(fault)));
+                        .for_each(|fault| outcome.add(Some(fault)));
                 }
             }
             Value::Array(items) => {
-                judgement.passes += 2;
-                self.check_items(limits, at, items, old, &mut judgement);
+                outcome.passes += 2;
+                self.check_items(limits, at, items, old, &mut outcome);
             }
             _ => {}
         }
-        judgement.passes += 1;
-        judgement.add(allowed(limits, at, value));
+        outcome.passes += 1;
+        outcome.add(check_enum(limits, at, value));
         if let Value::Object(map) = value {
-            judgement.passes += 1;
-            self.check_members(limits, at, map, old, &mut judgement);
+            outcome.passes += 1;
+            self.check_members(limits, at, map, old, &mut outcome);
         }
-        judgement.passes += 1;
-        judgement
+        outcome.passes += 1;
+        outcome
     }
 
     fn types(&self) -> &'static [&'static str] {
@@ -166,15 +177,15 @@ impl StructuralSchema {
             };
             if !is_factor {
                 // Compat: for an integer value, the factor is truncated too.
-                let (path, factor) = (at.text(), bound(number, factor));
+                let (path, factor) = (at.text(), format_bound(number, factor));
                 let detail =
                     format!("factor MultipleOf declared for {path} must be positive: {factor}");
-                faults.push(Fault::invalid(at, shown_factor(number, limits), detail));
+                faults.push(Fault::invalid(at, display_factor(number, limits), detail));
             } else if !fits {
                 faults.push(should_be(
                     at,
                     value,
-                    &format!("a multiple of {}", bound(number, factor)),
+                    &format!("a multiple of {}", format_bound(number, factor)),
                 ));
             }
         }
@@ -182,16 +193,17 @@ impl StructuralSchema {
             let fits = fits_bound(number, minimum, limits.is_minimum_excluded, true);
             if !fits {
                 let or_equal = if limits.is_minimum_excluded { "" } else { "or equal to " };
-                let words = format!("greater than {or_equal}{}", bound(number, minimum));
-                faults.push(should_be(at, value, &words));
+                let expectation =
+                    format!("greater than {or_equal}{}", format_bound(number, minimum));
+                faults.push(should_be(at, value, &expectation));
             }
         }
         if let Some(maximum) = limits.maximum {
             let fits = fits_bound(number, maximum, limits.is_maximum_excluded, false);
             if !fits {
                 let or_equal = if limits.is_maximum_excluded { "" } else { "or equal to " };
-                let words = format!("less than {or_equal}{}", bound(number, maximum));
-                faults.push(should_be(at, value, &words));
+                let expectation = format!("less than {or_equal}{}", format_bound(number, maximum));
+                faults.push(should_be(at, value, &expectation));
             }
         }
         faults
@@ -226,26 +238,26 @@ impl StructuralSchema {
         limits: &Limits,
         at: &SchemaPath<'_>,
         items: &[Value],
-        old: Option<Old<'_>>,
-        judgement: &mut Judgement,
+        old: Option<OldValue<'_>>,
+        outcome: &mut ValidationOutcome,
     ) {
         if let Some(schema) = self.items() {
-            let old = old.and_then(Old::elements);
+            let old = old.and_then(OldValue::elements);
             for (index, item) in items.iter().enumerate() {
-                if judgement.faults.is_full() {
+                if outcome.faults.is_full() {
                     return;
                 }
                 let old = old.as_ref().and_then(|old| old.find(item));
-                judgement.merge(schema.judge(&at.index(index), item, old));
+                outcome.merge(schema.check_with_ratcheting(&at.index(index), item, old));
             }
         }
         let count = i64::try_from(items.len()).unwrap_or(i64::MAX);
         if let Some(least) = limits.items_min.filter(|least| count < *least) {
             let detail = format!("{} in body should have at least {least} items", at.text());
-            judgement.add(Some(Fault::invalid(at, count, detail)));
+            outcome.add(Some(Fault::invalid(at, count, detail)));
         }
         if let Some(most) = limits.items_max.filter(|most| count > *most) {
-            judgement.add(Some(too_many(at, count, most)));
+            outcome.add(Some(too_many(at, count, most)));
         }
     }
 
@@ -254,19 +266,19 @@ impl StructuralSchema {
         limits: &Limits,
         at: &SchemaPath<'_>,
         map: &serde_json::Map<String, Value>,
-        old: Option<Old<'_>>,
-        judgement: &mut Judgement,
+        old: Option<OldValue<'_>>,
+        outcome: &mut ValidationOutcome,
     ) {
         let count = i64::try_from(map.len()).unwrap_or(i64::MAX);
         if let Some(least) = limits.properties_min.filter(|least| count < *least) {
             let detail = format!("{} in body should have at least {least} properties", at.text());
-            judgement.add(Some(Fault::invalid(at, count, detail)));
+            outcome.add(Some(Fault::invalid(at, count, detail)));
         }
         if let Some(most) = limits.properties_max.filter(|most| count > *most) {
-            judgement.add(Some(too_many(at, count, most)));
+            outcome.add(Some(too_many(at, count, most)));
         }
         for (name, value) in map {
-            if judgement.faults.is_full() {
+            if outcome.faults.is_full() {
                 return;
             }
             let place = at.field(name);
@@ -275,7 +287,7 @@ impl StructuralSchema {
                 (None, AdditionalProperties::Of(schema)) => schema,
                 (None, AdditionalProperties::Any(false)) => {
                     let detail = format!("{}.{name} in body is a forbidden property", at.text());
-                    judgement.add(Some(Fault::invalid(at, name.as_str(), detail)));
+                    outcome.add(Some(Fault::invalid(at, name.as_str(), detail)));
                     continue;
                 }
                 _ => continue,
@@ -285,11 +297,11 @@ impl StructuralSchema {
             let is_type =
                 matches!(at, SchemaPath::Root("")) && ["kind", "apiVersion"].contains(&&**name);
             let old = old.filter(|_| !is_type).and_then(|old| old.member(name));
-            judgement.merge(schema.judge(&place, value, old));
+            outcome.merge(schema.check_with_ratcheting(&place, value, old));
         }
         for name in &limits.required {
             if !map.contains_key(name.as_str()) {
-                judgement.add(Some(Fault::required(&at.field(name), "")));
+                outcome.add(Some(Fault::required(&at.field(name), "")));
             }
         }
     }
@@ -297,12 +309,12 @@ impl StructuralSchema {
 
 /// The previous value of a field, with the schema that identifies its list elements.
 #[derive(Clone, Copy)]
-struct Old<'a> {
+struct OldValue<'a> {
     value: &'a Value,
     schema: &'a StructuralSchema,
 }
 
-impl<'a> Old<'a> {
+impl<'a> OldValue<'a> {
     fn member(self, name: &str) -> Option<Self> {
         let schema = self.schema.member(name)?;
         Some(Self { value: self.value.get(name)?, schema })
@@ -326,9 +338,9 @@ struct OldElements<'a> {
 }
 
 impl<'a> OldElements<'a> {
-    fn find(&self, new: &'a Value) -> Option<Old<'a>> {
+    fn find(&self, new: &'a Value) -> Option<OldValue<'a>> {
         let value = self.by_key.get(&key_of(self.keys, new))?;
-        Some(Old { value, schema: self.schema })
+        Some(OldValue { value, schema: self.schema })
     }
 }
 
@@ -338,12 +350,12 @@ fn key_of<'a>(keys: &[Name], element: &'a Value) -> Vec<Option<&'a Value>> {
 
 /// The result of a validation: the errors and the number of checks that passed.
 #[derive(Default)]
-struct Judgement {
+struct ValidationOutcome {
     faults: Faults,
     passes: usize,
 }
 
-impl Judgement {
+impl ValidationOutcome {
     fn add(&mut self, fault: Option<Fault>) {
         self.faults.extend(fault);
     }
@@ -355,13 +367,13 @@ impl Judgement {
 }
 
 /// Validates a value against `allOf`, `anyOf`, `oneOf` and `not`.
-fn alternatives(
+fn check_alternatives(
     limits: &Limits,
     at: &SchemaPath<'_>,
     value: &Value,
-    old: Option<Old<'_>>,
-) -> Judgement {
-    let mut judgement = Judgement { passes: 1, ..Judgement::default() };
+    old: Option<OldValue<'_>>,
+) -> ValidationOutcome {
+    let mut outcome = ValidationOutcome { passes: 1, ..ValidationOutcome::default() };
     let words = |words: &str| {
         let detail = format!("{} must {words}", values::quote::quoted(&at.text()));
         Some(Fault::invalid(&SchemaPath::Root(""), "", detail))
@@ -369,9 +381,9 @@ fn alternatives(
     if !limits.any_of.is_empty() {
         let (valid, best) = try_each(&limits.any_of, at, value, old, true);
         if valid == 0 {
-            judgement.add(words("validate at least one schema (anyOf)"));
+            outcome.add(words("validate at least one schema (anyOf)"));
         }
-        judgement.merge(best);
+        outcome.merge(best);
     }
     if !limits.one_of.is_empty() {
         let (valid, best) = try_each(&limits.one_of, at, value, old, false);
@@ -380,27 +392,27 @@ fn alternatives(
             valid => format!("Found {valid} valid alternatives"),
         };
         if valid != 1 {
-            judgement.add(words(&format!("validate one and only one schema (oneOf). {found}")));
+            outcome.add(words(&format!("validate one and only one schema (oneOf). {found}")));
         }
         if valid < 2 {
-            judgement.merge(best);
+            outcome.merge(best);
         }
     }
     if !limits.all_of.is_empty() {
         let all: Vec<_> = limits.all_of.iter().map(|one| one.check(at, value, old)).collect();
         let valid = all.iter().filter(|one| one.faults.is_empty()).count();
-        all.into_iter().for_each(|one| judgement.merge(one));
+        all.into_iter().for_each(|one| outcome.merge(one));
         if valid != limits.all_of.len() {
             let none = if valid == 0 { ". None validated" } else { "" };
-            judgement.add(words(&format!("validate all the schemas (allOf){none}")));
+            outcome.add(words(&format!("validate all the schemas (allOf){none}")));
         }
     }
     if let Some(not) = &limits.not
         && not.check(at, value, old).faults.is_empty()
     {
-        judgement.add(words("not validate the schema (not)"));
+        outcome.add(words("not validate the schema (not)"));
     }
-    judgement
+    outcome
 }
 
 /// Returns the number of alternatives that match, and the result of the first match. If none
@@ -409,22 +421,22 @@ fn try_each(
     schemas: &[StructuralSchema],
     at: &SchemaPath<'_>,
     value: &Value,
-    old: Option<Old<'_>>,
+    old: Option<OldValue<'_>>,
     only_first: bool,
-) -> (usize, Judgement) {
-    let (mut valid, mut best) = (0, None::<Judgement>);
+) -> (usize, ValidationOutcome) {
+    let (mut valid, mut best) = (0, None::<ValidationOutcome>);
     for schema in schemas {
-        let judgement = schema.check(at, value, old);
-        if judgement.faults.is_empty() {
+        let outcome = schema.check(at, value, old);
+        if outcome.faults.is_empty() {
             valid += 1;
             if valid == 1 {
-                best = Some(judgement);
+                best = Some(outcome);
             }
             if only_first {
                 break;
             }
-        } else if valid == 0 && best.as_ref().is_none_or(|best| judgement.passes > best.passes) {
-            best = Some(judgement);
+        } else if valid == 0 && best.as_ref().is_none_or(|best| outcome.passes > best.passes) {
+            best = Some(outcome);
         }
     }
     (valid, best.unwrap_or_default())
@@ -443,7 +455,7 @@ fn too_many(at: &SchemaPath<'_>, count: i64, most: i64) -> Fault {
 }
 
 /// Checks that a value is listed in the schema's `enum`.
-fn allowed(limits: &Limits, at: &SchemaPath<'_>, value: &Value) -> Option<Fault> {
+fn check_enum(limits: &Limits, at: &SchemaPath<'_>, value: &Value) -> Option<Fault> {
     let is_same = |allowed: &Value| match (Number::of(allowed), Number::of(value)) {
         (Some(one), Some(other)) => one.as_float().total_cmp(&other.as_float()).is_eq(),
         _ => !allowed.is_null() && allowed == value,
@@ -451,11 +463,11 @@ fn allowed(limits: &Limits, at: &SchemaPath<'_>, value: &Value) -> Option<Fault>
     if limits.allowed.is_empty() || limits.allowed.iter().any(is_same) {
         return None;
     }
-    let shown = |allowed: &Value| match allowed {
+    let display = |allowed: &Value| match allowed {
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
-    Some(Fault::unsupported(at, value.clone(), limits.allowed.iter().map(shown)))
+    Some(Fault::unsupported(at, value.clone(), limits.allowed.iter().map(display)))
 }
 
 /// Checks `maxLength`, `minLength` and `pattern`. Compat: only the first failure is reported.
@@ -482,12 +494,12 @@ fn text_fault(limits: &Limits, at: &SchemaPath<'_>, text: &str) -> Option<Fault>
 }
 
 fn format_fault(limits: &Limits, at: &SchemaPath<'_>, text: &str) -> Option<Fault> {
-    let fits = formats::of(&limits.format).is_none_or(|fits| fits(text));
+    let fits = formats::find_check(&limits.format).is_none_or(|fits| fits(text));
     if fits {
         return None;
     }
-    let shown = values::quote::quoted(text);
-    let detail = format!("{} in body must be of type {}: {shown}", at.text(), limits.format);
+    let display = values::quote::quoted(text);
+    let detail = format!("{} in body must be of type {}: {display}", at.text(), limits.format);
     Some(Fault::new(at, FaultKind::InvalidType, Some(text.into()), detail))
 }
 
@@ -500,12 +512,12 @@ fn fits_bound(number: Number, bound: f64, is_excluded: bool, is_least: bool) -> 
 }
 
 /// Builds the error for a number that violates a constraint.
-fn should_be(at: &SchemaPath<'_>, value: &Value, words: &str) -> Fault {
-    Fault::invalid(at, value.clone(), format!("{} in body should be {words}", at.text()))
+fn should_be(at: &SchemaPath<'_>, value: &Value, expectation: &str) -> Fault {
+    Fault::invalid(at, value.clone(), format!("{} in body should be {expectation}", at.text()))
 }
 
 /// Returns the `multipleOf` factor as displayed in the error for a non-positive factor.
-fn shown_factor(number: Number, limits: &Limits) -> Value {
+fn display_factor(number: Number, limits: &Limits) -> Value {
     let factor = limits.multiple_of.unwrap_or_default();
     match number {
         Number::Integer(_) => truncated(factor).into(),
@@ -514,7 +526,7 @@ fn shown_factor(number: Number, limits: &Limits) -> Value {
 }
 
 /// Formats a bound for an error message, truncating it if the validated number is an integer.
-fn bound(number: Number, bound: f64) -> String {
+fn format_bound(number: Number, bound: f64) -> String {
     match number {
         Number::Integer(_) => truncated(bound).to_string(),
         Number::Float(_) => go_text(bound),

@@ -36,20 +36,20 @@ struct EmptyPartSearch<'a> {
 
 impl EmptyPartSearch<'_> {
     fn visit(&mut self, shape: &Shape, value: &Value, step: Arguments<'_>) {
-        let above = self.path.len();
+        let parent_len = self.path.len();
         if self.path.write_fmt(step).is_ok() && self.path.len() <= PATH_BYTES_MAX {
             self.visit_here(shape, value);
         }
-        self.path.truncate(above);
+        self.path.truncate(parent_len);
     }
 
     fn visit_here(&mut self, shape: &Shape, value: &Value) {
         let is_nested = |value: &Value| value.is_object() || value.is_array();
         let is_empty = match (shape, value) {
             (Shape::Object(id), Value::Object(members)) => {
-                let facts = self.schema.get(*id);
+                let struct_type = self.schema.get(*id);
                 for (name, inner) in members.iter().filter(|(_, inner)| is_nested(inner)) {
-                    if let Some(field) = facts.field(name) {
+                    if let Some(field) = struct_type.field(name) {
                         self.visit(&field.shape, inner, format_args!(".{name}"));
                     }
                 }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn empty_parts_have_their_paths_and_long_keys_are_not_copied() {
+    fn empty_lists_and_maps_are_found_unless_their_path_is_too_long() {
         let schema = Schema::builtin();
         let id = schema.kind("authorization.k8s.io", "v1", "SubjectAccessReview").expect("a kind");
         let extra = json!({"a": [], "b": ["x"], "c".repeat(1000): []});

@@ -27,7 +27,7 @@ pub(super) fn normalize(shape: &Shape, value: &mut Value) -> WalkResult {
         Shape::Bytes => bytes(value),
         Shape::Time => time(value),
         Shape::MicroTime => micro_time(value),
-        Shape::Duration => elapsed(value),
+        Shape::Duration => normalize_duration(value),
         Shape::Quantity => quantity(value),
         Shape::IntOrString if value.is_string() => Ok(()),
         Shape::IntOrString => {
@@ -143,20 +143,20 @@ fn reject(error: impl std::error::Error) -> Mismatch {
 }
 
 fn time(value: &mut Value) -> WalkResult {
-    let time = Time::parse(text(value)?).map_err(reject).and_then(readable)?;
+    let time = Time::parse(text(value)?).map_err(reject).and_then(check_year_range)?;
     *value = if time == Time::ZERO { Value::Null } else { Value::String(time.to_seconds_text()) };
     Ok(())
 }
 
 fn micro_time(value: &mut Value) -> WalkResult {
-    let time = Time::parse_micros(text(value)?).map_err(reject).and_then(readable)?;
+    let time = Time::parse_micros(text(value)?).map_err(reject).and_then(check_year_range)?;
     *value = if time == Time::ZERO { Value::Null } else { Value::String(time.to_micros_text()) };
     Ok(())
 }
 
 /// Rejects a time that its zone offset moves out of the years 0 to 9999. It would be written in
 /// UTC with a year that no client can parse.
-fn readable(time: Time) -> Result<Time, Mismatch> {
+fn check_year_range(time: Time) -> Result<Time, Mismatch> {
     const FIRST_SECOND: i64 = -62_167_219_200;
     const LAST_SECOND: i64 = 253_402_300_799;
     if (FIRST_SECOND..=LAST_SECOND).contains(&time.seconds) {
@@ -165,7 +165,7 @@ fn readable(time: Time) -> Result<Time, Mismatch> {
     Err(Mismatch::Whole(format!("time {}: year outside of range [0,9999]", time.to_seconds_text())))
 }
 
-fn elapsed(value: &mut Value) -> WalkResult {
+fn normalize_duration(value: &mut Value) -> WalkResult {
     let nanos = duration::parse(text(value)?).map_err(reject)?;
     *value = Value::String(duration::print(nanos));
     Ok(())

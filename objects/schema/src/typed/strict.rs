@@ -71,11 +71,11 @@ impl StrictSearch<'_> {
         length
     }
 
-    fn add(&mut self, what: &str) {
+    fn add(&mut self, problem: &str) {
         if self.found.len() == FINDINGS_MAX || self.found_bytes > FINDINGS_BYTES_MAX {
             return;
         }
-        let finding = format!("{what} {}", quoted(&self.path));
+        let finding = format!("{problem} {}", quoted(&self.path));
         self.found_bytes += finding.len();
         if self.seen.insert(finding.clone()) {
             self.found.push(finding);

@@ -12,7 +12,7 @@ fn normalized(group: &str, kind: &str, value: Value) -> Result<Value, String> {
 
 #[test]
 fn zero_values_that_go_always_writes_are_added() {
-    let left = normalized("apps", "Deployment", json!({"kind": "Deployment"}));
+    let result = normalized("apps", "Deployment", json!({"kind": "Deployment"}));
     let expected = json!({
         "kind": "Deployment",
         "metadata": {},
@@ -23,11 +23,11 @@ fn zero_values_that_go_always_writes_are_added() {
         },
         "status": {},
     });
-    assert_eq!(left, Ok(expected));
+    assert_eq!(result, Ok(expected));
 }
 
 #[test]
-fn unknown_misspelled_null_and_empty_fields_go() {
+fn unknown_misspelled_null_and_empty_fields_are_dropped() {
     let value = json!({
         "metadata": {
             "name": "a", "Name": "b", "creationTimestamp": null, "labels": {},
@@ -42,29 +42,29 @@ fn unknown_misspelled_null_and_empty_fields_go() {
 #[test]
 fn pointers_keep_their_zero_values() {
     let value = json!({"spec": {"replicas": 0, "minReadySeconds": 0, "revisionHistoryLimit": 0}});
-    let left = normalized("apps", "Deployment", value).expect("a deployment");
-    assert_eq!(left["spec"]["replicas"], json!(0));
-    assert_eq!(left["spec"]["revisionHistoryLimit"], json!(0));
-    assert_eq!(left["spec"].get("minReadySeconds"), None);
+    let result = normalized("apps", "Deployment", value).expect("a deployment");
+    assert_eq!(result["spec"]["replicas"], json!(0));
+    assert_eq!(result["spec"]["revisionHistoryLimit"], json!(0));
+    assert_eq!(result["spec"].get("minReadySeconds"), None);
 }
 
 #[test]
-fn quantities_and_times_are_as_go_prints_them() {
+fn quantities_and_times_are_formatted_as_in_go() {
     let value = json!({
         "metadata": {"creationTimestamp": "2026-01-02T03:04:05.9+02:00"},
         "spec": {"containers": [null, {"name": "a", "resources": {
             "limits": {"cpu": "1000m", "memory": 1024, "x": 0.5}}}]},
     });
-    let left = normalized("", "Pod", value).expect("a pod");
-    assert_eq!(left["metadata"]["creationTimestamp"], json!("2026-01-02T01:04:05Z"));
-    let containers = &left["spec"]["containers"];
+    let result = normalized("", "Pod", value).expect("a pod");
+    assert_eq!(result["metadata"]["creationTimestamp"], json!("2026-01-02T01:04:05Z"));
+    let containers = &result["spec"]["containers"];
     assert_eq!(containers[0], json!({"name": "", "resources": {}}));
     let limits = json!({"cpu": "1", "memory": "1024", "x": "500m"});
     assert_eq!(containers[1]["resources"]["limits"], limits);
 }
 
 #[test]
-fn what_is_left_is_left_again() {
+fn normalization_is_idempotent() {
     let value = json!({
         "metadata": {"managedFields": [{"time": "2026-01-02T03:04:05Z", "fieldsV1": {"f:a": {}}}]},
         "spec": {"volumes": [{"name": "v", "emptyDir": {"sizeLimit": "1.5Gi"}}]},
@@ -77,12 +77,12 @@ fn what_is_left_is_left_again() {
 #[test]
 fn the_zero_time_behind_a_pointer_is_written_as_null() {
     let value = json!({"metadata": {"managedFields": [{"time": "0001-01-01T00:00:00Z"}]}});
-    let left = normalized("", "ConfigMap", value).expect("a config map");
-    assert_eq!(left["metadata"]["managedFields"][0], json!({"time": null}));
+    let result = normalized("", "ConfigMap", value).expect("a config map");
+    assert_eq!(result["metadata"]["managedFields"][0], json!({"time": null}));
 }
 
 /// Invalid Deployment specs, each with the error that kube-apiserver 1.37.0 returned.
-const REFUSED: &[(&str, &str)] = &[
+const REJECTED_SPECS: &[(&str, &str)] = &[
     (
         r#"{"replicas":"x"}"#,
         "json: cannot unmarshal string into Go struct field DeploymentSpec.spec.replicas of type int32",
@@ -159,8 +159,8 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn a_value_of_the_wrong_type_is_refused_in_the_words_of_go() {
-    for (spec, message) in REFUSED {
+fn value_of_the_wrong_type_is_rejected_with_the_go_error_message() {
+    for (spec, message) in REJECTED_SPECS {
         let spec: Value = serde_json::from_str(spec).expect("JSON");
         let error = normalized("apps", "Deployment", json!({ "spec": spec })).expect_err(message);
         assert_eq!(error, *message);
@@ -169,13 +169,13 @@ fn a_value_of_the_wrong_type_is_refused_in_the_words_of_go() {
 
 #[test]
 fn bytes_may_be_a_list_of_numbers() {
-    let left =
+    let result =
         normalized("", "ConfigMap", json!({"binaryData": {"a": [72, 105, null], "b": "YQ=="}}));
-    assert_eq!(left.expect("a config map")["binaryData"], json!({"a": "SGkA", "b": "YQ=="}));
+    assert_eq!(result.expect("a config map")["binaryData"], json!({"a": "SGkA", "b": "YQ=="}));
 }
 
 #[test]
-fn wrong_bytes_are_refused_in_the_words_of_go() {
+fn invalid_binary_data_is_rejected_with_the_go_error_message() {
     for (data, message) in [
         (json!({"a": "%%"}), "illegal base64 data at input byte 0"),
         (json!({"a": "YWJjZ"}), "illegal base64 data at input byte 4"),
@@ -195,7 +195,7 @@ fn wrong_bytes_are_refused_in_the_words_of_go() {
 }
 
 #[test]
-fn unknown_fields_are_named_with_their_paths() {
+fn unknown_fields_are_reported_with_their_paths() {
     let schema = Schema::builtin();
     let id = schema.kind("apps", "v1", "Deployment").expect("a kind");
     let value = json!({
@@ -222,7 +222,7 @@ fn unknown_fields_are_named_with_their_paths() {
 }
 
 #[test]
-fn definitions_are_searched_only_where_go_decodes_them_itself() {
+fn unknown_crd_fields_are_not_reported_inside_types_with_custom_decoders() {
     let schema = Schema::builtin();
     let kind = schema.kind("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
     let value = json!({"spec": {"versions": [{"schema": {"openAPIV3Schema": {
@@ -238,7 +238,7 @@ fn definitions_are_searched_only_where_go_decodes_them_itself() {
 }
 
 #[test]
-fn no_more_than_a_hundred_unknown_fields_are_named() {
+fn at_most_100_unknown_fields_are_reported() {
     let schema = Schema::builtin();
     let id = schema.kind("", "v1", "ConfigMap").expect("a kind");
     let many: Map<String, Value> = (0..500).map(|n| (format!("x{n}"), json!(n))).collect();
@@ -247,7 +247,7 @@ fn no_more_than_a_hundred_unknown_fields_are_named() {
 
 /// The expected findings and their order were recorded from kube-apiserver 1.37.0.
 #[test]
-fn strict_findings_stand_in_the_order_of_the_text() {
+fn unknown_and_duplicate_fields_are_reported_in_document_order() {
     let schema = Schema::builtin();
     let id = schema.kind("apps", "v1", "Deployment").expect("a kind");
     let text = br#"{"foo":1,"metadata":{"zoo":2,"Name":"x","labels":{"x":"y","x":"z"},"name":"a",
@@ -275,13 +275,13 @@ fn strict_findings_stand_in_the_order_of_the_text() {
 }
 
 #[test]
-fn an_empty_list_that_go_always_writes_is_null() {
-    let left = normalized("rbac.authorization.k8s.io", "ClusterRole", json!({"rules": []}));
-    assert_eq!(left, Ok(json!({"metadata": {}, "rules": null})));
+fn empty_list_without_omitempty_becomes_null() {
+    let result = normalized("rbac.authorization.k8s.io", "ClusterRole", json!({"rules": []}));
+    assert_eq!(result, Ok(json!({"metadata": {}, "rules": null})));
 }
 
 #[test]
-fn of_several_errors_that_of_a_parser_comes_first_then_the_first_wrong_type() {
+fn parse_error_takes_precedence_over_the_first_type_mismatch() {
     let value = json!({"spec": {
         "accessModes": [1, true], "resources": {"requests": {"storage": []}}, "volumeName": 5}});
     let error = normalized("", "PersistentVolumeClaim", value).expect_err("rejected");
@@ -293,7 +293,7 @@ fn of_several_errors_that_of_a_parser_comes_first_then_the_first_wrong_type() {
 }
 
 #[test]
-fn a_small_text_does_not_become_a_huge_object() {
+fn input_that_expands_to_too_many_zero_values_is_rejected() {
     let value = json!({"spec": {"containers": vec![Value::Null; 600_000]}});
     assert_eq!(normalized("", "Pod", value), Err("too many empty parts".to_owned()));
     let value = json!({"spec": {"containers": vec![json!({}); 10_000]}});

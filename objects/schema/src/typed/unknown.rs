@@ -39,12 +39,12 @@ struct UnknownFieldSearch<'value> {
 impl<'value> UnknownFieldSearch<'value> {
     fn object(&mut self, id: TypeId, value: &'value Value) {
         let Value::Object(map) = value else { return };
-        let facts = self.schema.get(id);
+        let struct_type = self.schema.get(id);
         for (name, inner) in map {
             self.path.push(PathStep::Name(name));
-            match facts.field(name) {
+            match struct_type.field(name) {
                 Some(field) => self.shape(&field.shape, inner),
-                None if facts.is_open => {}
+                None if struct_type.is_open => {}
                 None => self.add(),
             }
             self.path.pop();

@@ -15,7 +15,7 @@ use kube::ResourceExt as _;
 use values::shell::{ScriptEnd, ScriptRun};
 
 use super::probes::Prober;
-use super::{Effects, PodSurroundings, resize};
+use super::{Effects, PodEnvironment, resize};
 use crate::program::{self, after, whole_seconds};
 
 /// The exit code of a container that was killed.
@@ -49,7 +49,7 @@ pub(super) struct SimulatedContainer<'a> {
     pub(super) role: ContainerRole,
     pub(super) status: ContainerStatus,
     pod: &'a Pod,
-    around: &'a PodSurroundings,
+    environment: &'a PodEnvironment,
     effects: &'a Effects,
 }
 
@@ -60,7 +60,7 @@ impl<'a> SimulatedContainer<'a> {
         spec: &'a Container,
         role: ContainerRole,
         known: Option<&ContainerStatus>,
-        around: &'a PodSurroundings,
+        environment: &'a PodEnvironment,
         effects: &'a Effects,
     ) -> Self {
         let status = known.cloned().unwrap_or_else(|| ContainerStatus {
@@ -71,7 +71,7 @@ impl<'a> SimulatedContainer<'a> {
             started: Some(false),
             ..ContainerStatus::default()
         });
-        Self { spec, role, status, pod, around, effects }
+        Self { spec, role, status, pod, environment, effects }
     }
 
     pub(super) fn running_since(&self) -> Option<Timestamp> {
@@ -99,7 +99,7 @@ impl<'a> SimulatedContainer<'a> {
     /// Applies all state transitions that are due.
     pub(super) fn advance(&mut self) {
         let run = self.program();
-        self.follow_spec();
+        self.apply_spec_changes();
         // The loop terminates, because a start always happens at the current time and only the
         // first restart has no backoff.
         while self.exit_code().is_none() {
@@ -121,12 +121,12 @@ impl<'a> SimulatedContainer<'a> {
         if self.waiting_reason() == CRASH_LOOP {
             self.status.state = self.status.last_state.replace(ContainerState::default());
         } else if self.exit_code().is_none() {
-            self.end(exit_code, self.around.now, false);
+            self.terminate(exit_code, self.environment.now, false);
         }
     }
 
     fn program(&self) -> ScriptRun {
-        let run = program::of(self.pod, self.spec);
+        let run = program::simulate_command(self.pod, self.spec);
         match (run.end, self.role) {
             // An init container with an unknown command succeeds. Otherwise no pod with a real init
             // container would ever start.
@@ -134,29 +134,30 @@ impl<'a> SimulatedContainer<'a> {
                 ScriptRun { end: ScriptEnd::Exit(0), ..run }
             }
             (ScriptEnd::Unknown, ContainerRole::Main) => {
-                program::stand_in(self.pod, self.spec).unwrap_or(run)
+                program::simulate_annotation_script(self.pod, self.spec).unwrap_or(run)
             }
             _ => run,
         }
     }
 
     /// Applies a changed image or changed resources from the spec.
-    fn follow_spec(&mut self) {
+    fn apply_spec_changes(&mut self) {
         if self.exit_code().is_some() {
             return;
         }
         let (name, image) = (&self.spec.name, self.spec.image.as_deref().unwrap_or_default());
-        let may_resize = self.around.resize_refusal.is_none() || self.status.resources.is_none();
-        let why = if self.status.image != image {
+        let may_resize =
+            self.environment.resize_deferral.is_none() || self.status.resources.is_none();
+        let restart_reason = if self.status.image != image {
             Some("definition changed, will be restarted")
         } else {
             (may_resize && resize::needs_restart(self.spec, &self.status))
                 .then_some("resize requires restart")
         };
-        if let Some(why) = why {
+        if let Some(restart_reason) = restart_reason {
             if self.running_since().is_some() {
-                self.record(Normal, "Killing", format!("Container {name} {why}"));
-                self.end(0, self.around.now, true);
+                self.record(Normal, "Killing", format!("Container {name} {restart_reason}"));
+                self.terminate(0, self.environment.now, true);
             }
             self.status.state = Some(waiting("ContainerCreating", None));
             image.clone_into(&mut self.status.image);
@@ -185,7 +186,7 @@ impl<'a> SimulatedContainer<'a> {
         self.record(Normal, "Started", "Container started".to_owned());
         let restarts = self.status.restart_count.saturating_add(self.has_run().into());
         let uid = self.pod.uid().unwrap_or_default();
-        let running = Some(ContainerStateRunning { started_at: Some(Time(self.around.now)) });
+        let running = Some(ContainerStateRunning { started_at: Some(Time(self.environment.now)) });
         self.status.restart_count = restarts;
         self.status.container_id = Some(format!("simulated://{uid}-{}-{restarts}", self.spec.name));
         self.status.image_id = image;
@@ -202,7 +203,7 @@ impl<'a> SimulatedContainer<'a> {
         let Some((started, finished)) = times else { return true };
         let restarts = usize::try_from(self.status.restart_count).unwrap_or(usize::MAX);
         let (seconds, text) = BACK_OFFS[restarts.min(BACK_OFFS.len() - 1)];
-        if after(started, HEALTHY_SECONDS) <= finished || self.has_come(after(finished, seconds)) {
+        if after(started, HEALTHY_SECONDS) <= finished || self.is_due(after(finished, seconds)) {
             return true;
         }
         let [namespace, uid] =
@@ -245,7 +246,7 @@ impl<'a> SimulatedContainer<'a> {
 
     /// Simulates the running container up to the current time. Returns whether it has terminated.
     fn run(&mut self, run: &ScriptRun, started: Timestamp) -> bool {
-        let (spec, annotated) = (self.spec, self.around.probes_annotated);
+        let (spec, annotated) = (self.spec, self.environment.probes_annotated);
         let prober = Prober { pod: self.pod, container: spec, run, started, annotated };
         let startup = prober.times("startup", spec.startup_probe.as_ref(), started);
         let was_up = self.status.started == Some(true);
@@ -258,12 +259,12 @@ impl<'a> SimulatedContainer<'a> {
         let exits = after(started, whole_seconds(run.takes));
         if let ScriptEnd::Exit(code) = run.end
             && exits <= fatal.gives_up
-            && self.has_come(exits)
+            && self.is_due(exits)
         {
-            self.end(code, exits, self.restarts_after(code));
+            self.terminate(code, exits, self.restarts_after(code));
             return true;
         }
-        if self.has_come(fatal.gives_up) {
+        if self.is_due(fatal.gives_up) {
             let restarts = self.restarts_after(KILLED);
             let (probe, then) =
                 (name.to_lowercase(), if restarts { ", will be restarted" } else { "" });
@@ -273,19 +274,19 @@ impl<'a> SimulatedContainer<'a> {
                 "Killing",
                 format!("Container {} failed {probe} probe{then}", spec.name),
             );
-            self.end(KILLED, fatal.gives_up, restarts);
+            self.terminate(KILLED, fatal.gives_up, restarts);
             return true;
         }
         let readiness = prober.times("readiness", spec.readiness_probe.as_ref(), up);
-        let (is_up, was_ready) = (self.has_come(up), self.status.ready);
+        let (is_up, was_ready) = (self.is_due(up), self.status.ready);
         // After a restart, this process does not know how long the annotation has been set, so an
         // unready container stays unready.
-        let stays_unready = was_up && !was_ready && readiness.fails <= self.around.now;
+        let stays_unready = was_up && !was_ready && readiness.fails <= self.environment.now;
         self.status.started = Some(is_up);
         self.status.ready = matches!(self.role, ContainerRole::Main | ContainerRole::Sidecar)
-            && (was_ready || self.has_come(readiness.passes))
+            && (was_ready || self.is_due(readiness.passes))
             && !stays_unready
-            && !self.has_come(readiness.gives_up);
+            && !self.is_due(readiness.gives_up);
         if (was_ready && !self.status.ready)
             || (is_up && !was_up && readiness.passes == Timestamp::MAX)
         {
@@ -303,8 +304,8 @@ impl<'a> SimulatedContainer<'a> {
         let by_rule = rules.flat_map(|rule| &rule.exit_codes).any(|codes| {
             codes.values.iter().flatten().any(|it| *it == code) == (codes.operator == "In")
         });
-        let of_pod = self.pod.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref());
-        match (self.role, self.spec.restart_policy.as_deref().or(of_pod)) {
+        let pod_policy = self.pod.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref());
+        match (self.role, self.spec.restart_policy.as_deref().or(pod_policy)) {
             (ContainerRole::Ephemeral, _) => false,
             (ContainerRole::Init, _) if code == 0 => false,
             (_, Some("Never")) => by_rule,
@@ -313,7 +314,7 @@ impl<'a> SimulatedContainer<'a> {
         }
     }
 
-    fn end(&mut self, exit_code: i32, at: Timestamp, restarts: bool) {
+    fn terminate(&mut self, exit_code: i32, at: Timestamp, restarts: bool) {
         let terminated = Some(ContainerStateTerminated {
             exit_code,
             reason: Some(if exit_code == 0 { "Completed" } else { "Error" }.to_owned()),
@@ -340,8 +341,8 @@ impl<'a> SimulatedContainer<'a> {
         self.status.state.replace(waiting(reason, Some(message))) != self.status.state
     }
 
-    fn has_come(&self, time: Timestamp) -> bool {
-        self.effects.has_come(time, self.around.now)
+    fn is_due(&self, time: Timestamp) -> bool {
+        self.effects.is_due(time, self.environment.now)
     }
 
     fn record(&self, severity: Severity, reason: &'static str, message: String) {

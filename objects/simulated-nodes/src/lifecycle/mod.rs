@@ -19,7 +19,7 @@ use controller_runtime::objects::pods::{container_statuses, is_finished};
 use controller_runtime::recorder::Severity;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, PodStatus};
-use resize::ResizeRefusal;
+use resize::ResizeDeferral;
 
 use crate::program::{self, after};
 
@@ -27,7 +27,7 @@ const OVERDUE: &str = "Pod was active on the node longer than the specified dead
 
 /// The inputs to a pod's lifecycle other than the pod itself.
 #[derive(Debug, Default)]
-pub(super) struct PodSurroundings {
+pub(super) struct PodEnvironment {
     /// The current time, truncated to whole seconds like the times in a status.
     pub(super) now: Timestamp,
     pub(super) host_ip: String,
@@ -35,7 +35,7 @@ pub(super) struct PodSurroundings {
     /// The time of the last change to the pod's failing-probes annotation.
     pub(super) probes_annotated: Timestamp,
     /// The reason why the pod's requested resize cannot be granted yet, if any.
-    pub(super) resize_refusal: Option<ResizeRefusal>,
+    pub(super) resize_deferral: Option<ResizeDeferral>,
 }
 
 /// The API write to perform for a pod.
@@ -67,7 +67,7 @@ pub(super) struct Effects {
 
 impl Effects {
     /// Returns whether `time` has been reached. If not, schedules a wake-up for that time.
-    pub(super) fn has_come(&self, time: Timestamp, now: Timestamp) -> bool {
+    pub(super) fn is_due(&self, time: Timestamp, now: Timestamp) -> bool {
         if now < time && time < self.alarm.get().unwrap_or(Timestamp::MAX) {
             self.alarm.set(Some(time));
         }
@@ -86,7 +86,7 @@ impl Effects {
 }
 
 /// Returns the next action for the pod.
-pub(super) fn next(pod: &Pod, around: &PodSurroundings, effects: &Effects) -> PodAction {
+pub(super) fn next_action(pod: &Pod, environment: &PodEnvironment, effects: &Effects) -> PodAction {
     let is_deleted = pod.metadata.deletion_timestamp.is_some();
     let Some(spec) = pod.spec.as_ref().filter(|_| !is_finished(pod)) else {
         let has_grace = pod.metadata.deletion_grace_period_seconds != Some(0);
@@ -100,16 +100,16 @@ pub(super) fn next(pod: &Pod, around: &PodSurroundings, effects: &Effects) -> Po
         .chain(ephemeral.iter().map(|it| (it, Ephemeral)))
         .map(|(container, role)| {
             let known = statuses.get(container.name.as_str()).copied();
-            SimulatedContainer::new(pod, container, role, known, around, effects)
+            SimulatedContainer::new(pod, container, role, known, environment, effects)
         })
         .collect();
-    if stopped_at(pod, &containers).is_some_and(|at| !effects.has_come(at, around.now)) {
+    if stopped_at(pod, &containers).is_some_and(|at| !effects.is_due(at, environment.now)) {
         return PodAction::Nothing;
     }
     let started = pod.status.as_ref().and_then(|it| it.start_time.as_ref());
-    let started = started.map_or(around.now, |time| time.0);
+    let started = started.map_or(environment.now, |time| time.0);
     let deadline = spec.active_deadline_seconds.map(|seconds| after(started, seconds));
-    let is_overdue = deadline.is_some_and(|at| effects.has_come(at, around.now));
+    let is_overdue = deadline.is_some_and(|at| effects.is_due(at, environment.now));
     let phase = if is_deleted || is_overdue {
         containers.iter_mut().for_each(|it| it.stop(KILLED));
         "Failed"
@@ -120,8 +120,8 @@ pub(super) fn next(pod: &Pod, around: &PodSurroundings, effects: &Effects) -> Po
     if is_deleted && pod.metadata.finalizers.as_ref().is_none_or(Vec::is_empty) {
         return PodAction::Remove;
     }
-    let mut status = status::of(pod, around, &containers, phase);
-    resize::report(pod, around, &mut status, effects);
+    let mut status = status::build(pod, environment, &containers, phase);
+    resize::report(pod, environment, &mut status, effects);
     if is_overdue {
         effects.record(None, Severity::Normal, "DeadlineExceeded", OVERDUE.to_owned());
         status.reason = Some("DeadlineExceeded".to_owned());

@@ -71,8 +71,8 @@ impl Prober<'_> {
         if self.pod.annotations().get(FAILING).is_some_and(|names| names.contains(name)) {
             return Some((self.annotated, format!("the annotation {FAILING} names it")));
         }
-        let words = probe.exec.as_ref()?.command.as_ref()?;
-        let run = program::follow(self.pod, self.container, words);
+        let command = probe.exec.as_ref()?.command.as_ref()?;
+        let run = program::follow(self.pod, self.container, command);
         let timeout = i64::from(probe.timeout_seconds.unwrap_or(1));
         match run.end {
             end if end == ScriptEnd::Never || whole_seconds(run.takes) > timeout => {
@@ -81,7 +81,7 @@ impl Prober<'_> {
             ScriptEnd::Exit(0) => None,
             ScriptEnd::Exit(code) => Some((self.started, format!("exit status {code}"))),
             _ => {
-                let last = words.last()?.split_whitespace().rfind(|word| *word != "]")?;
+                let last = command.last()?.split_whitespace().rfind(|word| *word != "]")?;
                 let (file, at) = self.run.removed.iter().find(|(file, _)| file == last)?;
                 let output = format!("{file}: No such file or directory");
                 Some((after(self.started, whole_seconds(*at)), output))

@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{
 use serde_json::json;
 
 use super::status::set_condition;
-use super::{Effects, PodSurroundings};
-use crate::capacity::NodeRoom;
+use super::{Effects, PodEnvironment};
+use crate::capacity::NodeResources;
 use crate::program::after;
 
 const PENDING: &str = "PodResizePending";
@@ -19,60 +19,65 @@ const RETRY_SECONDS: i64 = 5;
 
 /// The reason why a resize is deferred.
 #[derive(Debug)]
-pub(crate) struct ResizeRefusal {
+pub(crate) struct ResizeDeferral {
     resource: &'static str,
     message: String,
 }
 
 /// Returns whether the spec requests different resources than the pod currently has.
-pub(crate) fn is_wanted(pod: &Pod) -> bool {
+pub(crate) fn is_requested(pod: &Pod) -> bool {
     let (Some(spec), Some(status)) = (&pod.spec, &pod.status) else { return false };
-    let differs = |granted: &Option<ResourceRequirements>, asked: &Option<_>| {
-        granted.as_ref().zip(asked.as_ref()).is_some_and(|(granted, asked)| granted != asked)
+    let differs = |granted: &Option<ResourceRequirements>, requested: &Option<_>| {
+        granted
+            .as_ref()
+            .zip(requested.as_ref())
+            .is_some_and(|(granted, requested)| granted != requested)
     };
     let statuses = container_statuses(pod);
-    let of_container = spec.init_containers.iter().flatten().chain(&spec.containers).any(|it| {
-        statuses.get(it.name.as_str()).is_some_and(|status| {
-            let has_ended = status.state.as_ref().is_some_and(|it| it.terminated.is_some());
-            !has_ended && differs(&status.resources, &it.resources)
-        })
-    });
-    is_active(pod) && (of_container || differs(&status.resources, &spec.resources))
+    let container_differs =
+        spec.init_containers.iter().flatten().chain(&spec.containers).any(|it| {
+            statuses.get(it.name.as_str()).is_some_and(|status| {
+                let has_ended = status.state.as_ref().is_some_and(|it| it.terminated.is_some());
+                !has_ended && differs(&status.resources, &it.resources)
+            })
+        });
+    is_active(pod) && (container_differs || differs(&status.resources, &spec.resources))
 }
 
 /// Returns the reason why the node, with these pods on it, cannot grant the pod's resize, or `None`
 /// if it can.
-pub(crate) fn refusal(pod: &Pod, node: &Node, pods: &[Pod]) -> Option<ResizeRefusal> {
+pub(crate) fn find_deferral(pod: &Pod, node: &Node, pods: &[Pod]) -> Option<ResizeDeferral> {
     let others = pods.iter().filter(|it| it.metadata.uid != pod.metadata.uid);
-    let rooms = [
-        NodeRoom::asked(pod.spec.as_ref()),
-        NodeRoom::granted(pod),
-        NodeRoom::free(node, others),
-        NodeRoom::free(node, []),
+    let amounts = [
+        NodeResources::requested(pod.spec.as_ref()),
+        NodeResources::granted(pod),
+        NodeResources::free(node, others),
+        NodeResources::free(node, []),
     ];
     [("cpu", 1), ("memory", 1000)].into_iter().find_map(|(resource, unit)| {
-        let [asked, granted, free, capacity] = rooms.each_ref().map(|it| it.get(resource) / unit);
+        let [requested, granted, free, capacity] =
+            amounts.each_ref().map(|it| it.get(resource) / unit);
         let used = capacity.saturating_sub(free);
         let message = format!(
-            "Node didn't have enough resource: {resource}, requested: {asked}, used: {used}, \
+            "Node didn't have enough resource: {resource}, requested: {requested}, used: {used}, \
              capacity: {capacity}"
         );
-        (asked > free.max(granted)).then_some(ResizeRefusal { resource, message })
+        (requested > free.max(granted)).then_some(ResizeDeferral { resource, message })
     })
 }
 
 /// Returns whether the resize changes a resource for which the container's resize policy requires a
 /// restart.
 pub(crate) fn needs_restart(container: &Container, status: &ContainerStatus) -> bool {
-    let (Some(asked), Some(granted)) = (&container.resources, &status.resources) else {
+    let (Some(requested), Some(granted)) = (&container.resources, &status.resources) else {
         return false;
     };
     container.resize_policy.iter().flatten().any(|policy| {
-        let [asked, granted] = [asked, granted].map(|resources| {
+        let [requested, granted] = [requested, granted].map(|resources| {
             [&resources.requests, &resources.limits]
                 .map(|it| it.as_ref()?.get(&policy.resource_name))
         });
-        policy.restart_policy == "RestartContainer" && asked != granted
+        policy.restart_policy == "RestartContainer" && requested != granted
     })
 }
 
@@ -80,7 +85,7 @@ pub(crate) fn needs_restart(container: &Container, status: &ContainerStatus) -> 
 /// events.
 pub(crate) fn report(
     pod: &Pod,
-    around: &PodSurroundings,
+    environment: &PodEnvironment,
     status: &mut PodStatus,
     effects: &Effects,
 ) {
@@ -90,9 +95,15 @@ pub(crate) fn report(
             spec.containers.iter().map(|it| json!({"name": it.name, "resources": it.resources}));
         json!({"containers": containers.collect::<Vec<_>>(), "generation": pod.metadata.generation})
     };
-    if let Some(ResizeRefusal { resource, message }) = &around.resize_refusal {
-        effects.has_come(after(around.now, RETRY_SECONDS), around.now);
-        if set_condition(status, PENDING, true, Some(("Deferred", message.clone())), around.now) {
+    if let Some(ResizeDeferral { resource, message }) = &environment.resize_deferral {
+        effects.is_due(after(environment.now, RETRY_SECONDS), environment.now);
+        if set_condition(
+            status,
+            PENDING,
+            true,
+            Some(("Deferred", message.clone())),
+            environment.now,
+        ) {
             let mut summary = summary();
             summary["error"] = json!(message);
             let message = format!("Pod resize OutOf{resource}: {summary}");
@@ -105,7 +116,7 @@ pub(crate) fn report(
         status.allocated_resources.clone_from(&resources.requests);
         status.resources = Some(resources.clone());
     }
-    if is_wanted(pod) {
+    if is_requested(pod) {
         for (reason, verb) in [("ResizeStarted", "started"), ("ResizeCompleted", "completed")] {
             effects.record(
                 None,

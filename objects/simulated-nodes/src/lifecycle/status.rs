@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{HostIP, Pod, PodCondition, PodIP, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::PodSurroundings;
+use super::PodEnvironment;
 use super::container::ContainerRole::{self, Ephemeral, Init, Main, Sidecar};
 use super::container::SimulatedContainer;
 
@@ -17,9 +17,9 @@ use super::container::SimulatedContainer;
 pub(super) type Explanation = (&'static str, String);
 
 /// Builds the complete status of a pod.
-pub(super) fn of(
+pub(super) fn build(
     pod: &Pod,
-    around: &PodSurroundings,
+    environment: &PodEnvironment,
     containers: &[SimulatedContainer<'_>],
     phase: &str,
 ) -> PodStatus {
@@ -30,16 +30,16 @@ pub(super) fn of(
     let mut status = PodStatus {
         phase: Some(phase.to_owned()),
         observed_generation: pod.metadata.generation,
-        host_ip: Some(around.host_ip.clone()),
-        host_ips: Some(vec![HostIP { ip: around.host_ip.clone() }]),
+        host_ip: Some(environment.host_ip.clone()),
+        host_ips: Some(vec![HostIP { ip: environment.host_ip.clone() }]),
         init_container_statuses: statuses(&[Init, Sidecar]),
         container_statuses: statuses(&[Main]),
         ephemeral_container_statuses: statuses(&[Ephemeral]),
         ..pod.status.clone().unwrap_or_default()
     };
-    status.start_time.get_or_insert(Time(around.now));
-    status.pod_ip.get_or_insert_with(|| around.pod_ip.clone());
-    status.pod_ips.get_or_insert_with(|| vec![PodIP { ip: around.pod_ip.clone() }]);
+    status.start_time.get_or_insert(Time(environment.now));
+    status.pod_ip.get_or_insert_with(|| environment.pod_ip.clone());
+    status.pod_ips.get_or_insert_with(|| vec![PodIP { ip: environment.pod_ip.clone() }]);
 
     let listing = |reason, what: &str, is_listed: fn(&&SimulatedContainer<'_>) -> bool| {
         let names: Vec<_> =
@@ -59,14 +59,14 @@ pub(super) fn of(
     });
     let gated = unready.clone().or_else(|| closed_gates(pod));
     let no_sandbox = over.map(|_| ("PodSandboxNotReady", "pod sandbox is not ready".to_owned()));
-    for (name, holds, why) in [
+    for (name, holds, explanation) in [
         ("PodScheduled", true, None),
         ("ContainersReady", unready.is_none(), unready),
         ("Ready", gated.is_none(), gated),
         ("Initialized", incomplete.is_none(), incomplete.or(completed)),
         ("PodReadyToStartContainers", no_sandbox.is_none(), no_sandbox),
     ] {
-        set_condition(&mut status, name, holds, why, around.now);
+        set_condition(&mut status, name, holds, explanation, environment.now);
     }
     status
 }
@@ -77,10 +77,10 @@ pub(super) fn set_condition(
     status: &mut PodStatus,
     name: &str,
     holds: bool,
-    why: Option<Explanation>,
+    explanation: Option<Explanation>,
     now: Timestamp,
 ) -> bool {
-    let (reason, message) = why.unzip();
+    let (reason, message) = explanation.unzip();
     let mut new = PodCondition {
         type_: name.to_owned(),
         status: if holds { "True" } else { "False" }.to_owned(),

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use super::{Effects, PodAction, PodSurroundings};
+use super::{Effects, PodAction, PodEnvironment};
 use crate::lifecycle;
 
 /// A pod on a fake server that accepts every status.
@@ -41,9 +41,9 @@ impl TestPod {
         let probes_annotated = Timestamp::from_second(self.second).unwrap();
         while self.second < end {
             let now = Timestamp::from_second(self.second).unwrap();
-            let around = PodSurroundings { now, probes_annotated, ..PodSurroundings::default() };
+            let environment = PodEnvironment { now, probes_annotated, ..PodEnvironment::default() };
             let effects = Effects::default();
-            match lifecycle::next(&self.typed(), &around, &effects) {
+            match lifecycle::next_action(&self.typed(), &environment, &effects) {
                 PodAction::Nothing => {
                     self.second = effects.alarm.get().map_or(end, |at| at.as_second().min(end));
                 }
@@ -90,7 +90,7 @@ fn an_unknown_command_runs_until_it_is_stopped_unless_the_pod_has_a_script() {
 }
 
 #[test]
-fn the_first_restart_is_at_once_and_then_the_pause_doubles_up_to_five_minutes() {
+fn first_restart_is_immediate_then_backoff_doubles_up_to_five_minutes() {
     let lines = TestPod::new("OnFailure", &[], script("c", "false")).until(1000);
     let seconds = [0, 10, 30, 70, 150, 310, 610, 910].into_iter().zip(1..);
     let expected =
@@ -99,7 +99,7 @@ fn the_first_restart_is_at_once_and_then_the_pause_doubles_up_to_five_minutes() 
 }
 
 #[test]
-fn the_rules_of_a_container_come_before_the_policy_of_its_pod() {
+fn container_restart_rules_override_the_pod_restart_policy() {
     let rules = json!([{"action": "Restart", "exitCodes": {"operator": "In", "values": [42]}}]);
     for (text, line) in
         [("exit 42", "0 Running CrashLoopBackOff/1"), ("exit 1", "0 Failed exit1/0")]
@@ -111,7 +111,7 @@ fn the_rules_of_a_container_come_before_the_policy_of_its_pod() {
 }
 
 #[test]
-fn a_failing_init_container_holds_the_pod_back_or_fails_it() {
+fn failing_init_container_keeps_the_pod_pending_or_fails_it() {
     let lines = |policy| TestPod::new(policy, &[script("i", "exit 2")], script("c", "x")).until(5);
     assert_eq!(lines("Always"), ["0 Pending CrashLoopBackOff/1 PodInitializing/0"]);
     assert_eq!(lines("Never"), ["0 Failed exit2/0 PodInitializing/0"]);
@@ -132,7 +132,7 @@ fn a_failing_sidecar_is_restarted_and_does_not_fail_the_pod() {
 }
 
 #[test]
-fn a_missing_image_waits_for_another_and_a_new_image_restarts_the_container() {
+fn missing_image_blocks_the_start_and_image_change_restarts_the_container() {
     let mut pod = TestPod::new("Always", &[], json!({"name": "c", "image": "web:missing"}));
     assert_eq!(pod.until(5), ["0 Pending ErrImagePull/0", "0 Pending ImagePullBackOff/0"]);
     pod.json["spec"]["containers"][0]["image"] = json!("web:1");
@@ -142,7 +142,7 @@ fn a_missing_image_waits_for_another_and_a_new_image_restarts_the_container() {
 }
 
 #[test]
-fn a_liveness_probe_kills_a_container_that_has_removed_its_file() {
+fn liveness_probe_kills_a_container_that_removed_the_probed_file() {
     let probe = json!({"exec": {"command": ["cat", "/ok"]}, "periodSeconds": 5});
     let main =
         with(script("c", "touch /ok; sleep 30; rm -f /ok; sleep 600"), "livenessProbe", probe);
@@ -161,7 +161,7 @@ fn a_failing_startup_probe_keeps_a_container_unready_until_it_is_killed() {
 }
 
 #[test]
-fn readiness_follows_its_delay_and_the_annotation_also_over_a_restart_of_the_node() {
+fn readiness_honors_initial_delay_and_failure_annotation_across_restarts() {
     let probe = json!({"tcpSocket": {"port": 80}, "initialDelaySeconds": 7, "periodSeconds": 2});
     let mut pod = TestPod::new("Always", &[], with(script("c", "x"), "readinessProbe", probe));
     assert_eq!(pod.until(10), ["0 Running up/0", "7 Running+ready up/0"]);

@@ -56,18 +56,18 @@ impl Calendar {
         loop {
             let offset = zone.to_offset(from);
             let change = zone.following(from).next().map(|change| change.timestamp());
-            let met = self.next_local(offset.to_datetime(from), year_max);
-            let met = met.and_then(|local| offset.to_timestamp(local).ok());
-            match (met, change) {
-                (Some(met), None) => return Some(met),
-                (Some(met), Some(change)) if met < change => return Some(met),
+            let matched = self.next_local(offset.to_datetime(from), year_max);
+            let matched = matched.and_then(|local| offset.to_timestamp(local).ok());
+            match (matched, change) {
+                (Some(matched), None) => return Some(matched),
+                (Some(matched), Some(change)) if matched < change => return Some(matched),
                 (_, Some(change)) if offset.to_datetime(change).year() <= year_max => from = change,
                 _ => return None,
             }
         }
     }
 
-    /// Returns the first matching minute that starts at or after `from`.
+    /// Returns the first matching minute that starts at or after `first_at_or_after`.
     fn next_local(&self, from: DateTime, year_max: i16) -> Option<DateTime> {
         let has_begun = from.second() > 0;
         let (mut date, mut hour) = (from.date(), from.hour());
@@ -85,11 +85,11 @@ impl Calendar {
 
     /// Returns the first matching hour and minute at or after the given ones. `minute` may be 60.
     fn next_in_day(&self, hour: i8, minute: i8) -> Option<(i8, i8)> {
-        let in_this_hour = self.minutes.from(minute).filter(|_| self.hours.has(hour));
+        let in_this_hour = self.minutes.first_at_or_after(minute).filter(|_| self.hours.has(hour));
         if let Some(minute) = in_this_hour {
             return Some((hour, minute));
         }
-        Some((self.hours.from(hour + 1)?, self.minutes.from(0)?))
+        Some((self.hours.first_at_or_after(hour + 1)?, self.minutes.first_at_or_after(0)?))
     }
 
     fn has_day(&self, date: Date) -> bool {

@@ -50,4 +50,3 @@ pub enum ScheduleError {
     #[error("failed to parse int from {text}: strconv.Atoi: parsing {text:?}: {reason}")]
     Number { text: String, reason: &'static str },
 }
-

@@ -19,11 +19,11 @@ pub(super) struct FieldSet {
 
 impl FieldSet {
     pub(super) fn has(self, number: i8) -> bool {
-        self.from(number) == Some(number)
+        self.first_at_or_after(number) == Some(number)
     }
 
     /// Returns the smallest allowed number that is at least `number`.
-    pub(super) fn from(self, number: i8) -> Option<i8> {
+    pub(super) fn first_at_or_after(self, number: i8) -> Option<i8> {
         let left = self.bits.checked_shr(u32::try_from(number).ok()?)?;
         let skipped = i8::try_from(left.trailing_zeros()).ok()?;
         (left != 0).then(|| number + skipped)

@@ -14,7 +14,7 @@ fn next(line: &str, after: &str) -> String {
 }
 
 #[test]
-fn fields_lists_ranges_steps_and_names_are_met() {
+fn next_time_honors_lists_ranges_steps_and_names() {
     let after = "2026-11-21T12:34:56Z";
     for (line, wanted) in [
         ("* * * * *", "2026-11-21T12:35:00Z"),
@@ -33,7 +33,7 @@ fn fields_lists_ranges_steps_and_names_are_met() {
 }
 
 #[test]
-fn two_restricted_day_fields_are_met_by_either() {
+fn either_day_field_may_match_if_both_are_restricted() {
     // The 21st is a Saturday.
     let after = "2026-11-21T12:00:00Z";
     for (line, wanted) in [
@@ -50,7 +50,7 @@ fn two_restricted_day_fields_are_met_by_either() {
 }
 
 #[test]
-fn the_hour_that_clocks_go_back_over_is_gone_through_twice() {
+fn schedule_fires_twice_in_an_hour_repeated_by_daylight_saving() {
     // At 06:00 UTC, clocks in New York go back to 01:00.
     let next = |line, after| next_in("America/New_York", line, after);
     assert_eq!(next("*/15 * * * *", "2026-11-01T05:45:00Z"), "2026-11-01T06:00:00Z");
@@ -60,7 +60,7 @@ fn the_hour_that_clocks_go_back_over_is_gone_through_twice() {
 }
 
 #[test]
-fn times_that_clocks_leave_out_do_not_come() {
+fn schedule_does_not_fire_in_an_hour_skipped_by_daylight_saving() {
     // At 07:00 UTC, clocks in New York jump from 02:00 to 03:00.
     let next = |line, after| next_in("America/New_York", line, after);
     assert_eq!(next("30 2 * * *", "2026-03-08T05:00:00Z"), "2026-03-09T06:30:00Z");
@@ -68,14 +68,14 @@ fn times_that_clocks_leave_out_do_not_come() {
 }
 
 #[test]
-fn a_day_that_never_comes_is_never_met() {
+fn impossible_schedule_has_no_next_time() {
     for line in ["0 0 31 feb *", ", * * * *"] {
         assert_eq!(next_in("Europe/Berlin", line, "2026-01-01T00:00:00Z"), "", "{line}");
     }
 }
 
 #[test]
-fn the_zone_in_a_line_wins() {
+fn time_zone_prefix_overrides_the_default_zone() {
     let after = "2026-07-01T00:00:00Z";
     for line in ["TZ=Asia/Tokyo 0 12 * * *", "CRON_TZ=Asia/Tokyo  @every 3h"] {
         assert_eq!(next_in("Europe/Berlin", line, after), "2026-07-01T03:00:00Z", "{line}");
@@ -83,7 +83,7 @@ fn the_zone_in_a_line_wins() {
 }
 
 #[test]
-fn what_is_wrong_with_a_line_is_said() {
+fn invalid_schedules_return_the_upstream_error_messages() {
     let no_space = "invalid schedule format: runtime error: slice bounds out of range [:-1]";
     for (line, fault) in [
         ("", "empty spec string"),
@@ -107,7 +107,7 @@ fn what_is_wrong_with_a_line_is_said() {
 }
 
 #[test]
-fn the_last_time_is_found_from_however_far_back() {
+fn last_scheduled_time_is_found_even_if_the_range_starts_years_ago() {
     let last = |line: &str, after: &str, until: &str| {
         let schedule = Schedule::parse(line).expect("a schedule");
         let (after, until) = (after.parse().expect("a time"), until.parse().expect("a time"));

@@ -35,12 +35,12 @@ impl Amount {
         let parts = QuantityParts::read(text.trim())?;
         match magnitude(&parts) {
             Some(magnitude) => Ok(Self::signed(parts.negative, magnitude)),
-            None => Quantity::parse(text).map(|quantity| Self::of(&quantity)),
+            None => Quantity::parse(text).map(|quantity| Self::from_quantity(&quantity)),
         }
     }
 
     /// Parses a JSON string or number. Returns `None` if the value is not a quantity.
-    pub fn of_json(value: &Value) -> Option<Self> {
+    pub fn from_json(value: &Value) -> Option<Self> {
         match value {
             Value::String(text) => Self::parse(text).ok(),
             Value::Number(number) => Self::parse(&number.to_string()).ok(),
@@ -49,7 +49,7 @@ impl Amount {
     }
 
     /// Returns the numeric value of a quantity.
-    pub(super) fn of(quantity: &Quantity) -> Self {
+    pub(super) fn from_quantity(quantity: &Quantity) -> Self {
         let digits = std::str::from_utf8(&quantity.digits).unwrap_or_default();
         if digits.is_empty() {
             return Self::ZERO;

@@ -9,7 +9,7 @@ use super::{Amount, NANO, Quantity, QuantityForm};
 impl Quantity {
     /// Returns the numeric value of the quantity.
     pub fn amount(&self) -> Amount {
-        Amount::of(self)
+        Amount::from_quantity(self)
     }
 
     fn set(&mut self, billionths: i128, other: &Self) {
@@ -19,7 +19,7 @@ impl Quantity {
             digits: billionths.unsigned_abs().to_string().into_bytes(),
             exponent: NANO,
             form,
-            kept: None,
+            original_text: None,
         };
         self.trim();
     }
@@ -30,7 +30,7 @@ impl From<u32> for Quantity {
     fn from(count: u32) -> Self {
         let digits = count.to_string().into_bytes();
         let form = QuantityForm::DecimalSi;
-        let mut count = Self { negative: false, digits, exponent: 0, form, kept: None };
+        let mut count = Self { negative: false, digits, exponent: 0, form, original_text: None };
         count.trim();
         count
     }
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_is_printed_in_the_form_of_its_first_part() {
+    fn sum_uses_the_notation_of_its_first_non_zero_operand() {
         // The expected strings are the output of Kubernetes 1.37's `resource.Quantity` after `Add`
         // and `Sub`.
         let table = [

@@ -65,7 +65,7 @@ fn a_quantity_is_printed_as_kubernetes_prints_it() {
 }
 
 #[test]
-fn what_is_no_quantity_is_refused_in_kubernetes_words() {
+fn invalid_quantities_are_rejected_with_kubernetes_errors() {
     for text in ["", "1 Gi", "1.5.5", "x", "1e3e"] {
         assert_eq!(Quantity::parse(text).expect_err(text), QuantityError::Format, "{text}");
     }
@@ -85,7 +85,7 @@ fn quantities_are_ordered_by_value() {
 }
 
 #[test]
-fn rounding_goes_away_from_zero_and_forgets_the_text() {
+fn rounding_goes_away_from_zero_and_discards_the_original_text() {
     let mut quantity = Quantity::parse("1.0000001").expect("a quantity");
     assert!(!quantity.round_up(-3));
     assert_eq!(quantity.to_string(), "1001m");
@@ -94,7 +94,7 @@ fn rounding_goes_away_from_zero_and_forgets_the_text() {
 }
 
 #[test]
-fn amounts_are_compared_however_they_are_written() {
+fn amounts_compare_by_value_regardless_of_notation() {
     let parse = |text| Amount::parse(text).expect(text);
     for (one, other) in [
         ("1", "1000m"),
@@ -133,10 +133,10 @@ fn thousandths_are_rounded_up_and_their_sums_do_not_overflow() {
 
 proptest::proptest! {
     #[test]
-    fn an_amount_is_the_value_of_its_quantity(
+    fn parsing_an_amount_equals_converting_the_parsed_quantity(
         text in "[+-]?[0-9]{0,20}(\\.[0-9]{0,20})?(n|u|m|k|M|E|Ki|Gi|Ei|e-?[0-9]{1,2})?"
     ) {
-        let value = Quantity::parse(&text).map(|quantity| Amount::of(&quantity));
+        let value = Quantity::parse(&text).map(|quantity| Amount::from_quantity(&quantity));
         proptest::prop_assert_eq!(Amount::parse(&text), value);
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct Alphabet {
 
 impl Alphabet {
     /// Gives two characters the same symbol if the same classes and literals contain them.
-    pub(super) fn of(tree: &Hir) -> Self {
+    pub(super) fn from_tree(tree: &Hir) -> Self {
         let mut boundaries = Boundaries::default();
         boundaries.collect(tree);
         let mut points = boundaries.points;

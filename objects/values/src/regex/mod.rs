@@ -123,7 +123,7 @@ fn parse(pattern: &str) -> Result<(Alphabet, Hir), RegexError> {
     // The translation has limited the depth of groups.
     let tree = ParserBuilder::new().nest_limit(u32::MAX).build().parse(&translated);
     let tree = tree.map_err(|_| RegexError::new("invalid or unsupported Perl syntax", pattern))?;
-    let alphabet = Alphabet::of(&tree);
+    let alphabet = Alphabet::from_tree(&tree);
     let tree = alphabet.rewrite(&tree);
     if expanded_size(&tree) > EXPANDED_SIZE_MAX {
         return Err(RegexError::too_large(pattern));

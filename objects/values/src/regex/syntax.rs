@@ -36,7 +36,7 @@ pub(super) fn translate(pattern: &str) -> PatternResult<String> {
 /// The kind of the previous pattern element, which determines whether a repetition operator may
 /// follow.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Before {
+enum PreviousElement {
     /// There is no element that can be repeated.
     Nothing,
     /// An element that can be repeated. `copies` is the repeat count of the repetitions inside it.
@@ -49,7 +49,7 @@ struct PatternReader<'a> {
     text: &'a str,
     rest: Peekable<CharIndices<'a>>,
     written: String,
-    before: Before,
+    before: PreviousElement,
     /// The largest repeat count inside each open group.
     open_groups: Vec<u32>,
     unicode_ranges: usize,
@@ -71,7 +71,7 @@ impl<'a> PatternReader<'a> {
             text,
             rest: text.char_indices().peekable(),
             written: String::with_capacity(text.len()),
-            before: Before::Nothing,
+            before: PreviousElement::Nothing,
             open_groups: Vec::new(),
             unicode_ranges: 0,
             folded: None,
@@ -95,7 +95,7 @@ impl<'a> PatternReader<'a> {
                     // Without the empty capture, the parser would factor out a common prefix such
                     // as `.*`, which changes the match that is preferred.
                     self.written.push_str("|()");
-                    self.before = Before::Nothing;
+                    self.before = PreviousElement::Nothing;
                 }
                 _ => self.atom(c.encode_utf8(&mut [0; 4])),
             }
@@ -108,16 +108,16 @@ impl<'a> PatternReader<'a> {
 
     fn atom(&mut self, written: &str) {
         self.written.push_str(written);
-        self.before = Before::Atom { copies: 1 };
+        self.before = PreviousElement::Atom { copies: 1 };
     }
 
     /// Returns the offset of the next character, or the pattern's length.
-    fn here(&mut self) -> usize {
+    fn offset(&mut self) -> usize {
         self.rest.peek().map_or(self.text.len(), |(at, _)| *at)
     }
 
     fn skip_to(&mut self, end: usize) {
-        while self.here() < end {
+        while self.offset() < end {
             self.rest.next();
         }
     }
@@ -129,21 +129,21 @@ impl<'a> PatternReader<'a> {
         if self.rest.next_if(|(_, c)| *c == '?').is_some() {
             self.written.push('?');
         }
-        let end = self.here();
+        let end = self.offset();
         match self.before {
-            Before::Nothing => {
+            PreviousElement::Nothing => {
                 invalid("missing argument to repetition operator", &self.text[at..end])
             }
-            Before::Repeated(first) => {
+            PreviousElement::Repeated(first) => {
                 invalid("invalid nested repetition operator", &self.text[first..end])
             }
-            Before::Atom { copies: inner } => {
+            PreviousElement::Atom { copies: inner } => {
                 let copies = copies.map_or(1, |copies| copies * inner);
                 if copies > REPEATED_MAX {
                     return invalid("invalid repeat count", &self.text[at..end]);
                 }
                 self.count_in_group(copies);
-                self.before = Before::Repeated(at);
+                self.before = PreviousElement::Repeated(at);
                 Ok(())
             }
         }
@@ -181,7 +181,7 @@ impl<'a> PatternReader<'a> {
     /// Translates the start of a group, such as `(`, `(?:`, `(?i)` or `(?P<name>`. No translated
     /// group captures.
     fn group(&mut self, at: usize) -> PatternResult {
-        self.before = Before::Nothing;
+        self.before = PreviousElement::Nothing;
         let Some(rest) = self.text[at..].strip_prefix("(?") else { return self.open_group("") };
         let is_word = |name: &str| {
             !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
@@ -230,9 +230,9 @@ impl<'a> PatternReader<'a> {
             return invalid("unexpected )", self.text);
         };
         self.written.push(')');
-        self.before = Before::Atom { copies };
+        self.before = PreviousElement::Atom { copies };
         // Go ignores the repetitions inside a group that is repeated zero times.
-        let rest = &self.text[self.here()..];
+        let rest = &self.text[self.offset()..];
         if !rest.starts_with("{0}") && !rest.starts_with("{0,0}") {
             self.count_in_group(copies);
         }
@@ -272,7 +272,7 @@ impl<'a> PatternReader<'a> {
 
     /// Translates the literal text between `\Q` and `\E`.
     fn literal(&mut self) -> PatternResult {
-        let from = self.here();
+        let from = self.offset();
         let length = self.text[from..].find("\\E");
         let end = length.map_or(self.text.len(), |length| from + length);
         for c in self.text[from..end].chars() {
@@ -284,12 +284,12 @@ impl<'a> PatternReader<'a> {
 
     fn push_literal(&mut self, c: char) {
         self.written.push_str(&regex_syntax::escape(c.encode_utf8(&mut [0; 4])));
-        self.before = Before::Atom { copies: 1 };
+        self.before = PreviousElement::Atom { copies: 1 };
     }
 
     /// Translates a Unicode class, such as `\pL`, `\p{Greek}` or `\p{^Greek}`.
     fn unicode_class(&mut self, at: usize, letter: char) -> PatternResult {
-        let from = self.here();
+        let from = self.offset();
         let length = match self.text[from..].strip_prefix('{') {
             Some(rest) => rest.find('}').map(|end| end + 2),
             None => self.text[from..].chars().next().map(char::len_utf8),
@@ -332,7 +332,7 @@ impl<'a> PatternReader<'a> {
 
     /// Returns the code point that an escape stands for. It may be a surrogate.
     fn escaped(&mut self, at: usize, c: char) -> PatternResult<u32> {
-        let from = self.here();
+        let from = self.offset();
         let is_octal = |text: &str| text.starts_with(|c: char| ('0'..='7').contains(&c));
         let number = |digits: &str, radix| u32::from_str_radix(digits, radix).ok();
         let found = match c {
@@ -361,7 +361,7 @@ impl<'a> PatternReader<'a> {
             c if c.is_ascii() && !c.is_ascii_alphanumeric() => Some(c.into()),
             _ => None,
         };
-        let end = self.here();
+        let end = self.offset();
         found.map_or_else(|| invalid("invalid escape sequence", &self.text[at..end]), Ok)
     }
 
@@ -373,7 +373,7 @@ impl<'a> PatternReader<'a> {
         }
         let mut is_first = true;
         loop {
-            let from = self.here();
+            let from = self.offset();
             match self.rest.next() {
                 None => return invalid("missing closing ]", &self.text[at..]),
                 Some((_, ']')) if !is_first => break,
@@ -408,19 +408,19 @@ impl<'a> PatternReader<'a> {
     /// Translates a character of a class, or the range that begins with it.
     fn range(&mut self, from: usize, c: char) -> PatternResult {
         let first = if c == '\\' { self.escaped_in_class(from)? } else { c.into() };
-        let rest = &self.text[self.here()..];
+        let rest = &self.text[self.offset()..];
         if !rest.starts_with('-') || rest.starts_with("-]") || rest.len() < 2 {
             return self.push_range(first, first);
         }
         self.rest.next();
-        let last_at = self.here();
+        let last_at = self.offset();
         let last = match self.rest.next() {
             Some((_, '\\')) => self.escaped_in_class(last_at)?,
             Some((_, c)) => c.into(),
             None => return invalid("missing closing ]", &self.text[from..]),
         };
         if last < first {
-            let end = self.here();
+            let end = self.offset();
             return invalid("invalid character class range", &self.text[from..end]);
         }
         self.push_range(first, last)

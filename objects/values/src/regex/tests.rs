@@ -109,7 +109,7 @@ proptest! {
     })]
 
     #[test]
-    fn the_alphabet_changes_no_match(
+    fn mapping_characters_to_symbols_does_not_change_matches(
         pattern in patterns(),
         text in "[ab \u{80}èéжЖяα中😀\u{d7ff}\u{e000}\u{10ffff}]{0,12}",
     ) {

@@ -153,7 +153,7 @@ impl Requirement {
 
     fn from_object(expression: &Value) -> Result<Self, SelectorError> {
         let name = expression["operator"].as_str().unwrap_or_default();
-        let operator = Operator::of_labels(name).ok_or_else(|| {
+        let operator = Operator::from_label_selector_name(name).ok_or_else(|| {
             let name = quoted(name);
             SelectorError::new(format_args!("{name} is not a valid label selector operator"))
         })?;
@@ -202,7 +202,7 @@ impl fmt::Display for Requirement {
 
 impl Operator {
     /// Parses an operator name in a label selector's `matchExpressions`.
-    pub fn of_labels(name: &str) -> Option<Self> {
+    pub fn from_label_selector_name(name: &str) -> Option<Self> {
         Some(match name {
             "In" => Self::In,
             "NotIn" => Self::NotIn,
@@ -213,11 +213,11 @@ impl Operator {
     }
 
     /// Parses an operator name in a node selector, which also supports `Gt` and `Lt`.
-    pub fn of_nodes(name: &str) -> Option<Self> {
+    pub fn from_node_selector_name(name: &str) -> Option<Self> {
         match name {
             "Gt" => Some(Self::GreaterThan),
             "Lt" => Some(Self::LessThan),
-            _ => Self::of_labels(name),
+            _ => Self::from_label_selector_name(name),
         }
     }
 
@@ -241,7 +241,7 @@ impl Operator {
     fn value_errors(self, values: &[String]) -> Vec<String> {
         let listed =
             || format!("[{}]", values.iter().map(|v| quoted(v)).collect::<Vec<_>>().join(","));
-        let wrong = |why: &str| vec![format!("values: Invalid value: {}: {why}", listed())];
+        let wrong = |reason: &str| vec![format!("values: Invalid value: {}: {reason}", listed())];
         match self {
             Self::In | Self::NotIn if values.is_empty() => {
                 wrong("for 'in', 'notin' operators, values set can't be empty")
@@ -252,8 +252,8 @@ impl Operator {
             Self::GreaterThan | Self::LessThan => {
                 let not_integer =
                     values.iter().enumerate().filter(|(_, v)| v.parse::<i64>().is_err());
-                let why = "for 'Gt', 'Lt' operators, the value must be an integer";
-                not_integer.map(|(i, v)| invalid(&format!("values[{i}]"), v, why)).collect()
+                let reason = "for 'Gt', 'Lt' operators, the value must be an integer";
+                not_integer.map(|(i, v)| invalid(&format!("values[{i}]"), v, reason)).collect()
             }
             _ => Vec::new(),
         }
@@ -268,8 +268,8 @@ pub(super) fn check_key(path: &str, key: &str) -> Result<(), SelectorError> {
     Err(SelectorError(invalid(path, key, &wrong.join("; "))))
 }
 
-fn invalid(path: &str, value: &str, why: &str) -> String {
-    format!("{path}: Invalid value: {}: {why}", quoted(value))
+fn invalid(path: &str, value: &str, reason: &str) -> String {
+    format!("{path}: Invalid value: {}: {reason}", quoted(value))
 }
 
 #[cfg(test)]
@@ -278,7 +278,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn labels_and_expressions_of_an_object_must_all_hold() {
+    fn selector_requires_all_match_labels_and_match_expressions() {
         let selector = LabelSelector::from_object(&json!({
             "matchLabels": {"app": "web"},
             "matchExpressions": [
@@ -301,10 +301,10 @@ mod tests {
     }
 
     #[test]
-    fn every_operator_decides_as_documented() {
+    fn each_selector_operator_matches_as_documented() {
         let holds = |name: &str, label: Option<&str>, values: &[&str]| {
             let values: Vec<String> = values.iter().map(ToString::to_string).collect();
-            Operator::of_nodes(name).expect(name).holds(label, &values)
+            Operator::from_node_selector_name(name).expect(name).holds(label, &values)
         };
         let (web, none) = (Some("web"), None);
         assert!(holds("In", web, &["db", "web"]) && !holds("In", web, &["db"]));
@@ -314,6 +314,6 @@ mod tests {
         assert!(holds("DoesNotExist", none, &[]) && !holds("DoesNotExist", web, &[]));
         assert!(holds("Gt", Some("8"), &["4"]) && !holds("Gt", Some("4"), &["4"]));
         assert!(holds("Lt", Some("2"), &["4"]) && !holds("Lt", web, &["4"]));
-        assert_eq!(Operator::of_nodes("Unheard"), None);
+        assert_eq!(Operator::from_node_selector_name("Unheard"), None);
     }
 }

@@ -24,36 +24,36 @@ pub(super) enum SelectorToken {
 
 /// A token of a label selector, with its source text.
 #[derive(Clone, Debug)]
-pub(super) struct Word {
+pub(super) struct Lexeme {
     pub(super) token: SelectorToken,
     pub(super) text: String,
 }
 
 /// Splits a selector into tokens.
-pub(super) fn words(selector: &str) -> Vec<Word> {
+pub(super) fn tokenize(selector: &str) -> Vec<Lexeme> {
     let mut rest = selector.split('\0').next().unwrap_or_default();
-    let mut words = Vec::new();
+    let mut lexemes = Vec::new();
     loop {
         rest = rest.trim_start_matches(is_blank);
         let Some(first) = rest.chars().next() else {
-            words.push(Word { token: SelectorToken::End, text: String::new() });
-            return words;
+            lexemes.push(Lexeme { token: SelectorToken::End, text: String::new() });
+            return lexemes;
         };
         let length = if is_symbol(first) { symbol_length(rest) } else { name_length(rest) };
         let (text, tail) = rest.split_at(length);
-        words.push(word(text));
+        lexemes.push(lexeme_from_text(text));
         rest = tail;
     }
 }
 
-fn word(text: &str) -> Word {
+fn lexeme_from_text(text: &str) -> Lexeme {
     match token(text) {
-        Some(token) => Word { token, text: text.to_owned() },
-        None if text.starts_with(is_symbol) => Word {
+        Some(token) => Lexeme { token, text: text.to_owned() },
+        None if text.starts_with(is_symbol) => Lexeme {
             token: SelectorToken::Error,
             text: format!("error expected: keyword found '{text}'"),
         },
-        None => Word { token: SelectorToken::Identifier, text: text.to_owned() },
+        None => Lexeme { token: SelectorToken::Identifier, text: text.to_owned() },
     }
 }
 

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use super::SelectorError;
 use super::labels::{Operator, Requirement, check_key};
-use super::lexer::{SelectorToken, Word, words};
+use super::lexer::{Lexeme, SelectorToken, tokenize};
 
 /// Parses tokens into requirements.
 pub(super) struct Parser {
-    words: Vec<Word>,
+    lexemes: Vec<Lexeme>,
     at: usize,
 }
 
@@ -25,7 +25,7 @@ enum KeywordMode {
 
 impl Parser {
     pub(super) fn new(text: &str) -> Self {
-        Self { words: words(text), at: 0 }
+        Self { lexemes: tokenize(text), at: 0 }
     }
 
     /// Parses all requirements, in the order in which they are written.
@@ -35,7 +35,10 @@ impl Parser {
             match self.peek(KeywordMode::Value) {
                 SelectorToken::End => return Ok(requirements),
                 SelectorToken::Identifier | SelectorToken::Not => {}
-                _ => return Err(self.found("expected: !, identifier, or 'end of string'")),
+                _ => {
+                    let expected = "expected: !, identifier, or 'end of string'";
+                    return Err(self.unexpected_token(expected));
+                }
             }
             let requirement = self.requirement();
             requirements.push(requirement.map_err(|error| {
@@ -44,13 +47,13 @@ impl Parser {
             match self.peek(KeywordMode::Value) {
                 SelectorToken::End => return Ok(requirements),
                 SelectorToken::Comma => self.at += 1,
-                _ => return Err(self.found("expected: ',' or 'end of string'")),
+                _ => return Err(self.unexpected_token("expected: ',' or 'end of string'")),
             }
             if !matches!(
                 self.peek(KeywordMode::Value),
                 SelectorToken::Identifier | SelectorToken::Not
             ) {
-                return Err(self.found("expected: identifier after ','"));
+                return Err(self.unexpected_token("expected: identifier after ','"));
             }
         }
     }
@@ -61,7 +64,7 @@ impl Parser {
             self.at += 1;
         }
         if self.peek(KeywordMode::Value) != SelectorToken::Identifier {
-            return Err(self.found("expected: identifier"));
+            return Err(self.unexpected_token("expected: identifier"));
         }
         let key = self.take();
         check_key("<nil>", &key)?;
@@ -88,7 +91,7 @@ impl Parser {
             SelectorToken::NotEquals => Operator::NotEquals,
             SelectorToken::Greater => Operator::GreaterThan,
             SelectorToken::Less => Operator::LessThan,
-            _ => return Err(self.found("expected: in, notin, =, ==, !=, gt, lt")),
+            _ => return Err(self.unexpected_token("expected: in, notin, =, ==, !=, gt, lt")),
         };
         self.at += 1;
         Ok(operator)
@@ -106,7 +109,7 @@ impl Parser {
                 Ok(BTreeSet::from([String::new()]))
             }
             SelectorToken::Identifier | SelectorToken::Comma => self.value_list(),
-            _ => Err(self.found("expected: ',', ')' or identifier")),
+            _ => Err(self.unexpected_token("expected: ',', ')' or identifier")),
         }
     }
 
@@ -121,7 +124,7 @@ impl Parser {
                     match self.peek(KeywordMode::Value) {
                         SelectorToken::Comma => {}
                         SelectorToken::Close => break,
-                        _ => return Err(self.found("expected: ',' or ')'")),
+                        _ => return Err(self.unexpected_token("expected: ',' or ')'")),
                     }
                 }
                 SelectorToken::Comma => {
@@ -136,7 +139,7 @@ impl Parser {
                         break;
                     }
                 }
-                _ => return Err(self.found("expected: ',', or identifier")),
+                _ => return Err(self.unexpected_token("expected: ',', or identifier")),
             }
         }
         self.at += 1;
@@ -147,13 +150,13 @@ impl Parser {
         match self.peek(KeywordMode::Value) {
             SelectorToken::End | SelectorToken::Comma => Ok(BTreeSet::from([String::new()])),
             SelectorToken::Identifier => Ok(BTreeSet::from([self.take()])),
-            _ => Err(self.found("expected: identifier")),
+            _ => Err(self.unexpected_token("expected: identifier")),
         }
     }
 
-    fn peek(&self, place: KeywordMode) -> SelectorToken {
-        match self.words.get(self.at).map_or(SelectorToken::End, |word| word.token) {
-            SelectorToken::In | SelectorToken::NotIn if place == KeywordMode::Value => {
+    fn peek(&self, mode: KeywordMode) -> SelectorToken {
+        match self.lexemes.get(self.at).map_or(SelectorToken::End, |word| word.token) {
+            SelectorToken::In | SelectorToken::NotIn if mode == KeywordMode::Value => {
                 SelectorToken::Identifier
             }
             token => token,
@@ -161,7 +164,7 @@ impl Parser {
     }
 
     fn text(&self) -> &str {
-        self.words.get(self.at).map_or("", |word| &word.text)
+        self.lexemes.get(self.at).map_or("", |word| &word.text)
     }
 
     fn take(&mut self) -> String {
@@ -170,7 +173,7 @@ impl Parser {
         text
     }
 
-    fn found(&self, expected: &str) -> SelectorError {
+    fn unexpected_token(&self, expected: &str) -> SelectorError {
         SelectorError(format!("found '{}', {expected}", self.text()))
     }
 }

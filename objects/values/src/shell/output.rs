@@ -55,13 +55,17 @@ pub(super) fn without_redirections(words: Vec<&str>) -> (Vec<&str>, OutputTarget
 
 /// Returns a command's output, or `None` if it is not one of the supported commands that only
 /// print.
-pub(super) fn of(name: &str, arguments: &[&str], environment: Environment<'_>) -> Option<String> {
+pub(super) fn command_output(
+    name: &str,
+    arguments: &[&str],
+    environment: Environment<'_>,
+) -> Option<String> {
     Some(match (name, arguments) {
         ("echo", ["-n", words @ ..]) => words.join(" "),
-        ("echo", ["-e", words @ ..]) => unescaped(&words.join(" ")) + "\n",
+        ("echo", ["-e", words @ ..]) => unescape(&words.join(" ")) + "\n",
         ("echo", words) => words.join(" ") + "\n",
         ("printf", [format, values @ ..]) => {
-            let format = unescaped(format).replace("%d", "%s");
+            let format = unescape(format).replace("%d", "%s");
             let values = values.iter().copied().chain(std::iter::repeat(""));
             let before = std::iter::once("").chain(values);
             before.zip(format.split("%s")).flat_map(<[&str; 2]>::from).collect()
@@ -81,6 +85,6 @@ pub(super) fn of(name: &str, arguments: &[&str], environment: Environment<'_>) -
     })
 }
 
-fn unescaped(text: &str) -> String {
+fn unescape(text: &str) -> String {
     text.replace("\\n", "\n").replace("\\t", "\t")
 }

@@ -14,7 +14,7 @@ pub struct Amounts(BTreeMap<String, Quantity>);
 
 impl Amounts {
     /// Reads a JSON object, skipping invalid quantities.
-    pub fn of_json(value: &Value) -> Self {
+    pub fn from_json(value: &Value) -> Self {
         let read = |(name, amount): (&String, &Value)| {
             let quantity = match amount {
                 Value::String(text) => Quantity::parse(text),

@@ -13,10 +13,10 @@ use super::quota::usage_of_pod;
 use super::{Amounts, items, text};
 use crate::quantity::Quantity;
 
-const OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
+const DEVICE_CLASS_SUFFIX: &str = ".deviceclass.resource.k8s.io/devices";
 /// The maximum number of devices in a claim. A request for all devices is charged this number.
 const DEVICES_MAX: u32 = 32;
-const MADE_FOR_POD: &str = "resource.kubernetes.io/extended-resource-claim";
+const EXTENDED_RESOURCE_CLAIM: &str = "resource.kubernetes.io/extended-resource-claim";
 
 /// The additional quota resource names of each device class that backs an extended resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,13 +28,13 @@ impl DeviceNames {
             let name = text(&class["metadata"]["name"]);
             let explicit = format!("requests.{}", class["spec"]["extendedResourceName"].as_str()?);
             let implicit = format!("requests.deviceclass.resource.kubernetes.io/{name}");
-            Some((format!("{name}{OF_CLASS}"), [explicit, implicit]))
+            Some((format!("{name}{DEVICE_CLASS_SUFFIX}"), [explicit, implicit]))
         });
         Self(names.collect())
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        name.ends_with(OF_CLASS) || self.0.values().flatten().any(|other| other == name)
+        name.ends_with(DEVICE_CLASS_SUFFIX) || self.0.values().flatten().any(|other| other == name)
     }
 
     pub(super) fn usage(&self, claim: &Value) -> Amounts {
@@ -57,7 +57,7 @@ impl DeviceNames {
                 Quantity::parse(&choice["count"].to_string()).unwrap_or_else(|_| Quantity::from(1))
             }
         };
-        let name = format!("{}{OF_CLASS}", text(&choice["deviceClassName"]));
+        let name = format!("{}{DEVICE_CLASS_SUFFIX}", text(&choice["deviceClassName"]));
         let names = self.0.get(&name).into_iter().flatten().chain([&name]);
         names.map(|name| (name.clone(), count.clone())).collect()
     }
@@ -68,13 +68,14 @@ impl DeviceNames {
 pub fn pod_of_claim(claim: &Value) -> Option<(&str, &str)> {
     let metadata = &claim["metadata"];
     let owner = items(&metadata["ownerReferences"]).find(|owner| owner["controller"] == true)?;
-    let is_for_pod = metadata["annotations"][MADE_FOR_POD] == "true" && owner["kind"] == "Pod";
+    let is_for_pod =
+        metadata["annotations"][EXTENDED_RESOURCE_CLAIM] == "true" && owner["kind"] == "Pod";
     is_for_pod.then(|| (text(&owner["name"]), text(&owner["uid"])))
 }
 
 /// Returns the usage already charged to `pod` that offsets a claim. A pod offsets only one claim:
 /// the claim that its status names, or else its oldest claim in `claims`.
-pub fn paid_by_pod(claim: &Value, pod: &Value, claims: &[Value], now: Timestamp) -> Amounts {
+pub fn charged_to_pod(claim: &Value, pod: &Value, claims: &[Value], now: Timestamp) -> Amounts {
     let owner = Some((text(&pod["metadata"]["name"]), text(&pod["metadata"]["uid"])));
     let age =
         |it: &Value| ["creationTimestamp", "name"].map(|key| text(&it["metadata"][key]).to_owned());
@@ -97,9 +98,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_pays_for_only_one_of_its_claims() {
+    fn pod_quota_charge_offsets_only_one_of_its_claims() {
         let claims = ["a", "b"].map(|name| {
-            json!({"metadata": {"name": name, "annotations": {MADE_FOR_POD: "true"},
+            json!({"metadata": {"name": name, "annotations": {EXTENDED_RESOURCE_CLAIM: "true"},
                 "ownerReferences": [{"kind": "Pod", "name": "p", "uid": "u", "controller": true}]}})
         });
         let mut pod = json!({"metadata": {"name": "p", "uid": "u"},
@@ -107,7 +108,7 @@ mod tests {
         let pays = |pod: &Value| {
             let paid = claims
                 .each_ref()
-                .map(|claim| paid_by_pod(claim, pod, &claims, Timestamp::UNIX_EPOCH));
+                .map(|claim| charged_to_pod(claim, pod, &claims, Timestamp::UNIX_EPOCH));
             paid.map(|amounts| amounts.get("requests.a.test/gpu").is_some())
         };
         assert_eq!(pays(&pod), [true, false]);

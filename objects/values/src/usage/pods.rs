@@ -30,24 +30,24 @@ impl ResourceSide {
 }
 
 /// Returns the total requests or limits in a pod's spec, excluding the pod overhead.
-pub fn asked_of_spec(pod: &Value, side: ResourceSide) -> Amounts {
+pub fn resources_of_spec(pod: &Value, side: ResourceSide) -> Amounts {
     let spec = &pod["spec"];
-    let of_container = |it: &Value| Amounts::of_json(&it["resources"][side.field()]);
+    let of_container = |it: &Value| Amounts::from_json(&it["resources"][side.field()]);
     let mut sum = total(spec, of_container);
-    put_whole(&mut sum, spec, side);
+    apply_pod_level_resources(&mut sum, spec, side);
     sum
 }
 
 /// Overrides the sums with the pod-level resources in `spec.resources`.
-pub(super) fn put_whole(sum: &mut Amounts, spec: &Value, side: ResourceSide) {
-    let whole = Amounts::of_json(&spec["resources"][side.field()]);
-    for (name, amount) in whole.iter().filter(|(name, _)| is_of_whole_pods(name)) {
+pub(super) fn apply_pod_level_resources(sum: &mut Amounts, spec: &Value, side: ResourceSide) {
+    let pod_level = Amounts::from_json(&spec["resources"][side.field()]);
+    for (name, amount) in pod_level.iter().filter(|(name, _)| is_pod_level_resource(name)) {
         sum.set(name, amount.clone());
     }
 }
 
 /// Returns whether a resource can be set at pod level.
-pub(super) fn is_of_whole_pods(name: &str) -> bool {
+pub(super) fn is_pod_level_resource(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 
@@ -58,20 +58,20 @@ pub(super) fn total(spec: &Value, of_container: impl Fn(&Value) -> Amounts) -> A
     for container in items(&spec["containers"]) {
         sum.add(&of_container(container));
     }
-    let (mut staying, mut largest) = (Amounts::default(), Amounts::default());
+    let (mut sidecars, mut largest) = (Amounts::default(), Amounts::default());
     for container in items(&spec["initContainers"]) {
         let mut now = of_container(container);
         // Only this container's resources need the earlier sidecars added: for other resources, the
         // sum of all sidecars is at least as large.
         let beside =
-            now.names().filter_map(|name| Some((name.to_owned(), staying.get(name)?.clone())));
+            now.names().filter_map(|name| Some((name.to_owned(), sidecars.get(name)?.clone())));
         now.add(&beside.collect());
         if container["restartPolicy"] == "Always" {
-            now.iter().for_each(|(name, amount)| staying.set(name, amount.clone()));
+            now.iter().for_each(|(name, amount)| sidecars.set(name, amount.clone()));
         }
         largest.raise_to(&now);
     }
-    sum.add(&staying);
+    sum.add(&sidecars);
     sum.raise_to(&largest);
     sum
 }
@@ -86,32 +86,32 @@ mod tests {
         json!({"name": "c", "resources": {"requests": {"cpu": cpu}}})
     }
 
-    fn asked(spec: Value) -> String {
-        asked_of_spec(&json!({"spec": spec}), ResourceSide::Requests).to_string()
+    fn total_requests(spec: Value) -> String {
+        resources_of_spec(&json!({"spec": spec}), ResourceSide::Requests).to_string()
     }
 
     #[test]
     fn containers_are_added_and_a_larger_init_container_wins() {
         let containers = [container("100m"), container("200m")];
-        assert_eq!(asked(json!({"containers": containers})), "cpu=300m");
+        assert_eq!(total_requests(json!({"containers": containers})), "cpu=300m");
         let init = [container("1"), container("50m")];
         let spec = json!({"containers": containers, "initContainers": init});
-        assert_eq!(asked(spec), "cpu=1");
+        assert_eq!(total_requests(spec), "cpu=1");
     }
 
     #[test]
-    fn a_container_that_stays_counts_with_all_that_run_beside_it() {
+    fn sidecar_requests_are_added_to_containers_that_run_alongside_it() {
         let mut sidecar = container("300m");
         sidecar["restartPolicy"] = json!("Always");
         let init = [sidecar, container("500m")];
         let spec = json!({"containers": [container("100m")], "initContainers": init});
-        assert_eq!(asked(spec), "cpu=800m");
+        assert_eq!(total_requests(spec), "cpu=800m");
     }
 
     #[test]
-    fn what_a_pod_says_of_itself_as_a_whole_counts_in_place_of_the_sum() {
-        let whole = json!({"requests": {"cpu": "2", "example.com/disk": "1"}});
-        let spec = json!({"containers": [container("100m")], "resources": whole});
-        assert_eq!(asked(spec), "cpu=2");
+    fn pod_level_resources_replace_the_container_sum() {
+        let pod_level = json!({"requests": {"cpu": "2", "example.com/disk": "1"}});
+        let spec = json!({"containers": [container("100m")], "resources": pod_level});
+        assert_eq!(total_requests(spec), "cpu=2");
     }
 }

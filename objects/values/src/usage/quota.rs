@@ -11,8 +11,8 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::devices::DeviceNames;
-use super::resized::taken_up;
-use super::scopes::{ScopeDemand, has_deadline};
+use super::resized::effective_resources;
+use super::scopes::{ScopeRequirement, has_deadline};
 use super::{Amounts, ResourceSide, is_extended, is_native, items, text};
 use crate::quantity::Quantity;
 use crate::time::Time;
@@ -26,10 +26,11 @@ const HUGE_PAGES: &str = "hugepages-";
 /// name.
 const DEVICES: &str = "deviceclass.resource.kubernetes.io/";
 /// The quota resources of a PersistentVolumeClaim, charged both in total and per storage class.
-const OF_CLAIMS: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
-const OF_STORAGE_CLASS: &str = ".storageclass.storage.k8s.io/";
+const CLAIM_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
+const STORAGE_CLASS_INFIX: &str = ".storageclass.storage.k8s.io/";
 /// The resources whose object count can also be limited by the plain name, without `count/`.
-const BARE: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
+const LEGACY_COUNT_NAMES: [&str; 4] =
+    ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
 /// The compute resources that every container must specify if a quota limits them.
 const REQUIRED: [(&str, ResourceSide, &str); 6] = [
     ("cpu", ResourceSide::Requests, "cpu"),
@@ -61,7 +62,7 @@ enum UsageKind {
 
 impl QuotaMeasure {
     /// Returns the evaluator for a resource. *Shape*: `None` for events, which quotas do not count.
-    pub fn of(group: &str, resource: &str) -> Option<Self> {
+    pub fn for_resource(group: &str, resource: &str) -> Option<Self> {
         let kind = match (group, resource) {
             ("" | "events.k8s.io", "events") => return None,
             ("", "pods") => UsageKind::Pods,
@@ -79,33 +80,34 @@ impl QuotaMeasure {
 
     /// Returns the evaluator for ResourceClaims and their devices, given the cluster's
     /// DeviceClasses.
-    pub fn of_devices(classes: &[Value]) -> Self {
+    pub fn for_devices(classes: &[Value]) -> Self {
         let count = "count/resourceclaims.resource.k8s.io".to_owned();
         Self { kind: UsageKind::Devices, count, devices: DeviceNames::of(classes) }
     }
 
     /// Returns the group and resource that a quota name counts, if the name is an object count.
     pub fn counted_resource(name: &str) -> Option<(&str, &str)> {
-        let bare = || BARE.contains(&name).then_some(name);
+        let bare = || LEGACY_COUNT_NAMES.contains(&name).then_some(name);
         let dotted = name.strip_prefix("count/").or_else(bare)?;
         let (resource, group) = dotted.split_once('.').unwrap_or((dotted, ""));
         Some((group, resource))
     }
 
     /// Returns whether a quota resource name applies to these objects.
-    pub fn goes_by(&self, name: &str) -> bool {
+    pub fn matches_name(&self, name: &str) -> bool {
         let is_own = match self.kind {
-            UsageKind::Pods => is_of_pods(name),
+            UsageKind::Pods => is_pod_quota_name(name),
             UsageKind::Devices => self.devices.has(name),
             UsageKind::Services => {
                 matches!(name, "services" | "services.nodeports" | "services.loadbalancers")
             }
             UsageKind::Claims => {
-                let of_class = name.rsplit_once(OF_STORAGE_CLASS).map(|(_, of)| of);
-                OF_CLAIMS.contains(&of_class.unwrap_or(name))
+                let of_class = name.rsplit_once(STORAGE_CLASS_INFIX).map(|(_, of)| of);
+                CLAIM_RESOURCES.contains(&of_class.unwrap_or(name))
             }
             UsageKind::Number => {
-                BARE.contains(&name) && self.count.strip_prefix("count/") == Some(name)
+                LEGACY_COUNT_NAMES.contains(&name)
+                    && self.count.strip_prefix("count/") == Some(name)
             }
         };
         is_own || name == self.count
@@ -126,7 +128,7 @@ impl QuotaMeasure {
 
     /// Returns whether an object matches the scopes of the quota with this spec.
     pub fn is_in_scope(&self, spec: &Value, object: &Value) -> bool {
-        let mut demands = ScopeDemand::all(spec);
+        let mut demands = ScopeRequirement::all(spec);
         match self.kind {
             UsageKind::Pods => demands.all(|demand| demand.is_met_by_pod(object)),
             UsageKind::Claims => demands.all(|demand| demand.is_met_by_claim(object)),
@@ -144,7 +146,10 @@ impl QuotaMeasure {
             UsageKind::Claims => usage_of_claim(object),
             UsageKind::Devices => self.devices.usage(object),
             UsageKind::Number => {
-                let name = self.count.strip_prefix("count/").filter(|name| BARE.contains(name));
+                let name = self
+                    .count
+                    .strip_prefix("count/")
+                    .filter(|name| LEGACY_COUNT_NAMES.contains(name));
                 name.map(|name| (name.to_owned(), Quantity::from(1))).into_iter().collect()
             }
         };
@@ -155,15 +160,15 @@ impl QuotaMeasure {
     /// Returns a message such as `cpu for: a,b` if containers omit requests or limits that the
     /// quota names in `limited` require.
     pub fn missing(&self, limited: &[&str], object: &Value) -> Option<String> {
-        if self.kind != UsageKind::Pods || is_sized_as_a_whole(object) {
+        if self.kind != UsageKind::Pods || has_pod_level_resources(object) {
             return None;
         }
         let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         let lists = ["containers", "initContainers"].map(|list| items(&object["spec"][list]));
         for container in lists.into_iter().flatten() {
             for (name, side, amount) in REQUIRED {
-                let said = &container["resources"][side.field()][amount];
-                if said.is_null() && limited.contains(&name) {
+                let specified = &container["resources"][side.field()][amount];
+                if specified.is_null() && limited.contains(&name) {
                     missing.entry(name).or_default().insert(text(&container["name"]));
                 }
             }
@@ -176,7 +181,7 @@ impl QuotaMeasure {
     }
 }
 
-fn is_of_pods(name: &str) -> bool {
+fn is_pod_quota_name(name: &str) -> bool {
     let request = name.strip_prefix(REQUESTS);
     let bare = request.or_else(|| name.strip_prefix(LIMITS)).unwrap_or(name);
     name == "pods"
@@ -187,20 +192,20 @@ fn is_of_pods(name: &str) -> bool {
 
 /// Returns whether a pod sets pod-level resources, in which case its containers need not set their
 /// own.
-fn is_sized_as_a_whole(pod: &Value) -> bool {
+fn has_pod_level_resources(pod: &Value) -> bool {
     let sides = [ResourceSide::Requests, ResourceSide::Limits];
     let amounts = sides.map(|side| pod["spec"]["resources"][side.field()].as_object());
     let mut names = amounts.into_iter().flatten().flat_map(|amounts| amounts.keys());
-    names.any(|name| super::pods::is_of_whole_pods(name))
+    names.any(|name| super::pods::is_pod_level_resource(name))
 }
 
 pub(super) fn usage_of_pod(pod: &Value, now: Timestamp) -> Amounts {
     let mut usage = Amounts::default();
-    if is_over(pod, now) {
+    if is_terminated(pod, now) {
         return usage;
     }
     usage.set("pods", Quantity::from(1));
-    for (name, request) in taken_up(pod, ResourceSide::Requests).iter() {
+    for (name, request) in effective_resources(pod, ResourceSide::Requests).iter() {
         if COMPUTE.contains(&name) || name.starts_with(HUGE_PAGES) {
             usage.set(name, request.clone());
         } else if !is_extended(name) && !name.starts_with(DEVICES) {
@@ -208,7 +213,7 @@ pub(super) fn usage_of_pod(pod: &Value, now: Timestamp) -> Amounts {
         }
         usage.set(format!("{REQUESTS}{name}"), request.clone());
     }
-    for (name, limit) in taken_up(pod, ResourceSide::Limits).iter() {
+    for (name, limit) in effective_resources(pod, ResourceSide::Limits).iter() {
         if COMPUTE.contains(&name) {
             usage.set(format!("{LIMITS}{name}"), limit.clone());
         }
@@ -218,7 +223,7 @@ pub(super) fn usage_of_pod(pod: &Value, now: Timestamp) -> Amounts {
 
 /// Returns whether a pod has stopped using quota: it has terminated, or its deletion grace period
 /// has passed, as on a lost node.
-fn is_over(pod: &Value, now: Timestamp) -> bool {
+fn is_terminated(pod: &Value, now: Timestamp) -> bool {
     let metadata = &pod["metadata"];
     let deletion = Time::parse(text(&metadata["deletionTimestamp"])).ok();
     let grace = metadata["deletionGracePeriodSeconds"].as_i64();
@@ -255,19 +260,19 @@ fn usage_of_claim(claim: &Value) -> Amounts {
     let mut usage = Amounts::default();
     let mut charge = |name: &str, amount: Quantity| {
         if !text(class).is_empty() {
-            usage.set(format!("{}{OF_STORAGE_CLASS}{name}", text(class)), amount.clone());
+            usage.set(format!("{}{STORAGE_CLASS_INFIX}{name}", text(class)), amount.clone());
         }
         usage.set(name, amount);
     };
-    charge(OF_CLAIMS[0], Quantity::from(1));
+    charge(CLAIM_RESOURCES[0], Quantity::from(1));
     let size = |amounts: &Value| Quantity::parse(text(&amounts["storage"])).ok();
-    if let Some(asked) = size(&claim["spec"]["resources"]["requests"]) {
+    if let Some(requested) = size(&claim["spec"]["resources"]["requests"]) {
         // Charge the allocated size if it is larger, because a volume that is being expanded may
         // not shrink again.
-        let promised = size(&claim["status"]["allocatedResources"]);
-        let mut size = promised.filter(|promised| *promised > asked).unwrap_or(asked);
+        let allocated = size(&claim["status"]["allocatedResources"]);
+        let mut size = allocated.filter(|allocated| *allocated > requested).unwrap_or(requested);
         size.round_up(0);
-        charge(OF_CLAIMS[1], size);
+        charge(CLAIM_RESOURCES[1], size);
     }
     usage
 }
@@ -279,16 +284,16 @@ mod tests {
     use super::*;
 
     fn usage(resource: &str, object: Value) -> String {
-        let measure = QuotaMeasure::of("", resource).expect("a measure");
+        let measure = QuotaMeasure::for_resource("", resource).expect("a measure");
         let now = Timestamp::from_second(1_800_000_000).expect("a time");
         let usage = measure.usage(&object, now);
-        let foreign: Vec<&str> = usage.names().filter(|name| !measure.goes_by(name)).collect();
+        let foreign: Vec<&str> = usage.names().filter(|name| !measure.matches_name(name)).collect();
         assert!(foreign.is_empty(), "{foreign:?} cannot be limited");
         usage.to_string()
     }
 
     #[test]
-    fn a_pod_uses_what_its_containers_ask_for_until_it_is_over() {
+    fn pod_is_charged_for_its_containers_until_it_terminates() {
         let resources = json!({
             "requests": {"cpu": "1", "memory": "1Gi", "hugepages-2Mi": "4Mi", "a.com/gpu": "2"},
             "limits": {"cpu": "2", "a.com/gpu": "2"},
@@ -332,13 +337,13 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_uses_storage_as_a_whole_and_of_its_class() {
-        let claim = |class: Value, promised: Value| {
+    fn pvc_is_charged_for_storage_in_total_and_per_storage_class() {
+        let claim = |class: Value, allocated: Value| {
             usage(
                 "persistentvolumeclaims",
                 json!({
                 "spec": {"storageClassName": class, "resources": {"requests": {"storage": "1Gi"}}},
-                "status": {"allocatedResources": {"storage": promised}}}),
+                "status": {"allocatedResources": {"storage": allocated}}}),
             )
         };
         let plain = "count/persistentvolumeclaims=1,persistentvolumeclaims=1,requests.storage=";
@@ -353,10 +358,12 @@ mod tests {
 
     #[test]
     fn every_resource_can_be_counted_by_its_name() {
-        let measure = QuotaMeasure::of("apps", "deployments").expect("a measure");
-        assert!(measure.goes_by("count/deployments.apps") && !measure.goes_by("deployments"));
+        let measure = QuotaMeasure::for_resource("apps", "deployments").expect("a measure");
+        assert!(
+            measure.matches_name("count/deployments.apps") && !measure.matches_name("deployments")
+        );
         assert_eq!(usage("secrets", json!({})), "count/secrets=1,secrets=1");
-        assert_eq!(QuotaMeasure::of("events.k8s.io", "events"), None);
+        assert_eq!(QuotaMeasure::for_resource("events.k8s.io", "events"), None);
         let named = QuotaMeasure::counted_resource;
         assert_eq!(
             named("count/roles.rbac.authorization.k8s.io"),
@@ -366,16 +373,16 @@ mod tests {
     }
 
     #[test]
-    fn containers_must_say_what_a_quota_limits() {
-        let measure = QuotaMeasure::of("", "pods").expect("a measure");
-        let asks = json!({"requests": {"cpu": "1"}});
+    fn containers_must_specify_the_resources_that_a_quota_limits() {
+        let measure = QuotaMeasure::for_resource("", "pods").expect("a measure");
+        let requests = json!({"requests": {"cpu": "1"}});
         let mut pod = json!({"spec": {
-            "containers": [{"name": "b", "resources": asks}, {"name": "a"}],
+            "containers": [{"name": "b", "resources": requests}, {"name": "a"}],
             "initContainers": [{"name": "i"}]}});
         let missing = measure.missing(&["cpu", "limits.memory", "pods"], &pod);
         assert_eq!(missing.as_deref(), Some("cpu for: a,i; limits.memory for: a,b,i"));
         assert_eq!(measure.missing(&["pods", "requests.ephemeral-storage"], &pod), None);
-        pod["spec"]["resources"] = asks;
+        pod["spec"]["resources"] = requests;
         assert_eq!(measure.missing(&["cpu"], &pod), None);
     }
 }

@@ -7,42 +7,42 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
-use super::pods::{put_whole, total};
+use super::pods::{apply_pod_level_resources, total};
 use super::{Amounts, ResourceSide, items};
 
 /// Returns a pod's effective requests or limits, including a resize in progress and the pod
 /// overhead.
-pub(super) fn taken_up(pod: &Value, side: ResourceSide) -> Amounts {
+pub(super) fn effective_resources(pod: &Value, side: ResourceSide) -> Amounts {
     let (spec, field) = (&pod["spec"], side.field());
-    let asked = |container: &Value| Amounts::of_json(&container["resources"][field]);
+    let requested = |container: &Value| Amounts::from_json(&container["resources"][field]);
     let (node, is_infeasible) = (NodeReport::new(&pod["status"]), is_infeasible(&pod["status"]));
-    let mut sum = if is_infeasible { Amounts::default() } else { total(spec, asked) };
-    if is_infeasible || node.tells_resources() {
+    let mut sum = if is_infeasible { Amounts::default() } else { total(spec, requested) };
+    if is_infeasible || node.reports_resources() {
         // Values that the node does not report default to the request, unless that is infeasible.
-        let or_asked = |reported: &Value, container: &Value| match reported {
+        let or_requested = |reported: &Value, container: &Value| match reported {
             Value::Null if is_infeasible => Amounts::default(),
-            Value::Null => asked(container),
-            reported => Amounts::of_json(reported),
+            Value::Null => requested(container),
+            reported => Amounts::from_json(reported),
         };
         sum.raise_to(&total(spec, |container| {
             let report = node.of(container);
             match &report["resources"][field] {
                 Value::Null if side == ResourceSide::Requests => {
-                    or_asked(&report["allocatedResources"], container)
+                    or_requested(&report["allocatedResources"], container)
                 }
-                has => or_asked(has, container),
+                has => or_requested(has, container),
             }
         }));
         if side == ResourceSide::Requests {
-            let promised = |container: &Value| &node.of(container)["allocatedResources"];
-            sum.raise_to(&total(spec, |container| or_asked(promised(container), container)));
+            let allocated = |container: &Value| &node.of(container)["allocatedResources"];
+            sum.raise_to(&total(spec, |container| or_requested(allocated(container), container)));
         }
     }
-    put_whole(&mut sum, spec, side);
-    let besides = Amounts::of_json(&spec["overhead"]);
+    apply_pod_level_resources(&mut sum, spec, side);
+    let overhead = Amounts::from_json(&spec["overhead"]);
     let is_limited = |name: &str| sum.get(name).is_some_and(|limit| !limit.is_zero());
-    let besides = besides.only(|name| side == ResourceSide::Requests || is_limited(name));
-    sum.add(&besides);
+    let overhead = overhead.only(|name| side == ResourceSide::Requests || is_limited(name));
+    sum.add(&overhead);
     sum
 }
 
@@ -67,7 +67,7 @@ impl<'a> NodeReport<'a> {
         Self(by_name)
     }
 
-    fn tells_resources(&self) -> bool {
+    fn reports_resources(&self) -> bool {
         self.0.values().any(|it| !it["resources"].is_null() || !it["allocatedResources"].is_null())
     }
 
@@ -86,11 +86,12 @@ mod tests {
         let resources = json!({"requests": {"cpu": "1"}});
         let container = json!({"name": "c", "resources": resources});
         let spec = json!({"containers": [container], "overhead": {"cpu": "10m"}});
-        taken_up(&json!({"spec": spec, "status": status}), ResourceSide::Requests).to_string()
+        effective_resources(&json!({"spec": spec, "status": status}), ResourceSide::Requests)
+            .to_string()
     }
 
     #[test]
-    fn a_pod_that_shrinks_takes_up_what_it_has_until_it_gave_it_back() {
+    fn downsized_pod_is_charged_its_actual_resources_until_the_resize_completes() {
         let report = |has: &str| {
             let requests = json!({"requests": {"cpu": has}});
             json!({"name": "c", "allocatedResources": {"cpu": "500m"}, "resources": requests})
@@ -104,11 +105,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_pod_costs_besides_counts_for_the_limits_that_it_has() {
+    fn pod_overhead_is_added_only_to_limits_that_are_set() {
         let resources = json!({"limits": {"cpu": "1"}});
         let spec = json!({"containers": [{"name": "c", "resources": resources}],
             "overhead": {"cpu": "10m", "memory": "1Mi"}});
-        let limits = taken_up(&json!({"spec": spec}), ResourceSide::Limits);
+        let limits = effective_resources(&json!({"spec": spec}), ResourceSide::Limits);
         assert_eq!(limits.to_string(), "cpu=1010m");
     }
 }

@@ -8,13 +8,13 @@ use super::{items, text};
 
 /// One scope requirement of a quota.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ScopeDemand<'a> {
+pub(super) struct ScopeRequirement<'a> {
     scope: &'a str,
     operator: &'a str,
     values: &'a Value,
 }
 
-impl<'a> ScopeDemand<'a> {
+impl<'a> ScopeRequirement<'a> {
     /// Returns all requirements from a quota's `scopes` and `scopeSelector`.
     pub(super) fn all(spec: &'a Value) -> impl Iterator<Item = Self> {
         let plain = |scope| Self { scope: text(scope), operator: "Exists", values: &Value::Null };
@@ -93,11 +93,11 @@ mod tests {
     use super::*;
 
     fn holds(spec: Value, pod: &Value) -> bool {
-        ScopeDemand::all(&spec).all(|demand| demand.is_met_by_pod(pod))
+        ScopeRequirement::all(&spec).all(|demand| demand.is_met_by_pod(pod))
     }
 
     #[test]
-    fn a_quota_is_about_the_pods_that_meet_all_of_its_scopes() {
+    fn quota_applies_to_pods_that_match_all_its_scopes() {
         let urgent = json!({"spec": {"priorityClassName": "high", "activeDeadlineSeconds": 5},
             "status": {"qosClass": "Burstable"}});
         let plain = json!({"status": {"qosClass": "BestEffort"}});
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_may_look_at_pods_of_other_namespaces_in_four_places() {
+    fn cross_namespace_affinity_is_detected_in_all_four_term_lists() {
         for side in ["podAffinity", "podAntiAffinity"] {
             let term = json!({"namespaces": ["x"]});
             let required = json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});

@@ -34,8 +34,8 @@ pub struct RangePieces {
 }
 
 impl From<RangeResponse> for RangePieces {
-    fn from(answer: RangeResponse) -> Self {
-        let RangeResponse { header, kvs, more, count } = answer;
+    fn from(response: RangeResponse) -> Self {
+        let RangeResponse { header, kvs, more, count } = response;
         let head = RangeResponse { header, ..RangeResponse::default() };
         let tail = RangeResponse { more, count, ..RangeResponse::default() };
         Self {

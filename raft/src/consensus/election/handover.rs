@@ -35,16 +35,16 @@ pub(crate) async fn run(core: Arc<Core>) {
     tokio::select! {
         biased;
         () = core.stopped() => {}
-        () = give_way_when_needed(&core) => {}
+        () = transfer_when_needed(&core) => {}
     }
 }
 
-async fn give_way_when_needed(core: &Core) {
+async fn transfer_when_needed(core: &Core) {
     let timing = core.config.timing;
     let mut logged = None;
     loop {
         tokio::time::sleep(Duration::from_millis(timing.heartbeat_ms)).await;
-        let Some((reason, successors)) = reason_to_give_way(core) else { continue };
+        let Some((reason, successors)) = reason_to_transfer(core) else { continue };
         let cause = (core.leadership().term, reason);
         if logged.replace(cause) != Some(cause) {
             tracing::warn!(reason, "trying to transfer the leadership");
@@ -58,7 +58,7 @@ async fn give_way_when_needed(core: &Core) {
 
 /// Returns the reason to transfer the leadership, if there is one, and the voters that could take
 /// over.
-fn reason_to_give_way(core: &Core) -> Option<(&'static str, Vec<MemberId>)> {
+fn reason_to_transfer(core: &Core) -> Option<(&'static str, Vec<MemberId>)> {
     // A leader whose log disk hangs must stay silent, and a transfer would send a heartbeat.
     if !core.leadership().is_leader || core.log_disk_hangs.load(Ordering::Relaxed) {
         return None;

@@ -32,7 +32,7 @@ const UNFIT_DELAY_ELECTIONS: u32 = 4;
 ///
 /// A leader whose log disk hangs cannot accept writes. It also stops sending heartbeats, so that
 /// the other members elect a leader that can.
-pub(crate) async fn beat(core: Arc<Core>) {
+pub(crate) async fn send_heartbeats(core: Arc<Core>) {
     let mut disk = DiskWatch::new(&core.config);
     let mut ticks = tokio::time::interval(Duration::from_millis(core.config.timing.heartbeat_ms));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -48,7 +48,7 @@ pub(crate) async fn beat(core: Arc<Core>) {
             _ = ticks.tick() => {}
         }
         let leads = role.borrow_watched().state == ServerState::Leader;
-        let hangs = disk.hangs(core.log.backlog());
+        let hangs = disk.is_hung(core.log.backlog());
         core.log_disk_hangs.store(hangs, Ordering::Relaxed);
         if leads && !hangs && core.raft.trigger().heartbeat().await.is_err() {
             return;
@@ -58,7 +58,7 @@ pub(crate) async fn beat(core: Arc<Core>) {
 
 /// Distinguishes a log disk that hangs from one that is slow.
 struct DiskWatch {
-    patience: Duration,
+    timeout: Duration,
     unsynced_bytes_max: usize,
     /// The latest sync count, and the time at which that count was first seen.
     syncs: (u64, Instant),
@@ -68,7 +68,7 @@ struct DiskWatch {
 impl DiskWatch {
     fn new(config: &MemberConfig) -> Self {
         Self {
-            patience: Duration::from_millis(config.timing.election_ms),
+            timeout: Duration::from_millis(config.timing.election_ms),
             unsynced_bytes_max: config.log_limits.unsynced_bytes_max,
             syncs: (0, Instant::now()),
             hangs: false,
@@ -77,12 +77,12 @@ impl DiskWatch {
 
     /// Returns whether the log's write backlog has been full for an election timeout without any
     /// sync completing.
-    fn hangs(&mut self, backlog: &LogBacklog) -> bool {
+    fn is_hung(&mut self, backlog: &LogBacklog) -> bool {
         let is_full = backlog.bytes() >= self.unsynced_bytes_max;
         if !is_full || self.syncs.0 != backlog.syncs() {
             self.syncs = (backlog.syncs(), Instant::now());
         }
-        let hangs = self.syncs.1.elapsed() >= self.patience;
+        let hangs = self.syncs.1.elapsed() >= self.timeout;
         if hangs && !self.hangs {
             tracing::error!(
                 "the raft log's disk has stored nothing for an election timeout: this member stops \
@@ -108,7 +108,11 @@ pub(crate) async fn campaign(core: Arc<Core>) {
             () = tokio::time::sleep_until(heard + wait + unfit_delay(&core)) => {}
         }
         let state = core.raft.with_raft_state(|state| {
-            (silence(state), state.server_state, state.vote_ref().leader_id.voted_for)
+            (
+                time_since_leader_contact(state),
+                state.server_state,
+                state.vote_ref().leader_id.voted_for,
+            )
         });
         let Ok((silence, role, voted_for)) = state.await else { return };
         if silence < wait + unfit_delay(&core) {
@@ -156,7 +160,7 @@ fn unfit_delay(core: &Core) -> Duration {
 }
 
 /// Returns the time since this member last heard from a leader or granted a vote.
-fn silence(state: &RaftState<TypeConfig>) -> Duration {
+fn time_since_leader_contact(state: &RaftState<TypeConfig>) -> Duration {
     state.vote_last_modified().map_or(Duration::MAX, |at| at.elapsed())
 }
 
@@ -164,12 +168,12 @@ fn silence(state: &RaftState<TypeConfig>) -> Duration {
 /// configured timeout, so that two voters rarely campaign at once.
 struct ElectionWaits {
     timing: Timing,
-    dice: StdRng,
+    rng: StdRng,
 }
 
 impl ElectionWaits {
     fn new(timing: Timing, seed: u64) -> Self {
-        Self { timing, dice: StdRng::seed_from_u64(seed) }
+        Self { timing, rng: StdRng::seed_from_u64(seed) }
     }
 
     /// Returns the shortened timeout for a member that has just started. It is based on one
@@ -185,6 +189,6 @@ impl ElectionWaits {
 
     fn next(&mut self) -> Duration {
         let election_ms = self.timing.election_ms;
-        Duration::from_millis(self.dice.random_range(election_ms..2 * election_ms))
+        Duration::from_millis(self.rng.random_range(election_ms..2 * election_ms))
     }
 }

@@ -76,25 +76,25 @@ impl Consensus {
         let _one = changing.map_err(|_| MembershipError::Busy)?;
         // Retry for one leader lease, because right after an election no follower has responded to
         // the new leader yet.
-        let patience = Instant::now() + self.core.config.timing.lease();
+        let reach_deadline = Instant::now() + self.core.config.timing.lease();
         loop {
-            let refusal = match self.plan(&change).await {
+            let rejection = match self.plan(&change).await {
                 Ok(entry) => match tokio::time::timeout_at(deadline, self.write(entry)).await {
-                    Ok(Ok(written)) => return Ok(self.changed(&change, &written).await),
-                    Ok(Err(refusal)) => refusal,
+                    Ok(Ok(written)) => return Ok(self.finish_change(&change, &written).await),
+                    Ok(Err(rejection)) => rejection,
                     Err(_) => return Err(MembershipError::TimedOut),
                 },
-                Err(refusal) => refusal,
+                Err(rejection) => rejection,
             };
-            let until = match refusal {
+            let until = match rejection {
                 MembershipError::Busy => deadline,
-                MembershipError::OutOfReach => patience,
+                MembershipError::QuorumUnreachable => reach_deadline,
                 other => return Err(other),
             };
             if Instant::now() >= until {
-                return Err(refusal);
+                return Err(rejection);
             }
-            self.wait_for_report().await;
+            self.wait_for_metrics().await;
         }
     }
 
@@ -110,12 +110,12 @@ impl Consensus {
         if !self.leadership().is_leader {
             return Err(MembershipError::NoLeader);
         }
-        let survey = MemberSurvey::take(&self.core).await;
+        let survey = MemberSurvey::collect(&self.core).await;
         let config = &self.core.config;
         let metrics = &self.core.metrics.borrow_watched();
         let (rules, lease) = (config.rules, config.timing.lease());
         let reach = VoterReach { metrics, survey: &survey, rules, lease };
-        let mut draft = MembershipDraft::of(metrics);
+        let mut draft = MembershipDraft::from_metrics(metrics);
         let mut new_voter = None;
         match change {
             MemberChange::AddVoter { id, peer_urls } => {
@@ -129,7 +129,7 @@ impl Consensus {
             MemberChange::GiveVote { id } => draft.give_vote(&reach, *id)?,
             MemberChange::Remove { id } => draft.remove(&reach, *id)?,
             MemberChange::UpdatePeerUrls { id, peer_urls } => {
-                let node = draft.moved(*id, peer_urls)?;
+                let node = draft.node_with_peer_urls(*id, peer_urls)?;
                 return Ok(MembershipEntry::Node(id.0, node));
             }
         }
@@ -141,7 +141,7 @@ impl Consensus {
     }
 
     /// Waits for the next metrics update from the Raft core, for at most one heartbeat interval.
-    async fn wait_for_report(&self) {
+    async fn wait_for_metrics(&self) {
         let interval = Duration::from_millis(self.core.config.timing.heartbeat_ms);
         let mut metrics = self.core.metrics.clone();
         // A clone starts with the current value unseen; ignore earlier reports.
@@ -151,7 +151,7 @@ impl Consensus {
 
     /// Completes a committed change by waiting until the Raft metrics show it, so that later
     /// requests see the new membership.
-    async fn changed(&self, change: &MemberChange, written: &ChangeResponse) -> LogId {
+    async fn finish_change(&self, change: &MemberChange, written: &ChangeResponse) -> LogId {
         if let MemberChange::UpdatePeerUrls { id, peer_urls } = change {
             self.core.addresses.set(id.0, peer_urls);
         }
@@ -160,7 +160,7 @@ impl Consensus {
         };
         let deadline = Instant::now() + self.core.config.timing.lease();
         while !is_reported() && Instant::now() < deadline {
-            self.wait_for_report().await;
+            self.wait_for_metrics().await;
         }
         tracing::info!(?change, "the membership changed");
         to_store(&written.log_id)
@@ -178,13 +178,13 @@ impl Consensus {
                     && !self.has_state_machine_version(PENDING_VOTERS_VERSION).await?
                 {
                     let lease = self.core.config.timing.lease();
-                    draft.let_vote_at_once(id, &self.core.metrics.borrow_watched(), lease)?;
+                    draft.make_voter_immediately(id, &self.core.metrics.borrow_watched(), lease)?;
                 }
                 let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: since };
                 raft.append_membership(draft.finish()?, Payload::Blank, [unchanged]).await
             }
         };
-        written.map_err(refused)
+        written.map_err(to_membership_error)
     }
 }
 
@@ -198,7 +198,9 @@ enum MembershipEntry {
     Members { since: Option<RaftLogId>, draft: MembershipDraft, new_voter: Option<MemberId> },
 }
 
-fn refused(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> MembershipError {
+fn to_membership_error(
+    error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>,
+) -> MembershipError {
     let error = match error {
         RaftError::APIError(error) => error,
         RaftError::Fatal(_) => return MembershipError::Stopped,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use store::MemberId;
 
-use super::rules::{VoterReach, can_decide};
+use super::rules::{VoterReach, has_reachable_quorum};
 use crate::errors::MembershipError;
 use crate::types::membership::is_pending;
 use crate::types::{CoreMetrics, Membership, PeerNode, RaftLogId};
@@ -29,7 +29,7 @@ pub(crate) struct MembershipDraft {
 
 impl MembershipDraft {
     /// Creates a draft from the current membership.
-    pub(crate) fn of(metrics: &CoreMetrics) -> Self {
+    pub(crate) fn from_metrics(metrics: &CoreMetrics) -> Self {
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let nodes: BTreeMap<u64, PeerNode> =
@@ -67,7 +67,7 @@ impl MembershipDraft {
     /// The new member cannot respond yet, but already counts towards the quorum for the entry that
     /// adds it. The other voters must form a quorum on their own, or nothing could be committed any
     /// more, not even the member's removal.
-    pub(crate) fn let_vote_at_once(
+    pub(crate) fn make_voter_immediately(
         &mut self,
         id: MemberId,
         metrics: &CoreMetrics,
@@ -77,10 +77,10 @@ impl MembershipDraft {
             node.added_as_voter = false;
             self.voters.insert(id.0);
         }
-        if can_decide(metrics, &self.voters, lease) {
+        if has_reachable_quorum(metrics, &self.voters, lease) {
             Ok(())
         } else {
-            Err(MembershipError::OutOfReach)
+            Err(MembershipError::QuorumUnreachable)
         }
     }
 
@@ -100,7 +100,7 @@ impl MembershipDraft {
             return Err(MembershipError::NotLearner);
         }
         self.voters.insert(id.0);
-        reach.check_deciding(&self.voters)
+        reach.check_quorum(&self.voters)
     }
 
     /// Makes a pending voter a full voter, unless the resulting voters would lack a reachable
@@ -113,7 +113,11 @@ impl MembershipDraft {
         if !self.listed_voters.contains(&id.0) || !self.voters.insert(id.0) {
             return Err(MembershipError::NotFound);
         }
-        if reach.can_decide(&self.voters) { Ok(()) } else { Err(MembershipError::OutOfReach) }
+        if reach.has_reachable_quorum(&self.voters) {
+            Ok(())
+        } else {
+            Err(MembershipError::QuorumUnreachable)
+        }
     }
 
     /// Removes a member. A learner or a pending voter can always be removed.
@@ -132,11 +136,11 @@ impl MembershipDraft {
             return Err(MembershipError::NotEnoughStarted);
         }
         reach.check_removed(&self.listed_voters, id.0)?;
-        reach.check_deciding(&self.voters)
+        reach.check_quorum(&self.voters)
     }
 
     /// Returns the member's node with its peer URLs replaced by `peer_urls`.
-    pub(crate) fn moved(
+    pub(crate) fn node_with_peer_urls(
         &self,
         id: MemberId,
         peer_urls: &[String],

@@ -24,7 +24,7 @@ use crate::types::{CoreMetrics, RaftLogId};
 
 /// Promotes pending voters that have caught up, while this member is the leader. Runs until the
 /// member stops.
-pub(crate) async fn give_votes(core: Arc<Core>) {
+pub(crate) async fn promote_pending_voters(core: Arc<Core>) {
     let lease = core.config.timing.lease();
     let mut ticks = tokio::time::interval(Duration::from_millis(core.config.timing.heartbeat_ms));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -34,7 +34,7 @@ pub(crate) async fn give_votes(core: Arc<Core>) {
             () = core.stopped() => return,
             _ = ticks.tick() => {}
         }
-        let ready = rounds.look(&core.metrics.borrow_watched(), lease);
+        let ready = rounds.next_caught_up(&core.metrics.borrow_watched(), lease);
         let Some(id) = ready.map(MemberId) else { continue };
         let consensus = Consensus { core: Arc::clone(&core) };
         match consensus.change_members(MemberChange::GiveVote { id }).await {
@@ -62,7 +62,7 @@ struct CatchUpRound {
 impl CatchUpRounds {
     /// Advances the catch-up rounds, and returns a pending voter whose latest round took no longer
     /// than one lease.
-    fn look(&mut self, metrics: &CoreMetrics, lease: Duration) -> Option<u64> {
+    fn next_caught_up(&mut self, metrics: &CoreMetrics, lease: Duration) -> Option<u64> {
         let replication =
             metrics.replication.as_ref().filter(|_| metrics.state == ServerState::Leader);
         let Some(replication) = replication else {

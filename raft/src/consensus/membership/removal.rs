@@ -21,30 +21,30 @@ use crate::consensus::{Consensus, Core};
 use crate::peer::{Lane, PeerAddress};
 
 /// The timeout for a peer to report its identity and members.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of missed heartbeats after which a member checks whether it was removed.
 const MISSING_HEARTBEATS: u32 = 3;
 
 /// The number of removal checks per election timeout while a member suspects that it was removed.
-const QUESTIONS_PER_ELECTION: u64 = 4;
+const CHECKS_PER_ELECTION: u64 = 4;
 
 /// Tracks whether this member is known to have been removed.
 pub(crate) struct Removal {
     known: watch::Sender<bool>,
-    look: Notify,
+    check_requested: Notify,
 }
 
 impl Default for Removal {
     fn default() -> Self {
-        Self { known: watch::Sender::new(false), look: Notify::new() }
+        Self { known: watch::Sender::new(false), check_requested: Notify::new() }
     }
 }
 
 impl Removal {
     /// Triggers an immediate check of whether this member was removed.
-    pub(crate) fn look_now(&self) {
-        self.look.notify_one();
+    pub(crate) fn check_now(&self) {
+        self.check_requested.notify_one();
     }
 }
 
@@ -62,23 +62,23 @@ impl Consensus {
 /// Queries the peers while this member hears from no leader or is missing from its own membership.
 /// Runs until the member stops or is found to be removed.
 pub(crate) async fn watch_for_removal(core: Arc<Core>) {
-    let interval_ms = core.config.timing.election_ms.div_ceil(QUESTIONS_PER_ELECTION).max(1);
+    let interval_ms = core.config.timing.election_ms.div_ceil(CHECKS_PER_ELECTION).max(1);
     let mut ticks = tokio::time::interval(Duration::from_millis(interval_ms));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let asked = tokio::select! {
+        let should_check = tokio::select! {
             () = core.stopped() => return,
-            () = core.removal.look.notified() => true,
-            _ = ticks.tick() => is_in_doubt(&core),
+            () = core.removal.check_requested.notified() => true,
+            _ = ticks.tick() => may_be_removed(&core),
         };
-        if asked && is_removed(&core).await {
+        if should_check && is_removed(&core).await {
             core.removal.known.send_replace(true);
             return;
         }
     }
 }
 
-fn is_in_doubt(core: &Core) -> bool {
+fn may_be_removed(core: &Core) -> bool {
     let own = core.identity.member_id();
     let alone = {
         let metrics = core.metrics.borrow_watched();
@@ -96,26 +96,26 @@ async fn is_removed(core: &Core) -> bool {
     let identity = core.identity.identity();
     let (cluster, own) = (identity.cluster_id.0, identity.member_id);
     let header = PeerHeader { cluster_id: cluster, from_member_id: own.0, ..Default::default() };
-    let questions = peers(core, own).into_iter().map(|peer_urls| {
+    let requests = peers(core, own).into_iter().map(|peer_urls| {
         let address = PeerAddress { member_id: MemberId(0), peer_urls };
         let peer = core.transport.peer(&address, Lane::Requests);
-        let question = HelloRequest { header: Some(header.clone()) };
-        async move { tokio::time::timeout(ANSWER_MAX, peer.hello(question)).await.ok()?.ok() }
+        let request = HelloRequest { header: Some(header.clone()) };
+        async move { tokio::time::timeout(RESPONSE_TIMEOUT, peer.hello(request)).await.ok()?.ok() }
     });
     // The first response that proves the removal is enough, so a dead peer does not delay the
     // result.
-    let mut answers: FuturesUnordered<_> = questions.collect();
-    while let Some(answer) = answers.next().await {
-        if answer.is_some_and(|answer| is_without(&answer, cluster, own)) {
+    let mut responses: FuturesUnordered<_> = requests.collect();
+    while let Some(response) = responses.next().await {
+        if response.is_some_and(|response| proves_removal(&response, cluster, own)) {
             return true;
         }
     }
     false
 }
 
-fn is_without(answer: &HelloResponse, cluster: u64, own: MemberId) -> bool {
-    let proven = answer.cluster_id == cluster && answer.leads && answer.members_committed;
-    proven && answer.members.iter().all(|member| member.member_id != own.0)
+fn proves_removal(response: &HelloResponse, cluster: u64, own: MemberId) -> bool {
+    let proven = response.cluster_id == cluster && response.leads && response.members_committed;
+    proven && response.members.iter().all(|member| member.member_id != own.0)
 }
 
 /// Returns the peers' URLs from the newest membership and from the configuration.

@@ -34,13 +34,13 @@ fn quorum(voters: usize) -> usize {
 }
 
 impl VoterReach<'_> {
-    fn answers(&self, voter: u64) -> bool {
-        answers(self.metrics, voter, self.lease)
+    fn is_reachable(&self, voter: u64) -> bool {
+        is_reachable(self.metrics, voter, self.lease)
     }
 
     fn is_settled(&self, voter: u64) -> bool {
         let connected = || self.survey.is_connected_for(voter, SETTLED_AFTER);
-        voter == self.metrics.id || (self.answers(voter) && connected())
+        voter == self.metrics.id || (self.is_reachable(voter) && connected())
     }
 
     /// Rejects the change unless at least `needed` voters are reachable and have been connected
@@ -56,10 +56,10 @@ impl VoterReach<'_> {
         };
         if !self.rules.strict || count(&|voter| self.is_settled(voter)) >= needed {
             Ok(())
-        } else if count(&|voter| self.answers(voter)) >= needed {
+        } else if count(&|voter| self.is_reachable(voter)) >= needed {
             Err(MembershipError::NotSettled)
         } else {
-            Err(MembershipError::OutOfReach)
+            Err(MembershipError::QuorumUnreachable)
         }
     }
 
@@ -81,33 +81,37 @@ impl VoterReach<'_> {
         listed_voters: &BTreeSet<u64>,
         id: u64,
     ) -> Result<(), MembershipError> {
-        if !listed_voters.contains(&id) || !self.answers(id) {
+        if !listed_voters.contains(&id) || !self.is_reachable(id) {
             return Ok(());
         }
         self.check_settled(listed_voters, 1, quorum(listed_voters.len() - 1))
     }
 
     /// Checks, in strict mode, that a quorum of the future voters is currently reachable.
-    pub(crate) fn check_deciding(&self, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
-        if !self.rules.strict || self.can_decide(voters) {
+    pub(crate) fn check_quorum(&self, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
+        if !self.rules.strict || self.has_reachable_quorum(voters) {
             Ok(())
         } else {
-            Err(MembershipError::OutOfReach)
+            Err(MembershipError::QuorumUnreachable)
         }
     }
 
     /// Returns whether a quorum of `voters` is reachable.
-    pub(crate) fn can_decide(&self, voters: &BTreeSet<u64>) -> bool {
-        can_decide(self.metrics, voters, self.lease)
+    pub(crate) fn has_reachable_quorum(&self, voters: &BTreeSet<u64>) -> bool {
+        has_reachable_quorum(self.metrics, voters, self.lease)
     }
 }
 
 /// Returns whether the leader can reach a quorum of `voters`.
-pub(crate) fn can_decide(metrics: &CoreMetrics, voters: &BTreeSet<u64>, lease: Duration) -> bool {
-    let answering = voters.iter().filter(|voter| answers(metrics, **voter, lease)).count();
-    answering >= quorum(voters.len())
+pub(crate) fn has_reachable_quorum(
+    metrics: &CoreMetrics,
+    voters: &BTreeSet<u64>,
+    lease: Duration,
+) -> bool {
+    let reachable = voters.iter().filter(|voter| is_reachable(metrics, **voter, lease)).count();
+    reachable >= quorum(voters.len())
 }
 
-fn answers(metrics: &CoreMetrics, voter: u64, lease: Duration) -> bool {
+fn is_reachable(metrics: &CoreMetrics, voter: u64, lease: Duration) -> bool {
     voter == metrics.id || was_heard(metrics, voter, lease)
 }

@@ -25,7 +25,7 @@ impl Consensus {
         if core.reader.state_machine_version() >= version {
             return Ok(true);
         }
-        let survey = MemberSurvey::take(core).await;
+        let survey = MemberSurvey::collect(core).await;
         if !self.others_that_ran().iter().all(|id| survey.can_apply(*id, version)) {
             tracing::info!(version, "not every member can apply this state machine version yet");
             return Ok(false);
@@ -43,12 +43,12 @@ impl Consensus {
     /// Returns the other members that have ever run: they responded to this leader or published
     /// their name.
     fn others_that_ran(&self) -> Vec<u64> {
-        let said = self.core.reader.members();
+        let published = self.core.reader.members();
         let metrics = self.core.metrics.borrow_watched();
         let others = metrics.membership_config.nodes().map(|(id, _)| *id);
         let ran = |id: &u64| {
             let known = self.core.identity.known_mark(store::MemberId(*id)).is_some();
-            known || said.iter().any(|said| said.member_id == *id)
+            known || published.iter().any(|published| published.member_id == *id)
         };
         others.filter(|id| *id != metrics.id).filter(ran).collect()
     }

@@ -22,17 +22,17 @@ pub(crate) struct MemberSurvey(BTreeMap<u64, HelloResponse>);
 
 impl MemberSurvey {
     /// Queries every other member that this leader has heard from recently.
-    pub(crate) async fn take(core: &Core) -> Self {
+    pub(crate) async fn collect(core: &Core) -> Self {
         let lease = core.config.timing.lease();
-        let questions = heard(core, lease).into_iter().filter_map(|member| {
+        let requests = recently_heard_members(core, lease).into_iter().filter_map(|member| {
             let peer = core.peer(member, Lane::Requests)?;
-            let question = HelloRequest { header: Some(core.identity.header_to(member)) };
+            let request = HelloRequest { header: Some(core.identity.header_to(member)) };
             Some(async move {
-                let answer = tokio::time::timeout(lease, peer.hello(question)).await;
-                Some((member.0, answer.ok()?.ok()?))
+                let response = tokio::time::timeout(lease, peer.hello(request)).await;
+                Some((member.0, response.ok()?.ok()?))
             })
         });
-        Self(join_all(questions).await.into_iter().flatten().collect())
+        Self(join_all(requests).await.into_iter().flatten().collect())
     }
 
     /// Returns whether `member` has known a leader for at least `time`.
@@ -40,19 +40,19 @@ impl MemberSurvey {
     /// Compat: members running the first release do not report this duration, so any response from
     /// them counts.
     pub(crate) fn is_connected_for(&self, member: u64, time: Duration) -> bool {
-        let answer = self.0.get(&member);
-        let reported = answer.map(|answer| answer.connected_ms.map(Duration::from_millis));
+        let response = self.0.get(&member);
+        let reported = response.map(|response| response.connected_ms.map(Duration::from_millis));
         reported.is_some_and(|connected| connected.is_none_or(|connected| connected >= time))
     }
 
     /// Returns whether `member` reports support for this state machine version.
     pub(crate) fn can_apply(&self, member: u64, state_machine_version: u32) -> bool {
-        let answer = self.0.get(&member);
-        answer.is_some_and(|answer| answer.state_machine_version_max >= state_machine_version)
+        let response = self.0.get(&member);
+        response.is_some_and(|response| response.state_machine_version_max >= state_machine_version)
     }
 }
 
-fn heard(core: &Core, lease: Duration) -> Vec<MemberId> {
+fn recently_heard_members(core: &Core, lease: Duration) -> Vec<MemberId> {
     let metrics = core.metrics.borrow_watched();
     let ids = metrics.membership_config.nodes().map(|(id, _)| *id);
     let others = ids.filter(|id| *id != metrics.id);

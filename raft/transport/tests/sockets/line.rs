@@ -12,18 +12,18 @@ use tokio::sync::{mpsc, watch};
 
 /// A bandwidth-limiting TCP proxy in front of a member. Dropping it closes the proxied connections.
 pub(crate) struct PeerProxy {
-    brought: Arc<AtomicU64>,
+    forwarded_bytes: Arc<AtomicU64>,
     cuts: watch::Sender<u64>,
 }
 
 impl PeerProxy {
     /// Starts forwarding connections from `listener` to `to`, limited to `bytes_per_s`.
     pub(crate) fn open(listener: TcpListener, to: SocketAddr, bytes_per_s: u64) -> Self {
-        let line = Self { brought: Arc::default(), cuts: watch::Sender::new(0) };
-        let (brought, cuts) = (Arc::clone(&line.brought), line.cuts.subscribe());
+        let line = Self { forwarded_bytes: Arc::default(), cuts: watch::Sender::new(0) };
+        let (forwarded_bytes, cuts) = (Arc::clone(&line.forwarded_bytes), line.cuts.subscribe());
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
-                let (brought, mut cuts) = (Arc::clone(&brought), cuts.clone());
+                let (forwarded_bytes, mut cuts) = (Arc::clone(&forwarded_bytes), cuts.clone());
                 cuts.mark_unchanged();
                 tokio::spawn(async move {
                     let Ok(far) = TcpStream::connect(to).await else { return };
@@ -31,8 +31,8 @@ impl PeerProxy {
                     let (near_in, near_out) = near.into_split();
                     let (far_in, far_out) = far.into_split();
                     tokio::select! {
-                        () = bring(near_in, far_out, bytes_per_s, &brought) => {}
-                        () = bring(far_in, near_out, u64::MAX, &back) => {}
+                        () = forward(near_in, far_out, bytes_per_s, &forwarded_bytes) => {}
+                        () = forward(far_in, near_out, u64::MAX, &back) => {}
                         _ = cuts.changed() => {}
                     }
                 });
@@ -47,8 +47,8 @@ impl PeerProxy {
     }
 
     /// Returns the number of bytes forwarded to the member.
-    pub(crate) fn brought(&self) -> u64 {
-        self.brought.load(Ordering::Relaxed)
+    pub(crate) fn forwarded_bytes(&self) -> u64 {
+        self.forwarded_bytes.load(Ordering::Relaxed)
     }
 }
 
@@ -56,11 +56,11 @@ impl PeerProxy {
 const BUFFERED_PIECES: usize = 256;
 const PIECE_BYTES: usize = 16 << 10;
 
-async fn bring(
+async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     bytes_per_s: u64,
-    brought: &AtomicU64,
+    forwarded_bytes: &AtomicU64,
 ) {
     let (sender, mut pieces) = mpsc::channel::<Vec<u8>>(BUFFERED_PIECES);
     let take = async {
@@ -79,7 +79,7 @@ async fn bring(
             if to.write_all(&piece).await.is_err() {
                 return;
             }
-            brought.fetch_add(bytes, Ordering::Relaxed);
+            forwarded_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
     };
     tokio::join!(take, give);

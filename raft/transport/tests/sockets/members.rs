@@ -16,9 +16,9 @@ use store::engine::MemoryEngines;
 use store::{AppliedBatch, Reader, Revision};
 use tokio::net::TcpListener;
 
-struct Nobody;
+struct NoopPublisher;
 
-impl Publisher for Nobody {
+impl Publisher for NoopPublisher {
     fn publish(&self, _batch: &AppliedBatch) {}
     fn installed(&self, _revision: Revision) {}
 }
@@ -84,7 +84,7 @@ pub(crate) async fn start(
         engines: Arc::new(disk.engines.clone()),
         log_files: Arc::clone(&disk.log_files),
         transport: Arc::new(TonicTransport::new()),
-        publisher: Arc::new(Nobody),
+        publisher: Arc::new(NoopPublisher),
         snapshot_dir: PathBuf::new(),
         runtime: RuntimeChoice::Dedicated,
     };

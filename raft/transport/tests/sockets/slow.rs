@@ -24,7 +24,7 @@ fn noise(bytes: usize, seed: u64) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_reaches_a_member_over_a_narrow_line_and_goes_on_where_it_broke() {
+async fn snapshot_over_a_slow_link_resumes_after_a_disconnect() {
     const LARGE: usize = 500_000;
     let retention = Retention {
         flush_bytes: 100_000,
@@ -33,15 +33,15 @@ async fn a_snapshot_reaches_a_member_over_a_narrow_line_and_goes_on_where_it_bro
         ..Retention::default()
     };
     let disk = || MemberDisk { retention, ..MemberDisk::default() };
-    let mut entrances = listeners(3).await;
-    let cluster = cluster_of(&entrances);
+    let mut peer_listeners = listeners(3).await;
+    let cluster = cluster_of(&peer_listeners);
     let behind = listeners(1).await.remove(0);
     // At 400 KB per second, the snapshot takes about eight seconds, at least twice the heartbeat
     // ping timeout.
     let to = behind.local_addr().expect("bound");
-    let line = PeerProxy::open(entrances.remove(2), to, 400_000);
+    let line = PeerProxy::open(peer_listeners.remove(2), to, 400_000);
     let mut members = Vec::new();
-    for (number, listener) in entrances.into_iter().enumerate() {
+    for (number, listener) in peer_listeners.into_iter().enumerate() {
         members.push(start(number, &cluster, listener, &disk()).await);
     }
     let (leading, _) = members[leader(&members).await].clone();
@@ -61,15 +61,18 @@ async fn a_snapshot_reaches_a_member_over_a_narrow_line_and_goes_on_where_it_bro
         }
     });
     let (late, reader) = start(2, &cluster, behind, &disk()).await;
-    eventually("half of the snapshot", || (line.brought() > 3 * LARGE as u64).then_some(())).await;
+    eventually("half of the snapshot", || {
+        (line.forwarded_bytes() > 3 * LARGE as u64).then_some(())
+    })
+    .await;
     line.cut();
     eventually("a snapshot", || (reader.revision().0 > 6).then_some(())).await;
     writes.abort();
     let revision = members[0].1.revision();
     eventually("the whole state", || (reader.revision() >= revision).then_some(())).await;
     // The data sent before the disconnect is not sent again, so the time spent on it is not wasted.
-    let brought = line.brought();
-    assert!(brought < 8 * LARGE as u64, "{brought} bytes for {} of data", 6 * LARGE);
+    let forwarded = line.forwarded_bytes();
+    assert!(forwarded < 8 * LARGE as u64, "{forwarded} bytes for {} of data", 6 * LARGE);
     assert!(late.metrics().is_running);
 }
 
@@ -77,7 +80,7 @@ async fn a_snapshot_reaches_a_member_over_a_narrow_line_and_goes_on_where_it_bro
 #[derive(Debug, Default)]
 struct HangingDisk {
     hangs: Mutex<bool>,
-    goes_on: Condvar,
+    resumed: Condvar,
     is_watched: AtomicBool,
     reads: AtomicU64,
     /// The number of file accesses by the Raft thread, which sends heartbeats, while the disk was
@@ -88,17 +91,17 @@ struct HangingDisk {
 impl HangingDisk {
     fn hang(&self, hangs: bool) {
         *self.hangs.lock().expect("the lock is not poisoned") = hangs;
-        self.goes_on.notify_all();
+        self.resumed.notify_all();
     }
 
     fn wait(&self) {
         let hangs = self.hangs.lock().expect("the lock is not poisoned");
-        drop(self.goes_on.wait_while(hangs, |hangs| *hangs).expect("the lock is not poisoned"));
+        drop(self.resumed.wait_while(hangs, |hangs| *hangs).expect("the lock is not poisoned"));
     }
 
     fn touch(&self) {
-        let is_heart = std::thread::current().name() == Some("engram-raft");
-        if is_heart && self.is_watched.load(Ordering::Relaxed) {
+        let is_raft_thread = std::thread::current().name() == Some("engram-raft");
+        if is_raft_thread && self.is_watched.load(Ordering::Relaxed) {
             self.touched.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -167,7 +170,7 @@ fn on_slow_disk(hanging: &Arc<HangingDisk>, log_limits: LogLimits) -> MemberDisk
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_log_disk_hangs_keeps_a_bounded_log_in_memory_and_gives_way() {
+async fn leader_with_a_hung_log_disk_bounds_its_memory_and_is_replaced() {
     let hanging: [Arc<HangingDisk>; 3] = Default::default();
     let limits =
         LogLimits { segment_bytes: 1 << 20, unsynced_bytes_max: 1 << 20, ..LogLimits::default() };
@@ -189,11 +192,11 @@ async fn a_leader_whose_log_disk_hangs_keeps_a_bounded_log_in_memory_and_gives_w
     });
     let proposals: Vec<_> = proposals.collect();
     // Each linearizable read asks the followers to confirm the leadership.
-    let asked = consensus.clone();
+    let old_leader = consensus.clone();
     let mut ticks = tokio::time::interval(Duration::from_millis(10));
     let reads = tokio::spawn(async move {
         loop {
-            let _failed = asked.read_index().await;
+            let _failed = old_leader.read_index().await;
             ticks.tick().await;
         }
     });
@@ -219,7 +222,7 @@ async fn a_leader_whose_log_disk_hangs_keeps_a_bounded_log_in_memory_and_gives_w
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_thread_of_the_heartbeats_touches_no_file() {
+async fn raft_heartbeat_thread_does_no_file_io() {
     let hanging: [Arc<HangingDisk>; 3] = Default::default();
     // Disable the log cache, so that entries for a lagging member are read from disk.
     let limits = LogLimits { segment_bytes: 1 << 20, cached_bytes_max: 0, ..LogLimits::default() };

@@ -10,7 +10,7 @@ use store::MemberId;
 use crate::members::{MemberDisk, cluster_of, leader, listeners, put, start, started};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_members_agree_over_sockets_and_hand_over_on_a_clean_stop() {
+async fn three_members_replicate_over_sockets_and_transfer_leadership_on_shutdown() {
     let mut members = started(&Default::default()).await;
     let first = leader(&members).await;
     for number in 0..30 {
@@ -30,7 +30,7 @@ async fn three_members_agree_over_sockets_and_hand_over_on_a_clean_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_does_not_run_is_told_from_one_that_does_not_answer() {
+async fn transport_distinguishes_an_unreachable_peer_from_an_identity_mismatch() {
     let listeners = listeners(2).await;
     let cluster = cluster_of(&listeners);
     let mut listeners = listeners.into_iter();
@@ -43,28 +43,28 @@ async fn a_peer_that_does_not_run_is_told_from_one_that_does_not_answer() {
         let peer = transport.peer(&address, raft::Lane::Requests);
         async move { peer.hello(proto::peer::HelloRequest { header: None }).await }
     };
-    let answer = hello(&cluster[0].peer_urls).await.expect("the member responds");
-    assert_eq!(answer.member_id, consensus.ids().1.0);
-    let nobody = hello(&cluster[1].peer_urls).await.expect_err("the peer is not running");
-    assert!(matches!(nobody, raft::PeerError::Unreachable(_)), "{nobody:?}");
+    let response = hello(&cluster[0].peer_urls).await.expect("the member responds");
+    assert_eq!(response.member_id, consensus.ids().1.0);
+    let unreachable = hello(&cluster[1].peer_urls).await.expect_err("the peer is not running");
+    assert!(matches!(unreachable, raft::PeerError::Unreachable(_)), "{unreachable:?}");
     // A call addressed to a different member than the one that receives it is rejected.
     let address =
         raft::PeerAddress { member_id: MemberId(1), peer_urls: cluster[0].peer_urls.clone() };
     let peer = transport.peer(&address, raft::Lane::Heartbeat);
     let header = proto::peer::PeerHeader {
-        cluster_id: answer.cluster_id,
+        cluster_id: response.cluster_id,
         from_member_id: 7,
         to_member_id: 1,
         from_identity: vec![1; 16].into(),
         to_identity: Default::default(),
     };
     let vote = proto::peer::VoteRequest { header: Some(header), ..Default::default() };
-    let refused = peer.vote(vote).await.expect_err("the identity does not match");
-    assert!(matches!(refused, raft::PeerError::Identity(_)), "{refused:?}");
+    let rejected = peer.vote(vote).await.expect_err("the identity does not match");
+    assert!(matches!(rejected, raft::PeerError::Identity(_)), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn thousands_of_forwarded_proposals_leave_the_connection_whole() {
+async fn thousands_of_forwarded_proposals_do_not_break_the_connection() {
     let members = started(&Default::default()).await;
     let leader = leader(&members).await;
     let (follower, _) = &members[(leader + 1) % 3];

@@ -71,8 +71,8 @@ pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, String> {
 /// a unit.
 fn duration(value: &[u8]) -> Result<Duration, String> {
     let wrong = |what: &str| {
-        let shown = String::from_utf8_lossy(value);
-        Err(format!("malformed grpc-timeout: transport: timeout {what}: {shown:?}"))
+        let printable = String::from_utf8_lossy(value);
+        Err(format!("malformed grpc-timeout: transport: timeout {what}: {printable:?}"))
     };
     let (digits, unit) = match value {
         [] | [_] => return wrong("string is too short"),
@@ -91,8 +91,8 @@ fn duration(value: &[u8]) -> Result<Duration, String> {
     let mut count = 0;
     for digit in digits {
         if !digit.is_ascii_digit() {
-            let shown = String::from_utf8_lossy(digits);
-            let what = format!("strconv.ParseUint: parsing {shown:?}: invalid syntax");
+            let printable = String::from_utf8_lossy(digits);
+            let what = format!("strconv.ParseUint: parsing {printable:?}: invalid syntax");
             return Err(format!("malformed grpc-timeout: {what}"));
         }
         count = count * 10 + u64::from(digit - b'0');
@@ -103,59 +103,65 @@ fn duration(value: &[u8]) -> Result<Duration, String> {
 }
 
 /// The status for an expired deadline.
-pub(crate) fn too_late() -> Status {
-    Status::deadline_exceeded(TOO_LATE)
+pub(crate) fn deadline_exceeded() -> Status {
+    Status::deadline_exceeded(DEADLINE_EXCEEDED_MESSAGE)
 }
 
-const TOO_LATE: &str = "context deadline exceeded";
+const DEADLINE_EXCEEDED_MESSAGE: &str = "context deadline exceeded";
 
 /// Returns the trailers that end a stream whose deadline has expired.
-pub(crate) fn too_late_trailers() -> HeaderMap {
+pub(crate) fn deadline_exceeded_trailers() -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(2);
     trailers.insert(GRPC_STATUS, HeaderValue::from(Code::DeadlineExceeded as i32));
-    trailers.insert(GRPC_MESSAGE, HeaderValue::from_static(TOO_LATE));
+    trailers.insert(GRPC_MESSAGE, HeaderValue::from_static(DEADLINE_EXCEEDED_MESSAGE));
     trailers
 }
 
 /// Returns the response to a call with a malformed timeout.
 #[cold]
-pub(crate) fn malformed(manner: ServerFlavor, text: &str) -> Response<Body> {
-    refusal(manner, StatusCode::BAD_REQUEST, Code::Internal, text)
+pub(crate) fn malformed(flavor: ServerFlavor, text: &str) -> Response<Body> {
+    rejection_response(flavor, StatusCode::BAD_REQUEST, Code::Internal, text)
 }
 
 /// Returns the response to a non-gRPC HTTP/2 request where gRPC is expected.
 ///
 /// *Order*: grpc-go's own transport checks the timeout before the method.
 #[cold]
-pub(crate) fn no_call<B>(manner: ServerFlavor, request: &Request<B>) -> Response<Body> {
+pub(crate) fn reject_non_grpc<B>(flavor: ServerFlavor, request: &Request<B>) -> Response<Body> {
     let (headers, method) = (request.headers(), request.method());
     let unsupported = || {
-        let shown = String::from_utf8_lossy(content_type(headers));
-        let text = format!("invalid gRPC request content-type {shown:?}");
-        refusal(manner, StatusCode::UNSUPPORTED_MEDIA_TYPE, Code::InvalidArgument, &text)
+        let printable = String::from_utf8_lossy(content_type(headers));
+        let text = format!("invalid gRPC request content-type {printable:?}");
+        rejection_response(flavor, StatusCode::UNSUPPORTED_MEDIA_TYPE, Code::InvalidArgument, &text)
     };
-    let not_allowed =
-        |text: &str| refusal(manner, StatusCode::METHOD_NOT_ALLOWED, Code::Internal, text);
-    let shown = method.as_str();
-    match manner {
+    let not_allowed = |text: &str| {
+        rejection_response(flavor, StatusCode::METHOD_NOT_ALLOWED, Code::Internal, text)
+    };
+    let printable = method.as_str();
+    match flavor {
         ServerFlavor::Page if method == Method::POST => unsupported(),
         ServerFlavor::Page => {
-            let mut page = not_allowed(&format!("invalid gRPC request method {shown:?}"));
+            let mut page = not_allowed(&format!("invalid gRPC request method {printable:?}"));
             page.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
             page
         }
         ServerFlavor::Status if !is_grpc_type(headers) => unsupported(),
         ServerFlavor::Status => match timeout(headers) {
-            Err(text) => malformed(manner, &text),
+            Err(text) => malformed(flavor, &text),
             Ok(_) => not_allowed(&format!(
-                "Received a HEADERS frame with :method {shown:?} which should be POST"
+                "Received a HEADERS frame with :method {printable:?} which should be POST"
             )),
         },
     }
 }
 
-fn refusal(manner: ServerFlavor, http: StatusCode, code: Code, text: &str) -> Response<Body> {
-    match manner {
+fn rejection_response(
+    flavor: ServerFlavor,
+    http: StatusCode,
+    code: Code,
+    text: &str,
+) -> Response<Body> {
+    match flavor {
         ServerFlavor::Page => plain_error(http, text).map(Body::new),
         ServerFlavor::Status => {
             let mut response = Status::new(code, text).into_http();
@@ -180,7 +186,10 @@ pub(crate) fn unknown_method(path: &str) -> Status {
 /// Returns grpc-go's code and message for a request that tonic rejects before a service sees it.
 /// For example, clients expect RESOURCE_EXHAUSTED for an oversized message, but tonic sends
 /// OUT_OF_RANGE and its own message.
-pub(crate) fn reworded(headers: &HeaderMap, call_type: CallType) -> Option<(Code, HeaderValue)> {
+pub(crate) fn translate_tonic_error(
+    headers: &HeaderMap,
+    call_type: CallType,
+) -> Option<(Code, HeaderValue)> {
     let text = headers.get(GRPC_MESSAGE)?.to_str().ok()?.replace("%20", " ");
     let numbers = |text: &str| -> Vec<u64> {
         let parts = text.split(|character: char| !character.is_ascii_digit());
@@ -227,8 +236,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_oversized_message_is_told_as_grpc_go_tells_it() {
-        let rows = [
+    fn oversized_message_is_reported_as_in_grpc_go() {
+        let cases = [
             (
                 "Error, decoded message length too large: \
                  found 9000 bytes, the limit is: 2097152 bytes",
@@ -240,26 +249,27 @@ mod tests {
                 "grpc: received message after decompression larger than max 2097152",
             ),
         ];
-        for (tonics, expected) in rows {
+        for (tonics, expected) in cases {
             let headers = Status::out_of_range(tonics).into_http::<Body>().into_parts().0.headers;
-            let (code, new_text) = reworded(&headers, CallType::Unary).expect("it is known");
+            let (code, new_text) =
+                translate_tonic_error(&headers, CallType::Unary).expect("it is known");
             assert_eq!((code, new_text.to_str().ok()), (Code::ResourceExhausted, Some(expected)));
         }
         let other = Status::out_of_range("etcdserver: mvcc: required revision has been compacted");
         let headers = other.into_http::<Body>().into_parts().0.headers;
-        assert_eq!(reworded(&headers, CallType::Unary), None);
+        assert_eq!(translate_tonic_error(&headers, CallType::Unary), None);
     }
 
     #[test]
-    fn unknown_paths_are_named_as_grpc_go_names_them() {
-        let rows = [
+    fn unknown_method_errors_match_grpc_go() {
+        let cases = [
             ("/etcdserverpb.KV/Bogus", "unknown method Bogus for service etcdserverpb.KV"),
             ("/a.B/C", "unknown service a.B"),
             ("/x", "malformed method name: \"/x\""),
         ];
-        for (path, text) in rows {
-            let refusal = unknown_method(path);
-            assert_eq!((refusal.code(), refusal.message()), (Code::Unimplemented, text));
+        for (path, text) in cases {
+            let rejection = unknown_method(path);
+            assert_eq!((rejection.code(), rejection.message()), (Code::Unimplemented, text));
         }
     }
 
@@ -267,7 +277,7 @@ mod tests {
     fn timeouts_are_read_as_grpc_go_reads_them() {
         let hours = |hours: u64| Ok(Duration::from_secs(hours * 3600));
         let wrong = |text: &str| Err(format!("malformed grpc-timeout: {text}"));
-        let rows = [
+        let cases = [
             ("1H", hours(1)),
             ("00000001H", hours(1)),
             ("2M", Ok(Duration::from_secs(120))),
@@ -283,7 +293,7 @@ mod tests {
             ("+1S", wrong("strconv.ParseUint: parsing \"+1\": invalid syntax")),
             ("1_0S", wrong("strconv.ParseUint: parsing \"1_0\": invalid syntax")),
         ];
-        for (value, expected) in rows {
+        for (value, expected) in cases {
             assert_eq!(duration(value.as_bytes()), expected, "{value}");
         }
         let mut headers = HeaderMap::new();
@@ -296,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_told_from_pages_by_their_paths() {
+    fn grpc_paths_are_distinguished_from_http_page_paths() {
         for path in ["/etcdserverpb.KV/Range", "/no.Service/Call", "/a.b"] {
             assert!(is_call_path(path), "{path}");
         }

@@ -22,7 +22,7 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = Result<T, Infallible>> + Send>>;
 /// The future of a dispatched request's response. It is not an async block, because that would need
 /// another box.
 pub(crate) enum DispatchFuture {
-    Refused(Option<Response<Body>>),
+    Rejected(Option<Response<Body>>),
     Grpc {
         answer: BoxFuture<Response<Body>>,
         call: Option<CallInProgress>,
@@ -37,18 +37,18 @@ impl DispatchFuture {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         match self {
             DispatchFuture::Grpc { deadline, .. } => *deadline,
-            DispatchFuture::Refused(_) | DispatchFuture::Http(_) => None,
+            DispatchFuture::Rejected(_) | DispatchFuture::Http(_) => None,
         }
     }
 
-    pub(crate) fn refused(refusal: Status, call: Option<CallInProgress>) -> Self {
-        let code = refusal.code() as usize;
-        let response: Response<Body> = refusal.into_http();
+    pub(crate) fn rejected(rejection: Status, call: Option<CallInProgress>) -> Self {
+        let code = rejection.code() as usize;
+        let response: Response<Body> = rejection.into_http();
         if let Some(mut call) = call {
             call.record_status(response.headers());
             call.end(code);
         }
-        DispatchFuture::Refused(Some(response))
+        DispatchFuture::Rejected(Some(response))
     }
 }
 
@@ -60,21 +60,25 @@ impl Future for DispatchFuture {
             response.map(|body| MeteredBody { body, long: None, call: None, until: None })
         };
         Poll::Ready(Ok(match &mut *self {
-            DispatchFuture::Refused(response) => {
+            DispatchFuture::Rejected(response) => {
                 plain(response.take().expect("not polled after completion"))
             }
-            DispatchFuture::Http(answer) => {
-                plain(std::task::ready!(answer.as_mut().poll(context))?)
+            DispatchFuture::Http(response_future) => {
+                plain(std::task::ready!(response_future.as_mut().poll(context))?)
             }
-            DispatchFuture::Grpc { answer, call, deadline } => {
-                let response = match answer.as_mut().poll(context) {
+            DispatchFuture::Grpc { answer: response_future, call, deadline } => {
+                let response = match response_future.as_mut().poll(context) {
                     Poll::Ready(response) => response?,
                     Poll::Pending if deadline.is_some_and(|by| by <= Instant::now()) => {
-                        grpc_go::too_late().into_http()
+                        grpc_go::deadline_exceeded().into_http()
                     }
                     Poll::Pending => return Poll::Pending,
                 };
-                metered(response, call.take().expect("not polled after completion"), *deadline)
+                attach_metrics(
+                    response,
+                    call.take().expect("not polled after completion"),
+                    *deadline,
+                )
             }
         }))
     }
@@ -86,7 +90,7 @@ fn code_of(headers: &HeaderMap) -> Option<usize> {
 
 /// Attaches the call's metrics, and a stream's deadline, to the response body. An error status in
 /// the headers is recorded immediately; any other status is recorded when the trailers are sent.
-fn metered(
+fn attach_metrics(
     mut response: Response<Body>,
     mut call: CallInProgress,
     deadline: Option<Instant>,
@@ -97,19 +101,21 @@ fn metered(
         let long = response.extensions_mut().remove().map(Box::new);
         return response.map(|body| MeteredBody { body, long, call: Some(call), until });
     }
-    let code = reword(response.headers_mut(), call.call_type());
+    let code = rewrite_error(response.headers_mut(), call.call_type());
     call.record_status(response.headers());
     call.end(code);
     response.map(|body| MeteredBody { body, long: None, call: None, until: None })
 }
 
 /// Replaces tonic's error text with grpc-go's in headers or trailers; returns the resulting code.
-fn reword(headers: &mut HeaderMap, call_type: CallType) -> usize {
+fn rewrite_error(headers: &mut HeaderMap, call_type: CallType) -> usize {
     let code = code_of(headers).unwrap_or(tonic::Code::Unknown as usize);
     if code == 0 {
         return code;
     }
-    let Some((code, message)) = grpc_go::reworded(headers, call_type) else { return code };
+    let Some((code, message)) = grpc_go::translate_tonic_error(headers, call_type) else {
+        return code;
+    };
     headers.insert(GRPC_STATUS, HeaderValue::from(code as i32));
     headers.insert(GRPC_MESSAGE, message);
     code as usize
@@ -139,7 +145,7 @@ impl MeteredBody {
         let is_over = |until: &mut Pin<Box<Sleep>>| until.as_mut().poll(context).is_ready();
         if next.is_pending() && self.until.as_mut().is_some_and(is_over) {
             (self.body, self.until) = (Body::empty(), None);
-            return Poll::Ready(Some(Ok(Frame::trailers(grpc_go::too_late_trailers()))));
+            return Poll::Ready(Some(Ok(Frame::trailers(grpc_go::deadline_exceeded_trailers()))));
         }
         next
     }
@@ -162,7 +168,7 @@ impl http_body::Body for MeteredBody {
             && let Some(trailers) = frame.trailers_mut()
             && let Some(mut call) = self.call.take()
         {
-            let code = reword(trailers, call.call_type());
+            let code = rewrite_error(trailers, call.call_type());
             call.record_status(trailers);
             call.end(code);
         }

@@ -20,7 +20,7 @@ use super::response::{DispatchFuture, MeteredBody};
 use super::service_table::Services;
 use crate::api::connection_info::ConnectionInfo;
 use crate::api::services::status::status;
-use crate::api::services::stream_end::wants_leader;
+use crate::api::services::stream_end::requires_leader;
 use crate::member::Member;
 use crate::member::auth::Caller;
 use crate::methods::CallType;
@@ -28,7 +28,7 @@ use crate::metrics::calls::Calls;
 
 /// Timeouts at or below this count as already expired. Compat: grpc-go's timer has fired by then,
 /// too.
-const OVER_AT_ONCE: Duration = Duration::from_micros(1);
+const EXPIRED_TIMEOUT_MAX: Duration = Duration::from_micros(1);
 
 /// The user name claimed by an in-process caller, which is trusted like a verified certificate.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ impl GrpcRouter {
 
     /// Returns whether the request carries a client certificate that would identify a user in a
     /// gRPC call.
-    pub(crate) fn shows_user<B>(&self, request: &Request<B>) -> bool {
+    pub(crate) fn has_user_certificate<B>(&self, request: &Request<B>) -> bool {
         self.0.member.reader().auth_enabled()
             && self.0.common_name(request).is_some_and(|name| !name.is_empty())
     }
@@ -72,21 +72,21 @@ impl GrpcRouter {
     ///
     /// *Cancellation*: dropping the future ends the call. The caller must enforce any timeout in
     /// the headers.
-    pub(crate) async fn answer(&self, request: Request<Body>) -> Response<MeteredBody> {
-        let Ok(answer) = self.0.grpc(request, None).await;
-        answer
+    pub(crate) async fn handle(&self, request: Request<Body>) -> Response<MeteredBody> {
+        let Ok(response_future) = self.0.grpc(request, None).await;
+        response_future
     }
 }
 
 impl Grpc {
     fn grpc(&self, mut request: Request<Body>, timeout: Option<Duration>) -> DispatchFuture {
-        if timeout.is_some_and(|timeout| timeout <= OVER_AT_ONCE) {
-            return DispatchFuture::refused(grpc_go::too_late(), None);
+        if timeout.is_some_and(|timeout| timeout <= EXPIRED_TIMEOUT_MAX) {
+            return DispatchFuture::rejected(grpc_go::deadline_exceeded(), None);
         }
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let Some(counts) = self.calls.find(request.uri().path()) else {
-            let refusal = grpc_go::unknown_method(request.uri().path());
-            return DispatchFuture::refused(refusal, None);
+            let rejection = grpc_go::unknown_method(request.uri().path());
+            return DispatchFuture::rejected(rejection, None);
         };
         let span = self.member.spans().and_then(|spans| {
             let info = request.extensions().get::<ConnectionInfo>();
@@ -96,22 +96,22 @@ impl Grpc {
         call.attach(&mut request);
         // Compat: etcd checks for a learner first, even for health checks.
         if self.member.is_learner() && !counts.method.is_served_by_learners() {
-            return DispatchFuture::refused(status(EtcdError::NotSupportedForLearner), Some(call));
+            return DispatchFuture::rejected(status(EtcdError::NotSupportedForLearner), Some(call));
         }
         self.count_client(request.headers(), counts.method.call_type);
         let checked = self.check_metadata(request.headers());
-        if let Err(refusal) = checked.and_then(|()| agree_on_encoding(request.headers_mut())) {
-            return DispatchFuture::refused(refusal, Some(call));
+        if let Err(rejection) = checked.and_then(|()| agree_on_encoding(request.headers_mut())) {
+            return DispatchFuture::rejected(rejection, Some(call));
         }
         // Always record the caller of a stream, because authentication may be enabled while it is
         // open. A unary call skips this work while authentication is off.
         if self.member.reader().auth_enabled() || counts.method.call_type != CallType::Unary {
             let name = self.common_name(&request);
-            let caller = Caller::of_client(request.headers(), name.as_ref());
+            let caller = Caller::from_headers(request.headers(), name.as_ref());
             request.extensions_mut().insert(caller);
         }
-        let answer = self.services.call(counts.method.service, request);
-        DispatchFuture::Grpc { answer, call: Some(call), deadline }
+        let response_future = self.services.call(counts.method.service, request);
+        DispatchFuture::Grpc { answer: response_future, call: Some(call), deadline }
     }
 
     /// Returns the common name of the client certificate if `--client-cert-auth` makes it a user
@@ -123,14 +123,14 @@ impl Grpc {
         if !self.member.config().tls.clients.client_cert_auth {
             return None;
         }
-        let shown = request.extensions().get::<ConnectionInfo>()?.certificate.as_ref()?;
-        Some(Arc::clone(&shown.common_name))
+        let presented = request.extensions().get::<ConnectionInfo>()?.certificate.as_ref()?;
+        Some(Arc::clone(&presented.common_name))
     }
 
     fn count_client(&self, headers: &HeaderMap, call_type: CallType) {
         let version = headers.get(metadata::CLIENT_API_VERSION);
         let version = version.and_then(|version| version.to_str().ok());
-        self.member.metrics().clients.asked(version, call_type == CallType::Unary);
+        self.member.metrics().clients.record_request(version, call_type == CallType::Unary);
     }
 
     /// Validates the request metadata. Compat: like etcd's interceptors, rejects a client API
@@ -142,7 +142,7 @@ impl Grpc {
         {
             return Err(status(EtcdError::InvalidClientApiVersion));
         }
-        if wants_leader(headers) && self.member.leadership().leader.is_none() {
+        if requires_leader(headers) && self.member.leadership().leader.is_none() {
             return Err(status(EtcdError::NoLeader));
         }
         Ok(())

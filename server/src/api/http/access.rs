@@ -75,7 +75,7 @@ impl Access {
         for origin in request.headers().get_all(header::ORIGIN) {
             let scheme = if secure { "https" } else { "http" };
             let own = format!("{scheme}://{}", authority(request.uri(), request.headers()));
-            if !is_same_origin(&own, origin) && self.origin(Some(origin)).is_none() {
+            if !is_same_origin(&own, origin) && self.allowed_origin(Some(origin)).is_none() {
                 return Err(Foreign::Origin(String::from_utf8_lossy(origin.as_bytes()).into()));
             }
         }
@@ -89,9 +89,9 @@ impl Access {
             || self.allows(&self.hosts, |allowed| allowed.eq_ignore_ascii_case(host))
     }
 
-    /// Returns the `Access-Control-Allow-Origin` value for a request from `origin`, or `None` if
-    /// the origin is not allowed.
-    fn origin(&self, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
+    /// Returns the `Access-Control-Allow-Origin` value for a request from `allowed_origin`, or
+    /// `None` if the origin is not allowed.
+    fn allowed_origin(&self, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
         if self.allows(&self.origins, |_| false) {
             return Some(HeaderValue::from_static("*"));
         }
@@ -100,16 +100,16 @@ impl Access {
             .then(|| origin.clone())
     }
 
-    fn allows(&self, list: &[String], is_meant: impl Fn(&str) -> bool) -> bool {
+    fn allows(&self, list: &[String], is_match: impl Fn(&str) -> bool) -> bool {
         (list.is_empty() && !self.rejects_foreign)
-            || list.iter().any(|allowed| allowed == "*" || is_meant(allowed))
+            || list.iter().any(|allowed| allowed == "*" || is_match(allowed))
     }
 }
 
 /// Compares origins as parsed URLs, because browsers omit the default port while the flag requires
 /// a port.
 fn is_same_origin(url: &str, origin: &HeaderValue) -> bool {
-    origin.to_str().is_ok_and(|origin| PeerUrl::read(origin) == PeerUrl::read(url))
+    origin.to_str().is_ok_and(|origin| PeerUrl::parse(origin) == PeerUrl::parse(url))
 }
 
 impl Foreign {
@@ -118,7 +118,7 @@ impl Foreign {
         match self {
             Foreign::Host(host) => {
                 tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
-                (StatusCode::MISDIRECTED_REQUEST, misdirected(host))
+                (StatusCode::MISDIRECTED_REQUEST, misdirected_message(host))
             }
             Foreign::Origin(origin) => {
                 tracing::warn!(origin, "rejecting request from a web page of another origin");
@@ -151,10 +151,10 @@ pub(super) async fn guard(
         let (status, message) = foreign.report();
         return plain_error(status, &message);
     }
-    let origin = access.origin(request.headers().get(header::ORIGIN));
+    let origin = access.allowed_origin(request.headers().get(header::ORIGIN));
     let mut response = match request.method() {
         &Method::OPTIONS => StatusCode::OK.into_response(),
-        _ => match cleaned(request.uri()) {
+        _ => match clean_path(request.uri()) {
             Some(path) => redirect(&path, request.method()),
             None => next.run(request).await,
         },
@@ -190,7 +190,7 @@ pub(super) fn host_name(uri: &Uri, headers: &HeaderMap) -> String {
     }
 }
 
-fn misdirected(host: &str) -> String {
+fn misdirected_message(host: &str) -> String {
     format!(
         "\nengram received a request for an unrecognized host name.\n\n\
          Either enable TLS, where every name is allowed, or allow this one:\n\
@@ -202,7 +202,7 @@ fn misdirected(host: &str) -> String {
 
 /// Returns the redirect target for a path that is not in canonical form. Compat: a path with empty,
 /// `.` or `..` segments is redirected.
-fn cleaned(uri: &Uri) -> Option<String> {
+fn clean_path(uri: &Uri) -> Option<String> {
     let path = uri.path();
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -228,8 +228,8 @@ fn redirect(to: &str, method: &Method) -> Response {
     };
     let mut response = StatusCode::TEMPORARY_REDIRECT.into_response();
     if [Method::GET, Method::HEAD].contains(method) {
-        let shown = to.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&#34;");
-        let body = format!("<a href=\"{shown}\">Temporary Redirect</a>.\n\n");
+        let escaped = to.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&#34;");
+        let body = format!("<a href=\"{escaped}\">Temporary Redirect</a>.\n\n");
         let html = [(header::CONTENT_TYPE, "text/html; charset=utf-8")];
         response = (StatusCode::TEMPORARY_REDIRECT, html, body).into_response();
     }
@@ -265,12 +265,16 @@ mod tests {
         assert!(access.allows_host("A"), "host names are case-insensitive");
         assert!(Access::default().allows_host("b"));
         let origin = HeaderValue::from_static("http://b:1");
-        assert_eq!(access.origin(Some(&origin)), Some(origin));
-        assert_eq!(access.origin(Some(&HeaderValue::from_static("http://c:1"))), None);
-        assert_eq!(Access::default().origin(None), Some(HeaderValue::from_static("*")));
+        assert_eq!(access.allowed_origin(Some(&origin)), Some(origin));
+        assert_eq!(access.allowed_origin(Some(&HeaderValue::from_static("http://c:1"))), None);
+        assert_eq!(Access::default().allowed_origin(None), Some(HeaderValue::from_static("*")));
         let access = Access { origins: vec!["http://Shop:80".into()], ..Access::default() };
         let origin = HeaderValue::from_static("http://shop");
-        assert_eq!(access.origin(Some(&origin)), Some(origin), "browsers omit the default port");
+        assert_eq!(
+            access.allowed_origin(Some(&origin)),
+            Some(origin),
+            "browsers omit the default port"
+        );
     }
 
     #[test]
@@ -289,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_sent_to_their_clean_form() {
+    fn paths_are_redirected_to_their_canonical_form() {
         let rows = [
             ("/v3/kv/range", None),
             ("//v3/kv/range?a=1", Some("/v3/kv/range?a=1")),
@@ -302,7 +306,7 @@ mod tests {
         ];
         for (path, clean) in rows {
             let uri: Uri = path.parse().expect("a valid path");
-            assert_eq!(cleaned(&uri).as_deref(), clean, "{path}");
+            assert_eq!(clean_path(&uri).as_deref(), clean, "{path}");
         }
     }
 }

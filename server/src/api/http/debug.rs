@@ -45,7 +45,7 @@ pub(super) async fn index() -> Response {
 
 /// Serves `/debug/pprof/{page}`. Only `cmdline` is implemented.
 pub(super) async fn page(Path(page): Path<String>) -> Response {
-    const OF_GO: &[&str] = &[
+    const GO_PROFILES: &[&str] = &[
         "profile",
         "symbol",
         "trace",
@@ -61,7 +61,7 @@ pub(super) async fn page(Path(page): Path<String>) -> Response {
             let line = command_line().join("\0");
             ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], line).into_response()
         }
-        page if OF_GO.contains(&page) => {
+        page if GO_PROFILES.contains(&page) => {
             let text = format!("there is no Go runtime to take a {page} profile of");
             plain_error(StatusCode::NOT_IMPLEMENTED, &text)
         }

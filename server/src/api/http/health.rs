@@ -50,11 +50,11 @@ impl ProbeCheck {
                     false => member.reader().damage().map_or(Ok(()), Err),
                 }
             }
-            ProbeCheck::SerializableRead => read(member, true).await,
+            ProbeCheck::SerializableRead => probe_read(member, true).await,
             // Compat: this is the check that fails in etcd when the disk hangs.
             ProbeCheck::LinearizableRead => match member.disk_stall() {
                 Some(stall) => Err(stall.to_owned()),
-                None => read(member, false).await,
+                None => probe_read(member, false).await,
             },
             ProbeCheck::NonLearner => match member.is_learner() {
                 true => Err("not supported for learner".to_owned()),
@@ -66,7 +66,7 @@ impl ProbeCheck {
 
 /// Checks that the member can serve a read. Compat: this is the range request that etcd sends to
 /// itself, limited to one key and without values.
-async fn read(member: &Member, serializable: bool) -> Result<(), String> {
+async fn probe_read(member: &Member, serializable: bool) -> Result<(), String> {
     let range = RangeRequest {
         key: vec![0].into(),
         keys_only: true,
@@ -93,7 +93,7 @@ pub(crate) async fn run_checks(
     let mut report = HealthReport { healthy: true, lines: String::new() };
     for check in checks {
         let result = check.run(member).await;
-        member.metrics().checked(group, check.name(), result.is_ok());
+        member.metrics().record_check(group, check.name(), result.is_ok());
         let name = check.name();
         let line = match &result {
             Ok(()) => format!("[+]{name} ok\n"),
@@ -111,7 +111,7 @@ pub(crate) async fn health(
     excluded: &[String],
     serializable: bool,
 ) -> (StatusCode, String) {
-    let reason = unhealthy(member, excluded, serializable).await;
+    let reason = unhealthy_reason(member, excluded, serializable).await;
     member.metrics().count_health_check(reason.is_none());
     match reason {
         None => (StatusCode::OK, "{\"health\":\"true\",\"reason\":\"\"}".to_owned()),
@@ -123,7 +123,11 @@ pub(crate) async fn health(
     }
 }
 
-async fn unhealthy(member: &Member, excluded: &[String], serializable: bool) -> Option<String> {
+async fn unhealthy_reason(
+    member: &Member,
+    excluded: &[String],
+    serializable: bool,
+) -> Option<String> {
     for alarm in member.reader().alarms() {
         let name = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
         if !excluded.iter().any(|excluded| excluded == name) {
@@ -137,5 +141,5 @@ async fn unhealthy(member: &Member, excluded: &[String], serializable: bool) -> 
     if !serializable && member.leadership().leader.is_none() {
         return Some("RAFT NO LEADER".to_owned());
     }
-    read(member, serializable).await.err().map(|error| format!("RANGE ERROR:{error}"))
+    probe_read(member, serializable).await.err().map(|error| format!("RANGE ERROR:{error}"))
 }

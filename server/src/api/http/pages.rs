@@ -27,7 +27,7 @@ type MemberState = State<Arc<Member>>;
 pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcRouter) -> Router {
     let config = member.config();
     let access = Access::new(config);
-    let mut router = observed(Router::new())
+    let mut router = add_health_and_metrics_routes(Router::new())
         .route("/version", only_get(get(version)))
         .route("/engram/state", only_get(get(state_page)))
         .route("/debug/vars", any(debug::vars));
@@ -38,7 +38,7 @@ pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcRouter) -> Router {
     }
     if config.enable_grpc_gateway {
         let gateway = Gateway::new(grpc, config.max_request_bytes + REQUEST_OVERHEAD_BYTES);
-        let page = any(move |request: Request<Body>| async move { gateway.answer(request).await });
+        let page = any(move |request: Request<Body>| async move { gateway.handle(request).await });
         for path in ["/v3/", "/v3/{*path}", "/v3beta/{*path}"] {
             router = router.route(path, page.clone());
         }
@@ -56,7 +56,7 @@ pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcRouter) -> Router {
 
 /// Builds the HTTP router of a metrics listener.
 pub(crate) fn metrics_pages(member: Arc<Member>) -> Router {
-    let mut router = observed(Router::new()).fallback(not_found);
+    let mut router = add_health_and_metrics_routes(Router::new()).fallback(not_found);
     // Compat: etcd checks neither hosts nor origins on metrics listeners, so the check is optional.
     if member.config().reject_foreign_requests {
         let access = Arc::new(Access::new(member.config()));
@@ -70,15 +70,15 @@ pub(crate) async fn not_found() -> Response {
     plain_error(StatusCode::NOT_FOUND, "404 page not found")
 }
 
-fn observed(router: Router<Arc<Member>>) -> Router<Arc<Member>> {
+fn add_health_and_metrics_routes(router: Router<Arc<Member>>) -> Router<Arc<Member>> {
     let router =
         router.route("/health", only_get(get(health_page))).route("/metrics", any(metrics_page));
-    let router = checked(router, "livez", ProbeCheck::LIVE);
-    checked(router, "readyz", ProbeCheck::READY)
+    let router = add_check_routes(router, "livez", ProbeCheck::LIVE);
+    add_check_routes(router, "readyz", ProbeCheck::READY)
 }
 
 /// Adds the routes for a group of health checks: one for the whole group and one per check.
-fn checked(
+fn add_check_routes(
     mut router: Router<Arc<Member>>,
     group: &'static str,
     checks: &'static [ProbeCheck],
@@ -86,12 +86,12 @@ fn checked(
     for (at, check) in checks.iter().enumerate() {
         let one = &checks[at..=at];
         let page = get(move |State(member): MemberState, RawQuery(query): RawQuery| async move {
-            checks_page(&member, group, one.to_vec(), &Query::read(query)).await
+            checks_page(&member, group, one.to_vec(), &Query::parse(query)).await
         });
         router = router.route(&format!("/{group}/{}", check.name()), only_get(page));
     }
     let page = get(move |State(member): MemberState, RawQuery(query): RawQuery| async move {
-        let query = Query::read(query);
+        let query = Query::parse(query);
         let excluded = query.all("exclude");
         let named = |check: &&ProbeCheck| !excluded.iter().any(|name| name == check.name());
         let checks = checks.iter().filter(named).copied().collect();
@@ -103,12 +103,12 @@ fn checked(
 /// Restricts a route to GET. Compat: any other method, including HEAD, is rejected with etcd's
 /// message.
 fn only_get(page: MethodRouter<Arc<Member>>) -> MethodRouter<Arc<Member>> {
-    async fn refused() -> Response {
+    async fn method_not_allowed() -> Response {
         let mut response = plain_error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
         response
     }
-    page.head(refused).fallback(refused)
+    page.head(method_not_allowed).fallback(method_not_allowed)
 }
 
 /// The query parameters of a URL. Values are not percent-decoded, because no supported parameter
@@ -116,7 +116,7 @@ fn only_get(page: MethodRouter<Arc<Member>>) -> MethodRouter<Arc<Member>> {
 struct Query(Vec<(String, String)>);
 
 impl Query {
-    fn read(query: Option<String>) -> Self {
+    fn parse(query: Option<String>) -> Self {
         let query = query.unwrap_or_default();
         let pairs = query.split('&').filter(|part| !part.is_empty()).map(|part| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -135,7 +135,7 @@ impl Query {
 }
 
 async fn health_page(State(member): MemberState, RawQuery(query): RawQuery) -> Response {
-    let query = Query::read(query);
+    let query = Query::parse(query);
     let serializable = query.all("serializable").first().is_some_and(|value| value == "true");
     let (code, body) = health(&member, &query.all("exclude"), serializable).await;
     (code, [(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response()

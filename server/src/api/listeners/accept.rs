@@ -20,7 +20,7 @@ use super::buffered_socket::BufferedSocket;
 use super::connection::Connection;
 use super::listen::{Listener, SocketStream};
 use super::threads::ClientRuntimes;
-use crate::limits::{CLIENT_PROBES, FIRST_REQUEST_WITHIN, HANDSHAKE_WITHIN};
+use crate::limits::{CLIENT_HANDSHAKE_TIMEOUT, CLIENT_TCP_KEEPALIVE, FIRST_REQUEST_TIMEOUT};
 use crate::tls::{self, RejectionReason, TlsSide};
 
 /// The capacity of the queue of accepted connections that are waiting to be served. Accepting waits
@@ -39,7 +39,7 @@ pub(crate) enum ListenerRole {
 /// Accepts connections, performs their handshakes, and queues them to be served.
 #[derive(Clone)]
 struct Acceptor {
-    whom: ListenerRole,
+    role: ListenerRole,
     /// The function that sets the socket options for this kind of connection.
     prepare: fn(&TcpStream) -> io::Result<()>,
     accepted: mpsc::Sender<io::Result<Connection>>,
@@ -56,33 +56,33 @@ pub(crate) fn clients(
     listeners: Vec<Listener>,
     runtimes: &ClientRuntimes,
 ) -> Vec<IncomingConnections> {
-    let entrance = |_| {
+    let acceptor = |_| {
         let (accepted, stream) = mpsc::channel(ACCEPTED_MAX);
         let prepare = prepare_client;
         let writers = runtimes.writing.clone();
-        let entrance = Acceptor { whom: ListenerRole::Clients, prepare, accepted, writers };
-        (entrance, ReceiverStream::new(stream))
+        let acceptor = Acceptor { role: ListenerRole::Clients, prepare, accepted, writers };
+        (acceptor, ReceiverStream::new(stream))
     };
     let serving = &runtimes.serving;
-    let (entrances, streams): (Vec<_>, Vec<_>) = serving.iter().map(entrance).unzip();
-    let entrances: Arc<[_]> = serving.iter().cloned().zip(entrances).collect();
+    let (acceptors, streams): (Vec<_>, Vec<_>) = serving.iter().map(acceptor).unzip();
+    let acceptors: Arc<[_]> = serving.iter().cloned().zip(acceptors).collect();
     for listener in listeners {
-        tokio::spawn(open_in_turns(listener, Arc::clone(&entrances)));
+        tokio::spawn(accept_round_robin(listener, Arc::clone(&acceptors)));
     }
     streams
 }
 
 /// Accepts connections and distributes them round-robin over the runtimes. Returns, closing the
 /// port, when the receiver of the connections is closed.
-async fn open_in_turns(listener: Listener, entrances: Arc<[(Handle, Acceptor)]>) {
+async fn accept_round_robin(listener: Listener, acceptors: Arc<[(Handle, Acceptor)]>) {
     let mut connections = AcceptLoop::new(listener.connections_max);
-    for (runtime, entrance) in entrances.iter().cycle() {
-        let Some((stream, slot)) = entrance.next(&listener, &mut connections).await else { return };
-        let Ok(stream) = stream.leave() else { continue };
-        let (entrance, tls, plain) = (entrance.clone(), listener.tls.clone(), listener.plain);
+    for (runtime, acceptor) in acceptors.iter().cycle() {
+        let Some((stream, slot)) = acceptor.next(&listener, &mut connections).await else { return };
+        let Ok(stream) = stream.detach() else { continue };
+        let (acceptor, tls, plain) = (acceptor.clone(), listener.tls.clone(), listener.plain);
         drop(runtime.spawn(async move {
-            if let Ok(stream) = stream.arrive() {
-                entrance.let_in_while_served(stream, tls.as_ref(), plain, slot).await;
+            if let Ok(stream) = stream.attach() {
+                acceptor.handshake_unless_closed(stream, tls.as_ref(), plain, slot).await;
             }
         }));
     }
@@ -93,7 +93,8 @@ async fn open_in_turns(listener: Listener, entrances: Arc<[(Handle, Acceptor)]>)
 /// vanished.
 fn prepare_client(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let probes = TcpKeepalive::new().with_time(CLIENT_PROBES).with_interval(CLIENT_PROBES);
+    let probes =
+        TcpKeepalive::new().with_time(CLIENT_TCP_KEEPALIVE).with_interval(CLIENT_TCP_KEEPALIVE);
     SockRef::from(stream).set_tcp_keepalive(&probes)
 }
 
@@ -106,8 +107,8 @@ pub fn incoming_peers(
     let (accepted, stream) = mpsc::channel(ACCEPTED_MAX);
     for listener in listeners {
         let (accepted, writers) = (accepted.clone(), Handle::current());
-        let entrance = Acceptor { whom: ListenerRole::Peers, prepare, accepted, writers };
-        tokio::spawn(entrance.open(listener));
+        let acceptor = Acceptor { role: ListenerRole::Peers, prepare, accepted, writers };
+        tokio::spawn(acceptor.accept_loop(listener));
     }
     ReceiverStream::new(stream)
 }
@@ -115,13 +116,13 @@ pub fn incoming_peers(
 impl Acceptor {
     /// Accepts connections on the current runtime. Returns, closing the port, when the receiver of
     /// the connections is closed.
-    async fn open(self, listener: Listener) {
+    async fn accept_loop(self, listener: Listener) {
         let mut connections = AcceptLoop::new(listener.connections_max);
         while let Some((stream, slot)) = self.next(&listener, &mut connections).await {
-            let (entrance, tls) = (self.clone(), listener.tls.clone());
+            let (acceptor, tls) = (self.clone(), listener.tls.clone());
             let plain = listener.plain;
             tokio::spawn(async move {
-                entrance.let_in_while_served(stream, tls.as_ref(), plain, slot).await;
+                acceptor.handshake_unless_closed(stream, tls.as_ref(), plain, slot).await;
             });
         }
     }
@@ -138,7 +139,7 @@ impl Acceptor {
         }
     }
 
-    async fn let_in_while_served(
+    async fn handshake_unless_closed(
         &self,
         stream: SocketStream,
         tls: Option<&Arc<TlsSide>>,
@@ -147,11 +148,11 @@ impl Acceptor {
     ) {
         tokio::select! {
             () = self.accepted.closed() => {}
-            () = self.let_in(stream, tls, plain, slot) => {}
+            () = self.handshake(stream, tls, plain, slot) => {}
         }
     }
 
-    async fn let_in(
+    async fn handshake(
         &self,
         stream: SocketStream,
         tls: Option<&Arc<TlsSide>>,
@@ -164,33 +165,33 @@ impl Acceptor {
             return tracing::debug!(%error, "a connection broke at once");
         }
         let remote = stream.remote();
-        let deadline = Instant::now() + HANDSHAKE_WITHIN;
+        let deadline = Instant::now() + CLIENT_HANDSHAKE_TIMEOUT;
         let first = timeout_at(deadline, stream.first_byte()).await;
-        let line = BufferedSocket::new(stream, self.writers.clone());
+        let socket = BufferedSocket::new(stream, self.writers.clone());
         let connection = match (first, tls) {
-            (Err(_), Some(_)) => return self.reject(remote, timed_out()),
+            (Err(_), Some(_)) => return self.log_rejection(remote, timed_out()),
             (Err(_) | Ok(Ok(None) | Err(_)), _) => {
                 return tracing::debug!(?remote, "a connection sent no data");
             }
             (Ok(Ok(Some(byte))), Some(side)) if !plain || byte == TLS_HANDSHAKE => {
-                let handshake = tls::accept(line, side, remote);
+                let handshake = tls::accept(socket, side, remote);
                 let (stream, certificate) = match timeout_at(deadline, handshake).await {
                     Ok(Ok(accepted)) => accepted,
                     Ok(Err((rejected, stream))) => {
-                        self.reject(remote, rejected);
+                        self.log_rejection(remote, rejected);
                         if let Some(stream) = stream {
-                            tls::hang_up(stream).await;
+                            tls::close_after_alert(stream).await;
                         }
                         return;
                     }
-                    Err(_) => return self.reject(remote, timed_out()),
+                    Err(_) => return self.log_rejection(remote, timed_out()),
                 };
-                let by = Instant::now() + FIRST_REQUEST_WITHIN;
+                let by = Instant::now() + FIRST_REQUEST_TIMEOUT;
                 Connection::secure(stream, certificate, by, slot)
             }
             _ => {
-                let by = Instant::now() + FIRST_REQUEST_WITHIN;
-                Connection::clear(line, by, slot)
+                let by = Instant::now() + FIRST_REQUEST_TIMEOUT;
+                Connection::plaintext(socket, by, slot)
             }
         };
         // If the server has stopped, the send fails and the connection is closed.
@@ -199,11 +200,13 @@ impl Acceptor {
 
     /// Logs a rejected connection. Compat: the message and fields are etcd's. As in etcd, a client
     /// that disconnects is logged at debug level.
-    fn reject(&self, remote: Option<SocketAddr>, rejected: RejectionReason) {
+    fn log_rejection(&self, remote: Option<SocketAddr>, rejected: RejectionReason) {
         let remote = remote.map(|remote| remote.to_string()).unwrap_or_default();
-        let RejectionReason { server_name, certificate, why } = rejected;
-        let names = certificate.as_ref().map_or(&[][..], |shown| shown.dns_names.as_slice());
-        let addresses = certificate.as_ref().map_or(&[][..], |shown| shown.ip_addresses.as_slice());
+        let RejectionReason { server_name, certificate, message: why } = rejected;
+        let names =
+            certificate.as_ref().map_or(&[][..], |presented| presented.dns_names.as_slice());
+        let addresses =
+            certificate.as_ref().map_or(&[][..], |presented| presented.ip_addresses.as_slice());
         macro_rules! say {
             ($level:ident, $message:literal) => {
                 tracing::$level!(
@@ -216,7 +219,7 @@ impl Acceptor {
                 )
             };
         }
-        match (self.whom, why.as_str()) {
+        match (self.role, why.as_str()) {
             (ListenerRole::Clients, "EOF") => say!(debug, "rejected connection on client endpoint"),
             (ListenerRole::Clients, _) => say!(warn, "rejected connection on client endpoint"),
             (ListenerRole::Peers, "EOF") => say!(debug, "rejected connection on peer endpoint"),
@@ -226,5 +229,5 @@ impl Acceptor {
 }
 
 fn timed_out() -> RejectionReason {
-    RejectionReason { why: "i/o timeout".to_owned(), ..RejectionReason::default() }
+    RejectionReason { message: "i/o timeout".to_owned(), ..RejectionReason::default() }
 }

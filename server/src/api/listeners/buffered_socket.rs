@@ -26,7 +26,7 @@ const PIECE_BYTES_MIN: usize = 8 << 10;
 #[derive(Debug)]
 pub(crate) struct BufferedSocket {
     stream: SocketStream,
-    long_answers: LongResponses,
+    large_responses: LongResponses,
     /// The runtime on which large responses are written.
     writers: Handle,
     outbox: Option<Outbox>,
@@ -35,7 +35,7 @@ pub(crate) struct BufferedSocket {
 impl BufferedSocket {
     /// Wraps a socket. Its large responses are written on the `writers` runtime.
     pub(super) fn new(stream: SocketStream, writers: Handle) -> Self {
-        BufferedSocket { stream, long_answers: LongResponses::default(), writers, outbox: None }
+        BufferedSocket { stream, large_responses: LongResponses::default(), writers, outbox: None }
     }
 
     /// Returns the underlying socket.
@@ -44,8 +44,8 @@ impl BufferedSocket {
     }
 
     /// Returns this connection's counter of large responses in flight.
-    pub(super) fn long_answers(&self) -> LongResponses {
-        self.long_answers.clone()
+    pub(super) fn large_responses(&self) -> LongResponses {
+        self.large_responses.clone()
     }
 
     /// Returns the outbox if these bytes must be written through it, or `None` to write them
@@ -54,11 +54,11 @@ impl BufferedSocket {
         let is_in_use = self.outbox.as_ref().is_some_and(|outbox| !outbox.is_empty());
         if !is_in_use {
             let bytes = || parts.iter().map(|part| part.len()).sum::<usize>();
-            if !self.long_answers.any() || bytes() < PIECE_BYTES_MIN {
+            if !self.large_responses.any() || bytes() < PIECE_BYTES_MIN {
                 return Ok(None);
             }
             if self.outbox.is_none() {
-                self.outbox = Some(Outbox::open(self.stream.twin()?, &self.writers));
+                self.outbox = Some(Outbox::open(self.stream.duplicate()?, &self.writers));
             }
         }
         Ok(self.outbox.as_ref())
@@ -135,38 +135,38 @@ mod tests {
 
     #[tokio::test]
     async fn bytes_arrive_in_order_whichever_thread_writes_them() {
-        let (mut line, mut other) = connected().await;
+        let (mut socket, mut other) = connected().await;
         let sent = numbers(4_000_000);
         let reading = tokio::spawn(async move {
             let mut read = Vec::new();
             other.read_to_end(&mut read).await.map(|_| read)
         });
         let (mut rest, mut at) = (sent.as_slice(), 0);
-        let mut long_answer = None;
+        let mut large_response = None;
         while !rest.is_empty() {
             // Mix large and small writes, both during and after a large response.
             let (bytes, behind) = rest.split_at(rest.len().min([9, 300_000, 70, 20_000][at % 4]));
-            line.write_all(bytes).await.expect("written");
+            socket.write_all(bytes).await.expect("written");
             (rest, at) = (behind, at + 1);
-            long_answer = match long_answer.take() {
-                None if at % 16 == 0 => Some(line.long_answers().begin()),
+            large_response = match large_response.take() {
+                None if at % 16 == 0 => Some(socket.large_responses().begin()),
                 kept => kept.filter(|_| at % 16 != 8),
             };
         }
-        assert!(line.outbox.is_some(), "another thread wrote some of it");
-        line.shutdown().await.expect("all is written");
+        assert!(socket.outbox.is_some(), "another thread wrote some of it");
+        socket.shutdown().await.expect("all is written");
         let read = reading.await.expect("no panic").expect("the socket is closed cleanly");
         assert!(read == sent, "{} bytes of {}", read.len(), sent.len());
     }
 
     #[tokio::test]
-    async fn who_writes_a_long_answer_learns_that_nobody_reads_it() {
-        let (mut line, other) = connected().await;
-        let _long = line.long_answers().begin();
+    async fn writing_a_large_response_fails_after_the_client_disconnects() {
+        let (mut socket, other) = connected().await;
+        let _long = socket.large_responses().begin();
         drop(other);
         let piece = numbers(16_000);
-        let failed = async { while line.write_all(&piece).await.is_ok() {} };
-        let patience = std::time::Duration::from_secs(30);
-        tokio::time::timeout(patience, failed).await.expect("the write fails in time");
+        let failed = async { while socket.write_all(&piece).await.is_ok() {} };
+        let limit = std::time::Duration::from_secs(30);
+        tokio::time::timeout(limit, failed).await.expect("the write fails in time");
     }
 }

@@ -18,10 +18,10 @@ use crate::api::connection_info::ConnectionInfo;
 use crate::tls::PeerCertificate;
 
 impl ConnectionInfo {
-    fn of(line: &BufferedSocket) -> Self {
-        let (remote, local) = (line.stream().remote(), line.stream().local());
-        let long_answers = line.long_answers();
-        ConnectionInfo { remote, local, long_answers, ..ConnectionInfo::default() }
+    fn from_socket(socket: &BufferedSocket) -> Self {
+        let (remote, local) = (socket.stream().remote(), socket.stream().local());
+        let large_responses = socket.large_responses();
+        ConnectionInfo { remote, local, large_responses, ..ConnectionInfo::default() }
     }
 }
 
@@ -62,13 +62,13 @@ struct PrefaceWait {
 
 impl Connection {
     /// Wraps a plaintext connection. The client must start a request before the deadline.
-    pub(super) fn clear(
-        line: BufferedSocket,
+    pub(super) fn plaintext(
+        socket: BufferedSocket,
         deadline: Instant,
         slot: OwnedSemaphorePermit,
     ) -> Self {
-        let info = ConnectionInfo::of(&line);
-        Self::new(ConnectionIo::Clear(line), info, deadline, slot)
+        let info = ConnectionInfo::from_socket(&socket);
+        Self::new(ConnectionIo::Clear(socket), info, deadline, slot)
     }
 
     /// Wraps a TLS connection after its handshake. The client must start a request before the
@@ -79,7 +79,7 @@ impl Connection {
         deadline: Instant,
         slot: OwnedSemaphorePermit,
     ) -> Self {
-        let info = ConnectionInfo::of(stream.get_ref().0);
+        let info = ConnectionInfo::from_socket(stream.get_ref().0);
         let info = ConnectionInfo { secure: true, certificate, ..info };
         Self::new(ConnectionIo::Secure(Box::new(stream)), info, deadline, slot)
     }
@@ -109,7 +109,7 @@ impl Connection {
 
     /// Returns whether the connection has sent enough to yield to other tasks. If so, its task is
     /// rescheduled immediately.
-    fn gives_way(&mut self, context: &Context<'_>) -> bool {
+    fn should_yield(&mut self, context: &Context<'_>) -> bool {
         if self.sent_in_turn < TURN_BYTES {
             return false;
         }
@@ -118,7 +118,7 @@ impl Connection {
         true
     }
 
-    fn sent(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn record_sent(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Ok(bytes)) = &written {
             self.sent_in_turn += bytes;
             self.output.add(*bytes);
@@ -128,7 +128,7 @@ impl Connection {
         written
     }
 
-    fn received(&mut self, bytes: usize) {
+    fn record_received(&mut self, bytes: usize) {
         if let Some(waiting) = &mut self.waiting {
             waiting.missing_bytes = waiting.missing_bytes.saturating_sub(bytes);
             if waiting.missing_bytes == 0 {
@@ -172,7 +172,7 @@ impl AsyncRead for Connection {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         ready!(read)?;
-        self.received(buffer.filled().len() - before);
+        self.record_received(buffer.filled().len() - before);
         Poll::Ready(Ok(()))
     }
 }
@@ -183,11 +183,11 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.gives_way(context) {
+        if self.should_yield(context) {
             return Poll::Pending;
         }
         let written = either!(self, stream => Pin::new(stream).poll_write(context, bytes));
-        self.sent(written)
+        self.record_sent(written)
     }
 
     fn poll_write_vectored(
@@ -195,11 +195,11 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if self.gives_way(context) {
+        if self.should_yield(context) {
             return Poll::Pending;
         }
         let written = either!(self, stream => Pin::new(stream).poll_write_vectored(context, bytes));
-        self.sent(written)
+        self.record_sent(written)
     }
 
     fn is_write_vectored(&self) -> bool {

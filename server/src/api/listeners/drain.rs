@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_is_not_cut_while_its_client_may_be_receiving_a_response() {
+    async fn draining_connection_stays_open_while_the_client_may_be_receiving() {
         assert!(time_until_cut(200_000, Duration::ZERO).await >= DRAIN_MAX);
     }
 

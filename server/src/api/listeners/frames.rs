@@ -82,7 +82,7 @@ impl Frames {
     }
 
     /// Returns whether the stream is at a frame boundary.
-    pub(super) fn is_between(&self) -> bool {
+    pub(super) fn is_at_boundary(&self) -> bool {
         self.held_bytes == 0 && self.skipped_bytes == 0
     }
 }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_found_wherever_the_bytes_are_cut() {
+    fn frame_headers_are_parsed_for_any_chunk_size() {
         let bytes =
             b"preface\0\0\x03\0\x01\0\0\0\x05abc\0\0\0\x04\x01\0\0\0\0\0\0\x01\x06\0\x80\0\0\x02z";
         let expected = [(0, 1, 5), (4, 1, 0), (6, 0, 2)];
@@ -106,7 +106,7 @@ mod tests {
                 assert!(part.is_empty());
             }
             assert_eq!(found, expected, "{piece}");
-            assert!(frames.is_between());
+            assert!(frames.is_at_boundary());
         }
     }
 }

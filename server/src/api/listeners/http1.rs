@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::protocol::PeekedConnection;
-use crate::limits::{HEADER_BYTES_MAX, HTTP1_HEADER_LINES_MAX, HTTP1_HEADERS_WITHIN};
+use crate::limits::{HEADER_BYTES_MAX, HTTP1_HEADER_LINES_MAX, HTTP1_HEADER_TIMEOUT};
 
 /// Serves the connection until it closes or is upgraded. Stops reading when `drain` resolves.
 pub(super) async fn serve<I, F, B>(
@@ -33,7 +33,7 @@ where
 {
     let serving = Builder::new()
         .timer(HeaderTimer(connection.read_flag()))
-        .header_read_timeout(HTTP1_HEADERS_WITHIN)
+        .header_read_timeout(HTTP1_HEADER_TIMEOUT)
         .max_headers(HTTP1_HEADER_LINES_MAX)
         .max_buf_size(HEADER_BYTES_MAX as usize)
         .serve_connection(TokioIo::new(connection), service_fn(handler))
@@ -96,7 +96,7 @@ mod tests {
     use crate::api::listeners::protocol;
 
     #[tokio::test(start_paused = true)]
-    async fn an_idle_connection_stays_open_and_an_unfinished_header_does_not() {
+    async fn idle_http1_connection_stays_open_but_an_unfinished_header_times_out() {
         let (mut client, socket) = duplex(4096);
         tokio::spawn(async {
             let (connection, _) = protocol::detect(socket).await.expect("a request");
@@ -108,12 +108,12 @@ mod tests {
             client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("open");
             let bytes = client.read(&mut response).await.expect("open");
             assert!(response[..bytes].starts_with(b"HTTP/1.1 200"));
-            let closed = timeout(10 * HTTP1_HEADERS_WITHIN, client.read(&mut response)).await;
+            let closed = timeout(10 * HTTP1_HEADER_TIMEOUT, client.read(&mut response)).await;
             assert!(closed.is_err(), "the idle connection was closed");
         }
         client.write_all(b"GET / HTTP/1.1\r\n").await.expect("open");
         let began = Instant::now();
         client.read_to_end(&mut Vec::new()).await.expect("closed");
-        assert!((HTTP1_HEADERS_WITHIN / 2..HTTP1_HEADERS_WITHIN * 2).contains(&began.elapsed()));
+        assert!((HTTP1_HEADER_TIMEOUT / 2..HTTP1_HEADER_TIMEOUT * 2).contains(&began.elapsed()));
     }
 }

@@ -52,7 +52,7 @@ enum BindAddress {
 ///
 /// *Errors*: an operating system error, such as "address in use". Nothing stays bound in that case.
 pub fn reserve(url: &Endpoint) -> io::Result<ReservedAddress> {
-    bind(url, place(url)?, SocketOptions::default())
+    bind(url, resolve_bind_address(url)?, SocketOptions::default())
 }
 
 /// Binds the addresses of several URLs. URLs with the same address share one socket, on which TLS
@@ -66,7 +66,7 @@ pub fn reserve_all(
     let mut all: Vec<ReservedAddress> = Vec::new();
     for url in urls {
         let failed = |error| (url.text.clone(), error);
-        let at = place(url).map_err(failed)?;
+        let at = resolve_bind_address(url).map_err(failed)?;
         match all.iter_mut().find(|other| other.at == at && url.port != 0) {
             Some(other) => {
                 other.plain |= !url.is_secure();
@@ -78,7 +78,7 @@ pub fn reserve_all(
     Ok(all)
 }
 
-fn place(url: &Endpoint) -> io::Result<BindAddress> {
+fn resolve_bind_address(url: &Endpoint) -> io::Result<BindAddress> {
     if url.is_unix() {
         return Ok(BindAddress::Unix(PathBuf::from(&url.host)));
     }
@@ -129,12 +129,12 @@ fn bind_tcp(address: SocketAddr, options: SocketOptions) -> io::Result<Socket> {
     // Set `SO_REUSEADDR`, so that a member that was just stopped can bind its port again.
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(options.reuse_port)?;
-    socket.bind(&address.into()).map_err(|error| gos_words(address, error))?;
+    socket.bind(&address.into()).map_err(|error| with_go_message(address, error))?;
     Ok(socket)
 }
 
 /// Rewrites an "address in use" error with Go's message, because operators search for that text.
-fn gos_words(address: SocketAddr, error: io::Error) -> io::Error {
+fn with_go_message(address: SocketAddr, error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::AddrInUse {
         return error;
     }
@@ -245,7 +245,7 @@ impl Listener {
     }
 
     /// Returns the listener's address as etcd logs it: the TCP address, or the socket file.
-    pub(crate) fn shown(&self) -> String {
+    pub(crate) fn display_address(&self) -> String {
         match self.local_addr() {
             Ok(address) => address.to_string(),
             Err(_) => self.url.clone(),
@@ -293,7 +293,7 @@ pub(crate) enum MovingStream {
 
 impl MovingStream {
     /// Registers the connection with the current runtime.
-    pub(crate) fn arrive(self) -> io::Result<SocketStream> {
+    pub(crate) fn attach(self) -> io::Result<SocketStream> {
         Ok(match self {
             MovingStream::Tcp(stream) => SocketStream::Tcp(TcpStream::from_std(stream)?),
             MovingStream::Unix(stream) => SocketStream::Unix(UnixStream::from_std(stream)?),
@@ -303,7 +303,7 @@ impl MovingStream {
 
 impl SocketStream {
     /// Detaches the connection from its runtime, so that it can be moved to another.
-    pub(crate) fn leave(self) -> io::Result<MovingStream> {
+    pub(crate) fn detach(self) -> io::Result<MovingStream> {
         Ok(match self {
             SocketStream::Tcp(stream) => MovingStream::Tcp(stream.into_std()?),
             SocketStream::Unix(stream) => MovingStream::Unix(stream.into_std()?),
@@ -311,7 +311,7 @@ impl SocketStream {
     }
 
     /// Duplicates the socket, so that another runtime can write to it.
-    pub(crate) fn twin(&self) -> io::Result<MovingStream> {
+    pub(crate) fn duplicate(&self) -> io::Result<MovingStream> {
         Ok(match self {
             SocketStream::Tcp(stream) => {
                 MovingStream::Tcp(SockRef::from(stream).try_clone()?.into())

@@ -69,14 +69,14 @@ impl Outbox {
         if let Some(failure) = state.failure {
             return Poll::Ready(Err(failure.into()));
         }
-        let room = OUTBOX_BYTES_MAX.saturating_sub(state.unwritten_bytes);
-        if room == 0 {
+        let capacity = OUTBOX_BYTES_MAX.saturating_sub(state.unwritten_bytes);
+        if capacity == 0 {
             state.waker = Some(context.waker().clone());
             return Poll::Pending;
         }
         let mut put = 0;
         for part in parts {
-            let part = &part[..part.len().min(room - put)];
+            let part = &part[..part.len().min(capacity - put)];
             state.waiting.extend_from_slice(part);
             put += part.len();
         }
@@ -118,7 +118,7 @@ struct OutboxWriter(Arc<SharedOutbox>);
 impl OutboxWriter {
     /// Writes queued bytes until the outbox is dropped. *Errors*: the connection failed.
     async fn run(&self, stream: MovingStream) -> io::Result<()> {
-        let mut stream = stream.arrive()?;
+        let mut stream = stream.attach()?;
         loop {
             let mut bytes = {
                 let mut state = self.0.state.lock();
@@ -136,7 +136,7 @@ impl OutboxWriter {
                     () = self.dropped() => return Ok(()),
                 };
                 bytes.advance(written);
-                self.wrote(written);
+                self.record_written(written);
             }
         }
     }
@@ -148,7 +148,7 @@ impl OutboxWriter {
         }
     }
 
-    fn wrote(&self, bytes: usize) {
+    fn record_written(&self, bytes: usize) {
         let mut state = self.0.state.lock();
         state.unwritten_bytes -= bytes;
         let waker = state.waker.take();

@@ -41,7 +41,7 @@ struct PingGuard {
     read: Frames,
     written: Frames,
     pings: Pings,
-    farewell: GoAwayStage,
+    goaway: GoAwayStage,
 }
 
 /// The progress of closing a connection with GOAWAY.
@@ -50,10 +50,10 @@ enum GoAwayStage {
     /// The connection is not being closed.
     None,
     /// The GOAWAY frame is being sent, and this many of its bytes have been written.
-    Saying(usize),
+    Sending(usize),
     /// The GOAWAY frame has been sent, and the client has until this timer fires to close the
     /// connection.
-    Said(Pin<Box<Sleep>>),
+    Sent(Pin<Box<Sleep>>),
 }
 
 impl<I> GuardedConnection<I> {
@@ -65,7 +65,7 @@ impl<I> GuardedConnection<I> {
                 read: Frames::after(PREFACE_BYTES),
                 written: Frames::after(0),
                 pings: Pings::new(min_time),
-                farewell: GoAwayStage::None,
+                goaway: GoAwayStage::None,
             })
         });
         GuardedConnection { connection, guard }
@@ -80,7 +80,7 @@ struct Pings {
     strikes: u32,
     /// Whether the server has sent headers or data since the last ping, in which case the next ping
     /// is always allowed.
-    answered: bool,
+    sent_since_ping: bool,
     streams: HashSet<u32>,
     last_stream: u32,
 }
@@ -88,7 +88,7 @@ struct Pings {
 impl Pings {
     fn new(min_time: Duration) -> Self {
         let streams = HashSet::new();
-        Pings { min_time, last: None, strikes: 0, answered: false, streams, last_stream: 0 }
+        Pings { min_time, last: None, strikes: 0, sent_since_ping: false, streams, last_stream: 0 }
     }
 
     /// Records a frame from the client. Returns whether it is a ping that exceeds the limit.
@@ -101,7 +101,7 @@ impl Pings {
                 self.streams.insert(frame.stream);
             }
             RST_STREAM => drop(self.streams.remove(&frame.stream)),
-            PING if !frame.is_ack() => return self.is_too_much(Instant::now()),
+            PING if !frame.is_ack() => return self.exceeds_limit(Instant::now()),
             _ => {}
         }
         false
@@ -111,7 +111,7 @@ impl Pings {
     fn sent(&mut self, frame: Frame) {
         let ends = match frame.kind {
             HEADERS | DATA => {
-                self.answered = true;
+                self.sent_since_ping = true;
                 frame.ends_stream()
             }
             kind => kind == RST_STREAM,
@@ -121,9 +121,9 @@ impl Pings {
         }
     }
 
-    fn is_too_much(&mut self, now: Instant) -> bool {
+    fn exceeds_limit(&mut self, now: Instant) -> bool {
         let last = self.last.replace(now);
-        if std::mem::take(&mut self.answered) {
+        if std::mem::take(&mut self.sent_since_ping) {
             self.strikes = 0;
             return false;
         }
@@ -135,7 +135,7 @@ impl Pings {
     }
 
     /// Returns the GOAWAY frame for a client that pings too often.
-    fn farewell(&self) -> [u8; 31] {
+    fn goaway_frame(&self) -> [u8; 31] {
         let mut frame = [0; 31];
         frame[2] = 8 + REASON.len() as u8;
         frame[3] = GOAWAY;
@@ -149,9 +149,9 @@ impl Pings {
 impl PingGuard {
     fn received(&mut self, mut bytes: &[u8]) {
         while let Some(frame) = self.read.next(&mut bytes) {
-            if self.pings.received(frame) && matches!(self.farewell, GoAwayStage::None) {
+            if self.pings.received(frame) && matches!(self.goaway, GoAwayStage::None) {
                 tracing::debug!("got too many pings from the client, closing the connection");
-                self.farewell = GoAwayStage::Saying(0);
+                self.goaway = GoAwayStage::Sending(0);
             }
         }
     }
@@ -163,25 +163,25 @@ impl PingGuard {
     }
 
     /// Sends GOAWAY after all pending output.
-    fn poll_farewell<I: AsyncWrite + Unpin>(
+    fn poll_goaway<I: AsyncWrite + Unpin>(
         &mut self,
         connection: &mut I,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        let GoAwayStage::Saying(said) = &mut self.farewell else { return Poll::Ready(Ok(())) };
-        if !self.written.is_between() {
+        let GoAwayStage::Sending(sent_bytes) = &mut self.goaway else { return Poll::Ready(Ok(())) };
+        if !self.written.is_at_boundary() {
             return Poll::Ready(Ok(()));
         }
-        let frame = self.pings.farewell();
-        while *said < frame.len() {
-            match ready!(Pin::new(&mut *connection).poll_write(context, &frame[*said..]))? {
+        let frame = self.pings.goaway_frame();
+        while *sent_bytes < frame.len() {
+            match ready!(Pin::new(&mut *connection).poll_write(context, &frame[*sent_bytes..]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                bytes => *said += bytes,
+                bytes => *sent_bytes += bytes,
             }
         }
         ready!(Pin::new(&mut *connection).poll_flush(context))?;
         ready!(Pin::new(&mut *connection).poll_shutdown(context))?;
-        self.farewell = GoAwayStage::Said(Box::pin(tokio::time::sleep(LINGER)));
+        self.goaway = GoAwayStage::Sent(Box::pin(tokio::time::sleep(LINGER)));
         // Wake the task, because reading was suspended while GOAWAY was being sent.
         context.waker().wake_by_ref();
         Poll::Ready(Ok(()))
@@ -192,11 +192,11 @@ impl PingGuard {
 /// the client reads it.
 fn poll_linger<I: AsyncRead + Unpin>(
     connection: &mut I,
-    patience: &mut Pin<Box<Sleep>>,
+    linger: &mut Pin<Box<Sleep>>,
     context: &mut Context<'_>,
 ) -> Poll<io::Result<()>> {
     let mut unwanted = [0; 1024];
-    while patience.as_mut().poll(context).is_pending() {
+    while linger.as_mut().poll(context).is_pending() {
         let mut buffer = ReadBuf::new(&mut unwanted);
         ready!(Pin::new(&mut *connection).poll_read(context, &mut buffer))?;
         if buffer.filled().is_empty() {
@@ -216,7 +216,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for GuardedConnection<I> {
         let Some(guard) = &mut this.guard else {
             return Pin::new(&mut this.connection).poll_read(context, buffer);
         };
-        match &mut guard.farewell {
+        match &mut guard.goaway {
             GoAwayStage::None => {
                 let before = buffer.filled().len();
                 ready!(Pin::new(&mut this.connection).poll_read(context, buffer))?;
@@ -225,8 +225,8 @@ impl<I: AsyncRead + Unpin> AsyncRead for GuardedConnection<I> {
             }
             // Suspend reading while the offending ping is acknowledged. Flushing that
             // acknowledgement sends GOAWAY and resumes reading.
-            GoAwayStage::Saying(_) => Poll::Pending,
-            GoAwayStage::Said(patience) => poll_linger(&mut this.connection, patience, context),
+            GoAwayStage::Sending(_) => Poll::Pending,
+            GoAwayStage::Sent(linger) => poll_linger(&mut this.connection, linger, context),
         }
     }
 }
@@ -238,7 +238,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GuardedConnection<I> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        if let Some(PingGuard { farewell: GoAwayStage::Said(_), .. }) = this.guard.as_deref() {
+        if let Some(PingGuard { goaway: GoAwayStage::Sent(_), .. }) = this.guard.as_deref() {
             return Poll::Ready(Ok(bytes.len()));
         }
         let written = ready!(Pin::new(&mut this.connection).poll_write(context, bytes))?;
@@ -254,7 +254,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GuardedConnection<I> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        if let Some(PingGuard { farewell: GoAwayStage::Said(_), .. }) = this.guard.as_deref() {
+        if let Some(PingGuard { goaway: GoAwayStage::Sent(_), .. }) = this.guard.as_deref() {
             return Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
         }
         let written = Pin::new(&mut this.connection).poll_write_vectored(context, slices);
@@ -277,12 +277,12 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GuardedConnection<I> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if let Some(guard) = &mut this.guard {
-            match guard.farewell {
+            match guard.goaway {
                 GoAwayStage::None => {}
-                GoAwayStage::Saying(_) => {
-                    ready!(guard.poll_farewell(&mut this.connection, context))?;
+                GoAwayStage::Sending(_) => {
+                    ready!(guard.poll_goaway(&mut this.connection, context))?;
                 }
-                GoAwayStage::Said(_) => return Poll::Ready(Ok(())),
+                GoAwayStage::Sent(_) => return Poll::Ready(Ok(())),
             }
         }
         Pin::new(&mut this.connection).poll_flush(context)
@@ -304,44 +304,44 @@ mod tests {
     }
 
     #[test]
-    fn two_early_pings_are_forgiven_and_the_third_is_not() {
+    fn two_early_pings_are_tolerated_and_the_third_exceeds_the_limit() {
         let (mut pings, now) = pings(5);
-        let answers = [0, 1, 2, 3].map(|s| pings.is_too_much(now + Duration::from_secs(s)));
-        assert_eq!(answers, [false, false, false, true]);
+        let exceeded = [0, 1, 2, 3].map(|s| pings.exceeds_limit(now + Duration::from_secs(s)));
+        assert_eq!(exceeded, [false, false, false, true]);
     }
 
     #[test]
-    fn with_a_stream_only_the_asked_time_counts_and_without_one_two_hours() {
+    fn min_ping_interval_is_configured_with_streams_and_two_hours_without() {
         let (mut pings, now) = pings(5);
         pings.received(Frame { kind: HEADERS, flags: 0, stream: 1 });
         for at in 0..9 {
-            assert!(!pings.is_too_much(now + Duration::from_secs(5 * at)), "{at}");
+            assert!(!pings.exceeds_limit(now + Duration::from_secs(5 * at)), "{at}");
         }
         pings.received(Frame { kind: RST_STREAM, flags: 0, stream: 1 });
-        let answers = [60, 90, 120].map(|s| pings.is_too_much(now + Duration::from_secs(s)));
-        assert_eq!(answers, [false, false, true]);
+        let exceeded = [60, 90, 120].map(|s| pings.exceeds_limit(now + Duration::from_secs(s)));
+        assert_eq!(exceeded, [false, false, true]);
     }
 
     #[test]
-    fn what_was_sent_meanwhile_forgives_all() {
+    fn sending_data_resets_the_ping_strikes() {
         let (mut pings, now) = pings(5);
         for _ in 0..20 {
-            assert!(!pings.is_too_much(now) && !pings.is_too_much(now));
+            assert!(!pings.exceeds_limit(now) && !pings.exceeds_limit(now));
             pings.sent(Frame { kind: DATA, flags: 1, stream: 1 });
         }
         pings.sent(Frame { kind: PING, flags: 1, stream: 0 });
-        assert_eq!([(); 4].map(|()| pings.is_too_much(now)), [false, false, false, true]);
+        assert_eq!([(); 4].map(|()| pings.exceeds_limit(now)), [false, false, false, true]);
     }
 
     #[test]
-    fn answers_to_our_own_pings_are_none_of_the_clients() {
+    fn ping_acks_do_not_count_as_client_pings() {
         let (mut pings, _) = pings(5);
         let ack = Frame { flags: 1, ..PING_FRAME };
         assert!((0..20).all(|_| !pings.received(ack)));
     }
 
     #[tokio::test]
-    async fn the_farewell_stands_between_frames_and_after_the_answer() {
+    async fn goaway_is_sent_at_a_frame_boundary_after_the_ping_ack() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
         let (near, mut far) = duplex(4096);
         let mut guarded = GuardedConnection::new(near, Some(Duration::from_secs(5)));
@@ -361,8 +361,8 @@ mod tests {
         }
         let mut bytes_read = Vec::new();
         far.read_to_end(&mut bytes_read).await.expect("the stream ends");
-        let farewell = b"\0\0\x16\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0btoo_many_pings";
-        assert_eq!(bytes_read, [&ack[..], &farewell[..]].concat());
+        let goaway = b"\0\0\x16\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0btoo_many_pings";
+        assert_eq!(bytes_read, [&ack[..], &goaway[..]].concat());
         guarded.write_all(b"late").await.expect("swallowed");
         drop(far);
         assert_eq!(guarded.read(&mut [0; 8]).await.expect("an end"), 0);

@@ -36,7 +36,7 @@ pub async fn serve_clients(
     listeners: Vec<Listener>,
     runtimes: ClientRuntimes,
 ) -> Result<(), io::Error> {
-    cut_after_stop(&member, accept_clients(Arc::clone(&member), listeners, &runtimes)).await
+    serve_until_stopped(&member, accept_clients(Arc::clone(&member), listeners, &runtimes)).await
 }
 
 /// Serves only HTTP to clients. Returns under the same conditions as [`serve_clients`].
@@ -44,15 +44,15 @@ pub async fn serve_client_http(
     member: Arc<Member>,
     listeners: Vec<Listener>,
 ) -> Result<(), io::Error> {
-    cut_after_stop(&member, accept_http(Arc::clone(&member), listeners)).await
+    serve_until_stopped(&member, accept_http(Arc::clone(&member), listeners)).await
 }
 
 /// Serves metrics and health only; returns when the member has stopped.
 pub async fn serve_metrics(member: Arc<Member>, listeners: Vec<Listener>) -> Result<(), io::Error> {
-    cut_after_stop(&member, answer_metrics(Arc::clone(&member), listeners)).await
+    serve_until_stopped(&member, accept_metrics(Arc::clone(&member), listeners)).await
 }
 
-async fn cut_after_stop(
+async fn serve_until_stopped(
     member: &Member,
     serving: impl Future<Output = io::Result<()>>,
 ) -> io::Result<()> {
@@ -71,9 +71,9 @@ async fn accept_clients(
     listeners: Vec<Listener>,
     runtimes: &ClientRuntimes,
 ) -> io::Result<()> {
-    let grpc_alone = !member.config().listen_client_http_urls.is_empty();
-    say_open(&listeners, if grpc_alone { "grpc" } else { "grpc+http" });
-    let serves = if grpc_alone { PortServices::Grpc } else { PortServices::Both };
+    let grpc_only = !member.config().listen_client_http_urls.is_empty();
+    log_listeners(&listeners, if grpc_only { "grpc" } else { "grpc+http" });
+    let serves = if grpc_only { PortServices::Grpc } else { PortServices::Both };
     let dispatch = Dispatch::new(&member, serves);
     let mut serving = JoinSet::new();
     let streams = accept::clients(listeners, runtimes);
@@ -88,24 +88,24 @@ async fn accept_clients(
 }
 
 async fn accept_http(member: Arc<Member>, listeners: Vec<Listener>) -> io::Result<()> {
-    say_open(&listeners, "http");
-    serve_here(Dispatch::new(&member, PortServices::Http), member, listeners).await
+    log_listeners(&listeners, "http");
+    serve_on_current_runtime(Dispatch::new(&member, PortServices::Http), member, listeners).await
 }
 
-async fn answer_metrics(member: Arc<Member>, listeners: Vec<Listener>) -> io::Result<()> {
+async fn accept_metrics(member: Arc<Member>, listeners: Vec<Listener>) -> io::Result<()> {
     for listener in &listeners {
         tracing::info!(address = listener.url, "serving metrics");
     }
-    serve_here(Dispatch::for_metrics(&member), member, listeners).await
+    serve_on_current_runtime(Dispatch::for_metrics(&member), member, listeners).await
 }
 
 /// Serves the listeners on the current runtime.
-async fn serve_here(
+async fn serve_on_current_runtime(
     dispatch: Dispatch,
     member: Arc<Member>,
     listeners: Vec<Listener>,
 ) -> io::Result<()> {
-    let accepted = accept::clients(listeners, &ClientRuntimes::here()).pop();
+    let accepted = accept::clients(listeners, &ClientRuntimes::current()).pop();
     let accepted = accepted.ok_or_else(|| io::Error::other("no runtime serves clients"))?;
     serve_connections(member, dispatch, accepted).await;
     Ok(())
@@ -141,7 +141,7 @@ async fn serve_connections(
 async fn serve_until_drained(member: Arc<Member>, dispatch: Dispatch, connection: Connection) {
     let _registered = member.traffic().register();
     let info = connection.connect_info();
-    let (calls, long_responses) = (RunningCalls::default(), info.long_answers.clone());
+    let (calls, long_responses) = (RunningCalls::default(), info.large_responses.clone());
     let output = connection.output_backlog();
     let idle = async {
         wait_for_stop(&member).await;
@@ -194,9 +194,9 @@ async fn wait_for_stop(member: &Member) {
 
 /// Logs that the listeners are serving clients. Compat: these are etcd's log lines, one per
 /// listener and per mode (plain or TLS).
-fn say_open(listeners: &[Listener], traffic: &str) {
+fn log_listeners(listeners: &[Listener], traffic: &str) {
     for listener in listeners {
-        let address = listener.shown();
+        let address = listener.display_address();
         if listener.plain {
             tracing::info!(
                 traffic,

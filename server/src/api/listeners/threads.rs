@@ -17,17 +17,17 @@ use tokio::sync::oneshot;
 const THREADS_MAX: usize = 8;
 /// The number of task polls after which a thread checks for I/O events. Each poll may send a chunk
 /// of a large response, so with Tokio's default of 61 a small request could wait behind 61 chunks.
-const STEPS_UNHEARD_MAX: u32 = 8;
+const EVENT_INTERVAL: u32 = 8;
 
 /// The name of the thread that writes large responses.
-const LONG_ANSWERS: &str = "long-answers";
+const LARGE_RESPONSE_THREAD: &str = "long-answers";
 /// The nice value of threads that do long-running work. When they compete with other threads for a
 /// CPU, they get a third of the time that the others get (sched(7)).
 #[cfg(target_os = "linux")]
 const LONG_WORK_NICENESS: i32 = 5;
 
 /// Lowers the priority of the current thread below that of the threads that handle small requests.
-fn give_way() {
+fn lower_thread_priority() {
     // Only on Linux is the nice value per thread. On other systems it would affect the whole
     // process.
     #[cfg(target_os = "linux")]
@@ -56,9 +56,9 @@ impl ClientRuntimes {
     ///
     /// *Panics*: if called outside a runtime.
     #[must_use]
-    pub fn here() -> Self {
-        let here = Handle::current();
-        Self { serving: Arc::new([here.clone()]), writing: here }
+    pub fn current() -> Self {
+        let current = Handle::current();
+        Self { serving: Arc::new([current.clone()]), writing: current }
     }
 }
 
@@ -69,9 +69,9 @@ impl ClientThreads {
     pub fn start() -> io::Result<Self> {
         let processors = std::thread::available_parallelism().map_or(2, NonZero::get);
         let started: io::Result<Vec<_>> =
-            (0..processors.clamp(2, THREADS_MAX)).map(|_| start_one("clients")).collect();
+            (0..processors.clamp(2, THREADS_MAX)).map(|_| start_thread("clients")).collect();
         let (serving, mut stop): (Vec<_>, Vec<_>) = started?.into_iter().unzip();
-        let (writing, stop_writing) = start_one(LONG_ANSWERS)?;
+        let (writing, stop_writing) = start_thread(LARGE_RESPONSE_THREAD)?;
         stop.push(stop_writing);
         Ok(Self { runtimes: ClientRuntimes { serving: serving.into(), writing }, _stop: stop })
     }
@@ -82,17 +82,18 @@ impl ClientThreads {
     }
 }
 
-fn start_one(name: &'static str) -> io::Result<(Handle, oneshot::Sender<()>)> {
+fn start_thread(name: &'static str) -> io::Result<(Handle, oneshot::Sender<()>)> {
     let mut runtime = Builder::new_current_thread();
     // Tokio starts extra threads for long-running work: large reads, hashes and password checks.
     // They run at a lower priority.
-    let runtime = runtime.enable_all().event_interval(STEPS_UNHEARD_MAX).on_thread_start(give_way);
+    let runtime =
+        runtime.enable_all().event_interval(EVENT_INTERVAL).on_thread_start(lower_thread_priority);
     let runtime = runtime.build()?;
     let handle = runtime.handle().clone();
     let (stop, stopped) = oneshot::channel();
     std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-        if name == LONG_ANSWERS {
-            give_way();
+        if name == LARGE_RESPONSE_THREAD {
+            lower_thread_priority();
         }
         // An error means that the sender was dropped, which also stops the thread.
         drop(runtime.block_on(stopped));

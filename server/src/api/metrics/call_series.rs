@@ -32,12 +32,12 @@ pub(super) fn write(calls: &Calls, page: &mut MetricsPage) {
     let help = "Duration of requests, by request type";
     let mut family = page.family("etcd_server_request_duration_seconds", help, "histogram");
     for call in calls {
-        let Some((kind, [failed, good])) = &call.request else { continue };
-        for (success, times) in [("false", failed), ("true", good)] {
+        let Some((kind, [failed, succeeded])) = &call.request else { continue };
+        for (success, times) in [("false", failed), ("true", succeeded)] {
             family.histogram(&[("success", success), ("type", kind)], &times.snapshot());
         }
     }
-    write_own(calls, page);
+    write_dedicated(calls, page);
     write_messages(calls, page, "received", |call| &call.received);
     write_messages(calls, page, "sent", |call| &call.sent);
 }
@@ -61,14 +61,15 @@ fn write_messages(
 }
 
 /// Writes the etcd metrics that cover a single RPC.
-fn write_own(calls: &[Arc<CallCounts>], page: &mut MetricsPage) {
+fn write_dedicated(calls: &[Arc<CallCounts>], page: &mut MetricsPage) {
     for call in calls {
-        if let Some((own, times)) = &call.own {
-            page.family(own.name, own.help, "histogram").histogram(own.labels, &times.snapshot());
+        if let Some((dedicated, times)) = &call.dedicated {
+            page.family(dedicated.name, dedicated.help, "histogram")
+                .histogram(dedicated.labels, &times.snapshot());
         }
         if call.method.name == "Defragment" {
             let help = "1 while a defragmentation is running";
-            page.gauge("etcd_disk_defrag_inflight", help, call.under_way().min(1));
+            page.gauge("etcd_disk_defrag_inflight", help, call.in_flight().min(1));
         }
     }
 }

@@ -17,12 +17,12 @@ pub(crate) use process::{ProcessStats, command_line};
 /// Returns the page `/metrics`.
 pub(crate) fn render(member: &Member) -> String {
     let metrics = member.metrics();
-    metrics.scrapes_under_way.fetch_add(1, Ordering::Relaxed);
+    metrics.scrapes_in_flight.fetch_add(1, Ordering::Relaxed);
     let mut page = MetricsPage::new();
     series::write(member, &mut page);
     peer_series::write(member, &mut page);
     call_series::write(member.calls(), &mut page);
-    metrics.scrapes_under_way.fetch_sub(1, Ordering::Relaxed);
+    metrics.scrapes_in_flight.fetch_sub(1, Ordering::Relaxed);
     metrics.scrapes.fetch_add(1, Ordering::Relaxed);
     page.into_text()
 }

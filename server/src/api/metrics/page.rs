@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn families_look_as_prometheus_wants_them() {
+    fn metric_families_are_written_in_prometheus_text_format() {
         let mut page = MetricsPage::new();
         page.counter("a_total", "Of a", 3);
         let snapshot = HistogramSnapshot { sum: 1.5, buckets: vec![(Some(0.001), 1), (None, 2)] };

@@ -49,8 +49,8 @@ impl ProcessStats {
 /// Returns the command line of this process, or an empty list on a system without `/proc`.
 pub(crate) fn command_line() -> Vec<String> {
     let line = std::fs::read("/proc/self/cmdline").unwrap_or_default();
-    let words = line.strip_suffix(&[0]).unwrap_or(&line).split(|byte| *byte == 0);
-    words.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+    let args = line.strip_suffix(&[0]).unwrap_or(&line).split(|byte| *byte == 0);
+    args.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
 }
 
 fn boot_time_s() -> Option<f64> {

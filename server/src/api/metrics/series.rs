@@ -14,25 +14,25 @@ use crate::version::{CLUSTER_VERSION, ENGRAM_VERSION, ETCD_VERSION};
 
 /// Writes a member's metrics, except those of calls and peers.
 pub(super) fn write(member: &Member, page: &mut MetricsPage) {
-    raft(member, page);
-    versions(member, page);
-    storage(member, page);
-    disks(member, page);
-    certificates(member, page);
-    applied(member, page);
-    watchers(member, page);
-    health(member, page);
-    clients(member, page);
-    gates(member, page);
-    scrapes(member, page);
-    process(page);
+    write_raft(member, page);
+    write_versions(member, page);
+    write_storage(member, page);
+    write_disks(member, page);
+    write_certificates(member, page);
+    write_operations(member, page);
+    write_watchers(member, page);
+    write_health(member, page);
+    write_clients(member, page);
+    write_feature_gates(member, page);
+    write_scrapes(member, page);
+    write_process(page);
 }
 
 fn load(count: &AtomicU64) -> u64 {
     count.load(Ordering::Relaxed)
 }
 
-fn raft(member: &Member, page: &mut MetricsPage) {
+fn write_raft(member: &Member, page: &mut MetricsPage) {
     let (leadership, metrics) = (member.leadership(), member.metrics());
     let raft = member.consensus().metrics();
     let has_leader = u64::from(leadership.leader.is_some());
@@ -65,7 +65,11 @@ fn raft(member: &Member, page: &mut MetricsPage) {
     page.gauge("engram_raft_term", "The newest term known", raft.term);
     page.gauge("engram_raft_last_log_index", "The newest log entry", raft.last_log_index);
     page.gauge("engram_raft_flushed_index", "Entries flushed to disk", raft.flushed_index);
-    page.gauge("engram_raft_cut_index", "The index of the last entry removed from the log", raft.cut_index);
+    page.gauge(
+        "engram_raft_cut_index",
+        "The index of the last entry removed from the log",
+        raft.cut_index,
+    );
     let members = member.consensus().members();
     let pending = members.iter().filter(|member| member.is_pending).count();
     let help = "Voters that cannot vote yet because they have not started or caught up";
@@ -79,10 +83,10 @@ fn raft(member: &Member, page: &mut MetricsPage) {
     let syncs = HistogramSnapshot::doubling(1_000, &raft.sync_counts, raft.sync_total_ns);
     let help = "Duration of fsync calls on the Raft log";
     page.histogram("etcd_disk_wal_fsync_duration_seconds", help, &syncs);
-    applying(&raft, page);
+    write_apply_durations(&raft, page);
 }
 
-fn applying(raft: &raft::RaftMetrics, page: &mut MetricsPage) {
+fn write_apply_durations(raft: &raft::RaftMetrics, page: &mut MetricsPage) {
     let commits =
         HistogramSnapshot::doubling(1_000, &raft.apply.coarse_counts, raft.apply.total_ns);
     let help = "Duration of applying and committing a batch of log entries";
@@ -96,7 +100,7 @@ fn applying(raft: &raft::RaftMetrics, page: &mut MetricsPage) {
     page.counter("etcd_server_slow_apply_total", help, raft.apply.slow);
 }
 
-fn versions(member: &Member, page: &mut MetricsPage) {
+fn write_versions(member: &Member, page: &mut MetricsPage) {
     let mut add_info = |name: &str, help: &str, label: &str, value: &str| {
         page.family(name, help, "gauge").sample("", &[(label, value)], 1);
     };
@@ -109,7 +113,7 @@ fn versions(member: &Member, page: &mut MetricsPage) {
     add_info("engram_build_info", "The Engram version", "version", ENGRAM_VERSION);
 }
 
-fn storage(member: &Member, page: &mut MetricsPage) {
+fn write_storage(member: &Member, page: &mut MetricsPage) {
     let reader = member.reader();
     let sizes = reader.sizes();
     let quota = member.config().quota_backend_bytes;
@@ -128,7 +132,7 @@ fn storage(member: &Member, page: &mut MetricsPage) {
     page.gauge("etcd_debugging_auth_revision", help, reader.auth_revision());
 }
 
-fn disks(member: &Member, page: &mut MetricsPage) {
+fn write_disks(member: &Member, page: &mut MetricsPage) {
     let help = "1 while the files are damaged, or while the disk hangs";
     let mut family = page.family("engram_storage_fault", help, "gauge");
     family.sample("", &[("reason", "damaged")], u64::from(member.reader().damage().is_some()));
@@ -147,7 +151,7 @@ fn disks(member: &Member, page: &mut MetricsPage) {
     gauge("engram_disk_reserve_bytes", help, |status| status.reserve_bytes);
 }
 
-fn certificates(member: &Member, page: &mut MetricsPage) {
+fn write_certificates(member: &Member, page: &mut MetricsPage) {
     let help = "Unix time at which the first certificate of a file expires";
     let mut family = page.family("engram_certificate_expiration_timestamp_seconds", help, "gauge");
     for (listener, expiry) in member.certificate_expiries() {
@@ -155,7 +159,7 @@ fn certificates(member: &Member, page: &mut MetricsPage) {
     }
 }
 
-fn applied(member: &Member, page: &mut MetricsPage) {
+fn write_operations(member: &Member, page: &mut MetricsPage) {
     let (counts, operations) = (member.applied_counts(), member.reader().operation_counts());
     page.counter("etcd_mvcc_range_total", "Reads of a key or a range", operations.ranges);
     page.counter("etcd_mvcc_put_total", "Puts applied", operations.puts);
@@ -173,7 +177,7 @@ fn applied(member: &Member, page: &mut MetricsPage) {
     page.counter("etcd_debugging_lease_granted_total", "Leases granted", granted);
     let revoked = load(&counts.leases_revoked);
     page.counter("etcd_debugging_lease_revoked_total", "Leases revoked", revoked);
-    let renewed = member.leases().renewed();
+    let renewed = member.leases().renewed_total();
     page.counter("etcd_debugging_lease_renewed_total", "Renewals handled as leader", renewed);
     let expired = member.leases().expired_total();
     page.counter("etcd_debugging_server_lease_expired_total", "Leases expired as leader", expired);
@@ -181,7 +185,7 @@ fn applied(member: &Member, page: &mut MetricsPage) {
     page.histogram("etcd_debugging_lease_ttl_total", "TTLs of granted leases", &ttls);
 }
 
-fn watchers(member: &Member, page: &mut MetricsPage) {
+fn write_watchers(member: &Member, page: &mut MetricsPage) {
     let watch = member.hub().counters();
     page.gauge("etcd_debugging_mvcc_watch_stream_total", "Open streams", watch.streams);
     page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers", watch.watchers);
@@ -194,7 +198,7 @@ fn watchers(member: &Member, page: &mut MetricsPage) {
     page.counter("engram_watch_overflows_total", "Watch queue overflows", watch.overflows_total);
 }
 
-fn health(member: &Member, page: &mut MetricsPage) {
+fn write_health(member: &Member, page: &mut MetricsPage) {
     let metrics = member.metrics();
     let passed = load(&metrics.health_passed);
     page.counter("etcd_server_health_success", "Health checks that passed", passed);
@@ -215,7 +219,7 @@ fn health(member: &Member, page: &mut MetricsPage) {
     }
 }
 
-fn clients(member: &Member, page: &mut MetricsPage) {
+fn write_clients(member: &Member, page: &mut MetricsPage) {
     let help = "Requests by the version of the client";
     let mut family = page.family("etcd_server_client_requests_total", help, "counter");
     for (version, unary, stream) in member.metrics().clients.all() {
@@ -225,7 +229,7 @@ fn clients(member: &Member, page: &mut MetricsPage) {
     }
 }
 
-fn gates(member: &Member, page: &mut MetricsPage) {
+fn write_feature_gates(member: &Member, page: &mut MetricsPage) {
     let help = "Whether a feature gate is enabled";
     let mut family = page.family("etcd_server_feature_enabled", help, "gauge");
     for (name, stage, on) in member.config().gates.states() {
@@ -235,16 +239,16 @@ fn gates(member: &Member, page: &mut MetricsPage) {
 
 /// Writes the metrics about scrapes. Compat: a scrape is counted after it finishes, and always with
 /// status 200.
-fn scrapes(member: &Member, page: &mut MetricsPage) {
-    let under_way = load(&member.metrics().scrapes_under_way);
+fn write_scrapes(member: &Member, page: &mut MetricsPage) {
+    let in_flight = load(&member.metrics().scrapes_in_flight);
     let help = "Scrapes in progress";
-    page.gauge("promhttp_metric_handler_requests_in_flight", help, under_way);
+    page.gauge("promhttp_metric_handler_requests_in_flight", help, in_flight);
     let help = "Scrapes by HTTP status code";
     let mut family = page.family("promhttp_metric_handler_requests_total", help, "counter");
     family.sample("", &[("code", "200")], load(&member.metrics().scrapes));
 }
 
-fn process(page: &mut MetricsPage) {
+fn write_process(page: &mut MetricsPage) {
     let Some(process) = ProcessStats::read() else { return };
     let help = "Maximum virtual memory";
     page.gauge("process_virtual_memory_max_bytes", help, process.virtual_bytes_max);

@@ -25,7 +25,7 @@ impl AuthService {
         // A separate task ensures that the change is logged even if the client disconnects
         // meanwhile.
         let proposal = tokio::spawn(async move {
-            let change = AuthChange::of(&command);
+            let change = AuthChange::from_request(&command);
             let result = member.propose(&caller, command).await.map(drop);
             change.log(&caller, result.as_ref().err());
             result
@@ -54,7 +54,7 @@ macro_rules! auth_service {
                 &self,
                 request: Request<pb::$request>,
             ) -> Result<Answer<pb::$response>, Status> {
-                let (caller, request) = (Caller::of(&request), request.into_inner());
+                let (caller, request) = (Caller::from_request(&request), request.into_inner());
                 let header = self.change(&caller, Command::$command(request)).await?;
                 Ok(Answer::new(pb::$response { header }))
             })+
@@ -81,7 +81,7 @@ auth_service! {
         &self,
         request: Request<pb::AuthUserAddRequest>,
     ) -> Result<Answer<pb::AuthUserAddResponse>, Status> {
-        let (caller, mut request) = (Caller::of(&request), request.into_inner());
+        let (caller, mut request) = (Caller::from_request(&request), request.into_inner());
         // Order: authorize first, because password hashing is expensive and only root may trigger
         // it.
         self.0.authorize_proposal(&caller, Call::Administration).await?;
@@ -94,7 +94,7 @@ auth_service! {
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Answer<pb::AuthUserChangePasswordResponse>, Status> {
-        let (caller, mut request) = (Caller::of(&request), request.into_inner());
+        let (caller, mut request) = (Caller::from_request(&request), request.into_inner());
         self.0.authorize_proposal(&caller, Call::Administration).await?;
         self.0.hash_new_password(&mut request).await?;
         let header = self.change(&caller, Command::AuthUserChangePassword(request)).await?;
@@ -105,7 +105,7 @@ auth_service! {
         &self,
         request: Request<pb::AuthStatusRequest>,
     ) -> Result<Answer<pb::AuthStatusResponse>, Status> {
-        let state = self.read(&Caller::of(&request), Call::AuthStatus).await?;
+        let state = self.read(&Caller::from_request(&request), Call::AuthStatus).await?;
         Ok(Answer::new(pb::AuthStatusResponse {
             header: Some(self.0.header()),
             enabled: state.enabled(),
@@ -117,7 +117,7 @@ auth_service! {
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Answer<pb::AuthenticateResponse>, Status> {
-        let caller = Caller::of(&request);
+        let caller = Caller::from_request(&request);
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         let token = self.0.authenticate(name.clone(), password).await;
         let token = token.inspect_err(|error| log_failed_login(&caller, &name, error))?;
@@ -128,7 +128,7 @@ auth_service! {
         &self,
         request: Request<pb::AuthUserGetRequest>,
     ) -> Result<Answer<pb::AuthUserGetResponse>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let state = self.read(&caller, Call::UserGet(&request.name)).await?;
         let user = state.user(&request.name).ok_or(ServeError::Etcd(EtcdError::UserNotFound))?;
         let roles = user.roles.clone();
@@ -139,8 +139,8 @@ auth_service! {
         &self,
         request: Request<pb::AuthUserListRequest>,
     ) -> Result<Answer<pb::AuthUserListResponse>, Status> {
-        let state = self.read(&Caller::of(&request), Call::Administration).await?;
-        let users = state.users().map(|user| lossless(&user.name)).collect();
+        let state = self.read(&Caller::from_request(&request), Call::Administration).await?;
+        let users = state.users().map(|user| name_to_string(&user.name)).collect();
         Ok(Answer::new(pb::AuthUserListResponse { header: Some(self.0.header()), users }))
     }
 
@@ -148,13 +148,13 @@ auth_service! {
         &self,
         request: Request<pb::AuthRoleGetRequest>,
     ) -> Result<Answer<pb::AuthRoleGetResponse>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let state = self.read(&caller, Call::RoleGet(&request.role)).await?;
         let role = state.role(&request.role).ok_or(ServeError::Etcd(EtcdError::RoleNotFound))?;
         // Compat: the root role is reported with full access, regardless of the permissions granted
         // to it.
         let perm = match request.role == ROOT {
-            true => vec![everything()],
+            true => vec![full_access_permission()],
             false => role.key_permission.clone(),
         };
         Ok(Answer::new(pb::AuthRoleGetResponse { header: Some(self.0.header()), perm }))
@@ -164,13 +164,13 @@ auth_service! {
         &self,
         request: Request<pb::AuthRoleListRequest>,
     ) -> Result<Answer<pb::AuthRoleListResponse>, Status> {
-        let state = self.read(&Caller::of(&request), Call::Administration).await?;
-        let roles = state.roles().map(|role| lossless(&role.name)).collect();
+        let state = self.read(&Caller::from_request(&request), Call::Administration).await?;
+        let roles = state.roles().map(|role| name_to_string(&role.name)).collect();
         Ok(Answer::new(pb::AuthRoleListResponse { header: Some(self.0.header()), roles }))
     }
 }
 
-fn everything() -> proto::authpb::Permission {
+fn full_access_permission() -> proto::authpb::Permission {
     proto::authpb::Permission {
         perm_type: proto::authpb::permission::Type::Readwrite as i32,
         key: bytes::Bytes::new(),
@@ -179,6 +179,6 @@ fn everything() -> proto::authpb::Permission {
 }
 
 /// Converts a stored name to a string. Nothing is lost, because names were received as UTF-8.
-fn lossless(name: &[u8]) -> String {
+fn name_to_string(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }

@@ -10,7 +10,7 @@ use services::etcdserverpb::cluster_server::Cluster;
 use store::auth::Call;
 use tonic::{Request, Response as Answer, Status};
 
-use super::kv::mismatched;
+use super::kv::mismatched_response;
 use super::status::status;
 use crate::member::auth::Caller;
 use crate::member::error::ServeError;
@@ -23,10 +23,10 @@ impl ClusterService {
     async fn change<T>(
         &self,
         request: Request<T>,
-        question: fn(T) -> Question,
+        wrap: fn(T) -> Question,
     ) -> Result<Answered, Status> {
-        self.0.authorize(&Caller::of(&request), Call::Administration).await?;
-        membership::change(&self.0, question(request.into_inner())).await.map_err(refusal)
+        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
+        membership::change(&self.0, wrap(request.into_inner())).await.map_err(membership_status)
     }
 
     fn header(&self) -> Option<pb::ResponseHeader> {
@@ -36,7 +36,7 @@ impl ClusterService {
 
 /// Converts a membership error to a status. Compat: etcd returns the "not enough started members"
 /// error in its client-side form, which has the code UNKNOWN on the wire.
-fn refusal(error: ServeError) -> Status {
+fn membership_status(error: ServeError) -> Status {
     match error {
         ServeError::Etcd(error @ EtcdError::MemberNotEnoughStarted) => {
             Status::unknown(error.message())
@@ -52,12 +52,12 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Answer<pb::MemberAddResponse>, Status> {
         // Compat: etcd parses the peer URLs before it checks permissions.
-        membership::read_peer_urls(&request.get_ref().peer_urls).map_err(status)?;
+        membership::parse_peer_urls(&request.get_ref().peer_urls).map_err(status)?;
         match self.change(request, Question::MemberAdd).await? {
-            Answered::MemberAdd(answer) => {
-                Ok(Answer::new(pb::MemberAddResponse { header: self.header(), ..answer }))
+            Answered::MemberAdd(response) => {
+                Ok(Answer::new(pb::MemberAddResponse { header: self.header(), ..response }))
             }
-            _ => Err(mismatched()),
+            _ => Err(mismatched_response()),
         }
     }
 
@@ -66,10 +66,10 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Answer<pb::MemberRemoveResponse>, Status> {
         match self.change(request, Question::MemberRemove).await? {
-            Answered::MemberRemove(answer) => {
-                Ok(Answer::new(pb::MemberRemoveResponse { header: self.header(), ..answer }))
+            Answered::MemberRemove(response) => {
+                Ok(Answer::new(pb::MemberRemoveResponse { header: self.header(), ..response }))
             }
-            _ => Err(mismatched()),
+            _ => Err(mismatched_response()),
         }
     }
 
@@ -78,10 +78,10 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Answer<pb::MemberUpdateResponse>, Status> {
         match self.change(request, Question::MemberUpdate).await? {
-            Answered::MemberUpdate(answer) => {
-                Ok(Answer::new(pb::MemberUpdateResponse { header: self.header(), ..answer }))
+            Answered::MemberUpdate(response) => {
+                Ok(Answer::new(pb::MemberUpdateResponse { header: self.header(), ..response }))
             }
-            _ => Err(mismatched()),
+            _ => Err(mismatched_response()),
         }
     }
 
@@ -89,7 +89,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Answer<pb::MemberListResponse>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         if request.linearizable {
             self.0.read_index().await.map_err(ServeError::from)?;
         }
@@ -103,10 +103,10 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Answer<pb::MemberPromoteResponse>, Status> {
         match self.change(request, Question::MemberPromote).await? {
-            Answered::MemberPromote(answer) => {
-                Ok(Answer::new(pb::MemberPromoteResponse { header: self.header(), ..answer }))
+            Answered::MemberPromote(response) => {
+                Ok(Answer::new(pb::MemberPromoteResponse { header: self.header(), ..response }))
             }
-            _ => Err(mismatched()),
+            _ => Err(mismatched_response()),
         }
     }
 }

@@ -29,10 +29,10 @@ pub(crate) async fn downgrade(
         }
         Ok(DowngradeAction::Enable) => {
             let target_version = check_target(&request.version).map_err(status)?;
-            note(member, Downgrade { enabled: true, target_version }).await?;
+            record_downgrade(member, Downgrade { enabled: true, target_version }).await?;
         }
         // Compat: cancelling without an active downgrade succeeds; etcd only logs a warning.
-        Ok(DowngradeAction::Cancel) => note(member, Downgrade::default()).await?,
+        Ok(DowngradeAction::Cancel) => record_downgrade(member, Downgrade::default()).await?,
         Err(_) => return Err(Status::unknown("etcdserver: unknown method")),
     }
     let (major, minor) = CLUSTER_VERSION;
@@ -40,7 +40,7 @@ pub(crate) async fn downgrade(
     Ok(DowngradeResponse { header: Some(member.header()), version })
 }
 
-async fn note(member: &Member, downgrade: Downgrade) -> Result<(), Status> {
+async fn record_downgrade(member: &Member, downgrade: Downgrade) -> Result<(), Status> {
     member.propose_fenced(command::Request::Downgrade(downgrade), 0).await?;
     Ok(())
 }
@@ -48,13 +48,13 @@ async fn note(member: &Member, downgrade: Downgrade) -> Result<(), Status> {
 /// Checks that the target is exactly one minor version lower, and returns it as etcd reports it,
 /// with patch version 0.
 fn check_target(version: &str) -> Result<String, EtcdError> {
-    let wrong = EtcdError::WrongDowngradeVersionFormat;
+    let format_error = EtcdError::WrongDowngradeVersionFormat;
     let release = version.split(['-', '+']).next().unwrap_or_default();
     let numbers: Vec<u64> = release
         .split('.')
-        .map(|number| number.parse().map_err(|_| wrong))
+        .map(|number| number.parse().map_err(|_| format_error))
         .collect::<Result<_, _>>()?;
-    let (&[major, minor] | &[major, minor, _]) = &numbers[..] else { return Err(wrong) };
+    let (&[major, minor] | &[major, minor, _]) = &numbers[..] else { return Err(format_error) };
     if (major, minor.saturating_add(1)) != CLUSTER_VERSION {
         return Err(EtcdError::InvalidDowngradeTargetVersion);
     }
@@ -66,13 +66,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cluster_has_one_version() {
+    fn both_cluster_version_constants_agree() {
         let (major, minor) = CLUSTER_VERSION;
         assert_eq!(crate::version::CLUSTER_VERSION, format!("{major}.{minor}.0"));
     }
 
     #[test]
-    fn a_target_is_one_minor_version_lower() {
+    fn a_downgrade_target_must_be_exactly_one_minor_version_lower() {
         for good in ["3.6", "3.6.0", "3.6.1", "3.6.1-rc.0"] {
             assert_eq!(check_target(good), Ok("3.6.0".to_owned()), "{good}");
         }
@@ -80,8 +80,8 @@ mod tests {
             assert_eq!(check_target(bad), Err(EtcdError::WrongDowngradeVersionFormat), "{bad}");
         }
         for other in ["3.5.0", "3.7", "4.6", "3.18446744073709551615"] {
-            let refused = check_target(other);
-            assert_eq!(refused, Err(EtcdError::InvalidDowngradeTargetVersion), "{other}");
+            let result = check_target(other);
+            assert_eq!(result, Err(EtcdError::InvalidDowngradeTargetVersion), "{other}");
         }
     }
 }

@@ -15,7 +15,7 @@ use tonic::{Request, Response as Answer, Status};
 
 use super::coordination::{OwnClient, OwnWatch, QueuePlace, prefix_of};
 use super::stream_end::StreamEnd;
-use super::waiting::{WaitingCalls, take_place, untyped};
+use super::waiting::{QueueGuard, enqueue, with_unknown_code};
 use crate::member::Member;
 
 /// The Election service of one member.
@@ -29,22 +29,24 @@ impl Election for ElectionService {
         &self,
         request: Request<CampaignRequest>,
     ) -> Result<Answer<CampaignResponse>, Status> {
-        campaign(&self.0, request).await.map(Answer::new).map_err(untyped)
+        campaign(&self.0, request).await.map(Answer::new).map_err(with_unknown_code)
     }
 
     async fn proclaim(
         &self,
         request: Request<ProclaimRequest>,
     ) -> Result<Answer<ProclaimResponse>, Status> {
-        proclaim(&self.0, request).await.map(Answer::new).map_err(untyped)
+        proclaim(&self.0, request).await.map(Answer::new).map_err(with_unknown_code)
     }
 
     async fn leader(
         &self,
         request: Request<LeaderRequest>,
     ) -> Result<Answer<LeaderResponse>, Status> {
-        let (client, request) = OwnClient::of(&self.0, request);
-        let found = QueuePlace::turn(&client, &prefix_of(&request.name)).await.map_err(untyped)?;
+        let (client, request) = OwnClient::from_request(&self.0, request);
+        let found = QueuePlace::head(&client, &prefix_of(&request.name))
+            .await
+            .map_err(with_unknown_code)?;
         let Some(kv) = found.first else { return Err(Status::unknown("election: no leader")) };
         Ok(Answer::new(LeaderResponse { header: Some(found.header), kv: Some(kv) }))
     }
@@ -52,10 +54,14 @@ impl Election for ElectionService {
     type ObserveStream = Leaders;
 
     async fn observe(&self, request: Request<LeaderRequest>) -> Result<Answer<Leaders>, Status> {
-        let (client, request) = OwnClient::of(&self.0, request);
+        let (client, request) = OwnClient::from_request(&self.0, request);
         let end = client.end();
-        let words = Words { client, prefix: prefix_of(&request.name), at: At::Looking };
-        let observing = LeaderStream { end, words };
+        let observer = LeaderObserver {
+            client,
+            prefix: prefix_of(&request.name),
+            state: ObserverState::Unknown,
+        };
+        let observing = LeaderStream { end, observer };
         Ok(Answer::new(Box::pin(futures::stream::unfold(Some(observing), LeaderStream::step))))
     }
 
@@ -63,7 +69,7 @@ impl Election for ElectionService {
         &self,
         request: Request<ResignRequest>,
     ) -> Result<Answer<ResignResponse>, Status> {
-        resign(&self.0, request).await.map(Answer::new).map_err(untyped)
+        resign(&self.0, request).await.map(Answer::new).map_err(with_unknown_code)
     }
 }
 
@@ -71,18 +77,18 @@ async fn campaign(
     member: &Arc<Member>,
     request: Request<CampaignRequest>,
 ) -> Result<CampaignResponse, Status> {
-    let (client, request) = OwnClient::of(member, request);
+    let (client, request) = OwnClient::from_request(member, request);
     let lease = client.session(request.lease).await?;
     let prefix = prefix_of(&request.name);
-    let taken = take_place(&client, &prefix, lease, request.value.clone()).await?;
-    let waiting = WaitingCalls::new(client, taken.place);
+    let taken = enqueue(&client, &prefix, lease, request.value.clone()).await?;
+    let waiting = QueueGuard::new(client, taken.place);
     if taken.before.is_some_and(|before| before.value != request.value) {
-        let said = waiting.place.write(&waiting.client, lease, request.value).await?;
-        led(said.succeeded)?;
+        let response = waiting.place.write(&waiting.client, lease, request.value).await?;
+        require_leadership(response.succeeded)?;
     }
     waiting.until(waiting.place.wait_for_turn(&waiting.client, &prefix)).await?;
-    let (key, rev) = (waiting.place.key.clone(), waiting.place.made_at);
-    waiting.done();
+    let (key, rev) = (waiting.place.key.clone(), waiting.place.create_revision);
+    waiting.keep_key();
     let leader = Some(LeaderKey { name: request.name, key, rev, lease });
     Ok(CampaignResponse { header: Some(taken.header), leader })
 }
@@ -91,20 +97,20 @@ async fn proclaim(
     member: &Arc<Member>,
     request: Request<ProclaimRequest>,
 ) -> Result<ProclaimResponse, Status> {
-    let (client, request) = OwnClient::of(member, request);
-    let (place, lease) = place_of(request.leader)?;
+    let (client, request) = OwnClient::from_request(member, request);
+    let (place, lease) = parse_leader_key(request.leader)?;
     let lease = client.session(lease).await?;
-    let said = place.write(&client, lease, request.value).await?;
-    led(said.succeeded)?;
-    Ok(ProclaimResponse { header: said.header })
+    let response = place.write(&client, lease, request.value).await?;
+    require_leadership(response.succeeded)?;
+    Ok(ProclaimResponse { header: response.header })
 }
 
 async fn resign(
     member: &Arc<Member>,
     request: Request<ResignRequest>,
 ) -> Result<ResignResponse, Status> {
-    let (client, request) = OwnClient::of(member, request);
-    let (place, lease) = place_of(request.leader)?;
+    let (client, request) = OwnClient::from_request(member, request);
+    let (place, lease) = parse_leader_key(request.leader)?;
     // Compat: etcd opens a session first, which grants a new lease if the caller gives none.
     client.session(lease).await?;
     let left = place.leave(&client).await?;
@@ -112,35 +118,35 @@ async fn resign(
 }
 
 /// Returns the queue key and the lease from the leader key in a request.
-fn place_of(leader: Option<LeaderKey>) -> Result<(QueuePlace, i64), Status> {
+fn parse_leader_key(leader: Option<LeaderKey>) -> Result<(QueuePlace, i64), Status> {
     let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
-    Ok((QueuePlace { key: leader.key, made_at: leader.rev }, leader.lease))
+    Ok((QueuePlace { key: leader.key, create_revision: leader.rev }, leader.lease))
 }
 
-fn led(succeeded: bool) -> Result<(), Status> {
+fn require_leadership(succeeded: bool) -> Result<(), Status> {
     if succeeded { Ok(()) } else { Err(Status::unknown("election: not leader")) }
 }
 
 /// A stream of an election's leaders and their values.
 struct LeaderStream {
     end: StreamEnd,
-    words: Words,
+    observer: LeaderObserver,
 }
 
 /// The successive leaders of one election, and their values.
-struct Words {
+struct LeaderObserver {
     client: OwnClient,
     prefix: Vec<u8>,
-    at: At,
+    state: ObserverState,
 }
 
-enum At {
+enum ObserverState {
     /// The leader is unknown and must be looked up.
-    Looking,
+    Unknown,
     /// There is no leader. Watches for the first candidate, which wins.
-    Nobody(OwnWatch),
+    NoLeader(OwnWatch),
     /// Watches the leader's value until its key is deleted.
-    Led(OwnWatch),
+    Following(OwnWatch),
 }
 
 type ObserveStep = Option<(Result<LeaderResponse, Status>, Option<LeaderStream>)>;
@@ -152,41 +158,44 @@ impl LeaderStream {
         let mut stream = stream?;
         tokio::select! {
             biased;
-            end = stream.end.reached() => Some((Err(end), None)),
-            said = stream.words.next() => said.ok().map(|said| (Ok(said), Some(stream))),
+            end = stream.end.wait() => Some((Err(end), None)),
+            response = stream.observer.next() => {
+                response.ok().map(|response| (Ok(response), Some(stream)))
+            }
         }
     }
 }
 
-impl Words {
+impl LeaderObserver {
     async fn next(&mut self) -> Result<LeaderResponse, Status> {
         loop {
-            match &mut self.at {
-                At::Looking => {
-                    let found = QueuePlace::turn(&self.client, &self.prefix).await?;
+            match &mut self.state {
+                ObserverState::Unknown => {
+                    let found = QueuePlace::head(&self.client, &self.prefix).await?;
                     let at = found.header.revision;
                     let Some(kv) = found.first else {
-                        self.at =
-                            At::Nobody(QueuePlace::comers(&self.client, &self.prefix, at).await);
+                        self.state = ObserverState::NoLeader(
+                            QueuePlace::watch_queue(&self.client, &self.prefix, at).await,
+                        );
                         continue;
                     };
-                    let said = LeaderResponse { header: Some(found.header), kv: Some(kv) };
-                    return Ok(self.follow(said).await);
+                    let response = LeaderResponse { header: Some(found.header), kv: Some(kv) };
+                    return Ok(self.follow(response).await);
                 }
-                At::Nobody(comers) => {
-                    let (mut header, event) = comers.next().await?;
+                ObserverState::NoLeader(candidates) => {
+                    let (mut header, event) = candidates.next().await?;
                     if event.r#type != i32::from(EventType::Put) {
                         continue;
                     }
                     // A response may span several revisions; use the one that made the leader.
                     header.revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-                    let said = LeaderResponse { header: Some(header), kv: event.kv };
-                    return Ok(self.follow(said).await);
+                    let response = LeaderResponse { header: Some(header), kv: event.kv };
+                    return Ok(self.follow(response).await);
                 }
-                At::Led(words) => {
-                    let (header, event) = words.next().await?;
+                ObserverState::Following(observer) => {
+                    let (header, event) = observer.next().await?;
                     if event.r#type == i32::from(EventType::Delete) {
-                        self.at = At::Looking;
+                        self.state = ObserverState::Unknown;
                         continue;
                     }
                     return Ok(LeaderResponse { header: Some(header), kv: event.kv });
@@ -199,7 +208,8 @@ impl Words {
     async fn follow(&mut self, leader: LeaderResponse) -> LeaderResponse {
         let key = leader.kv.as_ref().map(|kv| kv.key.clone()).unwrap_or_default();
         let after = leader.header.as_ref().map_or(0, |header| header.revision) + 1;
-        self.at = At::Led(self.client.watch(key, bytes::Bytes::new(), after).await);
+        self.state =
+            ObserverState::Following(self.client.watch(key, bytes::Bytes::new(), after).await);
         leader
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct HealthService(pub(crate) Arc<Member>);
 
 type Statuses = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
-fn answer(serves: bool) -> HealthCheckResponse {
+fn health_response(serves: bool) -> HealthCheckResponse {
     let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };
     HealthCheckResponse { status: status as i32 }
 }
@@ -37,7 +37,7 @@ impl Health for HealthService {
         if !request.get_ref().service.is_empty() {
             return Err(Status::not_found("unknown service"));
         }
-        Ok(Response::new(answer(*self.0.serves_grpc.borrow())))
+        Ok(Response::new(health_response(*self.0.serves_grpc.borrow())))
     }
 
     type WatchStream = Statuses;
@@ -56,7 +56,7 @@ impl Health for HealthService {
         serves.mark_changed();
         let statuses = stream::unfold(serves, |mut serves| async move {
             serves.changed().await.ok()?;
-            let status = answer(*serves.borrow_and_update());
+            let status = health_response(*serves.borrow_and_update());
             Some((Ok(status), serves))
         });
         Ok(Response::new(Box::pin(until_stopped(&self.0, statuses))))

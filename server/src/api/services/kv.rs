@@ -29,26 +29,26 @@ type RpcResult<T> = Result<Answer<T>, Status>;
 #[tonic::async_trait]
 impl Kv for KvService {
     async fn range(&self, request: Request<RangeRequest>) -> RpcResult<spliced::RangeResponse> {
-        let way = long_response::Way::back_from(&request);
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let delivery = long_response::ResponseDelivery::for_request(&request);
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         if !request.serializable && self.0.is_learner() {
             return Err(status(EtcdError::NotSupportedForLearner));
         }
         validate::check_range(&request).map_err(status)?;
-        let mut answer = self.0.range(&caller, request).await?;
-        self.0.fill(&mut answer.header);
-        Ok(long_response::answer(answer, &way))
+        let mut response = self.0.range(&caller, request).await?;
+        self.0.fill_header(&mut response.header);
+        Ok(long_response::build_response(response, &delivery))
     }
 
     type RangeStreamStream = RangeStream;
 
     async fn range_stream(&self, request: Request<RangeRequest>) -> RpcResult<RangeStream> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         validate::check_range(&request).map_err(status)?;
         check_streamable(&request)?;
         if needs_sorting(&request) {
             let mut sorted = self.0.range(&caller, request).await?;
-            self.0.fill(&mut sorted.header);
+            self.0.fill_header(&mut sorted.header);
             return Ok(Answer::new(split(sorted, self.0.config().max_request_bytes)));
         }
         if !request.serializable {
@@ -59,42 +59,48 @@ impl Kv for KvService {
     }
 
     async fn put(&self, request: Request<PutRequest>) -> RpcResult<spliced::PutResponse> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         validate::check_put(&request).map_err(status)?;
         let outcome = self.0.propose(&caller, command::Request::Put(request)).await?;
-        let Response::Put(mut answer) = outcome.response else { return Err(mismatched()) };
-        self.0.fill(&mut answer.header);
-        Ok(Answer::new(answer))
+        let Response::Put(mut response) = outcome.response else {
+            return Err(mismatched_response());
+        };
+        self.0.fill_header(&mut response.header);
+        Ok(Answer::new(response))
     }
 
     async fn delete_range(
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> RpcResult<spliced::DeleteRangeResponse> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         validate::check_delete(&request).map_err(status)?;
         let outcome = self.0.propose(&caller, command::Request::DeleteRange(request)).await?;
-        let Response::DeleteRange(mut answer) = outcome.response else { return Err(mismatched()) };
-        self.0.fill(&mut answer.header);
-        Ok(Answer::new(answer))
+        let Response::DeleteRange(mut response) = outcome.response else {
+            return Err(mismatched_response());
+        };
+        self.0.fill_header(&mut response.header);
+        Ok(Answer::new(response))
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> RpcResult<spliced::TxnResponse> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         validate::check_txn(&request, self.0.config().max_txn_ops).map_err(status)?;
-        let mut answer = if reads_only(&request) {
+        let mut response = if is_plain_read(&request) {
             self.0.read_txn(&caller, request).await?
         } else {
             let outcome = self.0.propose(&caller, command::Request::Txn(request)).await?;
-            let Response::Txn(answer) = outcome.response else { return Err(mismatched()) };
-            answer
+            let Response::Txn(response) = outcome.response else {
+                return Err(mismatched_response());
+            };
+            response
         };
-        self.0.fill(&mut answer.header);
-        Ok(Answer::new(answer))
+        self.0.fill_header(&mut response.header);
+        Ok(Answer::new(response))
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> RpcResult<CompactionResponse> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let (revision, physical) = (Revision(request.revision), request.physical);
         self.0.propose(&caller, command::Request::Compaction(request)).await?;
         if physical {
@@ -106,7 +112,7 @@ impl Kv for KvService {
 
 /// Returns whether a transaction can be served as a read, without the log. Compat: etcd sends every
 /// nested transaction through the log, even a read-only one.
-fn reads_only(request: &TxnRequest) -> bool {
+fn is_plain_read(request: &TxnRequest) -> bool {
     let nested = |operation: &RequestOp| {
         matches!(operation.request, Some(request_op::Request::RequestTxn(_)))
     };
@@ -116,6 +122,6 @@ fn reads_only(request: &TxnRequest) -> bool {
 
 /// Returns the status for a response whose type does not match the request. This is a bug in the
 /// server, never the client's fault.
-pub(crate) fn mismatched() -> Status {
+pub(crate) fn mismatched_response() -> Status {
     Status::internal("the response does not match the request")
 }

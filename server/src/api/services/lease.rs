@@ -17,7 +17,7 @@ use store::auth::Call;
 use store::{LeaseId, Response, validate};
 use tonic::{Request, Response as Answer, Status, Streaming};
 
-use super::kv::mismatched;
+use super::kv::mismatched_response;
 use super::status::status;
 use super::stream_end::StreamEnd;
 use crate::member::Member;
@@ -34,19 +34,21 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseGrantRequest>,
     ) -> Result<Answer<LeaseGrantResponse>, Status> {
-        let (caller, mut request) = (Caller::of(&request), request.into_inner());
-        if let Err(refused) = validate::check_lease_grant(&request) {
+        let (caller, mut request) = (Caller::from_request(&request), request.into_inner());
+        if let Err(invalid) = validate::check_lease_grant(&request) {
             // Compat: etcd checks the caller before the quota.
             self.0.authorize(&caller, Call::LeaseGrant).await?;
             let full = self.0.reader().check_alarms(&command::Request::LeaseGrant(request));
-            return Err(status(full.err().unwrap_or(refused)));
+            return Err(status(full.err().unwrap_or(invalid)));
         }
         request.ttl = request.ttl.max(self.0.config().min_lease_ttl_s());
         while request.id == 0 {
             request.id = self.0.new_lease_id().0;
         }
         let outcome = self.0.propose(&caller, command::Request::LeaseGrant(request)).await?;
-        let Response::LeaseGrant { id, ttl } = outcome.response else { return Err(mismatched()) };
+        let Response::LeaseGrant { id, ttl } = outcome.response else {
+            return Err(mismatched_response());
+        };
         Ok(Answer::new(LeaseGrantResponse {
             header: Some(self.0.header_at(outcome.revision)),
             id: id.0,
@@ -59,7 +61,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Answer<LeaseRevokeResponse>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let outcome = self.0.propose(&caller, command::Request::LeaseRevoke(request)).await?;
         Ok(Answer::new(LeaseRevokeResponse { header: Some(self.0.header_at(outcome.revision)) }))
     }
@@ -70,13 +72,14 @@ impl Lease for LeaseService {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Answer<KeepAlives>, Status> {
-        let (member, caller) = (Arc::clone(&self.0), Caller::of(&request));
-        let end = StreamEnd::of(&self.0, request.metadata());
-        let answers = request.into_inner().map(move |request| {
+        let (member, caller) = (Arc::clone(&self.0), Caller::from_request(&request));
+        let end = StreamEnd::new(&self.0, request.metadata());
+        let responses = request.into_inner().map(move |request| {
             let (member, caller) = (Arc::clone(&member), caller.clone());
             async move { renew(&member, &caller, request?.id).await }
         });
-        let stream = OpenKeepAlive { end, answers: answers.buffered(RENEWALS_AT_ONCE).boxed() };
+        let stream =
+            OpenKeepAlive { end, responses: responses.buffered(CONCURRENT_RENEWALS_MAX).boxed() };
         Ok(Answer::new(Box::pin(futures::stream::unfold(Some(stream), OpenKeepAlive::step))))
     }
 
@@ -84,26 +87,26 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Answer<LeaseTimeToLiveResponse>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let call = Call::LeaseTimeToLive { id: LeaseId(request.id), keys: request.keys };
-        let users = self.0.reader().auth_revision();
+        let auth_revision = self.0.reader().auth_revision();
         self.0.authorize(&caller, call).await?;
-        let mut answer = self.0.leases().time_to_live(&self.0, request).await?;
+        let mut response = self.0.leases().time_to_live(&self.0, request).await?;
         // Compat: if users or roles changed while the keys were listed, fail instead of returning
         // the keys.
         let reader = self.0.reader();
-        if request.keys && reader.auth_enabled() && reader.auth_revision() != users {
+        if request.keys && reader.auth_enabled() && reader.auth_revision() != auth_revision {
             return Err(status(EtcdError::AuthOldRevision));
         }
-        answer.header = Some(self.0.header());
-        Ok(Answer::new(answer))
+        response.header = Some(self.0.header());
+        Ok(Answer::new(response))
     }
 
     async fn lease_leases(
         &self,
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Answer<LeaseLeasesResponse>, Status> {
-        self.0.authorize(&Caller::of(&request), Call::LeaseLeases).await?;
+        self.0.authorize(&Caller::from_request(&request), Call::LeaseLeases).await?;
         let ids = self.0.leases().in_order_of_expiry(self.0.reader());
         let leases = ids.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
         Ok(Answer::new(LeaseLeasesResponse { header: Some(self.0.header()), leases }))
@@ -113,7 +116,7 @@ impl Lease for LeaseService {
 /// The number of keep-alive requests of one stream that are handled concurrently. A client renews
 /// all its leases on one stream, so the renewals share one quorum round trip, however long it
 /// takes.
-const RENEWALS_AT_ONCE: usize = 64;
+const CONCURRENT_RENEWALS_MAX: usize = 64;
 
 async fn renew(
     member: &Member,
@@ -132,7 +135,7 @@ async fn renew(
 /// stream.
 struct OpenKeepAlive {
     end: StreamEnd,
-    answers: BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>,
+    responses: BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>,
 }
 
 type KeepAliveStep = Option<(Result<LeaseKeepAliveResponse, Status>, Option<OpenKeepAlive>)>;
@@ -140,12 +143,12 @@ type KeepAliveStep = Option<(Result<LeaseKeepAliveResponse, Status>, Option<Open
 impl OpenKeepAlive {
     async fn step(stream: Option<Self>) -> KeepAliveStep {
         let mut stream = stream?;
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            end = stream.end.reached() => Err(end),
-            answer = stream.answers.next() => answer?,
+            end = stream.end.wait() => Err(end),
+            response = stream.responses.next() => response?,
         };
-        let goes_on = answer.is_ok();
-        Some((answer, goes_on.then_some(stream)))
+        let continues = response.is_ok();
+        Some((response, continues.then_some(stream)))
     }
 }

@@ -11,7 +11,7 @@ use services::v3lockpb::lock_server::Lock;
 use tonic::{Request, Response as Answer, Status};
 
 use super::coordination::{OwnClient, prefix_of};
-use super::waiting::{WaitingCalls, take_place, untyped};
+use super::waiting::{QueueGuard, enqueue, with_unknown_code};
 use crate::member::Member;
 
 /// The Lock service of one member.
@@ -20,33 +20,33 @@ pub(crate) struct LockService(pub(crate) Arc<Member>);
 #[tonic::async_trait]
 impl Lock for LockService {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Answer<LockResponse>, Status> {
-        lock(&self.0, request).await.map(Answer::new).map_err(untyped)
+        lock(&self.0, request).await.map(Answer::new).map_err(with_unknown_code)
     }
 
     async fn unlock(
         &self,
         request: Request<UnlockRequest>,
     ) -> Result<Answer<UnlockResponse>, Status> {
-        let (client, request) = OwnClient::of(&self.0, request);
-        let header = client.delete(request.key).await.map_err(untyped)?;
+        let (client, request) = OwnClient::from_request(&self.0, request);
+        let header = client.delete(request.key).await.map_err(with_unknown_code)?;
         Ok(Answer::new(UnlockResponse { header }))
     }
 }
 
 async fn lock(member: &Arc<Member>, request: Request<LockRequest>) -> Result<LockResponse, Status> {
-    let (client, request) = OwnClient::of(member, request);
+    let (client, request) = OwnClient::from_request(member, request);
     let lease = client.session(request.lease).await?;
     let prefix = prefix_of(&request.name);
-    let taken = take_place(&client, &prefix, lease, Bytes::new()).await?;
+    let taken = enqueue(&client, &prefix, lease, Bytes::new()).await?;
     let key = taken.place.key.clone();
     if taken.is_first() {
         return Ok(LockResponse { header: Some(taken.header), key });
     }
-    let waiting = WaitingCalls::new(client, taken.place);
+    let waiting = QueueGuard::new(client, taken.place);
     waiting.until(waiting.place.wait_for_turn(&waiting.client, &prefix)).await?;
     // The lease may have expired while other clients held the lock.
-    let found = waiting.until(waiting.client.first(waiting.place.read())).await?;
-    waiting.done();
+    let found = waiting.until(waiting.client.first(waiting.place.range_request())).await?;
+    waiting.keep_key();
     match found.first {
         Some(_) => Ok(LockResponse { header: Some(found.header), key }),
         None => Err(Status::unknown("mutex: session is expired")),

@@ -17,7 +17,7 @@ use crate::api::connection_info::{ConnectionInfo, LongResponseGuard, LongRespons
 
 /// The size from which a response is sent in chunks. Smaller responses are encoded at once.
 /// *Units*: bytes.
-const LONG_BYTES: usize = 32 << 10;
+const CHUNKED_BYTES_MIN: usize = 32 << 10;
 /// The size above which a response is written by the thread for large responses. *Units*: bytes.
 const PAGE_BYTES_MAX: u32 = 512 << 10;
 
@@ -27,33 +27,36 @@ pub(crate) struct LongResponse {
     head: Option<Bytes>,
     pieces: RangePieces,
     /// Signals to the connection that a long response is being sent.
-    _on_its_way: Option<Arc<LongResponseGuard>>,
+    _in_flight: Option<Arc<LongResponseGuard>>,
 }
 
 /// The options for sending the response to a request.
-pub(super) struct Way {
+pub(super) struct ResponseDelivery {
     /// Whether the response may be sent in chunks. A compressed response must be encoded as a
     /// whole.
-    in_pieces: bool,
-    long_answers: Option<LongResponses>,
+    allows_chunks: bool,
+    large_responses: Option<LongResponses>,
 }
 
-impl Way {
+impl ResponseDelivery {
     /// Returns the options for the response to `request`.
-    pub(super) fn back_from<T>(request: &Request<T>) -> Self {
+    pub(super) fn for_request<T>(request: &Request<T>) -> Self {
         // The dispatcher keeps this header only if the client compresses its requests and so gets
         // compressed responses.
-        let in_pieces = !request.metadata().contains_key("grpc-accept-encoding");
+        let allows_chunks = !request.metadata().contains_key("grpc-accept-encoding");
         let info = request.extensions().get::<ConnectionInfo>();
-        Self { in_pieces, long_answers: info.map(|info| info.long_answers.clone()) }
+        Self { allows_chunks, large_responses: info.map(|info| info.large_responses.clone()) }
     }
 }
 
 /// Returns a small response unchanged, and a large one as an empty response that carries it in an
 /// extension.
-pub(super) fn answer(range: RangeResponse, way: &Way) -> Answer<RangeResponse> {
-    let is_long = || range.kvs.iter().map(|kv| kv.0.len()).sum::<usize>() >= LONG_BYTES;
-    if !way.in_pieces || !is_long() {
+pub(super) fn build_response(
+    range: RangeResponse,
+    delivery: &ResponseDelivery,
+) -> Answer<RangeResponse> {
+    let is_long = || range.kvs.iter().map(|kv| kv.0.len()).sum::<usize>() >= CHUNKED_BYTES_MIN;
+    if !delivery.allows_chunks || !is_long() {
         return Answer::new(range);
     }
     // A response that is too large for a gRPC message takes the normal path, where the encoder
@@ -62,12 +65,16 @@ pub(super) fn answer(range: RangeResponse, way: &Way) -> Answer<RangeResponse> {
     let mut head = BytesMut::with_capacity(5);
     head.put_u8(0);
     head.put_u32(length);
-    let mut answer = Answer::new(RangeResponse::default());
+    let mut response = Answer::new(RangeResponse::default());
     let pieces = RangePieces::from(range);
-    let long_answers = way.long_answers.as_ref().filter(|_| length > PAGE_BYTES_MAX);
-    let _on_its_way = long_answers.map(|answers| Arc::new(answers.begin()));
-    answer.extensions_mut().insert(LongResponse { head: Some(head.freeze()), pieces, _on_its_way });
-    answer
+    let large_responses = delivery.large_responses.as_ref().filter(|_| length > PAGE_BYTES_MAX);
+    let _in_flight = large_responses.map(|tracker| Arc::new(tracker.begin()));
+    response.extensions_mut().insert(LongResponse {
+        head: Some(head.freeze()),
+        pieces,
+        _in_flight,
+    });
+    response
 }
 
 impl Iterator for LongResponse {

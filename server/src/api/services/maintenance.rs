@@ -13,7 +13,7 @@ use store::auth::Call;
 use store::{MemberId, Response, Revision};
 use tonic::{Request, Response as Answer, Status};
 
-use super::kv::mismatched;
+use super::kv::mismatched_response;
 use super::snapshot;
 use super::status::status;
 use crate::api::connection_info::ConnectionInfo;
@@ -33,18 +33,20 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::AlarmRequest>,
     ) -> Result<Answer<pb::AlarmResponse>, Status> {
-        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let outcome = self.0.propose(&caller, command::Request::Alarm(request)).await?;
-        let Response::Alarm(mut answer) = outcome.response else { return Err(mismatched()) };
-        self.0.fill(&mut answer.header);
-        Ok(Answer::new(answer))
+        let Response::Alarm(mut response) = outcome.response else {
+            return Err(mismatched_response());
+        };
+        self.0.fill_header(&mut response.header);
+        Ok(Answer::new(response))
     }
 
     async fn status(
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Answer<pb::StatusResponse>, Status> {
-        self.0.authorize(&Caller::of(&request), Call::Status).await?;
+        self.0.authorize(&Caller::from_request(&request), Call::Status).await?;
         Ok(Answer::new(member_status(&self.0)))
     }
 
@@ -52,10 +54,10 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Answer<pb::DefragmentResponse>, Status> {
-        self.0.authorize(&Caller::of(&request), Call::Administration).await?;
+        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         tracing::info!("starting defragment");
         let stops_grpc = self.0.config().gates.stops_grpc_on_defrag();
-        let _serves_later = stops_grpc.then(|| ServesLater::begin(&self.0));
+        let _not_serving = stops_grpc.then(|| NotServingGuard::begin(&self.0));
         self.0.read_blocking(|reader| reader.reclaim()).await.map_err(ServeError::from)?;
         tracing::info!("finished defragment");
         // Compat: etcd's response has no header.
@@ -66,7 +68,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::HashRequest>,
     ) -> Result<Answer<pb::HashResponse>, Status> {
-        self.0.authorize(&Caller::of(&request), Call::Administration).await?;
+        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         let revision = self.0.reader().revision();
         let hash = self.0.read_blocking(|reader| reader.hash()).await.map_err(ServeError::from)?;
         Ok(Answer::new(pb::HashResponse { header: Some(self.0.header_at(revision)), hash }))
@@ -76,16 +78,16 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::HashKvRequest>,
     ) -> Result<Answer<pb::HashKvResponse>, Status> {
-        self.0.authorize(&Caller::of(&request), Call::Administration).await?;
+        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         let revision = Revision(request.into_inner().revision);
         let current = self.0.reader().revision();
-        let answer = self.0.read_blocking(move |reader| reader.hash_kv(revision)).await;
-        let answer = answer.map_err(ServeError::from)?;
+        let response = self.0.read_blocking(move |reader| reader.hash_kv(revision)).await;
+        let response = response.map_err(ServeError::from)?;
         Ok(Answer::new(pb::HashKvResponse {
             header: Some(self.0.header_at(current)),
-            hash: answer.hash,
-            compact_revision: answer.compact_revision.0,
-            hash_revision: answer.hash_revision.0,
+            hash: response.hash,
+            compact_revision: response.compact_revision.0,
+            hash_revision: response.hash_revision.0,
         }))
     }
 
@@ -95,11 +97,11 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Answer<Snapshots>, Status> {
-        self.0.authorize(&Caller::of(&request), Call::Administration).await?;
+        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         let info = request.extensions().get::<ConnectionInfo>();
-        let on_its_way = info.map(|info| info.long_answers.begin());
+        let in_flight = info.map(|info| info.large_responses.begin());
         let pieces = snapshot::stream(&self.0).await?.map(move |piece| {
-            let _until_the_last = &on_its_way;
+            let _keep_alive = &in_flight;
             piece
         });
         Ok(Answer::new(Box::pin(pieces)))
@@ -109,7 +111,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Answer<pb::MoveLeaderResponse>, Status> {
-        self.0.authorize(&Caller::of(&request), Call::Administration).await?;
+        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         let target = MemberId(request.into_inner().target_id);
         if !self.0.leadership().is_leader {
             return Err(status(EtcdError::NotLeader));
@@ -122,7 +124,7 @@ impl Maintenance for MaintenanceService {
         // Compat: a transfer to the current leader does nothing.
         if target.0 != self.0.ids().member_id {
             self.0.leases().hand_over(&self.0).await;
-            consensus.transfer_leader(Some(target)).await.map_err(not_moved)?;
+            consensus.transfer_leader(Some(target)).await.map_err(transfer_error_status)?;
         }
         // Compat: etcd's response has no header.
         Ok(Answer::new(pb::MoveLeaderResponse { header: None }))
@@ -132,16 +134,16 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Answer<pb::DowngradeResponse>, Status> {
-        self.0.authorize(&Caller::of(&request), Call::Administration).await?;
+        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         super::downgrade::downgrade(&self.0, request.get_ref()).await.map(Answer::new)
     }
 }
 
 /// While this guard exists, the gRPC health service reports NOT_SERVING, so that clients with
 /// health checking switch to another member. Calls are still served.
-struct ServesLater<'a>(&'a Member);
+struct NotServingGuard<'a>(&'a Member);
 
-impl<'a> ServesLater<'a> {
+impl<'a> NotServingGuard<'a> {
     fn begin(member: &'a Member) -> Self {
         let (status, reason) = ("NOT_SERVING", "defrag is active");
         tracing::warn!(service = "", status, reason, "grpc service status changed");
@@ -150,7 +152,7 @@ impl<'a> ServesLater<'a> {
     }
 }
 
-impl Drop for ServesLater<'_> {
+impl Drop for NotServingGuard<'_> {
     fn drop(&mut self) {
         self.0.count_defragmentation(false);
         tracing::info!(service = "", status = "SERVING", "grpc service status changed");
@@ -159,7 +161,7 @@ impl Drop for ServesLater<'_> {
 
 /// Converts a failed leadership transfer to a status. Compat: etcd's timeout error for this is not
 /// in its error table, so it has the code UNKNOWN.
-fn not_moved(error: TransferError) -> Status {
+fn transfer_error_status(error: TransferError) -> Status {
     match error {
         TransferError::TimedOut => {
             Status::unknown("etcdserver: request timed out, leader transfer took too long")

@@ -101,42 +101,42 @@ impl PagedRange {
         PagedRange { member, rest, limit, sent: 0, header_revision: 0, identity }
     }
 
-    fn next_piece(&mut self, request: RangeRequest) -> Result<RangeStreamResponse, Status> {
+    fn next_chunk(&mut self, request: RangeRequest) -> Result<RangeStreamResponse, Status> {
         let piece = match request.count_only {
             true => self.count(&request)?,
             false => self.page(request)?,
         };
-        self.member.still_allowed(&self.identity).map_err(status)?;
+        self.member.check_auth_revision(&self.identity).map_err(status)?;
         Ok(RangeStreamResponse { range_response: Some(piece) })
     }
 
     fn count(&self, request: &RangeRequest) -> Result<RangeResponse, ServeError> {
-        let mut answer = self.member.reader().range(request)?;
-        self.member.fill(&mut answer.header);
-        Ok(answer)
+        let mut response = self.member.reader().range(request)?;
+        self.member.fill_header(&mut response.header);
+        Ok(response)
     }
 
     fn page(&mut self, mut request: RangeRequest) -> Result<RangeResponse, Status> {
-        let answer = self.member.reader().range(&request).map_err(ServeError::from)?;
+        let response = self.member.reader().range(&request).map_err(ServeError::from)?;
         if self.header_revision == 0 {
-            self.header_revision = answer.header.as_ref().map_or(0, |header| header.revision);
+            self.header_revision = response.header.as_ref().map_or(0, |header| header.revision);
             if request.revision <= 0 {
                 request.revision = self.header_revision;
             }
         }
-        let size = answer.encoded_len();
-        self.sent += answer.kvs.len() as i64;
-        let next_key = match answer.more {
-            true => Some(after_last(&answer)?),
+        let size = response.encoded_len();
+        self.sent += response.kvs.len() as i64;
+        let next_key = match response.more {
+            true => Some(key_after_last(&response)?),
             false => None,
         };
-        let piece = RangeResponse { kvs: answer.kvs, ..Default::default() };
-        let Some(key) = next_key else { return Ok(self.last(piece, 0)) };
+        let piece = RangeResponse { kvs: response.kvs, ..Default::default() };
+        let Some(key) = next_key else { return Ok(self.finish_last_chunk(piece, 0)) };
         request.key = key;
         if self.limit == Some(self.sent) {
             let rest = RangeRequest { count_only: true, limit: 0, ..request };
             let rest = self.member.reader().range(&rest).map_err(ServeError::from)?;
-            return Ok(self.last(piece, rest.count));
+            return Ok(self.finish_last_chunk(piece, rest.count));
         }
         request.limit = next_limit(request.limit, size, self.member.config().max_request_bytes);
         if let Some(limit) = self.limit {
@@ -148,7 +148,7 @@ impl PagedRange {
 
     /// Completes the last chunk with header and count. `beyond` is the number of keys in the range
     /// that were not sent.
-    fn last(&self, piece: RangeResponse, beyond: i64) -> RangeResponse {
+    fn finish_last_chunk(&self, piece: RangeResponse, beyond: i64) -> RangeResponse {
         RangeResponse {
             header: Some(self.member.header_at(Revision(self.header_revision))),
             more: beyond > 0,
@@ -159,8 +159,8 @@ impl PagedRange {
 }
 
 /// Returns the smallest key that sorts after the last key of a response.
-fn after_last(answer: &RangeResponse) -> Result<Bytes, Status> {
-    let view = answer.kvs.last().and_then(|kv| kv.view().ok());
+fn key_after_last(response: &RangeResponse) -> Result<Bytes, Status> {
+    let view = response.kvs.last().and_then(|kv| kv.view().ok());
     let view = view.ok_or_else(|| Status::internal("a page with more to come has no last key"))?;
     let mut next = BytesMut::with_capacity(view.key.len() + 1);
     next.extend_from_slice(view.key);
@@ -184,7 +184,7 @@ impl Stream for PagedRange {
 
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Some(request) = self.rest.take() else { return Poll::Ready(None) };
-        Poll::Ready(Some(self.next_piece(request)))
+        Poll::Ready(Some(self.next_chunk(request)))
     }
 }
 
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_approach_the_target_size() {
+    fn range_stream_chunks_approach_the_target_size() {
         assert_eq!(next_limit(10, 100, 1000), 20);
         assert_eq!(next_limit(10, 500, 1000), 10);
         assert_eq!(next_limit(10, 2000, 1000), 10);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn orders_and_filters_are_refused() {
+    fn range_stream_rejects_custom_sort_orders_and_revision_filters() {
         let by = |order: SortOrder, target: SortTarget| RangeRequest {
             sort_order: order as i32,
             sort_target: target as i32,

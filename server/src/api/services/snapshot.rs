@@ -249,13 +249,14 @@ fn contents(head: ExportedHead, members: Vec<StoredMember>) -> Contents {
 }
 
 fn members(member: &Member) -> Vec<StoredMember> {
-    let said = member.reader().members();
+    let attributes = member.reader().members();
     let stored = member.consensus().members().into_iter().map(|known| {
-        let said = said.iter().find(|said| said.member_id == known.id.0);
+        let attributes = attributes.iter().find(|attributes| attributes.member_id == known.id.0);
         StoredMember {
             id: known.id.0,
-            name: said.map_or_else(String::new, |said| said.name.clone()),
-            client_urls: said.map_or_else(Vec::new, |said| said.client_urls.clone()),
+            name: attributes.map_or_else(String::new, |attributes| attributes.name.clone()),
+            client_urls: attributes
+                .map_or_else(Vec::new, |attributes| attributes.client_urls.clone()),
             peer_urls: known.peer_urls,
             is_learner: known.is_learner,
         }

@@ -28,16 +28,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_of_the_table_keeps_its_code_and_text() {
+    fn every_etcd_error_keeps_its_grpc_code_and_message() {
         for error in EtcdError::ALL {
-            let answer = Status::from(ServeError::from(*error));
-            assert_eq!(answer.code() as i32, error.code() as i32, "{error}");
-            assert_eq!(answer.message(), error.message());
+            let actual = Status::from(ServeError::from(*error));
+            assert_eq!(actual.code() as i32, error.code() as i32, "{error}");
+            assert_eq!(actual.message(), error.message());
         }
     }
 
     #[test]
-    fn proposals_without_an_outcome_are_told_as_etcd_tells_them() {
+    fn failed_proposals_return_the_same_errors_as_etcd() {
         let rows = [
             (ProposeError::NoLeader, Code::Unavailable, "etcdserver: no leader"),
             (
@@ -50,8 +50,8 @@ mod tests {
             (ProposeError::Stopped, Code::Unavailable, "etcdserver: server stopped"),
         ];
         for (error, code, text) in rows {
-            let answer = Status::from(ServeError::from(error));
-            assert_eq!((answer.code(), answer.message()), (code, text));
+            let actual = Status::from(ServeError::from(error));
+            assert_eq!((actual.code(), actual.message()), (code, text));
         }
     }
 }

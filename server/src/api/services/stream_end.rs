@@ -20,15 +20,15 @@ pub(crate) struct StreamEnd {
 
 impl StreamEnd {
     /// Creates the end conditions for a stream from its request metadata.
-    pub(crate) fn of(member: &Member, metadata: &MetadataMap) -> Self {
-        let wants = wants_leader(metadata.as_ref());
+    pub(crate) fn new(member: &Member, metadata: &MetadataMap) -> Self {
+        let wants = requires_leader(metadata.as_ref());
         let leaderless = wants.then(|| member.leaderless.subscribe());
         StreamEnd { stopped: member.stopped(), leaderless }
     }
 
     /// Waits until the stream must end, and returns the status to send. *Cancellation*: the future
     /// may be dropped and the method called again.
-    pub(crate) async fn reached(&mut self) -> Status {
+    pub(crate) async fn wait(&mut self) -> Status {
         let leaderless = async {
             match &mut self.leaderless {
                 Some(leaderless) => drop(leaderless.wait_for(|leaderless| *leaderless).await),
@@ -44,7 +44,7 @@ impl StreamEnd {
 
 /// Returns whether the caller requires a leader, so that the call must be rejected while there is
 /// none.
-pub(crate) fn wants_leader(headers: &HeaderMap) -> bool {
+pub(crate) fn requires_leader(headers: &HeaderMap) -> bool {
     headers
         .get(metadata::REQUIRE_LEADER)
         .is_some_and(|value| value.as_bytes() == metadata::REQUIRE_LEADER_ON.as_bytes())

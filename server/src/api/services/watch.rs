@@ -19,7 +19,7 @@ use tonic::{Request, Response as Answer, Status, Streaming};
 
 use super::status::status;
 use super::stream_end::StreamEnd;
-use super::watch_guard::{WatchGuard, WatchOwner, WatchedRange, call_of, go_text};
+use super::watch_guard::{WatchGuard, WatchOwner, WatchedRange, go_status_text, watch_call};
 use crate::member::Member;
 use crate::member::auth::Caller;
 
@@ -40,14 +40,14 @@ impl Watch for WatchService {
         &self,
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Answer<WatchResponses>, Status> {
-        let end = StreamEnd::of(&self.0, request.metadata());
+        let end = StreamEnd::new(&self.0, request.metadata());
         let (control, output) = self.0.hub().open_stream();
         let period = self.0.progress_period();
         let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + period, period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let stream = OpenWatch {
             member: Arc::clone(&self.0),
-            caller: Caller::of(&request),
+            caller: Caller::from_request(&request),
             requests: Some(request.into_inner()),
             handling: None,
             guard: WatchGuard::default(),
@@ -93,7 +93,7 @@ impl OpenWatch {
     async fn step(stream: Option<Box<Self>>) -> WatchStep {
         let mut stream = stream?;
         match stream.next().await {
-            Ok(answer) => Some((Ok(answer), Some(stream))),
+            Ok(response) => Some((Ok(response), Some(stream))),
             Err(end) => Some((Err(end), None)),
         }
     }
@@ -103,35 +103,35 @@ impl OpenWatch {
             // Fast path: when the same events go to many watchers, send the ready responses without
             // polling the other sources.
             if self.auth_changes.has_changed().is_ok_and(|changed| !changed)
-                && let Some(answer) = self.output.next_ready()
+                && let Some(response) = self.output.next_ready()
             {
-                match self.passed(answer) {
-                    Some(answer) => return Ok(answer),
+                match self.filter_response(response) {
+                    Some(response) => return Ok(response),
                     None => continue,
                 }
             }
             tokio::select! {
-                end = self.end.reached() => return Err(end),
+                end = self.end.wait() => return Err(end),
                 next = next_request(&mut self.requests, &mut self.handling) => match next {
                     Ok(Next::Request(request)) => self.handling = self.handle(request),
-                    Ok(Next::Refused(answer)) => {
-                        self.guard.refused();
-                        return Ok(self.filled(answer));
+                    Ok(Next::Rejected(response)) => {
+                        self.guard.on_rejected();
+                        return Ok(self.with_header(response));
                     }
                     // Compat: etcd keeps the watches of a half-closed stream.
                     Ok(Next::HalfClosed) => self.requests = None,
-                    Err(error) => return Err(client_gone(error)),
+                    Err(error) => return Err(map_client_error(error)),
                 },
                 _ = self.ticks.tick() => self.control.tick_progress(),
                 Ok(()) = self.auth_changes.changed() => {
-                    let lost = self.guard.lost(self.member.reader());
-                    self.end_watches(lost);
+                    let lost = self.guard.find_unauthorized(self.member.reader());
+                    self.cancel_watches(lost);
                 }
-                () = ended(&mut self.ending) => self.ending = None,
-                answer = self.output.next() => {
-                    let answer = answer.ok_or_else(|| self.failure())?;
-                    if let Some(answer) = self.passed(answer) {
-                        return Ok(answer);
+                () = wait_for_cancellations(&mut self.ending) => self.ending = None,
+                response = self.output.next() => {
+                    let response = response.ok_or_else(|| self.failure())?;
+                    if let Some(response) = self.filter_response(response) {
+                        return Ok(response);
                     }
                 }
             }
@@ -140,16 +140,18 @@ impl OpenWatch {
 
     /// Filters a response from the hub by permission and fills in its header. Returns `None` if it
     /// must not be sent.
-    fn passed(&mut self, answer: WatchResponse) -> Option<WatchResponse> {
-        let answer = self.guard.pass(answer)?;
-        if answer.created && self.guard.has_lost(self.member.reader(), answer.watch_id) {
-            self.end_watches(vec![answer.watch_id]);
+    fn filter_response(&mut self, response: WatchResponse) -> Option<WatchResponse> {
+        let response = self.guard.filter(response)?;
+        if response.created
+            && self.guard.has_lost_permission(self.member.reader(), response.watch_id)
+        {
+            self.cancel_watches(vec![response.watch_id]);
         }
-        Some(self.filled(answer))
+        Some(self.with_header(response))
     }
 
     /// Cancels the watches whose users have lost read permission.
-    fn end_watches(&mut self, lost: Vec<i64>) {
+    fn cancel_watches(&mut self, lost: Vec<i64>) {
         if lost.is_empty() {
             return;
         }
@@ -169,12 +171,14 @@ impl OpenWatch {
         // Compat: etcd ignores a request without content.
         Some(match request.request_union? {
             RequestUnion::CreateRequest(request) => {
-                let (watched, owner) = WatchedRange::of(&request);
-                self.guard.ask(watched);
+                let (watched, owner) = WatchedRange::from_request(&request);
+                self.guard.on_requested(watched);
                 let (member, caller) = (Arc::clone(&self.member), self.caller.clone());
                 Box::pin(async move {
-                    if let Err(refusal) = allowed(&member, &caller, &request, &owner).await {
-                        return Some(refused_watch(&member, &refusal));
+                    if let Err(rejection) =
+                        authorize_watch(&member, &caller, &request, &owner).await
+                    {
+                        return Some(rejected_watch_response(&member, &rejection));
                     }
                     control.create(request).await;
                     None
@@ -191,11 +195,11 @@ impl OpenWatch {
         })
     }
 
-    fn filled(&self, mut answer: WatchResponse) -> WatchResponse {
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
+    fn with_header(&self, mut response: WatchResponse) -> WatchResponse {
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let header = self.member.header_without_revision();
-        answer.header = Some(ResponseHeader { revision, ..header });
-        answer
+        response.header = Some(ResponseHeader { revision, ..header });
+        response
     }
 
     fn failure(&self) -> Status {
@@ -209,7 +213,7 @@ impl OpenWatch {
 /// A new client request, or the result of an earlier one.
 enum Next {
     Request(WatchRequest),
-    Refused(WatchResponse),
+    Rejected(WatchResponse),
     HalfClosed,
 }
 
@@ -218,11 +222,11 @@ async fn next_request(
     requests: &mut Option<Streaming<WatchRequest>>,
     handling: &mut Option<PendingRequest>,
 ) -> Result<Next, Status> {
-    if let Some(at_hand) = handling {
-        let refused = at_hand.await;
+    if let Some(pending) = handling {
+        let rejected = pending.await;
         *handling = None;
-        if let Some(answer) = refused {
-            return Ok(Next::Refused(answer));
+        if let Some(response) = rejected {
+            return Ok(Next::Rejected(response));
         }
     }
     match requests {
@@ -233,7 +237,7 @@ async fn next_request(
 
 /// Checks that the caller may create this watch, and records the watch's owner before it is
 /// created.
-async fn allowed(
+async fn authorize_watch(
     member: &Member,
     caller: &Caller,
     create: &WatchCreateRequest,
@@ -243,14 +247,14 @@ async fn allowed(
     if create.start_revision < 0 {
         return Ok(());
     }
-    let identity = member.authorize(caller, call_of(create)).await?;
+    let identity = member.authorize(caller, watch_call(create)).await?;
     // The owner is set only here, so this cannot fail.
     let _first = owner.set(caller.owner(identity));
     Ok(())
 }
 
 /// Waits for `ending` to finish; never returns if it is `None`.
-async fn ended(ending: &mut Option<BoxFuture<'static, ()>>) {
+async fn wait_for_cancellations(ending: &mut Option<BoxFuture<'static, ()>>) {
     match ending {
         Some(ending) => ending.await,
         None => std::future::pending().await,
@@ -259,21 +263,21 @@ async fn ended(ending: &mut Option<BoxFuture<'static, ()>>) {
 
 /// Builds the response for a watch that is not authorized. Compat: as in etcd, the cancel reason is
 /// the whole status as Go prints it.
-fn refused_watch(member: &Member, refusal: &Status) -> WatchResponse {
+fn rejected_watch_response(member: &Member, rejection: &Status) -> WatchResponse {
     let revision = member.reader().revision().0;
     WatchResponse {
         header: Some(ResponseHeader { revision, ..ResponseHeader::default() }),
         watch_id: NO_WATCH,
         created: true,
         canceled: true,
-        cancel_reason: go_text(refusal),
+        cancel_reason: go_status_text(rejection),
         ..WatchResponse::default()
     }
 }
 
 /// Converts an error of the request stream. Compat: a client that disconnected is reported as
 /// etcd's "watch canceled".
-fn client_gone(error: Status) -> Status {
+fn map_client_error(error: Status) -> Status {
     match error.code() {
         tonic::Code::Cancelled | tonic::Code::Unknown => status(EtcdError::WatchCanceled),
         _ => error,

@@ -13,7 +13,7 @@ use proto::etcdserverpb::WatchCreateRequest;
 use proto::spliced::WatchResponse;
 use proto::status::EtcdError;
 use store::Reader;
-use store::auth::{Asker, Call};
+use store::auth::{AuthCaller, Call};
 
 use super::status::status;
 use super::watch::NO_WATCH;
@@ -34,7 +34,7 @@ pub(crate) struct WatchedRange {
 
 impl WatchedRange {
     /// Returns the range of a create request, and the cell in which its owner will be recorded.
-    pub(crate) fn of(create: &WatchCreateRequest) -> (Self, WatchOwner) {
+    pub(crate) fn from_request(create: &WatchCreateRequest) -> (Self, WatchOwner) {
         let owner = WatchOwner::default();
         let key = match create.key.is_empty() {
             true => Bytes::from_static(FIRST_KEY),
@@ -50,17 +50,17 @@ impl WatchedRange {
 
     /// Returns the error if the owner is currently not permitted to watch the range, or `None` if
     /// permitted.
-    pub(crate) fn refusal(&self, reader: &Reader) -> Option<EtcdError> {
+    pub(crate) fn permission_error(&self, reader: &Reader) -> Option<EtcdError> {
         match self.owner.get() {
             Some(name) if !name.is_empty() => reader.permit_now(name, &self.call()).err(),
-            _ => reader.permit(Asker::default(), &self.call()).err(),
+            _ => reader.permit(AuthCaller::default(), &self.call()).err(),
         }
     }
 }
 
 /// Returns the call to authorize for a watch request. Compat: the range is checked as requested,
 /// except that an empty key becomes the smallest key.
-pub(crate) fn call_of(create: &WatchCreateRequest) -> Call<'_> {
+pub(crate) fn watch_call(create: &WatchCreateRequest) -> Call<'_> {
     let key: &[u8] = if create.key.is_empty() { FIRST_KEY } else { &create.key };
     Call::Watch { key, range_end: &create.range_end }
 }
@@ -71,7 +71,7 @@ pub(crate) fn call_of(create: &WatchCreateRequest) -> Call<'_> {
 pub(crate) struct WatchGuard {
     /// The requested watches that the hub has not confirmed yet. The hub responds in the same
     /// order.
-    asked: VecDeque<WatchedRange>,
+    requested: VecDeque<WatchedRange>,
     open: HashMap<i64, WatchedRange>,
     /// The watches that have lost permission and that the hub has not cancelled yet.
     ending: HashMap<i64, EtcdError>,
@@ -79,25 +79,25 @@ pub(crate) struct WatchGuard {
 
 impl WatchGuard {
     /// Records that a watch was requested.
-    pub(crate) fn ask(&mut self, watched: WatchedRange) {
-        self.asked.push_back(watched);
+    pub(crate) fn on_requested(&mut self, watched: WatchedRange) {
+        self.requested.push_back(watched);
     }
 
     /// Forgets the most recently requested watch, which was rejected before it reached the hub.
-    pub(crate) fn refused(&mut self) {
-        self.asked.pop_back();
+    pub(crate) fn on_rejected(&mut self) {
+        self.requested.pop_back();
     }
 
     /// Rechecks the permissions of all watches, and returns the IDs of the watches that must be
     /// cancelled.
-    pub(crate) fn lost(&mut self, reader: &Reader) -> Vec<i64> {
+    pub(crate) fn find_unauthorized(&mut self, reader: &Reader) -> Vec<i64> {
         if !reader.auth_enabled() {
             return Vec::new();
         }
         let lost: Vec<(i64, EtcdError)> = self
             .open
             .iter()
-            .filter_map(|(id, watched)| Some((*id, watched.refusal(reader)?)))
+            .filter_map(|(id, watched)| Some((*id, watched.permission_error(reader)?)))
             .filter(|(id, _)| !self.ending.contains_key(id))
             .collect();
         self.ending.extend(lost.iter().copied());
@@ -105,41 +105,41 @@ impl WatchGuard {
     }
 
     /// Rechecks one watch, because its user may have lost permission while it was being created.
-    pub(crate) fn has_lost(&mut self, reader: &Reader, id: i64) -> bool {
+    pub(crate) fn has_lost_permission(&mut self, reader: &Reader, id: i64) -> bool {
         if !reader.auth_enabled() || self.ending.contains_key(&id) {
             return false;
         }
-        let refusal = self.open.get(&id).and_then(|watched| watched.refusal(reader));
-        refusal.is_some_and(|refusal| self.ending.insert(id, refusal).is_none())
+        let error = self.open.get(&id).and_then(|watched| watched.permission_error(reader));
+        error.is_some_and(|error| self.ending.insert(id, error).is_none())
     }
 
     /// Tracks a response from the hub and returns it if it may be sent. For a watch that has lost
     /// permission, only the cancellation is sent.
-    pub(crate) fn pass(&mut self, mut answer: WatchResponse) -> Option<WatchResponse> {
-        if answer.created {
-            let watched = self.asked.pop_front();
-            if let (Some(watched), false) = (watched, answer.canceled) {
-                self.open.insert(answer.watch_id, watched);
+    pub(crate) fn filter(&mut self, mut response: WatchResponse) -> Option<WatchResponse> {
+        if response.created {
+            let watched = self.requested.pop_front();
+            if let (Some(watched), false) = (watched, response.canceled) {
+                self.open.insert(response.watch_id, watched);
             }
-            return Some(answer);
+            return Some(response);
         }
-        if answer.canceled {
-            self.open.remove(&answer.watch_id);
-            if let Some(refusal) = self.ending.remove(&answer.watch_id) {
-                answer.cancel_reason = go_text(&status(refusal));
+        if response.canceled {
+            self.open.remove(&response.watch_id);
+            if let Some(error) = self.ending.remove(&response.watch_id) {
+                response.cancel_reason = go_status_text(&status(error));
             }
-            return Some(answer);
+            return Some(response);
         }
         // A progress notification covers all watches, so it is dropped while events of any watch
         // are withheld.
-        let speaks_for_all = answer.watch_id == NO_WATCH && !self.ending.is_empty();
-        let is_kept = speaks_for_all || self.ending.contains_key(&answer.watch_id);
-        (!is_kept).then_some(answer)
+        let covers_all = response.watch_id == NO_WATCH && !self.ending.is_empty();
+        let is_withheld = covers_all || self.ending.contains_key(&response.watch_id);
+        (!is_withheld).then_some(response)
     }
 }
 
 /// Formats a status as Go prints it. etcd uses this text as the cancel reason of a watch.
-pub(crate) fn go_text(status: &tonic::Status) -> String {
+pub(crate) fn go_status_text(status: &tonic::Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
@@ -147,36 +147,36 @@ pub(crate) fn go_text(status: &tonic::Status) -> String {
 mod tests {
     use super::*;
 
-    fn answer(watch_id: i64, created: bool, canceled: bool) -> WatchResponse {
+    fn watch_response(watch_id: i64, created: bool, canceled: bool) -> WatchResponse {
         WatchResponse { watch_id, created, canceled, ..WatchResponse::default() }
     }
 
     #[test]
-    fn watches_are_known_by_the_hubs_answers() {
+    fn the_guard_tracks_open_watches_from_created_and_canceled_responses() {
         let mut guard = WatchGuard::default();
         for key in ["a", "b", "c"] {
             let create = WatchCreateRequest { key: key.into(), ..Default::default() };
-            guard.ask(WatchedRange::of(&create).0);
+            guard.on_requested(WatchedRange::from_request(&create).0);
         }
-        guard.refused();
-        guard.pass(answer(0, true, false)).expect("passes");
-        guard.pass(answer(-1, true, true)).expect("passes");
+        guard.on_rejected();
+        guard.filter(watch_response(0, true, false)).expect("passes");
+        guard.filter(watch_response(-1, true, true)).expect("passes");
         assert_eq!(guard.open.len(), 1);
         assert_eq!(guard.open[&0].key, "a");
-        guard.pass(answer(0, false, true)).expect("passes");
+        guard.filter(watch_response(0, false, true)).expect("passes");
         assert!(guard.open.is_empty());
     }
 
     #[test]
-    fn a_watch_that_lost_its_right_sends_its_end_alone() {
+    fn a_watch_that_lost_permission_sends_only_its_cancellation() {
         let mut guard = WatchGuard::default();
-        guard.ask(WatchedRange::of(&WatchCreateRequest::default()).0);
-        guard.pass(answer(7, true, false)).expect("passes");
+        guard.on_requested(WatchedRange::from_request(&WatchCreateRequest::default()).0);
+        guard.filter(watch_response(7, true, false)).expect("passes");
         guard.ending.insert(7, EtcdError::PermissionDenied);
-        assert_eq!(guard.pass(answer(7, false, false)), None);
-        assert!(guard.pass(answer(8, false, false)).is_some());
-        assert_eq!(guard.pass(answer(NO_WATCH, false, false)), None);
-        let end = guard.pass(answer(7, false, true)).expect("passes");
+        assert_eq!(guard.filter(watch_response(7, false, false)), None);
+        assert!(guard.filter(watch_response(8, false, false)).is_some());
+        assert_eq!(guard.filter(watch_response(NO_WATCH, false, false)), None);
+        let end = guard.filter(watch_response(7, false, true)).expect("passes");
         let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
         assert_eq!(end.cancel_reason, reason);
     }

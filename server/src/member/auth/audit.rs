@@ -6,7 +6,7 @@ use proto::log::command::Request;
 use proto::status::EtcdError;
 
 use super::Caller;
-use crate::log_text::escaped;
+use crate::log_text::escape_for_log;
 use crate::member::error::ServeError;
 use crate::metrics::call_record::CallRecord;
 
@@ -21,7 +21,7 @@ pub(crate) struct AuthChange {
 
 impl AuthChange {
     /// Describes a command of the Auth service.
-    pub(crate) fn of(request: &Request) -> Self {
+    pub(crate) fn from_request(request: &Request) -> Self {
         let mut permission = None;
         let (action, user, role) = match request {
             Request::AuthEnable(_) => ("enabled authentication", None, None),
@@ -52,7 +52,7 @@ impl AuthChange {
             }
             _ => ("changed users or roles", None, None),
         };
-        Self { action, user: user.map(escaped), role: role.map(escaped), permission }
+        Self { action, user: user.map(escape_for_log), role: role.map(escape_for_log), permission }
     }
 
     /// Logs the outcome of the change. After a timeout, the change may still have been applied.
@@ -78,13 +78,13 @@ impl AuthChange {
 }
 
 fn describe_range(key: &[u8], range_end: &[u8]) -> String {
-    format!("key:\"{}\" range_end:\"{}\"", escaped(key), escaped(range_end))
+    format!("key:\"{}\" range_end:\"{}\"", escape_for_log(key), escape_for_log(range_end))
 }
 
 /// Logs a login that failed because of its user name or password.
 pub(crate) fn log_failed_login(caller: &Caller, user: &str, error: &ServeError) {
     if matches!(error, ServeError::Etcd(EtcdError::AuthFailed) | ServeError::Unknown(_)) {
-        let (user, remote) = (escaped(user), caller.record().map(CallRecord::remote));
+        let (user, remote) = (escape_for_log(user), caller.record().map(CallRecord::remote));
         tracing::warn!(user, remote, %error, "invalid authentication was requested");
     }
 }

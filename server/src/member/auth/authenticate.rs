@@ -28,7 +28,7 @@ impl Member {
         loop {
             let checked_revision = self.check_password(&name, password.clone()).await?;
             let token = match &self.auth().kind {
-                TokenKind::Simple => self.assign(&name).await?,
+                TokenKind::Simple => self.assign_simple_token(&name).await?,
                 TokenKind::Jwt(tokens) => tokens.sign(&name, checked_revision)?,
                 TokenKind::None => return Err(EtcdError::AuthFailed.into()),
             };
@@ -85,11 +85,11 @@ impl Member {
     }
 
     /// Creates a simple token and replicates it to all members through the Raft log.
-    async fn assign(&self, name: &str) -> Result<String, ServeError> {
+    async fn assign_simple_token(&self, name: &str) -> Result<String, ServeError> {
         let request = InternalAuthenticateRequest {
             name: name.to_owned(),
             password: String::new(),
-            simple_token: SimpleTokens::draw_prefix(),
+            simple_token: SimpleTokens::random_prefix(),
         };
         let request = command::Request::Authenticate(request);
         let applied = self.propose_as(&CallerIdentity::default(), request, 0).await?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use http::HeaderValue;
 use proto::log::command;
 use proto::status::EtcdError;
-use store::auth::{Asker, Call};
+use store::auth::{AuthCaller, Call};
 
 use super::caller::CallerCredential;
 use super::tokens::{SimpleTokens, TokenClaims, TokenKind};
@@ -21,7 +21,7 @@ const BEARER: &str = "Bearer ";
 
 /// The result of authenticating a caller.
 enum User {
-    Nobody,
+    Anonymous,
     /// A user identified by name, who is checked against the current auth revision.
     Named(Arc<str>),
     /// A user from a JWT, who is checked against the auth revision stated in the token.
@@ -38,7 +38,8 @@ impl Member {
         caller: &Caller,
         call: Call<'_>,
     ) -> Result<CallerIdentity, ServeError> {
-        if !self.reader().auth_enabled() || matches!(caller.who(), CallerCredential::Member) {
+        if !self.reader().auth_enabled() || matches!(caller.credential(), CallerCredential::Member)
+        {
             return Ok(CallerIdentity::default());
         }
         let user = self.user(caller).await?;
@@ -49,7 +50,7 @@ impl Member {
         {
             record.set_user(name);
         }
-        Ok(self.decide(user, &call)?)
+        Ok(self.check_permission(user, &call)?)
     }
 
     /// Like [`Member::authorize`], for a request that will be proposed. This member may not have
@@ -61,7 +62,7 @@ impl Member {
         call: Call<'_>,
     ) -> Result<CallerIdentity, ServeError> {
         match self.authorize(caller, call).await {
-            Err(ServeError::Etcd(refusal)) if may_be_early(refusal) => {
+            Err(ServeError::Etcd(rejection)) if may_be_stale(rejection) => {
                 self.read_index().await?;
                 self.authorize(caller, call).await
             }
@@ -71,22 +72,26 @@ impl Member {
 
     /// Returns the error to report for a rejected command. Compat: etcd reports an active alarm
     /// before it checks permissions, except for a lease request without a user.
-    pub(crate) fn refusal(&self, refused: EtcdError, request: &command::Request) -> EtcdError {
+    pub(crate) fn rejection_error(
+        &self,
+        rejection: EtcdError,
+        request: &command::Request,
+    ) -> EtcdError {
         use command::Request;
         let after_alarms = match request {
-            Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) => may_be_early(refused),
-            Request::LeaseRevoke(_) => may_be_early(refused) && refused != EtcdError::UserEmpty,
+            Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) => may_be_stale(rejection),
+            Request::LeaseRevoke(_) => may_be_stale(rejection) && rejection != EtcdError::UserEmpty,
             _ => false,
         };
         match after_alarms {
-            true => self.reader().check_alarms(request).err().unwrap_or(refused),
-            false => refused,
+            true => self.reader().check_alarms(request).err().unwrap_or(rejection),
+            false => rejection,
         }
     }
 
     /// Rejects a read result if the auth revision changed during the read. Compat: etcd does the
     /// same.
-    pub(crate) fn still_allowed(&self, identity: &CallerIdentity) -> Result<(), EtcdError> {
+    pub(crate) fn check_auth_revision(&self, identity: &CallerIdentity) -> Result<(), EtcdError> {
         let known = identity.auth_revision;
         match known != 0 && known != self.reader().auth_revision() {
             true => Err(EtcdError::AuthOldRevision),
@@ -94,10 +99,10 @@ impl Member {
         }
     }
 
-    fn decide(&self, user: User, call: &Call<'_>) -> Result<CallerIdentity, EtcdError> {
+    fn check_permission(&self, user: User, call: &Call<'_>) -> Result<CallerIdentity, EtcdError> {
         match user {
-            User::Nobody => {
-                self.reader().permit(Asker::default(), call)?;
+            User::Anonymous => {
+                self.reader().permit(AuthCaller::default(), call)?;
                 Ok(CallerIdentity::default())
             }
             User::Named(username) => {
@@ -105,16 +110,16 @@ impl Member {
                 Ok(CallerIdentity { username, auth_revision })
             }
             User::Claimed(TokenClaims { username, auth_revision }) => {
-                let asker = Asker { username: &username, auth_revision };
-                self.reader().permit(asker, call)?;
+                let requester = AuthCaller { username: &username, auth_revision };
+                self.reader().permit(requester, call)?;
                 Ok(CallerIdentity { username, auth_revision })
             }
         }
     }
 
     async fn user(&self, caller: &Caller) -> Result<User, ServeError> {
-        match caller.who() {
-            CallerCredential::Member | CallerCredential::Anonymous => Ok(User::Nobody),
+        match caller.credential() {
+            CallerCredential::Member | CallerCredential::Anonymous => Ok(User::Anonymous),
             CallerCredential::CommonName(name) => Ok(User::Named(Arc::clone(name))),
             CallerCredential::Token(value) => self.user_of_token(text_of(value)?).await,
         }
@@ -122,7 +127,7 @@ impl Member {
 
     async fn user_of_token(&self, token: &str) -> Result<User, ServeError> {
         match &self.auth().kind {
-            TokenKind::Jwt(tokens) => Ok(User::Claimed(tokens.read(token)?)),
+            TokenKind::Jwt(tokens) => Ok(User::Claimed(tokens.verify(token)?)),
             TokenKind::None => Err(EtcdError::InvalidAuthToken.into()),
             TokenKind::Simple => {
                 if let Some(name) = self.simple_tokens().user_of(token) {
@@ -149,9 +154,9 @@ fn text_of(value: &HeaderValue) -> Result<&str, EtcdError> {
 }
 
 /// Returns whether a rejection may be caused by stale auth state on this member.
-fn may_be_early(refusal: EtcdError) -> bool {
+fn may_be_stale(rejection: EtcdError) -> bool {
     matches!(
-        refusal,
+        rejection,
         EtcdError::PermissionDenied
             | EtcdError::UserEmpty
             | EtcdError::UserNotFound

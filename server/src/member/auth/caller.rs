@@ -48,7 +48,7 @@ impl Caller {
     /// Extracts a client's credentials from its request headers. `common_name` comes from the
     /// client's verified certificate if `--client-cert-auth` is set. Compat: the `token` header
     /// takes precedence over `authorization`, and both over the certificate.
-    pub(crate) fn of_client(headers: &HeaderMap, common_name: Option<&Arc<str>>) -> Self {
+    pub(crate) fn from_headers(headers: &HeaderMap, common_name: Option<&Arc<str>>) -> Self {
         let token = headers.get(metadata::TOKEN).or_else(|| headers.get(metadata::AUTHORIZATION));
         if let Some(token) = token {
             return Caller(CallerCredential::Token(token.clone()), None);
@@ -63,7 +63,7 @@ impl Caller {
 
     /// Returns the caller that the dispatcher stored in the request, or an anonymous caller if it
     /// stored none.
-    pub(crate) fn of<T>(request: &Request<T>) -> Self {
+    pub(crate) fn from_request<T>(request: &Request<T>) -> Self {
         let Caller(credential, _) =
             request.extensions().get().cloned().unwrap_or(Self::anonymous());
         Caller(credential, request.extensions().get().cloned())
@@ -91,7 +91,7 @@ impl Caller {
         }
     }
 
-    pub(super) fn who(&self) -> &CallerCredential {
+    pub(super) fn credential(&self) -> &CallerCredential {
         &self.0
     }
 }
@@ -117,9 +117,9 @@ mod tests {
         for (key, value) in headers {
             map.insert(*key, HeaderValue::from_static(value));
         }
-        let caller = Caller::of_client(&map, name.map(Arc::from).as_ref());
+        let caller = Caller::from_headers(&map, name.map(Arc::from).as_ref());
         assert!(!format!("{caller:?}").contains("secret"), "{caller:?}");
-        match caller.who() {
+        match caller.credential() {
             CallerCredential::Token(token) => format!("token {}", token.to_str().expect("ASCII")),
             _ => format!("{caller:?}"),
         }
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_gateways_certificate_is_nobodys_name() {
+    fn gateway_certificate_does_not_identify_a_user() {
         assert_eq!(of(&[("grpcgateway-accept", "*/*")], Some("gateway")), "anonymous");
     }
 }

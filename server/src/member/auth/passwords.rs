@@ -11,7 +11,7 @@ use rand::Rng as _;
 use tokio::sync::Semaphore;
 
 use crate::member::error::ServeError;
-use crate::random::secrets;
+use crate::random::secure_rng;
 
 /// The maximum password length that bcrypt uses. *Source*: Go's bcrypt library rejects longer
 /// passwords.
@@ -24,17 +24,17 @@ pub(super) const NO_PASSWORD_USER: &str =
 /// Hashes and verifies passwords with limited concurrency.
 pub(super) struct Passwords {
     cost: u32,
-    turns: Semaphore,
+    permits: Semaphore,
     /// The dummy hash used for unknown users.
-    nobodys_hash: std::sync::OnceLock<String>,
+    dummy_hash: std::sync::OnceLock<String>,
 }
 
 impl Passwords {
     /// Creates a hasher with the given bcrypt cost that computes at most `concurrency` hashes at a
     /// time.
     pub(super) fn new(cost: u32, concurrency: usize) -> Self {
-        let turns = Semaphore::new(concurrency);
-        Passwords { cost, turns, nobodys_hash: std::sync::OnceLock::new() }
+        let permits = Semaphore::new(concurrency);
+        Passwords { cost, permits, dummy_hash: std::sync::OnceLock::new() }
     }
 
     /// Returns a password's hash in the form that commands carry: the base64 encoding of the bcrypt
@@ -45,8 +45,8 @@ impl Passwords {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(ServeError::Unknown(TOO_LONG));
         }
-        let (cost, salt) = (self.cost, secrets().random::<[u8; 16]>());
-        let hashed = self.off_thread(move || hash_text(&password, cost, salt)).await?;
+        let (cost, salt) = (self.cost, secure_rng().random::<[u8; 16]>());
+        let hashed = self.run_blocking(move || hash_text(&password, cost, salt)).await?;
         Ok(STANDARD.encode(hashed))
     }
 
@@ -59,28 +59,28 @@ impl Passwords {
         let known = hash.is_some();
         let hash = match hash {
             Some(hash) => hash,
-            None => self.nobodys_hash().await?,
+            None => self.dummy_hash().await?,
         };
         // A malformed hash matches no password.
         let same =
-            self.off_thread(move || bcrypt::verify(password.as_bytes(), &hash).unwrap_or(false));
+            self.run_blocking(move || bcrypt::verify(password.as_bytes(), &hash).unwrap_or(false));
         Ok(same.await? && known)
     }
 
-    async fn nobodys_hash(&self) -> Result<String, ServeError> {
-        if let Some(hash) = self.nobodys_hash.get() {
+    async fn dummy_hash(&self) -> Result<String, ServeError> {
+        if let Some(hash) = self.dummy_hash.get() {
             return Ok(hash.clone());
         }
-        let (cost, salt) = (self.cost, secrets().random::<[u8; 16]>());
-        let hash = self.off_thread(move || hash_text("nobody", cost, salt)).await?;
-        Ok(self.nobodys_hash.get_or_init(|| hash).clone())
+        let (cost, salt) = (self.cost, secure_rng().random::<[u8; 16]>());
+        let hash = self.run_blocking(move || hash_text("nobody", cost, salt)).await?;
+        Ok(self.dummy_hash.get_or_init(|| hash).clone())
     }
 
-    async fn off_thread<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ServeError> {
-        let _turn = self.turns.acquire().await.map_err(|_| EtcdError::Stopped)?;
+        let _permit = self.permits.acquire().await.map_err(|_| EtcdError::Stopped)?;
         tokio::task::spawn_blocking(work).await.map_err(|_| EtcdError::Stopped.into())
     }
 }
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_password_is_found_by_its_hash_and_no_other_is() {
+    async fn hash_matches_only_its_own_password() {
         let passwords = Passwords::new(4, 1);
         let hashed = passwords.hash("pass".to_owned()).await.expect("short enough");
         let hashed = String::from_utf8(STANDARD.decode(hashed).expect("base64")).expect("text");
@@ -111,14 +111,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn gos_hashes_are_understood() {
+    async fn passwords_up_to_72_bytes_are_accepted_as_in_go() {
         // Use bcrypt cost 4. The 72-byte limit is that of `golang.org/x/crypto/bcrypt`.
         let passwords = Passwords::new(4, 1);
         let long = "x".repeat(72);
         let hashed = passwords.hash(long.clone()).await.expect("just short enough");
         let hashed = String::from_utf8(STANDARD.decode(hashed).expect("base64")).expect("text");
         assert!(passwords.verify(long, Some(hashed)).await.expect("works"));
-        let refused = passwords.hash("x".repeat(73)).await.expect_err("too long");
-        assert_eq!(refused.to_string(), TOO_LONG);
+        let error = passwords.hash("x".repeat(73)).await.expect_err("too long");
+        assert_eq!(error.to_string(), TOO_LONG);
     }
 }

@@ -56,9 +56,9 @@ struct Deadline {
 impl Deadline {
     /// Records that a checkpoint is issued, and returns the remaining TTL in seconds for the log. A
     /// later renewal must clear the checkpoint.
-    fn hand_out(&mut self, remaining: Duration) -> i64 {
-        self.checkpoints.handed_out += 1;
-        self.checkpoints.on_its_way = true;
+    fn issue_checkpoint(&mut self, remaining: Duration) -> i64 {
+        self.checkpoints.issued += 1;
+        self.checkpoints.in_flight = true;
         remaining.as_millis().div_ceil(1000) as i64
     }
 }
@@ -66,11 +66,11 @@ impl Deadline {
 /// Counts the checkpoints of a lease that were issued and cleared.
 #[derive(Debug, Clone, Copy, Default)]
 struct Checkpoints {
-    handed_out: u32,
+    issued: u32,
     /// The number of the latest checkpoint that a renewal has cleared.
     cleared: u32,
     /// Whether the latest checkpoint is still in flight, so that it may or may not be in the log.
-    on_its_way: bool,
+    in_flight: bool,
 }
 
 /// The deadlines of all leases, kept by the leader.
@@ -132,7 +132,7 @@ impl Deadlines {
     }
 
     /// Sets the deadline of a newly granted lease. Does nothing if this member is not the leader.
-    pub(crate) fn granted(&mut self, id: LeaseId, ttl_s: i64, now: Moment) {
+    pub(crate) fn on_grant(&mut self, id: LeaseId, ttl_s: i64, now: Moment) {
         if self.term.is_some() {
             let ttl = seconds(ttl_s);
             self.set(id, now.plus(ttl), ttl, now);
@@ -145,42 +145,42 @@ impl Deadlines {
             (None, _) => Renewal::NotLeading,
             (_, None) => Renewal::Unknown,
             (_, Some(deadline)) if deadline.at <= now => Renewal::Expired,
-            (_, Some(deadline)) if deadline.checkpoints.on_its_way => Renewal::Checkpointing,
+            (_, Some(deadline)) if deadline.checkpoints.in_flight => Renewal::Checkpointing,
             _ => Renewal::Renewed,
         }
     }
 
     /// Returns the number of checkpoints issued for a lease, and whether the log may contain one
     /// that no renewal has cleared.
-    pub(crate) fn checkpointed(&self, id: LeaseId) -> (u32, bool) {
+    pub(crate) fn checkpoint_status(&self, id: LeaseId) -> (u32, bool) {
         let checkpoints = self.by_id.get(&id).map(|deadline| deadline.checkpoints);
-        let Checkpoints { handed_out, cleared, .. } = checkpoints.unwrap_or_default();
-        (handed_out, handed_out != cleared)
+        let Checkpoints { issued, cleared, .. } = checkpoints.unwrap_or_default();
+        (issued, issued != cleared)
     }
 
     /// Resets the deadline of a lease to its full TTL from `now`. The caller must already have
     /// cleared the first `cleared` checkpoints in the log.
     pub(crate) fn renew(&mut self, id: LeaseId, cleared: u32, now: Moment) -> Renewal {
-        let answer = self.may_renew(id, now);
-        let (Renewal::Renewed, Some(deadline)) = (answer, self.by_id.get_mut(&id)) else {
-            return answer;
+        let result = self.may_renew(id, now);
+        let (Renewal::Renewed, Some(deadline)) = (result, self.by_id.get_mut(&id)) else {
+            return result;
         };
-        if deadline.checkpoints.handed_out != cleared {
+        if deadline.checkpoints.issued != cleared {
             return Renewal::Checkpointing;
         }
         deadline.checkpoints.cleared = cleared;
         let ttl = deadline.ttl;
         self.set(id, now.plus(ttl), ttl, now);
-        answer
+        result
     }
 
     /// Marks the checkpoints issued for these leases in `term` as settled: each is in the log, will
     /// never be, or is ordered before any later proposal.
-    pub(crate) fn checkpoints_decided(&mut self, term: u64, ids: &[LeaseId]) {
+    pub(crate) fn settle_checkpoints(&mut self, term: u64, ids: &[LeaseId]) {
         if self.term == Some(term) {
             for id in ids {
                 if let Some(deadline) = self.by_id.get_mut(id) {
-                    deadline.checkpoints.on_its_way = false;
+                    deadline.checkpoints.in_flight = false;
                 }
             }
         }
@@ -199,8 +199,8 @@ impl Deadlines {
     /// Returns at most `limit` expired leases. Each is returned again after a delay, in case its
     /// revoke failed.
     pub(crate) fn expired(&mut self, now: Moment, limit: usize) -> Vec<LeaseId> {
-        let mut over = Vec::new();
-        while over.len() < limit {
+        let mut expired_ids = Vec::new();
+        while expired_ids.len() < limit {
             let Some(&(at, id)) = self.scans.first() else { break };
             if at > now {
                 break;
@@ -209,10 +209,10 @@ impl Deadlines {
             if let Some(deadline) = self.by_id.get_mut(&id) {
                 deadline.scan_at = now.plus(LEASE_REVOKE_RETRY);
                 self.scans.insert((deadline.scan_at, id));
-                over.push(id);
+                expired_ids.push(id);
             }
         }
-        over
+        expired_ids
     }
 
     /// Returns the remaining TTL (in seconds, rounded up) of every lease that has used up at least
@@ -223,7 +223,7 @@ impl Deadlines {
         for (id, deadline) in &mut self.by_id {
             let remaining = now.until(deadline.at);
             if !remaining.is_zero() && remaining + Duration::from_secs(1) <= deadline.ttl {
-                all.push((*id, deadline.hand_out(remaining)));
+                all.push((*id, deadline.issue_checkpoint(remaining)));
             }
         }
         all.sort_unstable();
@@ -247,7 +247,7 @@ impl Deadlines {
                 continue;
             }
             if remaining < deadline.ttl {
-                due.push((id, deadline.hand_out(remaining)));
+                due.push((id, deadline.issue_checkpoint(remaining)));
             }
             self.schedule_checkpoint(id, now);
         }
@@ -325,25 +325,25 @@ mod tests {
         KnownLease { id: LeaseId(id), granted_ttl_s, remaining_ttl_s }
     }
 
-    fn leading() -> Deadlines {
+    fn leader_deadlines() -> Deadlines {
         let mut deadlines = Deadlines::new(LEASE_CHECKPOINT_INTERVAL);
         deadlines.start_term(3, std::iter::empty(), Duration::ZERO, at(0));
         deadlines
     }
 
     #[test]
-    fn only_a_leader_keeps_time() {
+    fn only_the_leader_tracks_lease_deadlines() {
         let mut deadlines = Deadlines::new(LEASE_CHECKPOINT_INTERVAL);
-        deadlines.granted(LeaseId(1), 10, at(0));
+        deadlines.on_grant(LeaseId(1), 10, at(0));
         assert_eq!(deadlines.len(), 0);
         assert_eq!(deadlines.renew(LeaseId(1), 0, at(0)), Renewal::NotLeading);
         assert!(deadlines.expired(at(100), 10).is_empty());
     }
 
     #[test]
-    fn a_lease_ends_at_its_time_and_a_renewal_moves_it() {
-        let mut deadlines = leading();
-        deadlines.granted(LeaseId(1), 10, at(0));
+    fn a_lease_expires_at_its_deadline_and_renewal_extends_it() {
+        let mut deadlines = leader_deadlines();
+        deadlines.on_grant(LeaseId(1), 10, at(0));
         assert!(deadlines.expired(at(9), 10).is_empty());
         assert_eq!(deadlines.renew(LeaseId(1), 0, at(9)), Renewal::Renewed);
         assert!(deadlines.expired(at(18), 10).is_empty());
@@ -353,9 +353,9 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_revoke_is_tried_again_and_a_done_one_is_not() {
-        let mut deadlines = leading();
-        deadlines.granted(LeaseId(1), 2, at(0));
+    fn a_failed_revoke_is_retried_and_a_successful_one_is_not() {
+        let mut deadlines = leader_deadlines();
+        deadlines.on_grant(LeaseId(1), 2, at(0));
         assert_eq!(deadlines.expired(at(2), 10), [LeaseId(1)]);
         assert!(deadlines.expired(at(4), 10).is_empty());
         assert_eq!(deadlines.expired(at(5), 10), [LeaseId(1)]);
@@ -365,17 +365,17 @@ mod tests {
     }
 
     #[test]
-    fn one_scan_gives_no_more_than_its_limit() {
-        let mut deadlines = leading();
+    fn an_expiry_scan_returns_at_most_its_limit() {
+        let mut deadlines = leader_deadlines();
         for id in 1..=10 {
-            deadlines.granted(LeaseId(id), 2, at(0));
+            deadlines.on_grant(LeaseId(id), 2, at(0));
         }
         assert_eq!(deadlines.expired(at(2), 4).len(), 4);
         assert_eq!(deadlines.expired(at(2), 100).len(), 6);
     }
 
     #[test]
-    fn a_new_leader_starts_from_the_checkpointed_time_and_adds_the_election() {
+    fn a_new_leader_uses_the_checkpointed_ttl_plus_an_election_timeout() {
         let mut deadlines = Deadlines::new(LEASE_CHECKPOINT_INTERVAL);
         let leases = [known(1, 1000, 400), known(2, 1000, 0)];
         deadlines.start_term(4, leases.into_iter(), Duration::from_secs(1), at(50));
@@ -386,9 +386,9 @@ mod tests {
     }
 
     #[test]
-    fn long_leases_are_checkpointed_every_interval_and_more_often_at_their_end() {
-        let mut deadlines = leading();
-        deadlines.granted(LeaseId(1), 1000, at(0));
+    fn long_leases_are_checkpointed_every_interval_and_more_often_near_expiry() {
+        let mut deadlines = leader_deadlines();
+        deadlines.on_grant(LeaseId(1), 1000, at(0));
         assert!(deadlines.due_checkpoints(at(299), 10).is_empty());
         assert_eq!(deadlines.due_checkpoints(at(300), 10), [(LeaseId(1), 700)]);
         assert_eq!(deadlines.due_checkpoints(at(600), 10), [(LeaseId(1), 400)]);
@@ -398,10 +398,10 @@ mod tests {
     }
 
     #[test]
-    fn a_short_lease_is_checkpointed_when_half_of_it_is_over_and_a_renewed_one_is_not() {
-        let mut deadlines = leading();
-        deadlines.granted(LeaseId(1), 30, at(0));
-        deadlines.granted(LeaseId(2), 30, at(0));
+    fn a_short_lease_is_checkpointed_at_half_its_ttl_unless_renewed() {
+        let mut deadlines = leader_deadlines();
+        deadlines.on_grant(LeaseId(1), 30, at(0));
+        deadlines.on_grant(LeaseId(2), 30, at(0));
         for s in [10, 20] {
             assert_eq!(deadlines.renew(LeaseId(2), 0, at(s)), Renewal::Renewed);
         }
@@ -413,43 +413,43 @@ mod tests {
     }
 
     #[test]
-    fn a_former_leader_hands_over_the_remaining_time_of_every_lease() {
-        let mut deadlines = leading();
-        deadlines.granted(LeaseId(1), 30, at(0));
-        deadlines.granted(LeaseId(2), 10, at(0));
-        deadlines.granted(LeaseId(3), 30, at(5));
+    fn an_outgoing_leader_checkpoints_the_remaining_ttl_of_every_lease() {
+        let mut deadlines = leader_deadlines();
+        deadlines.on_grant(LeaseId(1), 30, at(0));
+        deadlines.on_grant(LeaseId(2), 10, at(0));
+        deadlines.on_grant(LeaseId(3), 30, at(5));
         assert_eq!(deadlines.all_checkpoints(at(5)), [(LeaseId(1), 25), (LeaseId(2), 5)]);
         assert_eq!(deadlines.may_renew(LeaseId(1), at(5)), Renewal::Checkpointing);
-        deadlines.checkpoints_decided(3, &[LeaseId(1)]);
-        assert_eq!(deadlines.checkpointed(LeaseId(1)), (1, true), "a renewal clears it");
+        deadlines.settle_checkpoints(3, &[LeaseId(1)]);
+        assert_eq!(deadlines.checkpoint_status(LeaseId(1)), (1, true), "a renewal clears it");
         assert_eq!(deadlines.all_checkpoints(at(10)).len(), 2, "lease 2 has expired");
     }
 
     #[test]
-    fn a_renewal_clears_the_remaining_time_that_is_on_its_way_into_the_log() {
-        let mut deadlines = leading();
-        deadlines.granted(LeaseId(1), 1000, at(0));
-        assert_eq!(deadlines.checkpointed(LeaseId(1)), (0, false));
+    fn a_renewal_waits_for_an_in_flight_checkpoint_and_clears_it() {
+        let mut deadlines = leader_deadlines();
+        deadlines.on_grant(LeaseId(1), 1000, at(0));
+        assert_eq!(deadlines.checkpoint_status(LeaseId(1)), (0, false));
         assert_eq!(deadlines.due_checkpoints(at(300), 10), [(LeaseId(1), 700)]);
         assert_eq!(deadlines.may_renew(LeaseId(1), at(301)), Renewal::Checkpointing);
         assert_eq!(deadlines.renew(LeaseId(1), 0, at(301)), Renewal::Checkpointing);
-        deadlines.checkpoints_decided(2, &[LeaseId(1)]);
+        deadlines.settle_checkpoints(2, &[LeaseId(1)]);
         assert_eq!(deadlines.may_renew(LeaseId(1), at(301)), Renewal::Checkpointing);
-        deadlines.checkpoints_decided(3, &[LeaseId(1)]);
+        deadlines.settle_checkpoints(3, &[LeaseId(1)]);
         assert_eq!(deadlines.may_renew(LeaseId(1), at(301)), Renewal::Renewed);
-        assert_eq!(deadlines.checkpointed(LeaseId(1)), (1, true));
+        assert_eq!(deadlines.checkpoint_status(LeaseId(1)), (1, true));
         // A renewal that began before this checkpoint has not cleared it.
         assert_eq!(deadlines.renew(LeaseId(1), 0, at(301)), Renewal::Checkpointing);
         assert_eq!(deadlines.renew(LeaseId(1), 1, at(301)), Renewal::Renewed);
-        assert_eq!(deadlines.checkpointed(LeaseId(1)), (1, false));
+        assert_eq!(deadlines.checkpoint_status(LeaseId(1)), (1, false));
         assert_eq!(deadlines.remaining(LeaseId(1), at(301)), Some(Duration::from_secs(1000)));
     }
 
     #[test]
-    fn deadlines_of_leases_that_are_gone_are_swept() {
-        let mut deadlines = leading();
+    fn deadlines_of_revoked_leases_are_removed() {
+        let mut deadlines = leader_deadlines();
         for id in 1..=5 {
-            deadlines.granted(LeaseId(id), 5000, at(0));
+            deadlines.on_grant(LeaseId(id), 5000, at(0));
         }
         deadlines.retain(|id| id == LeaseId(3));
         assert_eq!(deadlines.len(), 1);

@@ -14,7 +14,7 @@ use tokio::time::MissedTickBehavior;
 use super::LeaseExpiry;
 use super::deadlines::KnownLease;
 use crate::limits::{
-    LEASE_CHECKPOINTS_PER_COMMAND_MAX, LEASE_HAND_OVER, LEASE_REVOKES_IN_FLIGHT_MAX,
+    LEASE_CHECKPOINTS_PER_COMMAND_MAX, LEASE_HANDOVER_TIMEOUT, LEASE_REVOKES_IN_FLIGHT_MAX,
     LEASE_SCAN_INTERVAL,
 };
 use crate::member::Member;
@@ -64,9 +64,9 @@ impl LeaseExpiry {
     async fn start_term(&self, member: &Member, term: u64) {
         // A leader that lost its quorum may resume in the same term while an earlier revoke is
         // still in flight: a new command is ordered after that revoke.
-        let nothing = LeaseCheckpointRequest { checkpoints: Vec::new() };
-        let nothing = command::Request::LeaseCheckpoint(nothing);
-        if member.propose_fenced(nothing, term).await.is_err() {
+        let barrier = LeaseCheckpointRequest { checkpoints: Vec::new() };
+        let barrier = command::Request::LeaseCheckpoint(barrier);
+        if member.propose_fenced(barrier, term).await.is_err() {
             return;
         }
         let now = member.leadership();
@@ -148,14 +148,14 @@ impl LeaseExpiry {
             let Some(term) = deadlines.term() else { return };
             (term, deadlines.all_checkpoints(self.clock.now()))
         };
-        let written = async {
-            for some in all.chunks(LEASE_CHECKPOINTS_PER_COMMAND_MAX) {
-                self.write(member, term, some).await;
+        let writing = async {
+            for chunk in all.chunks(LEASE_CHECKPOINTS_PER_COMMAND_MAX) {
+                self.write(member, term, chunk).await;
             }
         };
         // A member without a quorum must still be able to stop. Its leases then restart without
         // these checkpoints.
-        if tokio::time::timeout(LEASE_HAND_OVER, written).await.is_err() {
+        if tokio::time::timeout(LEASE_HANDOVER_TIMEOUT, writing).await.is_err() {
             tracing::warn!(leases = all.len(), "failed to checkpoint some leases");
         }
     }
@@ -173,7 +173,7 @@ impl LeaseExpiry {
         if let Err(error) = member.propose_fenced(request, term).await {
             tracing::debug!(%error, "checkpoint of leases failed");
         }
-        self.deadlines.lock().checkpoints_decided(term, &ids);
+        self.deadlines.lock().settle_checkpoints(term, &ids);
         self.changed.notify_waiters();
     }
 

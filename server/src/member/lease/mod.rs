@@ -48,7 +48,7 @@ impl LeaseExpiry {
     }
 
     /// Returns the number of renewals that this member handled as leader.
-    pub(crate) fn renewed(&self) -> u64 {
+    pub(crate) fn renewed_total(&self) -> u64 {
         self.renewed.load(Ordering::Relaxed)
     }
 
@@ -59,12 +59,12 @@ impl LeaseExpiry {
 
     /// Handles a batch of applied commands. It is called in log order, before the proposers get
     /// their responses.
-    pub(crate) fn applied(&self, batch: &AppliedBatch) {
+    pub(crate) fn on_applied(&self, batch: &AppliedBatch) {
         let mut revoked = false;
         for outcome in &batch.outcomes {
             match &outcome.result {
                 Ok(Response::LeaseGrant { id, ttl }) => {
-                    self.deadlines.lock().granted(*id, *ttl, self.clock.now());
+                    self.deadlines.lock().on_grant(*id, *ttl, self.clock.now());
                 }
                 Ok(Response::LeaseRevoke) => revoked = true,
                 _ => {}

@@ -24,21 +24,21 @@ use crate::member::Member;
 use crate::member::error::ServeError;
 
 /// The delay before a member retries forwarding a request to the leader. *Source*: etcd.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Compat: the TTL that etcd reports in a time-to-live response for a lease that does not exist.
-const TTL_OF_MISSING_S: i64 = -1;
+const MISSING_LEASE_TTL_S: i64 = -1;
 
 /// The reason why this member could not handle a lease request as the leader.
-enum NotAnswered {
+enum LeaseRequestError {
     /// This member is not the leader, or not yet. Another member may be.
     NotLeading,
     Failed(ServeError),
 }
 
-impl From<ServeError> for NotAnswered {
+impl From<ServeError> for LeaseRequestError {
     fn from(error: ServeError) -> Self {
-        NotAnswered::Failed(error)
+        LeaseRequestError::Failed(error)
     }
 }
 
@@ -46,21 +46,23 @@ impl LeaseExpiry {
     /// Renews a lease, locally or through the leader. Returns its TTL in seconds, or 0 if the lease
     /// does not exist.
     pub(crate) async fn keep_alive(&self, member: &Member, id: LeaseId) -> Result<i64, ServeError> {
-        let asked = async {
+        let attempts = async {
             loop {
-                match self.renew_here(member, id).await {
+                match self.renew_locally(member, id).await {
                     Ok(ttl_s) => return Ok(ttl_s),
-                    Err(NotAnswered::Failed(error)) => return Err(error),
-                    Err(NotAnswered::NotLeading) => {}
+                    Err(LeaseRequestError::Failed(error)) => return Err(error),
+                    Err(LeaseRequestError::NotLeading) => {}
                 }
-                let question = Question::LeaseKeepAlive(LeaseKeepAliveRequest { id: id.0 });
-                if let Some(Answered::LeaseKeepAlive(answer)) = ask(member, question).await? {
-                    return Ok(answer.ttl);
+                let forwarded = Question::LeaseKeepAlive(LeaseKeepAliveRequest { id: id.0 });
+                if let Some(Answered::LeaseKeepAlive(result)) =
+                    forward_to_leader(member, forwarded).await?
+                {
+                    return Ok(result.ttl);
                 }
-                tokio::time::sleep(ASK_AGAIN).await;
+                tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
             }
         };
-        within_request_timeout(member, asked).await
+        within_request_timeout(member, attempts).await
     }
 
     /// Returns the remaining TTL of a lease, locally or from the leader. The caller fills in the
@@ -70,24 +72,26 @@ impl LeaseExpiry {
         member: &Member,
         request: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, ServeError> {
-        let asked = async {
+        let attempts = async {
             loop {
-                match self.time_to_live_here(member, &request).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(NotAnswered::Failed(error)) => return Err(error),
-                    Err(NotAnswered::NotLeading) => {}
+                match self.time_to_live_locally(member, &request).await {
+                    Ok(result) => return Ok(result),
+                    Err(LeaseRequestError::Failed(error)) => return Err(error),
+                    Err(LeaseRequestError::NotLeading) => {}
                 }
-                let question = Question::LeaseTimeToLive(request);
-                if let Some(Answered::LeaseTimeToLive(answer)) = ask(member, question).await? {
-                    return Ok(answer);
+                let forwarded = Question::LeaseTimeToLive(request);
+                if let Some(Answered::LeaseTimeToLive(result)) =
+                    forward_to_leader(member, forwarded).await?
+                {
+                    return Ok(result);
                 }
-                tokio::time::sleep(ASK_AGAIN).await;
+                tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
             }
         };
-        within_request_timeout(member, asked).await
+        within_request_timeout(member, attempts).await
     }
 
-    async fn renew_here(&self, member: &Member, id: LeaseId) -> Result<i64, NotAnswered> {
+    async fn renew_locally(&self, member: &Member, id: LeaseId) -> Result<i64, LeaseRequestError> {
         // The leader's own lease is enough to renew a lease without asking peers. If there is a
         // newer leader anyway, it was elected after a quorum had acknowledged this one, less than
         // an election timeout ago. It gives every lease its full TTL plus an election timeout, so
@@ -95,25 +99,27 @@ impl LeaseExpiry {
         // nothing, though: a newer leader may have granted it.
         let is_known = || member.reader().lease(id).is_some();
         if !(member.consensus().leads_by_lease().await && is_known()) {
-            self.confirm_office(member).await?;
+            self.confirm_leadership(member).await?;
         }
         loop {
             let changed = self.changed.notified();
             let Some(lease) = member.reader().lease(id) else { return Ok(0) };
             let now = self.clock.now();
-            let (answer, term, (handed_out, uncleared)) = {
+            let (result, term, (issued, uncleared)) = {
                 let deadlines = self.deadlines.lock();
-                (deadlines.may_renew(id, now), deadlines.term(), deadlines.checkpointed(id))
+                (deadlines.may_renew(id, now), deadlines.term(), deadlines.checkpoint_status(id))
             };
-            match answer {
-                Renewal::NotLeading | Renewal::Unknown => return Err(NotAnswered::NotLeading),
+            match result {
+                Renewal::NotLeading | Renewal::Unknown => {
+                    return Err(LeaseRequestError::NotLeading);
+                }
                 // Compat: the renewal of an expired lease waits until it is revoked.
                 Renewal::Expired | Renewal::Checkpointing => changed.await,
                 Renewal::Renewed => {
                     if lease.remaining_ttl_s > 0 || uncleared {
                         clear_checkpoint(member, id, term.unwrap_or(0)).await?;
                     }
-                    let renewed = self.deadlines.lock().renew(id, handed_out, self.clock.now());
+                    let renewed = self.deadlines.lock().renew(id, issued, self.clock.now());
                     match renewed {
                         Renewal::Renewed => {
                             self.renewed.fetch_add(1, Ordering::Relaxed);
@@ -121,44 +127,44 @@ impl LeaseExpiry {
                         }
                         // Another checkpoint was issued in the meantime, so try again.
                         Renewal::Checkpointing => {}
-                        _ => return Err(NotAnswered::NotLeading),
+                        _ => return Err(LeaseRequestError::NotLeading),
                     }
                 }
             }
         }
     }
 
-    async fn time_to_live_here(
+    async fn time_to_live_locally(
         &self,
         member: &Member,
         request: &LeaseTimeToLiveRequest,
-    ) -> Result<LeaseTimeToLiveResponse, NotAnswered> {
-        self.confirm_office(member).await?;
+    ) -> Result<LeaseTimeToLiveResponse, LeaseRequestError> {
+        self.confirm_leadership(member).await?;
         let id = LeaseId(request.id);
-        let mut answer = LeaseTimeToLiveResponse { id: id.0, ..Default::default() };
+        let mut result = LeaseTimeToLiveResponse { id: id.0, ..Default::default() };
         let Some(lease) = member.reader().lease(id) else {
-            answer.ttl = TTL_OF_MISSING_S;
-            return Ok(answer);
+            result.ttl = MISSING_LEASE_TTL_S;
+            return Ok(result);
         };
         let remaining = self.deadlines.lock().remaining(id, self.clock.now());
-        let remaining = remaining.ok_or(NotAnswered::NotLeading)?;
-        answer.ttl = i64::try_from(remaining.as_secs()).unwrap_or(i64::MAX);
-        answer.granted_ttl = lease.granted_ttl_s;
+        let remaining = remaining.ok_or(LeaseRequestError::NotLeading)?;
+        result.ttl = i64::try_from(remaining.as_secs()).unwrap_or(i64::MAX);
+        result.granted_ttl = lease.granted_ttl_s;
         if request.keys {
-            answer.keys = member.reader().lease_keys(id);
+            result.keys = member.reader().lease_keys(id);
         }
-        Ok(answer)
+        Ok(result)
     }
 
     /// Confirms with a quorum that this member is the leader and has applied all lease grants.
-    async fn confirm_office(&self, member: &Member) -> Result<(), NotAnswered> {
+    async fn confirm_leadership(&self, member: &Member) -> Result<(), LeaseRequestError> {
         if !member.leadership().is_leader {
-            return Err(NotAnswered::NotLeading);
+            return Err(LeaseRequestError::NotLeading);
         }
         member.read_index().await.map_err(ServeError::from)?;
         match member.leadership().is_leader {
             true => Ok(()),
-            false => Err(NotAnswered::NotLeading),
+            false => Err(LeaseRequestError::NotLeading),
         }
     }
 }
@@ -171,11 +177,14 @@ async fn clear_checkpoint(member: &Member, id: LeaseId, term: u64) -> Result<(),
 
 /// Forwards a request to the leader once. Returns `None` if there was no result and the caller may
 /// retry.
-async fn ask(member: &Member, question: Question) -> Result<Option<Answered>, ServeError> {
+async fn forward_to_leader(
+    member: &Member,
+    forwarded: Question,
+) -> Result<Option<Answered>, ServeError> {
     if member.leadership().is_leader {
         return Ok(None);
     }
-    let Ok(AskLeaderResponse { response, .. }) = member.consensus().ask_leader(question).await
+    let Ok(AskLeaderResponse { response, .. }) = member.consensus().call_leader(forwarded).await
     else {
         return Ok(None);
     };
@@ -185,16 +194,16 @@ async fn ask(member: &Member, question: Question) -> Result<Option<Answered>, Se
             None => Err(ServeError::Storage(text)),
         },
         Some(Answered::Refusal(_)) | None => Ok(None),
-        answered => Ok(answered),
+        other => Ok(other),
     }
 }
 
 async fn within_request_timeout<T>(
     member: &Member,
-    asked: impl Future<Output = Result<T, ServeError>>,
+    attempts: impl Future<Output = Result<T, ServeError>>,
 ) -> Result<T, ServeError> {
-    match tokio::time::timeout(member.config().request_timeout(), asked).await {
-        Ok(answer) => answer,
+    match tokio::time::timeout(member.config().request_timeout(), attempts).await {
+        Ok(result) => result,
         Err(_) if member.leadership().leader.is_none() => Err(EtcdError::NoLeader.into()),
         Err(_) => Err(EtcdError::Timeout.into()),
     }
@@ -207,49 +216,52 @@ async fn within_request_timeout<T>(
 pub(crate) struct LeaderCallHandler(pub(crate) Weak<Member>);
 
 impl raft::LeaderCalls for LeaderCallHandler {
-    fn answer(&self, request: AskLeaderRequest) -> BoxFuture<'_, AskLeaderResponse> {
+    fn handle(&self, request: AskLeaderRequest) -> BoxFuture<'_, AskLeaderResponse> {
         Box::pin(async move {
             let Some(member) = self.0.upgrade() else {
-                let response = Some(refusal(Reason::Stopping, "the member stops"));
+                let response = Some(rejection(Reason::Stopping, "the member stops"));
                 return AskLeaderResponse { log_id: None, response };
             };
             let response = match request.request {
                 Some(
-                    question @ (Question::MemberAdd(_)
+                    forwarded @ (Question::MemberAdd(_)
                     | Question::MemberRemove(_)
                     | Question::MemberUpdate(_)
                     | Question::MemberPromote(_)),
-                ) => return crate::member::membership::answer(&member, &question).await,
-                question => respond(&member, question).await.unwrap_or_else(not_answered),
+                ) => return crate::member::membership::handle_forwarded(&member, &forwarded).await,
+                forwarded => respond(&member, forwarded).await.unwrap_or_else(error_response),
             };
             AskLeaderResponse { log_id: None, response: Some(response) }
         })
     }
 }
 
-async fn respond(member: &Member, question: Option<Question>) -> Result<Answered, NotAnswered> {
-    match question {
+async fn respond(
+    member: &Member,
+    forwarded: Option<Question>,
+) -> Result<Answered, LeaseRequestError> {
+    match forwarded {
         Some(Question::LeaseKeepAlive(request)) => {
-            let ttl = member.leases().renew_here(member, LeaseId(request.id)).await?;
+            let ttl = member.leases().renew_locally(member, LeaseId(request.id)).await?;
             let header = None;
             Ok(Answered::LeaseKeepAlive(LeaseKeepAliveResponse { header, id: request.id, ttl }))
         }
         Some(Question::LeaseTimeToLive(request)) => {
-            let answer = member.leases().time_to_live_here(member, &request).await?;
-            Ok(Answered::LeaseTimeToLive(answer))
+            let result = member.leases().time_to_live_locally(member, &request).await?;
+            Ok(Answered::LeaseTimeToLive(result))
         }
-        _ => Ok(refusal(Reason::Unspecified, "unknown type of forwarded request")),
+        _ => Ok(rejection(Reason::Unspecified, "unknown type of forwarded request")),
     }
 }
 
-fn not_answered(why: NotAnswered) -> Answered {
-    match why {
-        NotAnswered::NotLeading => refusal(Reason::NotLeader, "does not lead"),
-        NotAnswered::Failed(error) => Answered::Error(error.to_string()),
+fn error_response(failure: LeaseRequestError) -> Answered {
+    match failure {
+        LeaseRequestError::NotLeading => rejection(Reason::NotLeader, "does not lead"),
+        LeaseRequestError::Failed(error) => Answered::Error(error.to_string()),
     }
 }
 
-fn refusal(reason: Reason, detail: &str) -> Answered {
+fn rejection(reason: Reason, detail: &str) -> Answered {
     let detail = detail.to_owned();
     Answered::Refusal(Refusal { reason: reason.into(), detail, ..Default::default() })
 }

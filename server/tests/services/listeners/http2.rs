@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::mpsc;
 
-use crate::support::{PATIENCE, TestMember, one, one_with};
+use crate::support::{TEST_TIMEOUT, TestMember, one, one_with};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -119,7 +119,7 @@ impl FrameClient {
         let mut response = StreamResponse::default();
         loop {
             let mut header = [0; 9];
-            let read = tokio::time::timeout(PATIENCE, self.reader.read_exact(&mut header));
+            let read = tokio::time::timeout(TEST_TIMEOUT, self.reader.read_exact(&mut header));
             read.await.expect("a frame in time").expect("the connection stays open");
             let [a, b, c, kind, flags, stream @ ..] = header;
             let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
@@ -160,7 +160,7 @@ async fn calls_are_served_with_any_authority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replaced_authority_does_not_pass_the_check_of_foreign_hosts() {
+async fn an_invalid_authority_does_not_bypass_the_host_and_origin_checks() {
     for flags in ["--reject-foreign-requests=true", "--host-whitelist=localhost"] {
         let node = one_with(flags).await;
         for (authority, status) in [("localhost", "200"), ("a{b.example", "421"), ("", "421")] {

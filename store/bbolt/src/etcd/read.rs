@@ -39,7 +39,7 @@ pub fn each_change<S: ByteSource, E: From<BboltError>>(
         return Err(BboltError::row(names::KEY, "is missing: this is not an etcd database").into());
     };
     database.rows(&bucket, &mut |name, row| {
-        let (main, sub, tombstone) = revision(names::KEY, name)?;
+        let (main, sub, tombstone) = parse_revision(names::KEY, name)?;
         let BucketValue::Value(value) = row else { return Err(not_a_bucket(names::KEY).into()) };
         visit(HistoryChange { name, main, sub, tombstone, value })
     })
@@ -51,8 +51,8 @@ pub fn each_change<S: ByteSource, E: From<BboltError>>(
 /// empty.
 pub fn contents<S: ByteSource>(database: &Database<S>) -> Result<Contents, BboltError> {
     let mut contents = Contents::default();
-    each(database, names::META, |key, value| contents.meta(key, value))?;
-    each(database, names::LEASE, |key, value| {
+    for_each_entry(database, names::META, |key, value| contents.meta(key, value))?;
+    for_each_entry(database, names::LEASE, |key, value| {
         let lease: EtcdLease = message(names::LEASE, value)?;
         if key != lease.id.to_be_bytes() {
             return Err(BboltError::row(names::LEASE, format!("{:x} has another key", lease.id)));
@@ -60,30 +60,32 @@ pub fn contents<S: ByteSource>(database: &Database<S>) -> Result<Contents, Bbolt
         contents.leases.push(lease);
         Ok(())
     })?;
-    each(database, names::ALARM, |key, _| {
+    for_each_entry(database, names::ALARM, |key, _| {
         contents.alarms.push(message::<AlarmMember>(names::ALARM, key)?);
         Ok(())
     })?;
-    each(database, names::AUTH, |key, value| contents.auth(key, value))?;
-    each(database, names::AUTH_USERS, |_, value| {
+    for_each_entry(database, names::AUTH, |key, value| contents.auth(key, value))?;
+    for_each_entry(database, names::AUTH_USERS, |_, value| {
         contents.users.push(message::<User>(names::AUTH_USERS, value)?);
         Ok(())
     })?;
-    each(database, names::AUTH_ROLES, |_, value| {
+    for_each_entry(database, names::AUTH_ROLES, |_, value| {
         contents.roles.push(message::<Role>(names::AUTH_ROLES, value)?);
         Ok(())
     })?;
-    each(database, names::MEMBERS, |_, value| {
+    for_each_entry(database, names::MEMBERS, |_, value| {
         let read = member(value);
-        contents.members.push(read.ok_or_else(|| odd(names::MEMBERS, value))?);
+        contents.members.push(read.ok_or_else(|| malformed_entry(names::MEMBERS, value))?);
         Ok(())
     })?;
-    each(database, names::MEMBERS_REMOVED, |key, _| {
+    for_each_entry(database, names::MEMBERS_REMOVED, |key, _| {
         let id = std::str::from_utf8(key).ok().and_then(|id| u64::from_str_radix(id, 16).ok());
-        contents.removed_members.push(id.ok_or_else(|| odd(names::MEMBERS_REMOVED, key))?);
+        contents
+            .removed_members
+            .push(id.ok_or_else(|| malformed_entry(names::MEMBERS_REMOVED, key))?);
         Ok(())
     })?;
-    each(database, names::CLUSTER, |key, value| {
+    for_each_entry(database, names::CLUSTER, |key, value| {
         if key == names::CLUSTER_VERSION {
             contents.cluster_version = text(names::CLUSTER, value)?;
         }
@@ -98,9 +100,11 @@ impl Contents {
             names::CONSISTENT_INDEX => self.consistent_index = number(names::META, value)?,
             names::TERM => self.term = number(names::META, value)?,
             names::SCHEDULED => {
-                self.scheduled_compaction = Some(revision(names::META, value)?.0);
+                self.scheduled_compaction = Some(parse_revision(names::META, value)?.0);
             }
-            names::FINISHED => self.finished_compaction = Some(revision(names::META, value)?.0),
+            names::FINISHED => {
+                self.finished_compaction = Some(parse_revision(names::META, value)?.0)
+            }
             names::STORAGE_VERSION => self.storage_version = text(names::META, value)?,
             _ => {}
         }
@@ -118,7 +122,7 @@ impl Contents {
 }
 
 /// Visits the key-value pairs of a top-level bucket.
-fn each<S: ByteSource>(
+fn for_each_entry<S: ByteSource>(
     database: &Database<S>,
     name: &'static str,
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), BboltError>,
@@ -134,41 +138,44 @@ fn not_a_bucket(bucket: &'static str) -> BboltError {
     BboltError::row(bucket, "holds a bucket where a value belongs")
 }
 
-fn odd(bucket: &'static str, row: &[u8]) -> BboltError {
-    let shown: String = row.escape_ascii().to_string().chars().take(80).collect();
-    BboltError::row(bucket, format!("cannot be read: {shown}"))
+fn malformed_entry(bucket: &'static str, row: &[u8]) -> BboltError {
+    let excerpt: String = row.escape_ascii().to_string().chars().take(80).collect();
+    BboltError::row(bucket, format!("cannot be read: {excerpt}"))
 }
 
 /// Parses a revision key into its main revision, sub revision and tombstone flag.
-pub(super) fn revision(bucket: &'static str, name: &[u8]) -> Result<(i64, i64, bool), BboltError> {
+pub(super) fn parse_revision(
+    bucket: &'static str,
+    name: &[u8],
+) -> Result<(i64, i64, bool), BboltError> {
     let tombstone = match name.len() {
         17 => false,
         18 if name[17] == b't' => true,
-        _ => return Err(odd(bucket, name)),
+        _ => return Err(malformed_entry(bucket, name)),
     };
     let part = |from: usize| {
         i64::from_be_bytes(name[from..from + 8].try_into().expect("the name has 17 bytes"))
     };
     let (main, sub) = (part(0), part(9));
     if name[8] != b'_' || main < 0 || sub < 0 {
-        return Err(odd(bucket, name));
+        return Err(malformed_entry(bucket, name));
     }
     Ok((main, sub, tombstone))
 }
 
 fn number(bucket: &'static str, value: &[u8]) -> Result<u64, BboltError> {
-    value.try_into().map(u64::from_be_bytes).map_err(|_| odd(bucket, value))
+    value.try_into().map(u64::from_be_bytes).map_err(|_| malformed_entry(bucket, value))
 }
 
 fn text(bucket: &'static str, value: &[u8]) -> Result<String, BboltError> {
-    String::from_utf8(value.to_vec()).map_err(|_| odd(bucket, value))
+    String::from_utf8(value.to_vec()).map_err(|_| malformed_entry(bucket, value))
 }
 
 fn message<M: prost::Message + Default>(
     bucket: &'static str,
     bytes: &[u8],
 ) -> Result<M, BboltError> {
-    M::decode(bytes).map_err(|_| odd(bucket, bytes))
+    M::decode(bytes).map_err(|_| malformed_entry(bucket, bytes))
 }
 
 fn member(json: &[u8]) -> Option<EtcdMember> {

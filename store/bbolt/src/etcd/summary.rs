@@ -49,7 +49,7 @@ pub fn summary<S: ByteSource>(database: &Database<S>) -> Result<Summary, BboltEr
             };
             sum.hash = crc32c::crc32c_append(crc32c::crc32c_append(sum.hash, key), value);
             if history {
-                let (main, _, tombstone) = super::read::revision(names::KEY, key)?;
+                let (main, _, tombstone) = super::read::parse_revision(names::KEY, key)?;
                 let kv = KeyValue::decode(value)
                     .map_err(|error| BboltError::row(names::KEY, error.to_string()))?;
                 sum.revision = main;

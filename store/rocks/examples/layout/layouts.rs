@@ -82,9 +82,7 @@ impl Database {
 
     fn read_many<K: AsRef<[u8]>>(&self, family: usize, keys: &[K]) -> BenchResult<Vec<Vec<u8>>> {
         let rows = self.db.batched_multi_get_cf(self.family(family), keys, false);
-        rows.into_iter()
-            .map(|row| Ok(row?.ok_or("an expected row is missing")?.to_vec()))
-            .collect()
+        rows.into_iter().map(|row| Ok(row?.ok_or("an expected row is missing")?.to_vec())).collect()
     }
 
     fn read_lengths<K: AsRef<[u8]>>(&self, family: usize, keys: &[K]) -> BenchResult<usize> {

@@ -30,21 +30,21 @@ impl LayoutMeasurement {
     /// Runs a closure and records the time per item. *Units*: microseconds.
     fn time<T>(
         &mut self,
-        what: &'static str,
+        label: &'static str,
         items: usize,
         run: impl FnOnce() -> BenchResult<T>,
     ) -> BenchResult<T> {
         let start = Instant::now();
         let result = run()?;
         let micros = start.elapsed().as_secs_f64() * 1e6;
-        self.0.push((what, micros / items as f64));
+        self.0.push((label, micros / items as f64));
         Ok(result)
     }
 
     /// Runs a closure three times and records the best time per item. It is meant for short reads.
     fn best<T>(
         &mut self,
-        what: &'static str,
+        label: &'static str,
         items: usize,
         mut run: impl FnMut() -> BenchResult<T>,
     ) -> BenchResult<()> {
@@ -54,7 +54,7 @@ impl LayoutMeasurement {
             run()?;
             best = best.min(start.elapsed().as_secs_f64() * 1e6);
         }
-        self.0.push((what, best / items as f64));
+        self.0.push((label, best / items as f64));
         Ok(())
     }
 }
@@ -76,9 +76,13 @@ fn main() -> BenchResult<()> {
         "{keys} keys of 48 bytes, values of {value_bytes} bytes, blocks of {block_bytes} bytes"
     )?;
     writeln!(out, "{:<48} {:>10} {:>10} {:>10}", "", "(a)", "(b)", "(c)")?;
-    for (line, (what, _)) in columns[0].0.iter().enumerate() {
+    for (line, (label, _)) in columns[0].0.iter().enumerate() {
         let numbers = columns.each_ref().map(|column| column.0[line].1);
-        writeln!(out, "{what:<48} {:>10.3} {:>10.3} {:>10.3}", numbers[0], numbers[1], numbers[2])?;
+        writeln!(
+            out,
+            "{label:<48} {:>10.3} {:>10.3} {:>10.3}",
+            numbers[0], numbers[1], numbers[2]
+        )?;
     }
     Ok(())
 }

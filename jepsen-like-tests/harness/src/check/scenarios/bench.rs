@@ -18,36 +18,36 @@ use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
 use services::etcdserverpb::kv_client::KvClient;
 use tonic::Status;
 
-use crate::access::ClientLine;
+use crate::access::ClientChannel;
 use crate::check::own_cluster::{ClusterPlan, OwnCluster};
-use crate::check::watch_stream::{WatchStream, noted_value};
+use crate::check::watch_stream::{WatchStream, recorded_value};
 use crate::pause;
 use crate::process::POLL;
 use crate::rounds::client;
 
 /// How long a write may take, including retries.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a watch may take to receive its events.
-const WATCH_PATIENCE: Duration = Duration::from_secs(6);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A cluster and the operations that a scenario has performed on it.
 pub(super) struct ScenarioBench {
     pub(super) cluster: OwnCluster,
     pub(super) clock: Instant,
     /// The index of the member that receives the client's requests.
-    pub(super) asked: usize,
+    pub(super) target: usize,
     operations: Vec<Operation>,
     /// The store's changes as a watch reported them. If set, they replace the acknowledged writes
     /// as the history.
     known: Option<Vec<StoreChange>>,
-    line: Option<(usize, ClientLine)>,
+    line: Option<(usize, ClientChannel)>,
 }
 
 impl ScenarioBench {
     pub(super) async fn start(plan: &ClusterPlan, folder: &Path) -> Result<Self> {
         let cluster = OwnCluster::start(plan, folder).await?;
         let (clock, operations) = (Instant::now(), Vec::new());
-        Ok(Self { cluster, clock, asked: 0, operations, known: None, line: None })
+        Ok(Self { cluster, clock, target: 0, operations, known: None, line: None })
     }
 
     pub(super) fn version(&self) -> String {
@@ -56,10 +56,12 @@ impl ScenarioBench {
 
     /// Puts a key, and returns the revision.
     pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<i64> {
-        let noted = ClientAction::Write { value: noted_value(value.as_bytes()) };
+        let noted = ClientAction::Write { value: recorded_value(value.as_bytes()) };
         let value = value.to_owned();
-        self.note(key, Some(noted), async |kv, key| client::write(kv, key, value.clone()).await)
-            .await
+        self.run_and_record(key, Some(noted), async |kv, key| {
+            client::write(kv, key, value.clone()).await
+        })
+        .await
     }
 
     /// Puts a key for each of these numbers, all at one revision.
@@ -71,8 +73,8 @@ impl ScenarioBench {
         });
         let transaction = TxnRequest { success: puts.collect(), ..TxnRequest::default() };
         let invoked_ns = self.now_ns();
-        let answer = KvClient::new(self.line()?).txn(transaction).await?.into_inner();
-        let revision = answer.header.context("a response without a header")?.revision;
+        let response = KvClient::new(self.connection()?).txn(transaction).await?.into_inner();
+        let revision = response.header.context("a response without a header")?.revision;
         let returned_ns = Some(self.now_ns());
         self.operations.extend(numbers.map(|number| Operation {
             client: 0,
@@ -87,12 +89,12 @@ impl ScenarioBench {
 
     /// Deletes a key, and returns the revision.
     pub(super) async fn delete(&mut self, key: &str) -> Result<i64> {
-        self.note(key, None, async |kv, key| client::delete(kv, key).await).await
+        self.run_and_record(key, None, async |kv, key| client::delete(kv, key).await).await
     }
 
     /// Reads a key, and returns the store's revision.
     pub(super) async fn read(&mut self, key: &str) -> Result<i64> {
-        self.note(key, None, async |kv, key| client::read(kv, key).await).await
+        self.run_and_record(key, None, async |kv, key| client::read(kv, key).await).await
     }
 
     /// Returns a member's current revision. The request is not recorded.
@@ -102,16 +104,19 @@ impl ScenarioBench {
     }
 
     /// Retries a request until it succeeds, and records it.
-    async fn note(
+    async fn run_and_record(
         &mut self,
         key: &str,
         noted: Option<ClientAction>,
-        ask: impl AsyncFn(&mut KvClient<ClientLine>, &str) -> Result<client::RoundAnswer, Status>,
+        request: impl AsyncFn(
+            &mut KvClient<ClientChannel>,
+            &str,
+        ) -> Result<client::RoundResponse, Status>,
     ) -> Result<i64> {
-        let mut kv = KvClient::new(self.line()?);
-        let (invoked_ns, (revision, action)) = pause::until(key, PATIENCE, async || {
+        let mut kv = KvClient::new(self.connection()?);
+        let (invoked_ns, (revision, action)) = pause::until(key, REQUEST_TIMEOUT, async || {
             let invoked_ns = self.now_ns();
-            let reply = ask(&mut kv, key).await.map_err(|status| status.to_string())?;
+            let reply = request(&mut kv, key).await.map_err(|status| status.to_string())?;
             Ok((invoked_ns, reply))
         })
         .await?;
@@ -131,14 +136,14 @@ impl ScenarioBench {
     }
 
     /// Returns a cached connection to the member that receives the requests.
-    fn line(&mut self) -> Result<ClientLine> {
+    fn connection(&mut self) -> Result<ClientChannel> {
         if let Some((of, line)) = &self.line
-            && *of == self.asked
+            && *of == self.target
         {
             return Ok(line.clone());
         }
-        let line = self.cluster.sites()[self.asked].access.line_when_asked()?;
-        self.line = Some((self.asked, line.clone()));
+        let line = self.cluster.sites()[self.target].access.connect_lazily()?;
+        self.line = Some((self.target, line.clone()));
         Ok(line)
     }
 
@@ -147,17 +152,17 @@ impl ScenarioBench {
         &self,
         at: usize,
         start_revision: i64,
-        asks_progress: bool,
+        requests_progress: bool,
     ) -> Result<WatchStream> {
         let site = &self.cluster.sites()[at];
         let line = site.access.dial().await?;
-        let asked = (all_keys(), start_revision);
-        WatchStream::open(line, &site.name, self.clock, asked, asks_progress).await
+        let watch_range = (all_keys(), start_revision);
+        WatchStream::open(line, &site.name, self.clock, watch_range, requests_progress).await
     }
 
     /// Takes the store's changes from the events that a watch received, because a retried write may
     /// have been applied twice.
-    pub(super) fn believe(&mut self, watch: &WatchRecord) {
+    pub(super) fn use_watch_history(&mut self, watch: &WatchRecord) {
         let received = watch.responses.iter().filter_map(|response| match &response.kind {
             ResponseKind::Changes(changes) => Some(changes.clone()),
             _ => None,
@@ -207,7 +212,7 @@ pub(super) async fn read_to(mut stream: WatchStream, last: i64) -> Vec<WatchReco
         anyhow::Ok(())
     };
     // Ignore a timeout, because the checkers report any missing events.
-    let _ = tokio::time::timeout(WATCH_PATIENCE, reading).await;
+    let _ = tokio::time::timeout(WATCH_TIMEOUT, reading).await;
     stream.end(last)
 }
 
@@ -222,6 +227,6 @@ pub(super) fn all_keys() -> KeyRange {
 }
 
 /// Sleeps for one poll interval.
-pub(super) async fn look_again() {
+pub(super) async fn wait_poll_interval() {
     pause::pause(POLL).await;
 }

@@ -42,7 +42,7 @@ pub(crate) enum Scenario {
 
 impl Scenario {
     /// Returns the guarantee that the scenario's bug violates.
-    pub(crate) fn breaks(self) -> Promise {
+    pub(crate) fn violated_promise(self) -> Promise {
         match self {
             Self::CrashInCompaction => Promise::RevisionRises,
             Self::WatchOverSnapshot => Promise::WatchBegins,
@@ -66,7 +66,7 @@ impl Scenario {
     }
 
     /// Returns a one-line description of the scenario, without a final period.
-    pub(crate) fn says(self) -> String {
+    pub(crate) fn description(self) -> String {
         let value = self.to_possible_value();
         value.and_then(|value| value.get_help().map(ToString::to_string)).unwrap_or_default()
     }

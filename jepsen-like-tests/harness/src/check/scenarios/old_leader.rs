@@ -13,8 +13,8 @@ use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
 use tokio::sync::watch;
 
-use super::bench::{ScenarioBench, all_keys, look_again};
-use crate::access::ClientLine;
+use super::bench::{ScenarioBench, all_keys, wait_poll_interval};
+use crate::access::ClientChannel;
 use crate::check::lease_clients::renew;
 use crate::check::store_order::StoreOrder;
 use crate::check::watches::{WatchEnd, WatchPlan};
@@ -24,18 +24,18 @@ const LEASES: usize = 64;
 /// The TTL of each lease.
 const TTL: Duration = Duration::from_secs(4);
 /// How long the old leader stays paused after the lease TTL has passed.
-const AWAY: Duration = Duration::from_secs(2);
+const EXTRA_PAUSE: Duration = Duration::from_secs(2);
 /// How long the leases are monitored after the old leader resumes, because its revoke requests may
 /// be delayed.
-const LOOKED_AT: Duration = Duration::from_secs(12);
+const MONITOR_DURATION: Duration = Duration::from_secs(12);
 
 /// Pauses the leader until the leases have expired by its own clock, while clients renew them with
 /// the new leader. After resuming, the old leader must not revoke them.
 pub(super) async fn leases_of_old_leader(bench: &mut ScenarioBench) -> Result<Vec<Finding>> {
     let old = bench.cluster.leader().await?;
-    bench.asked = (old + 1) % bench.cluster.size();
+    bench.target = (old + 1) % bench.cluster.size();
     let first = bench.put("begun", "").await? + 1;
-    let site = bench.cluster.sites()[bench.asked].clone();
+    let site = bench.cluster.sites()[bench.target].clone();
     let line = site.access.dial().await?;
     let order = Arc::new(StoreOrder::of_some_keys(first));
     let (end, ends) = watch::channel(WatchEnd::Open);
@@ -44,20 +44,20 @@ pub(super) async fn leases_of_old_leader(bench: &mut ScenarioBench) -> Result<Ve
         clock: bench.clock,
         keys: all_keys(),
         start_revision: first,
-        asks_progress: false,
+        requests_progress: false,
         reads_slowly: false,
         order: Some(Arc::clone(&order)),
     };
     let watching = tokio::spawn(plan.follow(ends));
     let mut leases = Vec::new();
     for number in 0..LEASES {
-        leases.push(take(bench, line.clone(), format!("lease{number}")).await?);
+        leases.push(grant_with_key(bench, line.clone(), format!("lease{number}")).await?);
     }
     bench.cluster.freeze(old)?;
-    let away = renew_all_for(bench, &line, &mut leases, TTL + AWAY).await;
+    let away = renew_all_for(bench, &line, &mut leases, TTL + EXTRA_PAUSE).await;
     bench.cluster.thaw(old)?;
     away?;
-    renew_all_for(bench, &line, &mut leases, LOOKED_AT).await?;
+    renew_all_for(bench, &line, &mut leases, MONITOR_DURATION).await?;
     end.send_replace(WatchEnd::AtRevision(bench.put("ended", "").await?));
     watching.await?;
     let findings = leases.iter().filter_map(|held| lease::check(held, order.delete_of(&held.key)));
@@ -65,7 +65,11 @@ pub(super) async fn leases_of_old_leader(bench: &mut ScenarioBench) -> Result<Ve
 }
 
 /// Grants a lease and attaches a key to it.
-async fn take(bench: &ScenarioBench, line: ClientLine, key: String) -> Result<LeaseRecord> {
+async fn grant_with_key(
+    bench: &ScenarioBench,
+    line: ClientChannel,
+    key: String,
+) -> Result<LeaseRecord> {
     let sent_ns = bench.now_ns();
     let request = LeaseGrantRequest { ttl: i64::try_from(TTL.as_secs())?, id: 0 };
     let granted = LeaseClient::new(line.clone()).lease_grant(request).await?.into_inner();
@@ -79,7 +83,7 @@ async fn take(bench: &ScenarioBench, line: ClientLine, key: String) -> Result<Le
 /// Renews all leases repeatedly for the given time.
 async fn renew_all_for(
     bench: &ScenarioBench,
-    line: &ClientLine,
+    line: &ClientChannel,
     leases: &mut [LeaseRecord],
     time: Duration,
 ) -> Result<()> {
@@ -97,7 +101,7 @@ async fn renew_all_for(
             renewed += usize::from(renewal.is_some());
             held.renewals.extend(renewal);
         }
-        look_again().await;
+        wait_poll_interval().await;
     }
     ensure!(renewed > 0, "no lease could be renewed");
     Ok(())

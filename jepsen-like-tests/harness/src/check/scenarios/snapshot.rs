@@ -16,7 +16,7 @@ const WRITES_AFTER: i64 = 40;
 pub(super) async fn watch_over_snapshot(bench: &mut ScenarioBench) -> Result<Vec<WatchRecord>> {
     let leader = bench.cluster.leader().await?;
     let follower = (leader + 1) % bench.cluster.size();
-    bench.asked = leader;
+    bench.target = leader;
     let opened = async || {
         let newest = bench.newest_revision(leader).await?;
         Ok((newest, bench.watch(follower, newest + AHEAD, false).await?))
@@ -28,6 +28,6 @@ pub(super) async fn watch_over_snapshot(bench: &mut ScenarioBench) -> Result<Vec
         last = bench.put("after", &format!("v{number}")).await?;
     }
     let truth = read_to(bench.watch(leader, newest + 1, false).await?, last).await;
-    bench.believe(&truth[0]);
+    bench.use_watch_history(&truth[0]);
     Ok(read_to(stream, last).await)
 }

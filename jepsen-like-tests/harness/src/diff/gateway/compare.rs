@@ -5,7 +5,7 @@
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::http_client::{GatewayAnswer, ask};
+use crate::http_client::{GatewayResponse, send_request};
 
 const OWN_VERSION: &str = "`engram` in the response to `/version`";
 const MISDIRECTED: &str = "the text of 421 Misdirected Request";
@@ -50,40 +50,46 @@ const HEADERS: &[&str] = &[
 ];
 
 /// Returns a description of both responses if they differ.
-pub(super) fn compared(path: &str, theirs: &GatewayAnswer, ours: &GatewayAnswer) -> Option<String> {
-    let (etcd, engram) = (shown(path, theirs), shown(path, ours));
+pub(super) fn describe_difference(
+    path: &str,
+    etcd_response: &GatewayResponse,
+    engram_response: &GatewayResponse,
+) -> Option<String> {
+    let (etcd, engram) = (normalize(path, etcd_response), normalize(path, engram_response));
     (etcd != engram).then(|| format!("    etcd:   {etcd}\n    engram: {engram}"))
 }
 
 /// Returns the entry of [`ALWAYS_DIFFERENT`] that hides a difference between two responses.
 pub(super) fn hidden_by(
     path: &str,
-    theirs: &GatewayAnswer,
-    ours: &GatewayAnswer,
+    etcd_response: &GatewayResponse,
+    engram_response: &GatewayResponse,
 ) -> Option<&'static str> {
-    match ours.code {
-        421 if theirs.body != ours.body => Some(MISDIRECTED),
-        200 if path == "/version" && ours.body.contains("\"engram\":") => Some(OWN_VERSION),
+    match engram_response.code {
+        421 if etcd_response.body != engram_response.body => Some(MISDIRECTED),
+        200 if path == "/version" && engram_response.body.contains("\"engram\":") => {
+            Some(OWN_VERSION)
+        }
         _ => None,
     }
 }
 
 /// Formats a response as normalized text, which is equal exactly when two responses are equivalent.
-fn shown(path: &str, answer: &GatewayAnswer) -> String {
-    let text = head(answer);
-    let body = match answer.code {
+fn normalize(path: &str, response: &GatewayResponse) -> String {
+    let text = head(response);
+    let body = match response.code {
         421 => "…".to_owned(),
-        _ if path.starts_with("/readyz") && path.contains("verbose") => sorted(&answer.body),
-        _ => answer.body.lines().map(|line| masked(path, line)).collect::<Vec<_>>().join("\n"),
+        _ if path.starts_with("/readyz") && path.contains("verbose") => sorted(&response.body),
+        _ => response.body.lines().map(|line| mask_line(path, line)).collect::<Vec<_>>().join("\n"),
     };
     format!("{text}\n            {body}")
 }
 
 /// Formats the status code and the compared headers of a response.
-pub(crate) fn head(answer: &GatewayAnswer) -> String {
-    let mut text = answer.code.to_string();
+pub(crate) fn head(response: &GatewayResponse) -> String {
+    let mut text = response.code.to_string();
     for name in HEADERS {
-        if let Some(value) = answer.header(name) {
+        if let Some(value) = response.header(name) {
             text.push_str(&format!(" {name}={value}"));
         }
     }
@@ -97,7 +103,7 @@ fn sorted(body: &str) -> String {
 }
 
 /// Masks the server-specific values in a JSON line. Other lines are returned unchanged.
-pub(super) fn masked(path: &str, line: &str) -> String {
+pub(super) fn mask_line(path: &str, line: &str) -> String {
     let Ok(mut value) = serde_json::from_str::<Value>(line) else { return line.to_owned() };
     mask(&mut value, path);
     value.to_string()
@@ -140,8 +146,8 @@ fn sign(ttl: &Value) -> Value {
 
 /// Fetches the current revision of the server at `url`.
 pub(super) async fn revision(url: &str) -> Result<i64> {
-    let answer = ask(url, "POST", "/v3/kv/range", "", b"{\"key\":\"cmV2\"}").await?;
-    let value: Value = serde_json::from_str(&answer.body)?;
+    let response = send_request(url, "POST", "/v3/kv/range", "", b"{\"key\":\"cmV2\"}").await?;
+    let value: Value = serde_json::from_str(&response.body)?;
     let revision = value["header"]["revision"].as_str().context("a revision")?;
     Ok(revision.parse()?)
 }
@@ -151,25 +157,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_of_differences_lists_what_is_left_out() {
+    fn differences_page_lists_everything_the_comparison_ignores() {
         let page = include_str!("../../../../../docs/testing/etcd.md");
-        for (what, why) in LEFT_OUT {
-            assert!(page.contains(&format!("| {what} | {why} |")), "the page lacks {what}");
+        for (what, reason) in LEFT_OUT {
+            assert!(page.contains(&format!("| {what} | {reason} |")), "the page lacks {what}");
         }
     }
 
     #[test]
-    fn ids_are_no_difference_and_all_else_is() {
-        let answer =
-            |body: &str| GatewayAnswer { code: 200, headers: Vec::new(), body: body.to_owned() };
-        let one = answer(r#"{"header":{"cluster_id":"1","revision":"2"},"count":"1"}"#);
-        let two = answer(r#"{"header":{"revision":"2","cluster_id":"5"},"count":"1"}"#);
-        assert_eq!(compared("/v3/kv/range", &one, &two), None);
+    fn comparison_ignores_id_values_but_reports_other_differences() {
+        let response =
+            |body: &str| GatewayResponse { code: 200, headers: Vec::new(), body: body.to_owned() };
+        let one = response(r#"{"header":{"cluster_id":"1","revision":"2"},"count":"1"}"#);
+        let two = response(r#"{"header":{"revision":"2","cluster_id":"5"},"count":"1"}"#);
+        assert_eq!(describe_difference("/v3/kv/range", &one, &two), None);
         for other in [
             r#"{"header":{"cluster_id":"1","revision":"2"},"count":1}"#,
             r#"{"header":{"revision":"2"},"count":"1"}"#,
         ] {
-            assert!(compared("/v3/kv/range", &one, &answer(other)).is_some(), "{other}");
+            assert!(
+                describe_difference("/v3/kv/range", &one, &response(other)).is_some(),
+                "{other}"
+            );
         }
     }
 }

@@ -28,7 +28,7 @@ const PATH: &str = "/etcdserverpb.KV/Range";
 /// A protobuf message with an empty string in field 1.
 const NOTHING: &[u8] = b"\x0a\0";
 
-const ROWS: &[FrameCase] = &[
+const CASES: &[FrameCase] = &[
     ("plain", PATH, &[], 0, RANGE),
     ("plain, gzip readable", PATH, &[("grpc-accept-encoding", "gzip")], 0, RANGE),
     ("gzip", PATH, &[("grpc-encoding", "gzip")], 1, RANGE_GZIP),
@@ -49,11 +49,12 @@ const ROWS: &[FrameCase] = &[
 pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Result<()> {
     let too_large = vec![b'a'; 3 << 20];
     let large: FrameCase = ("a message above the limit", PATH, &[], 0, &[]);
-    for row in ROWS.iter().chain([&large]) {
-        let message = if row.4.is_empty() { too_large.as_slice() } else { row.4 };
-        let (theirs, ours) = tokio::join!(call(pair[0], row, message), call(pair[1], row, message));
-        let (etcd, engram) = (theirs?, ours?);
-        let name = row.0;
+    for case in CASES.iter().chain([&large]) {
+        let message = if case.4.is_empty() { too_large.as_slice() } else { case.4 };
+        let (etcd_result, engram_result) =
+            tokio::join!(call(pair[0], case, message), call(pair[1], case, message));
+        let (etcd, engram) = (etcd_result?, engram_result?);
+        let name = case.0;
         let difference = (etcd != engram)
             .then(|| format!("gRPC, {name}\n    etcd:   {etcd}\n    engram: {engram}"));
         outcome.add(difference);
@@ -62,26 +63,26 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
 }
 
 /// Makes one gRPC call and returns its status, message and encoding as text.
-async fn call(url: &str, row: &FrameCase, message: &[u8]) -> Result<String> {
+async fn call(url: &str, case: &FrameCase, message: &[u8]) -> Result<String> {
     let stream = tokio::net::TcpStream::connect(address(url)).await?;
     let http2 = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
     let (mut sender, connection) = http2.await?;
     let driving = tokio::spawn(connection);
     let length = u32::try_from(message.len()).context("a message of less than 4 GiB")?;
-    let frame = [&[row.3], length.to_be_bytes().as_slice(), message].concat();
-    let mut request = Request::post(format!("http://{}{}", address(url), row.1))
+    let frame = [&[case.3], length.to_be_bytes().as_slice(), message].concat();
+    let mut request = Request::post(format!("http://{}{}", address(url), case.1))
         .header("content-type", "application/grpc")
         .header("te", "trailers");
-    for (name, value) in row.2 {
+    for (name, value) in case.2 {
         request = request.header(*name, *value);
     }
-    let answer = sender.send_request(request.body(Full::new(Bytes::from(frame)))?).await?;
-    let (head, body) = answer.into_parts();
+    let response = sender.send_request(request.body(Full::new(Bytes::from(frame)))?).await?;
+    let (head, body) = response.into_parts();
     let body = body.collect().await?;
     let trailers = body.trailers().cloned().unwrap_or_default();
     let lookup = |name: &str| {
         let value = trailers.get(name).or_else(|| head.headers.get(name));
-        value.map(|value| decoded(value.as_bytes()))
+        value.map(|value| percent_decode(value.as_bytes()))
     };
     let mut text = format!(
         "{} {:?} {:?} encoding {:?}",
@@ -92,7 +93,7 @@ async fn call(url: &str, row: &FrameCase, message: &[u8]) -> Result<String> {
     );
     // Compare bodies only for health checks, because other responses contain IDs that differ
     // between the servers.
-    if row.1.starts_with("/grpc.health") {
+    if case.1.starts_with("/grpc.health") {
         text.push_str(&format!(" {:?}", body.to_bytes()));
     }
     driving.abort();
@@ -100,7 +101,7 @@ async fn call(url: &str, row: &FrameCase, message: &[u8]) -> Result<String> {
 }
 
 /// Percent-decodes a header value, because servers may differ in which characters they escape.
-pub(crate) fn decoded(value: &[u8]) -> String {
+pub(crate) fn percent_decode(value: &[u8]) -> String {
     let mut bytes = Vec::new();
     let mut rest = value;
     while let Some((byte, after)) = rest.split_first() {

@@ -5,7 +5,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{GatewayOutcome, UrlPair, ask_both};
+use super::{GatewayOutcome, UrlPair, send_to_both};
 use crate::http_client;
 
 const PAGE: &str = include_str!("../../../../../docs/compatibility/etcd.md");
@@ -21,15 +21,17 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
         // acting on it.
         if path != SILENT {
             let name = format!("POST {path} x");
-            outcome.add(ask_both(pair, "POST", path, "", b"x", &name).await?.0);
+            outcome.add(send_to_both(pair, "POST", path, "", b"x", &name).await?.0);
         }
-        outcome.add(ask_both(pair, "GET", path, "", b"", &format!("GET {path}")).await?.0);
+        outcome.add(send_to_both(pair, "GET", path, "", b"", &format!("GET {path}")).await?.0);
     }
-    for path in words().filter(|word| word.starts_with("/livez") || word.starts_with("/readyz")) {
+    for path in
+        listed_names().filter(|word| word.starts_with("/livez") || word.starts_with("/readyz"))
+    {
         let path = format!("{path}?verbose");
-        outcome.add(ask_both(pair, "GET", &path, "", b"", &format!("GET {path}")).await?.0);
+        outcome.add(send_to_both(pair, "GET", &path, "", b"", &format!("GET {path}")).await?.0);
     }
-    let exported = http_client::ask(pair[0], "GET", "/metrics", "", b"").await?;
+    let exported = http_client::send_request(pair[0], "GET", "/metrics", "", b"").await?;
     ensure!(exported.body.contains("# TYPE "), "etcd exports no metrics: {}", exported.code);
     let exported = exported.body.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     for series in exported.filter_map(|line| line.split(' ').next()) {
@@ -40,19 +42,19 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
 }
 
 /// Returns the backticked names in the first column of the page's tables.
-fn words() -> impl Iterator<Item = &'static str> {
+fn listed_names() -> impl Iterator<Item = &'static str> {
     let rows = PAGE.lines().filter_map(|line| line.strip_prefix("| `"));
     rows.flat_map(|row| row.split(" | ").next().unwrap_or_default().split("`, `"))
         .map(|word| word.trim_end_matches('`'))
 }
 
 fn paths() -> impl Iterator<Item = &'static str> {
-    words().filter(|word| word.starts_with("/v3/") && word.is_ascii())
+    listed_names().filter(|word| word.starts_with("/v3/") && word.is_ascii())
 }
 
 /// Returns whether the page lists a metric, either by name or by a wildcard group.
 fn is_listed(series: &str) -> bool {
-    words().any(|word| match word.strip_suffix('*') {
+    listed_names().any(|word| match word.strip_suffix('*') {
         Some(group) => series.starts_with(group),
         None => series == word,
     })
@@ -63,7 +65,7 @@ mod tests {
     use super::{is_listed, paths};
 
     #[test]
-    fn the_page_lists_paths_and_series_as_they_are_looked_for() {
+    fn paths_and_metrics_are_extracted_from_the_compatibility_page() {
         assert!(paths().count() > 50, "{}", paths().count());
         assert!(is_listed("etcd_server_has_leader") && is_listed("go_goroutines"));
         assert!(!is_listed("etcd_server_has_leaders"));

@@ -18,7 +18,7 @@ use crate::diff::call;
 use crate::diff::generate::{ConversationPosition, DiffStep, Generator};
 use crate::http_client;
 pub use compare::LEFT_OUT;
-use compare::{ALWAYS_DIFFERENT, compared, hidden_by, revision};
+use compare::{ALWAYS_DIFFERENT, describe_difference, hidden_by, revision};
 pub use rows::GUARDED;
 use spell::Speller;
 
@@ -55,11 +55,11 @@ pub async fn run(
 ) -> Result<GatewayOutcome> {
     let mut outcome = GatewayOutcome::default();
     let mut unused = ALWAYS_DIFFERENT.to_vec();
-    for (pair, rows) in [(plain, rows::ROWS), (guarded, rows::GUARDED_ROWS)] {
-        for (method, path, headers, body) in rows {
+    for (pair, cases) in [(plain, rows::CASES), (guarded, rows::GUARDED_CASES)] {
+        for (method, path, headers, body) in cases {
             let name = format!("{method} {path} {headers:?} {body}");
             let (finding, [reference, actual]) =
-                ask_both(pair, method, path, headers, body.as_bytes(), &name).await?;
+                send_to_both(pair, method, path, headers, body.as_bytes(), &name).await?;
             outcome.add(finding);
             unused.retain(|row| hidden_by(path, &reference, &actual) != Some(row));
         }
@@ -67,7 +67,7 @@ pub async fn run(
     let unused = unused.iter().map(|row| format!("this exception matched nothing: {row}"));
     outcome.findings.extend(unused);
     listed::run(plain, &mut outcome).await?;
-    converse(plain, seed, requests, &mut outcome).await?;
+    compare_random_requests(plain, seed, requests, &mut outcome).await?;
     streams::run(plain, &mut outcome).await?;
     frames::run(plain, &mut outcome).await?;
     Ok(outcome)
@@ -75,7 +75,7 @@ pub async fn run(
 
 /// Sends a seeded random sequence of JSON requests to both servers. Every fourth request is also
 /// sent with a corrupted body.
-async fn converse(
+async fn compare_random_requests(
     pair: UrlPair<'_>,
     seed: u64,
     requests: u64,
@@ -85,18 +85,18 @@ async fn converse(
     let mut at = ConversationPosition { revision: revision(pair[0]).await?, compacted: 0 };
     for number in 0..requests {
         let mut step = generator.step(at);
-        by_keys_alone(&mut step);
+        force_sort_by_key(&mut step);
         let Some(call) = step.call() else { continue };
-        let message = call::decoded(call::method(call.rpc)?.input(), &call.request)?;
+        let message = call::decode_dynamic(call::method(call.rpc)?.input(), &call.request)?;
         let Some((path, body)) = speller.request(call.rpc, &message)? else { continue };
         let name = format!("seed {seed}, request {number}: {path} {body}");
-        if number % 4 == 0 && may_break(&step) {
-            let broken = speller.broken(&body);
+        if number % 4 == 0 && may_corrupt(&step) {
+            let broken = speller.corrupt(&body);
             let name = format!("broken, {name}: {}", String::from_utf8_lossy(&broken));
-            outcome.add(ask_both(pair, "POST", path, "", &broken, &name).await?.0);
+            outcome.add(send_to_both(pair, "POST", path, "", &broken, &name).await?.0);
         }
         let (finding, [reference, _]) =
-            ask_both(pair, "POST", path, "", body.as_bytes(), &name).await?;
+            send_to_both(pair, "POST", path, "", body.as_bytes(), &name).await?;
         outcome.add(finding);
         at.revision = revision(pair[0]).await?;
         if let (DiffStep::Compact(compact), 200) = (&step, reference.code) {
@@ -107,7 +107,7 @@ async fn converse(
 }
 
 /// Makes a range request sort by key, because with other sort targets ties may come in any order.
-fn by_keys_alone(step: &mut DiffStep) {
+fn force_sort_by_key(step: &mut DiffStep) {
     if let DiffStep::Range(range) = step {
         range.sort_target = 0;
     }
@@ -116,25 +116,25 @@ fn by_keys_alone(step: &mut DiffStep) {
 /// Returns whether a step's body may be corrupted. The excluded requests could turn into requests
 /// on which the servers need not agree: for example, a lease without an ID gets a random one. See
 /// also the masks of the `diff` suite.
-fn may_break(step: &DiffStep) -> bool {
+fn may_corrupt(step: &DiffStep) -> bool {
     !matches!(step, DiffStep::Compact(_) | DiffStep::Grant(_) | DiffStep::HashKv(_))
 }
 
 /// Sends a request to both servers. Returns their difference, if any, and the responses of etcd and
 /// Engram.
-async fn ask_both(
+async fn send_to_both(
     [etcd, engram]: UrlPair<'_>,
     method: &str,
     path: &str,
     headers: &str,
     body: &[u8],
     name: &str,
-) -> Result<(Option<String>, [http_client::GatewayAnswer; 2])> {
+) -> Result<(Option<String>, [http_client::GatewayResponse; 2])> {
     let (reference, actual) = tokio::join!(
-        http_client::ask(etcd, method, path, headers, body),
-        http_client::ask(engram, method, path, headers, body)
+        http_client::send_request(etcd, method, path, headers, body),
+        http_client::send_request(engram, method, path, headers, body)
     );
     let (reference, actual) = (reference?, actual?);
-    let difference = compared(path, &reference, &actual);
+    let difference = describe_difference(path, &reference, &actual);
     Ok((difference.map(|difference| format!("{name}\n{difference}")), [reference, actual]))
 }

@@ -57,7 +57,7 @@ const PATHS: &[(&str, &[&str])] = &[
 ];
 
 /// Returns the gateway paths of an RPC, which are all equivalent.
-pub(crate) fn of(rpc: &str) -> &'static [&'static str] {
+pub(crate) fn for_rpc(rpc: &str) -> &'static [&'static str] {
     PATHS.iter().find(|(known, _)| *known == rpc).map_or(&[], |(_, paths)| paths)
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn of(rpc: &str) -> &'static [&'static str] {
 mod tests {
     #[test]
     fn every_rpc_but_range_stream_has_a_path() {
-        let without = |rpc: &String| super::of(rpc).is_empty();
+        let without = |rpc: &String| super::for_rpc(rpc).is_empty();
         let without: Vec<_> = crate::diff::call::rpcs().into_iter().filter(without).collect();
         assert_eq!(without, ["etcdserverpb.KV/RangeStream"]);
     }

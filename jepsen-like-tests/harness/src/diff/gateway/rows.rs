@@ -8,7 +8,7 @@ pub(super) type GatewayCase = (&'static str, &'static str, &'static str, &'stati
 
 /// The requests that are sent to fresh members with default flags.
 #[rustfmt::skip]
-pub(super) const ROWS: &[GatewayCase] = &[
+pub(super) const CASES: &[GatewayCase] = &[
     ("GET", "/health", "", ""),
     ("GET", "/health?serializable=true&exclude=NOSPACE", "", ""),
     ("POST", "/health", "", ""),
@@ -145,7 +145,7 @@ pub const GUARDED: &[&str] = &[
 
 /// The requests that are sent to the members with restricted hosts and origins.
 #[rustfmt::skip]
-pub(super) const GUARDED_ROWS: &[GatewayCase] = &[
+pub(super) const GUARDED_CASES: &[GatewayCase] = &[
     ("POST", "/v3/kv/range", "", "{\"key\":\"YQ==\"}"),
     ("GET", "/v3/", "", ""),
     ("GET", "/health", "Host: good\r\n", ""),

@@ -30,7 +30,7 @@ impl Speller {
         rpc: &str,
         message: &DynamicMessage,
     ) -> Result<Option<(&'static str, String)>> {
-        let paths = paths::of(rpc);
+        let paths = paths::for_rpc(rpc);
         if paths.is_empty() {
             return Ok(None);
         }
@@ -41,7 +41,7 @@ impl Speller {
     }
 
     /// Corrupts a request body by changing, removing or duplicating a byte, or by truncating it.
-    pub(crate) fn broken(&mut self, body: &str) -> Vec<u8> {
+    pub(crate) fn corrupt(&mut self, body: &str) -> Vec<u8> {
         let mut bytes = body.as_bytes().to_vec();
         for _ in 0..self.random.random_range(1..3) {
             if bytes.is_empty() {
@@ -190,7 +190,7 @@ mod tests {
     use proto::etcdserverpb::PutRequest;
 
     #[test]
-    fn base64_is_what_it_should_be() {
+    fn base64_encodes_known_values() {
         assert_eq!(base64(b"foo", false), "Zm9v");
         assert_eq!(base64(b"fo", false), "Zm8=");
         assert_eq!(base64(&[0xfb, 0xff], true), "-_8=");
@@ -198,13 +198,13 @@ mod tests {
     }
 
     #[test]
-    fn every_spelling_is_json() {
+    fn every_generated_request_body_is_valid_json() {
         let mut speller = Speller::new(7);
         for lease in [0, 12] {
             let put = PutRequest { key: "a".into(), lease, ..PutRequest::default() };
             let call = DiffCall::new("etcdserverpb.KV/Put", &put);
             let input = call::method(call.rpc).expect("it is an RPC").input();
-            let put = call::decoded(input, &call.request).expect("a valid request");
+            let put = call::decode_dynamic(input, &call.request).expect("a valid request");
             for _ in 0..400 {
                 let spelled = speller.request(call.rpc, &put).expect("encoding succeeds");
                 let (_, body) = spelled.expect("it has a path");

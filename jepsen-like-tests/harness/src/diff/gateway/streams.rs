@@ -8,9 +8,9 @@ use serde_json::Value;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
-use super::compare::{masked, revision};
+use super::compare::{mask_line, revision};
 use super::{GatewayOutcome, UrlPair};
-use crate::http_client::{OpenResponse, address, ask};
+use crate::http_client::{OpenResponse, address, send_request};
 
 /// Returns the JSON request that watches all keys from revision `from`.
 fn create(from: i64) -> String {
@@ -27,15 +27,18 @@ pub(super) async fn run(pair: UrlPair<'_>, outcome: &mut GatewayOutcome) -> Resu
         for body in
             [r#"{"key":"d2F0Y2hlZA==","value":"MQ=="}"#, r#"{"key":"d2F0Y2hlZA==","value":"Mg=="}"#]
         {
-            ask(url, "POST", "/v3/kv/put", "", body.as_bytes()).await?;
+            send_request(url, "POST", "/v3/kv/put", "", body.as_bytes()).await?;
         }
-        ask(url, "POST", "/v3/kv/deleterange", "", br#"{"key":"d2F0Y2hlZA=="}"#).await?;
+        send_request(url, "POST", "/v3/kv/deleterange", "", br#"{"key":"d2F0Y2hlZA=="}"#).await?;
     }
-    let (reference, actual) = tokio::join!(lines(pair[0], from), lines(pair[1], from));
+    let (reference, actual) =
+        tokio::join!(watch_over_http(pair[0], from), watch_over_http(pair[1], from));
     outcome.add(difference("a watch as lines", reference, actual));
-    let (reference, actual) = tokio::join!(messages(pair[0], from), messages(pair[1], from));
+    let (reference, actual) =
+        tokio::join!(watch_over_websocket(pair[0], from), watch_over_websocket(pair[1], from));
     outcome.add(difference("a watch over a WebSocket", reference, actual));
-    let (reference, actual) = tokio::join!(renewed(pair[0]), renewed(pair[1]));
+    let (reference, actual) =
+        tokio::join!(keep_alive_over_websocket(pair[0]), keep_alive_over_websocket(pair[1]));
     outcome.add(difference("keep-alives over a WebSocket", reference, actual));
     Ok(())
 }
@@ -59,8 +62,8 @@ struct Events(Vec<String>);
 
 impl Events {
     fn take(&mut self, line: &str) -> Result<()> {
-        let answer: Value = serde_json::from_str(line)?;
-        match answer["result"]["events"].as_array() {
+        let response: Value = serde_json::from_str(line)?;
+        match response["result"]["events"].as_array() {
             Some(events) => self.0.extend(events.iter().map(Value::to_string)),
             None => self.0.push(without_revision(line)),
         }
@@ -75,14 +78,14 @@ impl Events {
 /// Removes the header from a watch response, because its revision depends on when the response was
 /// sent.
 fn without_revision(line: &str) -> String {
-    let mut value: Value = serde_json::from_str(&masked("/v3/watch", line)).unwrap_or_default();
+    let mut value: Value = serde_json::from_str(&mask_line("/v3/watch", line)).unwrap_or_default();
     if let Some(result) = value["result"].as_object_mut() {
         result.remove("header");
     }
     value.to_string()
 }
 
-async fn lines(url: &str, from: i64) -> Result<Vec<String>> {
+async fn watch_over_http(url: &str, from: i64) -> Result<Vec<String>> {
     let mut open = OpenResponse::post(url, "/v3/watch", "", &create(from)).await?;
     let mut events = Events(Vec::new());
     while !events.is_complete() {
@@ -128,7 +131,7 @@ pub(crate) async fn send(socket: &mut Socket, text: String) -> Result<()> {
     Ok(socket.send(Message::text(text)).await?)
 }
 
-async fn messages(url: &str, from: i64) -> Result<Vec<String>> {
+async fn watch_over_websocket(url: &str, from: i64) -> Result<Vec<String>> {
     let mut socket = socket(url, "/v3/watch", None).await?;
     send(&mut socket, create(from)).await?;
     let mut events = Events(Vec::new());
@@ -138,14 +141,14 @@ async fn messages(url: &str, from: i64) -> Result<Vec<String>> {
     Ok(events.0)
 }
 
-async fn renewed(url: &str) -> Result<Vec<String>> {
+async fn keep_alive_over_websocket(url: &str) -> Result<Vec<String>> {
     let mut socket = socket(url, "/v3/lease/keepalive", None).await?;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for id in ["700", "12"] {
         send(&mut socket, format!("{{\"ID\":\"{id}\"}}")).await?;
-        answers.push(masked("/v3/lease/keepalive", &next(&mut socket).await?));
+        responses.push(mask_line("/v3/lease/keepalive", &next(&mut socket).await?));
     }
-    Ok(answers)
+    Ok(responses)
 }
 
 #[cfg(test)]

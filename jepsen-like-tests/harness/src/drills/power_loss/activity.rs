@@ -352,7 +352,7 @@ async fn fill_log(url: String, kind: ServerKind, value: Bytes) -> Result<()> {
 }
 
 async fn wait_until_serving(url: String) {
-    while !process::answers(&url).await {
+    while !process::serves_reads(&url).await {
         pause(POLL).await;
     }
 }

@@ -18,7 +18,7 @@ use crate::rounds::RECOVERY_DEADLINE;
 use crate::rounds::client::RoundLoad;
 
 /// The interval between checks for the start of an activity.
-const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The members that lose power. During a snapshot transfer, the leader sends and the follower
 /// receives.
@@ -110,13 +110,13 @@ impl PowerCut {
                 && running.has_begun(cluster, observed).await
             {
                 // Even the shortest pause would miss an activity as brief as one sync.
-                if delay >= LOOK_INTERVAL {
+                if delay >= POLL_INTERVAL {
                     pause(delay).await;
                 }
                 break;
             }
             ensure!(Instant::now() < deadline, "{} did not end", self.activity);
-            pause(LOOK_INTERVAL).await;
+            pause(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::cluster::{ClusterSetup, DrillCluster};
-use super::{DrillRun, under_load};
+use super::{DrillRun, run_under_load};
 use crate::process::{Member, Programs, ServerKind};
 use crate::rounds::client::RoundLoad;
 use crate::rounds::{RECOVERY_DEADLINE, Summary};
@@ -235,7 +235,7 @@ impl PowerLossRun<'_> {
         let action = async |cluster: &mut DrillCluster, load: &RoundLoad| {
             Ok(cut.carry_out(cluster, preparation, load).await?.1)
         };
-        match under_load(&mut cluster, load, &mut Summary::default(), action).await {
+        match run_under_load(&mut cluster, load, &mut Summary::default(), action).await {
             // Report the last finding. The checks of client operations come last and identify a
             // lost write most directly.
             Ok((mut findings, _)) => Ok(findings.pop()),

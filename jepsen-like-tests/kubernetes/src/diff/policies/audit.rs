@@ -21,12 +21,15 @@ pub fn policy_flag(folder: &Path) -> Result<String> {
 
 /// Compares the audit annotations of both sides. *Errors*: the annotations differ, or are missing
 /// after all scenarios ran.
-pub fn compare(theirs: &Side, ours: &Side, is_whole: bool) -> Result<()> {
-    let (theirs, ours) = (annotations(theirs)?, annotations(ours)?);
-    ensure!(!is_whole || !theirs.is_empty(), "no policy added anything to the audit log");
-    for at in 0..theirs.len().max(ours.len()) {
-        let (theirs, ours) = (theirs.get(at), ours.get(at));
-        ensure!(theirs == ours, "audit annotations differ:\nreal {theirs:?}\nours {ours:?}");
+pub fn compare(upstream: &Side, engram: &Side, is_whole: bool) -> Result<()> {
+    let (upstream, engram) = (annotations(upstream)?, annotations(engram)?);
+    ensure!(!is_whole || !upstream.is_empty(), "no policy added anything to the audit log");
+    for at in 0..upstream.len().max(engram.len()) {
+        let (upstream, engram) = (upstream.get(at), engram.get(at));
+        ensure!(
+            upstream == engram,
+            "audit annotations differ:\nreal {upstream:?}\nours {engram:?}"
+        );
     }
     Ok(())
 }

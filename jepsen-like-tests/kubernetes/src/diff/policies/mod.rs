@@ -21,7 +21,7 @@ use crate::pause;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const KINDS: [&str; 2] = ["mutating", "validating"];
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the scripted scenarios, plus one with `random_policies` random policies of each kind.
 pub fn all(seed: u64, random_policies: usize) -> Result<Vec<Scenario>> {
@@ -123,25 +123,26 @@ impl Conversation<'_> {
             write_policy(&mut writes, kind, &name, spec, json!({}));
         }
         for act in &writes.acts {
-            if let Act::Ask(request) = act {
-                self.ask(scenario, request).await?;
+            if let Act::SendRequest(request) = act {
+                self.send_and_compare(scenario, request).await?;
             }
         }
-        self.await_answer(&name, 422).await
+        self.await_status(&name, 422).await
     }
 
     /// Waits until both sides respond with `code` to a ConfigMap that the policies of this name
     /// select.
-    pub(super) async fn await_answer(&self, name: &str, code: u16) -> Result<()> {
+    pub(super) async fn await_status(&self, name: &str, code: u16) -> Result<()> {
         let map = Bytes::from(config_map(name, &json!({"a": "1"})).to_string());
         let (path, headers) = (format!("{MAPS}?dryRun=All"), [("Content-Type", JSON)]);
         for side in &self.sides {
-            let in_force = pause::until("policies are in force", PATIENCE, async || {
-                match side.client.ask("POST", &path, &headers, map.clone()).await {
-                    Ok(answer) if answer.status == code => Ok(()),
-                    other => Err(format!("{other:?}")),
-                }
-            });
+            let in_force =
+                pause::until("policies are in force", WAIT_TIMEOUT, async || {
+                    match side.client.send("POST", &path, &headers, map.clone()).await {
+                        Ok(response) if response.status == code => Ok(()),
+                        other => Err(format!("{other:?}")),
+                    }
+                });
             in_force.await?;
         }
         Ok(())

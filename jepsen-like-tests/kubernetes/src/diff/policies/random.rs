@@ -47,22 +47,23 @@ const MUTATIONS: &[&str] = &[
 ];
 
 pub(super) fn scenario(seed: u64, policies: usize) -> Scenario {
-    let mut dice = PolicyDice(ChaCha8Rng::seed_from_u64(seed));
+    let mut generator = PolicyGenerator(ChaCha8Rng::seed_from_u64(seed));
     let mut to = Scenario::new("random policies");
     to.post(MAPS, &json!({"metadata": {"name": "stored"}, "data": {"a": "1", "b": "22"}}));
     for number in 0..policies {
         for kind in KINDS {
-            let (spec, binding) = dice.policy(kind);
+            let (spec, binding) = generator.policy(kind);
             write_policy(&mut to, kind, &format!("{kind}{number}"), spec, binding);
         }
     }
     to.acts.push(Act::Webhook(WebhookAct::AwaitPolicies));
     for _ in 0..policies * REQUESTS_PER_POLICY {
-        let names = KINDS.map(|kind| format!("{kind}{}", dice.0.random_range(0..policies)));
-        let entries = 0..dice.0.random_range(1..6);
-        let data = entries.map(|_| (dice.one(KEYS), dice.one(&["1", "22", ""]))).collect();
+        let names = KINDS.map(|kind| format!("{kind}{}", generator.0.random_range(0..policies)));
+        let entries = 0..generator.0.random_range(1..6);
+        let data =
+            entries.map(|_| (generator.pick(KEYS), generator.pick(&["1", "22", ""]))).collect();
         let mut map = config_map(&names.join("+"), &data);
-        if dice.0.random() {
+        if generator.0.random() {
             to.post(format!("{MAPS}?dryRun=All"), &map);
         } else {
             map["metadata"]["name"] = "stored".into();
@@ -75,19 +76,19 @@ pub(super) fn scenario(seed: u64, policies: usize) -> Scenario {
     to
 }
 
-struct PolicyDice(ChaCha8Rng);
+struct PolicyGenerator(ChaCha8Rng);
 
-impl PolicyDice {
-    fn one(&mut self, choices: &[&'static str]) -> &'static str {
+impl PolicyGenerator {
+    fn pick(&mut self, choices: &[&'static str]) -> &'static str {
         choices[self.0.random_range(0..choices.len())]
     }
 
     /// Returns a random expression from one of the patterns. The first pattern of each list ends
     /// the recursion.
     fn expression(&mut self, patterns: &[&'static str], depth: usize) -> String {
-        let pattern = if depth > 3 { patterns[0] } else { self.one(patterns) };
+        let pattern = if depth > 3 { patterns[0] } else { self.pick(patterns) };
         let parts = pattern.chars().map(|letter| match letter {
-            '@' => self.one(KEYS).to_owned(),
+            '@' => self.pick(KEYS).to_owned(),
             '$' => self.expression(TEXTS, depth + 1),
             '#' => self.expression(CONDITIONS, depth + 1),
             _ => letter.to_string(),
@@ -98,7 +99,7 @@ impl PolicyDice {
     /// Returns the random specs of a policy and its binding.
     fn policy(&mut self, kind: &str) -> (Value, Value) {
         let mut spec = json!({
-            "failurePolicy": self.one(&["Fail", "Ignore"]),
+            "failurePolicy": self.pick(&["Fail", "Ignore"]),
             "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"},
             "variables": [{"name": "text", "expression": self.expression(TEXTS, 0)}],
         });
@@ -109,19 +110,19 @@ impl PolicyDice {
         let mut binding = json!({});
         if self.0.random_bool(0.8) {
             let name = if self.0.random_bool(0.9) { "stored" } else { "missing" };
-            let action = self.one(&["Allow", "Deny"]);
+            let action = self.pick(&["Allow", "Deny"]);
             binding["paramRef"] = json!({"name": name, "parameterNotFoundAction": action});
         }
         let steps = 0..self.0.random_range(1..4);
         if kind == "mutating" {
-            spec["reinvocationPolicy"] = self.one(&["Never", "IfNeeded"]).into();
+            spec["reinvocationPolicy"] = self.pick(&["Never", "IfNeeded"]).into();
             spec["mutations"] = steps.map(|_| mutation(&self.expression(MUTATIONS, 0))).collect();
             return (spec, binding);
         }
         spec["validations"] = steps.map(|_| self.validation()).collect();
         let value = self.expression(TEXTS, 0);
         spec["auditAnnotations"] = json!([{"key": "note", "valueExpression": value}]);
-        let actions = self.one(&["Deny", "Warn", "Audit", "Deny Audit", "Audit Warn"]);
+        let actions = self.pick(&["Deny", "Warn", "Audit", "Deny Audit", "Audit Warn"]);
         binding["validationActions"] = actions.split(' ').collect();
         (spec, binding)
     }
@@ -130,8 +131,8 @@ impl PolicyDice {
         json!({
             "expression": self.expression(CONDITIONS, 0),
             "messageExpression": self.expression(TEXTS, 0),
-            "message": self.one(&["", "no"]),
-            "reason": self.one(&["Forbidden", "Invalid", "RequestEntityTooLarge"]),
+            "message": self.pick(&["", "no"]),
+            "reason": self.pick(&["Forbidden", "Invalid", "RequestEntityTooLarge"]),
         })
     }
 }

@@ -257,13 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_one_rule_covers_costs_the_sum_of_its_lists() {
+    fn coverage_by_a_single_rule_is_checked_in_linear_time() {
         let found = missing_within(&[product(1000)], &[product(1000)], 4000);
         assert!(found.rules.is_empty() && !found.is_incomplete);
     }
 
     #[test]
-    fn several_rules_cover_a_rule_together() {
+    fn several_rules_can_jointly_cover_one_rule() {
         let found = missing(&halves(6), &[product(6)]);
         assert!(found.rules.is_empty() && !found.is_incomplete);
         let found = missing(&halves(6)[..1], &[product(6)]);

@@ -86,9 +86,9 @@ impl KmsClient {
     pub(super) async fn decrypt(&self, wrapped: WrappedSecret) -> Result<Vec<u8>, RpcError> {
         let WrappedSecret { ciphertext: input, key_id, annotations } = wrapped;
         let request = CipherRequest { input, uid: Seams::default().uid(), key_id, annotations };
-        let answer: DecryptResponse =
+        let response: DecryptResponse =
             self.call("/v2.KeyManagementService/Decrypt", request).await?;
-        Ok(answer.plaintext)
+        Ok(response.plaintext)
     }
 
     async fn call<A>(
@@ -108,8 +108,9 @@ impl KmsClient {
             client.unary(request, PathAndQuery::from_static(path), FittedCodec::default()).await
         };
         let late = |_| Err(tonic::Status::deadline_exceeded("context deadline exceeded"));
-        let answer = tokio::time::timeout(self.timeout, Box::pin(call)).await.unwrap_or_else(late);
-        answer.map(tonic::Response::into_inner).map_err(|status| RpcError {
+        let response =
+            tokio::time::timeout(self.timeout, Box::pin(call)).await.unwrap_or_else(late);
+        response.map(tonic::Response::into_inner).map_err(|status| RpcError {
             code: status.code(),
             message: status.message().to_owned(),
         })

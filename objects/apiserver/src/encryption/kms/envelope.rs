@@ -48,9 +48,9 @@ pub(super) struct SealedValue {
 }
 
 /// Encrypts a value for a storage path, using a fresh key derived from `seed`.
-pub(super) fn seal(seed: &[u8], wrapped: &WrappedSecret, value: &[u8], place: &str) -> Vec<u8> {
+pub(super) fn seal(seed: &[u8], wrapped: &WrappedSecret, value: &[u8], path: &str) -> Vec<u8> {
     let mut data = rand::random::<[u8; SEED_BYTES]>().to_vec();
-    derive(seed, &data).seal(value, place, &mut data);
+    derive(seed, &data).seal(value, path, &mut data);
     let WrappedSecret { ciphertext, key_id, annotations } = wrapped.clone();
     Envelope { data, key_id, ciphertext, annotations, secret_type: 1 }.encode_to_vec()
 }
@@ -68,12 +68,12 @@ impl SealedValue {
     }
 
     /// Decrypts the value with the secret that the plugin has decrypted.
-    pub(super) fn open(&self, secret: &[u8], place: &str) -> Result<Vec<u8>, KmsError> {
+    pub(super) fn open(&self, secret: &[u8], path: &str) -> Result<Vec<u8>, KmsError> {
         let opened = if self.has_seed {
             let parts = self.data.split_at_checked(SEED_BYTES).ok_or(OpenError::TooShort);
-            parts.and_then(|(info, sealed)| derive(secret, info).open(sealed, place))
+            parts.and_then(|(info, sealed)| derive(secret, info).open(sealed, path))
         } else {
-            Cipher::gcm(secret).ok_or(KmsError::KeySize)?.open(&self.data, place)
+            Cipher::gcm(secret).ok_or(KmsError::KeySize)?.open(&self.data, path)
         };
         Ok(opened?)
     }
@@ -89,9 +89,9 @@ fn derive(seed: &[u8], info: &[u8]) -> Cipher {
 /// Rejects an encrypted secret that kube-apiserver would not accept when reading it back.
 pub(super) fn check(wrapped: &WrappedSecret) -> Result<(), KmsError> {
     let WrappedSecret { ciphertext, key_id, annotations } = wrapped;
-    for (what, bytes) in [("encrypted DEK source", ciphertext.len()), ("keyID", key_id.len())] {
+    for (field, bytes) in [("encrypted DEK source", ciphertext.len()), ("keyID", key_id.len())] {
         if !(1..=FIELD_BYTES_MAX).contains(&bytes) {
-            return Err(KmsError::FieldSize { field: what, bytes, bytes_max: FIELD_BYTES_MAX });
+            return Err(KmsError::FieldSize { field, bytes, bytes_max: FIELD_BYTES_MAX });
         }
     }
     let mut bytes = 0;
@@ -117,16 +117,16 @@ mod tests {
     }
 
     #[test]
-    fn a_value_opens_only_whole_in_its_place_and_with_its_seed() {
+    fn decryption_needs_the_complete_value_and_the_same_path_and_seed() {
         let stored = seal(&[1; 32], &wrapped(), b"{}", "/a");
-        let open = |stored: &[u8], seed, place| SealedValue::read(stored)?.open(&[seed; 32], place);
+        let open = |stored: &[u8], seed, path| SealedValue::read(stored)?.open(&[seed; 32], path);
         assert_eq!(open(&stored, 1, "/a"), Ok(b"{}".to_vec()));
         assert!(open(&stored, 2, "/a").is_err() && open(&stored, 1, "/b").is_err());
         assert!((0..stored.len()).all(|end| open(&stored[..end], 1, "/a").is_err()));
     }
 
     #[test]
-    fn a_value_whose_secret_is_its_key_is_opened() {
+    fn legacy_value_that_uses_the_secret_as_its_key_is_decrypted() {
         let mut data = Vec::new();
         Cipher::gcm(&[1; 32]).expect("a key").seal(b"{}", "/a", &mut data);
         let WrappedSecret { ciphertext, key_id, annotations } = wrapped();

@@ -41,7 +41,7 @@ const SECRETS_MAX: usize = 4096;
 pub(super) struct KmsProvider {
     name: String,
     /// The prefix of the values that this provider stores.
-    pub(super) mark: String,
+    pub(super) prefix: String,
     client: KmsClient,
     /// The seed for writes, and its expiry time.
     seed: Mutex<Option<(Arc<WriteSeed>, Instant)>>,
@@ -68,7 +68,7 @@ impl KmsProvider {
     fn new(name: &str, client: KmsClient) -> Self {
         Self {
             name: name.to_owned(),
-            mark: format!("k8s:enc:kms:v2:{name}:"),
+            prefix: format!("k8s:enc:kms:v2:{name}:"),
             client,
             seed: Mutex::default(),
             secrets: Mutex::default(),
@@ -78,21 +78,21 @@ impl KmsProvider {
 
     /// Checks the plugin's status immediately, and then periodically until the provider is dropped.
     pub(super) async fn start(self: &Arc<Self>) {
-        let mut pause = self.probe().await;
+        let mut delay = self.probe().await;
         let provider = Arc::downgrade(self);
         tokio::spawn(async move {
             loop {
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(delay).await;
                 let Some(provider) = provider.upgrade() else { return };
-                pause = provider.probe().await;
+                delay = provider.probe().await;
             }
         });
     }
 
     /// Returns an error message if the plugin is not healthy.
-    pub(super) fn fault(&self) -> Option<String> {
-        let why = self.fault.lock().clone()?;
-        Some(format!("kmsv2 Provider {} is not healthy, error: {why}", self.name))
+    pub(super) fn health_error(&self) -> Option<String> {
+        let reason = self.fault.lock().clone()?;
+        Some(format!("kmsv2 Provider {} is not healthy, error: {reason}", self.name))
     }
 
     /// Checks the plugin's status and returns the delay until the next check.
@@ -140,34 +140,33 @@ impl KmsProvider {
 
     /// Encrypts a value and returns the bytes to store. *Errors*: the plugin has not confirmed its
     /// key recently.
-    pub(super) fn seal(&self, value: &[u8], place: &str) -> Result<Vec<u8>, KmsError> {
+    pub(super) fn seal(&self, value: &[u8], path: &str) -> Result<Vec<u8>, KmsError> {
         let seed = self.seed.lock().clone().filter(|(_, expiry)| Instant::now() < *expiry);
         let Some((seed, _)) = seed else {
-            let health = self.fault().unwrap_or_default();
+            let health = self.health_error().unwrap_or_default();
             return Err(KmsError::NoKey { provider: self.name.clone(), health });
         };
-        Ok([self.mark.as_bytes(), &envelope::seal(&seed.plain, &seed.wrapped, value, place)]
+        Ok([self.prefix.as_bytes(), &envelope::seal(&seed.plain, &seed.wrapped, value, path)]
             .concat())
     }
 
     /// Decrypts the bytes that follow the provider's prefix. The value is stale if the plugin has
     /// since switched to another key.
-    pub(super) async fn open(
-        &self,
-        stored: &[u8],
-        place: &str,
-    ) -> Result<DecryptedValue, KmsError> {
+    pub(super) async fn open(&self, stored: &[u8], path: &str) -> Result<DecryptedValue, KmsError> {
         let sealed = SealedValue::read(stored)?;
         let decryption = self.decryption(&sealed.wrapped);
         let decrypt = || async {
-            self.client.decrypt(sealed.wrapped.clone()).await.map_err(|why| (Instant::now(), why))
+            self.client
+                .decrypt(sealed.wrapped.clone())
+                .await
+                .map_err(|reason| (Instant::now(), reason))
         };
         let secret = decryption.get_or_init(decrypt).await.as_ref();
         let secret = secret.map_err(|(_, error)| KmsError::Decrypt(error.clone()))?;
         let seed = self.seed.lock().clone();
         let is_current = seed.is_some_and(|(it, _)| it.wrapped.key_id == sealed.wrapped.key_id);
         Ok(DecryptedValue {
-            value: sealed.open(secret, place)?,
+            value: sealed.open(secret, path)?,
             is_stale: !(is_current && sealed.has_seed),
         })
     }
@@ -193,7 +192,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_plugin_that_hangs_is_unhealthy_and_its_seed_expires() {
+    async fn unresponsive_plugin_is_unhealthy_and_its_seed_expires() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("kms").display().to_string();
         let _silent = tokio::net::UnixListener::bind(&path).expect("a socket");
@@ -202,7 +201,7 @@ mod tests {
         let seed = WriteSeed { plain: [1; SEED_BYTES], wrapped: WrappedSecret::default() };
         *provider.seed.lock() = Some((Arc::new(seed), Instant::now() + SEED_LIFETIME));
         provider.probe().await;
-        assert!(provider.fault().is_some() && provider.seal(b"{}", "/a").is_ok());
+        assert!(provider.health_error().is_some() && provider.seal(b"{}", "/a").is_ok());
         tokio::time::advance(SEED_LIFETIME).await;
         assert!(provider.seal(b"{}", "/a").is_err());
     }

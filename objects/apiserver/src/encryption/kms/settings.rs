@@ -24,7 +24,7 @@ pub(crate) fn validate(kms: &At, names: &mut HashSet<String>, errors: &mut Field
     } else if !names.insert(text.to_owned()) {
         name.invalid(errors, format!("duplicate KMS provider name {text}, names must be unique"));
     }
-    if timeout.is_set() && duration(timeout.text()).is_none() {
+    if timeout.is_set() && parse_duration(timeout.text()).is_none() {
         timeout.invalid(errors, "timeout should be a positive value");
     }
     let scheme = endpoint.text().split_once(':').unwrap_or_default().0;
@@ -32,8 +32,9 @@ pub(crate) fn validate(kms: &At, names: &mut HashSet<String>, errors: &mut Field
         endpoint.invalid_as(errors, "", "endpoint is a mandatory field for a kms");
     } else if scheme != "unix" {
         let scheme = quoted(scheme);
-        let words = format!("unsupported scheme {scheme} for KMS provider, only unix is supported");
-        endpoint.invalid(errors, words);
+        let message =
+            format!("unsupported scheme {scheme} for KMS provider, only unix is supported");
+        endpoint.invalid(errors, message);
     }
     if version.text() != "v2" {
         version.invalid_as(
@@ -46,7 +47,7 @@ pub(crate) fn validate(kms: &At, names: &mut HashSet<String>, errors: &mut Field
     }
 }
 
-fn duration(text: &str) -> Option<Duration> {
+fn parse_duration(text: &str) -> Option<Duration> {
     let nanos = values::duration::parse(text).ok().filter(|nanos| *nanos > 0)?;
     Some(Duration::from_nanos(nanos.unsigned_abs()))
 }
@@ -54,10 +55,10 @@ fn duration(text: &str) -> Option<Duration> {
 impl KmsProvider {
     /// Creates a provider from validated settings. The provider does not call its plugin until it
     /// is started.
-    pub(crate) fn of(kms: &Value) -> Self {
+    pub(crate) fn from_settings(kms: &Value) -> Self {
         let text = |member: &str| kms[member].as_str().unwrap_or_default();
         let path = text("endpoint").trim_start_matches("unix:");
-        let timeout = duration(text("timeout")).unwrap_or(TIMEOUT);
+        let timeout = parse_duration(text("timeout")).unwrap_or(TIMEOUT);
         Self::new(text("name"), KmsClient::new(path.strip_prefix("//").unwrap_or(path), timeout))
     }
 }

@@ -16,7 +16,7 @@ use crate::status::Status;
 /// The kind definition for custom resources without a status subresource, for which `status` is an
 /// ordinary field.
 pub(crate) static CUSTOM: Kind = Kind {
-    hooks: Hooks { known_finalizers: false, warnings: of_finalizers, ..NAMED },
+    hooks: Hooks { known_finalizers: false, warnings: finalizer_warnings, ..NAMED },
     rule: ResourceRule {
         generation: Generation::Everything,
         unconditional_update: false,
@@ -49,19 +49,24 @@ impl Behaviour for CustomBehaviour {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        let row = &target.resource;
-        let is_ending = row.custom.as_ref().is_some_and(|rules| rules.is_ending);
-        if old.is_some() || !is_ending {
+        let resource = &target.resource;
+        let is_terminating = resource.custom.as_ref().is_some_and(|rules| rules.is_terminating);
+        if old.is_some() || !is_terminating {
             return Ok(());
         }
-        let why = "create not allowed while custom resource definition is terminating";
-        Err(Status::forbidden(row.group(), row.plural(), object::text(new, "name"), why))
+        let message = "create not allowed while custom resource definition is terminating";
+        Err(Status::forbidden(
+            resource.group(),
+            resource.plural(),
+            object::text(new, "name"),
+            message,
+        ))
     }
 }
 
 /// Returns warnings about newly added finalizers. Compat: finalizer names that are errors for
 /// built-in kinds are only warnings for custom resources.
-fn of_finalizers(new: &Value, old: Option<&Value>) -> Vec<String> {
+fn finalizer_warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     const KNOWN: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
     let before = old.map(object::finalizers).unwrap_or_default();
     let mut added = object::finalizers(new);
@@ -69,8 +74,8 @@ fn of_finalizers(new: &Value, old: Option<&Value>) -> Vec<String> {
     added.sort_unstable();
     let mut warnings = Vec::new();
     for name in added {
-        let mut warn = |why: &str| {
-            warnings.push(format!("metadata.finalizers: {}: {why}", quoted(name)));
+        let mut warn = |message: &str| {
+            warnings.push(format!("metadata.finalizers: {}: {message}", quoted(name)));
         };
         formats::qualified_name(name).iter().for_each(|fault| warn(fault));
         if name.contains('/') || KNOWN.contains(&name) {

@@ -54,7 +54,8 @@ impl ServedResource {
             let missing = results.missing.take().filter(|_| results.known.len() < CONVERSIONS_MAX);
             let Some(request) = missing else { return outcome };
             let mut object = [request.0.clone()];
-            let converted = Box::pin(rules.versions.reshape(&mut object, &request.1)).await;
+            let converted =
+                Box::pin(rules.versions.convert_keeping_nulls(&mut object, &request.1)).await;
             results.known.push((request, converted.map(|()| object[0].take())));
         }
     }
@@ -76,7 +77,7 @@ impl ServedResource {
         let request = (object, rules.api_version.clone());
         let found = RESULTS.try_with(|results| {
             let ConversionResults { known, missing } = &mut *results.borrow_mut();
-            let found = known.iter().find(|(asked, _)| *asked == request);
+            let found = known.iter().find(|(known_request, _)| *known_request == request);
             if found.is_none() {
                 missing.get_or_insert(request);
             }
@@ -92,11 +93,11 @@ impl ServedResource {
             return Ok(object);
         };
         let (versions, mut object) = (&rules.versions, [object]);
-        let there_and_back = Box::pin(async {
+        let round_trip = Box::pin(async {
             versions.convert(&mut object, &versions.stored).await?;
             versions.decode(&mut object, &rules.api_version).await
         });
-        there_and_back.await.map_err(Status::unknown)?;
+        round_trip.await.map_err(Status::unknown)?;
         Ok(object[0].take())
     }
 }

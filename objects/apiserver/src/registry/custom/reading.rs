@@ -29,7 +29,7 @@ impl StoredReader for CustomRules {
         self.schema.drop_nulls(&mut value);
         // If there are several versions, the storage has already applied the defaults of the
         // version that the object was written in.
-        if !self.versions.are_several() {
+        if !self.versions.has_several_versions() {
             self.schema.add_defaults(&mut value);
         }
         let fields = self.selectable.iter();

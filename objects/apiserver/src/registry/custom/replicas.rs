@@ -10,26 +10,30 @@ use crate::status::{FieldErrors, FieldPath, Status};
 
 impl ScalePaths {
     /// Returns the field names on the path to the desired replica count.
-    pub(crate) fn wanted_path(&self) -> Vec<&str> {
-        names(&self.wanted).collect()
+    pub(crate) fn spec_replicas_path(&self) -> Vec<&str> {
+        path_segments(&self.spec_replicas).collect()
     }
 
-    /// Returns the spec and status of an object's `Scale`. *Errors*: 500 if `must_say` is set and
-    /// the object has no desired replica count.
-    pub(crate) fn read(&self, object: &Value, must_say: bool) -> Result<(Value, Value), Status> {
-        let number = |path| member(object, path, "int64", Value::as_i64).ok().flatten();
-        let wanted = number(&self.wanted);
-        if must_say && wanted.is_none() {
-            let path = &self.wanted;
-            let why = format!("the spec replicas field {path:?} does not exist");
-            return Err(Status::internal(why));
+    /// Returns the spec and status of an object's `Scale`. *Errors*: 500 if `require_replicas` is
+    /// set and the object has no desired replica count.
+    pub(crate) fn read(
+        &self,
+        object: &Value,
+        require_replicas: bool,
+    ) -> Result<(Value, Value), Status> {
+        let number = |path| nested_field(object, path, "int64", Value::as_i64).ok().flatten();
+        let wanted = number(&self.spec_replicas);
+        if require_replicas && wanted.is_none() {
+            let path = &self.spec_replicas;
+            let reason = format!("the spec replicas field {path:?} does not exist");
+            return Err(Status::internal(reason));
         }
         let spec = match wanted {
             None | Some(0) => json!({}),
             Some(wanted) => json!({ "replicas": wanted }),
         };
-        let mut status = json!({"replicas": number(&self.present).unwrap_or(0)});
-        let selector = member(object, &self.selector, "string", Value::as_str).ok().flatten();
+        let mut status = json!({"replicas": number(&self.status_replicas).unwrap_or(0)});
+        let selector = nested_field(object, &self.selector, "string", Value::as_str).ok().flatten();
         if let Some(selector) = selector.filter(|selector| !selector.is_empty()) {
             status["selector"] = selector.into();
         }
@@ -38,14 +42,14 @@ impl ScalePaths {
 
     /// Sets the desired replica count in an object.
     pub(crate) fn write(&self, object: &mut Value, replicas: i64) {
-        let mut place = object;
-        for name in names(&self.wanted) {
-            if !place.is_object() {
-                *place = json!({});
+        let mut field = object;
+        for name in path_segments(&self.spec_replicas) {
+            if !field.is_object() {
+                *field = json!({});
             }
-            place = &mut place[name];
+            field = &mut field[name];
         }
-        *place = replicas.into();
+        *field = replicas.into();
     }
 }
 
@@ -56,29 +60,29 @@ pub(super) fn validate(
     is_status: bool,
     errors: &mut FieldErrors,
 ) {
-    let spec = (!is_status).then_some(&paths.wanted);
-    for path in spec.into_iter().chain([&paths.present]) {
-        let place = FieldPath::new(path);
-        let count = match member(object, path, "int64", Value::as_i64) {
+    let spec = (!is_status).then_some(&paths.spec_replicas);
+    for path in spec.into_iter().chain([&paths.status_replicas]) {
+        let field_path = FieldPath::new(path);
+        let count = match nested_field(object, path, "int64", Value::as_i64) {
             Ok(count) => count.unwrap_or(0),
-            Err(why) => {
-                errors.invalid(&place, 0, why);
+            Err(reason) => {
+                errors.invalid(&field_path, 0, reason);
                 continue;
             }
         };
         if count < 0 {
-            errors.invalid(&place, count, "should be a non-negative integer");
+            errors.invalid(&field_path, count, "should be a non-negative integer");
         } else if count > i64::from(i32::MAX) {
-            let words = format!("should be less than or equal to {}", i32::MAX);
-            errors.invalid(&place, count, words);
+            let message = format!("should be less than or equal to {}", i32::MAX);
+            errors.invalid(&field_path, count, message);
         }
     }
-    if let Err(why) = member(object, &paths.selector, "string", Value::as_str) {
-        errors.invalid(&FieldPath::new(&paths.selector), "", why);
+    if let Err(reason) = nested_field(object, &paths.selector, "string", Value::as_str) {
+        errors.invalid(&FieldPath::new(&paths.selector), "", reason);
     }
 }
 
-fn names(path: &str) -> impl Iterator<Item = &str> {
+fn path_segments(path: &str) -> impl Iterator<Item = &str> {
     path.trim_start_matches('.').split('.')
 }
 
@@ -86,14 +90,14 @@ fn names(path: &str) -> impl Iterator<Item = &str> {
 ///
 /// *Errors*: a value on the path has the wrong type. The message is worded as in Kubernetes' Go
 /// code.
-fn member<'a, T>(
+fn nested_field<'a, T>(
     object: &'a Value,
     path: &str,
     wanted: &str,
     read: impl Fn(&'a Value) -> Option<T>,
 ) -> Result<Option<T>, String> {
-    let (mut value, mut passed) = (object, String::new());
-    let refused = |passed: &str, value: &Value, wanted: &str| {
+    let (mut value, mut visited) = (object, String::new());
+    let type_error = |visited: &str, value: &Value, wanted: &str| {
         let found = match value {
             Value::Null => "<nil>",
             Value::Bool(_) => "bool",
@@ -103,18 +107,20 @@ fn member<'a, T>(
             Value::Array(_) => "[]interface {}",
             Value::Object(_) => "map[string]interface {}",
         };
-        let shown = go_text(value);
-        Err(format!("{passed} accessor error: {shown} is of the type {found}, expected {wanted}"))
+        let formatted = go_text(value);
+        Err(format!(
+            "{visited} accessor error: {formatted} is of the type {found}, expected {wanted}"
+        ))
     };
-    for name in names(path).filter(|name| !name.is_empty()) {
-        passed.extend([".", name]);
+    for name in path_segments(path).filter(|name| !name.is_empty()) {
+        visited.extend([".", name]);
         match value {
             Value::Object(map) => match map.get(name) {
                 Some(found) => value = found,
                 None => return Ok(None),
             },
             Value::Null => return Ok(None),
-            _ => return refused(&passed, value, "map[string]interface{}"),
+            _ => return type_error(&visited, value, "map[string]interface{}"),
         }
     }
     if path.is_empty() {
@@ -122,6 +128,6 @@ fn member<'a, T>(
     }
     match read(value) {
         Some(read) => Ok(Some(read)),
-        None => refused(&passed, value, wanted),
+        None => type_error(&visited, value, wanted),
     }
 }

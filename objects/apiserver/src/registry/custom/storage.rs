@@ -16,7 +16,7 @@ use schema::Value;
 
 use super::CustomRules;
 use crate::storage::{
-    ChangeBatch, CompactionRound, KeyState, PageAnswer, PageRequest, Revision, Storage,
+    ChangeBatch, CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage,
     StorageError, StorageWatch, WatchFrom, WriteOutcome,
 };
 
@@ -99,21 +99,21 @@ impl Storage for VersionStorage {
         if let Some(stored) = &mut got.stored {
             let revision = stored.revision;
             // Compat: use kube-apiserver's message, although the stored object is intact.
-            self.decode(vec![&mut stored.value]).await.map_err(|why| {
+            self.decode(vec![&mut stored.value]).await.map_err(|reason| {
                 StorageError::Conversion(format!(
                     "StorageError: corrupt object, Code: 7, Key: {key}, ResourceVersion: 0, \
-                     AdditionalErrorMsg: object not decodable revision={revision}: {why}"
+                     AdditionalErrorMsg: object not decodable revision={revision}: {reason}"
                 ))
             })?;
         }
         Ok(got)
     }
 
-    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
-        let mut answer = self.inner.page(page).await?;
-        let values = answer.items.iter_mut().map(|stored| &mut stored.value).collect();
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageResponse, StorageError> {
+        let mut response = self.inner.page(page).await?;
+        let values = response.items.iter_mut().map(|stored| &mut stored.value).collect();
         self.decode(values).await?;
-        Ok(answer)
+        Ok(response)
     }
 
     async fn key_revisions(
@@ -171,7 +171,7 @@ impl Storage for VersionStorage {
 
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
         let watching = self.inner.watch(watch).await?;
-        let tells_progress = watching.tells_progress();
+        let tells_progress = watching.reports_progress();
         let (batches, request_progress) = watching.into_parts();
         let storage = self.clone();
         let batches = batches.then(move |batch| storage.clone().decode_batch(batch));

@@ -13,7 +13,7 @@ use crate::validation::metadata;
 
 /// The error kinds which show that an object violates its schema. CEL rules are not evaluated on
 /// such an object.
-const UNFIT: [FieldErrorKind; 5] = [
+const BLOCKING_ERROR_KINDS: [FieldErrorKind; 5] = [
     FieldErrorKind::NotSupported,
     FieldErrorKind::Required,
     FieldErrorKind::TooLong,
@@ -34,7 +34,7 @@ impl From<Fault> for FieldError {
             FaultKind::Unsupported => FieldErrorKind::NotSupported,
         };
         let value = fault.value.map_or(BadValue::Omitted, BadValue::Value);
-        Self { path: shown_path(fault.path), kind, value, detail: fault.detail }
+        Self { path: display_path(fault.path), kind, value, detail: fault.detail }
     }
 }
 
@@ -51,11 +51,11 @@ impl From<RuleFault> for FieldError {
             Some(FaultValue::Json(value)) => BadValue::Value(value),
             Some(FaultValue::Raw(text)) => BadValue::Raw(text),
         };
-        Self { path: shown_path(fault.path), kind, value, detail: fault.detail }
+        Self { path: display_path(fault.path), kind, value, detail: fault.detail }
     }
 }
 
-fn shown_path(path: String) -> String {
+fn display_path(path: String) -> String {
     if path.is_empty() { "<nil>".to_owned() } else { path }
 }
 
@@ -98,10 +98,11 @@ impl CustomRules {
     /// are skipped if it does not.
     fn evaluate(&self, new: &Value, old: Option<&Value>, errors: &mut FieldErrors) -> Vec<String> {
         let Some(rules) = &self.rules else { return Vec::new() };
-        if errors.is_full() || errors.iter().any(|error| UNFIT.contains(&error.kind)) {
-            let words = "some validation rules were not checked because the object was invalid; \
+        if errors.is_full() || errors.iter().any(|error| BLOCKING_ERROR_KINDS.contains(&error.kind))
+        {
+            let message = "some validation rules were not checked because the object was invalid; \
                          correct the existing errors to complete validation";
-            errors.invalid(&FieldPath::new("<nil>"), Value::Null, words);
+            errors.invalid(&FieldPath::new("<nil>"), Value::Null, message);
             return Vec::new();
         }
         let mut warnings = Vec::new();
@@ -119,23 +120,25 @@ impl CustomRules {
 
     /// Validates the resources embedded in an object.
     fn validate_resources(&self, new: &Value, errors: &mut FieldErrors) {
-        let mut of_metadata = FieldErrors::new();
-        let faults =
-            self.schema.check_resources(&mut new.clone(), &mut |place: &SchemaPath<'_>, it| {
+        let mut metadata_errors = FieldErrors::new();
+        let faults = self.schema.check_resources(
+            &mut new.clone(),
+            &mut |schema_path: &SchemaPath<'_>, it| {
                 let mut it = it.clone();
                 if it["name"].as_str().unwrap_or_default().is_empty() {
                     it["name"] = "fakename".into();
                 }
-                let (path, root) = (place.text(), At::root(&it));
+                let (path, root) = (schema_path.text(), At::root(&it));
                 let is_namespaced = !root.text_of("namespace").is_empty();
                 let mut found = FieldErrors::new();
                 metadata::validate(&root, NameRule::PathSegment, is_namespaced, &mut found);
                 for mut error in found {
                     error.path = format!("{path}.{}", error.path);
-                    of_metadata.push(error);
+                    metadata_errors.push(error);
                 }
-            });
+            },
+        );
         faults.into_iter().for_each(|fault| errors.push(fault.into()));
-        errors.append(of_metadata);
+        errors.append(metadata_errors);
     }
 }

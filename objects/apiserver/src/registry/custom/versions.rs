@@ -64,7 +64,7 @@ pub(crate) struct CustomVersions {
 }
 
 impl CustomVersions {
-    pub(crate) fn are_several(&self) -> bool {
+    pub(crate) fn has_several_versions(&self) -> bool {
         self.schemas.len() > 1
     }
 
@@ -105,7 +105,7 @@ impl CustomVersions {
         objects: &mut [Value],
         wanted: &str,
     ) -> Result<(), ConversionError> {
-        self.reshape(objects, wanted).await?;
+        self.convert_keeping_nulls(objects, wanted).await?;
         if let Some(schema) = self.schemas.get(wanted) {
             objects.iter_mut().for_each(|object| schema.drop_nulls(object));
         }
@@ -114,7 +114,7 @@ impl CustomVersions {
 
     /// Converts objects to version `wanted` but keeps their nulls, which mark cleared fields during
     /// an apply.
-    pub(super) async fn reshape(
+    pub(super) async fn convert_keeping_nulls(
         &self,
         objects: &mut [Value],
         wanted: &str,
@@ -124,7 +124,7 @@ impl CustomVersions {
         if let Some(converter) = self.converter.as_ref().filter(|_| !others.is_empty()) {
             let sent = others.iter_mut().map(|object| Value::take(object)).collect();
             let converted = converter.convert(sent, wanted).await?;
-            others.iter_mut().zip(converted).for_each(|(place, object)| **place = object);
+            others.iter_mut().zip(converted).for_each(|(slot, object)| **slot = object);
         }
         for object in others {
             object["apiVersion"] = wanted.into();

@@ -4,13 +4,15 @@
 //! Invariants: a field that the applier stops setting is removed unless the field has another
 //! owner. An apply that conflicts changes nothing.
 
-use schema::apply::{FieldSet, Layout, changes, fault, fields_of, merge, prune, with_named_fields};
+use schema::apply::{
+    FieldSet, Layout, changes, fields_of, merge, prune, validation_error, with_named_fields,
+};
 use schema::{Value, typed};
 
-use super::comparison::{VersionRow, has_same_shape, zero};
+use super::comparison::{VersionedResource, has_same_shape, zero_value};
 use super::last_applied;
 use super::owners::{Owners, Ownership};
-use super::track::{remove_unowned, stand_in};
+use super::track::{owners_before_first_apply, remove_unowned};
 use super::{Author, mask};
 use crate::registry::custom::ConversionError;
 use crate::registry::object;
@@ -33,13 +35,13 @@ pub(crate) struct ApplyConfiguration {
 }
 
 /// The reason why an apply failed.
-enum ApplyRefusal {
+enum ApplyFailure {
     /// The apply changes fields that other managers own.
     Conflicts(Vec<Ownership>),
     Other(Status),
 }
 
-impl From<Status> for ApplyRefusal {
+impl From<Status> for ApplyFailure {
     fn from(status: Status) -> Self {
         Self::Other(status)
     }
@@ -53,21 +55,21 @@ impl Registry {
     /// *Errors*: 409 with a cause for each conflicting field; 400 or 500 for an invalid object.
     pub(crate) fn apply_to(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         applied: &ApplyConfiguration,
         live: Option<&Current>,
     ) -> Result<Value, Status> {
-        let mut outcome = self.merged(row, applied, live, applied.force);
+        let mut outcome = self.merge_applied(resource, applied, live, applied.force);
         let is_kubectl = applied.author.manager == last_applied::MANAGER;
         // Compat: for kubectl, fields that its client-side apply set do not count as conflicts.
-        if let (true, Some(live), Err(ApplyRefusal::Conflicts(conflicts))) =
+        if let (true, Some(live), Err(ApplyFailure::Conflicts(conflicts))) =
             (is_kubectl, live, &mut outcome)
-            && let Some(allowed) = self.fields_of_client(row, live)
+            && let Some(allowed) = self.client_side_apply_fields(resource, live)
         {
             conflicts.iter_mut().for_each(|it| it.fields.take(&allowed));
             conflicts.retain(|it| !it.fields.is_empty());
             if conflicts.is_empty() {
-                outcome = self.merged(row, applied, Some(live), true);
+                outcome = self.merge_applied(resource, applied, Some(live), true);
             }
         }
         match outcome {
@@ -77,53 +79,55 @@ impl Registry {
                 }
                 Ok(new)
             }
-            Err(ApplyRefusal::Conflicts(conflicts)) => Err(conflict(&conflicts)),
-            Err(ApplyRefusal::Other(status)) => Err(status),
+            Err(ApplyFailure::Conflicts(conflicts)) => Err(conflict_error(&conflicts)),
+            Err(ApplyFailure::Other(status)) => Err(status),
         }
     }
 
-    fn merged(
+    fn merge_applied(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         applied: &ApplyConfiguration,
         live: Option<&Current>,
         force: bool,
-    ) -> Result<Value, ApplyRefusal> {
+    ) -> Result<Value, ApplyFailure> {
         let ApplyConfiguration { value: patch, author, .. } = applied;
         let stored = live.map(|live| &live.value);
-        let mut owners = stored.map(Owners::of).unwrap_or_default();
+        let mut owners = stored.map(Owners::from_object).unwrap_or_default();
         if let (true, Some(stored)) = (owners.is_empty(), stored) {
-            owners = stand_in(self, row, author, stored);
+            owners = owners_before_first_apply(self, resource, author, stored);
         }
-        let layout = row.layout();
-        check(row, layout, patch)?;
-        self.settle_owners(row, &mut owners);
+        let layout = resource.layout();
+        check_patch(resource, layout, patch)?;
+        self.reconcile_owners(resource, &mut owners);
         let before = match live {
-            Some(live) => self.served(row, live.value.clone(), live.revision)?,
-            None => zero(row),
+            Some(live) => self.convert_to_served(resource, live.value.clone(), live.revision)?,
+            None => zero_value(resource),
         };
         let mut new = before.clone();
-        let failed = |why: &dyn std::fmt::Display| Status::unknown(why.to_string());
-        merge(layout, &mut new, patch).map_err(|why| failed(&why))?;
-        let mut fields = fields_of(layout, patch).map_err(|why| failed(&why))?;
-        if let Some(mask) = mask(row, &author.door) {
+        let failed = |reason: &dyn std::fmt::Display| Status::unknown(reason.to_string());
+        merge(layout, &mut new, patch).map_err(|reason| failed(&reason))?;
+        let mut fields = fields_of(layout, patch).map_err(|reason| failed(&reason))?;
+        if let Some(mask) = mask(resource, &author.subresource) {
             fields.keep(mask);
         }
-        let owner = author.owner(true, &row.facts.api_version());
+        let owner = author.owner(true, &resource.facts.api_version());
         let last = owners.get(&owner).cloned();
         let time = last.as_ref().and_then(|last| last.time.clone());
         owners.put(Ownership { owner: owner.clone(), fields, time });
         if let Some(last) = last {
-            new = self.without_unnamed(row, new, &owners, &last).map_err(|why| failed(&why))?;
+            new = self
+                .prune_omitted_fields(resource, new, &owners, &last)
+                .map_err(|reason| failed(&reason))?;
         }
         let comparisons = self
-            .compare_shown(row, &author.door, &owners, &before, &new)
-            .map_err(|why| failed(&why))?;
+            .compare_served(resource, &author.subresource, &owners, &before, &new)
+            .map_err(|reason| failed(&reason))?;
         let conflicts = owners.conflicts(&owner, &comparisons);
         if !force && !conflicts.is_empty() {
-            return Err(ApplyRefusal::Conflicts(conflicts));
+            return Err(ApplyFailure::Conflicts(conflicts));
         }
-        owners.give_up(Some(&owner), &comparisons);
+        owners.remove_changed_fields(Some(&owner), &comparisons);
         if let Some(mut own) = owners.remove(&owner) {
             remove_unowned(&mut own.fields);
             // Compat: an apply that changes nothing does not update the timestamp.
@@ -134,8 +138,9 @@ impl Registry {
                 owners.put(own);
             }
         }
-        let mut new = converted(row, new).map_err(|why| failed(&unconverted(row, patch, &why)))?;
-        if let Some(rules) = &row.custom {
+        let mut new = to_typed(resource, new)
+            .map_err(|reason| failed(&conversion_error(resource, patch, &reason)))?;
+        if let Some(rules) = &resource.custom {
             rules.complete(&mut new).map_err(Status::bad_request)?;
         }
         object::set(&mut new, "managedFields", owners.into_value());
@@ -144,9 +149,9 @@ impl Registry {
 
     /// Removes the fields that the applier set last time and omits this time, unless they have
     /// another owner.
-    fn without_unnamed(
+    fn prune_omitted_fields(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         merged: Value,
         owners: &Owners,
         last: &Ownership,
@@ -155,34 +160,42 @@ impl Registry {
             return Ok(merged);
         }
         let version = &last.owner.api_version;
-        let Some(old_row) = self.in_version(row, version) else { return Ok(merged) };
-        let layout = old_row.layout();
-        let merged = self.reshaped(row, &old_row, merged)?;
+        let Some(old_resource) = self.in_version(resource, version) else { return Ok(merged) };
+        let layout = old_resource.layout();
+        let merged = self.convert_version(resource, &old_resource, merged)?;
         let named = with_named_fields(layout, &last.fields);
         let mut pruned = merged.clone();
         prune(layout, &mut pruned, &named);
-        let mut pruned_row: Option<VersionRow<'_>> = None;
+        let mut pruned_resource: Option<VersionedResource<'_>> = None;
         for (version, owned) in owned_by_version(owners, version) {
-            let Some(other) = self.in_version(row, &version) else { continue };
-            let all = self.reshaped(&old_row, &other, merged.clone())?;
-            let left = self.reshaped(pruned_row.as_ref().unwrap_or(&old_row), &other, pruned)?;
+            let Some(other) = self.in_version(resource, &version) else { continue };
+            let all = self.convert_version(&old_resource, &other, merged.clone())?;
+            let left = self.convert_version(
+                pruned_resource.as_ref().unwrap_or(&old_resource),
+                &other,
+                pruned,
+            )?;
             pruned = keep_owned(&other, all, &left, &owned);
-            pruned_row = Some(other);
+            pruned_resource = Some(other);
         }
-        let left = self.reshaped(pruned_row.as_ref().unwrap_or(&old_row), &old_row, pruned)?;
+        let left = self.convert_version(
+            pruned_resource.as_ref().unwrap_or(&old_resource),
+            &old_resource,
+            pruned,
+        )?;
         // Keep fields that the applier did not own, even if all surrounding fields were removed.
-        let mut gone = all_fields(layout, &merged);
-        gone.take(&all_fields(layout, &left));
+        let mut removed = all_fields(layout, &merged);
+        removed.take(&all_fields(layout, &left));
         let mut merged = merged;
-        prune(layout, &mut merged, &gone.shared(&named));
-        self.reshaped(&old_row, row, merged)
+        prune(layout, &mut merged, &removed.intersection(&named));
+        self.convert_version(&old_resource, resource, merged)
     }
 
     /// Converts an object from one version to another. A built-in object that cannot be converted
     /// is returned unchanged.
     ///
     /// *Errors*: a conversion webhook failed.
-    pub(super) fn reshaped(
+    pub(super) fn convert_version(
         &self,
         from: &ServedResource,
         to: &ServedResource,
@@ -195,22 +208,28 @@ impl Registry {
             return to.convert_custom(object);
         }
         let revision = crate::storage::Revision::NONE;
-        let there = typed::normalize(&from.schema, from.type_id, object.clone())
+        let converted = typed::normalize(&from.schema, from.type_id, object.clone())
             .ok()
-            .and_then(|object| self.stored_version(from, object).ok())
-            .and_then(|stored| self.served(to, stored, revision).ok());
-        Ok(there.unwrap_or(object))
+            .and_then(|object| self.convert_to_stored(from, object).ok())
+            .and_then(|stored| self.convert_to_served(to, stored, revision).ok());
+        Ok(converted.unwrap_or(object))
     }
 
     /// Returns the fields that client-side apply set and that have not changed since, or `None` if
     /// the object has no usable last-applied annotation.
-    fn fields_of_client(&self, row: &ServedResource, live: &Current) -> Option<FieldSet> {
+    fn client_side_apply_fields(
+        &self,
+        resource: &ServedResource,
+        live: &Current,
+    ) -> Option<FieldSet> {
         let last = last_applied::read(&live.value)?;
-        let layout = row.layout();
-        if last["apiVersion"] != row.facts.api_version() || fault(layout, &last).is_some() {
+        let layout = resource.layout();
+        if last["apiVersion"] != resource.facts.api_version()
+            || validation_error(layout, &last).is_some()
+        {
             return None;
         }
-        let live = self.served(row, live.value.clone(), live.revision).ok()?;
+        let live = self.convert_to_served(resource, live.value.clone(), live.revision).ok()?;
         let mut fields = fields_of(layout, &last).ok()?;
         let differ = changes(layout, &last, &live).ok()?;
         for set in [&differ.modified, &differ.added, &differ.removed] {
@@ -234,12 +253,12 @@ fn owned_by_version(owners: &Owners, first: &str) -> Vec<(String, FieldSet)> {
 }
 
 /// Removes from `all` the fields that are neither present in `left` nor owned.
-fn keep_owned(row: &ServedResource, mut all: Value, left: &Value, owned: &FieldSet) -> Value {
-    let layout = row.layout();
-    let mut gone = all_fields(layout, &all);
-    gone.take(&all_fields(layout, left));
-    gone.take(&with_named_fields(layout, owned));
-    prune(layout, &mut all, &gone);
+fn keep_owned(resource: &ServedResource, mut all: Value, left: &Value, owned: &FieldSet) -> Value {
+    let layout = resource.layout();
+    let mut removed = all_fields(layout, &all);
+    removed.take(&all_fields(layout, left));
+    removed.take(&with_named_fields(layout, owned));
+    prune(layout, &mut all, &removed);
     all
 }
 
@@ -248,56 +267,60 @@ fn all_fields(layout: Layout<'_>, value: &Value) -> FieldSet {
     with_named_fields(layout, &fields)
 }
 
-fn check(row: &ServedResource, layout: Layout<'_>, patch: &Value) -> Result<(), Status> {
+fn check_patch(resource: &ServedResource, layout: Layout<'_>, patch: &Value) -> Result<(), Status> {
     if !patch["metadata"]["managedFields"].is_null() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
-    match fault(layout, patch) {
+    match validation_error(layout, patch) {
         None => Ok(()),
-        Some(why) => {
-            let what = described(row, patch);
-            Err(Status::unknown(format!("failed to create typed patch object ({what}): {why}")))
+        Some(reason) => {
+            let object_name = describe_object(resource, patch);
+            Err(Status::unknown(format!(
+                "failed to create typed patch object ({object_name}): {reason}"
+            )))
         }
     }
 }
 
 /// Describes the applied object for an error message, such as `default/web; apps/v1,
 /// Kind=Deployment`.
-fn described(row: &ServedResource, patch: &Value) -> String {
+fn describe_object(resource: &ServedResource, patch: &Value) -> String {
     let [namespace, name] = ["namespace", "name"].map(|field| object::text(patch, field));
-    format!("{namespace}/{name}; {}", type_text(row))
+    format!("{namespace}/{name}; {}", type_text(resource))
 }
 
-fn type_text(row: &ServedResource) -> String {
-    format!("{}/{}, Kind={}", row.group(), row.facts.version, row.kind())
+fn type_text(resource: &ServedResource) -> String {
+    format!("{}/{}, Kind={}", resource.group(), resource.facts.version, resource.kind())
 }
 
 /// Converts a merged object to its typed form. Compat: kube-apiserver converts rather than decodes
 /// a merged object, so the errors differ from those for a request body.
-fn converted(row: &ServedResource, mut merged: Value) -> Result<Value, String> {
-    if row.custom.is_none() {
-        schema::patch::restore_types(&row.schema, row.type_id, &mut merged)
+fn to_typed(resource: &ServedResource, mut merged: Value) -> Result<Value, String> {
+    if resource.custom.is_none() {
+        schema::patch::restore_types(&resource.schema, resource.type_id, &mut merged)
             .map_err(|error| error.to_string())?;
     }
-    typed::normalize(&row.schema, row.type_id, merged).map_err(|error| error.message)
+    typed::normalize(&resource.schema, resource.type_id, merged).map_err(|error| error.message)
 }
 
-fn unconverted(row: &ServedResource, patch: &Value, why: &str) -> String {
+fn conversion_error(resource: &ServedResource, patch: &Value, reason: &str) -> String {
     format!(
         "failed to convert new object ({}) to proper version: unable to convert unstructured \
-         object to {}: {why}",
-        described(row, patch),
-        type_text(row)
+         object to {}: {reason}",
+        describe_object(resource, patch),
+        type_text(resource)
     )
 }
 
 /// Builds a 409 error with a cause for each field that has another owner.
-fn conflict(conflicts: &[Ownership]) -> Status {
+fn conflict_error(conflicts: &[Ownership]) -> Status {
     let mut conflicts: Vec<&Ownership> = conflicts.iter().collect();
     conflicts.sort_by_key(|it| it.owner.conflict_order());
     let mut bytes_left = CONFLICT_BYTES_MAX;
-    let mut fields: Vec<(String, Vec<String>)> =
-        conflicts.iter().map(|it| (it.owner.said(), it.fields.paths(&mut bytes_left))).collect();
+    let mut fields: Vec<(String, Vec<String>)> = conflicts
+        .iter()
+        .map(|it| (it.owner.describe(), it.fields.paths(&mut bytes_left)))
+        .collect();
     fields.retain(|(_, paths)| !paths.is_empty());
     let count: usize = fields.iter().map(|(_, paths)| paths.len()).sum();
     let message = match fields.as_slice() {

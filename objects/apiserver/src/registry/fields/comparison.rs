@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use schema::apply::{Changes, UnnamedElement, changes, fault};
+use schema::apply::{Changes, UnnamedElement, changes, validation_error};
 use schema::{Value, typed};
 use serde_json::json;
 
@@ -35,25 +35,25 @@ pub(super) enum ComparisonError {
 }
 
 /// The resource of the request, or the same resource in another version.
-pub(super) enum VersionRow<'row> {
+pub(super) enum VersionedResource<'row> {
     Own(&'row ServedResource),
     Other(Arc<ServedResource>),
 }
 
-impl Deref for VersionRow<'_> {
+impl Deref for VersionedResource<'_> {
     type Target = ServedResource;
 
     fn deref(&self) -> &ServedResource {
         match self {
-            Self::Own(row) => row,
-            Self::Other(row) => row,
+            Self::Own(resource) => resource,
+            Self::Other(resource) => resource,
         }
     }
 }
 
 impl Comparisons {
     /// Returns the changes in one API version.
-    pub(super) fn of(&self, api_version: &str) -> Option<&Changes> {
+    pub(super) fn for_version(&self, api_version: &str) -> Option<&Changes> {
         let found = self.0.iter().find(|(version, _)| version == api_version)?;
         Some(&found.1)
     }
@@ -66,8 +66,8 @@ impl Comparisons {
 
     /// Returns whether there is a comparison for the API version, which means that the version is
     /// served.
-    pub(super) fn knows(&self, api_version: &str) -> bool {
-        self.of(api_version).is_some()
+    pub(super) fn has_version(&self, api_version: &str) -> bool {
+        self.for_version(api_version).is_some()
     }
 }
 
@@ -76,36 +76,37 @@ impl Registry {
     /// the object's field owners. If there is no old state, Go's zero value is used instead.
     pub(super) fn compare(
         &self,
-        row: &ServedResource,
-        door: &str,
+        resource: &ServedResource,
+        subresource: &str,
         owners: &Owners,
         old: Option<&Value>,
         new: &Value,
     ) -> Result<Comparisons, ComparisonError> {
-        let old = old.map_or_else(|| Cow::Owned(zero(row)), |old| self.stored_as(row, old));
-        let mut new = self.stored_as(row, new);
-        fill_internal_annotation(row, &mut new);
-        fill_default_labels(row, &mut new);
-        if row.custom.is_some() && !row.has_converter() {
-            self.check_versions_of_owners(row, owners, &new)?;
+        let old = old
+            .map_or_else(|| Cow::Owned(zero_value(resource)), |old| self.stored_as(resource, old));
+        let mut new = self.stored_as(resource, new);
+        fill_internal_annotation(resource, &mut new);
+        fill_default_labels(resource, &mut new);
+        if resource.custom.is_some() && !resource.has_converter() {
+            self.check_versions_of_owners(resource, owners, &new)?;
         }
-        self.compare_shown(row, door, owners, &old, &new)
+        self.compare_served(resource, subresource, owners, &old, &new)
     }
 
     /// Checks that the object is valid in the version of every field owner. Compat: an update
     /// leaves the owners unchanged if one of those versions lacks a field of the object.
     fn check_versions_of_owners(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         owners: &Owners,
         new: &Value,
     ) -> Result<(), ComparisonError> {
         let versions: BTreeSet<&String> = owners.iter().map(|it| &it.owner.api_version).collect();
         for version in versions {
-            if let Some(VersionRow::Other(other)) = self.in_version(row, version)
-                && let Some(why) = fault(other.layout(), new)
+            if let Some(VersionedResource::Other(other)) = self.in_version(resource, version)
+                && let Some(reason) = validation_error(other.layout(), new)
             {
-                return Err(ComparisonError::OtherVersion(why));
+                return Err(ComparisonError::OtherVersion(reason));
             }
         }
         Ok(())
@@ -113,30 +114,31 @@ impl Registry {
 
     /// Compares two states that are already in the resource's version, in that version and in the
     /// versions of the field owners.
-    pub(super) fn compare_shown(
+    pub(super) fn compare_served(
         &self,
-        row: &ServedResource,
-        door: &str,
+        resource: &ServedResource,
+        subresource: &str,
         owners: &Owners,
         old: &Value,
         new: &Value,
     ) -> Result<Comparisons, ComparisonError> {
-        let own = Arc::new(changes_in(row, Some(door), old, new)?);
+        let own = Arc::new(changes_in(resource, Some(subresource), old, new)?);
         // Compat: for a write to the main resource of a custom object, other versions are compared
         // without a mask, so owners of the status in those versions are affected.
-        let door = Some(door).filter(|door| row.custom.is_none() || !door.is_empty());
-        let mut found = vec![(row.facts.api_version(), Arc::clone(&own))];
+        let subresource = Some(subresource)
+            .filter(|subresource| resource.custom.is_none() || !subresource.is_empty());
+        let mut found = vec![(resource.facts.api_version(), Arc::clone(&own))];
         for version in owners.iter().map(|it| &it.owner.api_version) {
             if found.iter().any(|(known, _)| known == version) {
                 continue;
             }
-            let Some(other) = self.in_version(row, version) else { continue };
-            let changes = if door.is_some() && has_same_shape(row, &other) {
+            let Some(other) = self.in_version(resource, version) else { continue };
+            let changes = if subresource.is_some() && has_same_shape(resource, &other) {
                 Arc::clone(&own)
             } else {
                 let [old, new] =
-                    [old, new].map(|object| self.reshaped(row, &other, object.clone()));
-                Arc::new(changes_in(&other, door, &old?, &new?)?)
+                    [old, new].map(|object| self.convert_version(resource, &other, object.clone()));
+                Arc::new(changes_in(&other, subresource, &old?, &new?)?)
             };
             found.push((version.clone(), changes));
         }
@@ -144,11 +146,15 @@ impl Registry {
     }
 
     /// Converts a stored object to the resource's version.
-    pub(super) fn stored_as<'v>(&self, row: &ServedResource, stored: &'v Value) -> Cow<'v, Value> {
-        if row.conversion.is_none() {
+    pub(super) fn stored_as<'v>(
+        &self,
+        resource: &ServedResource,
+        stored: &'v Value,
+    ) -> Cow<'v, Value> {
+        if resource.conversion.is_none() {
             return Cow::Borrowed(stored);
         }
-        let served = self.served(row, stored.clone(), Revision::NONE);
+        let served = self.convert_to_served(resource, stored.clone(), Revision::NONE);
         served.map_or(Cow::Borrowed(stored), Cow::Owned)
     }
 
@@ -158,17 +164,18 @@ impl Registry {
     /// API group.
     pub(super) fn in_version<'row>(
         &self,
-        row: &'row ServedResource,
+        resource: &'row ServedResource,
         api_version: &str,
-    ) -> Option<VersionRow<'row>> {
-        if row.facts.api_version() == api_version {
-            return Some(VersionRow::Own(row));
+    ) -> Option<VersionedResource<'row>> {
+        if resource.facts.api_version() == api_version {
+            return Some(VersionedResource::Own(resource));
         }
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         let catalogue = self.catalogue();
-        let mut others = catalogue.versions(row.group(), row.plural()).iter();
-        let other = others.find(|other| other.facts.version == version && group == row.group());
-        other.cloned().map(VersionRow::Other)
+        let mut others = catalogue.versions(resource.group(), resource.plural()).iter();
+        let other =
+            others.find(|other| other.facts.version == version && group == resource.group());
+        other.cloned().map(VersionedResource::Other)
     }
 }
 
@@ -180,8 +187,8 @@ pub(super) fn has_same_shape(one: &ServedResource, other: &ServedResource) -> bo
 
 /// Copies the template's labels to an object that has no labels, so that the writer owns the labels
 /// that defaulting will add.
-fn fill_default_labels(row: &ServedResource, object: &mut Cow<'_, Value>) {
-    let labels = row.rule.default_labels.and_then(|pointer| object.pointer(pointer));
+fn fill_default_labels(resource: &ServedResource, object: &mut Cow<'_, Value>) {
+    let labels = resource.rule.default_labels.and_then(|pointer| object.pointer(pointer));
     if let Some(labels) = labels.filter(|_| object["metadata"]["labels"].is_null()).cloned() {
         object::set(object.to_mut(), "labels", labels);
     }
@@ -190,8 +197,8 @@ fn fill_default_labels(row: &ServedResource, object: &mut Cow<'_, Value>) {
 /// Adds the resource's internal annotation if it is missing. Compat: kube-apiserver's internal type
 /// has this annotation as a field, so the annotation appears in every version even if the client
 /// did not send it.
-fn fill_internal_annotation(row: &ServedResource, object: &mut Cow<'_, Value>) {
-    let Some((name, zero)) = row.rule.internal_annotation else { return };
+fn fill_internal_annotation(resource: &ServedResource, object: &mut Cow<'_, Value>) {
+    let Some((name, zero)) = resource.rule.internal_annotation else { return };
     if object["metadata"]["annotations"][name].is_null() {
         let metadata = object::metadata_mut(object.to_mut());
         let annotations = metadata.entry("annotations").or_insert_with(|| json!({}));
@@ -204,19 +211,19 @@ fn fill_internal_annotation(row: &ServedResource, object: &mut Cow<'_, Value>) {
 /// Computes the changes between two states. If a subresource is given, the fields that a write
 /// through that subresource cannot change are left out.
 fn changes_in(
-    row: &ServedResource,
-    door: Option<&str>,
+    resource: &ServedResource,
+    subresource: Option<&str>,
     old: &Value,
     new: &Value,
 ) -> Result<Changes, UnnamedElement> {
-    let mut found = changes(row.layout(), old, new)?;
-    if let Some(mask) = door.and_then(|door| mask(row, door)) {
+    let mut found = changes(resource.layout(), old, new)?;
+    if let Some(mask) = subresource.and_then(|subresource| mask(resource, subresource)) {
         found.keep(mask);
     }
     Ok(found)
 }
 
 /// Returns the Go zero value of the resource's type.
-pub(super) fn zero(row: &ServedResource) -> Value {
-    typed::normalize(&row.schema, row.type_id, Value::Null).unwrap_or_default()
+pub(super) fn zero_value(resource: &ServedResource) -> Value {
+    typed::normalize(&resource.schema, resource.type_id, Value::Null).unwrap_or_default()
 }

@@ -34,7 +34,7 @@ pub(crate) struct Author {
     /// The name of the field manager, which is never empty.
     manager: String,
     /// The subresource of the write. Empty for the main resource.
-    door: String,
+    subresource: String,
     /// The time of the write.
     now: String,
 }
@@ -42,7 +42,7 @@ pub(crate) struct Author {
 impl Author {
     /// Determines the author of a write. The manager is the one named in the request, or else the
     /// name of the client program.
-    pub(crate) fn of(
+    pub(crate) fn from_request(
         context: &RequestContext,
         target: &Target,
         field_manager: &str,
@@ -50,12 +50,12 @@ impl Author {
     ) -> Self {
         let mut manager = field_manager.to_owned();
         if manager.is_empty() {
-            manager = of_user_agent(&context.user_agent);
+            manager = manager_from_user_agent(&context.user_agent);
         }
         if manager.is_empty() {
             "unknown".clone_into(&mut manager);
         }
-        Self { manager, door: target.subresource.clone().unwrap_or_default(), now }
+        Self { manager, subresource: target.subresource.clone().unwrap_or_default(), now }
     }
 
     fn owner(&self, applies: bool, api_version: &str) -> FieldOwner {
@@ -63,14 +63,14 @@ impl Author {
             manager: self.manager.clone(),
             applies,
             api_version: api_version.to_owned(),
-            door: self.door.clone(),
+            subresource: self.subresource.clone(),
         }
     }
 }
 
 /// Extracts the program name from a user agent, such as `kubectl` from `kubectl/v1.37.0
 /// (linux/amd64)`.
-fn of_user_agent(text: &str) -> String {
+fn manager_from_user_agent(text: &str) -> String {
     let program = text.split('/').next().unwrap_or_default();
     let mut name = String::new();
     for c in program.chars().filter(|c| !c.is_control()) {
@@ -84,13 +84,14 @@ fn of_user_agent(text: &str) -> String {
 
 /// Returns the mask of the fields that a write to a subresource may own. The mask excludes the
 /// fields that are copied from the old object.
-fn mask(row: &ServedResource, door: &str) -> Option<Mask> {
-    if let Some((_, mask)) = row.rule.doors.iter().find(|(name, _)| *name == door) {
+fn mask(resource: &ServedResource, subresource: &str) -> Option<Mask> {
+    if let Some((_, mask)) = resource.rule.field_masks.iter().find(|(name, _)| *name == subresource)
+    {
         return Some(*mask);
     }
-    match door {
-        "" | "finalize" if row.has_status() => Some(Mask::Without(&["status"])),
-        "status" => Some(Mask::Without(match row.rule.status_metadata {
+    match subresource {
+        "" | "finalize" if resource.has_status() => Some(Mask::Without(&["status"])),
+        "status" => Some(Mask::Without(match resource.rule.status_metadata {
             StatusMetadata::Free => &["spec"],
             StatusMetadata::KeepLabels => &["spec", "metadata.labels"],
             StatusMetadata::KeepOwners => {
@@ -107,10 +108,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manager_is_the_first_part_of_the_user_agent_without_what_cannot_be_printed() {
-        assert_eq!(of_user_agent("kubectl/v1.37.0 (linux/amd64)"), "kubectl");
-        assert_eq!(of_user_agent("a\u{7}b"), "ab");
-        assert_eq!(of_user_agent(&"é".repeat(100)), "é".repeat(64));
-        assert_eq!(of_user_agent(""), "");
+    fn default_manager_is_the_user_agent_prefix_without_control_characters() {
+        assert_eq!(manager_from_user_agent("kubectl/v1.37.0 (linux/amd64)"), "kubectl");
+        assert_eq!(manager_from_user_agent("a\u{7}b"), "ab");
+        assert_eq!(manager_from_user_agent(&"é".repeat(100)), "é".repeat(64));
+        assert_eq!(manager_from_user_agent(""), "");
     }
 }

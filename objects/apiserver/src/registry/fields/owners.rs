@@ -13,7 +13,7 @@ use crate::status::quoted;
 /// The maximum number of `Update` entries in an object's `managedFields`.
 const UPDATERS_MAX: usize = 10;
 /// The manager name under which the oldest `Update` entries are merged.
-const ANCIENT: &str = "ancient-changes";
+const ANCIENT_CHANGES_MANAGER: &str = "ancient-changes";
 
 /// The identity of a field manager in `managedFields`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,19 +23,19 @@ pub(crate) struct FieldOwner {
     pub(crate) applies: bool,
     pub(crate) api_version: String,
     /// The subresource that the manager wrote through. Empty for the main resource.
-    pub(crate) door: String,
+    pub(crate) subresource: String,
 }
 
 impl FieldOwner {
     /// Returns whether both values identify the same owner.
-    fn is(&self, other: &FieldOwner) -> bool {
+    fn is_same_owner(&self, other: &FieldOwner) -> bool {
         self.identity() == other.identity()
     }
 
     /// Returns the key that identifies an owner. An applier has the same key in every version.
     fn identity(&self) -> (&str, bool, &str, &str) {
         let version = if self.applies { "" } else { self.api_version.as_str() };
-        (&self.manager, self.applies, &self.door, version)
+        (&self.manager, self.applies, &self.subresource, version)
     }
 
     /// Returns the sort key for conflicts. Compat: conflicts are sorted by the JSON text of their
@@ -46,10 +46,10 @@ impl FieldOwner {
     }
 
     /// Formats the owner for a conflict message.
-    pub(super) fn said(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let mut text = quoted(&self.manager);
-        if !self.door.is_empty() {
-            text.push_str(&format!(" with subresource {}", quoted(&self.door)));
+        if !self.subresource.is_empty() {
+            text.push_str(&format!(" with subresource {}", quoted(&self.subresource)));
         }
         if !self.applies {
             text.push_str(&format!(" using {}", self.api_version));
@@ -73,19 +73,19 @@ pub(super) struct Owners(Vec<Ownership>);
 
 impl Owners {
     /// Parses the `managedFields` of a stored object, skipping invalid entries.
-    pub(super) fn of_stored(list: Value) -> Self {
+    pub(super) fn from_stored(list: Value) -> Self {
         let Value::Array(list) = list else { return Self::default() };
         let read = |mut entry: Value| {
             let fields = entry.get_mut("fieldsV1").map(Value::take).unwrap_or_default();
-            let fields = FieldSet::of_own(fields);
-            Ownership { owner: owner(&entry), fields, time: time(&entry) }
+            let fields = FieldSet::from_trusted(fields);
+            Ownership { owner: parse_owner(&entry), fields, time: parse_time(&entry) }
         };
-        Self::once_each(list.into_iter().map(read).collect())
+        Self::deduplicate(list.into_iter().map(read).collect())
     }
 
     /// Returns the owners in an object's `managedFields`.
-    pub(super) fn of(object: &Value) -> Self {
-        Self::of_stored(object["metadata"]["managedFields"].clone())
+    pub(super) fn from_object(object: &Value) -> Self {
+        Self::from_stored(object["metadata"]["managedFields"].clone())
     }
 
     /// As a client wrote them.
@@ -99,17 +99,17 @@ impl Owners {
                 return None;
             }
             let fields = FieldSet::read(&entry["fieldsV1"]).ok()?;
-            Some(Ownership { owner: owner(entry), fields, time: time(entry) })
+            Some(Ownership { owner: parse_owner(entry), fields, time: parse_time(entry) })
         };
         let entries = list.as_array().into_iter().flatten().map(read);
-        entries.collect::<Option<_>>().map(Self::once_each)
+        entries.collect::<Option<_>>().map(Self::deduplicate)
     }
 
     /// Removes duplicate entries. If an owner has several entries, the last entry wins.
-    fn once_each(mut entries: Vec<Ownership>) -> Self {
+    fn deduplicate(mut entries: Vec<Ownership>) -> Self {
         entries.reverse();
         entries.sort_by(|a, b| a.owner.identity().cmp(&b.owner.identity()));
-        entries.dedup_by(|a, b| a.owner.is(&b.owner));
+        entries.dedup_by(|a, b| a.owner.is_same_owner(&b.owner));
         Self(entries)
     }
 
@@ -118,8 +118,8 @@ impl Owners {
         if self.0.is_empty() {
             return Value::Null;
         }
-        self.0.sort_by(|a, b| key(a).cmp(&key(b)));
-        self.0.into_iter().map(write).collect()
+        self.0.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
+        self.0.into_iter().map(to_entry).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -136,13 +136,13 @@ impl Owners {
 
     /// Returns the entry of an owner.
     pub(super) fn get(&self, owner: &FieldOwner) -> Option<&Ownership> {
-        self.0.iter().find(|it| it.owner.is(owner))
+        self.0.iter().find(|it| it.owner.is_same_owner(owner))
     }
 
     /// Adds an owner's entry, replacing any existing entry of that owner.
     pub(super) fn put(&mut self, ownership: Ownership) {
-        match self.0.iter_mut().find(|it| it.owner.is(&ownership.owner)) {
-            Some(there) => *there = ownership,
+        match self.0.iter_mut().find(|it| it.owner.is_same_owner(&ownership.owner)) {
+            Some(existing) => *existing = ownership,
             None => self.0.push(ownership),
         }
     }
@@ -154,13 +154,13 @@ impl Owners {
 
     /// Removes and returns the entry of an owner.
     pub(super) fn remove(&mut self, owner: &FieldOwner) -> Option<Ownership> {
-        let at = self.0.iter().position(|it| it.owner.is(owner))?;
+        let at = self.0.iter().position(|it| it.owner.is_same_owner(owner))?;
         Some(self.0.remove(at))
     }
 
     /// Drops owners that have no fields or whose API version is not served.
-    pub(super) fn drop_bare(&mut self, comparisons: &Comparisons) {
-        self.0.retain(|it| !it.fields.is_empty() && comparisons.knows(&it.owner.api_version));
+    pub(super) fn drop_empty_and_unserved(&mut self, comparisons: &Comparisons) {
+        self.0.retain(|it| !it.fields.is_empty() && comparisons.has_version(&it.owner.api_version));
     }
 
     /// Returns the changed fields that belong to owners other than `except`, grouped by owner.
@@ -169,34 +169,38 @@ impl Owners {
         except: &FieldOwner,
         comparisons: &Comparisons,
     ) -> Vec<Ownership> {
-        let others = self.0.iter().filter(|it| !it.owner.is(except));
+        let others = self.0.iter().filter(|it| !it.owner.is_same_owner(except));
         let conflict = |it: &Ownership| {
-            let changes = comparisons.of(&it.owner.api_version)?;
-            let mut fields = it.fields.shared(&changes.modified);
-            fields.add(&it.fields.shared(&changes.added));
+            let changes = comparisons.for_version(&it.owner.api_version)?;
+            let mut fields = it.fields.intersection(&changes.modified);
+            fields.add(&it.fields.intersection(&changes.added));
             (!fields.is_empty()).then(|| Ownership { fields, ..it.clone() })
         };
         others.filter_map(conflict).collect()
     }
 
     /// Removes changed and deleted fields from all owners other than `except`.
-    pub(super) fn give_up(&mut self, except: Option<&FieldOwner>, comparisons: &Comparisons) {
+    pub(super) fn remove_changed_fields(
+        &mut self,
+        except: Option<&FieldOwner>,
+        comparisons: &Comparisons,
+    ) {
         for it in &mut self.0 {
-            if except.is_some_and(|except| it.owner.is(except)) {
+            if except.is_some_and(|except| it.owner.is_same_owner(except)) {
                 continue;
             }
-            let Some(changes) = comparisons.of(&it.owner.api_version) else { continue };
+            let Some(changes) = comparisons.for_version(&it.owner.api_version) else { continue };
             let Changes { removed, modified, added } = changes;
             for set in [modified, added, removed] {
                 it.fields.take(set);
             }
         }
-        self.drop_bare(comparisons);
+        self.drop_empty_and_unserved(comparisons);
     }
 
     /// Merges the oldest `Update` entries of each API version until the number of entries is within
     /// the limit.
-    pub(super) fn join_oldest(&mut self) {
+    pub(super) fn merge_oldest(&mut self) {
         let count = self.0.iter().filter(|it| !it.owner.applies).count();
         let mut surplus = count.saturating_sub(UPDATERS_MAX);
         if surplus == 0 {
@@ -204,7 +208,7 @@ impl Owners {
         }
         let (mut all, mut updaters): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.0).into_iter().partition(|it| it.owner.applies);
-        updaters.sort_by(|a, b| key(a).cmp(&key(b)));
+        updaters.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
         let mut oldest: Vec<Ownership> = Vec::new();
         for it in updaters {
             let version = &it.owner.api_version;
@@ -213,8 +217,8 @@ impl Owners {
                 _ if surplus == 0 => all.push(it),
                 None => oldest.push(it),
                 Some(joined) => {
-                    ANCIENT.clone_into(&mut joined.owner.manager);
-                    joined.owner.door.clear();
+                    ANCIENT_CHANGES_MANAGER.clone_into(&mut joined.owner.manager);
+                    joined.owner.subresource.clear();
                     joined.fields.add(&it.fields);
                     joined.time = it.time;
                     surplus -= 1;
@@ -227,29 +231,29 @@ impl Owners {
 }
 
 /// Returns the sort key of an entry.
-fn key(it: &Ownership) -> (bool, &str, &str, &str, &str) {
+fn sort_key(it: &Ownership) -> (bool, &str, &str, &str, &str) {
     // Entries without a time sort as the Unix epoch.
     let time = it.time.as_deref().unwrap_or("1970-01-01T00:00:00Z");
-    let FieldOwner { manager, applies, api_version, door } = &it.owner;
-    (!applies, time, manager, api_version, door)
+    let FieldOwner { manager, applies, api_version, subresource } = &it.owner;
+    (!applies, time, manager, api_version, subresource)
 }
 
-fn owner(entry: &Value) -> FieldOwner {
+fn parse_owner(entry: &Value) -> FieldOwner {
     let text = |name: &str| entry[name].as_str().unwrap_or_default().to_owned();
     FieldOwner {
         manager: text("manager"),
         applies: entry["operation"] == "Apply",
         api_version: text("apiVersion"),
-        door: text("subresource"),
+        subresource: text("subresource"),
     }
 }
 
-fn time(entry: &Value) -> Option<String> {
+fn parse_time(entry: &Value) -> Option<String> {
     entry["time"].as_str().map(str::to_owned)
 }
 
-fn write(it: Ownership) -> Value {
-    let FieldOwner { manager, applies, api_version, door } = it.owner;
+fn to_entry(it: Ownership) -> Value {
+    let FieldOwner { manager, applies, api_version, subresource } = it.owner;
     let mut entry = Map::new();
     let mut put = |name: &str, value: Value| entry.insert(name.to_owned(), value);
     put("apiVersion", api_version.into());
@@ -259,8 +263,8 @@ fn write(it: Ownership) -> Value {
         put("manager", manager.into());
     }
     put("operation", if applies { json!("Apply") } else { json!("Update") });
-    if !door.is_empty() {
-        put("subresource", door.into());
+    if !subresource.is_empty() {
+        put("subresource", subresource.into());
     }
     if let Some(time) = it.time {
         put("time", time.into());

@@ -24,13 +24,13 @@ const REPLICAS: &[&str] = &["spec", "replicas"];
 
 /// Returns a resource description for the `Scale` of the target, with the type and version of
 /// `Scale`.
-pub(crate) fn row(target: &Target) -> Result<Arc<ServedResource>, Status> {
-    row_of(target, Some("scale"))
+pub(crate) fn scale_resource(target: &Target) -> Result<Arc<ServedResource>, Status> {
+    body_resource(target, Some("scale"))
 }
 
 /// Returns a resource description for the request body of a subresource, or of a resource that
 /// stores nothing.
-pub(crate) fn row_of(
+pub(crate) fn body_resource(
     target: &Target,
     subresource: Option<&str>,
 ) -> Result<Arc<ServedResource>, Status> {
@@ -62,20 +62,20 @@ pub(crate) fn row_of(
 }
 
 /// Returns the `managedFields` for the `Scale` of an object.
-pub(crate) fn of_object(
+pub(crate) fn scale_owners(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     scale: &ServedResource,
     object: &Value,
 ) -> Value {
     let mut owners = Owners::default();
-    for it in Owners::of(object).iter() {
-        if owned_replicas(registry, row, it).is_some() {
+    for it in Owners::from_object(object).iter() {
+        if owned_replicas(registry, resource, it).is_some() {
             let api_version = scale.facts.api_version();
             let owner = FieldOwner { api_version, ..it.owner.clone() };
             owners.put(Ownership {
                 owner,
-                fields: FieldSet::of_path(REPLICAS),
+                fields: FieldSet::from_path(REPLICAS),
                 time: it.time.clone(),
             });
         }
@@ -84,18 +84,18 @@ pub(crate) fn of_object(
 }
 
 /// Returns the `managedFields` of an object after merging in the owners of its updated `Scale`.
-pub(crate) fn to_object(
+pub(crate) fn merge_scale_owners(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     object: &Value,
     scale: &Value,
 ) -> Value {
-    let mut of_scale = Owners::of_stored(scale.clone());
+    let mut from_scale = Owners::from_stored(scale.clone());
     let mut owners = Owners::default();
-    for it in Owners::of(object).iter() {
+    for it in Owners::from_object(object).iter() {
         let mut it = it.clone();
-        if let Some(replicas) = owned_replicas(registry, row, &it)
-            && of_scale.remove(&it.owner).is_none()
+        if let Some(replicas) = owned_replicas(registry, resource, &it)
+            && from_scale.remove(&it.owner).is_none()
         {
             it.fields.take(&replicas);
         }
@@ -103,11 +103,11 @@ pub(crate) fn to_object(
             owners.push(it);
         }
     }
-    for it in of_scale.iter().filter(|it| it.fields.has(REPLICAS)) {
-        let owner = FieldOwner { api_version: row.facts.api_version(), ..it.owner.clone() };
+    for it in from_scale.iter().filter(|it| it.fields.has(REPLICAS)) {
+        let owner = FieldOwner { api_version: resource.facts.api_version(), ..it.owner.clone() };
         owners.push(Ownership {
             owner,
-            fields: FieldSet::of_path(&replicas_path(row)),
+            fields: FieldSet::from_path(&replicas_path(resource)),
             time: None,
         });
     }
@@ -117,15 +117,15 @@ pub(crate) fn to_object(
 /// Returns the replicas field in the owner's API version, if that owner owns the field.
 fn owned_replicas(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     ownership: &Ownership,
 ) -> Option<FieldSet> {
-    let row = registry.in_version(row, &ownership.owner.api_version)?;
-    let path = replicas_path(&row);
-    ownership.fields.has(&path).then(|| FieldSet::of_path(&path))
+    let resource = registry.in_version(resource, &ownership.owner.api_version)?;
+    let path = replicas_path(&resource);
+    ownership.fields.has(&path).then(|| FieldSet::from_path(&path))
 }
 
-fn replicas_path(row: &ServedResource) -> Vec<&str> {
-    let custom = row.custom.as_ref().and_then(|rules| rules.scale.as_ref());
-    custom.map_or_else(|| REPLICAS.to_vec(), |paths| paths.wanted_path())
+fn replicas_path(resource: &ServedResource) -> Vec<&str> {
+    let custom = resource.custom.as_ref().and_then(|rules| rules.scale.as_ref());
+    custom.map_or_else(|| REPLICAS.to_vec(), |paths| paths.spec_replicas_path())
 }

@@ -6,20 +6,21 @@ use schema::Value;
 /// no-op.
 pub(crate) fn keep_times(new: &mut Value, old: &Value) {
     let (now, before) = (&new["metadata"]["managedFields"], &old["metadata"]["managedFields"]);
-    if now == before || !differ_in_times(now, before) || !are_equal_apart(new, old) {
+    if now == before || !differ_only_in_times(now, before) || !equal_except_managed_fields(new, old)
+    {
         return;
     }
     new["metadata"]["managedFields"] = before.clone();
 }
 
-fn differ_in_times(now: &Value, before: &Value) -> bool {
+fn differ_only_in_times(now: &Value, before: &Value) -> bool {
     let (Some(now), Some(before)) = (now.as_array(), before.as_array()) else { return false };
     let same = |(a, b): (&Value, &Value)| equal_without(a, b, "time");
     now.len() == before.len() && now.iter().zip(before).all(same)
 }
 
 /// Returns whether two objects are equal except for `managedFields`.
-fn are_equal_apart(new: &Value, old: &Value) -> bool {
+fn equal_except_managed_fields(new: &Value, old: &Value) -> bool {
     equal_without(new, old, "metadata")
         && equal_without(&new["metadata"], &old["metadata"], "managedFields")
 }

@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 
 use schema::Value;
-use schema::apply::{FieldSet, settled};
+use schema::apply::{FieldSet, reconcile_with_schema};
 use serde_json::json;
 
 use super::Author;
@@ -31,10 +31,10 @@ static UNOWNED_FIELDS: LazyLock<FieldSet> = LazyLock::new(|| {
     ];
     let mut fields = FieldSet::default();
     for top in ["apiVersion", "kind", "metadata"] {
-        fields.add(&FieldSet::of_path(&[top]));
+        fields.add(&FieldSet::from_path(&[top]));
     }
     for name in of_metadata {
-        fields.add(&FieldSet::of_path(&["metadata", name]));
+        fields.add(&FieldSet::from_path(&["metadata", name]));
     }
     fields
 });
@@ -59,64 +59,67 @@ impl Registry {
         options: &CreateOptions,
         new: &mut Value,
     ) {
-        let author = Author::of(context, target, &options.field_manager, self.seams().now_text());
-        let row = &target.resource;
-        if !row.has_converter() {
-            return self.track(row, &author, None, new);
+        let author =
+            Author::from_request(context, target, &options.field_manager, self.seams().now_text());
+        let resource = &target.resource;
+        if !resource.has_converter() {
+            return self.track(resource, &author, None, new);
         }
         // The object may arrive with owners in other API versions, for example when it is restored
         // from a backup.
         let sent = new.clone();
         let track = || {
             new.clone_from(&sent);
-            self.track(row, &author, None, new);
+            self.track(resource, &author, None, new);
         };
-        row.with_conversions(track).await;
+        resource.with_conversions(track).await;
     }
 
     /// Updates the `managedFields` of `new`, which either replaces `old` or is being created. Both
     /// objects are in the stored version.
     pub(crate) fn track(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         author: &Author,
         old: Option<&Value>,
         new: &mut Value,
     ) {
         let given = object::metadata_mut(new).remove("managedFields").unwrap_or_default();
         let known = old.map_or(&Value::Null, |old| &old["metadata"]["managedFields"]);
-        let owners = claimed(&author.door, given, known);
+        let owners = initial_owners(&author.subresource, given, known);
         // Compat: ownership is not tracked for an existing object that has no owners.
         if owners.is_empty() && old.is_some() {
             return;
         }
-        let list = self.tracked(row, author, owners, old, new).unwrap_or_else(|| known.clone());
+        let list = self
+            .updated_managed_fields(resource, author, owners, old, new)
+            .unwrap_or_else(|| known.clone());
         object::set(new, "managedFields", list);
     }
 
     /// Returns the `managedFields` after a write, or `None` if the objects cannot be compared.
-    pub(super) fn tracked(
+    pub(super) fn updated_managed_fields(
         &self,
-        row: &ServedResource,
+        resource: &ServedResource,
         author: &Author,
         mut owners: Owners,
         old: Option<&Value>,
         new: &Value,
     ) -> Option<Value> {
-        let comparisons = self.compare(row, &author.door, &owners, old, new).ok()?;
-        self.settle_owners(row, &mut owners);
-        let owner = author.owner(false, &row.facts.api_version());
+        let comparisons = self.compare(resource, &author.subresource, &owners, old, new).ok()?;
+        self.reconcile_owners(resource, &mut owners);
+        let owner = author.owner(false, &resource.facts.api_version());
         update(&mut owners, owner, &author.now, comparisons);
         Some(owners.into_value())
     }
 
     /// Adapts the owners to the current schema: an owner of part of a field that has become atomic
     /// owns the whole field.
-    pub(super) fn settle_owners(&self, row: &ServedResource, owners: &mut Owners) {
+    pub(super) fn reconcile_owners(&self, resource: &ServedResource, owners: &mut Owners) {
         for it in owners.iter_mut() {
-            let Some(row) = self.in_version(row, &it.owner.api_version) else { continue };
-            let layout = row.layout();
-            if let Some(fields) = settled(layout, &it.fields) {
+            let Some(resource) = self.in_version(resource, &it.owner.api_version) else { continue };
+            let layout = resource.layout();
+            if let Some(fields) = reconcile_with_schema(layout, &it.fields) {
                 it.fields = fields;
             }
         }
@@ -125,36 +128,36 @@ impl Registry {
 
 /// Returns the owners that a write starts from: the `managedFields` that the client sent if they
 /// are usable, or else the stored `managedFields`.
-fn claimed(door: &str, given: Value, known: &Value) -> Owners {
+fn initial_owners(subresource: &str, given: Value, known: &Value) -> Owners {
     if given == *known {
-        return Owners::of_stored(given);
+        return Owners::from_stored(given);
     }
-    if !door.is_empty() || given.is_null() {
-        return Owners::of_stored(known.clone());
+    if !subresource.is_empty() || given.is_null() {
+        return Owners::from_stored(known.clone());
     }
     if given.as_array().is_some_and(|list| *list == [json!({})]) {
         return Owners::default();
     }
     match Owners::read(&given) {
         Some(owners) if !owners.is_empty() => owners,
-        _ => Owners::of_stored(known.clone()),
+        _ => Owners::from_stored(known.clone()),
     }
 }
 
 /// Transfers the fields that an update changes from all other owners to the updater.
 fn update(owners: &mut Owners, owner: FieldOwner, now: &str, comparisons: Comparisons) {
-    owners.give_up(None, &comparisons);
+    owners.remove_changed_fields(None, &comparisons);
     let Some(changes) = comparisons.into_version(&owner.api_version) else { return };
     let mut fields = changes.added;
     fields.add(&changes.modified);
     remove_unowned(&mut fields);
     if !fields.is_empty() {
-        if let Some(had) = owners.get(&owner) {
-            fields.add(&had.fields);
+        if let Some(previous) = owners.get(&owner) {
+            fields.add(&previous.fields);
         }
         owners.put(Ownership { owner, fields, time: Some(now.to_owned()) });
     }
-    owners.join_oldest();
+    owners.merge_oldest();
 }
 
 /// Removes the fields that never have an owner.
@@ -164,14 +167,14 @@ pub(super) fn remove_unowned(fields: &mut FieldSet) {
 
 /// Returns the initial owners for an object that has none: the manager `before-first-apply` owns
 /// all existing fields.
-pub(super) fn stand_in(
+pub(super) fn owners_before_first_apply(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     author: &Author,
     live: &Value,
 ) -> Owners {
     const BEFORE: &str = "before-first-apply";
     let author = Author { manager: BEFORE.to_owned(), ..author.clone() };
-    let list = registry.tracked(row, &author, Owners::default(), None, live);
-    Owners::of_stored(list.unwrap_or_default())
+    let list = registry.updated_managed_fields(resource, &author, Owners::default(), None, live);
+    Owners::from_stored(list.unwrap_or_default())
 }

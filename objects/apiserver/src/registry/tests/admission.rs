@@ -7,37 +7,38 @@ fn plain_claim(name: &str) -> Value {
         "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}})
 }
 
-fn class(name: &str, grows: bool) -> Value {
+fn class(name: &str, expandable: bool) -> Value {
     json!({"metadata": {"name": name, "annotations": {
             "storageclass.kubernetes.io/is-default-class": "true"}},
-        "provisioner": "example.com/disk", "allowVolumeExpansion": grows})
+        "provisioner": "example.com/disk", "allowVolumeExpansion": expandable})
 }
 
 #[tokio::test]
-async fn a_claim_without_a_class_gets_the_newest_default() {
+async fn claim_without_a_storage_class_gets_the_newest_default_class() {
     let api = Api::new().await;
     let classes = "storage.k8s.io/storageclasses";
-    let made = api.create("persistentvolumeclaims", plain_claim("early")).await.expect("created");
-    assert_eq!(made["spec"]["storageClassName"], Value::Null);
+    let created =
+        api.create("persistentvolumeclaims", plain_claim("early")).await.expect("created");
+    assert_eq!(created["spec"]["storageClassName"], Value::Null);
     api.create(classes, class("old", false)).await.expect("created");
-    api.pass(10);
+    api.advance_clock(10);
     api.create(classes, class("new", false)).await.expect("created");
-    let made = api.create("persistentvolumeclaims", plain_claim("a")).await.expect("created");
-    assert_eq!(made["spec"]["storageClassName"], "new");
+    let created = api.create("persistentvolumeclaims", plain_claim("a")).await.expect("created");
+    assert_eq!(created["spec"]["storageClassName"], "new");
     // A claim that explicitly requests no storage class does not get the default.
     let mut none = plain_claim("b");
     none["spec"]["storageClassName"] = json!("");
-    let made = api.create("persistentvolumeclaims", none).await.expect("created");
-    assert_eq!(made["spec"]["storageClassName"], "");
+    let created = api.create("persistentvolumeclaims", none).await.expect("created");
+    assert_eq!(created["spec"]["storageClassName"], "");
 }
 
 #[tokio::test]
-async fn a_claim_grows_only_where_its_class_lets_it() {
+async fn claim_can_be_expanded_only_if_its_storage_class_allows_it() {
     let api = Api::new().await;
     let classes = "storage.k8s.io/storageclasses";
     let more = json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}});
-    for (name, grows) in [("fixed", false), ("elastic", true)] {
-        api.create(classes, class(name, grows)).await.expect("created");
+    for (name, expandable) in [("fixed", false), ("elastic", true)] {
+        api.create(classes, class(name, expandable)).await.expect("created");
         let mut claim = plain_claim(name);
         claim["spec"]["storageClassName"] = json!(name);
         api.create("persistentvolumeclaims", claim).await.expect("created");
@@ -45,19 +46,19 @@ async fn a_claim_grows_only_where_its_class_lets_it() {
         let path = format!("persistentvolumeclaims {name}");
         api.merge(&format!("{path} status"), bound).await.expect("bound");
         let grown = api.merge(&path, more.clone()).await;
-        if grows {
+        if expandable {
             assert_eq!(grown.expect("grown")["spec"]["resources"]["requests"]["storage"], "2Gi");
         } else {
-            let words = "persistentvolumeclaims \"fixed\" is forbidden: only dynamically \
+            let text = "persistentvolumeclaims \"fixed\" is forbidden: only dynamically \
                          provisioned pvc can be resized and the storageclass that provisions the \
                          pvc must support resize";
-            assert_eq!(message(grown), (403, words.to_owned()));
+            assert_eq!(code_and_message(grown), (403, text.to_owned()));
         }
     }
 }
 
 #[tokio::test]
-async fn an_ingress_without_a_class_gets_the_default() {
+async fn ingress_without_a_class_gets_the_default_class() {
     let api = Api::new().await;
     let ingress = |name: &str| {
         json!({"metadata": {"name": name}, "spec": {"defaultBackend": {
@@ -67,16 +68,16 @@ async fn an_ingress_without_a_class_gets_the_default() {
         "ingressclass.kubernetes.io/is-default-class": "true"}}, "spec": {"controller": "a.io/b"}});
     api.create("networking.k8s.io/ingressclasses", default).await.expect("created");
     let path = "networking.k8s.io/ingresses";
-    let made = api.create(path, ingress("a")).await.expect("created");
-    assert_eq!(made["spec"]["ingressClassName"], "outer");
+    let created = api.create(path, ingress("a")).await.expect("created");
+    assert_eq!(created["spec"]["ingressClassName"], "outer");
     let mut annotated = ingress("b");
     annotated["metadata"]["annotations"] = json!({"kubernetes.io/ingress.class": "inner"});
-    let made = api.create(path, annotated).await.expect("created");
-    assert_eq!(made["spec"]["ingressClassName"], Value::Null);
+    let created = api.create(path, annotated).await.expect("created");
+    assert_eq!(created["spec"]["ingressClassName"], Value::Null);
 }
 
 #[tokio::test]
-async fn a_pod_gets_what_its_runtime_costs() {
+async fn pod_gets_the_overhead_and_node_selector_of_its_runtime_class() {
     let api = Api::new().await;
     let runtime = json!({"metadata": {"name": "gvisor"}, "handler": "runsc",
         "overhead": {"podFixed": {"cpu": "250m"}},
@@ -87,28 +88,29 @@ async fn a_pod_gets_what_its_runtime_costs() {
         pod["spec"][field] = value;
         pod
     };
-    let made = api.create("pods", with("a", "runtimeClassName", json!("gvisor"))).await;
-    let made = made.expect("created");
-    assert_eq!(made["spec"]["overhead"], json!({"cpu": "250m"}));
-    assert_eq!(made["spec"]["nodeSelector"], json!({"runtime": "gvisor"}));
-    let refused = api.create("pods", with("b", "runtimeClassName", json!("kata"))).await;
-    let words = "pods \"b\" is forbidden: pod rejected: RuntimeClass \"kata\" not found";
-    assert_eq!(message(refused), (403, words.to_owned()));
-    let (code, words) = message(api.create("pods", with("c", "overhead", json!({"cpu": 1}))).await);
+    let created = api.create("pods", with("a", "runtimeClassName", json!("gvisor"))).await;
+    let created = created.expect("created");
+    assert_eq!(created["spec"]["overhead"], json!({"cpu": "250m"}));
+    assert_eq!(created["spec"]["nodeSelector"], json!({"runtime": "gvisor"}));
+    let rejected = api.create("pods", with("b", "runtimeClassName", json!("kata"))).await;
+    let text = "pods \"b\" is forbidden: pod rejected: RuntimeClass \"kata\" not found";
+    assert_eq!(code_and_message(rejected), (403, text.to_owned()));
+    let (code, text) =
+        code_and_message(api.create("pods", with("c", "overhead", json!({"cpu": 1}))).await);
     assert_eq!(code, 403);
-    assert!(words.ends_with("Overhead set without corresponding RuntimeClass defined Overhead"));
+    assert!(text.ends_with("Overhead set without corresponding RuntimeClass defined Overhead"));
 }
 
 #[tokio::test]
-async fn a_pod_learns_the_zone_of_its_node_and_does_not_outgrow_it() {
+async fn bound_pod_gets_its_node_zone_label_and_cannot_resize_beyond_the_node() {
     let api = Api::new().await;
     let labels = json!({"topology.kubernetes.io/zone": "z1", "disk": "ssd"});
     let node = json!({"metadata": {"name": "n", "labels": labels}});
     api.create("nodes", node).await.expect("created");
-    let has = json!({"status": {"allocatable": {"cpu": "2", "memory": "1Gi"}}});
-    api.merge("nodes n status", has).await.expect("status patched");
+    let allocatable = json!({"status": {"allocatable": {"cpu": "2", "memory": "1Gi"}}});
+    api.merge("nodes n status", allocatable).await.expect("status patched");
     // A consistent list waits until the cache has the node.
-    api.names("nodes", ListOptions::default()).await.expect("a list");
+    api.list_names("nodes", ListOptions::default()).await.expect("a list");
     let mut object = pod("p");
     object["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
     api.create("pods", object).await.expect("created");
@@ -125,15 +127,15 @@ async fn a_pod_learns_the_zone_of_its_node_and_does_not_outgrow_it() {
         )
     };
     sized("2").await.expect("fits on the node");
-    let refused = sized("3").await.expect_err("too large for the node");
-    assert!(refused.has_cause("NodeCapacity"), "{refused:?}");
-    let words = "node didn't have enough allocatable resources: cpu, requested: 3000, allocatable: \
+    let rejected = sized("3").await.expect_err("too large for the node");
+    assert!(rejected.has_cause("NodeCapacity"), "{rejected:?}");
+    let text = "node didn't have enough allocatable resources: cpu, requested: 3000, allocatable: \
                  2000";
-    assert!(refused.message.ends_with(words), "{}", refused.message);
+    assert!(rejected.message.ends_with(text), "{}", rejected.message);
 }
 
 #[tokio::test]
-async fn trust_in_a_signer_is_told_by_those_who_may_vouch_for_it() {
+async fn cluster_trust_bundle_for_a_signer_requires_the_attest_permission() {
     let mut api = Api::new().await;
     let key = rcgen::KeyPair::generate().expect("a key");
     let mut params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
@@ -143,9 +145,9 @@ async fn trust_in_a_signer_is_told_by_those_who_may_vouch_for_it() {
         "spec": {"signerName": "example.com/signer", "trustBundle": certificate}});
     let path = "certificates.k8s.io/clustertrustbundles";
     api.create(path, bundle.clone()).await.expect("a master may do everything");
-    api.ask_as(User::named("ann", "staff"));
-    let refused = api.create(path, bundle).await;
-    let words = "clustertrustbundles.certificates.k8s.io \"example.com:signer:a\" is forbidden: \
+    api.set_user(User::named("ann", "staff"));
+    let rejected = api.create(path, bundle).await;
+    let text = "clustertrustbundles.certificates.k8s.io \"example.com:signer:a\" is forbidden: \
                  user not permitted to attest for signerName \"example.com/signer\"";
-    assert_eq!(message(refused), (403, words.to_owned()));
+    assert_eq!(code_and_message(rejected), (403, text.to_owned()));
 }

@@ -9,7 +9,7 @@ use crate::resources::apiregistration::extensions;
 const PATH: &str = "apiregistration.k8s.io/v1/apiservices";
 
 /// Waits until the condition of the only APIService has the reason `wanted`.
-async fn reason(api: &Api, wanted: &str) {
+async fn wait_for_reason(api: &Api, wanted: &str) {
     let target = api.target(PATH);
     let watching = api.registry.watch(&api.context, &target, &ListOptions::default()).await;
     let mut watching = watching.expect("a watch");
@@ -31,27 +31,28 @@ async fn reason(api: &Api, wanted: &str) {
 }
 
 #[tokio::test]
-async fn an_api_service_says_what_keeps_it_from_being_available() {
+async fn api_service_reports_the_reason_why_it_is_unavailable() {
     let api = Api::new().await;
     let (ready, _) = tokio::sync::oneshot::channel();
-    let keeping = tokio::spawn(extensions::keep(Arc::clone(&api.registry), Arc::default(), ready));
-    let by = json!({"name": "metrics", "namespace": "default"});
+    let controller =
+        tokio::spawn(extensions::run_controller(Arc::clone(&api.registry), Arc::default(), ready));
+    let service_ref = json!({"name": "metrics", "namespace": "default"});
     let spec = json!({"group": "a.example.com", "version": "v1", "groupPriorityMinimum": 100,
-        "versionPriority": 100, "service": by});
-    let service_of_others = json!({"metadata": {"name": "v1.a.example.com"}, "spec": spec});
-    api.create(PATH, service_of_others).await.expect("created");
-    reason(&api, "ServiceNotFound").await;
+        "versionPriority": 100, "service": service_ref});
+    let api_service = json!({"metadata": {"name": "v1.a.example.com"}, "spec": spec});
+    api.create(PATH, api_service).await.expect("created");
+    wait_for_reason(&api, "ServiceNotFound").await;
 
     api.create("services", service("metrics", "ClusterIP")).await.expect("created");
-    reason(&api, "ServicePortError").await;
+    wait_for_reason(&api, "ServicePortError").await;
     let port = json!({"spec": {"ports": [{"port": 443, "name": "a"}]}});
     api.merge("services metrics", port).await.expect("patched");
-    reason(&api, "EndpointsNotFound").await;
+    wait_for_reason(&api, "EndpointsNotFound").await;
 
     let labels = json!({"kubernetes.io/service-name": "metrics"});
     let slice = json!({"metadata": {"name": "m", "labels": labels}, "addressType": "IPv4",
         "ports": [{"name": "a", "port": 443}], "endpoints": []});
     api.create("discovery.k8s.io/endpointslices", slice).await.expect("created");
-    reason(&api, "MissingEndpoints").await;
-    keeping.abort();
+    wait_for_reason(&api, "MissingEndpoints").await;
+    controller.abort();
 }

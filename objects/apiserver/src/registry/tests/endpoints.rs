@@ -8,31 +8,31 @@ use crate::calls::{FindEndpoint as _, ServicePort};
 use crate::serve::bootstrap::endpoints::{announce, withdraw};
 use crate::storage::Storage as _;
 
-async fn ips(api: &Api) -> Vec<String> {
+async fn endpoint_ips(api: &Api) -> Vec<String> {
     let endpoints = api.get("endpoints kubernetes").await.expect("the endpoints exist");
     let addresses = endpoints["subsets"][0]["addresses"].as_array().cloned().unwrap_or_default();
     addresses.iter().map(|it| it["ip"].as_str().unwrap_or_default().to_owned()).collect()
 }
 
 #[tokio::test]
-async fn the_endpoints_name_every_server_that_said_lately_that_it_lives() {
+async fn endpoints_list_servers_with_a_live_lease() {
     let storage = Arc::new(MemoryStorage::new());
-    let api = Api::on(storage.clone(), 1);
+    let api = Api::with_storage(storage.clone(), 1);
     api.create("namespaces", named("default")).await.expect("it is created");
     let own = [192, 0, 2, 7].into();
     announce(&api.registry, own, 6443).await.expect("announced");
-    assert_eq!(ips(&api).await, ["192.0.2.7"]);
+    assert_eq!(endpoint_ips(&api).await, ["192.0.2.7"]);
 
     // Simulate a kube-apiserver that uses the same store and then dies, so its lease expires.
     let (key, value) = ("/masterleases/192.0.2.9", "{}".into());
     storage.create(key, value, Some(Duration::from_millis(300))).await.expect("it is written");
     announce(&api.registry, own, 6443).await.expect("announced");
-    assert_eq!(ips(&api).await, ["192.0.2.7", "192.0.2.9"]);
+    assert_eq!(endpoint_ips(&api).await, ["192.0.2.7", "192.0.2.9"]);
     while storage.get(key).await.expect("memory").stored.is_some() {
         tokio::task::yield_now().await;
     }
     announce(&api.registry, own, 6443).await.expect("announced");
-    assert_eq!(ips(&api).await, ["192.0.2.7"]);
+    assert_eq!(endpoint_ips(&api).await, ["192.0.2.7"]);
 
     let revision = storage.current_revision().await.expect("memory");
     announce(&api.registry, own, 6443).await.expect("announced");
@@ -40,33 +40,34 @@ async fn the_endpoints_name_every_server_that_said_lately_that_it_lives() {
     assert_eq!(after.0, revision.0 + 1, "only the key is written");
 
     withdraw(&api.registry, own, 6443).await.expect("withdrawn");
-    assert_eq!(ips(&api).await, Vec::<String>::new());
-    let slice = api.get("discovery.k8s.io/endpointslices kubernetes").await.expect("the object exists");
+    assert_eq!(endpoint_ips(&api).await, Vec::<String>::new());
+    let slice =
+        api.get("discovery.k8s.io/endpointslices kubernetes").await.expect("the object exists");
     assert_eq!(slice["endpoints"].as_array().map_or(0, Vec::len), 0);
     announce(&api.registry, own, 6443).await.expect("announced");
-    assert_eq!(ips(&api).await, ["192.0.2.7"]);
+    assert_eq!(endpoint_ips(&api).await, ["192.0.2.7"]);
 }
 
 #[tokio::test]
-async fn a_service_is_reached_by_an_address_that_is_ready() {
+async fn service_resolves_to_a_ready_endpoint() {
     let api = Api::new().await;
     let port = |name: &str, port: u16| ServicePort {
         namespace: "default".to_owned(),
         name: name.to_owned(),
         port,
     };
-    let reach = async |name: &str, number: u16| {
-        let reached = api.registry.endpoint(&port(name, number)).await;
-        reached.map(|(host, port)| format!("{host}:{port}")).map_err(|error| error.to_string())
+    let resolve = async |name: &str, number: u16| {
+        let resolved = api.registry.endpoint(&port(name, number)).await;
+        resolved.map(|(host, port)| format!("{host}:{port}")).map_err(|error| error.to_string())
     };
-    assert_eq!(reach("hook", 443).await, Err("service \"hook\" not found".to_owned()));
+    assert_eq!(resolve("hook", 443).await, Err("service \"hook\" not found".to_owned()));
     let service = json!({"metadata": {"name": "hook"}, "spec": {"selector": {"a": "b"},
         "ports": [{"name": "https", "port": 443, "targetPort": 8443}]}});
     api.create("services", service).await.expect("created");
-    let nobody = "no endpoints available for service \"hook\"";
-    assert_eq!(reach("hook", 443).await, Err(nobody.to_owned()));
-    let nowhere = "no service port 80 found for service \"hook\"";
-    assert_eq!(reach("hook", 80).await, Err(nowhere.to_owned()));
+    let no_endpoints = "no endpoints available for service \"hook\"";
+    assert_eq!(resolve("hook", 443).await, Err(no_endpoints.to_owned()));
+    let no_port = "no service port 80 found for service \"hook\"";
+    assert_eq!(resolve("hook", 80).await, Err(no_port.to_owned()));
     let slice = json!({
         "metadata": {"name": "hook-1", "labels": {"kubernetes.io/service-name": "hook"}},
         "addressType": "IPv4",
@@ -79,6 +80,6 @@ async fn a_service_is_reached_by_an_address_that_is_ready() {
     let slices = "discovery.k8s.io/endpointslices";
     api.create(slices, slice).await.expect("created");
     // A consistent list waits until the cache contains the EndpointSlice.
-    api.names(slices, ListOptions::default()).await.expect("a list");
-    assert_eq!(reach("hook", 443).await, Ok("192.0.2.2:8443".to_owned()));
+    api.list_names(slices, ListOptions::default()).await.expect("a list");
+    assert_eq!(resolve("hook", 443).await, Ok("192.0.2.2:8443".to_owned()));
 }

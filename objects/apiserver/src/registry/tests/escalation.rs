@@ -22,7 +22,7 @@ fn binding(kind: &str, role: &str, user: &str) -> Value {
 
 /// Returns an API whose later requests come from ann, a user who may read pods in the namespace
 /// `default`.
-async fn with_ann() -> Api {
+async fn api_as_ann() -> Api {
     let mut api = Api::new().await;
     let path = |plural: &str| format!("{RBAC}/{plural}");
     for (plural, object) in [
@@ -33,20 +33,20 @@ async fn with_ann() -> Api {
     ] {
         api.create(&path(plural), object).await.expect("a master may do everything");
     }
-    api.ask_as(User::named("ann", "staff"));
+    api.set_user(User::named("ann", "staff"));
     api
 }
 
 #[tokio::test]
-async fn a_role_gives_no_more_than_its_maker_has() {
-    let api = with_ann().await;
+async fn role_cannot_grant_permissions_that_its_creator_lacks() {
+    let api = api_as_ann().await;
     let path = format!("{RBAC}/roles");
     api.create(&path, role("fewer", "pods", &["get"])).await.expect("ann has the permission");
-    let refusal = api.create(&path, role("more", "pods", &["get", "delete", "watch"])).await;
-    let refusal = refusal.expect_err("ann may not delete");
-    assert_eq!(refusal.code, 403);
+    let rejection = api.create(&path, role("more", "pods", &["get", "delete", "watch"])).await;
+    let rejection = rejection.expect_err("ann may not delete");
+    assert_eq!(rejection.code, 403);
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "roles.rbac.authorization.k8s.io \"more\" is forbidden: user \"ann\" (groups=[\"staff\"]) \
          is attempting to grant RBAC permissions not currently held:\n\
          {APIGroups:[\"\"], Resources:[\"pods\"], Verbs:[\"delete\" \"watch\"]}"
@@ -57,49 +57,50 @@ async fn a_role_gives_no_more_than_its_maker_has() {
 }
 
 #[tokio::test]
-async fn a_binding_gives_no_more_than_its_maker_has() {
-    let api = with_ann().await;
+async fn binding_cannot_grant_permissions_that_its_creator_lacks() {
+    let api = api_as_ann().await;
     let path = format!("{RBAC}/rolebindings");
     api.create(&path, binding("Role", "pods", "joe")).await.expect("ann has the permission");
     for (kind, role) in [("Role", "secrets"), ("ClusterRole", "nodes")] {
-        let refusal = api.create(&path, binding(kind, role, "joe")).await;
-        let refusal = refusal.expect_err("ann lacks the permission");
-        assert!(refusal.message.contains("not currently held"), "{}", refusal.message);
+        let rejection = api.create(&path, binding(kind, role, "joe")).await;
+        let rejection = rejection.expect_err("ann lacks the permission");
+        assert!(rejection.message.contains("not currently held"), "{}", rejection.message);
     }
-    let refusal = api.create(&path, binding("Role", "nothing", "joe")).await;
-    let refusal = refusal.expect_err("there is no such role");
-    assert_eq!(refusal.message, "roles.rbac.authorization.k8s.io \"nothing\" not found");
+    let rejection = api.create(&path, binding("Role", "nothing", "joe")).await;
+    let rejection = rejection.expect_err("there is no such role");
+    assert_eq!(rejection.message, "roles.rbac.authorization.k8s.io \"nothing\" not found");
 }
 
 #[tokio::test]
-async fn only_who_has_every_right_gathers_roles() {
-    let mut api = with_ann().await;
-    let gathers = |name: &str| {
+async fn only_a_cluster_admin_can_create_aggregated_roles() {
+    let mut api = api_as_ann().await;
+    let aggregated_role = |name: &str| {
         let selectors = json!([{"matchLabels": {"a": "b"}}]);
         json!({"metadata": {"name": name}, "aggregationRule": {"clusterRoleSelectors": selectors}})
     };
     let path = format!("{RBAC}/clusterroles");
-    let refusal = api.create(&path, gathers("all")).await.expect_err("ann is no admin");
-    let why = "must have cluster-admin privileges to use the aggregationRule";
-    assert!(refusal.message.ends_with(why), "{}", refusal.message);
-    api.ask_as(User::named("root", MASTERS));
-    api.create(&path, gathers("all")).await.expect("a master may do everything");
+    let rejection = api.create(&path, aggregated_role("all")).await.expect_err("ann is no admin");
+    let expected = "must have cluster-admin privileges to use the aggregationRule";
+    assert!(rejection.message.ends_with(expected), "{}", rejection.message);
+    api.set_user(User::named("root", MASTERS));
+    api.create(&path, aggregated_role("all")).await.expect("a master may do everything");
 }
 
 #[tokio::test]
-async fn an_update_that_makes_an_object_needs_the_right_to_create_it() {
+async fn create_on_update_requires_create_permission() {
     let mut api = Api::new().await;
     let path = "coordination.k8s.io/leases";
-    let one = format!("{path} one");
-    let there = api.update(&one, named("one")).await.expect("a master may do everything");
-    api.ask_as(User::named("ann", "staff"));
+    let existing_path = format!("{path} one");
+    let existing =
+        api.update(&existing_path, named("one")).await.expect("a master may do everything");
+    api.set_user(User::named("ann", "staff"));
     api.context.authorizers = Some(Arc::new(Authorizers::new(vec![Arc::new(AlwaysDeny)])));
-    let refusal = api.update(&format!("{path} two"), named("two")).await;
-    let refusal = refusal.expect_err("ann may not create it");
-    let why =
+    let rejection = api.update(&format!("{path} two"), named("two")).await;
+    let rejection = rejection.expect_err("ann may not create it");
+    let expected =
         "leases.coordination.k8s.io \"two\" is forbidden: alwaysdeny: Everything is forbidden.";
-    assert_eq!((refusal.code, refusal.message.as_str()), (403, why));
+    assert_eq!((rejection.code, rejection.message.as_str()), (403, expected));
     // An update of an existing object needs no further check, because the HTTP handler has already
     // authorized it.
-    api.update(&one, there).await.expect("the lease exists");
+    api.update(&existing_path, existing).await.expect("the lease exists");
 }

@@ -69,11 +69,11 @@ struct Api {
 const START: i64 = 1_800_000_000;
 
 impl Api {
-    fn on(storage: Arc<dyn Storage>, seed: u64) -> Self {
-        Self::of(Schema::builtin(), storage, seed)
+    fn with_storage(storage: Arc<dyn Storage>, seed: u64) -> Self {
+        Self::with_schema(Schema::builtin(), storage, seed)
     }
 
-    fn of(schema: &Arc<Schema>, storage: Arc<dyn Storage>, seed: u64) -> Self {
+    fn with_schema(schema: &Arc<Schema>, storage: Arc<dyn Storage>, seed: u64) -> Self {
         let clock = Arc::new(ManualClock(AtomicI64::new(START)));
         let entropy = Arc::new(RepeatableEntropy(AtomicU64::new(seed)));
         let seams = Seams { clock: clock.clone(), entropy };
@@ -81,34 +81,35 @@ impl Api {
             service_cidr: "10.0.0.0/24".to_owned(),
             seams,
             // No controller creates service accounts in these tests.
-            plugins_off: vec!["ServiceAccount".to_owned()],
+            disabled_plugins: vec!["ServiceAccount".to_owned()],
             plugins: crate::resources::admission::plugins(&[], &Default::default()),
             ..RegistryOptions::default()
         };
-        let registry = Registry::of(schema, KINDS, storage, options).expect("the CIDR is valid");
+        let registry =
+            Registry::from_schema(schema, KINDS, storage, options).expect("the CIDR is valid");
         let mut api = Self { registry, clock, context: RequestContext::default() };
-        api.ask_as(User::named("tester", MASTERS));
+        api.set_user(User::named("tester", MASTERS));
         api
     }
 
     /// Creates an API on in-memory storage, with the namespace `default`.
     async fn new() -> Self {
-        let api = Self::on(Arc::new(MemoryStorage::new()), 1);
+        let api = Self::with_storage(Arc::new(MemoryStorage::new()), 1);
         api.create("namespaces", named("default")).await.expect("the namespace is created");
         api
     }
 
     /// Sends all later requests as `user`.
-    fn ask_as(&mut self, user: User) {
+    fn set_user(&mut self, user: User) {
         self.context.user = Arc::new(user);
     }
 
-    fn pass(&self, seconds: i64) {
+    fn advance_clock(&self, seconds: i64) {
         self.clock.0.fetch_add(seconds, Ordering::SeqCst);
     }
 
     /// Returns the served resource for `plural`, `group/plural` or `group/version/plural`.
-    fn row(&self, path: &str) -> Arc<ServedResource> {
+    fn resource(&self, path: &str) -> Arc<ServedResource> {
         let parts: Vec<&str> = path.split('/').collect();
         let (group, version, plural) = match parts.as_slice() {
             [plural] => ("", "v1", *plural),
@@ -123,7 +124,7 @@ impl Api {
     /// `default`.
     fn target(&self, path: &str) -> Target {
         let parts: Vec<&str> = path.split(' ').collect();
-        let resource = self.row(parts[0]);
+        let resource = self.resource(parts[0]);
         let namespace = if resource.namespaced() { "default" } else { "" };
         Target {
             resource,
@@ -156,22 +157,22 @@ impl Api {
     ) -> Result<Value, Status> {
         let target = self.target(path);
         let input = self.input(&target, value);
-        let answer = self.registry.create(&self.context, &target, input, &options).await?;
-        assert_eq!(answer.code, 201);
-        Ok(read(&answer))
+        let response = self.registry.create(&self.context, &target, input, &options).await?;
+        assert_eq!(response.code, 201);
+        Ok(response_json(&response))
     }
 
     async fn get(&self, path: &str) -> Result<Value, Status> {
         let target = self.target(path);
         let options = GetOptions::default();
-        Ok(read(&self.registry.get(&self.context, &target, &options).await?))
+        Ok(response_json(&self.registry.get(&self.context, &target, &options).await?))
     }
 
     async fn update(&self, path: &str, value: Value) -> Result<Value, Status> {
         let target = self.target(path);
         let input = self.input(&target, value);
         let options = UpdateOptions::default();
-        Ok(read(&self.registry.update(&self.context, &target, input, &options).await?))
+        Ok(response_json(&self.registry.update(&self.context, &target, input, &options).await?))
     }
 
     async fn merge(&self, path: &str, patch: Value) -> Result<Value, Status> {
@@ -183,24 +184,24 @@ impl Api {
         let bytes = patch.to_string();
         let options = PatchOptions::default();
         let registry = &self.registry;
-        let answer =
+        let response =
             registry.patch(&self.context, &target, kind, bytes.as_bytes(), &options).await?;
-        Ok(read(&answer))
+        Ok(response_json(&response))
     }
 
     async fn delete(&self, path: &str, options: DeleteOptions) -> Result<Value, Status> {
         let target = self.target(path);
-        Ok(read(&self.registry.delete(&self.context, &target, &options).await?))
+        Ok(response_json(&self.registry.delete(&self.context, &target, &options).await?))
     }
 
-    async fn names(&self, path: &str, options: ListOptions) -> Result<Vec<String>, Status> {
+    async fn list_names(&self, path: &str, options: ListOptions) -> Result<Vec<String>, Status> {
         let listed = self.registry.list(&self.context, &self.target(path), &options).await?;
         Ok(listed.items.iter().map(|item| item.name().to_owned()).collect())
     }
 }
 
-fn read(answer: &VerbAnswer) -> Value {
-    serde_json::from_slice(answer.body.bytes()).expect("the response is JSON")
+fn response_json(response: &VerbResponse) -> Value {
+    serde_json::from_slice(response.body.bytes()).expect("the response is JSON")
 }
 
 fn named(name: &str) -> Value {
@@ -227,7 +228,7 @@ fn revision(object: &Value) -> u64 {
     object["metadata"]["resourceVersion"].as_str().expect("a string").parse().expect("a number")
 }
 
-fn message(result: Result<Value, Status>) -> (u16, String) {
+fn code_and_message(result: Result<Value, Status>) -> (u16, String) {
     let status = result.expect_err("the request is rejected");
     (status.code, status.message)
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use schema::facts::{KUBERNETES_1_37, parse, parse_own};
+use schema::facts::{KUBERNETES_1_37, parse, parse_with_shared_types};
 
 use super::*;
 
@@ -13,14 +13,14 @@ const LEASE_CANDIDATES: &str = "resource coordination.k8s.io/v1beta1 leasecandid
     leasecandidate LeaseCandidate namespaced \
     verbs=create,delete,deletecollection,get,list,patch,update,watch\n";
 
-fn with_one_more_kind() -> Arc<Schema> {
+fn schema_with_lease_candidates() -> Arc<Schema> {
     let text = format!("{KUBERNETES_1_37}{LEASE_CANDIDATES}");
     Arc::new(parse(&text).expect("the schema text is valid"))
 }
 
 #[tokio::test]
-async fn a_kind_that_is_only_facts_is_served_whole() {
-    let api = Api::of(&with_one_more_kind(), Arc::new(MemoryStorage::new()), 1);
+async fn kind_defined_only_by_its_schema_is_fully_served() {
+    let api = Api::with_schema(&schema_with_lease_candidates(), Arc::new(MemoryStorage::new()), 1);
     api.create("namespaces", named("default")).await.expect("the namespace is created");
     let path = "coordination.k8s.io/v1beta1/leasecandidates";
     let mut candidate = named("a");
@@ -32,22 +32,23 @@ async fn a_kind_that_is_only_facts_is_served_whole() {
     assert_eq!(created["kind"], "LeaseCandidate");
     assert_eq!(created["spec"].get("unknown"), None, "unknown fields are dropped");
 
-    let one = format!("{path} a");
-    let patched = api.merge(&one, json!({ "spec": { "leaseName": "m" } })).await.expect("patched");
+    let object_path = format!("{path} a");
+    let patched =
+        api.merge(&object_path, json!({ "spec": { "leaseName": "m" } })).await.expect("patched");
     assert!(revision(&patched) > revision(&created));
-    assert_eq!(api.get(&one).await.expect("there")["spec"]["leaseName"], "m");
+    assert_eq!(api.get(&object_path).await.expect("there")["spec"]["leaseName"], "m");
     let selected =
         ListOptions { field_selector: "metadata.name=a".to_owned(), ..ListOptions::default() };
-    assert_eq!(api.names(path, selected).await.expect("listed"), ["a"]);
-    let (code, words) = message(api.create(path, named("a")).await);
+    assert_eq!(api.list_names(path, selected).await.expect("listed"), ["a"]);
+    let (code, message) = code_and_message(api.create(path, named("a")).await);
     let exists = "leasecandidates.coordination.k8s.io \"a\" already exists";
-    assert_eq!((code, words.as_str()), (409, exists));
-    api.delete(&one, DeleteOptions::default()).await.expect("deleted");
-    assert_eq!(message(api.get(&one).await).0, 404);
+    assert_eq!((code, message.as_str()), (409, exists));
+    api.delete(&object_path, DeleteOptions::default()).await.expect("deleted");
+    assert_eq!(code_and_message(api.get(&object_path).await).0, 404);
 }
 
 /// A third-party kind whose plural name, `events`, is also that of a built-in kind.
-const OWN_EVENTS: &str = "\
+const CUSTOM_EVENTS: &str = "\
 type party/v1.Event com.example.party.v1
 kind party.example.com/v1 Event
 inline TypeMeta 0
@@ -65,30 +66,33 @@ sub status party.example.com/v1 Event verbs=get,patch,update
 ";
 const PATH: &str = "party.example.com/v1/events";
 
-fn own_events() -> Arc<Schema> {
-    Arc::new(parse_own(OWN_EVENTS).expect("the schema text is valid"))
+fn custom_events_schema() -> Arc<Schema> {
+    Arc::new(parse_with_shared_types(CUSTOM_EVENTS).expect("the schema text is valid"))
 }
 
 #[tokio::test]
-async fn a_kind_comes_and_goes_while_others_are_served() {
+async fn kind_can_be_added_and_removed_while_other_kinds_are_served() {
     let api = Api::new().await;
     let served = |group: &str| api.registry.resource(group, "v1", "events").is_some();
     assert!(served("") && !served("party.example.com"));
-    let schema = own_events();
+    let schema = custom_events_schema();
     api.registry.add(&schema).expect("the path is free");
-    let taken = api.registry.add(&own_events()).expect_err("the path is taken");
-    assert_eq!(taken.to_string(), "party.example.com/v1/events is served already");
+    let conflict = api.registry.add(&custom_events_schema()).expect_err("the path is taken");
+    assert_eq!(conflict.to_string(), "party.example.com/v1/events is served already");
 
     let party = json!({"metadata": {"name": "a"}, "guests": ["ann"], "unknown": 1});
     let created = api.create(PATH, party).await.expect("created");
     assert_eq!((created.get("unknown"), &created["guests"]), (None, &json!(["ann"])));
     let seated = json!({"status": {"seated": 1}});
-    let one = format!("{PATH} a");
-    assert_eq!(api.merge(&one, seated.clone()).await.expect("patched").get("status"), None);
-    let patched = api.merge(&format!("{one} status"), seated).await.expect("patched");
+    let object_path = format!("{PATH} a");
+    assert_eq!(api.merge(&object_path, seated.clone()).await.expect("patched").get("status"), None);
+    let patched = api.merge(&format!("{object_path} status"), seated).await.expect("patched");
     assert_eq!(patched["status"]["seated"], 1);
-    let of_others = api.names("events", ListOptions::default()).await.expect("listed");
-    assert!(of_others.is_empty(), "built-in events have their own key prefix: {of_others:?}");
+    let builtin_events = api.list_names("events", ListOptions::default()).await.expect("listed");
+    assert!(
+        builtin_events.is_empty(),
+        "built-in events have their own key prefix: {builtin_events:?}"
+    );
 
     let target = api.target(PATH);
     let options = ListOptions::default();
@@ -102,6 +106,6 @@ async fn a_kind_comes_and_goes_while_others_are_served() {
 
     // Stored objects survive the removal of their kind, and are served again when the kind is added
     // back, possibly with a changed schema.
-    api.registry.add(&own_events()).expect("the path is free again");
-    assert_eq!(api.get(&one).await.expect("there")["guests"], json!(["ann"]));
+    api.registry.add(&custom_events_schema()).expect("the path is free again");
+    assert_eq!(api.get(&object_path).await.expect("there")["guests"], json!(["ann"]));
 }

@@ -3,18 +3,18 @@
 use super::*;
 
 /// Tries to create an invalid object, and returns each cause of the rejection as `field: message`.
-async fn refused(api: &Api, path: &str, object: Value) -> Vec<String> {
+async fn rejection_causes(api: &Api, path: &str, object: Value) -> Vec<String> {
     let status = api.create(path, object).await.expect_err("it is rejected");
     let details = status.details.expect("it has details");
-    let said = details.causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message));
-    said.collect()
+    let causes = details.causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message));
+    causes.collect()
 }
 
-async fn check(api: &Api, path: &str, object: Value, wanted: &[&str]) {
-    let said = refused(api, path, object).await;
-    let is_said = said.len() == wanted.len()
-        && said.iter().zip(wanted).all(|(said, wanted)| said.starts_with(wanted));
-    assert!(is_said, "{path}: {said:#?} are not {wanted:#?}");
+async fn assert_rejected(api: &Api, path: &str, object: Value, expected: &[&str]) {
+    let causes = rejection_causes(api, path, object).await;
+    let is_match = causes.len() == expected.len()
+        && causes.iter().zip(expected).all(|(causes, expected)| causes.starts_with(expected));
+    assert!(is_match, "{path}: {causes:#?} are not {expected:#?}");
 }
 
 /// Returns a pod with additional fields in its spec and in its container.
@@ -28,7 +28,7 @@ fn pod_with(spec: Value, container: Value) -> Value {
 }
 
 #[tokio::test]
-async fn seldom_fields_of_pods_are_checked() {
+async fn rarely_used_pod_fields_are_validated() {
     let api = Api::new().await;
     let volume = json!({"volumes": [{"name": "v", "hostPath": {"path": "/x"}}]});
     let file = json!({"env": [{"name": "A", "valueFrom": {"fileKeyRef":
@@ -38,7 +38,7 @@ async fn seldom_fields_of_pods_are_checked() {
     let on_windows = json!({"securityContext": {"windowsOptions":
         {"hostProcess": true, "runAsUserName": ""}}});
     let rules = json!({"restartPolicy": "Never", "restartPolicyRules": [{"action": "Stop"}]});
-    for (spec, container, wanted) in [
+    for (spec, container, expected) in [
         (
             volume.clone(),
             file,
@@ -93,12 +93,12 @@ async fn seldom_fields_of_pods_are_checked() {
             ],
         ),
     ] {
-        check(&api, "pods", pod_with(spec, container), wanted).await;
+        assert_rejected(&api, "pods", pod_with(spec, container), expected).await;
     }
 }
 
 #[tokio::test]
-async fn seldom_fields_of_other_kinds_are_checked() {
+async fn rarely_used_fields_of_other_kinds_are_validated() {
     let api = Api::new().await;
     let mut claim = named("c");
     claim["spec"] = json!({
@@ -115,11 +115,11 @@ async fn seldom_fields_of_other_kinds_are_checked() {
     let mut hook = named("h");
     hook["webhooks"] = json!([{"name": "a.b.c", "clientConfig": {"url": "http://u@a"},
         "sideEffects": "None", "admissionReviewVersions": ["v1", "v1"]}]);
-    let mut unreadable = hook.clone();
-    unreadable["webhooks"][0]["clientConfig"] = json!({"url": "https://a b/"});
-    unreadable["webhooks"][0]["admissionReviewVersions"] = json!(["v1"]);
+    let mut invalid_url = hook.clone();
+    invalid_url["webhooks"][0]["clientConfig"] = json!({"url": "https://a b/"});
+    invalid_url["webhooks"][0]["admissionReviewVersions"] = json!(["v1"]);
     let hooks = "admissionregistration.k8s.io/mutatingwebhookconfigurations";
-    for (path, object, wanted) in [
+    for (path, object, expected) in [
         (
             "persistentvolumeclaims",
             claim,
@@ -142,17 +142,17 @@ async fn seldom_fields_of_other_kinds_are_checked() {
         ),
         (
             hooks,
-            unreadable,
+            invalid_url,
             &["webhooks[0].clientConfig.url: Required value: url must be a valid URL: parse \
                \"https://a b/\": invalid character \" \" in host name; desired format"],
         ),
     ] {
-        check(&api, path, object, wanted).await;
+        assert_rejected(&api, path, object, expected).await;
     }
 }
 
 #[tokio::test]
-async fn what_a_node_declares_is_checked_in_updates_of_its_status() {
+async fn node_declared_features_are_validated_on_status_update() {
     let api = Api::new().await;
     api.create("nodes", named("n")).await.expect("a node");
     let declared = |features: Value| json!({"status": {"declaredFeatures": features}});
@@ -163,11 +163,12 @@ async fn what_a_node_declares_is_checked_in_updates_of_its_status() {
 }
 
 #[tokio::test]
-async fn a_finalizer_without_a_domain_is_one_of_kubernetes_own_but_for_some_kinds() {
+async fn unqualified_finalizer_must_be_a_standard_one_except_on_some_kinds() {
     let api = Api::new().await;
     let object = json!({"metadata": {"name": "a", "finalizers": ["mine"]}});
-    let words = "metadata.finalizers[0]: Invalid value: \"mine\": name is neither a standard";
-    check(&api, "rbac.authorization.k8s.io/clusterroles", object.clone(), &[words]).await;
+    let message = "metadata.finalizers[0]: Invalid value: \"mine\": name is neither a standard";
+    assert_rejected(&api, "rbac.authorization.k8s.io/clusterroles", object.clone(), &[message])
+        .await;
     let hooks = "admissionregistration.k8s.io/validatingwebhookconfigurations";
     api.create(hooks, object).await.expect("any finalizer is allowed");
 }

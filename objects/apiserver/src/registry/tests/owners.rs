@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::*;
 
-fn cm(data: Value) -> Value {
+fn config_map(data: Value) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": data})
 }
 
@@ -24,9 +24,9 @@ impl Api {
         let options = PatchOptions { write, force };
         let bytes = object.to_string();
         let (registry, kind) = (&self.registry, PatchKind::ApplyYaml);
-        let answer =
+        let response =
             registry.patch(&self.context, &target, kind, bytes.as_bytes(), &options).await?;
-        Ok(read(&answer))
+        Ok(response_json(&response))
     }
 }
 
@@ -39,14 +39,15 @@ fn owners(object: &Value) -> Vec<(String, String, Value)> {
 }
 
 #[tokio::test]
-async fn a_write_that_only_repeats_what_is_there_is_none_whenever_it_comes() {
+async fn write_without_changes_is_a_no_op_even_after_time_has_passed() {
     let api = Api::new().await;
-    let created = api.apply("configmaps a", "one", false, cm(json!({"a": "1"}))).await;
+    let created = api.apply("configmaps a", "one", false, config_map(json!({"a": "1"}))).await;
     let created = created.expect("apply creates the object");
-    api.pass(5);
-    let again = api.apply("configmaps a", "one", false, cm(json!({"a": "1"}))).await;
+    api.advance_clock(5);
+    let again = api.apply("configmaps a", "one", false, config_map(json!({"a": "1"}))).await;
     assert_eq!(again.expect("nothing conflicts"), created);
-    let updated = api.update("configmaps a", cm(json!({"a": "1"}))).await.expect("it is valid");
+    let updated =
+        api.update("configmaps a", config_map(json!({"a": "1"}))).await.expect("it is valid");
     assert_eq!(updated, created);
     let changed = api.merge("configmaps a", json!({"data": {"b": "1"}})).await.expect("valid");
     assert!(revision(&changed) > revision(&created));
@@ -56,20 +57,20 @@ async fn a_write_that_only_repeats_what_is_there_is_none_whenever_it_comes() {
 }
 
 #[tokio::test]
-async fn an_object_of_an_earlier_release_has_owners_only_once_it_is_applied() {
+async fn object_without_managed_fields_gets_them_only_on_first_apply() {
     let storage = Arc::new(MemoryStorage::new());
     let stored = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "1"},
         "metadata": {"name": "a", "namespace": "default", "uid": "u",
             "creationTimestamp": "2026-01-01T00:00:00Z"}});
     let bytes = Bytes::from(stored.to_string());
     storage.create("/configmaps/default/a", bytes, None).await.expect("the key is free");
-    let api = Api::on(storage, 1);
+    let api = Api::with_storage(storage, 1);
     api.create("namespaces", named("default")).await.expect("the namespace is created");
     let read = api.get("configmaps a").await.expect("it is readable");
     assert_eq!(read["data"], json!({"a": "1"}));
     let updated = api.merge("configmaps a", json!({"data": {"b": "1"}})).await.expect("valid");
     assert_eq!(owners(&updated), []);
-    let applied = api.apply("configmaps a", "one", false, cm(json!({"c": "1"}))).await;
+    let applied = api.apply("configmaps a", "one", false, config_map(json!({"c": "1"}))).await;
     let before = json!({"f:data": {".": {}, "f:a": {}, "f:b": {}}});
     let expected = [
         ("one".to_owned(), "Apply".to_owned(), json!({"f:data": {"f:c": {}}})),
@@ -79,38 +80,41 @@ async fn an_object_of_an_earlier_release_has_owners_only_once_it_is_applied() {
 }
 
 #[tokio::test]
-async fn a_conflict_changes_nothing_and_force_takes_the_field() {
+async fn apply_conflict_changes_nothing_and_force_takes_ownership() {
     let api = Api::new().await;
-    let one = api.apply("configmaps a", "one", false, cm(json!({"a": "1", "b": "1"}))).await;
+    let one =
+        api.apply("configmaps a", "one", false, config_map(json!({"a": "1", "b": "1"}))).await;
     let one = one.expect("apply creates the object");
-    let refused = api.apply("configmaps a", "two", false, cm(json!({"a": "2"}))).await;
-    let refused = refused.expect_err("the field is owned");
-    assert_eq!((refused.code, refused.has_cause("FieldManagerConflict")), (409, true));
-    assert_eq!(refused.message, "Apply failed with 1 conflict: conflict with \"one\": .data.a");
+    let rejection = api.apply("configmaps a", "two", false, config_map(json!({"a": "2"}))).await;
+    let rejection = rejection.expect_err("the field is owned");
+    assert_eq!((rejection.code, rejection.has_cause("FieldManagerConflict")), (409, true));
+    assert_eq!(rejection.message, "Apply failed with 1 conflict: conflict with \"one\": .data.a");
     assert_eq!(api.get("configmaps a").await.expect("the object exists"), one);
-    let taken = api.apply("configmaps a", "two", true, cm(json!({"a": "2"}))).await;
+    let taken = api.apply("configmaps a", "two", true, config_map(json!({"a": "2"}))).await;
     let taken = taken.expect("it is forced");
     assert_eq!(taken["data"], json!({"a": "2", "b": "1"}));
     // A manager that omits a field from an apply gives up ownership. This field has no other owner,
     // so it is removed.
-    let left = api.apply("configmaps a", "one", false, cm(json!({}))).await.expect("no conflict");
+    let left =
+        api.apply("configmaps a", "one", false, config_map(json!({}))).await.expect("no conflict");
     assert_eq!(left["data"], json!({"a": "2"}));
 }
 
 #[tokio::test]
-async fn there_are_at_most_ten_updaters_and_the_oldest_are_joined() {
+async fn oldest_update_managers_are_merged_when_there_are_more_than_ten() {
     let api = Api::new().await;
-    let mut object = api.create("configmaps", cm(json!({"k": "1"}))).await.expect("valid");
+    let mut object = api.create("configmaps", config_map(json!({"k": "1"}))).await.expect("valid");
     for number in 0..12 {
-        api.pass(1);
+        api.advance_clock(1);
         let target = api.target("configmaps a");
         let field_manager = format!("m{number}");
         let write = WriteOptions { field_manager, ..Default::default() };
         let options = PatchOptions { write, force: false };
         let patch = json!({"data": {format!("k{number}"): "1"}}).to_string();
         let (registry, kind) = (&api.registry, PatchKind::Merge);
-        let answer = registry.patch(&api.context, &target, kind, patch.as_bytes(), &options).await;
-        object = read(&answer.expect("valid"));
+        let response =
+            registry.patch(&api.context, &target, kind, patch.as_bytes(), &options).await;
+        object = response_json(&response.expect("valid"));
     }
     let owners = owners(&object);
     assert_eq!(owners.len(), 10);
@@ -120,7 +124,7 @@ async fn there_are_at_most_ten_updaters_and_the_oldest_are_joined() {
 }
 
 #[tokio::test]
-async fn each_door_owns_only_what_it_can_change() {
+async fn writes_to_resource_and_status_own_only_the_fields_they_can_change() {
     let api = Api::new().await;
     let mut object = deployment("a");
     object["status"] = json!({"replicas": 5});
@@ -128,9 +132,9 @@ async fn each_door_owns_only_what_it_can_change() {
     let patch = json!({"spec": {"replicas": 7}, "status": {"replicas": 2}});
     let object = api.merge("apps/deployments a status", patch).await.expect("valid");
     let owners = object["metadata"]["managedFields"].as_array().expect("there are owners");
-    let of_status = owners.iter().find(|it| it["subresource"] == "status").expect("it wrote");
-    assert_eq!(of_status["fieldsV1"], json!({"f:status": {"f:replicas": {}}}));
-    let of_spec = owners.iter().find(|it| it["subresource"].is_null()).expect("it wrote");
-    assert!(of_spec["fieldsV1"]["f:status"].is_null());
-    assert!(of_spec["fieldsV1"]["f:spec"]["f:replicas"].is_object());
+    let status_owner = owners.iter().find(|it| it["subresource"] == "status").expect("it wrote");
+    assert_eq!(status_owner["fieldsV1"], json!({"f:status": {"f:replicas": {}}}));
+    let spec_owner = owners.iter().find(|it| it["subresource"].is_null()).expect("it wrote");
+    assert!(spec_owner["fieldsV1"]["f:status"].is_null());
+    assert!(spec_owner["fieldsV1"]["f:spec"]["f:replicas"].is_object());
 }

@@ -4,8 +4,8 @@
 use super::*;
 
 #[tokio::test]
-async fn objects_are_kept_where_kube_apiserver_keeps_them() {
-    let api = Api::on(Arc::new(MemoryStorage::new()), 1);
+async fn objects_are_stored_under_the_same_keys_as_in_kube_apiserver() {
+    let api = Api::with_storage(Arc::new(MemoryStorage::new()), 1);
     let cases = [
         ("pods", "/pods/ns/n"),
         ("nodes", "/minions/n"),
@@ -24,20 +24,20 @@ async fn objects_are_kept_where_kube_apiserver_keeps_them() {
         ),
     ];
     for (path, key) in cases {
-        assert_eq!(api.row(path).key("ns", "n"), key, "{path}");
+        assert_eq!(api.resource(path).key("ns", "n"), key, "{path}");
     }
 }
 
 #[tokio::test]
-async fn every_row_of_discovery_that_is_stored_is_served() {
-    let api = Api::on(Arc::new(MemoryStorage::new()), 1);
+async fn every_stored_resource_in_discovery_is_served() {
+    let api = Api::with_storage(Arc::new(MemoryStorage::new()), 1);
     for facts in Schema::builtin().resources().iter().filter(|facts| facts.has_verb("list")) {
-        let row = api.registry.resource(&facts.group, &facts.version, &facts.plural);
-        assert!(row.is_some(), "{} {}", facts.api_version(), facts.plural);
+        let served = api.registry.resource(&facts.group, &facts.version, &facts.plural);
+        assert!(served.is_some(), "{} {}", facts.api_version(), facts.plural);
     }
     let versions = |path: &str| {
-        let row = api.row(path);
-        (row.stored_api_version(), row.is_stored_version())
+        let served = api.resource(path);
+        (served.stored_api_version(), served.is_stored_version())
     };
     assert_eq!(versions("batch/v1beta1/cronjobs"), ("batch/v1".to_owned(), false));
     assert_eq!(versions("events.k8s.io/events"), ("v1".to_owned(), false));
@@ -45,7 +45,7 @@ async fn every_row_of_discovery_that_is_stored_is_served() {
 }
 
 #[test]
-fn options_are_refused_in_the_words_of_the_real_one() {
+fn invalid_options_are_rejected_with_kube_apiserver_messages() {
     let query = |text: &str| -> Vec<(String, String)> {
         text.split('&')
             .filter_map(|pair| pair.split_once('='))
@@ -98,22 +98,23 @@ fn options_are_refused_in_the_words_of_the_real_one() {
              \"Foreground\": orphanDependents and deletionPropagation cannot be both set",
         ),
     ];
-    for (outcome, words) in cases {
-        assert_eq!(outcome.expect_err("it is rejected").message, words);
+    for (outcome, message) in cases {
+        assert_eq!(outcome.expect_err("it is rejected").message, message);
     }
     assert!(create("dryRun=All&unknown=1").is_ok());
     assert!(list("limit=-1&watch=0").is_ok());
 }
 
 #[tokio::test]
-async fn what_a_real_server_stored_as_protobuf_is_read_and_changed() {
+async fn protobuf_object_stored_by_kube_apiserver_can_be_read_and_patched() {
     let storage = Arc::new(MemoryStorage::new());
-    let api = Api::on(storage.clone(), 1);
+    let api = Api::with_storage(storage.clone(), 1);
     let object = json!({"apiVersion": "v1", "kind": "Namespace",
         "metadata": {"name": "default", "uid": "u", "creationTimestamp": "2026-01-01T00:00:00Z"},
         "spec": {"finalizers": ["kubernetes"]}, "status": {"phase": "Active"}});
-    let row = api.row("namespaces");
-    let bytes = schema::protobuf::encode(&row.schema, row.type_id, &object).expect("it is encoded");
+    let served = api.resource("namespaces");
+    let bytes =
+        schema::protobuf::encode(&served.schema, served.type_id, &object).expect("it is encoded");
     storage.create("/namespaces/default", bytes, None).await.expect("it is stored");
     let read = api.get("namespaces default").await.expect("it is read");
     assert_eq!((&read["metadata"]["uid"], &read["status"]), (&json!("u"), &object["status"]));

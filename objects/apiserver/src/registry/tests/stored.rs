@@ -9,7 +9,7 @@ pub(super) async fn store(api: &Api, key: &str, value: impl Into<bytes::Bytes>) 
     written.expect("written");
 }
 
-fn typed(mut object: Value, api_version: &str, kind: &str) -> Value {
+fn with_type_meta(mut object: Value, api_version: &str, kind: &str) -> Value {
     (object["apiVersion"], object["kind"]) = (api_version.into(), kind.into());
     object["metadata"]["uid"] = "u".into();
     object
@@ -18,7 +18,7 @@ fn typed(mut object: Value, api_version: &str, kind: &str) -> Value {
 #[tokio::test]
 async fn a_pod_that_lacks_newer_defaults_can_be_labelled() {
     let api = Api::new().await;
-    let mut old = typed(pod("a"), "v1", "Pod");
+    let mut old = with_type_meta(pod("a"), "v1", "Pod");
     old["metadata"]["namespace"] = "default".into();
     store(&api, "/pods/default/a", old.to_string()).await;
     assert_eq!(api.get("pods a").await.expect("found")["spec"]["enableServiceLinks"], true);
@@ -26,9 +26,9 @@ async fn a_pod_that_lacks_newer_defaults_can_be_labelled() {
 }
 
 #[tokio::test]
-async fn an_empty_update_writes_an_outdated_object_once() {
+async fn no_op_update_rewrites_an_object_in_an_outdated_version_once() {
     let api = Api::new().await;
-    let mut old = typed(deployment("a"), "extensions/v1beta1", "Deployment");
+    let mut old = with_type_meta(deployment("a"), "extensions/v1beta1", "Deployment");
     old["metadata"]["namespace"] = "default".into();
     old["metadata"]["generation"] = 4.into();
     old["metadata"]["managedFields"] = json!([{"manager": "old", "operation": "Update",
@@ -43,15 +43,20 @@ async fn an_empty_update_writes_an_outdated_object_once() {
 }
 
 #[tokio::test]
-async fn an_empty_update_leaves_what_kube_apiserver_writes_today() {
+async fn no_op_update_keeps_an_object_in_the_current_kube_apiserver_format() {
     let api = Api::new().await;
     let map = json!({"metadata": {"name": "a", "namespace": "default"}, "data": {"a": "b"}});
-    let row = api.row("configmaps");
-    let map = schema::protobuf::encode(&row.schema, row.type_id, &typed(map, "v1", "ConfigMap"));
+    let served = api.resource("configmaps");
+    let map = schema::protobuf::encode(
+        &served.schema,
+        served.type_id,
+        &with_type_meta(map, "v1", "ConfigMap"),
+    );
     store(&api, "/configmaps/default/a", map.expect("encoded")).await;
     let mut migration = named("a");
     migration["spec"] = json!({"resource": {"group": "", "resource": "secrets"}});
-    let migration = typed(migration, "storagemigration.k8s.io/v1beta1", "StorageVersionMigration");
+    let migration =
+        with_type_meta(migration, "storagemigration.k8s.io/v1beta1", "StorageVersionMigration");
     store(&api, "/storageversionmigrations/a", migration.to_string()).await;
     for path in ["configmaps a", "storagemigration.k8s.io/storageversionmigrations a"] {
         let before = api.get(path).await.expect("found");

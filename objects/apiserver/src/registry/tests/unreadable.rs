@@ -28,7 +28,7 @@ fn ignoring_read_errors() -> DeleteOptions {
 }
 
 async fn names(api: &Api) -> Result<Vec<String>, Status> {
-    api.names("configmaps", ListOptions::default()).await
+    api.list_names("configmaps", ListOptions::default()).await
 }
 
 /// Opens a watch on ConfigMaps that starts at the current revision.
@@ -37,7 +37,7 @@ async fn watch(api: &Api) -> Watcher {
     api.registry.watch(&api.context, &api.target("configmaps"), &options).await.expect("opened")
 }
 
-async fn next(watcher: &mut Watcher) -> String {
+async fn next_event(watcher: &mut Watcher) -> String {
     match tokio::time::timeout(Duration::from_secs(60), watcher.next()).await.expect("an event") {
         Some(WatchEvent::Added(it)) => format!("added {}", it.object().name()),
         Some(WatchEvent::Modified(it)) => format!("modified {}", it.object().name()),
@@ -47,30 +47,30 @@ async fn next(watcher: &mut Watcher) -> String {
 }
 
 #[tokio::test]
-async fn an_unreadable_object_can_only_be_deleted_and_hides_no_other() {
+async fn unreadable_object_can_only_be_deleted_and_does_not_hide_other_objects() {
     for value in VALUES {
         let api = Api::new().await;
         store(&api, BAD, value).await;
         let mut watcher = watch(&api).await;
         api.create("configmaps", named("good")).await.expect("created");
-        assert_eq!(next(&mut watcher).await, "added good");
+        assert_eq!(next_event(&mut watcher).await, "added good");
         assert_eq!(names(&api).await.expect("listed"), ["good"]);
         assert!(api.context.warnings.all()[0].contains("\"default/bad\" cannot be read"));
         assert_eq!(
-            api.names("configmaps", metadata_only()).await.expect("listed"),
+            api.list_names("configmaps", metadata_only()).await.expect("listed"),
             ["bad", "good"]
         );
         for outcome in [
             api.get("configmaps bad").await,
             api.update("configmaps bad", named("bad")).await,
             api.merge("configmaps bad", json!({"data": {"a": "b"}})).await,
-            api.names("configmaps bad", ListOptions::default()).await.map(Value::from),
+            api.list_names("configmaps bad", ListOptions::default()).await.map(Value::from),
         ] {
-            let (code, message) = message(outcome);
+            let (code, message) = code_and_message(outcome);
             assert!(code == 500 && message.contains(BAD), "{message}");
         }
         api.delete("configmaps bad", ignoring_read_errors()).await.expect("deleted");
-        assert_eq!(api.names("configmaps", metadata_only()).await.expect("listed"), ["good"]);
+        assert_eq!(api.list_names("configmaps", metadata_only()).await.expect("listed"), ["good"]);
     }
 }
 
@@ -80,11 +80,11 @@ async fn an_object_that_becomes_unreadable_is_not_reported_as_deleted() {
     api.create("configmaps", named("bad")).await.expect("created");
     let mut watcher = watch(&api).await;
     store(&api, BAD, "garbage").await;
-    assert_eq!(next(&mut watcher).await, "modified bad");
+    assert_eq!(next_event(&mut watcher).await, "modified bad");
     assert_eq!(names(&api).await.expect("listed"), ["bad"]);
-    assert_eq!(message(api.merge("configmaps bad", json!({})).await).0, 500);
+    assert_eq!(code_and_message(api.merge("configmaps bad", json!({})).await).0, 500);
     api.delete("configmaps bad", DeleteOptions::default()).await.expect("deleted");
-    assert_eq!(next(&mut watcher).await, "deleted bad");
+    assert_eq!(next_event(&mut watcher).await, "deleted bad");
 }
 
 #[tokio::test]
@@ -98,16 +98,16 @@ async fn only_a_privileged_deletion_by_name_removes_an_unreadable_object() {
     assert!(all.expect_err("one is left").message.contains(BAD));
     let preconditions = Preconditions { uid: Some("u".to_owned()), ..Default::default() };
     let collected = DeleteOptions { preconditions, ..options.clone() };
-    assert_eq!(message(api.delete("configmaps bad", collected).await).0, 500);
+    assert_eq!(code_and_message(api.delete("configmaps bad", collected).await).0, 500);
     let dry_run = DeleteOptions { dry_run: true, ..options.clone() };
     api.delete("configmaps bad", dry_run).await.expect("it would be deleted");
-    api.ask_as(User::named("ann", "staff"));
+    api.set_user(User::named("ann", "staff"));
     api.context.authorizers = Some(Arc::new(Authorizers::new(vec![Arc::new(AlwaysDeny)])));
-    assert_eq!(message(api.delete("configmaps bad", options).await).0, 403);
-    assert_eq!(api.names("configmaps", metadata_only()).await.expect("listed"), ["bad"]);
+    assert_eq!(code_and_message(api.delete("configmaps bad", options).await).0, 403);
+    assert_eq!(api.list_names("configmaps", metadata_only()).await.expect("listed"), ["bad"]);
 }
 
-fn keys(names: &[&str]) -> EncryptionConfiguration {
+fn encryption_config(names: &[&str]) -> EncryptionConfiguration {
     let keys = names.iter().map(|name| json!({"name": name, "secret": "MDEyMzQ1Njc4OWFiY2RlZg=="}));
     let providers = json!([{"aesgcm": {"keys": keys.collect::<Value>()}}]);
     let file = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
@@ -117,47 +117,56 @@ fn keys(names: &[&str]) -> EncryptionConfiguration {
 
 /// Returns a server that has only the encryption key `new`, on a store with `count` objects
 /// encrypted with the key `old`.
-async fn without_key_for(count: usize) -> (Api, EncryptedStorage) {
+async fn api_with_undecryptable_objects(count: usize) -> (Api, EncryptedStorage) {
     let memory: Arc<dyn Storage> = Arc::new(MemoryStorage::new());
-    let with =
-        |key| EncryptedStorage::new(Arc::clone(&memory), "registry", Vec::new(), keys(&[key]));
-    let writer = Api::on(Arc::new(with("old")), 1);
+    let with = |key| {
+        EncryptedStorage::new(
+            Arc::clone(&memory),
+            "registry",
+            Vec::new(),
+            encryption_config(&[key]),
+        )
+    };
+    let writer = Api::with_storage(Arc::new(with("old")), 1);
     writer.create("namespaces", named("default")).await.expect("created");
     for number in 0..count {
         writer.create("configmaps", named(&format!("old{number}"))).await.expect("created");
     }
     let storage = with("new");
-    (Api::on(Arc::new(storage.clone()), 2), storage)
+    (Api::with_storage(Arc::new(storage.clone()), 2), storage)
 }
 
 #[tokio::test(start_paused = true)]
-async fn undecryptable_objects_can_be_deleted_or_come_back_with_their_key() {
-    let (api, storage) = without_key_for(2).await;
+async fn undecryptable_objects_can_be_deleted_or_reappear_when_their_key_is_added() {
+    let (api, storage) = api_with_undecryptable_objects(2).await;
     api.create("configmaps", named("new")).await.expect("created");
     assert_eq!(names(&api).await.expect("listed"), ["new"]);
-    assert_eq!(message(api.delete("configmaps old0", DeleteOptions::default()).await).0, 403);
+    assert_eq!(
+        code_and_message(api.delete("configmaps old0", DeleteOptions::default()).await).0,
+        403
+    );
     api.delete("configmaps old0", ignoring_read_errors()).await.expect("deleted");
     let mut watcher = watch(&api).await;
-    storage.change(keys(&["new", "old"]));
-    assert!(next(&mut watcher).await.contains("too old resource version"));
+    storage.set_configuration(encryption_config(&["new", "old"]));
+    assert!(next_event(&mut watcher).await.contains("too old resource version"));
     assert_eq!(names(&api).await.expect("listed"), ["new", "old1"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_lacks_a_key_for_many_objects_lists_none() {
-    let (api, _) = without_key_for(11).await;
+async fn list_fails_when_many_objects_cannot_be_decrypted() {
+    let (api, _) = api_with_undecryptable_objects(11).await;
     let page = ListOptions { limit: 500, ..ListOptions::default() };
-    let failure = api.names("configmaps", page).await.expect_err("no list");
+    let failure = api.list_names("configmaps", page).await.expect_err("no list");
     assert!(failure.message.contains("/registry/configmaps/default/old0"), "{failure:?}");
-    assert!(!api.registry.cache(&api.row("configmaps")).is_ready());
+    assert!(!api.registry.cache(&api.resource("configmaps")).is_ready());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_decrypts_no_object_of_a_resource_is_not_ready() {
-    let (api, storage) = without_key_for(1).await;
+    let (api, storage) = api_with_undecryptable_objects(1).await;
     let is_ready =
         async || tokio::time::timeout(Duration::from_secs(60), api.registry.ready()).await.is_ok();
     assert!(!is_ready().await);
-    storage.change(keys(&["new", "old"]));
+    storage.set_configuration(encryption_config(&["new", "old"]));
     assert!(is_ready().await);
 }

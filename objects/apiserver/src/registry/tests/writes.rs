@@ -4,24 +4,24 @@ use super::*;
 use crate::status::Reason;
 
 #[tokio::test]
-async fn a_new_object_has_its_system_metadata_and_is_read_back_as_answered() {
+async fn create_sets_system_metadata_and_get_returns_the_same_object() {
     let api = Api::new().await;
     let object = json!({"metadata": {"name": "a", "uid": "mine", "labels": {"x": "y"},
         "deletionTimestamp": "2026-01-01T00:00:00Z"}, "data": {"k": "v"}});
-    let made = api.create("configmaps", object).await.expect("it is created");
-    assert_eq!(made["kind"], "ConfigMap");
-    assert_eq!(made["apiVersion"], "v1");
-    assert_eq!(made["metadata"]["namespace"], "default");
-    assert_eq!(made["metadata"]["creationTimestamp"], "2027-01-15T08:00:00Z");
-    assert_eq!(made["metadata"]["deletionTimestamp"], Value::Null);
-    let uid = made["metadata"]["uid"].as_str().expect("a uid");
+    let created = api.create("configmaps", object).await.expect("it is created");
+    assert_eq!(created["kind"], "ConfigMap");
+    assert_eq!(created["apiVersion"], "v1");
+    assert_eq!(created["metadata"]["namespace"], "default");
+    assert_eq!(created["metadata"]["creationTimestamp"], "2027-01-15T08:00:00Z");
+    assert_eq!(created["metadata"]["deletionTimestamp"], Value::Null);
+    let uid = created["metadata"]["uid"].as_str().expect("a uid");
     assert_eq!((uid.len(), &uid[14..15]), (36, "4"));
-    assert_eq!(made["data"]["k"], "v");
-    assert_eq!(api.get("configmaps a").await.expect("the object exists"), made);
+    assert_eq!(created["data"]["k"], "v");
+    assert_eq!(api.get("configmaps a").await.expect("the object exists"), created);
 }
 
 #[tokio::test]
-async fn creation_is_refused_in_the_words_of_the_real_one() {
+async fn invalid_creates_are_rejected_with_kube_apiserver_messages() {
     let api = Api::new().await;
     api.create("configmaps", named("a")).await.expect("it is created");
     let cases = [
@@ -54,71 +54,72 @@ async fn creation_is_refused_in_the_words_of_the_real_one() {
              template `labels`, spec.template.spec.containers: Required value]",
         ),
     ];
-    for (path, object, code, words) in cases {
-        assert_eq!(message(api.create(path, object).await), (code, words.to_owned()));
+    for (path, object, code, message) in cases {
+        assert_eq!(code_and_message(api.create(path, object).await), (code, message.to_owned()));
     }
 }
 
 #[tokio::test]
-async fn nothing_is_created_in_a_namespace_that_is_absent_or_ending() {
+async fn create_is_rejected_in_a_missing_or_terminating_namespace() {
     let api = Api::new().await;
     let mut target = api.target("configmaps");
     target.namespace = "nope".to_owned();
     let input = api.input(&target, named("a"));
     let options = CreateOptions::default();
-    let refused = api.registry.create(&api.context, &target, input, &options).await;
-    let refused = refused.expect_err("the namespace is absent");
-    assert_eq!((refused.code, refused.message.as_str()), (404, "namespaces \"nope\" not found"));
+    let rejected = api.registry.create(&api.context, &target, input, &options).await;
+    let rejected = rejected.expect_err("the namespace is absent");
+    assert_eq!((rejected.code, rejected.message.as_str()), (404, "namespaces \"nope\" not found"));
 
     api.create("namespaces", named("term")).await.expect("it is created");
-    let ending = api.delete("namespaces term", DeleteOptions::default()).await.expect("it terminates");
-    assert_eq!(ending["status"]["phase"], "Terminating");
-    assert_eq!(ending["spec"]["finalizers"], json!(["kubernetes"]));
+    let terminating =
+        api.delete("namespaces term", DeleteOptions::default()).await.expect("it terminates");
+    assert_eq!(terminating["status"]["phase"], "Terminating");
+    assert_eq!(terminating["spec"]["finalizers"], json!(["kubernetes"]));
     target.namespace = "term".to_owned();
     let input = api.input(&target, named("a3"));
-    let refused = api.registry.create(&api.context, &target, input, &options).await;
-    let refused = refused.expect_err("it is terminating");
+    let rejected = api.registry.create(&api.context, &target, input, &options).await;
+    let rejected = rejected.expect_err("it is terminating");
     assert_eq!(
-        refused.message,
+        rejected.message,
         "configmaps \"a3\" is forbidden: unable to create new content in namespace term because \
          it is being terminated"
     );
-    assert!(refused.has_cause("NamespaceTerminating"));
+    assert!(rejected.has_cause("NamespaceTerminating"));
 }
 
 #[tokio::test]
 async fn a_generated_name_has_five_letters_without_vowels() {
     let api = Api::new().await;
     let object = json!({"metadata": {"generateName": "web-"}});
-    let made = api.create("configmaps", object).await.expect("it is created");
-    let name = made["metadata"]["name"].as_str().expect("a name");
+    let created = api.create("configmaps", object).await.expect("it is created");
+    let name = created["metadata"]["name"].as_str().expect("a name");
     let suffix = name.strip_prefix("web-").expect("the prefix is kept");
     assert_eq!(suffix.len(), 5);
     assert!(suffix.chars().all(|c| "bcdfghjklmnpqrstvwxz2456789".contains(c)), "{suffix}");
     let long = json!({"metadata": {"generateName": "x".repeat(70)}});
-    let made = api.create("configmaps", long).await.expect("it is created");
-    assert_eq!(made["metadata"]["name"].as_str().expect("a name").len(), 63);
+    let created = api.create("configmaps", long).await.expect("it is created");
+    assert_eq!(created["metadata"]["name"].as_str().expect("a name").len(), 63);
 }
 
 #[tokio::test]
 async fn an_update_without_a_change_does_not_write() {
     let api = Api::new().await;
-    let made = api.create("configmaps", named("a")).await.expect("it is created");
+    let created = api.create("configmaps", named("a")).await.expect("it is created");
     let again = api.update("configmaps a", named("a")).await.expect("it is updated");
-    assert_eq!(revision(&again), revision(&made));
+    assert_eq!(revision(&again), revision(&created));
     let patched = api.merge("configmaps a", json!({"data": null})).await.expect("it is patched");
-    assert_eq!(revision(&patched), revision(&made));
+    assert_eq!(revision(&patched), revision(&created));
     let changed = json!({"metadata": {"name": "a"}, "data": {"x": "y"}});
     let changed = api.update("configmaps a", changed).await.expect("it is updated");
-    assert!(revision(&changed) > revision(&made));
-    assert_eq!(changed["metadata"]["uid"], made["metadata"]["uid"]);
+    assert!(revision(&changed) > revision(&created));
+    assert_eq!(changed["metadata"]["uid"], created["metadata"]["uid"]);
 }
 
 #[tokio::test]
-async fn updates_are_refused_in_the_words_of_the_real_one() {
+async fn invalid_updates_are_rejected_with_kube_apiserver_messages() {
     let api = Api::new().await;
-    let made = api.create("configmaps", named("a")).await.expect("it is created");
-    let uid = made["metadata"]["uid"].as_str().expect("a uid");
+    let created = api.create("configmaps", named("a")).await.expect("it is created");
+    let uid = created["metadata"]["uid"].as_str().expect("a uid");
     let wrong_uid = format!(
         "Operation cannot be fulfilled on configmaps \"a\": StorageError: invalid object, Code: \
          4, Key: /registry/configmaps/default/a, ResourceVersion: 0, AdditionalErrorMsg: \
@@ -148,37 +149,38 @@ async fn updates_are_refused_in_the_words_of_the_real_one() {
             "strconv.ParseUint: parsing \"abc\": invalid syntax",
         ),
     ];
-    for (metadata, code, words) in cases {
-        let refused = api.update("configmaps a", json!({"metadata": metadata})).await;
-        assert_eq!(message(refused), (code, words.to_owned()));
+    for (metadata, code, message) in cases {
+        let rejected = api.update("configmaps a", json!({"metadata": metadata})).await;
+        assert_eq!(code_and_message(rejected), (code, message.to_owned()));
     }
-    let refused = api.update("configmaps nope", named("nope")).await;
-    assert_eq!(message(refused), (404, "configmaps \"nope\" not found".to_owned()));
+    let rejected = api.update("configmaps nope", named("nope")).await;
+    assert_eq!(code_and_message(rejected), (404, "configmaps \"nope\" not found".to_owned()));
     let lease = api.create("coordination.k8s.io/leases", named("l")).await.expect("a lease");
     assert!(revision(&lease) > 0);
-    let refused = api.update("coordination.k8s.io/leases l", named("l")).await;
-    let words = "leases.coordination.k8s.io \"l\" is invalid: metadata.resourceVersion: Invalid \
+    let rejected = api.update("coordination.k8s.io/leases l", named("l")).await;
+    let message = "leases.coordination.k8s.io \"l\" is invalid: metadata.resourceVersion: Invalid \
                  value: 0: must be specified for an update";
-    assert_eq!(message(refused), (422, words.to_owned()));
+    assert_eq!(code_and_message(rejected), (422, message.to_owned()));
 }
 
 #[tokio::test]
 async fn some_kinds_are_created_by_an_update() {
     let api = Api::new().await;
-    let made = api.update("coordination.k8s.io/leases l", named("l")).await.expect("it is created");
-    assert!(!made["metadata"]["uid"].as_str().expect("a uid").is_empty());
-    let refused = api.update("apps/deployments d", deployment("d")).await;
-    assert_eq!(message(refused), (404, "deployments.apps \"d\" not found".to_owned()));
+    let created =
+        api.update("coordination.k8s.io/leases l", named("l")).await.expect("it is created");
+    assert!(!created["metadata"]["uid"].as_str().expect("a uid").is_empty());
+    let rejected = api.update("apps/deployments d", deployment("d")).await;
+    assert_eq!(code_and_message(rejected), (404, "deployments.apps \"d\" not found".to_owned()));
 }
 
 #[tokio::test]
-async fn status_and_spec_are_kept_apart_and_only_the_spec_counts_generations() {
+async fn status_and_spec_update_separately_and_status_does_not_bump_generation() {
     let api = Api::new().await;
     let mut object = deployment("web");
     object["status"] = json!({"replicas": 9});
-    let made = api.create("apps/deployments", object.clone()).await.expect("it is created");
-    assert_eq!(made["metadata"]["generation"], 1);
-    assert_eq!(made["status"], json!({}));
+    let created = api.create("apps/deployments", object.clone()).await.expect("it is created");
+    assert_eq!(created["metadata"]["generation"], 1);
+    assert_eq!(created["status"], json!({}));
 
     object["spec"]["replicas"] = json!(3);
     let updated = api.update("apps/deployments web", object.clone()).await.expect("an update");
@@ -205,25 +207,25 @@ async fn status_and_spec_are_kept_apart_and_only_the_spec_counts_generations() {
 }
 
 #[tokio::test]
-async fn a_dry_run_answers_and_stores_nothing() {
+async fn dry_run_returns_a_response_and_stores_nothing() {
     let api = Api::new().await;
     let options = CreateOptions { dry_run: true, ..CreateOptions::default() };
     let object = json!({"metadata": {"generateName": "x-"}});
-    let made = api.create_with("configmaps", object, options.clone()).await.expect("a response");
-    assert_eq!(made["metadata"]["name"].as_str().expect("a name").len(), 7);
-    assert_eq!(made["metadata"]["resourceVersion"], Value::Null);
-    assert!(api.names("configmaps", ListOptions::default()).await.expect("a list").is_empty());
+    let created = api.create_with("configmaps", object, options.clone()).await.expect("a response");
+    assert_eq!(created["metadata"]["name"].as_str().expect("a name").len(), 7);
+    assert_eq!(created["metadata"]["resourceVersion"], Value::Null);
+    assert!(api.list_names("configmaps", ListOptions::default()).await.expect("a list").is_empty());
     api.create("configmaps", named("a")).await.expect("it is created");
-    let refused = api.create_with("configmaps", named("a"), options).await;
-    assert_eq!(message(refused), (409, "configmaps \"a\" already exists".to_owned()));
-    let gone = DeleteOptions { dry_run: true, ..DeleteOptions::default() };
-    let answer = api.delete("configmaps a", gone).await.expect("a response");
-    assert_eq!(answer["status"], "Success");
+    let rejected = api.create_with("configmaps", named("a"), options).await;
+    assert_eq!(code_and_message(rejected), (409, "configmaps \"a\" already exists".to_owned()));
+    let dry_run_delete = DeleteOptions { dry_run: true, ..DeleteOptions::default() };
+    let response = api.delete("configmaps a", dry_run_delete).await.expect("a response");
+    assert_eq!(response["status"], "Success");
     assert!(api.get("configmaps a").await.is_ok());
 }
 
 #[tokio::test]
-async fn patches_are_refused_in_the_words_of_the_real_one() {
+async fn invalid_patches_are_rejected_with_kube_apiserver_messages() {
     let api = Api::new().await;
     api.create("configmaps", named("a")).await.expect("it is created");
     let cases = [
@@ -242,19 +244,19 @@ async fn patches_are_refused_in_the_words_of_the_real_one() {
             "no kind \"ConfigMap\" is registered for version \"v2\"",
         ),
     ];
-    for (patch, code, words) in cases {
-        let (refused, text) = message(api.merge("configmaps a", patch).await);
-        assert_eq!(refused, code, "{text}");
-        assert!(text.contains(words), "{text}");
+    for (patch, code, message) in cases {
+        let (rejected, text) = code_and_message(api.merge("configmaps a", patch).await);
+        assert_eq!(rejected, code, "{text}");
+        assert!(text.contains(message), "{text}");
     }
-    let refused = api.merge("configmaps nope", json!({})).await;
-    assert_eq!(message(refused), (404, "configmaps \"nope\" not found".to_owned()));
+    let rejected = api.merge("configmaps nope", json!({})).await;
+    assert_eq!(code_and_message(rejected), (404, "configmaps \"nope\" not found".to_owned()));
     let failed = json!([{"op": "test", "path": "/data/x", "value": "y"}]);
-    let refused = api.patch("configmaps a", PatchKind::Json, failed).await;
-    let words = "the server rejected our request due to an error in our request";
-    assert_eq!(message(refused), (422, words.to_owned()));
-    let refused = api.patch("configmaps a", PatchKind::ApplyCbor, json!({})).await;
-    assert_eq!(refused.expect_err("CBOR is unsupported").reason, Reason::UnsupportedMediaType);
+    let rejected = api.patch("configmaps a", PatchKind::Json, failed).await;
+    let message = "the server rejected our request due to an error in our request";
+    assert_eq!(code_and_message(rejected), (422, message.to_owned()));
+    let rejected = api.patch("configmaps a", PatchKind::ApplyCbor, json!({})).await;
+    assert_eq!(rejected.expect_err("CBOR is unsupported").reason, Reason::UnsupportedMediaType);
 }
 
 #[tokio::test]
@@ -292,20 +294,20 @@ async fn lists_select_by_labels_and_by_the_fields_of_the_kind() {
         ("", "spec.hostNetwork=true", &[]),
     ];
     for (labels, fields, expected) in cases {
-        let names = api.names("pods", by(labels, fields)).await.expect("a list");
+        let names = api.list_names("pods", by(labels, fields)).await.expect("a list");
         assert_eq!(names, expected, "{labels} {fields}");
     }
-    let refused = api.names("pods", by("", "spec.foo=1")).await.expect_err("no such field");
+    let rejected = api.list_names("pods", by("", "spec.foo=1")).await.expect_err("no such field");
     assert_eq!(
-        (refused.code, refused.message.as_str()),
+        (rejected.code, rejected.message.as_str()),
         (400, "field label not supported: spec.foo")
     );
-    let refused = api.names("pods", by("a===", "")).await.expect_err("no selector");
-    assert_eq!(refused.code, 400);
+    let rejected = api.list_names("pods", by("a===", "")).await.expect_err("no selector");
+    assert_eq!(rejected.code, 400);
 }
 
 #[tokio::test]
-async fn both_versions_of_a_resource_are_one_object() {
+async fn both_api_versions_of_a_resource_serve_the_same_object() {
     let api = Api::new().await;
     let object = json!({"metadata": {"name": "c"}, "spec": {"schedule": "* * * * *",
         "jobTemplate": {"spec": {"template": {"spec": {"restartPolicy": "Never",
@@ -315,9 +317,9 @@ async fn both_versions_of_a_resource_are_one_object() {
     let new = api.get("batch/v1/cronjobs c").await.expect("the object exists");
     assert_eq!(new["apiVersion"], "batch/v1");
     assert_eq!(new["spec"], old["spec"]);
-    let row = api.row("batch/v1beta1/cronjobs");
+    let resource = api.resource("batch/v1beta1/cronjobs");
     assert_eq!(
-        row.deprecation_warning().as_deref(),
+        resource.deprecation_warning().as_deref(),
         Some(
             "batch/v1beta1 CronJob is deprecated in v1.21+, unavailable in v1.25+; use batch/v1 \
              CronJob"
@@ -329,7 +331,7 @@ async fn both_versions_of_a_resource_are_one_object() {
 }
 
 #[tokio::test]
-async fn events_of_both_groups_are_one_object() {
+async fn core_and_events_api_groups_serve_the_same_event() {
     let api = Api::new().await;
     let object = json!({"metadata": {"name": "e"}, "message": "m", "reason": "r",
         "involvedObject": {"kind": "Pod", "name": "p", "namespace": "default"}});
@@ -342,18 +344,18 @@ async fn events_of_both_groups_are_one_object() {
 }
 
 #[tokio::test]
-async fn an_owner_named_twice_is_kept_once_and_told() {
+async fn duplicate_owner_references_are_removed_with_a_warning() {
     let api = Api::new().await;
     let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "o", "uid": "u"});
     let object = json!({"metadata": {"name": "a", "ownerReferences": [owner, owner]}});
     let target = api.target("configmaps");
     let input = api.input(&target, object);
     let options = CreateOptions::default();
-    let answer = api.registry.create(&api.context, &target, input, &options).await;
-    let answer = answer.expect("it is created");
-    assert_eq!(read(&answer)["metadata"]["ownerReferences"], json!([owner]));
+    let response = api.registry.create(&api.context, &target, input, &options).await;
+    let response = response.expect("it is created");
+    assert_eq!(response_json(&response)["metadata"]["ownerReferences"], json!([owner]));
     assert_eq!(
-        answer.warnings,
+        response.warnings,
         [".metadata.ownerReferences contains duplicate entries; API server dedups owner \
           references in 1.20+, and may reject such requests as early as 1.24; please fix your \
           requests; duplicate UID(s) observed: u"]

@@ -28,9 +28,9 @@ impl<const N: usize> PolicyMetrics<N> {
     }
 
     /// Counts a check under the values of the labels.
-    pub(super) fn count(&self, labels: [&str; N], took: Duration) {
+    pub(super) fn record_check(&self, labels: [&str; N], elapsed: Duration) {
         self.checks.series(labels).inc();
-        self.durations.series(labels).observe(took.as_secs_f64());
+        self.durations.series(labels).observe(elapsed.as_secs_f64());
     }
 
     pub(super) fn collect(&self) -> Vec<MetricFamily> {

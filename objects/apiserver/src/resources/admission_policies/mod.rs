@@ -22,8 +22,8 @@ pub(super) use validating::ValidatingPolicies;
 
 /// Yields after an expensive evaluation, so that other requests on this thread can run and the
 /// current request can time out.
-async fn yield_if_slow(began: std::time::Instant) {
-    if began.elapsed().as_millis() > 0 {
+async fn yield_if_slow(start: std::time::Instant) {
+    if start.elapsed().as_millis() > 0 {
         tokio::task::yield_now().await;
     }
 }

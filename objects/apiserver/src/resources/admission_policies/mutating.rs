@@ -26,7 +26,7 @@ pub(crate) struct MutatingPolicies {
 impl MutatingPolicies {
     pub(crate) fn new() -> Self {
         Self {
-            source: PolicySource::of(
+            source: PolicySource::new(
                 "mutatingadmissionpolicies",
                 "mutatingadmissionpolicybindings",
             ),
@@ -45,10 +45,10 @@ impl Plugin for MutatingPolicies {
     }
 
     async fn mutate(&self, registry: &Registry, mutation: &mut Mutation<'_>) -> Result<(), Status> {
-        let request = AdmissionRequest::of_mutation(registry, mutation);
+        let request = AdmissionRequest::for_mutation(registry, mutation);
         let PolicySelection { invocations, denials } = self.source.select(&request).await?;
         if invocations.is_empty() {
-            return refuse(&request, &denials);
+            return reject_if_denied(&request, &denials);
         }
         let (namespace, metrics) = (request.namespace_object().await?, &self.metrics);
         let mut round = PolicyRound { registry, metrics, namespace, denials, has_patched: false };
@@ -58,9 +58,9 @@ impl Plugin for MutatingPolicies {
         // Compat: any patch triggers a reinvocation round, also for the policy that produced the
         // patch.
         if round.has_patched && mutation.rounds.number() == 0 {
-            mutation.rounds.changed();
+            mutation.rounds.record_change();
         }
-        refuse(&AdmissionRequest::of_mutation(registry, mutation), &round.denials)
+        reject_if_denied(&AdmissionRequest::for_mutation(registry, mutation), &round.denials)
     }
 
     fn metrics(&self) -> Vec<MetricFamily> {
@@ -83,46 +83,48 @@ impl PolicyRound<'_> {
         invocation: &Invocation,
         mutation: &mut Mutation<'_>,
     ) -> Result<(), Status> {
-        let Invocation { policy, binding, row, params } = invocation;
+        let Invocation { policy, binding, resource, params } = invocation;
         let id = format!("{} {}", binding.name, object::text(params, "name"));
         if !mutation.rounds.includes(&id) {
             return Ok(());
         }
-        let request = AdmissionRequest::of_mutation(self.registry, mutation);
-        let (mut objects, view) = (request.shown(row).await?, RequestView::new(&request, row));
+        let request = AdmissionRequest::for_mutation(self.registry, mutation);
+        let (mut objects, view) =
+            (request.versioned_objects(resource).await?, RequestView::new(&request, resource));
         let values = RequestValues { params, ..view.values(&objects) };
-        let matches = view.meets(&policy.conditions, values, &policy.variables);
-        if matches.map_err(|why| self.fail(invocation, why.to_string())) != Ok(true) {
+        let matches = view.matches_conditions(&policy.conditions, values, &policy.variables);
+        if matches.map_err(|message| self.fail(invocation, message.to_string())) != Ok(true) {
             return Ok(());
         }
         let mut is_changed = false;
         for step in &policy.mutations {
-            let began = Instant::now();
+            let start = Instant::now();
             let patched = self.patch(invocation, step, mutation, &view, &objects);
             let failure = patched.as_ref().err().map(|error| match error {
-                MutationError::Policy(why) => why.as_str(),
+                MutationError::Policy(message) => message.as_str(),
                 MutationError::Request(status) => status.message.as_str(),
             });
-            self.metrics.count(check_labels(invocation, failure), began.elapsed());
+            self.metrics.record_check(check_labels(invocation, failure), start.elapsed());
             self.has_patched |= patched.is_ok();
             match patched {
                 Ok(patched) if patched == objects[0] => {}
                 Ok(patched) => {
-                    let said = self
+                    let warnings = self
                         .registry
-                        .take_back(mutation.target, row, patched, mutation.new)
+                        .apply_mutated(mutation.target, resource, patched, mutation.new)
                         .await?;
-                    mutation.context.warnings.add(&said);
-                    objects =
-                        AdmissionRequest::of_mutation(self.registry, mutation).shown(row).await?;
+                    mutation.context.warnings.add(&warnings);
+                    objects = AdmissionRequest::for_mutation(self.registry, mutation)
+                        .versioned_objects(resource)
+                        .await?;
                     is_changed = true;
                 }
-                Err(MutationError::Policy(why)) => self.fail(invocation, why),
+                Err(MutationError::Policy(message)) => self.fail(invocation, message),
                 Err(MutationError::Request(status)) => return Err(status),
             }
-            super::yield_if_slow(began).await;
+            super::yield_if_slow(start).await;
         }
-        mutation.rounds.asked(&id, is_changed, policy.wants_again);
+        mutation.rounds.record_call(&id, is_changed, policy.allows_reinvocation);
         Ok(())
     }
 
@@ -135,37 +137,43 @@ impl PolicyRound<'_> {
         view: &RequestView,
         objects: &[Value; 2],
     ) -> Result<Value, MutationError> {
-        let (Invocation { policy, row, params, .. }, target) = (invocation, mutation.target);
+        let (Invocation { policy, resource, params, .. }, target) = (invocation, mutation.target);
         let values = RequestValues { params, namespace: &self.namespace, ..view.values(objects) };
         let value = view.evaluator(values, &policy.variables, OBJECT_COST_MAX).evaluate(expression);
         let value = value.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         let value = patch_json(&value).map_err(|error| error.to_string())?;
         if *purpose == Purpose::JsonPatch {
-            let patched = patch::json_patch(target, row, &objects[0], &value)?;
-            return Ok(self.registry.read_shown(target, row, patched)?);
+            let patched = patch::json_patch(target, resource, &objects[0], &value)?;
+            return Ok(self.registry.decode_mutated(target, resource, patched)?);
         }
-        let merged = patch::apply_configuration(target, row, &objects[0], value)?;
-        Ok(self.registry.read_shown(target, row, merged).map_err(|status| status.message)?)
+        let merged = patch::apply_configuration(target, resource, &objects[0], value)?;
+        Ok(self
+            .registry
+            .decode_mutated(target, resource, merged)
+            .map_err(|status| status.message)?)
     }
 
-    fn fail(&mut self, invocation: &Invocation, why: String) {
+    fn fail(&mut self, invocation: &Invocation, message: String) {
         if !invocation.policy.ignores_errors {
-            self.denials.push(invocation.denial(why, Reason::Invalid));
+            self.denials.push(invocation.denial(message, Reason::Invalid));
         }
     }
 }
 
 /// Rejects the request if there are any denials. *Errors*: 403, with the first denial as the
 /// message and all denials as causes.
-fn refuse(request: &AdmissionRequest<'_>, denials: &[PolicyDenial]) -> Result<(), Status> {
+fn reject_if_denied(
+    request: &AdmissionRequest<'_>,
+    denials: &[PolicyDenial],
+) -> Result<(), Status> {
     let Some(first) = denials.first() else { return Ok(()) };
-    let sentence = |PolicyDenial { policy, binding, message, .. }: &PolicyDenial| match binding {
+    let describe = |PolicyDenial { policy, binding, message, .. }: &PolicyDenial| match binding {
         Some(binding) => {
             format!("policy '{policy}' with binding '{binding}' denied request: {message}")
         }
         None => format!("policy {} denied request: {message}", quoted(policy)),
     };
     let reason = first.reason.unwrap_or(Reason::Forbidden);
-    let status = Status { message: sentence(first), reason, ..request.forbidden("") };
-    Err(denials.iter().fold(status, |status, denial| status.with_cause("", sentence(denial), "")))
+    let status = Status { message: describe(first), reason, ..request.forbidden("") };
+    Err(denials.iter().fold(status, |status, denial| status.with_cause("", describe(denial), "")))
 }

@@ -42,7 +42,7 @@ pub(crate) enum ParameterError {
 
 impl ParameterKind {
     /// Reads the `paramKind` of a policy. Returns `None` if the policy has no parameters.
-    pub(crate) fn of_policy(policy: &Value) -> Option<Self> {
+    pub(crate) fn from_policy(policy: &Value) -> Option<Self> {
         let value = policy["spec"].get("paramKind")?;
         let api_version = text(value, "apiVersion");
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
@@ -57,8 +57,10 @@ impl ParameterKind {
     ) -> Result<Arc<ServedResource>, ParameterError> {
         let Self { group, version, kind } = self;
         let catalogue = registry.catalogue();
-        let found = catalogue.resources().iter().find(|row| {
-            row.kind() == kind && row.group() == group && row.facts.version == version.as_str()
+        let found = catalogue.resources().iter().find(|resource| {
+            resource.kind() == kind
+                && resource.group() == group
+                && resource.facts.version == version.as_str()
         });
         found
             .cloned()
@@ -89,22 +91,22 @@ impl ParameterReference {
     }
 
     /// Returns the parameter objects for a request in `request_namespace`, in the API version of
-    /// `row`.
+    /// `resource`.
     ///
     /// *Errors*: the reference does not fit the scope of the kind, or required parameters are
     /// missing.
     pub(super) async fn find(
         &self,
         registry: &Registry,
-        row: &ServedResource,
+        resource: &ServedResource,
         request_namespace: &str,
     ) -> Result<Vec<Value>, ParameterError> {
-        let namespace = self.namespace_for(row, request_namespace)?;
-        let objects = self.select(registry.cache(row), namespace).await;
+        let namespace = self.namespace_for(resource, request_namespace)?;
+        let objects = self.select(registry.cache(resource), namespace).await;
         let mut found = Vec::new();
         for object in objects? {
             let stored = serde_json::from_slice(&object.json())?;
-            let served = registry.served(row, stored, Revision::NONE);
+            let served = registry.convert_to_served(resource, stored, Revision::NONE);
             found.push(served?);
         }
         if found.is_empty() && self.is_required {
@@ -115,10 +117,10 @@ impl ParameterReference {
 
     fn namespace_for<'a>(
         &'a self,
-        row: &ServedResource,
-        of_request: &'a str,
+        resource: &ServedResource,
+        request_namespace: &'a str,
     ) -> Result<Option<&'a str>, ParameterError> {
-        match (row.namespaced(), self.namespace.as_str(), of_request) {
+        match (resource.namespaced(), self.namespace.as_str(), request_namespace) {
             (false, "", _) => Ok(None),
             (false, ..) => Err(ParameterError::UnexpectedNamespace),
             (true, "", "") => Err(ParameterError::MissingNamespace),

@@ -17,8 +17,8 @@ pub(super) enum MutationError {
 }
 
 impl From<String> for MutationError {
-    fn from(why: String) -> Self {
-        Self::Policy(why)
+    fn from(reason: String) -> Self {
+        Self::Policy(reason)
     }
 }
 
@@ -28,11 +28,11 @@ impl From<Status> for MutationError {
     }
 }
 
-/// Applies a JSON patch to an object in the API version of `row`. If a `test` operation fails,
+/// Applies a JSON patch to an object in the API version of `resource`. If a `test` operation fails,
 /// returns the object unchanged.
 pub(super) fn json_patch(
     target: &Target,
-    row: &ServedResource,
+    resource: &ServedResource,
     object: &Value,
     operations: &Value,
 ) -> Result<Value, MutationError> {
@@ -40,15 +40,16 @@ pub(super) fn json_patch(
         Ok(patched) => patched,
         Err(error) if error.cause.ends_with(": test failed") => return Ok(object.clone()),
         Err(PatchError { message, cause, .. }) => {
-            let why = if cause.is_empty() { message } else { cause };
-            return Err(format!("JSON Patch: {why}").into());
+            let reason = if cause.is_empty() { message } else { cause };
+            return Err(format!("JSON Patch: {reason}").into());
         }
     };
-    let body = row.body_type(target.subresource.as_deref()).ok_or_else(Status::no_such_path)?;
-    if row.rules_of(&body).is_none() {
-        let unknown = typed::unknown_fields(&row.schema, body.type_id, &patched);
+    let body =
+        resource.body_type(target.subresource.as_deref()).ok_or_else(Status::no_such_path)?;
+    if resource.rules_of(&body).is_none() {
+        let unknown = typed::unknown_fields(&resource.schema, body.type_id, &patched);
         if !unknown.is_empty() {
-            return Err(Status::internal(strict::sentence(&unknown)).into());
+            return Err(Status::internal(strict::format_findings(&unknown)).into());
         }
     }
     Ok(patched)
@@ -58,30 +59,30 @@ pub(super) fn json_patch(
 /// field ownership.
 pub(super) fn apply_configuration(
     target: &Target,
-    row: &ServedResource,
+    resource: &ServedResource,
     object: &Value,
     mut configuration: Value,
 ) -> Result<Value, MutationError> {
-    let failed = |why: String| MutationError::Policy(format!("error applying patch: {why}"));
-    let layout = match row.body_type(target.subresource.as_deref()) {
-        Some(body) if body.kind != row.kind() => Layout::Type(&row.schema, body.type_id),
-        _ => row.layout(),
+    let failed = |reason: String| MutationError::Policy(format!("error applying patch: {reason}"));
+    let layout = match resource.body_type(target.subresource.as_deref()) {
+        Some(body) if body.kind != resource.kind() => Layout::Type(&resource.schema, body.type_id),
+        _ => resource.layout(),
     };
     if let Some(members) = configuration.as_object_mut() {
         members.retain(|name, _| name != "apiVersion" && name != "kind");
     }
-    if let Some(fault) = apply::fault(layout, &configuration) {
+    if let Some(fault) = apply::validation_error(layout, &configuration) {
         return Err(failed(format!("failed to convert patch object to typed object: {fault}")));
     }
     let mut atomic = Vec::new();
     find_atomic(layout, &configuration, "", &mut atomic);
     if !atomic.is_empty() {
-        let why = "invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs";
-        return Err(failed(format!("{why}: {}", atomic.join(", "))));
+        let reason = "invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs";
+        return Err(failed(format!("{reason}: {}", atomic.join(", "))));
     }
     let mut merged = object.clone();
     let done = apply::merge(layout, &mut merged, &configuration);
-    done.map_err(|why| failed(format!("failed to merge patch: {why}")))?;
+    done.map_err(|reason| failed(format!("failed to merge patch: {reason}")))?;
     Ok(merged)
 }
 

@@ -26,7 +26,7 @@ pub(super) struct AdmissionPolicy {
     pub(super) mutations: Vec<(Purpose, Expression)>,
     /// Whether the policy may be reinvoked in the second round of mutations (`reinvocationPolicy:
     /// IfNeeded`).
-    pub(super) wants_again: bool,
+    pub(super) allows_reinvocation: bool,
 }
 
 /// One rule of a validating policy.
@@ -53,7 +53,7 @@ pub(super) struct PolicyBinding {
 impl AdmissionPolicy {
     pub(super) fn read(policy: &Value) -> Self {
         let spec = &policy["spec"];
-        let parameter_kind = ParameterKind::of_policy(policy);
+        let parameter_kind = ParameterKind::from_policy(policy);
         let mut compiler = AdmissionCompiler::new(parameter_kind.is_some());
         compiler.declare_variables();
         for variable in items(spec, "variables") {
@@ -63,20 +63,20 @@ impl AdmissionPolicy {
             ["validations", "auditAnnotations", "mutations"].map(|field| items(spec, field).iter());
         Self {
             name: text(policy, "metadata.name").to_owned(),
-            filter: RequestFilter::of_policy(&spec["matchConstraints"]),
+            filter: RequestFilter::from_policy(&spec["matchConstraints"]),
             parameter_kind,
             ignores_errors: spec["failurePolicy"] == "Ignore",
             conditions: compile_conditions(spec, &mut compiler),
-            validations: validations.map(|it| validation(it, &mut compiler)).collect(),
-            annotations: annotations.map(|it| annotation(it, &mut compiler)).collect(),
-            mutations: mutations.map(|it| mutation(it, &mut compiler)).collect(),
+            validations: validations.map(|it| compile_validation(it, &mut compiler)).collect(),
+            annotations: annotations.map(|it| compile_annotation(it, &mut compiler)).collect(),
+            mutations: mutations.map(|it| compile_mutation(it, &mut compiler)).collect(),
             variables: compiler.into_variables(),
-            wants_again: spec["reinvocationPolicy"] == "IfNeeded",
+            allows_reinvocation: spec["reinvocationPolicy"] == "IfNeeded",
         }
     }
 }
 
-fn validation(rule: &Value, compiler: &mut AdmissionCompiler) -> PolicyValidation {
+fn compile_validation(rule: &Value, compiler: &mut AdmissionCompiler) -> PolicyValidation {
     let (expression, message) = (text(rule, "expression"), text(rule, "messageExpression"));
     PolicyValidation {
         expression: compiler.compile(expression, Purpose::Condition),
@@ -94,12 +94,15 @@ fn validation(rule: &Value, compiler: &mut AdmissionCompiler) -> PolicyValidatio
     }
 }
 
-fn annotation(annotation: &Value, compiler: &mut AdmissionCompiler) -> (String, Expression) {
+fn compile_annotation(
+    annotation: &Value,
+    compiler: &mut AdmissionCompiler,
+) -> (String, Expression) {
     let value = compiler.compile(text(annotation, "valueExpression"), Purpose::Annotation);
     (text(annotation, "key").to_owned(), value)
 }
 
-fn mutation(mutation: &Value, compiler: &mut AdmissionCompiler) -> (Purpose, Expression) {
+fn compile_mutation(mutation: &Value, compiler: &mut AdmissionCompiler) -> (Purpose, Expression) {
     let (purpose, field) = match text(mutation, "patchType") {
         "JSONPatch" => (Purpose::JsonPatch, "jsonPatch.expression"),
         _ => (Purpose::ApplyConfiguration, "applyConfiguration.expression"),
@@ -113,7 +116,7 @@ impl PolicyBinding {
         Self {
             name: text(binding, "metadata.name").to_owned(),
             policy: text(spec, "policyName").to_owned(),
-            filter: spec.get("matchResources").map(RequestFilter::of_policy),
+            filter: spec.get("matchResources").map(RequestFilter::from_policy),
             parameters: spec.get("paramRef").map(ParameterReference::read),
             actions: texts(spec, "validationActions").into_iter().map(str::to_owned).collect(),
         }

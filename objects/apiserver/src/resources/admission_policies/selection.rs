@@ -24,7 +24,7 @@ pub(super) struct Invocation {
     pub(super) policy: Arc<AdmissionPolicy>,
     pub(super) binding: Arc<PolicyBinding>,
     /// The resource in whose API version the policy sees the objects.
-    pub(super) row: Arc<ServedResource>,
+    pub(super) resource: Arc<ServedResource>,
     /// The parameter object, or null if there are no parameters.
     pub(super) params: Value,
 }
@@ -56,10 +56,10 @@ impl Invocation {
 
 impl PolicySource {
     /// Creates a source from the plural resource names of the policies and of the bindings.
-    pub(super) fn of(policies: &'static str, bindings: &'static str) -> Self {
+    pub(super) fn new(policies: &'static str, bindings: &'static str) -> Self {
         Self {
-            policies: Configurations::of(policies, AdmissionPolicy::read),
-            bindings: Configurations::of(bindings, PolicyBinding::read),
+            policies: Configurations::new(policies, AdmissionPolicy::read),
+            bindings: Configurations::new(bindings, PolicyBinding::read),
         }
     }
 
@@ -74,8 +74,8 @@ impl PolicySource {
         request: &AdmissionRequest<'_>,
     ) -> Result<PolicySelection, Status> {
         let mut selection = PolicySelection::default();
-        let asked = &request.target().resource;
-        if asked.group() == GROUP && asked.kind().contains("AdmissionPolicy") {
+        let requested = &request.target().resource;
+        if requested.group() == GROUP && requested.kind().contains("AdmissionPolicy") {
             return Ok(selection);
         }
         let policies = self.policies.all(request.registry).await?;
@@ -86,8 +86,8 @@ impl PolicySource {
         }
         for (name, bindings) in by_policy {
             let Some(policy) = policies.get(name) else { continue };
-            if let Err(why) = selection.add(request, policy, &bindings).await {
-                selection.misconfigured(policy, None, &why);
+            if let Err(problem) = selection.add(request, policy, &bindings).await {
+                selection.record_misconfiguration(policy, None, &problem);
             }
         }
         Ok(selection)
@@ -103,32 +103,34 @@ impl PolicySelection {
         bindings: &[&Arc<PolicyBinding>],
     ) -> Result<(), ParameterError> {
         let version = request.version_for(&policy.filter).await;
-        let Some(row) = version? else { return Ok(()) };
+        let Some(resource) = version? else { return Ok(()) };
         let kind = policy.parameter_kind.as_ref();
-        let parameter_row = kind.map(|kind| kind.resolve(request.registry)).transpose()?;
+        let parameter_resource = kind.map(|kind| kind.resolve(request.registry)).transpose()?;
         for &binding in bindings {
-            match parameters(request, binding, parameter_row.as_deref()).await {
+            match resolve_parameters(request, binding, parameter_resource.as_deref()).await {
                 Ok(all) => self.invocations.extend(all.into_iter().map(|params| Invocation {
                     policy: Arc::clone(policy),
                     binding: Arc::clone(binding),
-                    row: Arc::clone(&row),
+                    resource: Arc::clone(&resource),
                     params,
                 })),
-                Err(why) => self.misconfigured(policy, Some(binding.name.clone()), &why),
+                Err(problem) => {
+                    self.record_misconfiguration(policy, Some(binding.name.clone()), &problem)
+                }
             }
         }
         Ok(())
     }
 
-    fn misconfigured(
+    fn record_misconfiguration(
         &mut self,
         policy: &AdmissionPolicy,
         binding: Option<String>,
-        why: &ParameterError,
+        problem: &ParameterError,
     ) {
         if !policy.ignores_errors {
-            let what = if binding.is_some() { "binding" } else { "policy" };
-            let message = format!("failed to configure {what}: {why}");
+            let subject = if binding.is_some() { "binding" } else { "policy" };
+            let message = format!("failed to configure {subject}: {problem}");
             let policy = policy.name.clone();
             self.denials.push(PolicyDenial { policy, binding, message, reason: None });
         }
@@ -137,18 +139,20 @@ impl PolicySelection {
 
 /// Returns one `params` value for each evaluation of the policy, or an empty list if the binding
 /// does not match the request.
-async fn parameters(
+async fn resolve_parameters(
     request: &AdmissionRequest<'_>,
     binding: &PolicyBinding,
-    row: Option<&ServedResource>,
+    resource: Option<&ServedResource>,
 ) -> Result<Vec<Value>, ParameterError> {
     if let Some(filter) = &binding.filter
         && request.version_for(filter).await?.is_none()
     {
         return Ok(Vec::new());
     }
-    match binding.parameters.as_ref().zip(row) {
-        Some((reference, row)) => reference.find(request.registry, row, request.namespace()).await,
+    match binding.parameters.as_ref().zip(resource) {
+        Some((reference, resource)) => {
+            reference.find(request.registry, resource, request.namespace()).await
+        }
         None => Ok(vec![Value::Null]),
     }
 }

@@ -15,7 +15,7 @@ use super::validation::{PolicyFindings, PolicyViolation, validate};
 use crate::metrics::MetricFamily;
 use crate::registry::{Admission, Plugin, Registry};
 use crate::resources::admission_request::view::RequestView;
-use crate::resources::admission_request::{AdmissionRequest, bounded_warnings};
+use crate::resources::admission_request::{AdmissionRequest, truncate_warnings};
 use crate::status::{Reason, Status};
 
 /// The key of the audit annotation that lists violations, and the maximum number of violations in
@@ -53,7 +53,7 @@ impl Plugin for ValidatingPolicies {
         admission: Admission<'_>,
         dry_run: bool,
     ) -> Result<(), Status> {
-        let request = AdmissionRequest::of_review(registry, admission, dry_run);
+        let request = AdmissionRequest::for_review(registry, admission, dry_run);
         let PolicySelection { invocations, denials } = self.source.select(&request).await?;
         let mut enforcement = Enforcement { denials, ..Enforcement::default() };
         if invocations.is_empty() {
@@ -62,18 +62,19 @@ impl Plugin for ValidatingPolicies {
         let namespace = &request.namespace_object().await?;
         let mut versions = BTreeMap::new();
         for invocation in &invocations {
-            let Invocation { policy, row, params, .. } = invocation;
-            let (objects, view) = match versions.entry(row.facts.api_version()) {
+            let Invocation { policy, resource, params, .. } = invocation;
+            let (objects, view) = match versions.entry(resource.facts.api_version()) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
-                    new.insert((request.shown(row).await?, RequestView::new(&request, row)))
-                }
+                Entry::Vacant(new) => new.insert((
+                    request.versioned_objects(resource).await?,
+                    RequestView::new(&request, resource),
+                )),
             };
-            let began = Instant::now();
+            let start = Instant::now();
             let values = RequestValues { params, namespace, ..view.values(objects) };
             let findings = validate(policy, view, values);
-            self.enforce(invocation, findings, began.elapsed(), &mut enforcement);
-            super::yield_if_slow(began).await;
+            self.enforce(invocation, findings, start.elapsed(), &mut enforcement);
+            super::yield_if_slow(start).await;
         }
         enforcement.finish(&request)
     }
@@ -86,7 +87,7 @@ impl Plugin for ValidatingPolicies {
 impl ValidatingPolicies {
     pub(crate) fn new() -> Self {
         Self {
-            source: PolicySource::of(
+            source: PolicySource::new(
                 "validatingadmissionpolicies",
                 "validatingadmissionpolicybindings",
             ),
@@ -101,13 +102,13 @@ impl ValidatingPolicies {
         &self,
         invocation: &Invocation,
         findings: PolicyFindings,
-        took: Duration,
+        elapsed: Duration,
         enforcement: &mut Enforcement,
     ) {
         let Invocation { policy, binding, .. } = invocation;
         let count = |action: &str, message: &str| {
             let [error, policy, binding] = check_labels(invocation, Some(message));
-            self.metrics.count([&action.to_lowercase(), error, policy, binding], took);
+            self.metrics.record_check([&action.to_lowercase(), error, policy, binding], elapsed);
         };
         for violation in &findings.violations {
             if violation.is_error && policy.ignores_errors {
@@ -130,9 +131,9 @@ impl ValidatingPolicies {
                 Err(_) if policy.ignores_errors => {}
                 // Compat: a failing audit annotation expression denies the request regardless of
                 // the binding's actions.
-                Err(why) => {
-                    count("Deny", &why);
-                    enforcement.denials.push(invocation.denial(why, Reason::Invalid));
+                Err(problem) => {
+                    count("Deny", &problem);
+                    enforcement.denials.push(invocation.denial(problem, Reason::Invalid));
                 }
             }
         }
@@ -163,7 +164,10 @@ impl Enforcement {
     /// Adds the warnings and audit annotations to the request. *Errors*: the first denial, if there
     /// is any.
     fn finish(self, request: &AdmissionRequest<'_>) -> Result<(), Status> {
-        request.context().warnings.add(&bounded_warnings(self.warnings.iter().map(String::as_str)));
+        request
+            .context()
+            .warnings
+            .add(&truncate_warnings(self.warnings.iter().map(String::as_str)));
         if let Some(annotations) = &request.context().annotations {
             for (key, values) in self.annotations {
                 annotations.add(key, values.join(", "));
@@ -176,13 +180,18 @@ impl Enforcement {
             return Ok(());
         };
         let with = binding.as_ref().map(|it| format!(" with binding '{it}'")).unwrap_or_default();
-        let why = format!("ValidatingAdmissionPolicy '{policy}'{with} denied request: {message}");
+        let denial_message =
+            format!("ValidatingAdmissionPolicy '{policy}'{with} denied request: {message}");
         let reason = reason.unwrap_or(Reason::Invalid);
         let code = match reason {
             Reason::Forbidden => 403,
             Reason::RequestEntityTooLarge => 413,
             _ => 422,
         };
-        Err(Status { code, reason, ..request.forbidden(&why) }.with_cause("", why, ""))
+        Err(Status { code, reason, ..request.forbidden(&denial_message) }.with_cause(
+            "",
+            denial_message,
+            "",
+        ))
     }
 }

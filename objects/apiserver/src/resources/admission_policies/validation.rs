@@ -43,21 +43,21 @@ pub(super) fn validate(
     values: RequestValues<'_>,
 ) -> PolicyFindings {
     let evaluate = || -> Result<_, BudgetExceeded> {
-        let violations = violations(policy, view, values)?;
-        Ok(PolicyFindings { violations, annotations: annotations(policy, values)? })
+        let violations = evaluate_validations(policy, view, values)?;
+        Ok(PolicyFindings { violations, annotations: evaluate_annotations(policy, values)? })
     };
-    let findings = match view.meets(&policy.conditions, values, &policy.variables) {
+    let findings = match view.matches_conditions(&policy.conditions, values, &policy.variables) {
         Ok(true) => evaluate().map_err(|error| error.to_string()),
         Ok(false) => Ok(PolicyFindings::default()),
         Err(error) => Err(error.to_string()),
     };
-    findings.unwrap_or_else(|why| PolicyFindings {
-        violations: vec![PolicyViolation::error(0, why)],
+    findings.unwrap_or_else(|problem| PolicyFindings {
+        violations: vec![PolicyViolation::error(0, problem)],
         annotations: Vec::new(),
     })
 }
 
-fn violations<'a>(
+fn evaluate_validations<'a>(
     policy: &'a AdmissionPolicy,
     view: &RequestView,
     values: RequestValues<'a>,
@@ -69,13 +69,13 @@ fn violations<'a>(
     // Compat: the message expressions of validations that pass also count against the cost budget.
     let mut evaluator = Evaluator::new(values, &policy.variables, evaluator.budget());
     let messages: Result<Vec<_>, _> =
-        rules.iter().map(|rule| message(rule, &mut evaluator)).collect();
+        rules.iter().map(|rule| evaluate_message(rule, &mut evaluator)).collect();
     let mut violations = Vec::new();
     for (index, (rule, result)) in rules.iter().zip(results).enumerate() {
         violations.push(match (result, &messages) {
             (Err(error), _) => PolicyViolation::error(index, error.to_string()),
-            (_, Err(why)) => {
-                PolicyViolation::error(index, format!("failed messageExpression: {why}"))
+            (_, Err(problem)) => {
+                PolicyViolation::error(index, format!("failed messageExpression: {problem}"))
             }
             (Ok(value), _) if value.as_bool() == Some(true) => continue,
             (_, Ok(messages)) => {
@@ -88,7 +88,7 @@ fn violations<'a>(
 }
 
 /// Returns the value of a rule's `messageExpression`, if that value is a single short line.
-fn message<'a>(
+fn evaluate_message<'a>(
     rule: &'a PolicyValidation,
     evaluator: &mut Evaluator<'a>,
 ) -> Result<Option<String>, BudgetExceeded> {
@@ -101,7 +101,7 @@ fn message<'a>(
 
 /// Evaluates the policy's audit annotations. Compat: their expressions have a separate cost budget
 /// and no authorizer.
-fn annotations<'a>(
+fn evaluate_annotations<'a>(
     policy: &'a AdmissionPolicy,
     values: RequestValues<'a>,
 ) -> Result<Vec<AuditValue>, BudgetExceeded> {

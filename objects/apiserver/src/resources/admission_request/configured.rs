@@ -21,7 +21,7 @@ use crate::storage::Revision;
 pub(crate) struct Configurations<T> {
     plural: &'static str,
     read: fn(&Value) -> T,
-    row: OnceLock<Option<Arc<ServedResource>>>,
+    resource: OnceLock<Option<Arc<ServedResource>>>,
     latest: Mutex<Arc<ConfigurationSet<T>>>,
 }
 
@@ -43,18 +43,18 @@ impl<T> ConfigurationSet<T> {
 }
 
 impl<T> Configurations<T> {
-    pub(crate) fn of(plural: &'static str, read: fn(&Value) -> T) -> Self {
-        let none = ConfigurationSet { version: None, by_name: BTreeMap::new() };
-        Self { plural, read, row: OnceLock::new(), latest: Mutex::new(Arc::new(none)) }
+    pub(crate) fn new(plural: &'static str, read: fn(&Value) -> T) -> Self {
+        let empty = ConfigurationSet { version: None, by_name: BTreeMap::new() };
+        Self { plural, read, resource: OnceLock::new(), latest: Mutex::new(Arc::new(empty)) }
     }
 
-    fn row(&self, registry: &Registry) -> Option<&ServedResource> {
-        self.row.get_or_init(|| registry.resource(GROUP, "v1", self.plural)).as_deref()
+    fn resource(&self, registry: &Registry) -> Option<&ServedResource> {
+        self.resource.get_or_init(|| registry.resource(GROUP, "v1", self.plural)).as_deref()
     }
 
     /// Returns whether any configuration exists, or true if that is not known yet.
     pub(crate) fn may_exist(&self, registry: &Registry) -> bool {
-        self.row(registry).is_some_and(|row| !registry.cache(row).is_known_empty())
+        self.resource(registry).is_some_and(|resource| !registry.cache(resource).is_known_empty())
     }
 
     /// Returns the configurations that are currently in the watch cache. *Errors*: the cache has
@@ -64,18 +64,18 @@ impl<T> Configurations<T> {
         registry: &Registry,
     ) -> Result<Arc<ConfigurationSet<T>>, Status> {
         let known = Arc::clone(&self.latest.lock());
-        let Some(row) = self.row(registry) else { return Ok(known) };
-        let cache = registry.cache(row);
+        let Some(resource) = self.resource(registry) else { return Ok(known) };
+        let cache = registry.cache(resource);
         if known.version == Some(cache.contents_version()) {
             return Ok(known);
         }
         let contents = cache.contents().await;
         let (version, objects) =
-            contents.map_err(|error| refusals::of_cache(row, "list", error))?;
+            contents.map_err(|error| refusals::from_cache_error(resource, "list", error))?;
         let mut latest = self.latest.lock();
         if latest.version < Some(version) {
             let mut by_name = BTreeMap::new();
-            let is_same_load = latest.version.is_some_and(|it| it.is_of_same_load(version));
+            let is_same_load = latest.version.is_some_and(|it| it.is_same_generation(version));
             for object in objects {
                 let read = match latest.by_name.get(object.name()).filter(|_| is_same_load) {
                     Some((revision, read)) if *revision == object.revision() => Arc::clone(read),

@@ -18,26 +18,26 @@ pub(crate) struct RequestFilter {
     excluded: Vec<RequestRule>,
     /// Whether a rule also matches the other API versions of its resources (`matchPolicy:
     /// Equivalent`).
-    takes_equivalents: bool,
+    matches_equivalents: bool,
     namespaces: Result<LabelSelector, SelectorError>,
     objects: Result<LabelSelector, SelectorError>,
 }
 
 impl RequestFilter {
     /// Builds the filter of a webhook. A webhook without rules matches no request.
-    pub(crate) fn of_webhook(webhook: &Value) -> Self {
+    pub(crate) fn from_webhook(webhook: &Value) -> Self {
         let rules = items(webhook, "rules").iter().map(RequestRule::read).collect();
-        Self { rules: Some(rules), ..Self::of_policy(webhook) }
+        Self { rules: Some(rules), ..Self::from_policy(webhook) }
     }
 
     /// Builds a filter from `matchConstraints` or `matchResources`. Without rules, the filter
     /// matches every resource.
-    pub(crate) fn of_policy(value: &Value) -> Self {
+    pub(crate) fn from_policy(value: &Value) -> Self {
         let rules = |field| items(value, field).iter().map(RequestRule::read).collect::<Vec<_>>();
         Self {
             rules: Some(rules("resourceRules")).filter(|rules| !rules.is_empty()),
             excluded: rules("excludeResourceRules"),
-            takes_equivalents: text(value, "matchPolicy") != "Exact",
+            matches_equivalents: text(value, "matchPolicy") != "Exact",
             namespaces: LabelSelector::from_object(&value["namespaceSelector"]),
             objects: LabelSelector::from_object(&value["objectSelector"]),
         }
@@ -102,43 +102,44 @@ impl AdmissionRequest<'_> {
         filter: &RequestFilter,
         rules: &[RequestRule],
     ) -> Option<Arc<ServedResource>> {
-        let row = &self.target().resource;
-        if rules.iter().any(|rule| self.fits(rule, row)) {
-            return Some(Arc::clone(row));
+        let served = &self.target().resource;
+        if rules.iter().any(|rule| self.matches_rule(rule, served)) {
+            return Some(Arc::clone(served));
         }
         // All versions of a resource have the same plural name, so for most rules the search for
         // other versions can be skipped.
         let mut named = rules.iter().flat_map(|rule| &rule.resources);
-        if !filter.takes_equivalents || !named.any(|(name, _)| name == "*" || name == row.plural())
+        if !filter.matches_equivalents
+            || !named.any(|(name, _)| name == "*" || name == served.plural())
         {
             return None;
         }
         let catalogue = self.registry.catalogue();
         let subresource = self.target().subresource.as_deref();
         let is_other = |other: &&Arc<ServedResource>| {
-            other.folder == row.folder
-                && !Arc::ptr_eq(other, row)
+            other.folder == served.folder
+                && !Arc::ptr_eq(other, served)
                 && subresource.is_none_or(|name| other.facts.subresource(name).is_some())
         };
         // A rule for a version of a custom resource still applies after that version stops being
         // served.
-        let rows = match row.custom {
-            Some(_) => catalogue.versions(row.group(), row.plural()),
+        let candidates = match served.custom {
+            Some(_) => catalogue.versions(served.group(), served.plural()),
             None => catalogue.resources(),
         };
-        let others: Vec<_> = rows.iter().filter(is_other).collect();
+        let others: Vec<_> = candidates.iter().filter(is_other).collect();
         // Order: the first matching rule wins, and then the first version that matches that rule.
-        let first = |rule| others.iter().find(|other| self.fits(rule, other));
+        let first = |rule| others.iter().find(|other| self.matches_rule(rule, other));
         rules.iter().find_map(first).map(|other| Arc::clone(other))
     }
 
-    fn fits(&self, rule: &RequestRule, row: &ServedResource) -> bool {
+    fn matches_rule(&self, rule: &RequestRule, served: &ServedResource) -> bool {
         let has = |list: &[String], wanted: &str| list.iter().any(|it| it == "*" || it == wanted);
         let subresource = self.target().subresource.as_deref().unwrap_or_default();
         let is_resource = |(resource, sub): &(String, String)| {
-            (resource == "*" || resource == row.plural()) && (sub == "*" || sub == subresource)
+            (resource == "*" || resource == served.plural()) && (sub == "*" || sub == subresource)
         };
-        let is_in_namespace = !row.rule.is_namespace && !self.target().namespace.is_empty();
+        let is_in_namespace = !served.rule.is_namespace && !self.target().namespace.is_empty();
         let is_in_scope = match rule.scope.as_str() {
             "Namespaced" => is_in_namespace,
             "Cluster" => !is_in_namespace,
@@ -146,8 +147,8 @@ impl AdmissionRequest<'_> {
         };
         is_in_scope
             && has(&rule.operations, self.operation())
-            && has(&rule.groups, row.group())
-            && has(&rule.versions, &row.facts.version)
+            && has(&rule.groups, served.group())
+            && has(&rule.versions, &served.facts.version)
             && rule.resources.iter().any(is_resource)
             && (rule.names.is_empty() || rule.names.iter().any(|name| name == self.name()))
     }
@@ -178,21 +179,21 @@ impl AdmissionRequest<'_> {
     async fn selects_namespace(&self, filter: &RequestFilter) -> Result<bool, Status> {
         let selector = filter.namespaces.as_ref().map_err(Status::internal)?;
         let (name, target) = (self.namespace(), self.target());
-        let is_whole = target.resource.rule.is_namespace && target.subresource.is_none();
+        let is_namespace_object = target.resource.rule.is_namespace && target.subresource.is_none();
         // A namespace with a `generateName` has no name yet, but it has labels.
-        if (name.is_empty() && !is_whole) || selector.is_everything() {
+        if (name.is_empty() && !is_namespace_object) || selector.is_everything() {
             return Ok(true);
         }
         // For a write to a namespace, match its new labels rather than the cached labels.
-        if let Some(new) = self.admission.new.filter(|_| is_whole) {
+        if let Some(new) = self.admission.new.filter(|_| is_namespace_object) {
             return Ok(selector.matches(&new["metadata"]["labels"]));
         }
-        let Some(row) = self.registry.namespaces() else { return Ok(true) };
-        if let Some(found) = self.registry.cache(&row).peek(None, name) {
+        let Some(served) = self.registry.namespaces() else { return Ok(true) };
+        if let Some(found) = self.registry.cache(&served).peek(None, name) {
             return Ok(selector.matches(found.labels()));
         }
-        let found = self.registry.newest(&row, "", name).await?;
-        let found = found.ok_or_else(|| Status::not_found("", row.plural(), name))?;
+        let found = self.registry.get_latest(&served, "", name).await?;
+        let found = found.ok_or_else(|| Status::not_found("", served.plural(), name))?;
         Ok(selector.matches(&found.value["metadata"]["labels"]))
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct AdmissionRequest<'a> {
 
 impl<'a> AdmissionRequest<'a> {
     /// Creates the admission request for a fully mutated object or for a deletion.
-    pub(super) fn of_review(
+    pub(super) fn for_review(
         registry: &'a Registry,
         admission: Admission<'a>,
         dry_run: bool,
@@ -46,7 +46,7 @@ impl<'a> AdmissionRequest<'a> {
     }
 
     /// Creates the admission request for an object that may still be mutated.
-    pub(super) fn of_mutation(registry: &'a Registry, mutation: &'a Mutation<'_>) -> Self {
+    pub(super) fn for_mutation(registry: &'a Registry, mutation: &'a Mutation<'_>) -> Self {
         let Mutation { context, target, old, dry_run, .. } = *mutation;
         let admission = Admission { context, target, new: Some(&*mutation.new), old };
         Self { registry, admission, dry_run, hides_version: context.omits_version }
@@ -86,39 +86,43 @@ impl<'a> AdmissionRequest<'a> {
         if target.resource.rule.is_namespace { self.name() } else { &target.namespace }
     }
 
-    /// Returns the new and the old object in the API version of `row`. A missing object is null.
-    pub(super) async fn shown(&self, row: &ServedResource) -> Result<[Value; 2], Status> {
+    /// Returns the new and the old object in the API version of `group_version_resource`. A missing
+    /// object is null.
+    pub(super) async fn versioned_objects(
+        &self,
+        resource: &ServedResource,
+    ) -> Result<[Value; 2], Status> {
         let Admission { target, new, old, .. } = self.admission;
         // In an update, the resourceVersion is that of the object being replaced.
         let version = old.into_iter().chain(new).map(|it| object::text(it, "resourceVersion"));
         let version = version.filter_map(|text| text.parse().ok()).next().map(Revision);
         let old_version = version.unwrap_or(Revision::NONE);
-        let show = |object: Option<&Value>, revision: Revision| match object {
-            Some(object) => self.registry.shown(target, row, object, revision),
+        let convert = |object: Option<&Value>, revision: Revision| match object {
+            Some(object) => self.registry.admission_view(target, resource, object, revision),
             None => Ok(Value::Null),
         };
-        let both = || Ok::<_, Status>([show(new, Revision::NONE)?, show(old, old_version)?]);
-        let mut shown = row.with_conversions(both).await?;
+        let both = || Ok::<_, Status>([convert(new, Revision::NONE)?, convert(old, old_version)?]);
+        let mut objects = resource.with_conversions(both).await?;
         if self.hides_version {
-            object::metadata_mut(&mut shown[0]).remove("resourceVersion");
+            object::metadata_mut(&mut objects[0]).remove("resourceVersion");
         }
-        Ok(shown)
+        Ok(objects)
     }
 
-    /// Returns the `request` field of an AdmissionReview for the API version of `row`, without the
-    /// UID and the objects.
-    pub(super) fn attributes(&self, row: &ServedResource) -> Value {
-        let asked = &self.target().resource;
+    /// Returns the `request` field of an AdmissionReview for the API version of
+    /// `group_version_resource`, without the UID and the objects.
+    pub(super) fn attributes(&self, resource: &ServedResource) -> Value {
+        let requested = &self.target().resource;
         let subresource = self.target().subresource.as_deref();
         let mut attributes = json!({
-            "kind": kind(row, subresource),
-            "resource": resource(row),
-            "requestKind": kind(asked, subresource),
-            "requestResource": resource(asked),
+            "kind": group_version_kind(resource, subresource),
+            "resource": group_version_resource(resource),
+            "requestKind": group_version_kind(requested, subresource),
+            "requestResource": group_version_resource(requested),
             "operation": self.operation(),
             "userInfo": self.context().user.to_json(),
             "dryRun": self.dry_run,
-            "options": options(self),
+            "options": request_options(self),
         });
         let texts = [
             ("subResource", subresource.unwrap_or_default()),
@@ -139,30 +143,35 @@ impl<'a> AdmissionRequest<'a> {
         if namespace.is_empty() || resource.rule.is_namespace {
             return Ok(Value::Null);
         }
-        let found = self.registry.named(("", "v1", "namespaces"), "", namespace).await?;
+        let found = self.registry.get_referenced(("", "v1", "namespaces"), "", namespace).await?;
         found.ok_or_else(|| Status::not_found("", "namespaces", namespace))
     }
 
     /// Builds a 403 status for this request.
-    pub(super) fn forbidden(&self, why: &str) -> Status {
-        let row = &self.target().resource;
+    pub(super) fn forbidden(&self, reason: &str) -> Status {
+        let resource = &self.target().resource;
         match self.name() {
-            "" => refusals::of_admission(row, self.admission.new.unwrap_or_default(), why),
-            name => Status::forbidden(row.group(), row.plural(), name, why),
+            "" => refusals::admission_forbidden(
+                resource,
+                self.admission.new.unwrap_or_default(),
+                reason,
+            ),
+            name => Status::forbidden(resource.group(), resource.plural(), name, reason),
         }
     }
 }
 
-fn kind(row: &ServedResource, subresource: Option<&str>) -> Value {
-    let Some(body) = row.body_type(subresource) else { return Value::Null };
+fn group_version_kind(resource: &ServedResource, subresource: Option<&str>) -> Value {
+    let Some(body) = resource.body_type(subresource) else { return Value::Null };
     json!({"group": body.group, "version": body.version, "kind": body.kind})
 }
 
-fn resource(row: &ServedResource) -> Value {
-    json!({"group": row.group(), "version": row.facts.version, "resource": row.plural()})
+fn group_version_resource(resource: &ServedResource) -> Value {
+    let (group, version) = (resource.group(), &resource.facts.version);
+    json!({"group": group, "version": version, "resource": resource.plural()})
 }
 
-fn options(request: &AdmissionRequest<'_>) -> Value {
+fn request_options(request: &AdmissionRequest<'_>) -> Value {
     let kind = match request.operation() {
         "CONNECT" => return Value::Null,
         "CREATE" => "CreateOptions",
@@ -176,7 +185,7 @@ fn options(request: &AdmissionRequest<'_>) -> Value {
 }
 
 /// Truncates and drops warnings so that they fit within the size limits of response headers.
-pub(super) fn bounded_warnings<'a>(warnings: impl Iterator<Item = &'a str>) -> Vec<String> {
+pub(super) fn truncate_warnings<'a>(warnings: impl Iterator<Item = &'a str>) -> Vec<String> {
     let warnings: Vec<&str> = warnings.collect();
     let all: usize = warnings.iter().map(|text| text.chars().count()).sum();
     let each = if all > WARNINGS_CHARS_MAX { WARNING_CHARS_MAX } else { usize::MAX };

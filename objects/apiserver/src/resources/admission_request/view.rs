@@ -6,7 +6,7 @@ use cel_rules::admission::{
     AdmissionCompiler, BudgetExceeded, Evaluator, Expression, PolicyVariables, Purpose,
     RequestValues,
 };
-use cel_rules::authorizer::{Asker, Authorizer, Decision, Question};
+use cel_rules::authorizer::{AuthorizationCheck, Authorizer, CheckPrincipal, Decision};
 use cel_rules::limits::MATCH_CONDITIONS_COST_MAX;
 use schema::Value;
 
@@ -24,7 +24,7 @@ pub(crate) struct RequestView {
     attributes: Value,
     authorizer: Arc<dyn Authorizer>,
     /// The attributes of the requested resource, for `authorizer.requestResource`.
-    resource: Question,
+    resource: AuthorizationCheck,
 }
 
 /// Compiles the `matchConditions` of a webhook or of a policy's spec.
@@ -48,19 +48,19 @@ pub(crate) enum ConditionError {
 }
 
 impl RequestView {
-    pub(crate) fn new(request: &AdmissionRequest<'_>, row: &ServedResource) -> Self {
+    pub(crate) fn new(request: &AdmissionRequest<'_>, served: &ServedResource) -> Self {
         let (context, target) = (request.context(), request.target());
         let (user, authorizers) = (Arc::clone(&context.user), context.authorizers.clone());
-        let resource = Question {
+        let resource = AuthorizationCheck {
             group: target.resource.group().to_owned(),
             resource: target.resource.plural().to_owned(),
             subresource: target.subresource.clone().unwrap_or_default(),
             namespace: request.namespace().to_owned(),
             name: request.name().to_owned(),
-            ..Question::default()
+            ..AuthorizationCheck::default()
         };
         let authorizer = Arc::new(RequestAuthorizer { user, authorizers });
-        Self { attributes: request.attributes(row), authorizer, resource }
+        Self { attributes: request.attributes(served), authorizer, resource }
     }
 
     /// Returns the values of the CEL variables, with the parameters and the namespace set to null.
@@ -84,7 +84,7 @@ impl RequestView {
     /// errors in other conditions.
     ///
     /// *Errors*: the conditions cannot be evaluated. The caller then applies the failure policy.
-    pub(crate) fn meets(
+    pub(crate) fn matches_conditions(
         &self,
         conditions: &[Expression],
         values: RequestValues<'_>,
@@ -126,17 +126,18 @@ struct RequestAuthorizer {
 }
 
 impl Authorizer for RequestAuthorizer {
-    fn decide(&self, question: &Question) -> Decision {
+    fn decide(&self, question: &AuthorizationCheck) -> Decision {
         let Some(authorizers) = &self.authorizers else { return Decision::default() };
-        let user = match &question.asker {
-            Asker::User => &*self.user,
-            Asker::ServiceAccount { namespace, name } => &User {
+        let user = match &question.principal {
+            CheckPrincipal::User => &*self.user,
+            CheckPrincipal::ServiceAccount { namespace, name } => &User {
                 name: format!("{SERVICE_ACCOUNT}{namespace}:{name}"),
                 groups: service_account_groups(namespace),
                 ..User::default()
             },
         };
-        let Question { verb, group, resource, subresource, namespace, name, .. } = question;
+        let AuthorizationCheck { verb, group, resource, subresource, namespace, name, .. } =
+            question;
         let fields = &FieldSelector::terms_of(&question.field_selector).unwrap_or_default();
         let objects = ActedOn { group, resource, subresource, namespace, name, fields };
         let path = question.path.as_deref();

@@ -6,22 +6,22 @@ use cel_rules::admission::PolicyVariables;
 use schema::Value;
 
 use super::metrics::{CallLabels, WebhookMetrics};
-use super::review::{self, ReviewAnswer};
+use super::review::{self, ReviewResponse};
 use super::webhook::Webhook;
-use crate::calls::{CallAnswer, CallError, CallLimits, Caller};
+use crate::calls::{CallError, CallLimits, CallResponse, Caller};
 use crate::registry::ServedResource;
 use crate::resources::admission_request::AdmissionRequest;
 use crate::resources::admission_request::view::RequestView;
 use crate::status::{Cause, Details, Reason, Status, quoted};
 
 /// The maximum size of a webhook response in bytes. It equals the size limit of a client request.
-const ANSWER_BYTES_MAX: usize = 3 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 /// The reason why a webhook call did not allow a request.
 #[derive(Debug)]
 pub(super) enum CallFailure {
     /// The webhook returned no usable response, so its failure policy applies.
-    Unanswered { why: String, code: u16 },
+    NoUsableResponse { message: String, code: u16 },
     /// The webhook denied the request.
     Denied(Status),
     /// An error that fails the request regardless of the failure policy.
@@ -29,8 +29,8 @@ pub(super) enum CallFailure {
 }
 
 impl CallFailure {
-    pub(super) fn unanswered(why: impl Into<String>, code: u16) -> Self {
-        Self::Unanswered { why: why.into(), code }
+    pub(super) fn no_usable_response(message: impl Into<String>, code: u16) -> Self {
+        Self::NoUsableResponse { message: message.into(), code }
     }
 }
 
@@ -62,75 +62,84 @@ impl WebhookCaller {
         phase: &'static str,
         request: &AdmissionRequest<'_>,
         webhook: &Webhook,
-        row: &ServedResource,
+        resource: &ServedResource,
         objects: &[Value; 2],
     ) -> Result<bool, Status> {
         if webhook.conditions.is_empty() {
             return Ok(true);
         }
-        let (view, none) = (RequestView::new(request, row), PolicyVariables::default());
-        let matches = view.meets(&webhook.conditions, view.values(objects), &none);
+        let (view, no_variables) =
+            (RequestView::new(request, resource), PolicyVariables::default());
+        let matches =
+            view.matches_conditions(&webhook.conditions, view.values(objects), &no_variables);
         if !matches!(matches, Ok(true)) {
             let labels = CallLabels { name: &webhook.name, phase, operation: request.operation() };
-            self.metrics.not_matched(labels, matches.is_err());
+            self.metrics.record_not_matched(labels, matches.is_err());
         }
-        let asked = &request.target().resource;
-        matches.or_else(|why| match webhook.is_optional {
+        let requested = &request.target().resource;
+        matches.or_else(|message| match webhook.fails_open {
             true => Ok(false),
             false => Err(Status::forbidden(
-                asked.group(),
-                asked.plural(),
+                requested.group(),
+                requested.plural(),
                 request.name(),
-                &why.to_string(),
+                &message.to_string(),
             )),
         })
     }
 
-    /// Sends a webhook an AdmissionReview with the request's objects in the API version of `row`.
-    pub(super) async fn ask(
+    /// Sends a webhook an AdmissionReview with the request's objects in the API version of
+    /// `resource`.
+    pub(super) async fn call(
         &self,
         request: &AdmissionRequest<'_>,
         webhook: &Webhook,
-        row: &ServedResource,
+        resource: &ServedResource,
         objects: [&Value; 2],
         mutates: bool,
-    ) -> Result<ReviewAnswer, CallFailure> {
+    ) -> Result<ReviewResponse, CallFailure> {
         let name = quoted(&webhook.name);
-        if request.dry_run && !webhook.takes_dry_runs {
-            let why = format!("admission webhook {name} does not support dry run");
-            return Err(CallFailure::Other(Status::bad_request(why)));
+        if request.dry_run && !webhook.supports_dry_run {
+            let message = format!("admission webhook {name} does not support dry run");
+            return Err(CallFailure::Other(Status::bad_request(message)));
         }
         let version = webhook.review.ok_or_else(|| {
-            let why = "could not create admission objects: webhook does not accept known \
+            let message = "could not create admission objects: webhook does not accept known \
                        AdmissionReview versions (v1, v1beta1)";
-            CallFailure::unanswered(why, 400)
+            CallFailure::no_usable_response(message, 400)
         })?;
-        let to = webhook.destination.as_ref().map_err(no_client)?;
+        let destination = webhook.destination.as_ref().map_err(client_setup_failure)?;
         let Ok(_permit) = webhook.permits.try_acquire() else {
-            let why = format!("too many requests are waiting for admission webhook {name}");
-            return Err(CallFailure::Other(Status::too_many_requests(why, 1)));
+            let message = format!("too many requests are waiting for admission webhook {name}");
+            return Err(CallFailure::Other(Status::too_many_requests(message, 1)));
         };
         let uid = request.registry.seams().uid();
-        let question = review::question(request, row, version, &uid, objects);
+        let request_body = review::build_request(request, resource, version, &uid, objects);
         let query = format!("timeout={}s", webhook.timeout.as_secs());
-        let limits = CallLimits { timeout: webhook.timeout, answer_bytes_max: ANSWER_BYTES_MAX };
-        let answer = self.caller.post(to, request.registry, &query, question, limits).await;
-        let answer = answer.map_err(|error| match error {
-            CallError::Setup(_) => no_client(&error),
+        let limits =
+            CallLimits { timeout: webhook.timeout, response_bytes_max: RESPONSE_BYTES_MAX };
+        let response =
+            self.caller.post(destination, request.registry, &query, request_body, limits).await;
+        let response = response.map_err(|error| match error {
+            CallError::Setup(_) => client_setup_failure(&error),
             CallError::Broken(_) | CallError::TooLarge(_) => {
-                CallFailure::unanswered(format!("failed to call webhook: {error}"), 503)
+                CallFailure::no_usable_response(format!("failed to call webhook: {error}"), 503)
             }
             _ => {
-                let url = quoted(&to.shown(&query));
-                CallFailure::unanswered(format!("failed to call webhook: Post {url}: {error}"), 503)
+                let url = quoted(&destination.display_url(&query));
+                CallFailure::no_usable_response(
+                    format!("failed to call webhook: Post {url}: {error}"),
+                    503,
+                )
             }
         })?;
-        if !(200..=206).contains(&answer.code) {
-            let why = format!("failed to call webhook: {}", error_message(&answer));
-            return Err(CallFailure::unanswered(why, answer.code));
+        if !(200..=206).contains(&response.code) {
+            let message = format!("failed to call webhook: {}", error_message(&response));
+            return Err(CallFailure::no_usable_response(message, response.code));
         }
-        let read = review::read(&answer.body, &answer.media, version, &uid, mutates);
-        let read = read.map_err(|why| CallFailure::unanswered(why.to_string(), 503))?;
+        let read = review::read(&response.body, &response.media, version, &uid, mutates);
+        let read =
+            read.map_err(|message| CallFailure::no_usable_response(message.to_string(), 503))?;
         request.context().warnings.add(&read.warnings);
         if let Some(annotations) = &request.context().annotations {
             for (key, text) in &read.annotations {
@@ -140,35 +149,40 @@ impl WebhookCaller {
         if read.is_allowed {
             Ok(read)
         } else {
-            Err(CallFailure::Denied(denied(webhook, &read.status)))
+            Err(CallFailure::Denied(denial_status(webhook, &read.status)))
         }
     }
 
     /// Records metrics for a call, and returns an error if the call's result rejects the request.
     /// Calls `failed_open` if a failure is ignored because of the webhook's failure policy.
-    pub(super) fn settle(
+    pub(super) fn finish_call(
         &self,
         phase: &'static str,
         request: &AdmissionRequest<'_>,
         webhook: &Webhook,
-        began: Instant,
+        start: Instant,
         failure: Option<CallFailure>,
         failed_open: impl FnOnce(),
     ) -> Result<(), Status> {
         let passed = CallOutcome { code: 200, rejected: false, error: "", failed_open: false };
-        let (outcome, settled) = match failure {
+        let (outcome, result) = match failure {
             None => (passed, Ok(())),
-            Some(CallFailure::Unanswered { why, code }) if webhook.is_optional => {
-                tracing::warn!(webhook = webhook.name, why, "failed calling webhook; failing open");
+            Some(CallFailure::NoUsableResponse { message, code }) if webhook.fails_open => {
+                tracing::warn!(
+                    webhook = webhook.name,
+                    why = message,
+                    "failed calling webhook; failing open"
+                );
                 failed_open();
                 (CallOutcome { code, failed_open: true, ..passed }, Ok(()))
             }
-            Some(CallFailure::Unanswered { why, code }) => {
-                let why = format!("failed calling webhook {}: {why}", quoted(&webhook.name));
-                tracing::warn!(why, "failed calling webhook; failing closed");
+            Some(CallFailure::NoUsableResponse { message, code }) => {
+                let message =
+                    format!("failed calling webhook {}: {message}", quoted(&webhook.name));
+                tracing::warn!(why = message, "failed calling webhook; failing closed");
                 let error = "calling_webhook_error";
                 let outcome = CallOutcome { code, rejected: true, error, failed_open: false };
-                (outcome, Err(Status::internal(why)))
+                (outcome, Err(Status::internal(message)))
             }
             Some(CallFailure::Denied(status)) => {
                 let (code, error) = (status.code, "no_error");
@@ -180,22 +194,22 @@ impl WebhookCaller {
             }
         };
         let labels = CallLabels { name: &webhook.name, phase, operation: request.operation() };
-        self.metrics.called(labels, began.elapsed(), outcome);
-        settled
+        self.metrics.record_call(labels, start.elapsed(), outcome);
+        result
     }
 }
 
-fn no_client(error: &CallError) -> CallFailure {
-    CallFailure::unanswered(format!("could not get REST client: {error}"), 500)
+fn client_setup_failure(error: &CallError) -> CallFailure {
+    CallFailure::no_usable_response(format!("could not get REST client: {error}"), 500)
 }
 
 /// Returns the error message for the status code of a response. Compat: the texts are those of
 /// Kubernetes' Go client.
-pub(crate) fn error_message(answer: &CallAnswer) -> String {
-    let is_text = answer.media.is_empty() || answer.media.starts_with("text/");
-    let text = String::from_utf8_lossy(&answer.body[..answer.body.len().min(2048)]);
+pub(crate) fn error_message(response: &CallResponse) -> String {
+    let is_text = response.media.is_empty() || response.media.starts_with("text/");
+    let text = String::from_utf8_lossy(&response.body[..response.body.len().min(2048)]);
     let text = if is_text { text.trim() } else { "unknown" };
-    match answer.code {
+    match response.code {
         400 => "the server rejected our request for an unknown reason".to_owned(),
         401 => "the server has asked for the client to provide credentials".to_owned(),
         403 | 415 => text.to_owned(),
@@ -220,18 +234,18 @@ pub(crate) fn error_message(answer: &CallAnswer) -> String {
 }
 
 /// Builds the status for a denied request from the status that the webhook returned.
-fn denied(webhook: &Webhook, status: &Value) -> Status {
+fn denial_status(webhook: &Webhook, status: &Value) -> Status {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let (message, reason) = (text(&status["message"]), text(&status["reason"]));
     let by = format!("admission webhook {} denied the request", quoted(&webhook.name));
     let message = match (message.as_str(), reason.as_str()) {
         ("", "") => format!("{by} without explanation"),
-        ("", why) | (why, _) => format!("{by}: {why}"),
+        ("", explanation) | (explanation, _) => format!("{by}: {explanation}"),
     };
     let code = status["code"].as_u64().and_then(|code| u16::try_from(code).ok());
     let code = code.filter(|code| (400..1000).contains(code)).unwrap_or(400);
-    let mut refusal = Status::plain(code, Reason::Unknown, message);
-    refusal.own_reason = reason;
+    let mut denial = Status::plain(code, Reason::Unknown, message);
+    denial.own_reason = reason;
     let details = &status["details"];
     if details.is_object() {
         let causes = details["causes"].as_array().into_iter().flatten().map(|cause| Cause {
@@ -240,7 +254,7 @@ fn denied(webhook: &Webhook, status: &Value) -> Status {
             field: text(&cause["field"]),
         });
         let seconds = details["retryAfterSeconds"].as_u64().map(u32::try_from);
-        refusal.details = Some(Box::new(Details {
+        denial.details = Some(Box::new(Details {
             name: text(&details["name"]),
             group: text(&details["group"]),
             kind: text(&details["kind"]),
@@ -249,5 +263,5 @@ fn denied(webhook: &Webhook, status: &Value) -> Status {
             retry_after_seconds: seconds.and_then(Result::ok).unwrap_or(0),
         }));
     }
-    refusal
+    denial
 }

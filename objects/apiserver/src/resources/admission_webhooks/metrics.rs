@@ -79,7 +79,12 @@ impl Default for WebhookMetrics {
 
 impl WebhookMetrics {
     /// Records a webhook call with its outcome and duration.
-    pub(super) fn called(&self, labels: CallLabels<'_>, took: Duration, outcome: CallOutcome) {
+    pub(super) fn record_call(
+        &self,
+        labels: CallLabels<'_>,
+        elapsed: Duration,
+        outcome: CallOutcome,
+    ) {
         let CallLabels { name, phase, operation } = labels;
         let CallOutcome { code, rejected, error, failed_open } = outcome;
         let code = code.min(CODE_MAX).to_string();
@@ -91,12 +96,12 @@ impl WebhookMetrics {
         }
         let rejected = if rejected { "true" } else { "false" };
         self.requests.series([&code, name, operation, rejected, phase]).inc();
-        self.durations.series([name, operation, rejected, phase]).observe(took.as_secs_f64());
+        self.durations.series([name, operation, rejected, phase]).observe(elapsed.as_secs_f64());
     }
 
     /// Records a request that the match conditions excluded from a webhook, or for which their
     /// evaluation failed.
-    pub(super) fn not_matched(&self, labels: CallLabels<'_>, has_failed: bool) {
+    pub(super) fn record_not_matched(&self, labels: CallLabels<'_>, has_failed: bool) {
         let CallLabels { name, phase, operation } = labels;
         let family = if has_failed { &self.condition_errors } else { &self.condition_exclusions };
         family.series(["webhook", name, operation, phase]).inc();

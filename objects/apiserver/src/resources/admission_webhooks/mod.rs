@@ -49,7 +49,7 @@ pub(super) struct ValidatingWebhooks {
 
 /// Creates both webhook plugins, which share connections and metrics.
 pub(super) fn plugins() -> (MutatingWebhooks, ValidatingWebhooks) {
-    let known = |plural| KnownWebhooks(Configurations::of(plural, Webhook::all));
+    let known = |plural| KnownWebhooks(Configurations::new(plural, Webhook::from_configuration));
     let calls = Arc::<WebhookCaller>::default();
     (
         MutatingWebhooks { known: known("mutatingwebhookconfigurations"), calls: calls.clone() },
@@ -91,8 +91,8 @@ impl Plugin for MutatingWebhooks {
         if admission.new.is_some() || admission.target.resource.group() == GROUP {
             return Ok(());
         }
-        let request = AdmissionRequest::of_review(registry, admission, dry_run);
-        self.calls.ask_of_deletion(&self.known, &request).await
+        let request = AdmissionRequest::for_review(registry, admission, dry_run);
+        self.calls.review_deletion(&self.known, &request).await
     }
 
     /// Returns the shared metrics only if the validating plugin, which normally reports them, is
@@ -118,7 +118,7 @@ impl Plugin for ValidatingWebhooks {
         if admission.target.resource.group() == GROUP {
             return Ok(());
         }
-        let request = AdmissionRequest::of_review(registry, admission, dry_run);
+        let request = AdmissionRequest::for_review(registry, admission, dry_run);
         self.calls.validate(&self.known, &request).await
     }
 

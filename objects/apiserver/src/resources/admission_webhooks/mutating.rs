@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::KnownWebhooks;
 use super::call::{CallFailure, WebhookCaller};
-use super::review::ReviewAnswer;
+use super::review::ReviewResponse;
 use super::webhook::Webhook;
 use crate::registry::plugin::Mutation;
 use crate::registry::{Registry, RequestContext, ServedResource};
@@ -22,27 +22,27 @@ const PATCH: &str = "patch.webhook.admission.k8s.io";
 const JSON_PATCH: &str = "JSONPatch";
 
 /// Writes the audit annotations for one webhook call in one round.
-struct AuditNote<'a> {
+struct WebhookAuditAnnotator<'a> {
     context: &'a RequestContext,
     webhook: &'a Webhook,
     /// The suffix of the annotation keys, such as `round_0_index_2`.
-    place: String,
+    key_suffix: String,
 }
 
-impl AuditNote<'_> {
-    fn mutated(&self, is_changed: bool) {
+impl WebhookAuditAnnotator<'_> {
+    fn record_mutation(&self, is_changed: bool) {
         let Some(annotations) = &self.context.annotations else { return };
         let Webhook { configuration, name, .. } = self.webhook;
         let (configuration, name) = (json!(configuration), json!(name));
         let text = format!(
             "{{\"configuration\":{configuration},\"webhook\":{name},\"mutated\":{is_changed}}}"
         );
-        annotations.add(format!("{MUTATION}/{}", self.place), text);
+        annotations.add(format!("{MUTATION}/{}", self.key_suffix), text);
     }
 
     /// Records the patch as an audit annotation. Compat: only at audit levels that also record
     /// request bodies.
-    fn patched(&self, patch: &[u8]) {
+    fn record_patch(&self, patch: &[u8]) {
         let Some(annotations) = &self.context.annotations else { return };
         let Webhook { configuration, name, .. } = self.webhook;
         let (configuration, name) = (json!(configuration), json!(name));
@@ -51,12 +51,12 @@ impl AuditNote<'_> {
             "{{\"configuration\":{configuration},\"webhook\":{name},\"patch\":{patch},\
              \"patchType\":\"{JSON_PATCH}\"}}"
         );
-        annotations.add_body(format!("{PATCH}/{}", self.place), text);
+        annotations.add_body(format!("{PATCH}/{}", self.key_suffix), text);
     }
 
-    fn failed_open(&self) {
+    fn record_failed_open(&self) {
         if let Some(annotations) = &self.context.annotations {
-            let key = format!("failed-open.{MUTATION}/{}", self.place);
+            let key = format!("failed-open.{MUTATION}/{}", self.key_suffix);
             annotations.add(key, self.webhook.name.clone());
         }
     }
@@ -70,19 +70,28 @@ impl WebhookCaller {
         registry: &Registry,
         mutation: &mut Mutation<'_>,
     ) -> Result<(), Status> {
-        for (at, webhook) in known.all(registry).await?.iter().enumerate() {
+        for (index, webhook) in known.all(registry).await?.iter().enumerate() {
             if !mutation.rounds.includes(&webhook.id) {
                 continue;
             }
             let Mutation { context, target, .. } = *mutation;
-            let request = AdmissionRequest::of_mutation(registry, mutation);
-            let place = format!("round_{}_index_{at}", mutation.rounds.number());
-            let note = AuditNote { context, webhook, place };
-            let Some((row, changed)) = self.changed_by(&request, &note).await? else { continue };
-            mutation.rounds.asked(&webhook.id, changed.is_some(), webhook.wants_again);
+            let request = AdmissionRequest::for_mutation(registry, mutation);
+            let key_suffix = format!("round_{}_index_{index}", mutation.rounds.number());
+            let annotator = WebhookAuditAnnotator { context, webhook, key_suffix };
+            let Some((resource, changed)) =
+                self.call_mutating_webhook(&request, &annotator).await?
+            else {
+                continue;
+            };
+            mutation.rounds.record_call(
+                &webhook.id,
+                changed.is_some(),
+                webhook.allows_reinvocation,
+            );
             if let Some(changed) = changed {
-                let said = registry.take_back(target, &row, changed, mutation.new).await?;
-                context.warnings.add(&said);
+                let warnings =
+                    registry.apply_mutated(target, &resource, changed, mutation.new).await?;
+                context.warnings.add(&warnings);
             }
         }
         Ok(())
@@ -90,15 +99,16 @@ impl WebhookCaller {
 
     /// Calls the mutating webhooks for a deletion. They cannot change the object, but they may deny
     /// the request.
-    pub(super) async fn ask_of_deletion(
+    pub(super) async fn review_deletion(
         &self,
         known: &KnownWebhooks,
         request: &AdmissionRequest<'_>,
     ) -> Result<(), Status> {
-        for (at, webhook) in known.all(request.registry).await?.iter().enumerate() {
-            let place = format!("round_0_index_{at}");
-            let note = AuditNote { context: request.context(), webhook, place };
-            self.changed_by(request, &note).await?;
+        for (index, webhook) in known.all(request.registry).await?.iter().enumerate() {
+            let key_suffix = format!("round_0_index_{index}");
+            let annotator =
+                WebhookAuditAnnotator { context: request.context(), webhook, key_suffix };
+            self.call_mutating_webhook(request, &annotator).await?;
         }
         Ok(())
     }
@@ -106,83 +116,87 @@ impl WebhookCaller {
     /// Calls one webhook, or returns `None` if the webhook does not match the request. Returns the
     /// resource in the API version used for the call, and the patched object if the webhook changed
     /// it.
-    async fn changed_by(
+    async fn call_mutating_webhook(
         &self,
         request: &AdmissionRequest<'_>,
-        note: &AuditNote<'_>,
+        annotator: &WebhookAuditAnnotator<'_>,
     ) -> Result<Option<(Arc<ServedResource>, Option<Value>)>, Status> {
-        let webhook = note.webhook;
-        let Some(row) = request.version_for(&webhook.filter).await? else { return Ok(None) };
-        let objects = request.shown(&row).await?;
-        if !self.check_conditions("admit", request, webhook, &row, &objects)? {
+        let webhook = annotator.webhook;
+        let Some(resource) = request.version_for(&webhook.filter).await? else { return Ok(None) };
+        let objects = request.versioned_objects(&resource).await?;
+        if !self.check_conditions("admit", request, webhook, &resource, &objects)? {
             return Ok(None);
         }
         let [new, old] = objects;
-        let began = Instant::now();
-        let answer = self.ask(request, webhook, &row, [&new, &old], true).await;
-        let patched = answer.and_then(|answer| patched(request, &row, note, &new, &answer));
-        note.mutated(matches!(patched, Ok(Some(_))));
+        let start = Instant::now();
+        let response = self.call(request, webhook, &resource, [&new, &old], true).await;
+        let patched = response.and_then(|response| {
+            apply_response_patch(request, &resource, annotator, &new, &response)
+        });
+        annotator.record_mutation(matches!(patched, Ok(Some(_))));
         let (changed, failure) = match patched {
             Ok(changed) => (changed, None),
             Err(failure) => (None, Some(failure)),
         };
-        self.settle("admit", request, webhook, began, failure, || note.failed_open())?;
-        Ok(Some((row, changed)))
+        self.finish_call("admit", request, webhook, start, failure, || {
+            annotator.record_failed_open()
+        })?;
+        Ok(Some((resource, changed)))
     }
 }
 
 /// Applies the patch in a webhook's response to the object. Returns `None` if the object is
 /// unchanged.
-fn patched(
+fn apply_response_patch(
     request: &AdmissionRequest<'_>,
-    row: &ServedResource,
-    note: &AuditNote<'_>,
+    resource: &ServedResource,
+    annotator: &WebhookAuditAnnotator<'_>,
     object: &Value,
-    answer: &ReviewAnswer,
+    response: &ReviewResponse,
 ) -> Result<Option<Value>, CallFailure> {
-    if answer.patch.is_empty() {
+    if response.patch.is_empty() {
         return Ok(None);
     }
-    if is_empty(&answer.patch)? {
+    if is_empty_patch(&response.patch)? {
         return Ok(None);
     }
-    let internal = |why: String| CallFailure::Other(Status::internal(why));
+    let internal = |reason: String| CallFailure::Other(Status::internal(reason));
     if object.is_null() {
-        let name = quoted(&note.webhook.name);
+        let name = quoted(&annotator.webhook.name);
         return Err(internal(format!(
             "admission webhook {name} attempted to modify the object, which is not supported for \
              this operation"
         )));
     }
-    if answer.patch_type != JSON_PATCH {
-        let why = format!("unsupported patch type {}", quoted(&answer.patch_type));
-        return Err(CallFailure::unanswered(why, 400));
+    if response.patch_type != JSON_PATCH {
+        let reason = format!("unsupported patch type {}", quoted(&response.patch_type));
+        return Err(CallFailure::no_usable_response(reason, 400));
     }
-    let left = patch::json_patch(object, &answer.patch);
-    let left = left.map_err(|PatchError { message, cause, .. }| {
+    let patched_object = patch::json_patch(object, &response.patch);
+    let patched_object = patched_object.map_err(|PatchError { message, cause, .. }| {
         internal(if cause.is_empty() { message } else { cause })
     })?;
-    let changed = request.registry.read_shown(request.target(), row, left);
+    let changed = request.registry.decode_mutated(request.target(), resource, patched_object);
     let changed = changed.map_err(CallFailure::Other)?;
-    note.patched(&answer.patch);
+    annotator.record_patch(&response.patch);
     Ok((changed != *object).then_some(changed))
 }
 
 /// Returns whether a JSON patch is empty. *Errors*: the patch is not a list of operations.
-fn is_empty(patch: &[u8]) -> Result<bool, CallFailure> {
-    let undecodable = |why: String| {
-        let why = format!("received undecodable patch in webhook response: {why}");
-        CallFailure::unanswered(why, 503)
+fn is_empty_patch(patch: &[u8]) -> Result<bool, CallFailure> {
+    let undecodable = |reason: String| {
+        let reason = format!("received undecodable patch in webhook response: {reason}");
+        CallFailure::no_usable_response(reason, 503)
     };
     let read = decode::json(patch, Limits::default());
     match read.map_err(|error| undecodable(error.to_string()))?.value {
         Value::Null => Ok(true),
         Value::Array(operations) => Ok(operations.is_empty()),
         other => {
-            let is = decode::type_name(&other);
-            let words =
-                format!("json: cannot unmarshal {is} into Go value of type jsonpatch.Patch");
-            Err(undecodable(words))
+            let type_name = decode::type_name(&other);
+            let message =
+                format!("json: cannot unmarshal {type_name} into Go value of type jsonpatch.Patch");
+            Err(undecodable(message))
         }
     }
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::webhook::ReviewVersion;
 use crate::registry::ServedResource;
-use crate::resources::admission_request::{AdmissionRequest, bounded_warnings};
+use crate::resources::admission_request::{AdmissionRequest, truncate_warnings};
 use crate::status::UnregisteredKind;
 use crate::status::quoted;
 
@@ -20,7 +20,7 @@ const KIND: &str = "AdmissionReview";
 
 /// A webhook's decoded AdmissionReview response.
 #[derive(Debug, Default)]
-pub(super) struct ReviewAnswer {
+pub(super) struct ReviewResponse {
     pub(super) is_allowed: bool,
     /// The reason for a denial, as a `Status` object.
     pub(super) status: Value,
@@ -42,20 +42,21 @@ pub(super) enum ReviewError {
     Invalid(String),
 }
 
-/// Builds the AdmissionReview request body for the request's objects, in the API version of `row`.
-pub(super) fn question(
+/// Builds the AdmissionReview request body for the request's objects, in the API version of
+/// `resource`.
+pub(super) fn build_request(
     request: &AdmissionRequest<'_>,
-    row: &ServedResource,
+    resource: &ServedResource,
     version: ReviewVersion,
     uid: &str,
     [new, old]: [&Value; 2],
 ) -> Bytes {
-    let mut question = request.attributes(row);
-    question["uid"] = uid.into();
-    question["object"] = new.clone();
-    question["oldObject"] = old.clone();
+    let mut attributes = request.attributes(resource);
+    attributes["uid"] = uid.into();
+    attributes["object"] = new.clone();
+    attributes["oldObject"] = old.clone();
     let api_version = version.api_version();
-    let review = json!({"kind": KIND, "apiVersion": api_version, "request": question});
+    let review = json!({"kind": KIND, "apiVersion": api_version, "request": attributes});
     Bytes::from(review.to_string())
 }
 
@@ -68,9 +69,10 @@ pub(super) fn read(
     version: ReviewVersion,
     uid: &str,
     mutates: bool,
-) -> Result<ReviewAnswer, ReviewError> {
-    let review = decoded(bytes, media, version).map_err(ReviewError::Undecodable)?;
-    let response = Response { value: &review["response"], claimed: type_of(&review) };
+) -> Result<ReviewResponse, ReviewError> {
+    let review = decode_review(bytes, media, version).map_err(ReviewError::Undecodable)?;
+    let response =
+        UncheckedResponse { value: &review["response"], claimed: declared_type(&review) };
     let read = response.read().map_err(ReviewError::Undecodable)?;
 
     response.check(read, version, uid, mutates).map_err(ReviewError::Invalid)
@@ -78,7 +80,7 @@ pub(super) fn read(
 
 /// Decodes a response body. Compat: at this stage, a missing `kind` or `apiVersion` is treated as
 /// the expected value.
-fn decoded(bytes: &[u8], media: &str, version: ReviewVersion) -> Result<Value, String> {
+fn decode_review(bytes: &[u8], media: &str, version: ReviewVersion) -> Result<Value, String> {
     if bytes.is_empty() {
         let media = if media.is_empty() { "application/json" } else { media };
         return Err(format!("0-length response with status code: 200 and content type: {media}"));
@@ -86,77 +88,82 @@ fn decoded(bytes: &[u8], media: &str, version: ReviewVersion) -> Result<Value, S
     let is_json = bytes.trim_ascii_start().starts_with(b"{");
     let read = if is_json { decode::json } else { decode::yaml };
     let review = read(bytes, Limits::default()).map_err(|error| error.in_body())?.value;
-    let said = decode::type_meta(&review).map_err(|error| error.in_body())?;
-    let wanted = version.api_version();
-    let or = |text: String, wanted: &str| if text.is_empty() { wanted.to_owned() } else { text };
-    let (kind, api_version) = (or(said.kind, KIND), or(said.api_version, wanted));
+    let declared = decode::type_meta(&review).map_err(|error| error.in_body())?;
+    let expected = version.api_version();
+    let or =
+        |text: String, expected: &str| if text.is_empty() { expected.to_owned() } else { text };
+    let (kind, api_version) = (or(declared.kind, KIND), or(declared.api_version, expected));
     let is_known = ReviewVersion::ALL.iter().any(|known| known.api_version() == api_version);
     if kind != KIND || !is_known {
         return Err(UnregisteredKind::new(&kind, &api_version).to_string());
     }
-    if api_version != wanted {
+    if api_version != expected {
         let short = |version: &str| version.rsplit('/').next().unwrap_or_default().to_owned();
-        let (is, wanted) = (short(&api_version), short(wanted));
-        return Err(format!("converting ({is}.{KIND}) to ({wanted}.{KIND}): unknown conversion"));
+        let (actual, expected) = (short(&api_version), short(expected));
+        return Err(format!(
+            "converting ({actual}.{KIND}) to ({expected}.{KIND}): unknown conversion"
+        ));
     }
     Ok(review)
 }
 
 /// Formats the type that a response declares in the way that Go prints a GroupVersionKind.
-fn type_of(review: &Value) -> String {
+fn declared_type(review: &Value) -> String {
     let text = |name: &str| review[name].as_str().unwrap_or_default();
     let (group, version) = text("apiVersion").split_once('/').unwrap_or_default();
     format!("{group}/{version}, Kind={}", text("kind"))
 }
 
 /// The `response` field of an AdmissionReview, before the types of its fields have been checked.
-struct Response<'a> {
+struct UncheckedResponse<'a> {
     value: &'a Value,
     /// The group, version and kind that the enclosing AdmissionReview declares.
     claimed: String,
 }
 
-impl Response<'_> {
-    fn member(&self, name: &str, kind: &str, fits: fn(&Value) -> bool) -> Result<&Value, String> {
+impl UncheckedResponse<'_> {
+    fn field(&self, name: &str, kind: &str, fits: fn(&Value) -> bool) -> Result<&Value, String> {
         let value = &self.value[name];
         if value.is_null() || fits(value) {
             return Ok(value);
         }
-        let is = decode::type_name(value);
-        let place = format!("AdmissionResponse.response.{name}");
-        Err(format!("json: cannot unmarshal {is} into Go struct field {place} of type {kind}"))
+        let actual = decode::type_name(value);
+        let field_path = format!("AdmissionResponse.response.{name}");
+        Err(format!(
+            "json: cannot unmarshal {actual} into Go struct field {field_path} of type {kind}"
+        ))
     }
 
     fn text(&self, name: &str) -> Result<String, String> {
-        let value = self.member(name, "string", Value::is_string)?;
+        let value = self.field(name, "string", Value::is_string)?;
         Ok(value.as_str().unwrap_or_default().to_owned())
     }
 
-    fn read(&self) -> Result<ReviewAnswer, String> {
+    fn read(&self) -> Result<ReviewResponse, String> {
         let patch = STANDARD.decode(self.text("patch")?).map_err(|error| error.to_string())?;
-        let warnings = self.member("warnings", "[]string", Value::is_array)?.as_array();
+        let warnings = self.field("warnings", "[]string", Value::is_array)?.as_array();
         let warnings = warnings.into_iter().flatten().filter_map(Value::as_str);
-        let notes = self.member("auditAnnotations", "map[string]string", Value::is_object)?;
-        let notes = notes.as_object().into_iter().flatten();
-        let notes =
-            notes.filter_map(|(name, text)| Some((name.clone(), text.as_str()?.to_owned())));
-        Ok(ReviewAnswer {
-            is_allowed: self.member("allowed", "bool", Value::is_boolean)? == true,
-            status: self.member("status", "v1.Status", Value::is_object)?.clone(),
+        let annotations = self.field("auditAnnotations", "map[string]string", Value::is_object)?;
+        let annotations = annotations.as_object().into_iter().flatten();
+        let annotations =
+            annotations.filter_map(|(name, text)| Some((name.clone(), text.as_str()?.to_owned())));
+        Ok(ReviewResponse {
+            is_allowed: self.field("allowed", "bool", Value::is_boolean)? == true,
+            status: self.field("status", "v1.Status", Value::is_object)?.clone(),
             patch,
             patch_type: self.text("patchType")?,
-            warnings: bounded_warnings(warnings),
-            annotations: notes.collect(),
+            warnings: truncate_warnings(warnings),
+            annotations: annotations.collect(),
         })
     }
 
     fn check(
         &self,
-        mut read: ReviewAnswer,
+        mut read: ReviewResponse,
         version: ReviewVersion,
         uid: &str,
         mutates: bool,
-    ) -> Result<ReviewAnswer, String> {
+    ) -> Result<ReviewResponse, String> {
         if self.value.is_null() {
             return Err("webhook response was absent".to_owned());
         }
@@ -173,9 +180,9 @@ impl Response<'_> {
             let (uid, given) = (quoted(uid), quoted(&given));
             return Err(format!("expected response.uid={uid}, got {given}"));
         }
-        let wanted = format!("{}, Kind={KIND}", version.api_version());
-        if self.claimed != wanted {
-            return Err(format!("expected webhook response of {wanted}, got {}", self.claimed));
+        let expected = format!("{}, Kind={KIND}", version.api_version());
+        if self.claimed != expected {
+            return Err(format!("expected webhook response of {expected}, got {}", self.claimed));
         }
         let (has_patch, has_type) = (!read.patch.is_empty(), !self.value["patchType"].is_null());
         let fault = match (mutates, has_patch, has_type) {

@@ -30,7 +30,7 @@ struct WebhookApi {
     registry: Arc<Registry>,
     context: RequestContext,
     server: HttpsServer,
-    questions: Arc<Mutex<Vec<(String, Value)>>>,
+    requests: Arc<Mutex<Vec<(String, Value)>>>,
 }
 
 /// Returns a webhook response that allows the request.
@@ -45,21 +45,21 @@ fn patch(operations: &Value) -> Value {
 }
 
 impl WebhookApi {
-    /// Starts the fixture. `answer` receives the URL path and the admission request, and returns
+    /// Starts the fixture. `handler` receives the URL path and the admission request, and returns
     /// the server's reply.
-    async fn new(answer: impl Fn(&str, &Value) -> Reply + Send + Sync + 'static) -> Self {
-        let questions = Arc::<Mutex<Vec<(String, Value)>>>::default();
-        let noted = Arc::clone(&questions);
+    async fn new(handler: impl Fn(&str, &Value) -> Reply + Send + Sync + 'static) -> Self {
+        let requests = Arc::<Mutex<Vec<(String, Value)>>>::default();
+        let recorded = Arc::clone(&requests);
         let server = HttpsServer::start("hooks", move |head, body: Bytes| {
             let path = head.split([' ', '?']).nth(1).unwrap_or_default().to_owned();
             let review: Value = serde_json::from_slice(&body).expect("the request is JSON");
-            let reply = answer(&path, &review["request"]);
-            noted.lock().push((path, review["request"].clone()));
+            let reply = handler(&path, &review["request"]);
+            recorded.lock().push((path, review["request"].clone()));
             reply
         })
         .await;
         let options = RegistryOptions {
-            plugins_off: vec!["ServiceAccount".to_owned()],
+            disabled_plugins: vec!["ServiceAccount".to_owned()],
             plugins: admission::plugins(&[], &Default::default()),
             ..RegistryOptions::default()
         };
@@ -67,16 +67,18 @@ impl WebhookApi {
         let registry = Registry::new(KINDS, storage, options).expect("a valid registry");
         let user = Arc::new(User::named("tester", MASTERS));
         let context = RequestContext { user, ..RequestContext::default() };
-        let api = Self { registry, context, server, questions };
-        let space = json!({"metadata": {"name": "default", "labels": {"team": "a"}}});
-        api.create("namespaces", space).await.expect("created");
+        let api = Self { registry, context, server, requests };
+        let namespace = json!({"metadata": {"name": "default", "labels": {"team": "a"}}});
+        api.create("namespaces", namespace).await.expect("created");
         api
     }
 
     /// Starts the fixture with a handler that returns only the `response` field of the
     /// AdmissionReview.
-    async fn answering(answer: impl Fn(&str, &Value) -> Value + Send + Sync + 'static) -> Self {
-        Self::new(move |path, request| Reply::Json(review(request, answer(path, request)))).await
+    async fn with_responses(
+        handler: impl Fn(&str, &Value) -> Value + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(move |path, request| Reply::Json(review(request, handler(path, request)))).await
     }
 
     fn target(&self, path: &str) -> Target {
@@ -115,37 +117,37 @@ impl WebhookApi {
     ) -> Result<Value, Status> {
         let target = self.target(path);
         let input = Self::input(&target, value);
-        let answer = self.registry.create(&self.context, &target, input, options).await?;
-        let (Body::Object(bytes) | Body::Status(bytes)) = answer.body;
+        let response = self.registry.create(&self.context, &target, input, options).await?;
+        let (Body::Object(bytes) | Body::Status(bytes)) = response.body;
         Ok(serde_json::from_slice(&bytes).expect("JSON"))
     }
 
     /// Waits until the cache contains all earlier writes. Otherwise a write might be retried and
     /// call the webhooks again.
-    async fn settled(&self, target: &Target) {
+    async fn wait_for_cache(&self, target: &Target) {
         let all = Target { name: String::new(), subresource: None, ..target.clone() };
         self.registry.list(&self.context, &all, &Default::default()).await.expect("a list");
     }
 
     async fn merge(&self, path: &str, patch: &Value) -> Result<Value, Status> {
         let (target, patch) = (self.target(path), patch.to_string());
-        self.settled(&target).await;
+        self.wait_for_cache(&target).await;
         let options = PatchOptions::default();
         let (registry, kind) = (&self.registry, PatchKind::Merge);
-        let answer =
+        let response =
             registry.patch(&self.context, &target, kind, patch.as_bytes(), &options).await?;
-        Ok(serde_json::from_slice(answer.body.bytes()).expect("JSON"))
+        Ok(serde_json::from_slice(response.body.bytes()).expect("JSON"))
     }
 
     async fn delete(&self, path: &str) -> Result<(), Status> {
         let (target, options) = (self.target(path), DeleteOptions::default());
-        self.settled(&target).await;
+        self.wait_for_cache(&target).await;
         self.registry.delete(&self.context, &target, &options).await.map(drop)
     }
 
-    /// Configures one webhook, with `differs` overriding the default fields, and waits until the
+    /// Configures one webhook, with `overrides` overriding the default fields, and waits until the
     /// configuration is cached.
-    async fn configure(&self, plural: &str, name: &str, differs: Value) {
+    async fn configure(&self, plural: &str, name: &str, overrides: Value) {
         let mut webhook = json!({
             "name": format!("{name}.example.com"),
             "clientConfig": {
@@ -156,21 +158,21 @@ impl WebhookApi {
                 "resources": ["configmaps", "deployments/*"]}],
             "admissionReviewVersions": ["v1"], "sideEffects": "None",
         });
-        for (field, value) in differs.as_object().into_iter().flatten() {
+        for (field, value) in overrides.as_object().into_iter().flatten() {
             webhook[field] = value.clone();
         }
         let path = format!("admissionregistration.k8s.io/{plural}");
         let configuration = json!({"metadata": {"name": name}, "webhooks": [webhook]});
-        let made = self.create(&path, configuration).await.expect("a valid configuration");
-        let revision = made["metadata"]["resourceVersion"].as_str().map(str::parse);
+        let created = self.create(&path, configuration).await.expect("a valid configuration");
+        let revision = created["metadata"]["resourceVersion"].as_str().map(str::parse);
         let revision = revision.expect("stored").map(crate::storage::Revision).expect("a number");
-        let row = self.target(&path).resource;
-        self.registry.cache(&row).wait_passed(revision).await.expect("cached");
+        let resource = self.target(&path).resource;
+        self.registry.cache(&resource).wait_for_revision(revision).await.expect("cached");
     }
 
     /// Returns the webhook paths that were called since the last call of this method.
-    fn asked(&self) -> Vec<String> {
-        self.questions.lock().drain(..).map(|(path, _)| path).collect()
+    fn take_called_paths(&self) -> Vec<String> {
+        self.requests.lock().drain(..).map(|(path, _)| path).collect()
     }
 }
 
@@ -182,49 +184,52 @@ fn review(request: &Value, mut response: Value) -> String {
     json!({"kind": kind, "apiVersion": "admission.k8s.io/v1", "response": response}).to_string()
 }
 
-fn map(name: &str) -> Value {
+fn config_map(name: &str) -> Value {
     json!({"metadata": {"name": name}, "data": {"a": "1"}})
 }
 
-fn words(result: Result<Value, Status>) -> (u16, String) {
+fn code_and_message(result: Result<Value, Status>) -> (u16, String) {
     let status = result.expect_err("rejected");
     (status.code, status.message)
 }
 
 #[tokio::test]
-async fn a_webhook_is_told_all_of_a_request() {
-    let api = WebhookApi::answering(|_, _| allowed()).await;
+async fn webhook_receives_all_attributes_of_a_request() {
+    let api = WebhookApi::with_responses(|_, _| allowed()).await;
     api.configure(VALIDATING, "v", json!({})).await;
-    api.create("configmaps", map("a")).await.expect("created");
+    api.create("configmaps", config_map("a")).await.expect("created");
     api.merge("configmaps a", &json!({"data": {"a": "2"}})).await.expect("changed");
     api.delete("configmaps a").await.expect("deleted");
-    let questions: Vec<Value> = api.questions.lock().iter().map(|(_, it)| it.clone()).collect();
-    let operations: Vec<_> = questions.iter().map(|it| it["operation"].clone()).collect();
+    let requests: Vec<Value> = api.requests.lock().iter().map(|(_, it)| it.clone()).collect();
+    let operations: Vec<_> = requests.iter().map(|it| it["operation"].clone()).collect();
     assert_eq!(operations, ["CREATE", "UPDATE", "DELETE"]);
     let kind = json!({"group": "", "version": "v1", "kind": "ConfigMap"});
     let resource = json!({"group": "", "version": "v1", "resource": "configmaps"});
-    for question in &questions {
-        assert_eq!((&question["kind"], &question["requestKind"]), (&kind, &kind));
-        assert_eq!((&question["resource"], &question["requestResource"]), (&resource, &resource));
-        assert_eq!((&question["name"], &question["namespace"]), (&json!("a"), &json!("default")));
-        assert_eq!(question["userInfo"], json!({"username": "tester", "groups": [MASTERS]}));
-        assert_eq!(question["dryRun"], false);
+    for request in &requests {
+        assert_eq!((&request["kind"], &request["requestKind"]), (&kind, &kind));
+        assert_eq!((&request["resource"], &request["requestResource"]), (&resource, &resource));
+        assert_eq!((&request["name"], &request["namespace"]), (&json!("a"), &json!("default")));
+        assert_eq!(request["userInfo"], json!({"username": "tester", "groups": [MASTERS]}));
+        assert_eq!(request["dryRun"], false);
     }
-    let [made, changed, gone] = questions.as_slice() else { panic!("three requests") };
-    assert_eq!(made["oldObject"], Value::Null);
-    assert!(made["object"]["metadata"]["uid"].is_string(), "the complete object is sent");
+    let [created, changed, deleted] = requests.as_slice() else { panic!("three requests") };
+    assert_eq!(created["oldObject"], Value::Null);
+    assert!(created["object"]["metadata"]["uid"].is_string(), "the complete object is sent");
     assert_eq!(
         (&changed["object"]["data"], &changed["oldObject"]["data"]),
         (&json!({"a": "2"}), &json!({"a": "1"}))
     );
-    assert_eq!((&gone["object"], &gone["oldObject"]["data"]), (&Value::Null, &json!({"a": "2"})));
-    assert!(gone["oldObject"]["metadata"]["resourceVersion"].is_string());
-    assert_eq!(gone["options"]["kind"], "DeleteOptions");
+    assert_eq!(
+        (&deleted["object"], &deleted["oldObject"]["data"]),
+        (&Value::Null, &json!({"a": "2"}))
+    );
+    assert!(deleted["oldObject"]["metadata"]["resourceVersion"].is_string());
+    assert_eq!(deleted["options"]["kind"], "DeleteOptions");
 }
 
 #[tokio::test]
-async fn the_order_is_that_of_names_and_a_second_round_shows_later_changes() {
-    let api = WebhookApi::answering(|path, request| {
+async fn webhooks_run_in_name_order_and_are_reinvoked_after_later_changes() {
+    let api = WebhookApi::with_responses(|path, request| {
         let has_both = request["object"]["data"]["b"].is_string();
         match path {
             "/b" if !has_both => patch(&json!([{"op": "add", "path": "/data/b", "value": "2"}])),
@@ -237,20 +242,20 @@ async fn the_order_is_that_of_names_and_a_second_round_shows_later_changes() {
     api.configure(MUTATING, "b", json!({})).await;
     api.configure(MUTATING, "a0", json!({})).await;
     api.configure(VALIDATING, "v", json!({})).await;
-    let made = api.create("configmaps", map("x")).await.expect("created");
-    assert_eq!(made["data"], json!({"a": "1", "b": "2"}));
+    let created = api.create("configmaps", config_map("x")).await.expect("created");
+    assert_eq!(created["data"], json!({"a": "1", "b": "2"}));
     // The second round calls the webhooks that ran before the change and requested reinvocation.
-    assert_eq!(api.asked(), ["/a", "/a0", "/b", "/c", "/a", "/v"]);
+    assert_eq!(api.take_called_paths(), ["/a", "/a0", "/b", "/c", "/a", "/v"]);
     // If no webhook changes the object, there is no second round.
-    let mut whole = map("y");
+    let mut whole = config_map("y");
     whole["data"]["b"] = "2".into();
     api.create("configmaps", whole).await.expect("created");
-    assert_eq!(api.asked(), ["/a", "/a0", "/b", "/c", "/v"]);
+    assert_eq!(api.take_called_paths(), ["/a", "/a0", "/b", "/c", "/v"]);
 }
 
 #[tokio::test]
-async fn a_changed_object_is_decoded_defaulted_and_validated_again() {
-    let api = WebhookApi::answering(|_, request| match request["name"].as_str() {
+async fn mutated_object_is_decoded_defaulted_and_validated_again() {
+    let api = WebhookApi::with_responses(|_, request| match request["name"].as_str() {
         Some("grows") => patch(&json!([{"op": "add", "path": "/spec/template/spec/containers/1",
             "value": {"name": "added", "image": "i"}}])),
         Some("wrong") => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": -1}])),
@@ -270,24 +275,24 @@ async fn a_changed_object_is_decoded_defaulted_and_validated_again() {
                 "spec": {"containers": [{"name": "c", "image": "i"}]}}}})
     };
     let path = "apps/deployments";
-    let made = api.create(path, deployment("grows")).await.expect("created");
-    let added = &made["spec"]["template"]["spec"]["containers"][1];
+    let created = api.create(path, deployment("grows")).await.expect("created");
+    let added = &created["spec"]["template"]["spec"]["containers"][1];
     assert_eq!((&added["name"], &added["imagePullPolicy"]), (&json!("added"), &json!("Always")));
-    let (code, text) = words(api.create(path, deployment("wrong")).await);
+    let (code, text) = code_and_message(api.create(path, deployment("wrong")).await);
     assert_eq!(code, 422, "{text}");
     assert!(text.contains("spec.replicas: Invalid value: -1"), "{text}");
-    assert_eq!(words(api.create(path, deployment("other")).await).0, 500);
-    assert_eq!(words(api.create(path, deployment("moves")).await).0, 400);
+    assert_eq!(code_and_message(api.create(path, deployment("other")).await).0, 500);
+    assert_eq!(code_and_message(api.create(path, deployment("moves")).await).0, 400);
     // A patch that cannot be applied is not a call failure, so `failurePolicy: Ignore` does not
     // apply.
-    assert_eq!(words(api.create(path, deployment("unfit")).await).0, 500);
+    assert_eq!(code_and_message(api.create(path, deployment("unfit")).await).0, 500);
     let listed = api.registry.list(&api.context, &api.target(path), &Default::default()).await;
     assert_eq!(listed.expect("a list").items.len(), 1, "rejected creates stored nothing");
 }
 
 #[tokio::test]
-async fn a_refusal_says_who_refuses_and_why() {
-    let api = WebhookApi::answering(|_, request| match request["name"].as_str() {
+async fn denial_message_names_the_webhook_and_its_reason() {
+    let api = WebhookApi::with_responses(|_, request| match request["name"].as_str() {
         Some("silent") => json!({"allowed": false}),
         Some("code") => json!({"allowed": false, "status": {"code": 403, "message": "not you"}}),
         Some("reason") => json!({"allowed": false, "status": {"reason": "Mine", "code": 200}}),
@@ -301,16 +306,19 @@ async fn a_refusal_says_who_refuses_and_why() {
         ("code", 403, format!("{by}: not you")),
         ("reason", 400, format!("{by}: Mine")),
     ] {
-        assert_eq!(words(api.create("configmaps", map(name)).await), (code, text));
+        assert_eq!(
+            code_and_message(api.create("configmaps", config_map(name)).await),
+            (code, text)
+        );
     }
-    let (code, text) = words(api.create("configmaps", map("uid")).await);
-    let begin = "Internal error occurred: failed calling webhook \"v.example.com\": received \
+    let (code, text) = code_and_message(api.create("configmaps", config_map("uid")).await);
+    let prefix = "Internal error occurred: failed calling webhook \"v.example.com\": received \
                  invalid webhook response: expected response.uid=";
-    assert!(code == 500 && text.starts_with(begin), "{text}");
+    assert!(code == 500 && text.starts_with(prefix), "{text}");
 }
 
 #[tokio::test]
-async fn the_failure_policy_decides_about_those_who_do_not_answer() {
+async fn failure_policy_applies_when_a_webhook_returns_no_valid_response() {
     let value = "x".repeat(10 * 1024 * 1024);
     let operations = json!([{"op": "add", "path": "/data/x", "value": value}]);
     let large = review(&Value::Null, patch(&operations));
@@ -336,36 +344,37 @@ async fn the_failure_policy_decides_about_those_who_do_not_answer() {
         ("large", "the response is larger than 3145728 bytes"),
         ("hangs", "context deadline exceeded"),
     ];
-    for (name, why) in table {
+    for (name, expected) in table {
         // On a busy machine, a response of several megabytes can take longer than a second.
         let timeout_seconds = if name == "hangs" { 1 } else { 30 };
-        let of = |policy: &str| {
+        let with_policy = |policy: &str| {
             let rules = json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"],
                 "resources": ["configmaps"]}]);
             json!({"failurePolicy": policy, "timeoutSeconds": timeout_seconds, "rules": rules})
         };
-        api.configure(MUTATING, name, of("Fail")).await;
-        let began = Instant::now();
-        let (code, text) = words(api.create("configmaps", map(name)).await);
-        assert!(began.elapsed() < Duration::from_secs(4), "{name} took {:?}", began.elapsed());
-        let begin = format!(
+        api.configure(MUTATING, name, with_policy("Fail")).await;
+        let start = Instant::now();
+        let (code, text) = code_and_message(api.create("configmaps", config_map(name)).await);
+        assert!(start.elapsed() < Duration::from_secs(4), "{name} took {:?}", start.elapsed());
+        let prefix = format!(
             "Internal error occurred: failed calling webhook \"{name}.example.com\": failed to \
              call webhook: "
         );
-        assert!(code == 500 && text.starts_with(&begin) && text.ends_with(why), "{text}");
+        assert!(code == 500 && text.starts_with(&prefix) && text.ends_with(expected), "{text}");
         let path = format!("admissionregistration.k8s.io/{MUTATING}");
         api.delete(&format!("{path} {name}")).await.expect("no webhook blocks the deletion");
         let ignored = format!("{name}0");
-        api.configure(MUTATING, &ignored, of("Ignore")).await;
-        let made = api.create("configmaps", map(name)).await.expect("the request is allowed");
-        assert_eq!(made["data"], json!({"a": "1"}));
+        api.configure(MUTATING, &ignored, with_policy("Ignore")).await;
+        let created =
+            api.create("configmaps", config_map(name)).await.expect("the request is allowed");
+        assert_eq!(created["data"], json!({"a": "1"}));
         api.delete(&format!("{path} {ignored}")).await.expect("deleted");
     }
 }
 
 #[tokio::test]
-async fn only_those_are_asked_whom_a_request_concerns() {
-    let api = WebhookApi::answering(|_, _| allowed()).await;
+async fn only_webhooks_that_match_the_request_are_called() {
+    let api = WebhookApi::with_responses(|_, _| allowed()).await;
     let selects = |value: &str| json!({"matchLabels": {"team": value}});
     let rule = |operation: &str, version: &str, resource: &str, scope: &str| {
         json!([{"operations": [operation], "apiGroups": ["*"], "apiVersions": [version],
@@ -381,34 +390,34 @@ async fn only_those_are_asked_whom_a_request_concerns() {
         ("parts", json!({"rules": rule("*", "*", "*/*", "*")})),
         ("version", json!({"rules": rule("*", "v9", "*", "*")})),
     ];
-    for (name, differs) in table {
-        api.configure(VALIDATING, name, differs).await;
+    for (name, overrides) in table {
+        api.configure(VALIDATING, name, overrides).await;
     }
-    let mut asked = api.asked();
-    asked.clear();
-    api.create("configmaps", map("a")).await.expect("created");
-    asked = api.asked();
-    asked.sort();
-    assert_eq!(asked, ["/all", "/namespace", "/parts"]);
+    let mut called = api.take_called_paths();
+    called.clear();
+    api.create("configmaps", config_map("a")).await.expect("created");
+    called = api.take_called_paths();
+    called.sort();
+    assert_eq!(called, ["/all", "/namespace", "/parts"]);
 }
 
 #[tokio::test]
 async fn a_namespace_with_a_generated_name_is_selected_by_its_labels() {
-    let api = WebhookApi::answering(|_, _| allowed()).await;
+    let api = WebhookApi::with_responses(|_, _| allowed()).await;
     let rules = json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"],
         "resources": ["namespaces"]}]);
-    let differs = json!({"rules": rules, "namespaceSelector": {"matchLabels": {"team": "a"}}});
-    api.configure(MUTATING, "m", differs).await;
+    let overrides = json!({"rules": rules, "namespaceSelector": {"matchLabels": {"team": "a"}}});
+    api.configure(MUTATING, "m", overrides).await;
     for (team, calls) in [("b", 0), ("a", 1)] {
         let namespace = json!({"metadata": {"generateName": "n-", "labels": {"team": team}}});
         api.create("namespaces", namespace).await.expect("created");
-        assert_eq!(api.asked().len(), calls, "team {team}");
+        assert_eq!(api.take_called_paths().len(), calls, "team {team}");
     }
 }
 
 #[tokio::test]
-async fn subresources_are_shown_as_what_they_are() {
-    let api = WebhookApi::answering(|_, request| match request["kind"]["kind"].as_str() {
+async fn webhook_receives_subresource_requests_with_their_own_kind() {
+    let api = WebhookApi::with_responses(|_, request| match request["kind"]["kind"].as_str() {
         Some("Scale") => patch(&json!([{"op": "replace", "path": "/spec/replicas", "value": 7}])),
         _ => allowed(),
     })
@@ -432,7 +441,7 @@ async fn subresources_are_shown_as_what_they_are() {
     let eviction = json!({"metadata": {"name": "p"}});
     api.create("pods p eviction", eviction).await.expect("evicted");
     let reviews: Vec<String> = api
-        .questions
+        .requests
         .lock()
         .iter()
         .map(|(_, question)| {
@@ -441,65 +450,66 @@ async fn subresources_are_shown_as_what_they_are() {
             format!("{operation} {part} {}", text(&question["object"]["kind"]))
         })
         .collect();
-    let wanted = [
+    let expected = [
         "UPDATE scale Scale",
         "UPDATE status Deployment",
         "CREATE binding Binding",
         "CREATE eviction Eviction",
     ];
-    assert_eq!(reviews, wanted);
+    assert_eq!(reviews, expected);
 }
 
 #[tokio::test]
-async fn a_dry_run_is_shown_only_to_those_without_side_effects() {
+async fn webhook_without_side_effects_is_called_for_dry_runs() {
     let api =
-        WebhookApi::answering(|_, request| json!({"allowed": request["dryRun"] == true})).await;
+        WebhookApi::with_responses(|_, request| json!({"allowed": request["dryRun"] == true}))
+            .await;
     api.configure(VALIDATING, "v", json!({"sideEffects": "NoneOnDryRun"})).await;
     let dry = CreateOptions { dry_run: true, ..CreateOptions::default() };
-    api.create_with("configmaps", map("a"), &dry).await.expect("it would be created");
-    assert_eq!(words(api.create("configmaps", map("a")).await).0, 400);
+    api.create_with("configmaps", config_map("a"), &dry).await.expect("it would be created");
+    assert_eq!(code_and_message(api.create("configmaps", config_map("a")).await).0, 400);
 }
 
 #[tokio::test]
-async fn a_webhook_is_asked_only_where_its_match_conditions_hold() {
-    let api = WebhookApi::answering(|_, _| allowed()).await;
+async fn webhook_is_called_only_if_its_match_conditions_are_true() {
+    let api = WebhookApi::with_responses(|_, _| allowed()).await;
     let conditions = json!([{"name": "a", "expression": "object.metadata.name == 'a'"}]);
     api.configure(VALIDATING, "v", json!({"matchConditions": conditions})).await;
-    api.create("configmaps", map("b")).await.expect("created");
-    assert!(api.asked().is_empty());
-    api.create("configmaps", map("a")).await.expect("created");
-    assert_eq!(api.asked(), ["/v"]);
+    api.create("configmaps", config_map("b")).await.expect("created");
+    assert!(api.take_called_paths().is_empty());
+    api.create("configmaps", config_map("a")).await.expect("created");
+    assert_eq!(api.take_called_paths(), ["/v"]);
     let page = crate::metrics::encode(&api.registry.plugin_metrics());
     assert_eq!(page.matches("match_condition_exclusions_total{").count(), 1, "{page}");
 }
 
 #[tokio::test]
-async fn who_waits_for_a_webhook_does_not_hold_up_others() {
+async fn requests_waiting_for_a_hung_webhook_do_not_block_other_requests() {
     let api = WebhookApi::new(|_, _| Reply::Hang).await;
     api.configure(VALIDATING, "v", json!({"timeoutSeconds": 1})).await;
-    let waiting = (0..110).map(|at| api.create("configmaps", map(&format!("a{at}"))));
+    let waiting = (0..110).map(|at| api.create("configmaps", config_map(&format!("a{at}"))));
     let waiting = futures::future::join_all(waiting);
-    let began = Instant::now();
-    let beside = async {
+    let start = Instant::now();
+    let unrelated = async {
         let secret = json!({"metadata": {"name": "s"}});
         api.create("secrets", secret).await.expect("created");
-        began.elapsed()
+        start.elapsed()
     };
-    let (refused, beside) = tokio::join!(waiting, beside);
-    assert!(beside < Duration::from_millis(900), "{beside:?}");
-    let codes = refused.into_iter().map(|refused| words(refused).0);
+    let (rejected, unrelated) = tokio::join!(waiting, unrelated);
+    assert!(unrelated < Duration::from_millis(900), "{unrelated:?}");
+    let codes = rejected.into_iter().map(|rejected| code_and_message(rejected).0);
     assert_eq!(codes.filter(|code| *code == 429).count(), 10);
 }
 
 #[tokio::test]
-async fn the_audit_log_and_the_metrics_tell_what_webhooks_did() {
+async fn webhook_calls_are_recorded_in_audit_annotations_and_metrics() {
     let mut api = WebhookApi::new(|path, request| match path {
         "/b" => Reply::Code(500, String::new()),
         "/v" => Reply::Json(review(request, json!({"allowed": false, "status": {"code": 409}}))),
         _ => {
-            let mut answer = patch(&json!([{"op": "add", "path": "/data/b", "value": "2"}]));
-            answer["auditAnnotations"] = json!({"why": "so"});
-            Reply::Json(review(request, answer))
+            let mut response = patch(&json!([{"op": "add", "path": "/data/b", "value": "2"}]));
+            response["auditAnnotations"] = json!({"why": "so"});
+            Reply::Json(review(request, response))
         }
     })
     .await;
@@ -508,19 +518,19 @@ async fn the_audit_log_and_the_metrics_tell_what_webhooks_did() {
     api.configure(VALIDATING, "v", json!({})).await;
     let annotations = Annotations::new(true);
     api.context.annotations = Some(annotations.clone());
-    assert_eq!(words(api.create("configmaps", map("x")).await).0, 409);
-    let said = annotations.to_json();
-    let note = |key: &str| said[key].as_str().unwrap_or_default().to_owned();
-    let did = "\"configuration\":\"a\",\"webhook\":\"a.example.com\"";
+    assert_eq!(code_and_message(api.create("configmaps", config_map("x")).await).0, 409);
+    let recorded = annotations.to_json();
+    let annotation = |key: &str| recorded[key].as_str().unwrap_or_default().to_owned();
+    let identity = "\"configuration\":\"a\",\"webhook\":\"a.example.com\"";
     let mutation = "mutation.webhook.admission.k8s.io/round_0_index";
-    assert_eq!(note(&format!("{mutation}_0")), format!("{{{did},\"mutated\":true}}"));
-    assert_eq!(note(&format!("failed-open.{mutation}_1")), "b.example.com");
+    assert_eq!(annotation(&format!("{mutation}_0")), format!("{{{identity},\"mutated\":true}}"));
+    assert_eq!(annotation(&format!("failed-open.{mutation}_1")), "b.example.com");
     let operations = "[{\"op\":\"add\",\"path\":\"/data/b\",\"value\":\"2\"}]";
     assert_eq!(
-        note("patch.webhook.admission.k8s.io/round_0_index_0"),
-        format!("{{{did},\"patch\":{operations},\"patchType\":\"JSONPatch\"}}")
+        annotation("patch.webhook.admission.k8s.io/round_0_index_0"),
+        format!("{{{identity},\"patch\":{operations},\"patchType\":\"JSONPatch\"}}")
     );
-    assert_eq!(note("a.example.com/why"), "so");
+    assert_eq!(annotation("a.example.com/why"), "so");
     let page = crate::metrics::encode(&api.registry.plugin_metrics());
     let prefix = "apiserver_admission_webhook";
     for line in [

@@ -27,25 +27,25 @@ impl WebhookCaller {
         known: &KnownWebhooks,
         request: &AdmissionRequest<'_>,
     ) -> Result<(), Status> {
-        let mut asked: Vec<(Arc<Webhook>, Arc<ServedResource>)> = Vec::new();
-        let mut shown: HashMap<String, [Value; 2]> = HashMap::new();
+        let mut matching: Vec<(Arc<Webhook>, Arc<ServedResource>)> = Vec::new();
+        let mut versioned: HashMap<String, [Value; 2]> = HashMap::new();
         for webhook in known.all(request.registry).await? {
-            let Some(row) = request.version_for(&webhook.filter).await? else { continue };
-            if let Entry::Vacant(version) = shown.entry(row.facts.api_version()) {
-                version.insert(request.shown(&row).await?);
+            let Some(resource) = request.version_for(&webhook.filter).await? else { continue };
+            if let Entry::Vacant(version) = versioned.entry(resource.facts.api_version()) {
+                version.insert(request.versioned_objects(&resource).await?);
             }
-            let objects = &shown[&row.facts.api_version()];
-            if self.check_conditions("validate", request, &webhook, &row, objects)? {
-                asked.push((webhook, row));
+            let objects = &versioned[&resource.facts.api_version()];
+            if self.check_conditions("validate", request, &webhook, &resource, objects)? {
+                matching.push((webhook, resource));
             }
         }
-        let calls = asked.iter().enumerate().map(async |(at, (webhook, row))| {
-            let [new, old] = &shown[&row.facts.api_version()];
-            let began = Instant::now();
-            let answer = self.ask(request, webhook, row, [new, old], false).await;
-            self.settle("validating", request, webhook, began, answer.err(), || {
+        let calls = matching.iter().enumerate().map(async |(index, (webhook, resource))| {
+            let [new, old] = &versioned[&resource.facts.api_version()];
+            let start = Instant::now();
+            let response = self.call(request, webhook, resource, [new, old], false).await;
+            self.finish_call("validating", request, webhook, start, response.err(), || {
                 if let Some(annotations) = &request.context().annotations {
-                    let key = format!("{FAILED_OPEN}/round_0_index_{at}");
+                    let key = format!("{FAILED_OPEN}/round_0_index_{index}");
                     annotations.add(key, webhook.name.clone());
                 }
             })

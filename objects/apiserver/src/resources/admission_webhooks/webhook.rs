@@ -32,7 +32,7 @@ impl ReviewVersion {
     pub(super) const ALL: [Self; 2] = [Self::V1, Self::V1beta1];
 
     /// Returns the first supported version in the list.
-    fn first(versions: &[&str]) -> Option<Self> {
+    fn first_supported(versions: &[&str]) -> Option<Self> {
         versions.iter().find_map(|version| match *version {
             "v1" => Some(Self::V1),
             "v1beta1" => Some(Self::V1beta1),
@@ -58,14 +58,14 @@ pub(super) struct Webhook {
     pub(super) destination: Result<Destination, CallError>,
     pub(super) filter: RequestFilter,
     /// Whether a request is allowed if the webhook call fails (`failurePolicy: Ignore`).
-    pub(super) is_optional: bool,
+    pub(super) fails_open: bool,
     pub(super) timeout: Duration,
     pub(super) review: Option<ReviewVersion>,
     /// Whether the webhook may be called for dry-run requests.
-    pub(super) takes_dry_runs: bool,
+    pub(super) supports_dry_run: bool,
     /// Whether the webhook is called again if later plugins change the object (`reinvocationPolicy:
     /// IfNeeded`).
-    pub(super) wants_again: bool,
+    pub(super) allows_reinvocation: bool,
     pub(super) conditions: Vec<Expression>,
     /// The semaphore that limits the number of concurrent calls to this webhook.
     pub(super) permits: Arc<Semaphore>,
@@ -73,25 +73,25 @@ pub(super) struct Webhook {
 
 impl Webhook {
     /// Parses all webhooks of a configuration, in order.
-    pub(super) fn all(configuration: &Value) -> Vec<Arc<Self>> {
+    pub(super) fn from_configuration(configuration: &Value) -> Vec<Arc<Self>> {
         let name = text(configuration, "metadata.name");
         let webhooks = items(configuration, "webhooks").iter().enumerate();
-        webhooks.map(|(at, webhook)| Arc::new(Self::read(name, at, webhook))).collect()
+        webhooks.map(|(index, webhook)| Arc::new(Self::read(name, index, webhook))).collect()
     }
 
-    fn read(configuration: &str, at: usize, webhook: &Value) -> Self {
+    fn read(configuration: &str, index: usize, webhook: &Value) -> Self {
         let name = text(webhook, "name").to_owned();
         let seconds = webhook["timeoutSeconds"].as_u64().unwrap_or(TIMEOUT_SECONDS);
         Self {
-            id: format!("{configuration}/{name}/{at}"),
+            id: format!("{configuration}/{name}/{index}"),
             configuration: configuration.to_owned(),
             destination: destination(&webhook["clientConfig"]),
-            filter: RequestFilter::of_webhook(webhook),
-            is_optional: text(webhook, "failurePolicy") == "Ignore",
+            filter: RequestFilter::from_webhook(webhook),
+            fails_open: text(webhook, "failurePolicy") == "Ignore",
             timeout: Duration::from_secs(seconds),
-            review: ReviewVersion::first(&texts(webhook, "admissionReviewVersions")),
-            takes_dry_runs: ["None", "NoneOnDryRun"].contains(&text(webhook, "sideEffects")),
-            wants_again: text(webhook, "reinvocationPolicy") == "IfNeeded",
+            review: ReviewVersion::first_supported(&texts(webhook, "admissionReviewVersions")),
+            supports_dry_run: ["None", "NoneOnDryRun"].contains(&text(webhook, "sideEffects")),
+            allows_reinvocation: text(webhook, "reinvocationPolicy") == "IfNeeded",
             conditions: compile_conditions(webhook, &mut AdmissionCompiler::new(false)),
             permits: Arc::new(Semaphore::new(CALLS_MAX)),
             name,

@@ -34,14 +34,19 @@ const RESERVED: [&str; 21] = [
 ];
 
 /// Validates the `matchConditions` of a webhook or a policy.
-pub(super) fn match_conditions(list: &At, has_params: bool, errors: &mut FieldErrors) {
+pub(super) fn validate_match_conditions(list: &At, has_params: bool, errors: &mut FieldErrors) {
     const MATCH_CONDITIONS_MAX: usize = 64;
     if list.len() > MATCH_CONDITIONS_MAX {
         list.too_many(errors, MATCH_CONDITIONS_MAX);
     }
     let mut compiler = AdmissionCompiler::new(has_params);
     for condition in list.items() {
-        trimmed_expression(&condition.at("expression"), Purpose::Condition, &mut compiler, errors);
+        validate_trimmed_expression(
+            &condition.at("expression"),
+            Purpose::Condition,
+            &mut compiler,
+            errors,
+        );
         let name = condition.at("name");
         if checks::required(&name, errors) {
             checks::format(&name, errors, formats::qualified_name);
@@ -54,7 +59,7 @@ pub(super) fn match_conditions(list: &At, has_params: bool, errors: &mut FieldEr
 
 /// Validates a required expression. Surrounding whitespace is trimmed before the expression is
 /// compiled or quoted in an error.
-pub(super) fn trimmed_expression(
+pub(super) fn validate_trimmed_expression(
     at: &At,
     purpose: Purpose,
     compiler: &mut AdmissionCompiler,
@@ -62,12 +67,12 @@ pub(super) fn trimmed_expression(
 ) {
     match at.text().trim() {
         "" => at.required(errors, ""),
-        text => report(at, &compiler.compile(text, purpose), errors),
+        text => report_compile_error(at, &compiler.compile(text, purpose), errors),
     }
 }
 
 /// Adds a field error if the expression failed to compile.
-pub(super) fn report(at: &At, expression: &Expression, errors: &mut FieldErrors) {
+pub(super) fn report_compile_error(at: &At, expression: &Expression, errors: &mut FieldErrors) {
     match &expression.program {
         Ok(_) => {}
         Err(_) if expression.text.trim().is_empty() => {
@@ -80,22 +85,26 @@ pub(super) fn report(at: &At, expression: &Expression, errors: &mut FieldErrors)
     }
 }
 
-/// Validates a policy's `variables` and defines them in the compiler, so that later expressions can
-/// use them.
-pub(super) fn variables(list: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
+/// Validates a policy's `validate_variables` and defines them in the compiler, so that later
+/// expressions can use them.
+pub(super) fn validate_variables(
+    list: &At,
+    compiler: &mut AdmissionCompiler,
+    errors: &mut FieldErrors,
+) {
     for variable in list.items() {
         let name = variable.at("name");
         if name.text().trim().is_empty() {
             name.required(errors, "name is not specified");
-        } else if !is_name(name.text()) || RESERVED.contains(&name.text()) {
+        } else if !is_identifier(name.text()) || RESERVED.contains(&name.text()) {
             name.invalid(errors, "must be a valid CEL identifier");
         }
         let expression = variable.at("expression");
-        report(&expression, compiler.define(name.text(), expression.text()), errors);
+        report_compile_error(&expression, compiler.define(name.text(), expression.text()), errors);
     }
 }
 
-fn is_name(text: &str) -> bool {
+fn is_identifier(text: &str) -> bool {
     let is_letter = |letter: char| letter.is_ascii_alphabetic() || letter == '_';
     text.starts_with(is_letter) && text.chars().all(|it| is_letter(it) || it.is_ascii_digit())
 }

@@ -12,7 +12,7 @@ use crate::validation::checks;
 use crate::validation::edit::{each, fill, with};
 
 /// The operations whose requests carry an object. Compat: kube-apiserver includes CONNECT.
-const WRITES: [&str; 4] = ["*", "CONNECT", "CREATE", "UPDATE"];
+const WRITE_OPERATIONS: [&str; 4] = ["*", "CONNECT", "CREATE", "UPDATE"];
 
 /// Sets the defaults of `matchConstraints` or `matchResources`.
 pub(super) fn default_match_resources(object: &mut Value, field: &'static str) {
@@ -27,7 +27,7 @@ pub(super) fn default_match_resources(object: &mut Value, field: &'static str) {
 }
 
 /// Validates `matchConstraints` or `matchResources`.
-pub(super) fn match_resources(at: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_match_resources(at: &At, errors: &mut FieldErrors) {
     checks::required_one_of(&at.at("matchPolicy"), errors, &["Equivalent", "Exact"]);
     checks::label_selector(&at.at("namespaceSelector"), errors);
     checks::label_selector(&at.at("objectSelector"), errors);
@@ -40,62 +40,62 @@ pub(super) fn match_resources(at: &At, errors: &mut FieldErrors) {
             checks::unique(names.items().map(|it| it.text()), errors, |index, errors, name| {
                 names.index(index).duplicate_as(errors, name);
             });
-            self::rule(&rule, errors);
+            self::validate_rule(&rule, errors);
         }
     }
 }
 
 /// Validates that the rules match only operations that carry an object, because only such requests
 /// can be mutated.
-pub(super) fn only_writes(at: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_write_operations_only(at: &At, errors: &mut FieldErrors) {
     let place = at.reported_as("resourceRules.operations");
     for rule in at.at("resourceRules").items() {
         for operation in rule.at("operations").items() {
-            if !WRITES.contains(&operation.text()) {
-                place.not_supported_as(errors, operation.text().into(), &WRITES);
+            if !WRITE_OPERATIONS.contains(&operation.text()) {
+                place.not_supported_as(errors, operation.text().into(), &WRITE_OPERATIONS);
             }
         }
     }
 }
 
 /// Validates a rule that matches operations on resources.
-pub(super) fn rule(rule: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_rule(rule: &At, errors: &mut FieldErrors) {
     const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
     let operations = rule.at("operations");
-    some_or_all(&operations, "operations", errors);
+    validate_wildcard_list(&operations, "operations", errors);
     for operation in operations.items() {
         checks::one_of(&operation, errors, &OPERATIONS);
     }
-    some_or_all(&rule.at("apiGroups"), "API groups", errors);
+    validate_wildcard_list(&rule.at("apiGroups"), "API groups", errors);
     let versions = rule.at("apiVersions");
-    some_or_all(&versions, "API versions", errors);
+    validate_wildcard_list(&versions, "API versions", errors);
     for version in versions.items() {
         checks::required(&version, errors);
     }
-    resources(&rule.at("resources"), errors);
+    validate_resources(&rule.at("resources"), errors);
     checks::optional_one_of(&rule.at("scope"), errors, &["*", "Cluster", "Namespaced"]);
 }
 
 /// Validates that a list is not empty, and that `*`, if present, is its only entry.
-fn some_or_all(list: &At, what: &str, errors: &mut FieldErrors) {
+fn validate_wildcard_list(list: &At, description: &str, errors: &mut FieldErrors) {
     if list.is_empty() {
         list.required(errors, "");
     }
     if list.len() > 1 && list.items().any(|it| it.text() == "*") {
-        list.invalid(errors, format!("if '*' is present, must not specify other {what}"));
+        list.invalid(errors, format!("if '*' is present, must not specify other {description}"));
     }
 }
 
 /// Validates a list of resources and subresources, such as `pods`, `pods/status`, `pods/*`,
 /// `*/scale`, `*` or `*/*`.
-fn resources(list: &At, errors: &mut FieldErrors) {
+fn validate_resources(list: &At, errors: &mut FieldErrors) {
     if list.is_empty() {
         list.required(errors, "");
     }
-    let (mut all_of_resource, mut one_of_all) = (HashSet::new(), HashSet::new());
+    let (mut wildcard_subresources, mut wildcard_resources) = (HashSet::new(), HashSet::new());
     // Compat: if several entries have no subresource, only the last is checked for a conflict with
     // `*`.
-    let mut names_one = false;
+    let mut has_plain_resource = false;
     for item in list.items() {
         let text = item.text();
         if text.is_empty() {
@@ -103,30 +103,30 @@ fn resources(list: &At, errors: &mut FieldErrors) {
             continue;
         }
         let Some((resource, subresource)) = text.split_once('/') else {
-            names_one = text != "*";
+            has_plain_resource = text != "*";
             continue;
         };
-        if all_of_resource.contains(resource) {
-            let words = format!("if '{resource}/*' is present, must not specify {text}");
-            item.invalid(errors, words);
+        if wildcard_subresources.contains(resource) {
+            let message = format!("if '{resource}/*' is present, must not specify {text}");
+            item.invalid(errors, message);
         }
-        if one_of_all.contains(subresource) {
-            let words = format!("if '*/{subresource}' is present, must not specify {text}");
-            item.invalid(errors, words);
+        if wildcard_resources.contains(subresource) {
+            let message = format!("if '*/{subresource}' is present, must not specify {text}");
+            item.invalid(errors, message);
         }
         if subresource == "*" {
-            all_of_resource.insert(resource);
+            wildcard_subresources.insert(resource);
         }
         if resource == "*" {
-            one_of_all.insert(subresource);
+            wildcard_resources.insert(subresource);
         }
     }
     let has = |wanted: &str| list.items().any(|it| it.text() == wanted);
     if list.len() > 1 && has("*/*") {
         list.invalid(errors, "if '*/*' is present, must not specify other resources");
     }
-    if has("*") && names_one {
-        let words = "if '*' is present, must not specify other resources without subresources";
-        list.invalid(errors, words);
+    if has("*") && has_plain_resource {
+        let message = "if '*' is present, must not specify other resources without subresources";
+        list.invalid(errors, message);
     }
 }

@@ -16,11 +16,11 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 
 /// Rejects the names that Kubernetes reserves for configurations loaded from static manifests.
-fn reserved_name(object: &At, errors: &mut FieldErrors) {
+fn reject_reserved_name(object: &At, errors: &mut FieldErrors) {
     let name = object.at("metadata.name");
     if name.text().ends_with(".static.k8s.io") {
-        let words = "names ending with \".static.k8s.io\" are reserved for static manifest-based \
+        let message = "names ending with \".static.k8s.io\" are reserved for static manifest-based \
                      configurations and cannot be managed via the API";
-        name.invalid(errors, words);
+        name.invalid(errors, message);
     }
 }

@@ -3,9 +3,9 @@
 use cel_rules::admission::{AdmissionCompiler, Purpose};
 use serde_json::json;
 
-use super::expressions::trimmed_expression;
-use super::matching::only_writes;
-use super::validating_admission_policy::{PARAM_KIND, common, default_policy};
+use super::expressions::validate_trimmed_expression;
+use super::matching::validate_write_operations_only;
+use super::validating_admission_policy::{PARAM_KIND, default_policy, validate_common_spec};
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::status::FieldErrors;
@@ -20,10 +20,10 @@ pub(crate) const KIND: Kind = Kind {
         known_finalizers: false,
         default: default_policy,
         create: |new, errors| {
-            policy(&new.at("spec"), None, errors);
-            super::reserved_name(new, errors);
+            validate_policy(&new.at("spec"), None, errors);
+            super::reject_reserved_name(new, errors);
         },
-        update: |new, old, errors| policy(&new.at("spec"), Some(old), errors),
+        update: |new, old, errors| validate_policy(&new.at("spec"), Some(old), errors),
         ..NAMED
     },
     rule: ResourceRule {
@@ -36,45 +36,47 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("admissionregistration.k8s.io", "MutatingAdmissionPolicy")
 };
 
-fn policy(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
-    let mut compiler = common(spec, old, errors);
+fn validate_policy(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
+    let mut compiler = validate_common_spec(spec, old, errors);
     compiler.declare_variables();
-    only_writes(&spec.at("matchConstraints"), errors);
+    validate_write_operations_only(&spec.at("matchConstraints"), errors);
     let mutations = spec.at("mutations");
     if mutations.is_empty() {
         mutations.required(errors, "mutations must contain at least one item");
     }
     for mutation in mutations.items() {
-        self::mutation(&mutation, &mut compiler, errors);
+        self::validate_mutation(&mutation, &mut compiler, errors);
     }
     checks::required_one_of(&spec.at("reinvocationPolicy"), errors, &["IfNeeded", "Never"]);
 }
 
 /// Validates a mutation, which must be either an apply configuration or a JSON patch.
-fn mutation(mutation: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
+fn validate_mutation(mutation: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
     const TYPES: [(&str, &str); 2] =
         [("ApplyConfiguration", "applyConfiguration"), ("JSONPatch", "jsonPatch")];
     let patch_type = mutation.at("patchType");
     checks::required_one_of(&patch_type, errors, &TYPES.map(|(name, _)| name));
-    let wanted = patch_type.text();
-    if !TYPES.iter().any(|(name, _)| *name == wanted) {
+    let selected = patch_type.text();
+    if !TYPES.iter().any(|(name, _)| *name == selected) {
         return;
     }
     let purpose =
-        if wanted == "JSONPatch" { Purpose::JsonPatch } else { Purpose::ApplyConfiguration };
+        if selected == "JSONPatch" { Purpose::JsonPatch } else { Purpose::ApplyConfiguration };
     let mut types = TYPES;
-    types.sort_by_key(|(name, _)| *name != wanted);
+    types.sort_by_key(|(name, _)| *name != selected);
     for (name, field) in types {
         let patch = mutation.at(field);
-        match (name == wanted, patch.is_set()) {
-            (true, true) => trimmed_expression(&patch.at("expression"), purpose, compiler, errors),
+        match (name == selected, patch.is_set()) {
+            (true, true) => {
+                validate_trimmed_expression(&patch.at("expression"), purpose, compiler, errors)
+            }
             (true, false) => {
-                let words = format!("must be specified when patchType is {wanted}");
-                patch.required(errors, words);
+                let message = format!("must be specified when patchType is {selected}");
+                patch.required(errors, message);
             }
             (false, true) => {
-                let words = format!("must not be specified when patchType is {wanted}");
-                patch.invalid_as(errors, format!("{{{field}}}"), words);
+                let message = format!("must not be specified when patchType is {selected}");
+                patch.invalid_as(errors, format!("{{{field}}}"), message);
             }
             (false, false) => {}
         }

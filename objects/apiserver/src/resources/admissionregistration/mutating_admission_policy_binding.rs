@@ -1,8 +1,8 @@
 //! MutatingAdmissionPolicyBinding: selects the resources to which a MutatingAdmissionPolicy
 //! applies.
 
-use super::matching::only_writes;
-use super::validating_admission_policy_binding::{COLUMNS, common, default_binding};
+use super::matching::validate_write_operations_only;
+use super::validating_admission_policy_binding::{COLUMNS, default_binding, validate_common_spec};
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::status::FieldErrors;
@@ -14,10 +14,10 @@ pub(crate) const KIND: Kind = Kind {
         known_finalizers: false,
         default: default_binding,
         create: |binding, errors| {
-            self::binding(&binding.at("spec"), errors);
-            super::reserved_name(binding, errors);
+            self::validate_binding(&binding.at("spec"), errors);
+            super::reject_reserved_name(binding, errors);
         },
-        update: |binding, _, errors| self::binding(&binding.at("spec"), errors),
+        update: |binding, _, errors| self::validate_binding(&binding.at("spec"), errors),
         ..NAMED
     },
     rule: ResourceRule {
@@ -30,7 +30,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("admissionregistration.k8s.io", "MutatingAdmissionPolicyBinding")
 };
 
-fn binding(spec: &At, errors: &mut FieldErrors) {
-    common(spec, errors);
-    only_writes(&spec.at("matchResources"), errors);
+fn validate_binding(spec: &At, errors: &mut FieldErrors) {
+    validate_common_spec(spec, errors);
+    validate_write_operations_only(&spec.at("matchResources"), errors);
 }

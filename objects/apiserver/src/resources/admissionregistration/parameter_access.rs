@@ -32,22 +32,28 @@ impl Behaviour for PolicyAccess {
         new: &Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        let Some(kind) = ParameterKind::of_policy(new) else { return Ok(()) };
-        let row = kind.resolve(registry).ok();
-        let (group, resource) = (&kind.group, row.as_ref().map_or("*", |row| row.plural()));
+        let Some(kind) = ParameterKind::from_policy(new) else { return Ok(()) };
+        let parameter_resource = kind.resolve(registry).ok();
+        let (group, resource) = (
+            &kind.group,
+            parameter_resource
+                .as_ref()
+                .map_or("*", |parameter_resource| parameter_resource.plural()),
+        );
         let all = ActedOn { group, resource, namespace: "*", name: "*", ..ActedOn::default() };
-        let is_kept = old.is_some_and(|old| old["spec"]["paramKind"] == new["spec"]["paramKind"]);
-        if is_kept || may(context, "get", all) {
+        let is_unchanged =
+            old.is_some_and(|old| old["spec"]["paramKind"] == new["spec"]["paramKind"]);
+        if is_unchanged || is_allowed(context, "get", all) {
             return Ok(());
         }
-        let why = format!(
+        let message = format!(
             "user {} must have \"get\" permission on all objects of the referenced paramKind \
              (kind={}, apiVersion={})",
-            described(&context.user),
+            format_user(&context.user),
             kind.kind,
             text(new, "spec.paramKind.apiVersion"),
         );
-        Err(registry.invalid(&target.resource, new, forbidden("paramKind", why)))
+        Err(registry.invalid(&target.resource, new, forbidden("paramKind", message)))
     }
 }
 
@@ -65,54 +71,57 @@ impl Behaviour for BindingAccess {
         let policy_name = text(new, "spec.policyName");
         let policies = registry.resource(GROUP, "v1", self.policies);
         let policies = policies.ok_or_else(Status::no_such_path)?;
-        let policy = registry.newest(&policies, "", policy_name).await?.map(|it| it.value);
-        let kind = policy.as_ref().and_then(ParameterKind::of_policy);
-        let row = kind.as_ref().and_then(|kind| kind.resolve(registry).ok());
+        let policy = registry.get_latest(&policies, "", policy_name).await?.map(|it| it.value);
+        let kind = policy.as_ref().and_then(ParameterKind::from_policy);
+        let parameter_resource = kind.as_ref().and_then(|kind| kind.resolve(registry).ok());
         // If the policy or its parameter kind does not exist yet, it could later refer to any
         // resource, so require access to `*`.
         let objects = ActedOn {
             group: kind.as_ref().map_or("*", |kind| &kind.group),
-            resource: row.as_ref().map_or("*", |row| row.plural()),
+            resource: parameter_resource
+                .as_ref()
+                .map_or("*", |parameter_resource| parameter_resource.plural()),
             namespace: text(reference, "namespace"),
             name: text(reference, "name"),
             ..ActedOn::default()
         };
         let verb = if objects.name.is_empty() { "list" } else { "get" };
-        if may(context, verb, objects) {
+        if is_allowed(context, verb, objects) {
             return Ok(());
         }
-        let lack = format!("user {} does not have \"{verb}\" permission", described(&context.user));
-        let unknown = |what: String| {
+        let missing_permission =
+            format!("user {} does not have \"{verb}\" permission", format_user(&context.user));
+        let unknown = |action: String| {
             format!(
-                "unable to {what} to determine minimum required permissions and {lack} for all \
+                "unable to {action} to determine minimum required permissions and {missing_permission} for all \
                  groups, versions and resources"
             )
         };
-        let why = match (&policy, &kind, &row) {
+        let message = match (&policy, &kind, &parameter_resource) {
             (None, ..) => unknown(format!("get policy {policy_name}")),
             (Some(policy), Some(kind), None) => {
                 let api_version = text(policy, "spec.paramKind.apiVersion");
                 unknown(format!("resolve paramKind &{{{api_version} {}}}", kind.kind))
             }
-            _ => format!("{lack} on the object referenced by paramRef"),
+            _ => format!("{missing_permission} on the object referenced by paramRef"),
         };
-        Err(registry.invalid(&target.resource, new, forbidden("paramRef", why)))
+        Err(registry.invalid(&target.resource, new, forbidden("paramRef", message)))
     }
 }
 
-fn may(context: &RequestContext, verb: &str, objects: ActedOn<'_>) -> bool {
+fn is_allowed(context: &RequestContext, verb: &str, objects: ActedOn<'_>) -> bool {
     let action = Action::on(&context.user, verb, objects);
     context.user.is_in(MASTERS) || context.authorizers.as_ref().is_some_and(|it| it.allow(&action))
 }
 
-fn forbidden(field: &str, why: String) -> FieldErrors {
+fn forbidden(field: &str, message: String) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    errors.forbidden(&FieldPath::new("spec").child(field), why);
+    errors.forbidden(&FieldPath::new("spec").child(field), message);
     errors
 }
 
 /// Formats a user for an error message. Compat: the format is the one that Go prints.
-fn described(User { name, uid, groups, extra }: &User) -> String {
+fn format_user(User { name, uid, groups, extra }: &User) -> String {
     let extra = extra.iter().map(|(key, values)| format!("{key}:[{}]", values.join(" ")));
     let mut extra: Vec<String> = extra.collect();
     extra.sort();

@@ -7,18 +7,18 @@ use crate::validation::at::At;
 use crate::validation::checks;
 
 /// Validates a policy's `paramKind`.
-pub(super) fn kind(at: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_param_kind(at: &At, errors: &mut FieldErrors) {
     let api_version = at.at("apiVersion");
     match api_version.text().split('/').collect::<Vec<_>>()[..] {
         [""] => api_version.required(errors, ""),
         ["", ""] => api_version.invalid(errors, "version must be specified"),
-        [version] => self::version(&api_version, version, errors),
+        [version] => self::validate_version(&api_version, version, errors),
         [group, version] => {
             let faults = formats::dns_subdomain(group);
             if !group.is_empty() && !faults.is_empty() {
                 api_version.invalid_as(errors, group, faults.join(","));
             }
-            self::version(&api_version, version, errors);
+            self::validate_version(&api_version, version, errors);
         }
         _ => {
             let text = api_version.text();
@@ -30,13 +30,13 @@ pub(super) fn kind(at: &At, errors: &mut FieldErrors) {
         let faults = formats::dns_1035_label(&kind.text().to_lowercase());
         if !faults.is_empty() {
             let faults = faults.join(",");
-            let words = format!("may have mixed case, but should otherwise match: {faults}");
-            kind.invalid(errors, words);
+            let message = format!("may have mixed case, but should otherwise match: {faults}");
+            kind.invalid(errors, message);
         }
     }
 }
 
-fn version(at: &At, version: &str, errors: &mut FieldErrors) {
+fn validate_version(at: &At, version: &str, errors: &mut FieldErrors) {
     if version.is_empty() {
         return at.invalid(errors, "version must be specified");
     }
@@ -47,7 +47,7 @@ fn version(at: &At, version: &str, errors: &mut FieldErrors) {
 }
 
 /// Validates a binding's `paramRef`.
-pub(super) fn reference(at: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_param_ref(at: &At, errors: &mut FieldErrors) {
     if !at.is_set() {
         return;
     }

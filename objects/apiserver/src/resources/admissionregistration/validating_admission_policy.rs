@@ -5,8 +5,8 @@ use schema::Value;
 use serde_json::json;
 use values::formats;
 
-use super::expressions::{match_conditions, report, variables};
-use super::matching::{default_match_resources, match_resources};
+use super::expressions::{report_compile_error, validate_match_conditions, validate_variables};
+use super::matching::{default_match_resources, validate_match_resources};
 use super::parameters;
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::rules::{Generation, ResourceRule, StatusMetadata};
@@ -24,11 +24,11 @@ pub(crate) const KIND: Kind = Kind {
         known_finalizers: false,
         default: default_policy,
         create: |new, errors| {
-            policy(new, None, errors);
-            super::reserved_name(new, errors);
+            validate_policy(new, None, errors);
+            super::reject_reserved_name(new, errors);
         },
-        update: |new, old, errors| policy(new, Some(old), errors),
-        status: |new, _, errors| status(&new.at("status"), errors),
+        update: |new, old, errors| validate_policy(new, Some(old), errors),
+        status: |new, _, errors| validate_status(&new.at("status"), errors),
         ..NAMED
     },
     rule: ResourceRule {
@@ -52,40 +52,44 @@ pub(super) fn default_policy(policy: &mut Value) {
 /// Validates the fields that mutating and validating policies share: the failure policy, the
 /// parameter kind, the request matching and the variables. Returns a compiler in which the policy's
 /// variables are defined.
-pub(super) fn common(spec: &At, old: Option<&At>, errors: &mut FieldErrors) -> AdmissionCompiler {
+pub(super) fn validate_common_spec(
+    spec: &At,
+    old: Option<&At>,
+    errors: &mut FieldErrors,
+) -> AdmissionCompiler {
     checks::required_one_of(&spec.at("failurePolicy"), errors, &["Fail", "Ignore"]);
     if spec.has("paramKind") {
-        parameters::kind(&spec.at("paramKind"), errors);
+        parameters::validate_param_kind(&spec.at("paramKind"), errors);
     }
     let constraints = spec.at("matchConstraints");
     if constraints.is_set() {
-        match_resources(&constraints, errors);
+        validate_match_resources(&constraints, errors);
         checks::required(&constraints.at("resourceRules"), errors);
     } else {
         constraints.required(errors, "");
     }
-    let is_kept = |field| old.is_some_and(|old| old.value["spec"][field] == spec.value[field]);
-    if !(is_kept("paramKind") && is_kept("matchConditions")) {
-        match_conditions(&spec.at("matchConditions"), spec.has("paramKind"), errors);
+    let is_unchanged = |field| old.is_some_and(|old| old.value["spec"][field] == spec.value[field]);
+    if !(is_unchanged("paramKind") && is_unchanged("matchConditions")) {
+        validate_match_conditions(&spec.at("matchConditions"), spec.has("paramKind"), errors);
     }
     let mut compiler = AdmissionCompiler::new(spec.has("paramKind"));
-    variables(&spec.at("variables"), &mut compiler, errors);
+    validate_variables(&spec.at("variables"), &mut compiler, errors);
     compiler
 }
 
-fn policy(policy: &At, old: Option<&At>, errors: &mut FieldErrors) {
+fn validate_policy(policy: &At, old: Option<&At>, errors: &mut FieldErrors) {
     const VALUE_BYTES_MAX: usize = 5 * 1024;
     const ANNOTATIONS_MAX: usize = 20;
     let spec = policy.at("spec");
-    let mut compiler = common(&spec, old, errors);
+    let mut compiler = validate_common_spec(&spec, old, errors);
     let (validations, annotations) = (spec.at("validations"), spec.at("auditAnnotations"));
     if validations.is_empty() && annotations.is_empty() {
-        let words = "validations or auditAnnotations must contain at least one item";
-        validations.required(errors, words);
-        annotations.required(errors, words);
+        let message = "validations or auditAnnotations must contain at least one item";
+        validations.required(errors, message);
+        annotations.required(errors, message);
     }
     for validation in validations.items() {
-        self::validation(&validation, &mut compiler, errors);
+        self::validate_rule(&validation, &mut compiler, errors);
     }
     if annotations.len() > ANNOTATIONS_MAX {
         annotations.invalid(errors, "must not have more than 20 auditAnnotations");
@@ -103,7 +107,9 @@ fn policy(policy: &At, old: Option<&At>, errors: &mut FieldErrors) {
                 value
                     .required(errors, format!("must not exceed {VALUE_BYTES_MAX} bytes in length"));
             }
-            text => report(&value, &compiler.compile(text, Purpose::Annotation), errors),
+            text => {
+                report_compile_error(&value, &compiler.compile(text, Purpose::Annotation), errors)
+            }
         }
     }
     let keys = annotations.items().map(|it| it.text_of("key"));
@@ -112,11 +118,15 @@ fn policy(policy: &At, old: Option<&At>, errors: &mut FieldErrors) {
     });
 }
 
-fn validation(rule: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
+fn validate_rule(rule: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
     let (expression, message) = (rule.at("expression"), rule.at("messageExpression"));
-    report(&expression, &compiler.compile(expression.text(), Purpose::Condition), errors);
+    report_compile_error(
+        &expression,
+        &compiler.compile(expression.text(), Purpose::Condition),
+        errors,
+    );
     if !message.text().trim().is_empty() {
-        report(&message, &compiler.compile(message.text(), Purpose::Message), errors);
+        report_compile_error(&message, &compiler.compile(message.text(), Purpose::Message), errors);
     }
     for text in ["messageExpression", "message"].map(|field| rule.at(field)) {
         if !text.is_empty() && text.text().trim().is_empty() {
@@ -131,7 +141,7 @@ fn validation(rule: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErr
     checks::optional_one_of(&rule.at("reason"), errors, &reasons);
 }
 
-fn status(status: &At, errors: &mut FieldErrors) {
+fn validate_status(status: &At, errors: &mut FieldErrors) {
     for warning in status.at("typeChecking.expressionWarnings").items() {
         checks::required(&warning.at("warning"), errors);
         checks::required(&warning.at("fieldRef"), errors);

@@ -7,7 +7,7 @@ use schema::Value;
 use serde_json::json;
 use values::formats;
 
-use super::matching::{default_match_resources, match_resources};
+use super::matching::{default_match_resources, validate_match_resources};
 use super::parameters;
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::rules::{Generation, ResourceRule};
@@ -25,10 +25,10 @@ pub(crate) const KIND: Kind = Kind {
         known_finalizers: false,
         default: default_binding,
         create: |binding, errors| {
-            self::binding(&binding.at("spec"), errors);
-            super::reserved_name(binding, errors);
+            self::validate_binding(&binding.at("spec"), errors);
+            super::reject_reserved_name(binding, errors);
         },
-        update: |binding, _, errors| self::binding(&binding.at("spec"), errors),
+        update: |binding, _, errors| self::validate_binding(&binding.at("spec"), errors),
         ..NAMED
     },
     rule: ResourceRule {
@@ -47,16 +47,16 @@ pub(super) fn default_binding(binding: &mut Value) {
 
 /// Validates the fields that mutating and validating bindings share: `policyName`, `paramRef` and
 /// `matchResources`.
-pub(super) fn common(spec: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_common_spec(spec: &At, errors: &mut FieldErrors) {
     checks::required_format(&spec.at("policyName"), errors, formats::dns_subdomain);
-    parameters::reference(&spec.at("paramRef"), errors);
+    parameters::validate_param_ref(&spec.at("paramRef"), errors);
     if spec.has("matchResources") {
-        match_resources(&spec.at("matchResources"), errors);
+        validate_match_resources(&spec.at("matchResources"), errors);
     }
 }
 
-fn binding(spec: &At, errors: &mut FieldErrors) {
-    common(spec, errors);
+fn validate_binding(spec: &At, errors: &mut FieldErrors) {
+    validate_common_spec(spec, errors);
     let actions = spec.at("validationActions");
     checks::required(&actions, errors);
     let mut seen = HashSet::new();
@@ -68,9 +68,9 @@ fn binding(spec: &At, errors: &mut FieldErrors) {
     }
     let has = |wanted: &str| actions.items().any(|it| it.text() == wanted);
     if has("Deny") && has("Warn") {
-        let words = "must not contain both Deny and Warn (repeating the same validation failure \
+        let message = "must not contain both Deny and Warn (repeating the same validation failure \
              information in the API response and headers serves no purpose)";
-        actions.invalid(errors, words);
+        actions.invalid(errors, message);
     }
 }
 
@@ -80,12 +80,12 @@ pub(super) const COLUMNS: Printer = Printer::of(&[
         json!(text(object, "spec.policyName"))
     }),
     Column::string("ParamRef", "The objects that hold the policy's parameters.", |object, _| {
-        json!(param_reference(at(object, "spec.paramRef")))
+        json!(format_param_ref(at(object, "spec.paramRef")))
     }),
     AGE,
 ]);
 
-fn param_reference(reference: &Value) -> String {
+fn format_param_ref(reference: &Value) -> String {
     match (text(reference, "namespace"), text(reference, "name")) {
         ("", "") => match LabelSelector::from_object(at(reference, "selector")) {
             Ok(selector) if !at(reference, "selector").is_null() => selector.to_string(),

@@ -1,6 +1,6 @@
 //! ValidatingWebhookConfiguration: webhooks that reject writes during admission.
 
-use super::webhooks::{COLUMNS, default_webhook, webhooks};
+use super::webhooks::{COLUMNS, default_webhook, validate_webhooks};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::validation::edit::each;
@@ -13,10 +13,10 @@ pub(crate) const KIND: Kind = Kind {
         known_finalizers: false,
         default: |object| each(object, "webhooks", default_webhook),
         create: |object, errors| {
-            webhooks(object, None, errors);
-            super::reserved_name(object, errors);
+            validate_webhooks(object, None, errors);
+            super::reject_reserved_name(object, errors);
         },
-        update: |object, old, errors| webhooks(object, Some(old), errors),
+        update: |object, old, errors| validate_webhooks(object, Some(old), errors),
         ..GENERIC
     },
     rule: ResourceRule {

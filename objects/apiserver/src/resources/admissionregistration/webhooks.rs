@@ -6,7 +6,7 @@ use schema::Value;
 use serde_json::json;
 use values::formats;
 
-use super::expressions::match_conditions;
+use super::expressions::validate_match_conditions;
 use super::matching;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
@@ -26,7 +26,7 @@ pub(super) fn default_webhook(webhook: &mut Value) {
     with(webhook, "clientConfig.service", |service| fill(service, "port", 443));
 }
 
-pub(super) fn webhooks(object: &At, old: Option<&At>, errors: &mut FieldErrors) {
+pub(super) fn validate_webhooks(object: &At, old: Option<&At>, errors: &mut FieldErrors) {
     fn conditions(object: &Value) -> impl Iterator<Item = &Value> {
         items(object, "webhooks").iter().map(|webhook| &webhook["matchConditions"])
     }
@@ -34,12 +34,12 @@ pub(super) fn webhooks(object: &At, old: Option<&At>, errors: &mut FieldErrors) 
         old.is_some_and(|old| conditions(old.value).eq(conditions(object.value)));
     let list = object.at("webhooks");
     for webhook in list.items() {
-        qualified(&webhook.at("name"), errors);
+        validate_qualified_name(&webhook.at("name"), errors);
         for rule in webhook.at("rules").items() {
-            matching::rule(&rule, errors);
+            matching::validate_rule(&rule, errors);
         }
         if !keeps_conditions {
-            match_conditions(&webhook.at("matchConditions"), false, errors);
+            validate_match_conditions(&webhook.at("matchConditions"), false, errors);
         }
         checks::optional_one_of(&webhook.at("failurePolicy"), errors, &["Fail", "Ignore"]);
         checks::optional_one_of(&webhook.at("matchPolicy"), errors, &["Equivalent", "Exact"]);
@@ -51,16 +51,16 @@ pub(super) fn webhooks(object: &At, old: Option<&At>, errors: &mut FieldErrors) 
         }
         let seconds = webhook.at("timeoutSeconds");
         if seconds.is_set() && !(1..=30).contains(&seconds.int()) {
-            let words = "the timeout value must be between 1 and 30 seconds";
-            seconds.invalid(errors, words);
+            let message = "the timeout value must be between 1 and 30 seconds";
+            seconds.invalid(errors, message);
         }
         checks::label_selector(&webhook.at("namespaceSelector"), errors);
         checks::label_selector(&webhook.at("objectSelector"), errors);
         if webhook.of_any_type().has("reinvocationPolicy") {
             checks::one_of(&webhook.at("reinvocationPolicy"), errors, &["IfNeeded", "Never"]);
         }
-        client(&webhook.at("clientConfig"), errors);
-        versions(&webhook.at("admissionReviewVersions"), errors);
+        validate_client_config(&webhook.at("clientConfig"), errors);
+        validate_review_versions(&webhook.at("admissionReviewVersions"), errors);
     }
     checks::unique(list.items().map(|it| it.text_of("name")), errors, |index, errors, name| {
         list.index(index).at("name").duplicate_as(errors, name);
@@ -68,7 +68,7 @@ pub(super) fn webhooks(object: &At, old: Option<&At>, errors: &mut FieldErrors) 
 }
 
 /// Validates the list of review API versions that a webhook accepts.
-pub(in crate::resources) fn versions(versions: &At, errors: &mut FieldErrors) {
+pub(in crate::resources) fn validate_review_versions(versions: &At, errors: &mut FieldErrors) {
     if versions.is_empty() {
         return versions.required(errors, "must specify one of v1, v1beta1");
     }
@@ -85,7 +85,7 @@ pub(in crate::resources) fn versions(versions: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn qualified(name: &At, errors: &mut FieldErrors) {
+fn validate_qualified_name(name: &At, errors: &mut FieldErrors) {
     if !checks::required(name, errors) {
         return;
     }
@@ -99,7 +99,7 @@ fn qualified(name: &At, errors: &mut FieldErrors) {
 
 /// Validates the URL of a webhook outside the cluster, which must have the form
 /// `https://HOST[/PATH]`.
-fn address(at: &At, errors: &mut FieldErrors) {
+fn validate_url(at: &At, errors: &mut FieldErrors) {
     const FORM: &str = "desired format: https://host[/path]";
     if let Some(fault) = url::fault(at.text()) {
         return at.required(errors, format!("url must be a valid URL: {fault}; {FORM}"));
@@ -110,25 +110,25 @@ fn address(at: &At, errors: &mut FieldErrors) {
     let authority = rest.strip_prefix("//").unwrap_or("").split('/').next().unwrap_or("");
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
     if !scheme.eq_ignore_ascii_case("https") {
-        let words = format!("'https' is the only allowed URL scheme; {FORM}");
-        at.invalid_as(errors, scheme, words);
+        let message = format!("'https' is the only allowed URL scheme; {FORM}");
+        at.invalid_as(errors, scheme, message);
     }
     if host.is_empty() {
         at.invalid_as(errors, "", format!("host must be specified; {FORM}"));
     }
-    for (part, words) in [
+    for (part, message) in [
         (user, "user information is not permitted in the URL"),
         (fragment, "fragments are not permitted in the URL"),
         (query, "query parameters are not permitted in the URL"),
     ] {
         if !part.is_empty() {
-            at.invalid_as(errors, part, words);
+            at.invalid_as(errors, part, message);
         }
     }
 }
 
 /// Validates the URL path of a webhook's service reference.
-fn path(path: &At, errors: &mut FieldErrors) {
+fn validate_service_path(path: &At, errors: &mut FieldErrors) {
     let text = path.text();
     if matches!(text, "" | "/") {
         return;
@@ -137,9 +137,9 @@ fn path(path: &At, errors: &mut FieldErrors) {
         path.invalid(errors, "must start with a '/'");
     }
     // Compat: the first character is skipped even if it is not a slash.
-    let mut letters = text.chars();
-    letters.next();
-    let parts = letters.as_str();
+    let mut chars = text.chars();
+    chars.next();
+    let parts = chars.as_str();
     for (index, part) in parts.strip_suffix('/').unwrap_or(parts).split('/').enumerate() {
         if part.is_empty() {
             path.invalid(errors, format!("segment[{index}] may not be empty"));
@@ -151,13 +151,13 @@ fn path(path: &At, errors: &mut FieldErrors) {
     }
 }
 
-pub(in crate::resources) fn client(config: &At, errors: &mut FieldErrors) {
+pub(in crate::resources) fn validate_client_config(config: &At, errors: &mut FieldErrors) {
     let (url, service) = (config.at("url"), config.at("service"));
     if url.is_set() == service.is_set() {
         return config.required(errors, "exactly one of url or service is required");
     }
     if url.is_set() {
-        address(&url, errors);
+        validate_url(&url, errors);
     }
     if service.is_set() {
         // Compat: a missing name is reported as a missing namespace, and vice versa.
@@ -166,7 +166,7 @@ pub(in crate::resources) fn client(config: &At, errors: &mut FieldErrors) {
                 service.at(reported).required(errors, "");
             }
         }
-        path(&service.at("path"), errors);
+        validate_service_path(&service.at("path"), errors);
         let port = service.at("port");
         if !(1..=65_535).contains(&port.int()) {
             port.invalid(errors, "port is not valid: must be between 1 and 65535, inclusive");

@@ -11,7 +11,7 @@ use schema::Value;
 use schema::decode::{self, Limits};
 use serde_json::json;
 
-use crate::calls::{CallAnswer, CallError, CallLimits, Caller, Destination};
+use crate::calls::{CallError, CallLimits, CallResponse, Caller, Destination};
 use crate::registry::custom::{ConversionError, VersionConverter};
 use crate::registry::{Registry, object};
 use crate::resources::admission_webhooks::{destination, error_message};
@@ -26,7 +26,7 @@ const V1BETA1: &str = "apiextensions.k8s.io/v1beta1";
 /// The limits of a conversion call. The timeout is kube-apiserver's. A response may be several
 /// times as large as the largest client request.
 const LIMITS: CallLimits =
-    CallLimits { timeout: Duration::from_secs(30), answer_bytes_max: 16 * 1024 * 1024 };
+    CallLimits { timeout: Duration::from_secs(30), response_bytes_max: 16 * 1024 * 1024 };
 
 /// A client for the conversion webhook of one CRD.
 #[derive(Debug)]
@@ -56,26 +56,27 @@ impl ConversionWebhook {
 
     /// Calls the webhook and returns the converted objects of a successful response, without
     /// validating them.
-    async fn call(&self, objects: &[Value], wanted: &str) -> Result<Vec<Value>, String> {
+    async fn call(&self, objects: &[Value], desired_version: &str) -> Result<Vec<Value>, String> {
         let version = self.review.ok_or("no supported conversion review versions")?;
-        let to = self.destination.as_ref().map_err(CallError::to_string)?;
+        let destination = self.destination.as_ref().map_err(CallError::to_string)?;
         let registry = self.registry.upgrade().ok_or("the server is stopping")?;
         let uid = registry.seams().uid();
-        let request = json!({"uid": uid, "desiredAPIVersion": wanted, "objects": objects});
+        let request = json!({"uid": uid, "desiredAPIVersion": desired_version, "objects": objects});
         // Compat: the review includes an empty response, because some webhooks fill in the response
         // that they receive.
         let response = json!({"uid": "", "convertedObjects": null, "result": {"metadata": {}}});
         let review =
             json!({"kind": KIND, "apiVersion": version, "request": request, "response": response});
         let query = format!("timeout={}s", LIMITS.timeout.as_secs());
-        let answer = self.caller.post(to, &*registry, &query, review.to_string().into(), LIMITS);
-        let answer = answer.await.map_err(|error| match error {
+        let http_response =
+            self.caller.post(destination, &*registry, &query, review.to_string().into(), LIMITS);
+        let http_response = http_response.await.map_err(|error| match error {
             CallError::Setup(_) | CallError::Broken(_) | CallError::TooLarge(_) => {
                 error.to_string()
             }
-            _ => format!("Post {}: {error}", quoted(&to.shown(&query))),
+            _ => format!("Post {}: {error}", quoted(&destination.display_url(&query))),
         })?;
-        converted_objects(decode_answer(&answer)?, version, &uid)
+        converted_objects(decode_response(&http_response)?, version, &uid)
     }
 }
 
@@ -84,12 +85,12 @@ impl VersionConverter for ConversionWebhook {
     async fn convert(
         &self,
         objects: Vec<Value>,
-        wanted: &str,
+        desired_version: &str,
     ) -> Result<Vec<Value>, ConversionError> {
-        let kind = objects.first().map(type_text).unwrap_or_default();
-        let answer = self.call(&objects, wanted).await;
+        let kind = objects.first().map(format_type).unwrap_or_default();
+        let response = self.call(&objects, desired_version).await;
         let mut converted =
-            answer.map_err(|reason| ConversionError::Call { kind: kind.clone(), reason })?;
+            response.map_err(|reason| ConversionError::Call { kind: kind.clone(), reason })?;
         let (returned, expected) = (converted.len(), objects.len());
         if returned != expected {
             return Err(ConversionError::Count { kind, returned, expected });
@@ -100,7 +101,7 @@ impl VersionConverter for ConversionWebhook {
                 part: part.to_owned(),
                 reason,
             };
-            check_type(&sent, new, wanted)
+            check_type(&sent, new, desired_version)
                 .map_err(|why| invalid(&format!("object at index {index}"), why))?;
             check_identity(&sent, new).map_err(|why| invalid("object", why))?;
             restore_metadata(sent, new).map_err(|why| invalid("metadata", why))?;
@@ -110,16 +111,16 @@ impl VersionConverter for ConversionWebhook {
 }
 
 /// Formats an object's type for error messages, for example `example.com/v1, Kind=Widget`.
-fn type_text(object: &Value) -> String {
+fn format_type(object: &Value) -> String {
     let api_version = text(object, "apiVersion");
     let slash = if api_version.contains('/') { "" } else { "/" };
     format!("{slash}{api_version}, Kind={}", text(object, "kind"))
 }
 
-fn decode_answer(answer: &CallAnswer) -> Result<Value, String> {
-    let CallAnswer { code, media, body, .. } = answer;
+fn decode_response(response: &CallResponse) -> Result<Value, String> {
+    let CallResponse { code, media, body, .. } = response;
     if !(200..=206).contains(code) {
-        return Err(error_message(answer));
+        return Err(error_message(response));
     }
     if body.is_empty() {
         return Err(format!(
@@ -137,7 +138,7 @@ fn decode_answer(answer: &CallAnswer) -> Result<Value, String> {
 fn converted_objects(mut review: Value, version: &str, uid: &str) -> Result<Vec<Value>, String> {
     // Compat: a v1beta1 response does not have to state its type or the UID of the request.
     let is_strict = version == V1;
-    let (expected, got) = (format!("{version}, Kind={KIND}"), type_text(&review));
+    let (expected, got) = (format!("{version}, Kind={KIND}"), format_type(&review));
     if is_strict && expected != got {
         return Err(format!("expected webhook response of {expected}, got {got}"));
     }
@@ -157,8 +158,9 @@ fn converted_objects(mut review: Value, version: &str, uid: &str) -> Result<Vec<
     Ok(response["convertedObjects"].as_array_mut().map(std::mem::take).unwrap_or_default())
 }
 
-fn check_type(sent: &Value, new: &Value, wanted: &str) -> Result<(), String> {
-    let fields = [("apiVersion", "groupVersion", wanted), ("kind", "kind", text(sent, "kind"))];
+fn check_type(sent: &Value, new: &Value, desired_version: &str) -> Result<(), String> {
+    let fields =
+        [("apiVersion", "groupVersion", desired_version), ("kind", "kind", text(sent, "kind"))];
     for (field, name, expected) in fields {
         let received = text(new, field);
         if received != expected {

@@ -12,10 +12,10 @@ use crate::registry::rules::{Generation, ResourceRule};
 use crate::resources::admissionregistration::webhooks;
 use crate::status::FieldErrors;
 use crate::tables::columns::{CREATED_AT, Column, NAME, Printer};
-use crate::tables::read::{holds, items, text, texts};
+use crate::tables::read::{is_condition_true, items, text, texts};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{fill, make, set, with};
+use crate::validation::edit::{ensure_object, fill, set, with};
 
 /// The definition of the CustomResourceDefinition kind.
 pub(crate) const KIND: Kind = Kind {
@@ -24,18 +24,18 @@ pub(crate) const KIND: Kind = Kind {
         default: default_definition,
         default_stored: |definition| {
             if items(definition, "status.storedVersions").is_empty() {
-                note_stored_version(definition);
+                record_stored_version(definition);
             }
         },
-        prepare_create: note_stored_version,
-        prepare_update: |new, _| note_stored_version(new),
-        create: |definition, errors| self::definition(definition, None, errors),
+        prepare_create: record_stored_version,
+        prepare_update: |new, _| record_stored_version(new),
+        create: |definition, errors| self::validate_definition(definition, None, errors),
         update: |new, old, errors| {
-            self::definition(new, Some(old), errors);
-            unchanged(new, old, errors);
+            self::validate_definition(new, Some(old), errors);
+            validate_immutable_fields(new, old, errors);
         },
         warnings: versions::warnings,
-        deletion: deletion::step,
+        deletion: deletion::next_deletion_step,
         ..NAMED
     },
     rule: ResourceRule {
@@ -64,25 +64,25 @@ fn default_definition(definition: &mut Value) {
 
 /// Adds the current storage version to `status.storedVersions`, because objects may be stored in
 /// that version from this point on.
-fn note_stored_version(definition: &mut Value) {
+fn record_stored_version(definition: &mut Value) {
     let mut versions = items(definition, "spec.versions").iter();
     let stored = versions.find(|version| version["storage"] == true);
     let stored = stored.map(|version| text(version, "name").to_owned());
     let mut known: Vec<String> =
         texts(definition, "status.storedVersions").into_iter().map(str::to_owned).collect();
     known.extend(stored.filter(|stored| !known.contains(stored)));
-    if let Some(status) = make(definition, "status") {
+    if let Some(status) = ensure_object(definition, "status") {
         set(status, "storedVersions", known);
     }
 }
 
 /// Validates a CRD: its names, its scope, its versions with their schemas, and its conversion
 /// settings.
-fn definition(object: &At, old: Option<&At>, errors: &mut FieldErrors) {
+fn validate_definition(object: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let spec = object.at("spec");
     let (group, names, name) = (spec.at("group"), spec.at("names"), object.at("metadata.name"));
-    let wanted = format!("{}.{}", names.text_of("plural"), group.text());
-    if old.is_none() && !name.is_empty() && name.text() != wanted {
+    let expected_name = format!("{}.{}", names.text_of("plural"), group.text());
+    if old.is_none() && !name.is_empty() && name.text() != expected_name {
         name.invalid(errors, "must be spec.names.plural+\".\"+spec.group");
     }
     let faults = formats::dns_subdomain(group.text());
@@ -95,23 +95,23 @@ fn definition(object: &At, old: Option<&At>, errors: &mut FieldErrors) {
     }
     checks::required_one_of(&spec.at("scope"), errors, &["Cluster", "Namespaced"]);
     versions::check(&spec, old, errors);
-    required_names(&names, errors);
-    self::names(&names, errors);
+    validate_required_names(&names, errors);
+    self::validate_names(&names, errors);
     versions::check_common(&spec, old, errors);
-    conversion(&spec.at("conversion"), errors);
-    self::names(&object.at("status.acceptedNames"), errors);
-    stored_versions(object, errors);
+    validate_conversion(&spec.at("conversion"), errors);
+    self::validate_names(&object.at("status.acceptedNames"), errors);
+    validate_stored_versions(object, errors);
     judgement::check_approval(object, old, errors);
     if spec.at("preserveUnknownFields").flag()
         && !old.is_some_and(|old| old.at("spec.preserveUnknownFields").flag())
     {
-        let words = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in \
+        let message = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in \
                      spec.versions[*].schema instead";
-        spec.at("preserveUnknownFields").invalid(errors, words);
+        spec.at("preserveUnknownFields").invalid(errors, message);
     }
 }
 
-fn required_names(names: &At, errors: &mut FieldErrors) {
+fn validate_required_names(names: &At, errors: &mut FieldErrors) {
     for name in ["plural", "singular", "kind", "listKind"].map(|field| names.at(field)) {
         if name.is_empty() {
             name.required(errors, "");
@@ -119,7 +119,7 @@ fn required_names(names: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn names(names: &At, errors: &mut FieldErrors) {
+fn validate_names(names: &At, errors: &mut FieldErrors) {
     for name in ["plural", "singular", "kind", "listKind"].map(|field| names.at(field)) {
         let is_kind = name.path().ends_with("ind");
         let faults = formats::dns_1035_label(&match is_kind {
@@ -127,9 +127,9 @@ fn names(names: &At, errors: &mut FieldErrors) {
             false => name.text().to_owned(),
         });
         if !name.is_empty() && !faults.is_empty() {
-            let before = "may have mixed case, but should otherwise match: ";
-            let before = if is_kind { before } else { "" };
-            name.invalid(errors, format!("{before}{}", faults.join(",")));
+            let prefix = "may have mixed case, but should otherwise match: ";
+            let prefix = if is_kind { prefix } else { "" };
+            name.invalid(errors, format!("{prefix}{}", faults.join(",")));
         }
     }
     let each = |field: &'static str, errors: &mut FieldErrors| {
@@ -150,37 +150,37 @@ fn names(names: &At, errors: &mut FieldErrors) {
 
 /// Validates `spec.conversion`. Compat: errors use the field paths of kube-apiserver's internal
 /// type.
-fn conversion(conversion: &At, errors: &mut FieldErrors) {
+fn validate_conversion(conversion: &At, errors: &mut FieldErrors) {
     checks::required_one_of(&conversion.at("strategy"), errors, &["None", "Webhook"]);
     let (webhook, client) = (conversion.at("webhook"), conversion.at("webhook.clientConfig"));
     let versions = conversion.at("webhook.conversionReviewVersions");
     let reported_client = conversion.reported_as("webhookClientConfig");
     let reported_versions = conversion.reported_as("conversionReviewVersions");
     if conversion.text_of("strategy") != "Webhook" {
-        let words = "should not be set when strategy is not set to Webhook";
+        let message = "should not be set when strategy is not set to Webhook";
         if client.is_set() {
-            reported_client.forbidden(errors, words);
+            reported_client.forbidden(errors, message);
         }
         if !versions.is_empty() {
-            reported_versions.forbidden(errors, words);
+            reported_versions.forbidden(errors, message);
         }
         return;
     }
     if webhook.is_set() && client.is_set() {
-        webhooks::client(&reported_client.with(client.value), errors);
+        webhooks::validate_client_config(&reported_client.with(client.value), errors);
     } else {
         reported_client.required(errors, "required when strategy is set to Webhook");
     }
     if versions.is_empty() {
         reported_versions.required(errors, "");
     } else {
-        webhooks::versions(&reported_versions.with(versions.value), errors);
+        webhooks::validate_review_versions(&reported_versions.with(versions.value), errors);
     }
 }
 
 /// Validates `status.storedVersions`. A version must remain in the spec as long as objects may be
 /// stored in it.
-fn stored_versions(object: &At, errors: &mut FieldErrors) {
+fn validate_stored_versions(object: &At, errors: &mut FieldErrors) {
     let stored = object.at("status.storedVersions");
     if stored.is_empty() {
         return stored.invalid_as(errors, Value::Null, "must have at least one stored version");
@@ -208,8 +208,8 @@ fn stored_versions(object: &At, errors: &mut FieldErrors) {
 }
 
 /// Rejects changes to the fields that determine where the custom objects are stored.
-fn unchanged(new: &At, old: &At, errors: &mut FieldErrors) {
-    let is_established = holds(old.value, "Established");
+fn validate_immutable_fields(new: &At, old: &At, errors: &mut FieldErrors) {
+    let is_established = is_condition_true(old.value, "Established");
     let fixed = ["spec.scope", "spec.names.kind"].into_iter().filter(|_| is_established);
     for field in fixed.chain(["spec.group", "spec.names.plural"]) {
         checks::immutable(&new.at(field), &old.at(field), errors);
@@ -218,9 +218,11 @@ fn unchanged(new: &At, old: &At, errors: &mut FieldErrors) {
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Scope", "The scope of the custom resource: Cluster or Namespaced.", |object, _| {
-        json!(text(object, "spec.scope"))
-    }),
+    Column::string(
+        "Scope",
+        "The scope of the custom resource: Cluster or Namespaced.",
+        |object, _| json!(text(object, "spec.scope")),
+    ),
     Column::string("Versions", "The versions that are served.", |object, _| {
         json!(served_versions(object))
     }),
@@ -238,7 +240,7 @@ const COLUMNS: Printer = Printer::of(&[
     })
     .wide(),
     Column::boolean("Established", "Whether the custom resource is served.", |object, _| {
-        json!(holds(object, "Established"))
+        json!(is_condition_true(object, "Established"))
     })
     .wide(),
 ]);

@@ -13,22 +13,22 @@ use crate::status::Status;
 
 /// Marks a CRD for deletion. Deleting a CRD that is already marked still waits for its custom
 /// objects to be removed.
-pub(super) fn step(
-    row: &ServedResource,
+pub(super) fn next_deletion_step(
+    resource: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
     now: Timestamp,
 ) -> Result<DeletionStep, Status> {
-    check_preconditions(row, options, current)?;
+    check_preconditions(resource, options, current)?;
     if object::is_deleting(&current.value) {
-        return deletion::plain(row, options, current, now);
+        return deletion::default_deletion(resource, options, current, now);
     }
     let mut marked = current.value.clone();
-    mark(&mut marked, &time_text(now));
+    mark_terminating(&mut marked, &time_text(now));
     Ok(DeletionStep::Mark(Box::new(marked)))
 }
 
-fn mark(definition: &mut Value, now: &str) {
+fn mark_terminating(definition: &mut Value, now: &str) {
     object::set(definition, "deletionTimestamp", now.into());
     let finalizers = object::finalizers(definition).into_iter().map(str::to_owned);
     let mut finalizers: Vec<String> = finalizers.collect();
@@ -36,28 +36,30 @@ fn mark(definition: &mut Value, now: &str) {
         finalizers.push(FINALIZER.to_owned());
     }
     object::set_finalizers(definition, finalizers);
-    let words = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin \
+    let message = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin \
                  soon";
-    let condition = ("Terminating", "True", "InstanceDeletionPending", words);
+    let condition = ("Terminating", "True", "InstanceDeletionPending", message);
     judgement::set_condition(definition, condition, now);
 }
 
 fn check_preconditions(
-    row: &ServedResource,
+    resource: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
 ) -> Result<(), Status> {
     let name = object::text(&current.value, "name");
-    let refused = |what: &str, wanted: &str, there: &str| {
-        let why = format!(
-            "precondition failed: {what} in precondition: {wanted}, {what} in object meta: {there}"
+    let conflict = |field: &str, expected: &str, actual: &str| {
+        let message = format!(
+            "precondition failed: {field} in precondition: {expected}, {field} in object meta: {actual}"
         );
-        Err(Status::conflict(row.group(), row.plural(), name, &why))
+        Err(Status::conflict(resource.group(), resource.plural(), name, &message))
     };
     let (uid, version) = (object::text(&current.value, "uid"), current.revision.to_string());
     match (&options.preconditions.uid, &options.preconditions.resource_version) {
-        (Some(wanted), _) if wanted != uid => refused("UID", wanted, uid),
-        (_, Some(wanted)) if *wanted != version => refused("ResourceVersion", wanted, &version),
+        (Some(expected), _) if expected != uid => conflict("UID", expected, uid),
+        (_, Some(expected)) if *expected != version => {
+            conflict("ResourceVersion", expected, &version)
+        }
         _ => Ok(()),
     }
 }

@@ -11,7 +11,7 @@ use values::quote::quoted;
 use super::names::TakenNames;
 use crate::registry::object;
 use crate::status::{FieldError, FieldErrors};
-use crate::tables::read::{condition, holds, items, text};
+use crate::tables::read::{condition, is_condition_true, items, text};
 use crate::validation::at::At;
 use crate::validation::url;
 
@@ -23,16 +23,22 @@ const APPROVAL: &str = "api-approved.kubernetes.io";
 pub(super) type Condition<'a> = (&'a str, &'a str, &'a str, &'a str);
 
 /// Updates the accepted names and the conditions in a CRD's status.
-pub(super) fn judge(definition: &mut Value, taken: &TakenNames, now: &str) {
+pub(super) fn compute_status(definition: &mut Value, taken: &TakenNames, now: &str) {
     let (name, group) = (object::text(definition, "name"), text(definition, "spec.group"));
-    let (asked, has) = (&definition["spec"]["names"], &definition["status"]["acceptedNames"]);
-    let accepted = taken.judge(name, group, asked, has);
+    let (requested, current) =
+        (&definition["spec"]["names"], &definition["status"]["acceptedNames"]);
+    let accepted = taken.accept_names(name, group, requested, current);
     definition["status"]["acceptedNames"] = accepted.names;
     let is_accepted = accepted.conflict.is_none();
-    let said = accepted.conflict.unwrap_or(("NoConflicts", "no conflicts found".to_owned()));
+    let names_condition =
+        accepted.conflict.unwrap_or(("NoConflicts", "no conflicts found".to_owned()));
     let status = if is_accepted { "True" } else { "False" };
-    set_condition(definition, ("NamesAccepted", status, said.0, &said.1), now);
-    if !holds(definition, "Established") {
+    set_condition(
+        definition,
+        ("NamesAccepted", status, names_condition.0, &names_condition.1),
+        now,
+    );
+    if !is_condition_true(definition, "Established") {
         let established = match is_accepted {
             true => ("True", "InitialNamesAccepted", "the initial names have been accepted"),
             false => ("False", "NotAccepted", "not all names are accepted"),
@@ -40,9 +46,9 @@ pub(super) fn judge(definition: &mut Value, taken: &TakenNames, now: &str) {
         let (status, reason, message) = established;
         set_condition(definition, ("Established", status, reason, message), now);
     }
-    let odd = structure(definition);
-    set_or_remove(definition, "NonStructuralSchema", "Violations", odd, now);
-    if let Some((status, reason, message)) = approval(definition) {
+    let violations = structural_violations(definition);
+    set_or_remove(definition, "NonStructuralSchema", "Violations", violations, now);
+    if let Some((status, reason, message)) = approval_condition(definition) {
         let name = "KubernetesAPIApprovalPolicyConformant";
         set_condition(definition, (name, status, reason, &message), now);
     }
@@ -62,7 +68,7 @@ fn set_or_remove(
         Some(message) => set_condition(definition, (name, "True", reason, &message), now),
         None => {
             let conditions = definition["status"]["conditions"].as_array_mut();
-            conditions.into_iter().for_each(|all| all.retain(|one| one["type"] != name));
+            conditions.into_iter().for_each(|all| all.retain(|entry| entry["type"] != name));
         }
     }
 }
@@ -82,11 +88,11 @@ pub(super) fn set_condition(definition: &mut Value, condition: Condition<'_>, no
 
 /// Returns a message that lists the ways in which the CRD's schemas are not structural, or `None`
 /// if they are structural.
-fn structure(definition: &Value) -> Option<String> {
+fn structural_violations(definition: &Value) -> Option<String> {
     let mut errors = FieldErrors::new();
     if definition["spec"]["preserveUnknownFields"] == true {
-        let place = crate::status::FieldPath::new("spec").child("preserveUnknownFields");
-        errors.invalid(&place, true, "must be false");
+        let field = crate::status::FieldPath::new("spec").child("preserveUnknownFields");
+        errors.invalid(&field, true, "must be false");
     }
     for (index, version) in items(definition, "spec.versions").iter().enumerate() {
         let schema = &version["schema"]["openAPIV3Schema"];
@@ -101,7 +107,7 @@ fn structure(definition: &Value) -> Option<String> {
 
 /// Returns the status, reason and message of the API approval condition, or `None` if the CRD is
 /// not in a protected Kubernetes group.
-fn approval(definition: &Value) -> Option<(&'static str, &'static str, String)> {
+fn approval_condition(definition: &Value) -> Option<(&'static str, &'static str, String)> {
     let group = text(definition, "spec.group");
     let is_own = |own: &str| {
         group.strip_suffix(own).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
@@ -109,59 +115,59 @@ fn approval(definition: &Value) -> Option<(&'static str, &'static str, String)> 
     if !["k8s.io", "kubernetes.io"].into_iter().any(is_own) {
         return None;
     }
-    let said = definition["metadata"]["annotations"][APPROVAL].as_str().unwrap_or_default();
+    let annotation = definition["metadata"]["annotations"][APPROVAL].as_str().unwrap_or_default();
     let see = "see https://github.com/kubernetes/enhancements/pull/1111";
     let must = format!("protected groups must have approval annotation {}", quoted(APPROVAL));
-    let is_address = url::fault(said).is_none()
-        && said
+    let is_url = url::fault(annotation).is_none()
+        && annotation
             .split_once("://")
             .is_some_and(|(scheme, rest)| !scheme.is_empty() && !rest.is_empty());
-    Some(if said.is_empty() {
+    Some(if annotation.is_empty() {
         ("False", "MissingAnnotation", format!("{must}, {see}"))
-    } else if said.starts_with("unapproved") {
-        ("False", "UnapprovedAnnotation", format!("not approved: {}", quoted(said)))
-    } else if is_address {
-        ("True", "ApprovedAnnotation", format!("approved in {said}"))
+    } else if annotation.starts_with("unapproved") {
+        ("False", "UnapprovedAnnotation", format!("not approved: {}", quoted(annotation)))
+    } else if is_url {
+        ("True", "ApprovedAnnotation", format!("approved in {annotation}"))
     } else {
-        let words = "with either a URL or a reason starting with \"unapproved\"";
-        ("False", "InvalidAnnotation", format!("{must} {words}, {see}"))
+        let requirement = "with either a URL or a reason starting with \"unapproved\"";
+        ("False", "InvalidAnnotation", format!("{must} {requirement}, {see}"))
     })
 }
 
 /// Validates that a CRD in a protected Kubernetes group has an annotation that marks it as approved
 /// or as unapproved.
 pub(super) fn check_approval(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
-    let Some((_, reason, message)) = approval(new.value) else { return };
-    let before = old.and_then(|old| approval(old.value)).map(|(_, reason, _)| reason);
+    let Some((_, reason, message)) = approval_condition(new.value) else { return };
+    let before = old.and_then(|old| approval_condition(old.value)).map(|(_, reason, _)| reason);
     if before == Some(reason) {
         return;
     }
     let annotations = new.at("metadata.annotations");
-    let place = annotations.key(APPROVAL);
+    let field = annotations.key(APPROVAL);
     match reason {
-        "MissingAnnotation" => place.required(errors, message),
-        "InvalidAnnotation" => place.invalid(errors, message),
+        "MissingAnnotation" => field.required(errors, message),
+        "InvalidAnnotation" => field.invalid(errors, message),
         _ => {}
     }
 }
 
 /// Returns whether the stored CRD already has the accepted names and conditions that were computed
 /// for it.
-pub(super) fn is_judged(before: &Value, after: &Value) -> bool {
-    let said = |definition: &Value| {
+pub(super) fn is_status_current(before: &Value, after: &Value) -> bool {
+    let summarize = |definition: &Value| {
         let conditions = items(definition, "status.conditions").iter();
-        let conditions = conditions.map(|one| {
-            ["type", "status", "reason", "message"].map(|name| text(one, name).to_owned())
+        let conditions = conditions.map(|entry| {
+            ["type", "status", "reason", "message"].map(|name| text(entry, name).to_owned())
         });
         conditions.collect::<Vec<_>>()
     };
     before["status"]["acceptedNames"] == after["status"]["acceptedNames"]
-        && said(before) == said(after)
+        && summarize(before) == summarize(after)
 }
 
 /// Returns whether a CRD is terminating, which means that its custom objects are being deleted.
-pub(super) fn is_ending(definition: &Value) -> bool {
+pub(super) fn is_terminating(definition: &Value) -> bool {
     object::is_deleting(definition)
         || condition(items(definition, "status.conditions"), "Terminating")
-            .is_some_and(|one| one["status"] == "True")
+            .is_some_and(|entry| entry["status"] == "True")
 }

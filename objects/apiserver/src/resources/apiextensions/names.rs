@@ -38,7 +38,7 @@ impl TakenNames {
     pub(super) fn put(&mut self, definition: &str, group: &str, names: &Value) {
         self.remove(definition, group);
         let own = self.by_definition.entry(definition.to_owned()).or_default();
-        let mut take = |owners: &mut HashMap<String, Owners>, name: &str| {
+        let mut claim = |owners: &mut HashMap<String, Owners>, name: &str| {
             if !name.is_empty() {
                 own.push(name.to_owned());
                 let owners = owners.entry(group.to_owned()).or_default();
@@ -47,10 +47,10 @@ impl TakenNames {
         };
         let resources = [text(names, "plural"), text(names, "singular")];
         for name in resources.into_iter().chain(texts(names, "shortNames")) {
-            take(&mut self.resources, name);
+            claim(&mut self.resources, name);
         }
         for name in ["kind", "listKind"] {
-            take(&mut self.kinds, text(names, name));
+            claim(&mut self.kinds, text(names, name));
         }
     }
 
@@ -58,15 +58,15 @@ impl TakenNames {
     pub(super) fn remove(&mut self, definition: &str, group: &str) {
         let own = self.by_definition.remove(definition).unwrap_or_default();
         for owners in [&mut self.resources, &mut self.kinds] {
-            let Some(of_group) = owners.get_mut(group) else { continue };
+            let Some(group_names) = owners.get_mut(group) else { continue };
             for name in &own {
-                let Some(owners) = of_group.get_mut(name) else { continue };
+                let Some(owners) = group_names.get_mut(name) else { continue };
                 owners.remove(definition);
                 if owners.is_empty() {
-                    of_group.remove(name);
+                    group_names.remove(name);
                 }
             }
-            if of_group.is_empty() {
+            if group_names.is_empty() {
                 owners.remove(group);
             }
         }
@@ -74,49 +74,50 @@ impl TakenNames {
 
     /// Decides which of the names that a CRD requests are accepted, given the names that it already
     /// has.
-    pub(super) fn judge(
+    pub(super) fn accept_names(
         &self,
         definition: &str,
         group: &str,
-        asked: &Value,
-        has: &Value,
+        requested: &Value,
+        current: &Value,
     ) -> Acceptance {
         let is_taken = |owners: &HashMap<String, Owners>, name: &str| {
             let owners = owners.get(group).and_then(|owners| owners.get(name));
             owners.is_some_and(|owners| owners.iter().any(|owner| owner != definition))
         };
         let in_use = |name: &str| format!("{} is already in use", quoted(name));
-        let mut accepted = Acceptance { names: has.clone(), conflict: None };
+        let mut accepted = Acceptance { names: current.clone(), conflict: None };
         if !accepted.names.is_object() {
             accepted.names = json!({});
         }
-        for (field, why, owners) in [
+        for (field, reason, owners) in [
             ("plural", "PluralConflict", &self.resources),
             ("singular", "SingularConflict", &self.resources),
             ("shortNames", "ShortNamesConflict", &self.resources),
             ("kind", "KindConflict", &self.kinds),
             ("listKind", "ListKindConflict", &self.kinds),
         ] {
-            let known = texts(has, field);
-            let name = text(asked, field);
+            let known = texts(current, field);
+            let name = text(requested, field);
             let conflict = match field {
                 "shortNames" => {
-                    let new = texts(asked, field).into_iter().filter(|name| !known.contains(name));
+                    let new =
+                        texts(requested, field).into_iter().filter(|name| !known.contains(name));
                     aggregated(new.filter(|name| is_taken(owners, name)).map(in_use))
                 }
-                _ if name == text(has, field) || !is_taken(owners, name) => None,
+                _ if name == text(current, field) || !is_taken(owners, name) => None,
                 _ => Some(in_use(name)),
             };
             match conflict {
-                Some(conflict) => accepted.conflict = Some((why, conflict)),
-                None => take(&mut accepted.names, asked, field),
+                Some(conflict) => accepted.conflict = Some((reason, conflict)),
+                None => copy_field(&mut accepted.names, requested, field),
             }
         }
-        take(&mut accepted.names, asked, "categories");
+        copy_field(&mut accepted.names, requested, "categories");
         accepted
     }
 }
 
-fn take(names: &mut Value, asked: &Value, field: &str) {
-    crate::validation::edit::take_from(names, asked, field);
+fn copy_field(names: &mut Value, requested: &Value, field: &str) {
+    crate::validation::edit::take_from(names, requested, field);
 }

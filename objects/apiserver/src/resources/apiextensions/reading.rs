@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use values::versions::priority;
 
 use super::conversion::ConversionWebhook;
-use super::judgement::is_ending;
+use super::judgement::is_terminating;
 use crate::registry::custom::{CustomRules, CustomVersions, ScalePaths};
 use crate::registry::{CustomResource, Registry};
 use crate::tables::CustomColumn;
@@ -38,43 +38,43 @@ pub(super) enum UnservableDefinition {
 ///
 /// *Errors*: a schema cannot be parsed, or the CRD has no storage version. Both occur only in CRDs
 /// that were stored before CRDs were validated.
-pub(super) fn custom_resource(
+pub(super) fn build_custom_resource(
     registry: &Arc<Registry>,
     definition: &Value,
 ) -> Result<CustomResource, UnservableDefinition> {
     let versions = items(definition, "spec.versions");
     let stored = versions.iter().find(|version| version["storage"] == true);
     let stored = stored.ok_or(UnservableDefinition::NoStorageVersion)?;
-    let all = Arc::new(all_versions(registry, definition, stored)?);
+    let all = Arc::new(build_versions(registry, definition, stored)?);
     let (mut rules, mut described) = (Vec::new(), Vec::new());
     for version in versions {
         let (api_version, is_served) =
             (api_version(definition, version), version["served"] == true);
         let schema = &*served_schema(definition, version);
-        let selectable = selectable(version);
+        let selectable = selectable_fields(version);
         rules.push(Arc::new(CustomRules {
             schema: Arc::clone(&all.schemas[&api_version]),
             api_version,
             rules: if is_served { SchemaRules::compile(schema) } else { None },
             columns: CustomColumn::all_of(items(version, "additionalPrinterColumns")),
             selectable: selectable.clone(),
-            scale: scale(version),
-            deprecation: deprecation(definition, version),
-            is_ending: is_ending(definition),
+            scale: scale_paths(version),
+            deprecation: deprecation_warning(definition, version),
+            is_terminating: is_terminating(definition),
             is_served,
             versions: Arc::clone(&all),
         }));
         described.push(CustomVersion {
-            facts: facts(definition, version, text(stored, "name")),
+            facts: resource_facts(definition, version, text(stored, "name")),
             list_kind: text(definition, "status.acceptedNames.listKind").into(),
             schema: schema.to_string().into(),
             selectable,
         });
     }
-    Ok(CustomResource { schema: Arc::new(Schema::of_custom(described)), rules })
+    Ok(CustomResource { schema: Arc::new(Schema::from_custom_versions(described)), rules })
 }
 
-fn all_versions(
+fn build_versions(
     registry: &Arc<Registry>,
     definition: &Value,
     stored: &Value,
@@ -139,43 +139,43 @@ fn api_version(definition: &Value, version: &Value) -> String {
     format!("{}/{}", text(definition, "spec.group"), text(version, "name"))
 }
 
-fn selectable(version: &Value) -> Vec<Name> {
+fn selectable_fields(version: &Value) -> Vec<Name> {
     let fields = items(version, "selectableFields").iter();
     fields.map(|field| text(field, "jsonPath").trim_start_matches('.').into()).collect()
 }
 
-fn scale(version: &Value) -> Option<ScalePaths> {
+fn scale_paths(version: &Value) -> Option<ScalePaths> {
     let scale = version["subresources"].get("scale").filter(|scale| scale.is_object())?;
     let path = |name| text(scale, name).to_owned();
     Some(ScalePaths {
-        wanted: path("specReplicasPath"),
-        present: path("statusReplicasPath"),
+        spec_replicas: path("specReplicasPath"),
+        status_replicas: path("statusReplicasPath"),
         selector: path("labelSelectorPath"),
     })
 }
 
-fn deprecation(definition: &Value, version: &Value) -> Option<String> {
+fn deprecation_warning(definition: &Value, version: &Value) -> Option<String> {
     if version["deprecated"] != true {
         return None;
     }
-    if let Some(said) = version["deprecationWarning"].as_str() {
-        return Some(said.to_owned());
+    if let Some(warning) = version["deprecationWarning"].as_str() {
+        return Some(warning.to_owned());
     }
     let (group, kind) = (text(definition, "spec.group"), text(definition, "spec.names.kind"));
     let name = text(version, "name");
-    let better = items(definition, "spec.versions").iter();
-    let better = better.filter(|it| it["served"] == true && it["deprecated"] != true);
-    let better = better.map(|it| text(it, "name")).max_by_key(|name| priority(name));
-    let better = better.filter(|better| priority(better) > priority(name));
-    let instead = better.map(|better| format!("; use {group}/{better} {kind}"));
+    let replacement = items(definition, "spec.versions").iter();
+    let replacement = replacement.filter(|it| it["served"] == true && it["deprecated"] != true);
+    let replacement = replacement.map(|it| text(it, "name")).max_by_key(|name| priority(name));
+    let replacement = replacement.filter(|replacement| priority(replacement) > priority(name));
+    let instead = replacement.map(|replacement| format!("; use {group}/{replacement} {kind}"));
     Some(format!("{group}/{name} {kind} is deprecated{}", instead.unwrap_or_default()))
 }
 
-fn facts(definition: &Value, version: &Value, stored: &str) -> ResourceFacts {
+fn resource_facts(definition: &Value, version: &Value, stored: &str) -> ResourceFacts {
     let names = &definition["status"]["acceptedNames"];
     let (group, kind) = (text(definition, "spec.group"), text(names, "kind"));
     let list = |name: &'static str| texts(names, name).into_iter().map(Name::from).collect();
-    let own = |name: &str| version["subresources"][name].is_object();
+    let has_subresource = |name: &str| version["subresources"][name].is_object();
     let verbs = |verbs: &[&str]| verbs.iter().copied().map(Name::from).collect::<Vec<_>>();
     let subresource = |name: &str, (group, version, kind): (&str, &str, &str)| SubresourceFacts {
         name: name.into(),
@@ -185,8 +185,9 @@ fn facts(definition: &Value, version: &Value, stored: &str) -> ResourceFacts {
         verbs: verbs(&["get", "patch", "update"]),
     };
     let version = text(version, "name");
-    let status = own("status").then(|| subresource("status", (group, version, kind)));
-    let scale = own("scale").then(|| subresource("scale", ("autoscaling", "v1", "Scale")));
+    let status = has_subresource("status").then(|| subresource("status", (group, version, kind)));
+    let scale =
+        has_subresource("scale").then(|| subresource("scale", ("autoscaling", "v1", "Scale")));
     ResourceFacts {
         group: group.into(),
         version: version.into(),

@@ -25,44 +25,44 @@ use crate::registry::{
     CustomResource, Input, Registry, RequestContext, ServedResource, Target, UpdateOptions, object,
 };
 use crate::status::{Reason, Status};
-use crate::tables::read::{holds, text};
+use crate::tables::read::{is_condition_true, text};
 
 /// The maximum number of concurrent CRD status writes.
-const WRITES: usize = 16;
+const CONCURRENT_WRITES_MAX: usize = 16;
 /// The delay before a failed CRD status write is retried.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs the CRD controller forever. Signals `ready` once all existing CRDs are served.
-pub(crate) async fn keep(registry: Arc<Registry>, ready: oneshot::Sender<()>) {
-    let Some(row) = definitions(&registry) else { return };
-    let (news, changed) = (Mutex::new(Vec::new()), Notify::new());
-    let follow = registry.cache(&row).follow(|it| {
-        news.lock().push(it);
+pub(crate) async fn run_controller(registry: Arc<Registry>, ready: oneshot::Sender<()>) {
+    let Some(resource) = definitions_resource(&registry) else { return };
+    let (events, changed) = (Mutex::new(Vec::new()), Notify::new());
+    let follow = registry.cache(&resource).follow(|it| {
+        events.lock().push(it);
         changed.notify_one();
     });
     let serve = async {
-        let mut served = Definitions::new(Arc::clone(&registry), Arc::clone(&row));
+        let mut served = DefinitionController::new(Arc::clone(&registry), Arc::clone(&resource));
         let mut ready = Some(ready);
         loop {
-            let again = tokio::time::sleep(AGAIN);
+            let retry = tokio::time::sleep(RETRY_DELAY);
             tokio::select! {
                 () = changed.notified() => {}
-                () = again, if !served.unsaid.is_empty() => {}
+                () = retry, if !served.failed_writes.is_empty() => {}
             }
-            let news = std::mem::take(&mut *news.lock());
-            let judged = served.take_over(news);
+            let events = std::mem::take(&mut *events.lock());
+            let status_updates = served.apply_events(events);
             if let Some(ready) = ready.take() {
                 // If the server is already stopping, the receiver is gone.
                 ready.send(()).ok();
             }
-            served.write_down(judged).await;
+            served.write_statuses(status_updates).await;
         }
     };
     tokio::join!(follow, serve);
 }
 
 /// Returns the served resource for CustomResourceDefinitions.
-pub(super) fn definitions(registry: &Registry) -> Option<Arc<ServedResource>> {
+pub(super) fn definitions_resource(registry: &Registry) -> Option<Arc<ServedResource>> {
     registry.resource("apiextensions.k8s.io", "v1", "customresourcedefinitions")
 }
 
@@ -70,21 +70,21 @@ pub(super) fn definitions(registry: &Registry) -> Option<Arc<ServedResource>> {
 /// the status was computed.
 pub(super) async fn write_status(
     registry: &Registry,
-    row: &Arc<ServedResource>,
+    resource: &Arc<ServedResource>,
     definition: Value,
 ) -> Result<(), Status> {
     let target = Target {
-        resource: Arc::clone(row),
+        resource: Arc::clone(resource),
         namespace: String::new(),
         name: object::text(&definition, "name").to_owned(),
         subresource: Some("status".to_owned()),
     };
     let input = Input { value: definition, ..Input::default() };
-    registry.update(&context(), &target, input, &UpdateOptions::default()).await.map(drop)
+    registry.update(&system_context(), &target, input, &UpdateOptions::default()).await.map(drop)
 }
 
 /// Returns the context for requests that the API server itself makes.
-pub(super) fn context() -> RequestContext {
+pub(super) fn system_context() -> RequestContext {
     RequestContext {
         user: Arc::new(User::named("system:apiserver", MASTERS)),
         user_agent: "kube-apiserver".to_owned(),
@@ -93,14 +93,14 @@ pub(super) fn context() -> RequestContext {
 }
 
 /// The state of the CRD controller: the known CRDs and the resources served for them.
-struct Definitions {
+struct DefinitionController {
     registry: Arc<Registry>,
-    row: Arc<ServedResource>,
+    resource: Arc<ServedResource>,
     known: HashMap<String, KnownDefinition>,
     names: TakenNames,
     /// The names of the CRDs whose status could not be written.
-    unsaid: Vec<String>,
-    emptying: JoinSet<()>,
+    failed_writes: Vec<String>,
+    cleanup_tasks: JoinSet<()>,
 }
 
 struct KnownDefinition {
@@ -110,63 +110,64 @@ struct KnownDefinition {
     has_conflict: bool,
     /// The schema served for the CRD, and a digest of the CRD fields from which it was built.
     served: Option<(Arc<Schema>, [u8; 32])>,
-    is_emptied: bool,
+    is_cleanup_started: bool,
 }
 
-impl Definitions {
-    fn new(registry: Arc<Registry>, row: Arc<ServedResource>) -> Self {
-        let (known, names, unsaid) = (HashMap::new(), TakenNames::default(), Vec::new());
-        Self { registry, row, known, names, unsaid, emptying: JoinSet::new() }
+impl DefinitionController {
+    fn new(registry: Arc<Registry>, resource: Arc<ServedResource>) -> Self {
+        let (known, names, failed_writes) = (HashMap::new(), TakenNames::default(), Vec::new());
+        Self { registry, resource, known, names, failed_writes, cleanup_tasks: JoinSet::new() }
     }
 
     /// Applies a batch of CRD events, updates the served resources, and returns the CRDs whose
     /// status must be written.
-    fn take_over(&mut self, news: Vec<FollowEvent>) -> Vec<Value> {
+    fn apply_events(&mut self, events: Vec<FollowEvent>) -> Vec<Value> {
         let mut changed: BTreeMap<String, Option<Arc<Object>>> = BTreeMap::new();
-        for name in std::mem::take(&mut self.unsaid) {
+        for name in std::mem::take(&mut self.failed_writes) {
             let known = self.known.get(&name).map(|known| Arc::clone(&known.object));
             changed.insert(name, known);
         }
-        for news in news {
-            match news {
+        for events in events {
+            match events {
                 FollowEvent::All(objects) => {
                     changed = self.known.keys().map(|name| (name.clone(), None)).collect();
-                    changed.extend(objects.into_iter().map(named));
+                    changed.extend(objects.into_iter().map(keyed_by_name));
                 }
-                FollowEvent::Put(object) => changed.extend([named(object)]),
+                FollowEvent::Put(object) => changed.extend([keyed_by_name(object)]),
                 FollowEvent::Gone(object) => changed.extend([(object.name().to_owned(), None)]),
             }
         }
-        let mut exchange = Exchange::default();
-        let (there, gone): (Vec<_>, Vec<_>) =
+        let mut exchange = CatalogueChange::default();
+        let (present, deleted): (Vec<_>, Vec<_>) =
             changed.into_iter().partition(|(_, object)| object.is_some());
         let mut freed: Vec<String> =
-            gone.iter().filter_map(|(name, _)| self.remove(name, &mut exchange)).collect();
-        let mut judged: Vec<Value> = Vec::new();
+            deleted.iter().filter_map(|(name, _)| self.remove(name, &mut exchange)).collect();
+        let mut status_updates: Vec<Value> = Vec::new();
         let mut objects: Vec<Arc<Object>> =
-            there.into_iter().filter_map(|(_, object)| object).collect();
+            present.into_iter().filter_map(|(_, object)| object).collect();
         // Order: older CRDs get their names first.
         objects.sort_by_key(|object| object.revision());
         loop {
             for object in objects {
-                judged.extend(self.put(&object, &mut exchange, &mut freed));
+                status_updates.extend(self.put(&object, &mut exchange, &mut freed));
             }
             if freed.is_empty() {
                 break;
             }
-            let waits =
+            let is_waiting =
                 |known: &&KnownDefinition| known.has_conflict && freed.contains(&known.group);
-            objects = self.known.values().filter(waits).map(|it| Arc::clone(&it.object)).collect();
+            objects =
+                self.known.values().filter(is_waiting).map(|it| Arc::clone(&it.object)).collect();
             freed.clear();
         }
         if !exchange.old.is_empty() || !exchange.new.is_empty() {
-            self.registry.exchange(&exchange.old, &exchange.new);
+            self.registry.replace_custom(&exchange.old, &exchange.new);
         }
-        judged
+        status_updates
     }
 
     /// Forgets a CRD and returns its group, in which other CRDs may claim the released names.
-    fn remove(&mut self, name: &str, exchange: &mut Exchange) -> Option<String> {
+    fn remove(&mut self, name: &str, exchange: &mut CatalogueChange) -> Option<String> {
         let known = self.known.remove(name)?;
         self.names.remove(name, &known.group);
         exchange.old.extend(known.served.map(|(schema, _)| schema));
@@ -178,7 +179,7 @@ impl Definitions {
     fn put(
         &mut self,
         object: &Arc<Object>,
-        exchange: &mut Exchange,
+        exchange: &mut CatalogueChange,
         freed: &mut Vec<String>,
     ) -> Option<Value> {
         let before: Value = serde_json::from_slice(&object.json()).ok()?;
@@ -188,7 +189,7 @@ impl Definitions {
             freed.extend(self.remove(&name, exchange));
         }
         let mut after = before.clone();
-        judgement::judge(&mut after, &self.names, &self.registry.seams().now_text());
+        judgement::compute_status(&mut after, &self.names, &self.registry.seams().now_text());
         let accepted = &after["status"]["acceptedNames"];
         if is_same && before["status"]["acceptedNames"] != *accepted {
             freed.push(group.clone());
@@ -199,32 +200,36 @@ impl Definitions {
             group,
             has_conflict: false,
             served: None,
-            is_emptied: false,
+            is_cleanup_started: false,
         });
         known.object = Arc::clone(object);
-        known.has_conflict = !holds(&after, "NamesAccepted");
+        known.has_conflict = !is_condition_true(&after, "NamesAccepted");
         serve(&self.registry, known, &after, exchange);
-        let is_held = object::finalizers(&after).contains(&judgement::FINALIZER);
+        let has_finalizer = object::finalizers(&after).contains(&judgement::FINALIZER);
         // Restoring the store from a backup may undo a deletion.
-        known.is_emptied &= object::is_deleting(&after);
-        if object::is_deleting(&after) && is_held && !known.is_emptied {
-            known.is_emptied = true;
+        known.is_cleanup_started &= object::is_deleting(&after);
+        if object::is_deleting(&after) && has_finalizer && !known.is_cleanup_started {
+            known.is_cleanup_started = true;
             let registry = Arc::clone(&self.registry);
-            self.emptying.spawn(emptying::empty(registry, name, object.uid().to_owned()));
+            self.cleanup_tasks.spawn(emptying::finalize_definition(
+                registry,
+                name,
+                object.uid().to_owned(),
+            ));
         }
-        (!judgement::is_judged(&before, &after)).then_some(after)
+        (!judgement::is_status_current(&before, &after)).then_some(after)
     }
 
-    async fn write_down(&mut self, judged: Vec<Value>) {
-        let (registry, row) = (&self.registry, &self.row);
+    async fn write_statuses(&mut self, status_updates: Vec<Value>) {
+        let (registry, resource) = (&self.registry, &self.resource);
         let write = |definition: Value| async move {
             let name = object::text(&definition, "name").to_owned();
-            let written = write_status(registry, row, definition).await;
+            let written = write_status(registry, resource, definition).await;
             // Conflict and NotFound need no retry: the change that caused them arrives as another
             // event.
-            let is_lost =
+            let needs_retry =
                 |status: &Status| !matches!(status.reason, Reason::Conflict | Reason::NotFound);
-            written.err().filter(is_lost).map(|status| {
+            written.err().filter(needs_retry).map(|status| {
                 tracing::warn!(
                     name,
                     error = status.message,
@@ -233,54 +238,56 @@ impl Definitions {
                 name
             })
         };
-        let writes = futures::stream::iter(judged).map(write).buffer_unordered(WRITES);
-        self.unsaid = writes.filter_map(|lost| async { lost }).collect().await;
-        while self.emptying.try_join_next().is_some() {}
+        let writes = futures::stream::iter(status_updates)
+            .map(write)
+            .buffer_unordered(CONCURRENT_WRITES_MAX);
+        self.failed_writes = writes.filter_map(|lost| async { lost }).collect().await;
+        while self.cleanup_tasks.try_join_next().is_some() {}
     }
 }
 
-fn named(object: Arc<Object>) -> (String, Option<Arc<Object>>) {
+fn keyed_by_name(object: Arc<Object>) -> (String, Option<Arc<Object>>) {
     (object.name().to_owned(), Some(object))
 }
 
 /// A pending change to the catalogue: the schemas to stop serving, and the resources to serve
 /// instead.
 #[derive(Default)]
-struct Exchange {
+struct CatalogueChange {
     old: Vec<Arc<Schema>>,
     new: Vec<CustomResource>,
 }
 
-/// Adds the changes needed to serve a CRD to `exchange`, unless the CRD is already served in its
-/// current form.
+/// Adds the changes needed to serve a CRD to `replace_custom`, unless the CRD is already served in
+/// its current form.
 fn serve(
     registry: &Arc<Registry>,
     known: &mut KnownDefinition,
     definition: &Value,
-    exchange: &mut Exchange,
+    exchange: &mut CatalogueChange,
 ) {
     let mut digest = Sha256::new();
     for part in [&definition["spec"], &definition["status"]["acceptedNames"]] {
         digest.update(part.to_string());
     }
-    digest.update([u8::from(judgement::is_ending(definition))]);
-    let made_of: [u8; 32] = digest.finalize().into();
-    let is_served = holds(definition, "Established");
-    if is_served && known.served.as_ref().is_some_and(|(_, before)| *before == made_of) {
+    digest.update([u8::from(judgement::is_terminating(definition))]);
+    let source_digest: [u8; 32] = digest.finalize().into();
+    let is_served = is_condition_true(definition, "Established");
+    if is_served && known.served.as_ref().is_some_and(|(_, before)| *before == source_digest) {
         return;
     }
     exchange.old.extend(known.served.take().map(|(schema, _)| schema));
     if !is_served {
         return;
     }
-    match reading::custom_resource(registry, definition) {
+    match reading::build_custom_resource(registry, definition) {
         Ok(resource) => {
-            known.served = Some((Arc::clone(&resource.schema), made_of));
+            known.served = Some((Arc::clone(&resource.schema), source_digest));
             exchange.new.push(resource);
         }
-        Err(why) => {
+        Err(error) => {
             let name = object::text(definition, "name");
-            tracing::warn!(name, why = why.to_string(), "a definition cannot be served");
+            tracing::warn!(name, why = error.to_string(), "a definition cannot be served");
         }
     }
 }

@@ -27,26 +27,30 @@ pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let old = old.filter(|old| !starts_pruning(spec, old));
     let old_versions = old.map(|old| old.at("spec.versions"));
     let old_versions = old_versions.as_ref().map(At::by_name).unwrap_or_default();
-    let own_parts: Vec<_> = VersionPart::each_own(spec).collect();
+    let per_version: Vec<_> = VersionPart::per_version_parts(spec).collect();
     for version in versions.items() {
         let name = version.at("name");
         let faults = formats::dns_1035_label(name.text());
         if !faults.is_empty() {
             name.invalid(errors, faults.join(","));
         }
-        deprecation(&version, errors);
+        validate_deprecation(&version, errors);
         let before = old_versions.get(name.text()).map(|before| before.value);
-        for part in &own_parts {
-            part.check(&version.at(part.own), version.value, before, errors);
+        for part in &per_version {
+            part.check(&version.at(part.version_path), version.value, before, errors);
         }
     }
-    let different: HashSet<_> = versions.items().map(|it| it.text_of("name")).collect();
-    if different.len() < versions.len() {
-        versions.invalid_as(errors, shown(&versions), "must contain unique version names");
+    let unique_names: HashSet<_> = versions.items().map(|it| it.text_of("name")).collect();
+    if unique_names.len() < versions.len() {
+        versions.invalid_as(
+            errors,
+            format_versions(&versions),
+            "must contain unique version names",
+        );
     }
     if versions.items().filter(|version| version.at("storage").flag()).count() != 1 {
-        let words = "must have exactly one version marked as storage version";
-        versions.invalid_as(errors, shown(&versions), words);
+        let message = "must have exactly one version marked as storage version";
+        versions.invalid_as(errors, format_versions(&versions), message);
     }
     let first = versions.index(0);
     let faults = formats::dns_1035_label(first.text_of("name"));
@@ -82,8 +86,8 @@ pub(super) fn check_common(spec: &At, old: Option<&At>, errors: &mut FieldErrors
     let old = old.filter(|old| !starts_pruning(spec, old));
     let before = old.and_then(|old| old.value["spec"]["versions"].get(0).cloned());
     for part in PARTS.iter().filter(|part| part.is_common(spec)) {
-        let value = part.own.split('.').fold(first, |value, name| &value[name]);
-        part.check(&spec.reported_as(part.common).with(value), first, before.as_ref(), errors);
+        let value = part.version_path.split('.').fold(first, |value, name| &value[name]);
+        part.check(&spec.reported_as(part.common_path).with(value), first, before.as_ref(), errors);
     }
 }
 
@@ -91,40 +95,46 @@ pub(super) fn check_common(spec: &At, old: Option<&At>, errors: &mut FieldErrors
 /// versions, kube-apiserver's internal type holds it once at the top level of the spec, and errors
 /// are reported at that path.
 struct VersionPart {
-    own: &'static str,
-    common: &'static str,
+    version_path: &'static str,
+    common_path: &'static str,
     check: fn(&At, &Value, Option<&Value>, &mut FieldErrors),
 }
 
 const PARTS: [VersionPart; 4] = [
     VersionPart {
-        own: "schema.openAPIV3Schema",
-        common: "validation.openAPIV3Schema",
-        check: schema,
+        version_path: "schema.openAPIV3Schema",
+        common_path: "validation.openAPIV3Schema",
+        check: validate_schema,
     },
     VersionPart {
-        own: "subresources",
-        common: "subresources",
-        check: |place, _, _, errors| scale(place, errors),
+        version_path: "subresources",
+        common_path: "subresources",
+        check: |place, _, _, errors| validate_scale(place, errors),
     },
     VersionPart {
-        own: "additionalPrinterColumns",
-        common: "additionalPrinterColumns",
-        check: |place, _, _, errors| place.items().for_each(|one| column(&one, errors)),
+        version_path: "additionalPrinterColumns",
+        common_path: "additionalPrinterColumns",
+        check: |place, _, _, errors| place.items().for_each(|one| validate_column(&one, errors)),
     },
-    VersionPart { own: "selectableFields", common: "selectableFields", check: selectable },
+    VersionPart {
+        version_path: "selectableFields",
+        common_path: "selectableFields",
+        check: validate_selectable_fields,
+    },
 ];
 
 impl VersionPart {
     /// Returns the parts that are not identical in all versions.
-    fn each_own(spec: &At) -> impl Iterator<Item = &'static Self> {
+    fn per_version_parts(spec: &At) -> impl Iterator<Item = &'static Self> {
         PARTS.iter().filter(|part| !part.is_common(spec))
     }
 
     fn is_common(&self, spec: &At) -> bool {
         let versions = spec.value["versions"].as_array().map_or(&[][..], Vec::as_slice);
-        let of = |version| self.own.split('.').fold(version, |value: &Value, name| &value[name]);
-        let mut all = versions.iter().map(of);
+        let part_of = |version| {
+            self.version_path.split('.').fold(version, |value: &Value, name| &value[name])
+        };
+        let mut all = versions.iter().map(part_of);
         let Some(first) = all.next().filter(|first| !first.is_null()) else { return false };
         all.all(|other| other == first)
     }
@@ -136,7 +146,7 @@ impl VersionPart {
     }
 }
 
-fn schema(place: &At, version: &Value, before: Option<&Value>, errors: &mut FieldErrors) {
+fn validate_schema(place: &At, version: &Value, before: Option<&Value>, errors: &mut FieldErrors) {
     if before.is_some_and(|before| before["schema"]["openAPIV3Schema"] == *place.value) {
         return;
     }
@@ -153,7 +163,7 @@ fn schema(place: &At, version: &Value, before: Option<&Value>, errors: &mut Fiel
 
 /// Formats the versions for an error message as kube-apiserver prints its internal type when the
 /// versions have no per-version parts.
-fn shown(versions: &At) -> BadValue {
+fn format_versions(versions: &At) -> BadValue {
     let one = |version: At| {
         let (name, flag) = (version.at("name"), |name| version.at(name).flag());
         let warning = version.at("deprecationWarning");
@@ -175,7 +185,7 @@ fn shown(versions: &At) -> BadValue {
     BadValue::Raw(format!("[{}]", all.join(",")))
 }
 
-fn deprecation(version: &At, errors: &mut FieldErrors) {
+fn validate_deprecation(version: &At, errors: &mut FieldErrors) {
     let warning = version.at("deprecationWarning");
     if !warning.is_set() {
         return;
@@ -191,15 +201,15 @@ fn deprecation(version: &At, errors: &mut FieldErrors) {
         warning.invalid(errors, "must not be an empty string");
     }
     if let Some((index, _)) = text.char_indices().find(|(_, c)| c.is_control()) {
-        let words = "must only contain printable UTF-8 characters; non-printable character found at \
+        let message = "must only contain printable UTF-8 characters; non-printable character found at \
                      index";
-        warning.invalid(errors, format!("{words} {index}"));
+        warning.invalid(errors, format!("{message} {index}"));
     }
 }
 
 /// Validates a simple JSON path, which consists of field names that each follow a dot. Returns
 /// whether the path is valid.
-fn simple_path(path: &At, errors: &mut FieldErrors) -> bool {
+fn validate_simple_path(path: &At, errors: &mut FieldErrors) -> bool {
     if path.text().starts_with('.') {
         return true;
     }
@@ -207,12 +217,12 @@ fn simple_path(path: &At, errors: &mut FieldErrors) -> bool {
     false
 }
 
-fn scale(subresources: &At, errors: &mut FieldErrors) {
+fn validate_scale(subresources: &At, errors: &mut FieldErrors) {
     let scale = subresources.at("scale");
     if !scale.is_set() {
         return;
     }
-    for (name, under, words) in [
+    for (name, prefixes, message) in [
         ("specReplicasPath", &[".spec."][..], "should be a json path under .spec"),
         ("statusReplicasPath", &[".status."], "should be a json path under .status"),
         (
@@ -226,15 +236,15 @@ fn scale(subresources: &At, errors: &mut FieldErrors) {
             if name != "labelSelectorPath" {
                 path.required(errors, "");
             }
-        } else if simple_path(&path, errors)
-            && !under.iter().any(|under| path.text().starts_with(under))
+        } else if validate_simple_path(&path, errors)
+            && !prefixes.iter().any(|prefixes| path.text().starts_with(prefixes))
         {
-            path.invalid(errors, words);
+            path.invalid(errors, message);
         }
     }
 }
 
-fn column(column: &At, errors: &mut FieldErrors) {
+fn validate_column(column: &At, errors: &mut FieldErrors) {
     let (name, kind) = (column.at("name"), column.at("type"));
     if name.is_empty() {
         name.required(errors, "");
@@ -254,11 +264,16 @@ fn column(column: &At, errors: &mut FieldErrors) {
     if path.is_empty() {
         place.required(errors, "");
     } else {
-        simple_path(&place, errors);
+        validate_simple_path(&place, errors);
     }
 }
 
-fn selectable(fields: &At, version: &Value, before: Option<&Value>, errors: &mut FieldErrors) {
+fn validate_selectable_fields(
+    fields: &At,
+    version: &Value,
+    before: Option<&Value>,
+    errors: &mut FieldErrors,
+) {
     let Ok(schema) = StructuralSchema::read(&version["schema"]["openAPIV3Schema"]) else { return };
     let mut seen = HashSet::new();
     for field in fields.items() {
@@ -269,8 +284,8 @@ fn selectable(fields: &At, version: &Value, before: Option<&Value>, errors: &mut
         }
         let (first, found) = match schema.at_path(path.text(), false) {
             Ok(found) => found,
-            Err(why) => {
-                path.invalid(errors, format!("is an invalid path: {why}"));
+            Err(reason) => {
+                path.invalid(errors, format!("is an invalid path: {reason}"));
                 continue;
             }
         };
@@ -278,9 +293,9 @@ fn selectable(fields: &At, version: &Value, before: Option<&Value>, errors: &mut
             path.invalid(errors, "must not point to fields in metadata");
         }
         if !["string", "boolean", "integer"].contains(&found.kind()) {
-            let words = "must point to a field of type string, boolean or integer. Enum string \
+            let message = "must point to a field of type string, boolean or integer. Enum string \
                          fields and strings with formats are allowed.";
-            path.invalid(errors, words);
+            path.invalid(errors, message);
         }
         if !seen.insert(path.text()) {
             path.duplicate_as(errors, path.text());
@@ -294,13 +309,13 @@ fn selectable(fields: &At, version: &Value, before: Option<&Value>, errors: &mut
 
 /// Returns warnings about newly added parts of a CRD that have no effect.
 pub(super) fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
-    let mut found = of_schemas(new);
-    let before = old.map(of_schemas).unwrap_or_default();
+    let mut found = schema_warnings(new);
+    let before = old.map(schema_warnings).unwrap_or_default();
     found.retain(|warning| !before.contains(warning));
     found
 }
 
-fn of_schemas(definition: &Value) -> Vec<String> {
+fn schema_warnings(definition: &Value) -> Vec<String> {
     let (mut formats, mut sets) = (Vec::new(), Vec::new());
     for version in items(definition, "spec.versions") {
         each_schema(&version["schema"]["openAPIV3Schema"], &mut |schema| {

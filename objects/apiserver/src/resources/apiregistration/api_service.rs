@@ -20,9 +20,9 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
         default: |service| with(service, "spec.service", |it| fill(it, "port", 443)),
-        prepare_create: be_available,
-        create: service,
-        update: |new, _, errors| service(new, errors),
+        prepare_create: mark_local_available,
+        create: validate_api_service,
+        update: |new, _, errors| validate_api_service(new, errors),
         ..GENERIC
     },
     rule: ResourceRule {
@@ -36,7 +36,7 @@ pub(crate) const KIND: Kind = Kind {
 
 /// Marks a local APIService as available on creation, because this server serves its group version
 /// itself.
-fn be_available(service: &mut Value) {
+fn mark_local_available(service: &mut Value) {
     if !at(service, "spec.service").is_null() {
         return;
     }
@@ -55,65 +55,69 @@ pub(super) fn local_condition() -> Value {
     })
 }
 
-fn service(object: &At, errors: &mut FieldErrors) {
+fn validate_api_service(object: &At, errors: &mut FieldErrors) {
     let spec = object.at("spec");
     let (group, version) = (spec.at("group"), spec.at("version"));
     let name = object.at("metadata.name");
-    let wanted = format!("{}.{}", version.text(), group.text());
+    let expected_name = format!("{}.{}", version.text(), group.text());
     let is_name = !name.is_empty() && formats::path_segment(name.text()).is_empty();
-    if is_name && name.text() != wanted {
-        name.invalid(errors, format!("must be `spec.version+\".\"+spec.group`: {wanted:?}"));
+    if is_name && name.text() != expected_name {
+        name.invalid(errors, format!("must be `spec.version+\".\"+spec.group`: {expected_name:?}"));
     }
     if group.is_empty() && version.text() != "v1" {
-        let words = "only v1 may have an empty group and it better be legacy kube";
-        group.required(errors, words);
+        let message = "only v1 may have an empty group and it better be legacy kube";
+        group.required(errors, message);
     }
     checks::optional_format(&group, errors, formats::dns_subdomain);
     checks::format(&version, errors, formats::dns_1035_label);
-    for (field, most) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1000)] {
+    for (field, max) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1000)] {
         let priority = spec.at(field);
-        if !(1..=most).contains(&priority.int()) {
-            let words = format!("must be positive and less than {most}");
-            priority.invalid_as(errors, priority.int(), words);
+        if !(1..=max).contains(&priority.int()) {
+            let message = format!("must be positive and less than {max}");
+            priority.invalid_as(errors, priority.int(), message);
         }
     }
-    let (trusts_all, bundle) = (spec.at("insecureSkipTLSVerify"), spec.at("caBundle"));
-    let by = spec.at("service");
-    if !by.is_set() {
+    let (skip_tls_verify, bundle) = (spec.at("insecureSkipTLSVerify"), spec.at("caBundle"));
+    let service_ref = spec.at("service");
+    if !service_ref.is_set() {
         if !bundle.is_empty() {
             let bytes = STANDARD.decode(bundle.text()).map_or(0, |bytes| bytes.len());
-            let words = "local APIServices may not have a caBundle";
-            bundle.invalid_as(errors, format!("{bytes} bytes"), words);
+            let message = "local APIServices may not have a caBundle";
+            bundle.invalid_as(errors, format!("{bytes} bytes"), message);
         }
-        if trusts_all.flag() {
-            trusts_all.invalid(errors, "local APIServices may not have insecureSkipTLSVerify");
+        if skip_tls_verify.flag() {
+            skip_tls_verify.invalid(errors, "local APIServices may not have insecureSkipTLSVerify");
         }
         return;
     }
-    checks::required(&by.at("namespace"), errors);
-    checks::required(&by.at("name"), errors);
-    let port = by.at("port");
+    checks::required(&service_ref.at("namespace"), errors);
+    checks::required(&service_ref.at("name"), errors);
+    let port = service_ref.at("port");
     if !(1..=65_535).contains(&port.int()) {
         port.invalid(errors, "port is not valid: must be between 1 and 65535, inclusive");
     }
-    if trusts_all.flag() && !bundle.is_empty() {
-        trusts_all.invalid(errors, "may not be true if caBundle is present");
+    if skip_tls_verify.flag() && !bundle.is_empty() {
+        skip_tls_verify.invalid(errors, "may not be true if caBundle is present");
     }
 }
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::string("Service", "The Service that serves the group version, or Local.", |object, _| {
-        match at(object, "spec.service") {
+    Column::string(
+        "Service",
+        "The Service that serves the group version, or Local.",
+        |object, _| match at(object, "spec.service") {
             Value::Null => json!("Local"),
             service => json!(format!("{}/{}", text(service, "namespace"), text(service, "name"))),
-        }
+        },
+    ),
+    Column::string("Available", "Whether the group version is available.", |object, _| {
+        json!(format_availability(object))
     }),
-    Column::string("Available", "Whether the group version is available.", |object, _| json!(available(object))),
     AGE,
 ]);
 
-fn available(service: &Value) -> String {
+fn format_availability(service: &Value) -> String {
     let Some(available) = condition(items(service, "status.conditions"), "Available") else {
         return "Unknown".to_owned();
     };

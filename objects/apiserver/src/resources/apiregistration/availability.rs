@@ -24,15 +24,15 @@ pub(super) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 const INTERVAL: Duration = Duration::from_secs(30);
 /// The first and the longest delay before a failed check is retried. The delay doubles after each
 /// failure.
-const RETRY_FIRST: Duration = Duration::from_millis(50);
-const RETRY_LAST: Duration = Duration::from_secs(10);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// The reason and message that explain why an extension server is unavailable.
-type Obstacle = (&'static str, String);
+type UnavailableReason = (&'static str, String);
 
 /// Checks the extension server forever. A notification on `wake` triggers a check ahead of
 /// schedule.
-pub(super) async fn keep(
+pub(super) async fn run_checks(
     registry: Arc<Registry>,
     aggregator: Arc<Aggregator>,
     extension: Extension,
@@ -40,27 +40,27 @@ pub(super) async fn keep(
 ) {
     let (registry, server) = (&*registry, &extension.server);
     let mut findings = ExtensionFindings::clone(&extension.findings);
-    let mut retry = RETRY_FIRST;
+    let mut retry = RETRY_DELAY_MIN;
     loop {
-        let obstacle = obstacle(registry, server).await;
-        findings.is_available = obstacle.is_none();
-        findings.resources = match obstacle {
-            None => server.resources(registry).await,
+        let problem = check_availability(registry, server).await;
+        findings.is_available = problem.is_none();
+        findings.resources = match problem {
+            None => server.fetch_resources(registry).await,
             Some(_) => None,
         };
         aggregator.report(server, &findings);
-        let is_written = write_condition(registry, server, obstacle).await;
+        let is_written = write_condition(registry, server, problem).await;
         if findings.is_available {
-            findings.open_api = Arc::new(server.open_api(registry, &findings.open_api).await);
+            findings.open_api = Arc::new(server.fetch_open_api(registry, &findings.open_api).await);
             aggregator.report(server, &findings);
         }
-        let pause;
-        (pause, retry) = match is_written && findings.resources.is_some() {
-            true => (INTERVAL, RETRY_FIRST),
-            false => (retry, RETRY_LAST.min(2 * retry)),
+        let delay;
+        (delay, retry) = match is_written && findings.resources.is_some() {
+            true => (INTERVAL, RETRY_DELAY_MIN),
+            false => (retry, RETRY_DELAY_MAX.min(2 * retry)),
         };
-        if tokio::time::timeout(pause, wake.notified()).await.is_ok() {
-            retry = RETRY_FIRST;
+        if tokio::time::timeout(delay, wake.notified()).await.is_ok() {
+            retry = RETRY_DELAY_MIN;
         }
     }
 }
@@ -70,9 +70,10 @@ pub(super) async fn keep(
 async fn write_condition(
     registry: &Registry,
     server: &ExtensionServer,
-    obstacle: Option<Obstacle>,
+    problem: Option<UnavailableReason>,
 ) -> bool {
-    let Some(objects) = SystemObjects::of(registry, REGISTRATION_GROUP, "apiservices") else {
+    let Some(objects) = SystemObjects::for_resource(registry, REGISTRATION_GROUP, "apiservices")
+    else {
         return false;
     };
     // Use a consistent read, because the cache may not yet contain the condition from the previous
@@ -80,58 +81,66 @@ async fn write_condition(
     let name = format!("{}.{}", server.version, server.group);
     let Ok(Some(object)) = objects.cache().get(None, &name, None).await else { return false };
     let Ok(object) = serde_json::from_slice(&object.json()) else { return false };
-    let status = if obstacle.is_some() { "False" } else { "True" };
-    let (reason, message) = obstacle.unwrap_or(("Passed", "all checks passed".to_owned()));
+    let status = if problem.is_some() { "False" } else { "True" };
+    let (reason, message) = problem.unwrap_or(("Passed", "all checks passed".to_owned()));
     let condition =
         json!({"type": "Available", "status": status, "reason": reason, "message": message});
     let write = objects.with_condition(&object, condition).map(SystemWrite::UpdateStatus);
     objects.write_all(Vec::from_iter(write)).await
 }
 
-async fn obstacle(registry: &Registry, server: &ExtensionServer) -> Option<Obstacle> {
+async fn check_availability(
+    registry: &Registry,
+    server: &ExtensionServer,
+) -> Option<UnavailableReason> {
     let ServicePort { namespace, name, port } = server.relay.service();
-    let place = quoted(namespace);
-    let found = registry.named(("", "v1", "services"), namespace, name).await;
+    let quoted_namespace = quoted(namespace);
+    let found = registry.get_referenced(("", "v1", "services"), namespace, name).await;
     let Ok(Some(service)) = found else {
-        return Some(("ServiceNotFound", format!("service/{name} in {place} is not present")));
+        return Some((
+            "ServiceNotFound",
+            format!("service/{name} in {quoted_namespace} is not present"),
+        ));
     };
     if text(&service, "spec.type") == "ClusterIP" {
         let Some(port) = items(&service, "spec.ports").iter().find(|it| it["port"] == *port) else {
-            let words = format!("service/{name} in {place} is not listening on port {port}");
-            return Some(("ServicePortError", words));
+            let message =
+                format!("service/{name} in {quoted_namespace} is not listening on port {port}");
+            return Some(("ServicePortError", message));
         };
-        if let Some(obstacle) = without_endpoints(registry, namespace, name, port).await {
-            return Some(obstacle);
+        if let Some(problem) = check_endpoints(registry, namespace, name, port).await {
+            return Some(problem);
         }
     }
-    server.check(registry).await.err().map(|why| ("FailedDiscoveryCheck", why.to_string()))
+    server.check(registry).await.err().map(|error| ("FailedDiscoveryCheck", error.to_string()))
 }
 
-async fn without_endpoints(
+async fn check_endpoints(
     registry: &Registry,
     namespace: &str,
     service: &str,
     port: &Value,
-) -> Option<Obstacle> {
-    let row = registry.resource("discovery.k8s.io", "v1", "endpointslices")?;
-    let slices = registry.cache(&row).in_namespace(namespace).await.ok()?;
+) -> Option<UnavailableReason> {
+    let resource = registry.resource("discovery.k8s.io", "v1", "endpointslices")?;
+    let slices = registry.cache(&resource).in_namespace(namespace).await.ok()?;
     let slices = slices.iter().filter_map(|it| serde_json::from_slice::<Value>(&it.json()).ok());
-    let own = |slice: &Value| slice["metadata"]["labels"][SERVICE_LABEL] == service;
-    let slices: Vec<Value> = slices.filter(own).collect();
-    let place = quoted(namespace);
+    let belongs_to_service = |slice: &Value| slice["metadata"]["labels"][SERVICE_LABEL] == service;
+    let slices: Vec<Value> = slices.filter(belongs_to_service).collect();
+    let quoted_namespace = quoted(namespace);
     if slices.is_empty() {
-        let words = format!("cannot find endpointslices for service/{service} in {place}");
-        return Some(("EndpointsNotFound", words));
+        let message =
+            format!("cannot find endpointslices for service/{service} in {quoted_namespace}");
+        return Some(("EndpointsNotFound", message));
     }
     let name = text(port, "name");
     let has_port = |slice: &&Value| items(slice, "ports").iter().any(|it| text(it, "name") == name);
     let is_ready = |endpoint: &Value| endpoint["conditions"]["ready"] != false;
     let any = slices.iter().filter(has_port).any(|it| items(it, "endpoints").iter().any(is_ready));
     (!any).then(|| {
-        let words = format!(
-            "endpointslices for service/{service} in {place} have no addresses with port name {}",
+        let message = format!(
+            "endpointslices for service/{service} in {quoted_namespace} have no addresses with port name {}",
             quoted(name)
         );
-        ("MissingEndpoints", words)
+        ("MissingEndpoints", message)
     })
 }

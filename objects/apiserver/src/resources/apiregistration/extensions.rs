@@ -21,7 +21,7 @@ use crate::cache::{FollowEvent, Object};
 use crate::calls::{Relay, ServicePort};
 use crate::registry::Registry;
 use crate::registry::system_objects::SystemObjects;
-use crate::tables::read::{holds, integer, text};
+use crate::tables::read::{integer, is_condition_true, text};
 
 /// The task that checks one extension server. Dropping this value aborts the task.
 struct CheckTask {
@@ -45,7 +45,7 @@ struct CheckTasks {
 
 /// Keeps the aggregator's table in sync forever. Signals `ready` once the table contains the
 /// APIServices that existed at startup.
-pub(crate) async fn keep(
+pub(crate) async fn run_controller(
     registry: Arc<Registry>,
     aggregator: Arc<Aggregator>,
     ready: oneshot::Sender<()>,
@@ -55,7 +55,7 @@ pub(crate) async fn keep(
         ("", "services"),
         ("discovery.k8s.io", "endpointslices"),
     ]
-    .map(|(group, plural)| SystemObjects::of(&registry, group, plural)) else {
+    .map(|(group, plural)| SystemObjects::for_resource(&registry, group, plural)) else {
         return;
     };
     let tasks =
@@ -63,7 +63,7 @@ pub(crate) async fn keep(
     let mut ready = Some(ready);
     tokio::join!(
         registered.cache().follow(|change| {
-            tasks.follow(change);
+            tasks.handle_event(change);
             ready.take().map(|ready| ready.send(()));
         }),
         services.cache().follow(|change| tasks.wake(&change, Object::name)),
@@ -76,7 +76,7 @@ fn service_of_slice(slice: &Object) -> &str {
 }
 
 impl CheckTasks {
-    fn follow(&self, change: FollowEvent) {
+    fn handle_event(&self, change: FollowEvent) {
         match change {
             FollowEvent::Put(object) => self.put(&object),
             FollowEvent::Gone(object) => self.remove(object.name()),
@@ -101,11 +101,11 @@ impl CheckTasks {
         if tasks.get(name).is_some_and(|task| task.uid == uid && task.spec == *spec) {
             return;
         }
-        let extension = self.extension(name, &value);
+        let extension = self.build_extension(name, &value);
         self.aggregator.set(name, Some(&extension));
         let (registry, aggregator) = (Arc::clone(&self.registry), Arc::clone(&self.aggregator));
         let wake = Arc::new(Notify::new());
-        let checks = availability::keep(registry, aggregator, extension, Arc::clone(&wake));
+        let checks = availability::run_checks(registry, aggregator, extension, Arc::clone(&wake));
         let task = tokio::spawn(checks);
         tasks.insert(name.into(), CheckTask { uid: uid.into(), spec: spec.clone(), wake, task });
     }
@@ -118,7 +118,7 @@ impl CheckTasks {
 
     /// Builds the aggregator's entry for an APIService. Until its first check, the entry keeps its
     /// previous findings, or else takes its availability from the stored condition.
-    fn extension(&self, name: &str, object: &Value) -> Extension {
+    fn build_extension(&self, name: &str, object: &Value) -> Extension {
         let spec = &object["spec"];
         let service = ServicePort {
             namespace: text(spec, "service.namespace").to_owned(),
@@ -130,24 +130,28 @@ impl CheckTasks {
         let relay = Relay::new(service, bundle, self.aggregator.identity.clone());
         let server = ExtensionServer::new(text(spec, "group"), text(spec, "version"), relay);
         let before = self.aggregator.extensions().get(name).map(|it| Arc::clone(&it.findings));
-        let is_available = holds(object, "Available");
-        let stated = || Arc::new(ExtensionFindings { is_available, ..Default::default() });
+        let is_available = is_condition_true(object, "Available");
+        let from_condition = || Arc::new(ExtensionFindings { is_available, ..Default::default() });
         let priorities = Priorities {
             group: integer(spec, "groupPriorityMinimum"),
             version: integer(spec, "versionPriority"),
         };
-        Extension { server: Arc::new(server), priorities, findings: before.unwrap_or_else(stated) }
+        Extension {
+            server: Arc::new(server),
+            priorities,
+            findings: before.unwrap_or_else(from_condition),
+        }
     }
 
     /// Triggers an immediate check of the extension servers whose Service or endpoints changed.
     fn wake(&self, change: &FollowEvent, service_of: fn(&Object) -> &str) {
-        let concerns = |task: &&CheckTask| match change {
+        let is_affected = |task: &&CheckTask| match change {
             FollowEvent::All(_) => true,
             FollowEvent::Put(object) | FollowEvent::Gone(object) => {
                 object.namespace() == Some(text(&task.spec, "service.namespace"))
                     && service_of(object) == text(&task.spec, "service.name")
             }
         };
-        self.by_name.lock().values().filter(concerns).for_each(|task| task.wake.notify_one());
+        self.by_name.lock().values().filter(is_affected).for_each(|task| task.wake.notify_one());
     }
 }

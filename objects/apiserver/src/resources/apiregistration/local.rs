@@ -22,7 +22,7 @@ use crate::registry::system_objects::{SystemObjects, SystemWrite};
 /// `true` for the groups of custom resources.
 const MANAGED_LABEL: &str = "kube-aggregator.kubernetes.io/automanaged";
 /// The pause between two sync rounds, so that a thousand new CRDs are handled in a few rounds.
-const PAUSE: Duration = Duration::from_millis(200);
+const SYNC_PAUSE: Duration = Duration::from_millis(200);
 
 /// The few fields of a CustomResourceDefinition that this controller reads.
 #[derive(Deserialize)]
@@ -43,10 +43,10 @@ struct VersionOutline {
 }
 
 /// Keeps the local APIServices in sync with the served group versions, forever.
-pub(crate) async fn keep(registry: Arc<Registry>) {
+pub(crate) async fn run_controller(registry: Arc<Registry>) {
     let (Some(objects), Some(definitions)) = (
-        SystemObjects::of(&registry, REGISTRATION_GROUP, "apiservices"),
-        SystemObjects::of(&registry, "apiextensions.k8s.io", "customresourcedefinitions"),
+        SystemObjects::for_resource(&registry, REGISTRATION_GROUP, "apiservices"),
+        SystemObjects::for_resource(&registry, "apiextensions.k8s.io", "customresourcedefinitions"),
     ) else {
         return;
     };
@@ -54,11 +54,16 @@ pub(crate) async fn keep(registry: Arc<Registry>) {
     let rounds = async {
         loop {
             changed.notified().await;
-            let (Some(existing), Some(defined)) = (existing.now(), defined.now()) else { continue };
-            if !objects.write_all(writes(&objects, &existing, wanted(&defined))).await {
+            let (Some(existing), Some(defined)) = (existing.current(), defined.current()) else {
+                continue;
+            };
+            if !objects
+                .write_all(plan_writes(&objects, &existing, desired_api_services(&defined)))
+                .await
+            {
                 changed.notify_one();
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(SYNC_PAUSE).await;
         }
     };
     tokio::join!(
@@ -68,41 +73,43 @@ pub(crate) async fn keep(registry: Arc<Registry>) {
     );
 }
 
-fn wanted(definitions: &ByName<DefinitionOutline>) -> BTreeMap<String, Value> {
-    let mut wanted = BTreeMap::new();
-    let mut add = |label: &str, (group, version, of_group, of_version): (&str, &str, i64, i64)| {
-        wanted.entry(format!("{version}.{group}")).or_insert_with_key(|name: &String| {
-            json!({
-                "metadata": {"name": name, "labels": {MANAGED_LABEL: label}},
-                "spec": {
-                    "group": group, "groupPriorityMinimum": of_group,
-                    "version": version, "versionPriority": of_version,
-                },
-            })
-        });
-    };
-    BUILT_IN.iter().for_each(|row| add("onstart", *row));
+fn desired_api_services(definitions: &ByName<DefinitionOutline>) -> BTreeMap<String, Value> {
+    let mut desired = BTreeMap::new();
+    let mut add =
+        |label: &str,
+         (group, version, group_priority, version_priority): (&str, &str, i64, i64)| {
+            desired.entry(format!("{version}.{group}")).or_insert_with_key(|name: &String| {
+                json!({
+                    "metadata": {"name": name, "labels": {MANAGED_LABEL: label}},
+                    "spec": {
+                        "group": group, "groupPriorityMinimum": group_priority,
+                        "version": version, "versionPriority": version_priority,
+                    },
+                })
+            });
+        };
+    BUILT_IN.iter().for_each(|entry| add("onstart", *entry));
     for spec in definitions.values().map(|definition| &definition.spec) {
         for version in spec.versions.iter().filter(|version| version.served) {
             add("true", (&spec.group, &version.name, CUSTOM.group, CUSTOM.version));
         }
     }
-    wanted
+    desired
 }
 
-fn writes(
+fn plan_writes(
     objects: &SystemObjects<'_>,
     existing: &ByName<Value>,
-    mut wanted: BTreeMap<String, Value>,
+    mut desired: BTreeMap<String, Value>,
 ) -> Vec<SystemWrite> {
     let mut writes = Vec::new();
     for (name, object) in existing {
         let is_managed = object["metadata"]["labels"][MANAGED_LABEL] == "true";
-        writes.extend(match wanted.remove(name) {
+        writes.extend(match desired.remove(name) {
             None if is_managed => Some(SystemWrite::Delete(Value::clone(object))),
-            Some(mut wanted) if is_managed && wanted["spec"] != object["spec"] => {
-                wanted["metadata"] = object["metadata"].clone();
-                Some(SystemWrite::Update(wanted))
+            Some(mut desired) if is_managed && desired["spec"] != object["spec"] => {
+                desired["metadata"] = object["metadata"].clone();
+                Some(SystemWrite::Update(desired))
             }
             _ if object["spec"]["service"].is_null() => {
                 objects.with_condition(object, local_condition()).map(SystemWrite::UpdateStatus)
@@ -110,6 +117,6 @@ fn writes(
             _ => None,
         });
     }
-    writes.extend(wanted.into_values().map(SystemWrite::Create));
+    writes.extend(desired.into_values().map(SystemWrite::Create));
     writes
 }

@@ -3,17 +3,17 @@
 use serde_json::json;
 
 use crate::tables::columns::Column;
-use crate::tables::read::{integer, of_containers, selector};
+use crate::tables::read::{integer, join_container_field, selector};
 
 pub(crate) const CONTAINERS: Column =
     Column::string("Containers", "The names of the containers.", |object, _| {
-        of_containers(object, "spec.template", "name")
+        join_container_field(object, "spec.template", "name")
     })
     .wide();
 
 pub(crate) const IMAGES: Column =
     Column::string("Images", "The images of the containers.", |object, _| {
-        of_containers(object, "spec.template", "image")
+        join_container_field(object, "spec.template", "image")
     })
     .wide();
 
@@ -38,7 +38,7 @@ pub(crate) const READY: Column =
         json!(integer(object, "status.readyReplicas"))
     });
 
-pub(super) const READY_OF: Column =
+pub(super) const READY_OF_DESIRED: Column =
     Column::string("Ready", "The number of ready pods and of desired pods.", |o, _| {
         json!(format!("{}/{}", integer(o, "status.readyReplicas"), integer(o, "spec.replicas")))
     });

@@ -16,7 +16,7 @@ use crate::validation::metadata::NameRule;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
-        create: revision,
+        create: validate_revision,
         update: |new, old, errors| {
             checks::non_negative(&new.at("revision"), errors);
             checks::immutable(&new.at("data"), &old.at("data"), errors);
@@ -28,7 +28,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("apps", "ControllerRevision")
 };
 
-fn revision(object: &At, errors: &mut FieldErrors) {
+fn validate_revision(object: &At, errors: &mut FieldErrors) {
     checks::non_negative(&object.at("revision"), errors);
     let data = object.at("data");
     if !data.is_set() {
@@ -43,14 +43,16 @@ const COLUMNS: Printer = Printer::of(&[
     Column::string("Controller", "The controller that owns the revision.", |object, _| {
         let mut owners = items(object, "metadata.ownerReferences").iter();
         let controller = owners.find(|owner| owner["controller"] == true);
-        json!(controller.map_or_else(|| "<none>".to_owned(), reference))
+        json!(controller.map_or_else(|| "<none>".to_owned(), format_owner))
     }),
-    Column::string("Revision", "The revision number.", |object, _| json!(integer(object, "revision"))),
+    Column::string("Revision", "The revision number.", |object, _| {
+        json!(integer(object, "revision"))
+    }),
     AGE,
 ]);
 
 /// Formats an owner reference as `kind.group/name`, in lower case except for the name.
-fn reference(owner: &Value) -> String {
+fn format_owner(owner: &Value) -> String {
     let group = text(owner, "apiVersion").split_once('/').map(|(group, _)| group);
     let kind = match group {
         Some(group) => format!("{}.{group}", text(owner, "kind")),

@@ -5,8 +5,11 @@ use serde_json::json;
 use values::selector::LabelSelector;
 
 use super::columns::{CONTAINERS, IMAGES, SELECTOR};
-use super::replicas::{amount, at_most_all, count_or_percent, counts, not_decremented};
-use super::template::{always_restarts, strategy_shown};
+use super::replicas::{
+    int_or_percent_value, validate_at_most_100_percent, validate_collision_count,
+    validate_count_or_percent, validate_counts,
+};
+use super::template::{format_strategy, validate_restart_always};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::resources::core::pod;
@@ -15,7 +18,7 @@ use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{integer, labels};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, fill, fill_zero, make, set};
+use crate::validation::edit::{self, ensure_object, fill, fill_zero, set};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the DaemonSet kind.
@@ -31,7 +34,7 @@ pub(crate) const KIND: Kind = Kind {
             set_template_generation(new, template_generation(old));
         },
         warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
-        create: |object, errors| spec(&object.at("spec"), errors),
+        create: |object, errors| validate_spec(&object.at("spec"), errors),
         update,
         status,
         ..GENERIC
@@ -51,12 +54,12 @@ const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 fn default(object: &mut Value) {
     pod::default_template(object, "spec.template");
-    let Some(spec) = make(object, "spec") else { return };
+    let Some(spec) = ensure_object(object, "spec") else { return };
     fill(spec, "revisionHistoryLimit", 10);
-    let Some(strategy) = make(spec, "updateStrategy") else { return };
+    let Some(strategy) = ensure_object(spec, "updateStrategy") else { return };
     fill_zero(strategy, "type", "RollingUpdate");
     if edit::text(strategy, "type") == "RollingUpdate"
-        && let Some(rolling) = make(strategy, "rollingUpdate")
+        && let Some(rolling) = ensure_object(strategy, "rollingUpdate")
     {
         fill(rolling, "maxUnavailable", 1);
         fill(rolling, "maxSurge", 0);
@@ -64,7 +67,8 @@ fn default(object: &mut Value) {
 }
 
 fn set_template_generation(object: &mut Value, generation: i64) {
-    let annotations = make(object, "metadata").and_then(|it| make(it, "annotations"));
+    let annotations =
+        ensure_object(object, "metadata").and_then(|it| ensure_object(it, "annotations"));
     if let Some(annotations) = annotations {
         set(annotations, TEMPLATE_GENERATION, generation.to_string());
     }
@@ -77,17 +81,17 @@ fn template_generation(object: &Value) -> i64 {
 }
 
 fn prepare_update(new: &mut Value, old: &Value) {
-    let was = template_generation(old);
+    let previous = template_generation(old);
     let changed = new.pointer("/spec/template") != old.pointer("/spec/template");
-    set_template_generation(new, was + i64::from(changed));
+    set_template_generation(new, previous + i64::from(changed));
 }
 
 fn update(new: &At, old: &At, errors: &mut FieldErrors) {
     checks::immutable(&new.at("spec").at("selector"), &old.at("spec.selector"), errors);
-    spec(&new.at("spec"), errors);
+    validate_spec(&new.at("spec"), errors);
 }
 
-fn spec(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     let (selector, template) = (spec.at("selector"), spec.at("template"));
     checks::label_selector(&selector, errors);
     let labels = template.at("metadata.labels");
@@ -101,27 +105,27 @@ fn spec(spec: &At, errors: &mut FieldErrors) {
         selector.invalid(errors, "empty selector is invalid for daemonset");
     }
     pod::validate_template(&template, errors);
-    always_restarts(&template, errors);
+    validate_restart_always(&template, errors);
     if template.has("spec.activeDeadlineSeconds") {
-        let words = "activeDeadlineSeconds in DaemonSet is not Supported";
-        template.at("spec.activeDeadlineSeconds").forbidden(errors, words);
+        let message = "activeDeadlineSeconds in DaemonSet is not Supported";
+        template.at("spec.activeDeadlineSeconds").forbidden(errors, message);
     }
     checks::non_negative(&spec.at("minReadySeconds"), errors);
-    strategy(&spec.at("updateStrategy"), errors);
+    validate_strategy(&spec.at("updateStrategy"), errors);
     checks::non_negative(&spec.at("revisionHistoryLimit"), errors);
 }
 
-fn strategy(strategy: &At, errors: &mut FieldErrors) {
+fn validate_strategy(strategy: &At, errors: &mut FieldErrors) {
     match strategy.text_of("type") {
         "OnDelete" => {}
         "RollingUpdate" => {
             let rolling = strategy.at("rollingUpdate");
             let (unavailable, surge) = (rolling.at("maxUnavailable"), rolling.at("maxSurge"));
             for at in [&unavailable, &surge] {
-                count_or_percent(at, errors);
-                at_most_all(at, errors);
+                validate_count_or_percent(at, errors);
+                validate_at_most_100_percent(at, errors);
             }
-            match (amount(&unavailable) != 0, amount(&surge) != 0) {
+            match (int_or_percent_value(&unavailable) != 0, int_or_percent_value(&surge) != 0) {
                 (true, true) => {
                     surge.invalid(errors, "may not be set when maxUnavailable is non-zero")
                 }
@@ -130,8 +134,8 @@ fn strategy(strategy: &At, errors: &mut FieldErrors) {
             }
         }
         _ => {
-            let shown = strategy_shown(strategy, [("maxUnavailable", "0"), ("maxSurge", "0")]);
-            strategy.not_supported_as(errors, shown, &["RollingUpdate", "OnDelete"]);
+            let formatted = format_strategy(strategy, [("maxUnavailable", "0"), ("maxSurge", "0")]);
+            strategy.not_supported_as(errors, formatted, &["RollingUpdate", "OnDelete"]);
         }
     }
 }
@@ -148,30 +152,42 @@ fn status(new: &At, old: &At, errors: &mut FieldErrors) {
         "numberUnavailable",
         "collisionCount",
     ];
-    counts(&new.at("status"), &COUNTS, errors);
-    not_decremented(&new.at("status"), &old.at("status"), errors);
+    validate_counts(&new.at("status"), &COUNTS, errors);
+    validate_collision_count(&new.at("status"), &old.at("status"), errors);
 }
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    Column::integer("Desired", "The number of nodes that should run the daemon pod.", |object, _| {
-        json!(integer(object, "status.desiredNumberScheduled"))
-    }),
-    Column::integer("Current", "The number of nodes that should and do run the daemon pod.", |object, _| {
-        json!(integer(object, "status.currentNumberScheduled"))
-    }),
-    Column::integer("Ready", "The number of nodes on which the daemon pod is ready.", |object, _| {
-        json!(integer(object, "status.numberReady"))
-    }),
-    Column::integer("Up-to-date", "The number of nodes that run an up-to-date daemon pod.", |object, _| {
-        json!(integer(object, "status.updatedNumberScheduled"))
-    }),
-    Column::integer("Available", "The number of nodes on which the daemon pod is available.", |object, _| {
-        json!(integer(object, "status.numberAvailable"))
-    }),
-    Column::string("Node Selector", "The labels that a node needs to run the daemon pod.", |object, _| {
-        json!(labels(object, "spec.template.spec.nodeSelector"))
-    }),
+    Column::integer(
+        "Desired",
+        "The number of nodes that should run the daemon pod.",
+        |object, _| json!(integer(object, "status.desiredNumberScheduled")),
+    ),
+    Column::integer(
+        "Current",
+        "The number of nodes that should and do run the daemon pod.",
+        |object, _| json!(integer(object, "status.currentNumberScheduled")),
+    ),
+    Column::integer(
+        "Ready",
+        "The number of nodes on which the daemon pod is ready.",
+        |object, _| json!(integer(object, "status.numberReady")),
+    ),
+    Column::integer(
+        "Up-to-date",
+        "The number of nodes that run an up-to-date daemon pod.",
+        |object, _| json!(integer(object, "status.updatedNumberScheduled")),
+    ),
+    Column::integer(
+        "Available",
+        "The number of nodes on which the daemon pod is available.",
+        |object, _| json!(integer(object, "status.numberAvailable")),
+    ),
+    Column::string(
+        "Node Selector",
+        "The labels that a node needs to run the daemon pod.",
+        |object, _| json!(labels(object, "spec.template.spec.nodeSelector")),
+    ),
     AGE,
     CONTAINERS,
     IMAGES,

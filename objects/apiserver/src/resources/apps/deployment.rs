@@ -3,11 +3,12 @@
 use schema::Value;
 use serde_json::json;
 
-use super::columns::{CONTAINERS, IMAGES, READY_OF, SELECTOR};
+use super::columns::{CONTAINERS, IMAGES, READY_OF_DESIRED, SELECTOR};
 use super::replicas::{
-    amount, at_most_all, count_or_percent, counts, not_decremented, parts_of_replicas,
+    int_or_percent_value, validate_at_most_100_percent, validate_collision_count,
+    validate_count_or_percent, validate_counts, validate_replica_subsets,
 };
-use super::template::{selector_and_template, strategy_shown};
+use super::template::{format_strategy, validate_selector_and_template};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule, Scale, StatusMetadata};
 use crate::resources::core::pod;
@@ -16,7 +17,7 @@ use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::integer;
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, fill, fill_zero, make};
+use crate::validation::edit::{self, ensure_object, fill, fill_zero};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the Deployment kind.
@@ -29,7 +30,7 @@ pub(crate) const KIND: Kind = Kind {
             edit::keep_labels(new, old);
         },
         warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
-        create: |object, errors| spec(&object.at("spec"), errors),
+        create: |object, errors| validate_spec(&object.at("spec"), errors),
         update,
         status,
         ..GENERIC
@@ -46,14 +47,14 @@ pub(crate) const KIND: Kind = Kind {
 
 fn default(object: &mut Value) {
     pod::default_template(object, "spec.template");
-    let Some(spec) = make(object, "spec") else { return };
+    let Some(spec) = ensure_object(object, "spec") else { return };
     fill(spec, "replicas", 1);
     fill(spec, "revisionHistoryLimit", 10);
     fill(spec, "progressDeadlineSeconds", 600);
-    let Some(strategy) = make(spec, "strategy") else { return };
+    let Some(strategy) = ensure_object(spec, "strategy") else { return };
     fill_zero(strategy, "type", "RollingUpdate");
     if edit::text(strategy, "type") == "RollingUpdate"
-        && let Some(rolling) = make(strategy, "rollingUpdate")
+        && let Some(rolling) = ensure_object(strategy, "rollingUpdate")
     {
         fill(rolling, "maxUnavailable", "25%");
         fill(rolling, "maxSurge", "25%");
@@ -61,14 +62,14 @@ fn default(object: &mut Value) {
 }
 
 fn update(new: &At, old: &At, errors: &mut FieldErrors) {
-    spec(&new.at("spec"), errors);
+    validate_spec(&new.at("spec"), errors);
     checks::immutable(&new.at("spec.selector"), &old.at("spec.selector"), errors);
 }
 
-fn spec(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     checks::non_negative(&spec.at("replicas"), errors);
-    selector_and_template(spec, "deployment", errors);
-    strategy(&spec.at("strategy"), errors);
+    validate_selector_and_template(spec, "deployment", errors);
+    validate_strategy(&spec.at("strategy"), errors);
     for field in ["minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds"] {
         checks::non_negative(&spec.at(field), errors);
     }
@@ -78,7 +79,7 @@ fn spec(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn strategy(strategy: &At, errors: &mut FieldErrors) {
+fn validate_strategy(strategy: &At, errors: &mut FieldErrors) {
     let rolling = strategy.at("rollingUpdate");
     match strategy.text_of("type") {
         "Recreate" if rolling.is_set() => {
@@ -87,23 +88,23 @@ fn strategy(strategy: &At, errors: &mut FieldErrors) {
         "Recreate" => {}
         "RollingUpdate" => {
             let (unavailable, surge) = (rolling.at("maxUnavailable"), rolling.at("maxSurge"));
-            count_or_percent(&unavailable, errors);
-            count_or_percent(&surge, errors);
-            if amount(&unavailable) == 0 && amount(&surge) == 0 {
+            validate_count_or_percent(&unavailable, errors);
+            validate_count_or_percent(&surge, errors);
+            if int_or_percent_value(&unavailable) == 0 && int_or_percent_value(&surge) == 0 {
                 unavailable.invalid(errors, "may not be 0 when `maxSurge` is 0");
             }
-            at_most_all(&unavailable, errors);
+            validate_at_most_100_percent(&unavailable, errors);
         }
         _ => {
-            let shown = strategy_shown(strategy, [("maxUnavailable", "0"), ("maxSurge", "0")]);
-            strategy.not_supported_as(errors, shown, &["Recreate", "RollingUpdate"]);
+            let formatted = format_strategy(strategy, [("maxUnavailable", "0"), ("maxSurge", "0")]);
+            strategy.not_supported_as(errors, formatted, &["Recreate", "RollingUpdate"]);
         }
     }
 }
 
 fn status(new: &At, old: &At, errors: &mut FieldErrors) {
-    let (status, was) = (new.at("status"), old.at("status"));
-    counts(
+    let (status, old_status) = (new.at("status"), old.at("status"));
+    validate_counts(
         &status,
         &[
             "observedGeneration",
@@ -118,19 +119,23 @@ fn status(new: &At, old: &At, errors: &mut FieldErrors) {
         errors,
     );
     let parts = ["updatedReplicas", "readyReplicas", "availableReplicas"];
-    parts_of_replicas(&status, &parts, errors);
-    not_decremented(&status, &was, errors);
+    validate_replica_subsets(&status, &parts, errors);
+    validate_collision_count(&status, &old_status, errors);
 }
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
-    READY_OF,
-    Column::string("Up-to-date", "The number of pods that use the latest template.", |object, _| {
-        json!(integer(object, "status.updatedReplicas"))
-    }),
-    Column::string("Available", "The number of pods that have been ready for minReadySeconds.", |object, _| {
-        json!(integer(object, "status.availableReplicas"))
-    }),
+    READY_OF_DESIRED,
+    Column::string(
+        "Up-to-date",
+        "The number of pods that use the latest template.",
+        |object, _| json!(integer(object, "status.updatedReplicas")),
+    ),
+    Column::string(
+        "Available",
+        "The number of pods that have been ready for minReadySeconds.",
+        |object, _| json!(integer(object, "status.availableReplicas")),
+    ),
     AGE,
     CONTAINERS,
     IMAGES,

@@ -3,8 +3,8 @@
 use schema::Value;
 
 use super::columns::{CONTAINERS, CURRENT, DESIRED, IMAGES, READY, SELECTOR};
-use super::replicas::{counts, parts_of_replicas};
-use super::template::selector_and_template;
+use super::replicas::{validate_counts, validate_replica_subsets};
+use super::template::validate_selector_and_template;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule, Scale};
 use crate::resources::core::pod;
@@ -12,7 +12,7 @@ use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, NAME, Printer};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, fill, make};
+use crate::validation::edit::{self, ensure_object, fill};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the ReplicaSet kind.
@@ -22,7 +22,7 @@ pub(crate) const KIND: Kind = Kind {
         default,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
-        create: |object, errors| spec(&object.at("spec"), errors),
+        create: |object, errors| validate_spec(&object.at("spec"), errors),
         update,
         status,
         ..GENERIC
@@ -38,26 +38,26 @@ pub(crate) const KIND: Kind = Kind {
 
 fn default(object: &mut Value) {
     pod::default_template(object, "spec.template");
-    if let Some(spec) = make(object, "spec") {
+    if let Some(spec) = ensure_object(object, "spec") {
         fill(spec, "replicas", 1);
     }
 }
 
-fn spec(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     checks::non_negative(&spec.at("replicas"), errors);
     checks::non_negative(&spec.at("minReadySeconds"), errors);
     // Compat: kube-apiserver's error message mentions "deployment" for a ReplicaSet too.
-    selector_and_template(spec, "deployment", errors);
+    validate_selector_and_template(spec, "deployment", errors);
 }
 
 fn update(new: &At, old: &At, errors: &mut FieldErrors) {
-    spec(&new.at("spec"), errors);
+    validate_spec(&new.at("spec"), errors);
     checks::immutable(&new.at("spec.selector"), &old.at("spec.selector"), errors);
 }
 
 fn status(new: &At, _: &At, errors: &mut FieldErrors) {
     let status = new.at("status");
-    counts(
+    validate_counts(
         &status,
         &[
             "replicas",
@@ -70,7 +70,7 @@ fn status(new: &At, _: &At, errors: &mut FieldErrors) {
         errors,
     );
     let parts = ["fullyLabeledReplicas", "readyReplicas", "availableReplicas"];
-    parts_of_replicas(&status, &parts, errors);
+    validate_replica_subsets(&status, &parts, errors);
 }
 
 const COLUMNS: Printer =

@@ -7,10 +7,10 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-pub(super) const BEYOND_REPLICAS: &str = "cannot be greater than status.replicas";
+pub(super) const EXCEEDS_REPLICAS: &str = "cannot be greater than status.replicas";
 
 /// Validates that the given counts in a status are not negative.
-pub(crate) fn counts(status: &At, fields: &[&'static str], errors: &mut FieldErrors) {
+pub(crate) fn validate_counts(status: &At, fields: &[&'static str], errors: &mut FieldErrors) {
     for field in fields {
         checks::non_negative(&status.at(field), errors);
     }
@@ -18,11 +18,15 @@ pub(crate) fn counts(status: &At, fields: &[&'static str], errors: &mut FieldErr
 
 /// Validates that none of the given counts exceeds `replicas`, and that `availableReplicas` does
 /// not exceed `readyReplicas`.
-pub(crate) fn parts_of_replicas(status: &At, parts: &[&'static str], errors: &mut FieldErrors) {
+pub(crate) fn validate_replica_subsets(
+    status: &At,
+    parts: &[&'static str],
+    errors: &mut FieldErrors,
+) {
     let all = status.at("replicas").int();
     for part in parts {
         if status.at(part).int() > all {
-            status.at(part).invalid_as(errors, status.at(part).int(), BEYOND_REPLICAS);
+            status.at(part).invalid_as(errors, status.at(part).int(), EXCEEDS_REPLICAS);
         }
     }
     let available = status.at("availableReplicas");
@@ -32,7 +36,7 @@ pub(crate) fn parts_of_replicas(status: &At, parts: &[&'static str], errors: &mu
 }
 
 /// Validates that `collisionCount` does not decrease.
-pub(super) fn not_decremented(new: &At, old: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_collision_count(new: &At, old: &At, errors: &mut FieldErrors) {
     let (new, old) = (new.at("collisionCount"), old.at("collisionCount"));
     if old.is_set() && new.int() < old.int() {
         new.invalid_as(errors, new.int(), "cannot be decremented");
@@ -40,7 +44,7 @@ pub(super) fn not_decremented(new: &At, old: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates a non-negative number of pods or a percentage.
-pub(crate) fn count_or_percent(at: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_count_or_percent(at: &At, errors: &mut FieldErrors) {
     if at.value.is_string() {
         checks::format(at, errors, formats::percent);
     } else {
@@ -49,18 +53,18 @@ pub(crate) fn count_or_percent(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Parses a percentage string such as `25%`. Returns `None` for any other value.
-fn percent_of(at: &At) -> Option<i64> {
+fn parse_percent(at: &At) -> Option<i64> {
     let digits = at.text().strip_suffix('%')?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().unwrap_or(i64::MAX))
 }
 
-pub(crate) fn at_most_all(at: &At, errors: &mut FieldErrors) {
-    if percent_of(at).is_some_and(|percent| percent > 100) {
+pub(crate) fn validate_at_most_100_percent(at: &At, errors: &mut FieldErrors) {
+    if parse_percent(at).is_some_and(|percent| percent > 100) {
         at.invalid(errors, "must not be greater than 100%");
     }
 }
 
 /// Returns the number or the percentage. A string that is not a percentage counts as zero.
-pub(super) fn amount(at: &At) -> i64 {
-    if at.value.is_string() { percent_of(at).unwrap_or(0) } else { at.int() }
+pub(super) fn int_or_percent_value(at: &At) -> i64 {
+    if at.value.is_string() { parse_percent(at).unwrap_or(0) } else { at.int() }
 }

@@ -7,22 +7,23 @@ use serde_json::json;
 use values::formats;
 use values::selector::LabelSelector;
 
-use super::columns::{CONTAINERS, IMAGES, READY_OF};
+use super::columns::{CONTAINERS, IMAGES, READY_OF_DESIRED};
 use super::replicas::{
-    BEYOND_REPLICAS, amount, at_most_all, count_or_percent, counts, not_decremented,
+    EXCEEDS_REPLICAS, int_or_percent_value, validate_at_most_100_percent, validate_collision_count,
+    validate_count_or_percent, validate_counts,
 };
-use super::template::{always_restarts, strategy_shown};
+use super::template::{format_strategy, validate_restart_always};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule, Scale};
 use crate::resources::core::persistent_volume_claim::{
-    default_claim, validate_claim_spec, warnings_of_spec,
+    add_claim_spec_warnings, default_claim, validate_claim_spec,
 };
 use crate::resources::core::pod;
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, NAME, Printer};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, each, fill, fill_zero, is_zero, make, set};
+use crate::validation::edit::{self, each, ensure_object, fill, fill_zero, is_zero, set};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the StatefulSet kind.
@@ -50,26 +51,26 @@ fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut warnings = pod::template_warnings(new, old, "spec.template");
     for claim in At::root(new).at("spec.volumeClaimTemplates").items() {
         let spec = claim.at("spec").value;
-        // Compat: the field path in these warnings omits `spec` on create and contains `Spec` on
-        // update.
-        let shown =
+        // Compat: the field path in these warnings omits `validate_spec` on create and contains
+        // `Spec` on update.
+        let claim_spec =
             if old.is_some() { claim.reported_as("Spec").with(spec) } else { claim.with(spec) };
-        warnings_of_spec(&shown, &mut warnings);
+        add_claim_spec_warnings(&claim_spec, &mut warnings);
     }
-    let kept = new.pointer("/spec/revisionHistoryLimit").and_then(Value::as_i64);
-    if kept.is_some_and(|kept| kept < 0) {
-        let words = "a negative value retains all historical revisions; a value >= 0 is \
+    let history_limit = new.pointer("/spec/revisionHistoryLimit").and_then(Value::as_i64);
+    if history_limit.is_some_and(|history_limit| history_limit < 0) {
+        let message = "a negative value retains all historical revisions; a value >= 0 is \
             recommended";
-        warnings.push(format!("spec.revisionHistoryLimit: {words}"));
+        warnings.push(format!("spec.revisionHistoryLimit: {message}"));
     }
     warnings
 }
 
 fn default(object: &mut Value) {
     pod::default_template(object, "spec.template");
-    let Some(spec) = make(object, "spec") else { return };
+    let Some(spec) = ensure_object(object, "spec") else { return };
     fill_zero(spec, "podManagementPolicy", "OrderedReady");
-    if let Some(strategy) = make(spec, "updateStrategy") {
+    if let Some(strategy) = ensure_object(spec, "updateStrategy") {
         if is_zero(strategy.get("type")) {
             set(strategy, "type", "RollingUpdate");
             fill(strategy, "rollingUpdate", json!({}));
@@ -81,7 +82,7 @@ fn default(object: &mut Value) {
             });
         }
     }
-    if let Some(policy) = make(spec, "persistentVolumeClaimRetentionPolicy") {
+    if let Some(policy) = ensure_object(spec, "persistentVolumeClaimRetentionPolicy") {
         fill_zero(policy, "whenDeleted", "Retain");
         fill_zero(policy, "whenScaled", "Retain");
     }
@@ -105,10 +106,10 @@ fn create(object: &At, errors: &mut FieldErrors) {
         validate_claim_spec(&claim.at("spec"), errors);
     }
     checks::optional_format(&object.at("spec.serviceName"), errors, formats::dns_label);
-    spec(&object.at("spec"), errors);
+    validate_spec(&object.at("spec"), errors);
 }
 
-fn spec(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     let management = spec.at("podManagementPolicy");
     if !matches!(management.text(), "OrderedReady" | "Parallel") {
         management.invalid(errors, "must be 'OrderedReady' or 'Parallel'");
@@ -117,15 +118,20 @@ fn spec(spec: &At, errors: &mut FieldErrors) {
     let rolling = strategy.at("rollingUpdate");
     match strategy.text_of("type") {
         "OnDelete" if rolling.is_set() => {
-            let (partition, most) = (rolling.at("partition").int(), rolling.at("maxUnavailable"));
-            let shown = format!("{{\"Partition\":{partition},\"MaxUnavailable\":{}}}", most.value);
-            rolling.invalid_as(errors, BadValue::Raw(shown), ROLLING_ONLY);
+            let (partition, max_unavailable) =
+                (rolling.at("partition").int(), rolling.at("maxUnavailable"));
+            let formatted = format!(
+                "{{\"Partition\":{partition},\"MaxUnavailable\":{}}}",
+                max_unavailable.value
+            );
+            rolling.invalid_as(errors, BadValue::Raw(formatted), ROLLING_ONLY);
         }
         "OnDelete" => {}
-        "RollingUpdate" => rolling_update(&rolling, errors),
+        "RollingUpdate" => validate_rolling_update(&rolling, errors),
         _ => {
-            let shown = strategy_shown(&strategy, [("partition", "0"), ("maxUnavailable", "null")]);
-            strategy.invalid_as(errors, shown, "must be 'RollingUpdate' or 'OnDelete'");
+            let formatted =
+                format_strategy(&strategy, [("partition", "0"), ("maxUnavailable", "null")]);
+            strategy.invalid_as(errors, formatted, "must be 'RollingUpdate' or 'OnDelete'");
         }
     }
     let retention = spec.at("persistentVolumeClaimRetentionPolicy");
@@ -135,22 +141,22 @@ fn spec(spec: &At, errors: &mut FieldErrors) {
     for field in ["replicas", "minReadySeconds", "ordinals.start"] {
         checks::non_negative(&spec.at(field), errors);
     }
-    selector_and_template(spec, errors);
+    validate_selector_and_template(spec, errors);
 }
 
-fn rolling_update(rolling: &At, errors: &mut FieldErrors) {
+fn validate_rolling_update(rolling: &At, errors: &mut FieldErrors) {
     checks::non_negative(&rolling.at("partition"), errors);
     let unavailable = rolling.at("maxUnavailable");
     if unavailable.is_set() {
-        count_or_percent(&unavailable, errors);
-        if amount(&unavailable) == 0 {
+        validate_count_or_percent(&unavailable, errors);
+        if int_or_percent_value(&unavailable) == 0 {
             unavailable.invalid(errors, "cannot be 0");
         }
-        at_most_all(&unavailable, errors);
+        validate_at_most_100_percent(&unavailable, errors);
     }
 }
 
-fn selector_and_template(spec: &At, errors: &mut FieldErrors) {
+fn validate_selector_and_template(spec: &At, errors: &mut FieldErrors) {
     let selector = spec.at("selector");
     if selector.is_set() {
         checks::label_selector(&selector, errors);
@@ -167,16 +173,16 @@ fn selector_and_template(spec: &At, errors: &mut FieldErrors) {
             labels.invalid(errors, "`selector` does not match template `labels`");
         }
         let claimed = with_claimed_volumes(spec.value);
-        let whole = claimed.as_ref().map_or(template, |value| template.with(value));
-        pod::validate_template(&whole, errors);
+        let effective = claimed.as_ref().map_or(template, |value| template.with(value));
+        pod::validate_template(&effective, errors);
         checks::labels(&template.reported_as("labels").with(labels.value), errors);
     } else {
-        selector.invalid_as(errors, checks::selector_shown(&selector), "");
+        selector.invalid_as(errors, checks::format_selector(&selector), "");
     }
-    always_restarts(&template, errors);
+    validate_restart_always(&template, errors);
     if template.has("spec.activeDeadlineSeconds") {
-        let words = "activeDeadlineSeconds in StatefulSet is not Supported";
-        template.at("spec.activeDeadlineSeconds").forbidden(errors, words);
+        let message = "activeDeadlineSeconds in StatefulSet is not Supported";
+        template.at("spec.activeDeadlineSeconds").forbidden(errors, message);
     }
 }
 
@@ -207,7 +213,7 @@ fn with_claimed_volumes(spec: &Value) -> Option<Value> {
 
 fn update(new: &At, old: &At, errors: &mut FieldErrors) {
     let (spec_new, spec_old) = (new.at("spec"), old.at("spec"));
-    spec(&spec_new, errors);
+    validate_spec(&spec_new, errors);
     for field in ["podManagementPolicy", "selector", "serviceName", "volumeClaimTemplates"] {
         checks::immutable(&spec_new.at(field), &spec_old.at(field), errors);
     }
@@ -215,7 +221,7 @@ fn update(new: &At, old: &At, errors: &mut FieldErrors) {
 
 fn status(new: &At, old: &At, errors: &mut FieldErrors) {
     let status = new.at("status");
-    counts(
+    validate_counts(
         &status,
         &[
             "replicas",
@@ -230,14 +236,14 @@ fn status(new: &At, old: &At, errors: &mut FieldErrors) {
     );
     for part in ["readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"] {
         if status.at(part).int() > status.at("replicas").int() {
-            status.at(part).invalid_as(errors, status.at(part).int(), BEYOND_REPLICAS);
+            status.at(part).invalid_as(errors, status.at(part).int(), EXCEEDS_REPLICAS);
         }
     }
     let available = status.at("availableReplicas");
     if available.int() > status.at("readyReplicas").int() {
         available.invalid(errors, "cannot be greater than status.readyReplicas");
     }
-    not_decremented(&status, &old.at("status"), errors);
+    validate_collision_count(&status, &old.at("status"), errors);
 }
 
-const COLUMNS: Printer = Printer::of(&[NAME, READY_OF, AGE, CONTAINERS, IMAGES]);
+const COLUMNS: Printer = Printer::of(&[NAME, READY_OF_DESIRED, AGE, CONTAINERS, IMAGES]);

@@ -15,7 +15,7 @@ use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, first, integer, items, scalar_or, text, with_more};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, fill, make};
+use crate::validation::edit::{self, ensure_object, fill};
 use crate::validation::metadata::NameRule;
 
 const NO_POLICY: &str = "must specify at least one Policy";
@@ -26,8 +26,8 @@ pub(crate) const KIND: Kind = Kind {
         name: NameRule::Subdomain,
         default,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        create: |object, errors| spec(&object.at("spec"), errors),
-        update: |object, _, errors| spec(&object.at("spec"), errors),
+        create: |object, errors| validate_spec(&object.at("spec"), errors),
+        update: |object, _, errors| validate_spec(&object.at("spec"), errors),
         status: |object, _, errors| {
             let status = object.at("status");
             for field in ["currentReplicas", "desiredReplicas"] {
@@ -52,13 +52,13 @@ pub(crate) const KIND: Kind = Kind {
 
 fn default(object: &mut Value) {
     v1::drop_annotations(object);
-    let Some(spec) = make(object, "spec") else { return };
+    let Some(spec) = ensure_object(object, "spec") else { return };
     fill(spec, "minReplicas", 1);
     if edit::is_zero(spec.get("metrics")) {
         edit::set(spec, "metrics", json!([v1::cpu_metric(None)]));
     }
     edit::with(spec, "behavior", |behavior| {
-        rules(
+        default_scaling_rules(
             behavior,
             "scaleUp",
             0,
@@ -67,7 +67,7 @@ fn default(object: &mut Value) {
                 { "type": "Percent", "value": 100, "periodSeconds": 15 },
             ]),
         );
-        rules(
+        default_scaling_rules(
             behavior,
             "scaleDown",
             -1,
@@ -80,8 +80,8 @@ fn default(object: &mut Value) {
 
 /// Sets the default scaling rules for one direction. A negative `window` leaves the stabilization
 /// window unset, so that the controller's default applies.
-fn rules(behavior: &mut Value, direction: &str, window: i64, policies: Value) {
-    let Some(rules) = make(behavior, direction) else { return };
+fn default_scaling_rules(behavior: &mut Value, direction: &str, window: i64, policies: Value) {
+    let Some(rules) = ensure_object(behavior, direction) else { return };
     if window >= 0 {
         fill(rules, "stabilizationWindowSeconds", window);
     }
@@ -89,18 +89,18 @@ fn rules(behavior: &mut Value, direction: &str, window: i64, policies: Value) {
     fill(rules, "policies", policies);
 }
 
-fn spec(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     let (min, max) = (spec.at("minReplicas"), spec.at("maxReplicas"));
     if min.is_set() && max.int() < min.int() {
         max.invalid_as(errors, max.int(), "must be greater than or equal to `minReplicas`");
     }
     let target = spec.at("scaleTargetRef");
-    reference(&target, errors);
+    validate_target_ref(&target, errors);
     for metric in spec.at("metrics").items() {
-        self::metric(&metric, errors);
+        self::validate_metric(&metric, errors);
     }
-    let from_outside = |metric: At| matches!(metric.text_of("type"), "Object" | "External");
-    if min.is_set() && min.int() == 0 && !spec.at("metrics").items().any(from_outside) {
+    let allows_zero = |metric: At| matches!(metric.text_of("type"), "Object" | "External");
+    if min.is_set() && min.int() == 0 && !spec.at("metrics").items().any(allows_zero) {
         spec.at("metrics").forbidden(
             errors,
             "must specify at least one Object or External metric to support scaling to zero \
@@ -110,7 +110,7 @@ fn spec(spec: &At, errors: &mut FieldErrors) {
     for direction in ["behavior.scaleUp", "behavior.scaleDown"] {
         let rules = spec.at(direction);
         if rules.is_set() {
-            scaling_rules(&rules, errors);
+            validate_scaling_rules(&rules, errors);
         }
     }
     checks::non_negative(&min, errors);
@@ -121,7 +121,7 @@ fn spec(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn reference(target: &At, errors: &mut FieldErrors) {
+fn validate_target_ref(target: &At, errors: &mut FieldErrors) {
     for field in ["kind", "name"] {
         checks::required_format(&target.at(field), errors, formats::path_segment);
     }
@@ -131,8 +131,8 @@ fn reference(target: &At, errors: &mut FieldErrors) {
         0 => version.invalid_as(errors, version.text(), "apiVersion must specify API group"),
         1 => {}
         _ => {
-            let words = format!("unexpected GroupVersion string: {}", version.text());
-            version.invalid(errors, words);
+            let message = format!("unexpected GroupVersion string: {}", version.text());
+            version.invalid(errors, message);
         }
     }
 }
@@ -145,7 +145,7 @@ const METRICS: [(&str, &str); 5] = [
     ("ContainerResource", "containerResource"),
 ];
 
-fn metric(metric: &At, errors: &mut FieldErrors) {
+fn validate_metric(metric: &At, errors: &mut FieldErrors) {
     const TYPES: [&str; 5] = ["ContainerResource", "External", "Object", "Pods", "Resource"];
     let kind = metric.at("type");
     let known = METRICS.iter().find(|(name, _)| *name == kind.text());
@@ -159,12 +159,12 @@ fn metric(metric: &At, errors: &mut FieldErrors) {
         METRICS.iter().map(|(_, field)| *field).filter(|field| metric.has(field)).collect();
     if let Some(field) = given.first() {
         let source = metric.at(field);
-        source_target(field, &source, errors);
+        validate_metric_source(field, &source, errors);
     }
     match known {
         Some((_, field)) if !metric.has(field) => {
-            let words = "must populate information for the given metric source";
-            metric.at(field).required(errors, words);
+            let message = "must populate information for the given metric source";
+            metric.at(field).required(errors, message);
         }
         Some(_) => {}
         None => kind.not_supported(errors, &TYPES),
@@ -176,24 +176,24 @@ fn metric(metric: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn source_target(kind: &str, source: &At, errors: &mut FieldErrors) {
+fn validate_metric_source(kind: &str, source: &At, errors: &mut FieldErrors) {
     let by_resource = matches!(kind, "resource" | "containerResource");
     if by_resource && source.at("name").is_empty() {
         source.at("name").required(errors, "must specify a resource name");
     }
     let target = source.at("target");
-    let its_type = target.at("type");
-    if its_type.is_empty() {
-        its_type.required(errors, "must specify a metric target type");
+    let target_type = target.at("type");
+    if target_type.is_empty() {
+        target_type.required(errors, "must specify a metric target type");
     }
-    if !matches!(its_type.text(), "Utilization" | "Value" | "AverageValue") {
-        let words = "must be either Utilization, Value, or AverageValue";
-        its_type.invalid_as(errors, its_type.text(), words);
+    if !matches!(target_type.text(), "Utilization" | "Value" | "AverageValue") {
+        let message = "must be either Utilization, Value, or AverageValue";
+        target_type.invalid_as(errors, target_type.text(), message);
     }
     for field in ["value", "averageValue"] {
         let amount = target.at(field);
-        if amount.is_set() && Amount::of_json(amount.value) <= Some(Amount::ZERO) {
-            amount.invalid_as(errors, amounts::shown(amount.value), "must be positive");
+        if amount.is_set() && Amount::from_json(amount.value) <= Some(Amount::ZERO) {
+            amount.invalid_as(errors, amounts::format_quantity(amount.value), "must be positive");
         }
     }
     let utilization = target.at("averageUtilization");
@@ -201,23 +201,23 @@ fn source_target(kind: &str, source: &At, errors: &mut FieldErrors) {
         utilization.invalid(errors, "must be greater than 0");
     }
     if !by_resource {
-        return aimed_at(kind, source, errors);
+        return validate_named_metric(kind, source, errors);
     }
     match (utilization.is_set(), target.has("averageValue")) {
         (false, false) => {
-            let words = "must set either a target raw value or a target utilization";
-            utilization.required(errors, words);
+            let message = "must set either a target raw value or a target utilization";
+            utilization.required(errors, message);
         }
         (true, true) => {
-            let words = "may not set both a target raw value and a target utilization";
-            target.at("averageValue").forbidden(errors, words);
+            let message = "may not set both a target raw value and a target utilization";
+            target.at("averageValue").forbidden(errors, message);
         }
         _ => {}
     }
 }
 
 /// Validates the name and the target value of a pods, object or external metric.
-fn aimed_at(kind: &str, source: &At, errors: &mut FieldErrors) {
+fn validate_named_metric(kind: &str, source: &At, errors: &mut FieldErrors) {
     let (name, target) = (source.at("metric.name"), source.at("target"));
     if name.is_empty() {
         name.required(errors, "must specify a metric name");
@@ -225,21 +225,21 @@ fn aimed_at(kind: &str, source: &At, errors: &mut FieldErrors) {
         checks::format(&name, errors, formats::path_segment);
     }
     let (value, average) = (target.at("value"), target.at("averageValue"));
-    let words = match kind {
+    let message = match kind {
         "pods" => "must specify a positive target averageValue",
         "external" => "must set either a target value for metric or a per-pod target",
         _ => "must set either a target value or averageValue",
     };
     if !average.is_set() && (kind == "pods" || !value.is_set()) {
-        average.required(errors, words);
+        average.required(errors, message);
     }
     if kind == "external" && value.is_set() && average.is_set() {
-        let words = "may not set both a target value for metric and a per-pod target";
-        value.forbidden(errors, words);
+        let message = "may not set both a target value for metric and a per-pod target";
+        value.forbidden(errors, message);
     }
 }
 
-fn scaling_rules(rules: &At, errors: &mut FieldErrors) {
+fn validate_scaling_rules(rules: &At, errors: &mut FieldErrors) {
     let window = rules.at("stabilizationWindowSeconds");
     if window.int() < 0 {
         window.invalid(errors, "must be greater than or equal to zero");
@@ -273,7 +273,7 @@ const COLUMNS: Printer = Printer::of(&[
         json!(format!("{}/{}", text(target, "kind"), text(target, "name")))
     }),
     Column::string("Targets", "The current and target value of each metric.", |object, _| {
-        json!(metrics_shown(object))
+        json!(format_metrics(object))
     }),
     Column::string("MinPods", "The minimum number of pods.", |object, _| {
         json!(scalar_or(at(object, "spec.minReplicas"), "<unset>"))
@@ -288,26 +288,26 @@ const COLUMNS: Printer = Printer::of(&[
 ]);
 
 /// Formats the metrics as `name: current/target`, for both API versions of the kind.
-fn metrics_shown(autoscaler: &Value) -> String {
-    const SHOWN_MAX: usize = 2;
+fn format_metrics(autoscaler: &Value) -> String {
+    const DISPLAYED_MAX: usize = 2;
     if let Some(target) = at(autoscaler, "spec.targetCPUUtilizationPercentage").as_i64() {
         let measured = at(autoscaler, "status.currentCPUUtilizationPercentage");
-        return format!("cpu: {}/{target}%", percent(measured, "<unknown>"));
+        return format!("cpu: {}/{target}%", format_percent(measured, "<unknown>"));
     }
     let specs = items(autoscaler, "spec.metrics");
     if specs.is_empty() {
         return "<none>".to_owned();
     }
     let measured = items(autoscaler, "status.currentMetrics");
-    let shown: Vec<_> = specs
+    let formatted: Vec<_> = specs
         .iter()
         .enumerate()
-        .map(|(i, spec)| metric_shown(spec, measured.get(i).unwrap_or(&Value::Null)))
+        .map(|(i, spec)| format_metric(spec, measured.get(i).unwrap_or(&Value::Null)))
         .collect();
-    with_more(&shown, SHOWN_MAX, ", ")
+    with_more(&formatted, DISPLAYED_MAX, ", ")
 }
 
-fn metric_shown(spec: &Value, status: &Value) -> String {
+fn format_metric(spec: &Value, status: &Value) -> String {
     let source = match text(spec, "type") {
         "External" => "external",
         "Pods" => "pods",
@@ -324,9 +324,9 @@ fn metric_shown(spec: &Value, status: &Value) -> String {
         "resource" | "containerResource" => {
             let name = text(&spec[source], "name");
             if average.is_null() {
-                let aimed = percent(&target["averageUtilization"], "<auto>");
-                let now = percent(&current["averageUtilization"], "<unknown>");
-                return format!("{name}: {now}/{aimed}");
+                let target_percent = format_percent(&target["averageUtilization"], "<auto>");
+                let current_percent = format_percent(&current["averageUtilization"], "<unknown>");
+                return format!("{name}: {current_percent}/{target_percent}");
             }
             format!("{name}: {}/{}", value("averageValue"), scalar_or(average, "0"))
         }
@@ -337,6 +337,6 @@ fn metric_shown(spec: &Value, status: &Value) -> String {
     }
 }
 
-fn percent(value: &Value, otherwise: &str) -> String {
+fn format_percent(value: &Value, otherwise: &str) -> String {
     value.as_i64().map_or_else(|| otherwise.to_owned(), |percent| format!("{percent}%"))
 }

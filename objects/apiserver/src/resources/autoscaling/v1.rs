@@ -7,13 +7,13 @@ use schema::types::Schema;
 use schema::{Value, typed};
 use serde_json::{Map, json};
 
-use super::v1_annotations::{self, BEHAVIOR, CONDITION, CURRENT_METRIC, METRIC, OldField};
+use super::v1_annotations::{self, AnnotationField, BEHAVIOR, CONDITION, CURRENT_METRIC, METRIC};
 use crate::validation::edit;
 
 const PREFIX: &str = "autoscaling.alpha.kubernetes.io/";
 /// The `v1` annotations that carry `v2` fields. Each entry has the annotation name without its
 /// prefix, the path of the `v2` field, and the fields of the annotation's value.
-const CARRIED: [(&str, [&str; 2], &[OldField]); 4] = [
+const ANNOTATION_FIELDS: [(&str, [&str; 2], &[AnnotationField]); 4] = [
     ("metrics", ["spec", "metrics"], METRIC),
     ("behavior", ["spec", "behavior"], BEHAVIOR),
     ("current-metrics", ["status", "currentMetrics"], CURRENT_METRIC),
@@ -34,7 +34,7 @@ pub(super) fn cpu_metric(percent: Option<i64>) -> Value {
 /// Removes the annotations that only `v1` has.
 pub(super) fn drop_annotations(object: &mut Value) {
     let Some(annotations) = object.pointer_mut("/metadata/annotations") else { return };
-    let carried = CARRIED.iter().map(|(name, ..)| *name);
+    let carried = ANNOTATION_FIELDS.iter().map(|(name, ..)| *name);
     for name in carried.chain(["scale-up-tolerance", "scale-down-tolerance"]) {
         edit::remove(annotations, &format!("{PREFIX}{name}"));
     }
@@ -51,7 +51,7 @@ pub(super) fn to_v2(members: &mut Map<String, Value>) {
         let resource = json!({"name": "cpu", "current": {"averageUtilization": percent}});
         object["status"]["currentMetrics"] = json!([{"type": "Resource", "resource": resource}]);
     }
-    for (name, [part, field], fields) in CARRIED {
+    for (name, [part, field], fields) in ANNOTATION_FIELDS {
         let text = object["metadata"]["annotations"][format!("{PREFIX}{name}")].as_str();
         if let Some(value) = text.and_then(|text| parse(text, [part, field], fields)) {
             object[part][field] = value;
@@ -70,7 +70,7 @@ pub(super) fn to_v2(members: &mut Map<String, Value>) {
 
 /// Parses the value of an annotation. Returns `None` if the value does not have the type of its
 /// `v2` field.
-fn parse(text: &str, [part, field]: [&str; 2], fields: &[OldField]) -> Option<Value> {
+fn parse(text: &str, [part, field]: [&str; 2], fields: &[AnnotationField]) -> Option<Value> {
     let value = v1_annotations::read(&serde_json::from_str(text).ok()?, fields);
     let schema = Schema::builtin();
     let id = schema.kind("autoscaling", "v2", "HorizontalPodAutoscaler")?;
@@ -110,7 +110,7 @@ pub(super) fn to_v1(members: &mut Map<String, Value>) {
         let percent = metrics.iter().rev().find_map(|metric| cpu_percent(metric, "current"));
         object["status"][CURRENT] = percent.into();
     }
-    for (name, [part, field], fields) in CARRIED {
+    for (name, [part, field], fields) in ANNOTATION_FIELDS {
         let value = &object[part][field];
         if !value.is_null() && *value != json!([]) {
             let text = v1_annotations::write(value, fields);

@@ -10,26 +10,26 @@ use serde_json::json;
 use crate::tables::read::at;
 
 /// A field in the JSON value of a `v1` annotation.
-pub(super) struct OldField {
+pub(super) struct AnnotationField {
     name: &'static str,
     /// The dot-separated path of the corresponding field in `v2`.
     path: &'static str,
     /// The JSON to write if the field is unset. An empty string omits the field.
     unset: &'static str,
     /// The nested fields of an object, or of each object in a list. Empty for a scalar.
-    members: &'static [OldField],
+    members: &'static [AnnotationField],
 }
 
-const fn moved(name: &'static str, path: &'static str) -> OldField {
-    OldField { name, path, unset: "", members: &[] }
+const fn renamed_field(name: &'static str, path: &'static str) -> AnnotationField {
+    AnnotationField { name, path, unset: "", members: &[] }
 }
 
-const fn same(name: &'static str) -> OldField {
-    moved(name, name)
+const fn same_field(name: &'static str) -> AnnotationField {
+    renamed_field(name, name)
 }
 
-impl OldField {
-    const fn with(self, members: &'static [OldField]) -> Self {
+impl AnnotationField {
+    const fn with(self, members: &'static [AnnotationField]) -> Self {
         Self { members, ..self }
     }
 
@@ -42,90 +42,97 @@ impl OldField {
     }
 }
 
-const LABELS: &[OldField] = &[same("matchLabels"), same("matchExpressions")];
-const NAME: OldField = moved("metricName", "metric.name");
-const SELECTOR: OldField = moved("selector", "metric.selector").with(LABELS);
-const EXTERNAL_SELECTOR: OldField = OldField { name: "metricSelector", ..SELECTOR };
-const OBJECT: OldField =
-    moved("target", "describedObject").with(&[same("kind"), same("name"), same("apiVersion")]);
+const LABELS: &[AnnotationField] = &[same_field("matchLabels"), same_field("matchExpressions")];
+const NAME: AnnotationField = renamed_field("metricName", "metric.name");
+const SELECTOR: AnnotationField = renamed_field("selector", "metric.selector").with(LABELS);
+const EXTERNAL_SELECTOR: AnnotationField = AnnotationField { name: "metricSelector", ..SELECTOR };
+const OBJECT: AnnotationField = renamed_field("target", "describedObject").with(&[
+    same_field("kind"),
+    same_field("name"),
+    same_field("apiVersion"),
+]);
 
-const TARGET: OldField = moved("targetValue", "target.value");
-const TARGET_AVERAGE: OldField = moved("targetAverageValue", "target.averageValue");
-const TARGET_RESOURCE: &[OldField] = &[
-    same("name"),
-    moved("targetAverageUtilization", "target.averageUtilization"),
+const TARGET: AnnotationField = renamed_field("targetValue", "target.value");
+const TARGET_AVERAGE: AnnotationField = renamed_field("targetAverageValue", "target.averageValue");
+const TARGET_RESOURCE: &[AnnotationField] = &[
+    same_field("name"),
+    renamed_field("targetAverageUtilization", "target.averageUtilization"),
     TARGET_AVERAGE,
-    same("container"),
+    same_field("container"),
 ];
 
 /// The annotation fields for an element of `spec.metrics`.
-pub(super) const METRIC: &[OldField] = &[
-    same("type"),
-    same("object").with(&[
+pub(super) const METRIC: &[AnnotationField] = &[
+    same_field("type"),
+    same_field("object").with(&[
         OBJECT,
         NAME,
         TARGET.or_zero(),
         SELECTOR,
-        moved("averageValue", "target.averageValue"),
+        renamed_field("averageValue", "target.averageValue"),
     ]),
-    same("pods").with(&[NAME, TARGET_AVERAGE.or_zero(), SELECTOR]),
-    same("resource").with(TARGET_RESOURCE),
-    same("containerResource").with(TARGET_RESOURCE),
-    same("external").with(&[NAME, EXTERNAL_SELECTOR, TARGET, TARGET_AVERAGE]),
+    same_field("pods").with(&[NAME, TARGET_AVERAGE.or_zero(), SELECTOR]),
+    same_field("resource").with(TARGET_RESOURCE),
+    same_field("containerResource").with(TARGET_RESOURCE),
+    same_field("external").with(&[NAME, EXTERNAL_SELECTOR, TARGET, TARGET_AVERAGE]),
 ];
 
-const CURRENT: OldField = moved("currentValue", "current.value").or_zero();
-const CURRENT_AVERAGE: OldField = moved("currentAverageValue", "current.averageValue");
-const CURRENT_RESOURCE: &[OldField] = &[
-    same("name"),
-    moved("currentAverageUtilization", "current.averageUtilization"),
+const CURRENT: AnnotationField = renamed_field("currentValue", "current.value").or_zero();
+const CURRENT_AVERAGE: AnnotationField =
+    renamed_field("currentAverageValue", "current.averageValue");
+const CURRENT_RESOURCE: &[AnnotationField] = &[
+    same_field("name"),
+    renamed_field("currentAverageUtilization", "current.averageUtilization"),
     CURRENT_AVERAGE.or_zero(),
-    same("container"),
+    same_field("container"),
 ];
 
 /// The annotation fields for an element of `status.currentMetrics`.
-pub(super) const CURRENT_METRIC: &[OldField] = &[
-    same("type"),
-    same("object").with(&[
+pub(super) const CURRENT_METRIC: &[AnnotationField] = &[
+    same_field("type"),
+    same_field("object").with(&[
         OBJECT,
         NAME,
         CURRENT,
         SELECTOR,
-        moved("averageValue", "current.averageValue"),
+        renamed_field("averageValue", "current.averageValue"),
     ]),
-    same("pods").with(&[NAME, CURRENT_AVERAGE.or_zero(), SELECTOR]),
-    same("resource").with(CURRENT_RESOURCE),
-    same("containerResource").with(CURRENT_RESOURCE),
-    same("external").with(&[NAME, EXTERNAL_SELECTOR, CURRENT, CURRENT_AVERAGE]),
+    same_field("pods").with(&[NAME, CURRENT_AVERAGE.or_zero(), SELECTOR]),
+    same_field("resource").with(CURRENT_RESOURCE),
+    same_field("containerResource").with(CURRENT_RESOURCE),
+    same_field("external").with(&[NAME, EXTERNAL_SELECTOR, CURRENT, CURRENT_AVERAGE]),
 ];
 
 /// The annotation fields for an element of `status.conditions`.
-pub(super) const CONDITION: &[OldField] = &[
-    same("type"),
-    same("status"),
-    same("lastTransitionTime").or_null(),
-    same("reason"),
-    same("message"),
-    same("observedGeneration"),
+pub(super) const CONDITION: &[AnnotationField] = &[
+    same_field("type"),
+    same_field("status"),
+    same_field("lastTransitionTime").or_null(),
+    same_field("reason"),
+    same_field("message"),
+    same_field("observedGeneration"),
 ];
 
-const POLICY: &[OldField] =
-    &[moved("Type", "type"), moved("Value", "value"), moved("PeriodSeconds", "periodSeconds")];
-const DIRECTION: &[OldField] = &[
-    moved("StabilizationWindowSeconds", "stabilizationWindowSeconds").or_null(),
-    moved("SelectPolicy", "selectPolicy").or_null(),
-    moved("Policies", "policies").with(POLICY).or_null(),
-    moved("Tolerance", "tolerance").or_null(),
+const POLICY: &[AnnotationField] = &[
+    renamed_field("Type", "type"),
+    renamed_field("Value", "value"),
+    renamed_field("PeriodSeconds", "periodSeconds"),
+];
+const DIRECTION: &[AnnotationField] = &[
+    renamed_field("StabilizationWindowSeconds", "stabilizationWindowSeconds").or_null(),
+    renamed_field("SelectPolicy", "selectPolicy").or_null(),
+    renamed_field("Policies", "policies").with(POLICY).or_null(),
+    renamed_field("Tolerance", "tolerance").or_null(),
 ];
 
 /// The annotation fields for `spec.behavior`.
-pub(super) const BEHAVIOR: &[OldField] = &[
-    moved("ScaleUp", "scaleUp").with(DIRECTION).or_null(),
-    moved("ScaleDown", "scaleDown").with(DIRECTION).or_null(),
+pub(super) const BEHAVIOR: &[AnnotationField] = &[
+    renamed_field("ScaleUp", "scaleUp").with(DIRECTION).or_null(),
+    renamed_field("ScaleDown", "scaleDown").with(DIRECTION).or_null(),
 ];
 
 /// Encodes a `v2` value as the text of a `v1` annotation.
-pub(super) fn write(value: &Value, fields: &[OldField]) -> String {
+pub(super) fn write(value: &Value, fields: &[AnnotationField]) -> String {
     if fields.is_empty() {
         return value.to_string();
     }
@@ -145,7 +152,7 @@ pub(super) fn write(value: &Value, fields: &[OldField]) -> String {
 
 /// Converts the JSON of a `v1` annotation to a `v2` value, without checking the types of its
 /// fields.
-pub(super) fn read(old: &Value, fields: &[OldField]) -> Value {
+pub(super) fn read(old: &Value, fields: &[AnnotationField]) -> Value {
     let members = match old {
         Value::Array(items) => return items.iter().map(|item| read(item, fields)).collect(),
         Value::Object(members) if !fields.is_empty() => members,

@@ -11,10 +11,10 @@ use crate::resources::core::pod;
 use crate::status::FieldErrors;
 use crate::tables::age::since;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
-use crate::tables::read::{at, count, of_containers, present_or, selector, text};
+use crate::tables::read::{at, count, join_container_field, present_or, selector, text};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, fill, fill_zero, make};
+use crate::validation::edit::{self, ensure_object, fill, fill_zero};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the CronJob kind.
@@ -25,7 +25,7 @@ pub(crate) const KIND: Kind = Kind {
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings,
         create,
-        update: |new, old, errors| spec(&new.at("spec"), Some(&old.at("spec")), errors),
+        update: |new, old, errors| validate_spec(&new.at("spec"), Some(&old.at("spec")), errors),
         ..GENERIC
     },
     rule: ResourceRule {
@@ -45,7 +45,7 @@ const NAME_BYTES_MAX: usize = 52;
 fn default(object: &mut Value) {
     pod::default_template(object, "spec.jobTemplate.spec.template");
     edit::with(object, "spec.jobTemplate.spec", policies::default);
-    let Some(spec) = make(object, "spec") else { return };
+    let Some(spec) = ensure_object(object, "spec") else { return };
     fill_zero(spec, "concurrencyPolicy", "Allow");
     fill(spec, "suspend", false);
     fill(spec, "successfulJobsHistoryLimit", 3);
@@ -65,21 +65,21 @@ fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
 }
 
 fn create(object: &At, errors: &mut FieldErrors) {
-    spec(&object.at("spec"), None, errors);
+    validate_spec(&object.at("spec"), None, errors);
     let name = object.at("metadata.name");
     if name.text().len() > NAME_BYTES_MAX {
         name.invalid(errors, "must be no more than 52 characters");
     }
 }
 
-fn spec(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
-    let (line, zone) = (spec.at("schedule"), spec.at("timeZone"));
-    if !line.is_empty() {
-        schedule_line(&line, &zone, old, errors);
+fn validate_spec(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
+    let (schedule, zone) = (spec.at("schedule"), spec.at("timeZone"));
+    if !schedule.is_empty() {
+        validate_schedule(&schedule, &zone, old, errors);
     }
     checks::non_negative(&spec.at("startingDeadlineSeconds"), errors);
     if old.is_none_or(|old| old.at("timeZone").value != zone.value) {
-        time_zone(&zone, errors);
+        validate_time_zone(&zone, errors);
     }
     let policy = spec.at("concurrencyPolicy");
     checks::required_one_of(&policy, errors, &["Allow", "Forbid", "Replace"]);
@@ -88,49 +88,49 @@ fn spec(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     job::validate_spec(&jobs, errors);
     if jobs.has("selector") {
         let selector = jobs.at("selector");
-        let shown = checks::selector_shown(&selector);
-        selector.invalid_as(errors, shown, "`selector` will be auto-generated");
+        let formatted = checks::format_selector(&selector);
+        selector.invalid_as(errors, formatted, "`selector` will be auto-generated");
     }
     if jobs.at("manualSelector").flag() {
         jobs.at("manualSelector").not_supported(errors, &["nil", "false"]);
     }
     checks::non_negative(&spec.at("successfulJobsHistoryLimit"), errors);
     checks::non_negative(&spec.at("failedJobsHistoryLimit"), errors);
-    if line.is_empty() {
-        line.required(errors, "");
+    if schedule.is_empty() {
+        schedule.required(errors, "");
     }
 }
 
-fn schedule_line(line: &At, zone: &At, old: Option<&At>, errors: &mut FieldErrors) {
-    if let Err(fault) = Schedule::parse(line.text()) {
-        line.invalid(errors, fault.to_string());
+fn validate_schedule(schedule: &At, zone: &At, old: Option<&At>, errors: &mut FieldErrors) {
+    if let Err(fault) = Schedule::parse(schedule.text()) {
+        schedule.invalid(errors, fault.to_string());
     }
-    if !line.text().contains("TZ") {
+    if !schedule.text().contains("TZ") {
         return;
     }
     if !old.is_some_and(|old| old.text_of("schedule").contains("TZ")) {
-        let words = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
-        line.invalid(errors, words);
+        let message = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
+        schedule.invalid(errors, message);
     } else if zone.is_set() {
-        line.invalid(errors, "cannot use both timeZone field and TZ or CRON_TZ in schedule");
+        schedule.invalid(errors, "cannot use both timeZone field and TZ or CRON_TZ in schedule");
     }
 }
 
-fn time_zone(zone: &At, errors: &mut FieldErrors) {
+fn validate_time_zone(zone: &At, errors: &mut FieldErrors) {
     if !zone.is_set() {
         return;
     }
     if zone.is_empty() {
         return zone.invalid(errors, "timeZone must be nil or non-empty string");
     }
-    let part_fits = |part: &str| {
+    let is_valid_part = |part: &str| {
         part != "."
             && part != ".."
             && !part.starts_with('-')
             && (1..=14).contains(&part.len())
             && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_+".contains(&byte))
     };
-    if !zone.text().split('/').all(part_fits) {
+    if !zone.text().split('/').all(is_valid_part) {
         return zone.invalid(errors, format!("unknown time zone {}", zone.text()));
     }
     if zone.text().eq_ignore_ascii_case("local") {
@@ -170,11 +170,11 @@ const COLUMNS: Printer = Printer::of(&[
     }),
     AGE,
     Column::string("Containers", "The names of the containers.", |object, _| {
-        of_containers(object, "spec.jobTemplate.spec.template", "name")
+        join_container_field(object, "spec.jobTemplate.spec.template", "name")
     })
     .wide(),
     Column::string("Images", "The images of the containers.", |object, _| {
-        of_containers(object, "spec.jobTemplate.spec.template", "image")
+        join_container_field(object, "spec.jobTemplate.spec.template", "image")
     })
     .wide(),
     Column::string("Selector", "The label selector for the pods of the jobs.", |object, _| {

@@ -11,43 +11,43 @@ use schema::apply::Mask;
 use serde_json::json;
 
 use super::request_changes::{self as changes, RequestPart};
-use super::signers::{may, signer_name};
+use super::signers::{is_authorized_for_signer, validate_signer_name};
 use crate::access::user::MASTERS;
 use crate::registry::kind::{GENERIC, Hooks, Kind, ObjectPart, Requester};
 use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::ResourceRule;
 use crate::registry::selectable::{Fields, NAME_FIELD, scalars};
 use crate::registry::{Behaviour, Registry, refusals};
-use crate::selector::{FieldLabels, UnknownFieldWords};
+use crate::selector::{FieldLabels, UnknownFieldMessage};
 use crate::status::{FieldErrors, Status, quoted};
 use crate::tables::age::human;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, condition, items, text, text_or};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, make, set};
+use crate::validation::edit::{self, ensure_object, set};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the CertificateSigningRequest kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
-        asked_by,
+        record_requester: asked_by,
         prepare_create: |request| edit::remove(request, "status"),
         prepare_update: |new, old| {
             edit::take_from(new, old, "spec");
             edit::take_from(new, old, "status");
         },
         prepare_status: changes::keep_decisions,
-        create: request,
-        update: |new, old, errors| changed(new, old, RequestPart::Metadata, errors),
-        status: |new, old, errors| changed(new, old, RequestPart::Status, errors),
+        create: validate_request,
+        update: |new, old, errors| validate_update(new, old, RequestPart::Metadata, errors),
+        status: |new, old, errors| validate_update(new, old, RequestPart::Status, errors),
         ..GENERIC
     },
     rule: ResourceRule {
         fields: FIELDS,
         extract: Some(selectable_fields),
-        doors: &[
+        field_masks: &[
             ("", Mask::Without(&["spec", "status"])),
             ("status", Mask::Without(&["spec", "status.conditions"])),
             ("approval", Mask::Without(&["spec", "status.certificate"])),
@@ -58,16 +58,16 @@ pub(crate) const KIND: Kind = Kind {
     parts: &[ObjectPart {
         name: "approval",
         keep_others: changes::keep_all_but_conditions,
-        validate: |new, old, errors| changed(new, old, RequestPart::Approval, errors),
+        validate: |new, old, errors| validate_update(new, old, RequestPart::Approval, errors),
     }],
-    behaviour: &Requests,
+    behaviour: &SigningRequestBehaviour,
     ..Kind::of("certificates.k8s.io", "CertificateSigningRequest")
 };
 
-struct Requests;
+struct SigningRequestBehaviour;
 
 #[async_trait]
-impl Behaviour for Requests {
+impl Behaviour for SigningRequestBehaviour {
     async fn admit_part(
         &self,
         registry: &Registry,
@@ -82,15 +82,15 @@ impl Behaviour for Requests {
             false => ("CertificateSigning", "sign"),
         };
         let signer = old["spec"]["signerName"].as_str().unwrap_or_default();
-        if (is_approval || changes::is_signed_anew(new, old))
+        if (is_approval || changes::changes_signer_fields(new, old))
             && registry.runs_plugin(plugin)
-            && !may(context, verb, signer)
+            && !is_authorized_for_signer(context, verb, signer)
         {
             let signer = quoted(signer);
-            let why = format!("user not permitted to {verb} requests with signerName {signer}");
-            return Err(refusals::of_admission(&target.resource, new, &why));
+            let reason = format!("user not permitted to {verb} requests with signerName {signer}");
+            return Err(refusals::admission_forbidden(&target.resource, new, &reason));
         }
-        changes::stamp(new, old, &registry.seams().now_text());
+        changes::fill_condition_times(new, old, &registry.seams().now_text());
         Ok(())
     }
 
@@ -105,28 +105,28 @@ impl Behaviour for Requests {
         old: Option<&Value>,
     ) -> Result<(), Status> {
         let spec = &new["spec"];
-        let is_for_client = old.is_none() && spec["signerName"] == CLIENT;
+        let is_for_client = old.is_none() && spec["signerName"] == CLIENT_SIGNER;
         if !is_for_client || !registry.runs_plugin("CertificateSubjectRestriction") {
             return Ok(());
         }
-        let why = match CertificateRequest::from_pem(&decoded(&spec["request"])) {
-            Ok(asked) if !asked.organizations.iter().any(|group| group == MASTERS) => return Ok(()),
-            Ok(_) => format!("use of {CLIENT} signer with {MASTERS} group is not allowed"),
+        let reason = match CertificateRequest::from_pem(&decode_base64(&spec["request"])) {
+            Ok(csr) if !csr.organizations.iter().any(|group| group == MASTERS) => return Ok(()),
+            Ok(_) => format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed"),
             Err(error) => format!("failed to parse CSR: {error}"),
         };
-        Err(refusals::of_admission(&target.resource, new, &why))
+        Err(refusals::admission_forbidden(&target.resource, new, &reason))
     }
 }
 
 /// The name of the signer for client certificates that authenticate to the API server.
-const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
+const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
-fn decoded(text: &Value) -> Vec<u8> {
+fn decode_base64(text: &Value) -> Vec<u8> {
     STANDARD.decode(text.as_str().unwrap_or_default()).unwrap_or_default()
 }
 
-fn changed(new: &At, old: &At, part: RequestPart, errors: &mut FieldErrors) {
-    request(new, errors);
+fn validate_update(new: &At, old: &At, part: RequestPart, errors: &mut FieldErrors) {
+    validate_request(new, errors);
     changes::validate(new, old, part, errors);
 }
 
@@ -157,7 +157,7 @@ const USAGES: [&str; 23] = [
 ];
 
 fn asked_by(request: &mut Value, requester: &Requester) {
-    let Some(spec) = make(request, "spec") else { return };
+    let Some(spec) = ensure_object(request, "spec") else { return };
     for field in ["username", "uid", "groups", "extra"] {
         edit::remove(spec, field);
     }
@@ -169,16 +169,16 @@ fn asked_by(request: &mut Value, requester: &Requester) {
         set(spec, "groups", requester.groups.to_vec());
     }
     if !requester.extra.is_empty()
-        && let Some(extra) = make(spec, "extra")
+        && let Some(extra) = ensure_object(spec, "extra")
     {
         requester.extra.iter().for_each(|(key, values)| set(extra, key, values.clone()));
     }
 }
 
-fn request(object: &At, errors: &mut FieldErrors) {
+fn validate_request(object: &At, errors: &mut FieldErrors) {
     let spec = object.at("spec");
     let (request, usages) = (spec.at("request"), spec.at("usages"));
-    if let Err(fault) = CertificateRequest::from_pem(&decoded(request.value)) {
+    if let Err(fault) = CertificateRequest::from_pem(&decode_base64(request.value)) {
         request.invalid(errors, fault.to_string());
     }
     if usages.is_empty() {
@@ -194,18 +194,18 @@ fn request(object: &At, errors: &mut FieldErrors) {
     if signer.text() == "kubernetes.io/legacy-unknown" {
         signer.invalid(errors, "the legacy signerName is not allowed via this API version");
     } else {
-        signer_name(&signer, errors);
+        validate_signer_name(&signer, errors);
     }
     let seconds = spec.at("expirationSeconds");
     if seconds.is_set() && seconds.int() < 600 {
-        let words = "may not specify a duration less than 600 seconds (10 minutes)";
-        seconds.invalid(errors, words);
+        let message = "may not specify a duration less than 600 seconds (10 minutes)";
+        seconds.invalid(errors, message);
     }
     changes::validate_conditions(&object.at("status.conditions"), errors);
     let certificate = object.at("status.certificate");
     if !certificate.is_empty() && !has_certificate(certificate.text()) {
-        let words = "must contain at least one CERTIFICATE PEM block";
-        certificate.invalid_as(errors, "<certificate data>", words);
+        let message = "must contain at least one CERTIFICATE PEM block";
+        certificate.invalid_as(errors, "<certificate data>", message);
     }
 }
 
@@ -220,13 +220,17 @@ const COLUMNS: Printer = Printer::of(&[
     Column::string("SignerName", "The signer that the request is addressed to.", |object, _| {
         json!(text_or(object, "spec.signerName", "<none>"))
     }),
-    Column::string("Requestor", "The user who made the request.", |object, _| json!(text(object, "spec.username"))),
-    Column::string("RequestedDuration", "The requested lifetime of the certificate.", |object, _| {
-        match at(object, "spec.expirationSeconds").as_i64() {
+    Column::string("Requestor", "The user who made the request.", |object, _| {
+        json!(text(object, "spec.username"))
+    }),
+    Column::string(
+        "RequestedDuration",
+        "The requested lifetime of the certificate.",
+        |object, _| match at(object, "spec.expirationSeconds").as_i64() {
             Some(seconds) => json!(human(jiff::SignedDuration::from_secs(seconds))),
             None => json!("<none>"),
-        }
-    }),
+        },
+    ),
     Column::string("Condition", "The outcome of the request.", |object, _| {
         json!(signing_condition(object))
     }),
@@ -247,7 +251,7 @@ fn signing_condition(request: &Value) -> String {
 pub(super) const FIELDS: FieldLabels = FieldLabels {
     supported: &[NAME_FIELD, "spec.signerName"],
     renamed: &[],
-    words: UnknownFieldWords::NotSupported,
+    message_style: UnknownFieldMessage::NotSupported,
 };
 
 pub(super) fn selectable_fields(object: &Value) -> Fields {
@@ -260,11 +264,11 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn who_asks_is_written_down_and_cannot_be_claimed() {
+    fn csr_records_the_authenticated_requester_and_ignores_a_claimed_identity() {
         let mut object = json!({ "spec": { "username": "admin", "groups": ["system:masters"] } });
         let groups = ["nodes".to_owned()];
         let requester = Requester { name: "node-1", uid: "", groups: &groups, extra: &[] };
-        (KIND.hooks.asked_by)(&mut object, &requester);
+        (KIND.hooks.record_requester)(&mut object, &requester);
         assert_eq!(object, json!({ "spec": { "username": "node-1", "groups": ["nodes"] } }));
     }
 }

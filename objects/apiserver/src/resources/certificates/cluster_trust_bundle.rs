@@ -8,12 +8,12 @@ use serde_json::json;
 use values::formats;
 
 use super::certificate_signing_request::{FIELDS, selectable_fields};
-use super::signers::{may, signer_name};
+use super::signers::{is_authorized_for_signer, validate_signer_name};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::ResourceRule;
 use crate::registry::{Behaviour, Registry, refusals};
-use crate::resources::rbac::is_only_let_go;
+use crate::resources::rbac::changes_only_gc_fields;
 use crate::status::{FieldErrors, Status, quoted};
 use crate::tables::columns::{Column, NAME, Printer};
 use crate::tables::read::text_or;
@@ -23,8 +23,8 @@ use crate::validation::checks;
 /// The definition of the ClusterTrustBundle kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
-        create: |new, errors| bundle(new, None, errors),
-        update: |new, old, errors| bundle(new, Some(old), errors),
+        create: |new, errors| validate_bundle(new, None, errors),
+        update: |new, old, errors| validate_bundle(new, Some(old), errors),
         ..GENERIC
     },
     rule: ResourceRule {
@@ -34,11 +34,11 @@ pub(crate) const KIND: Kind = Kind {
         ..ResourceRule::BASE
     },
     printer: COLUMNS,
-    behaviour: &Bundles,
+    behaviour: &TrustBundleBehaviour,
     ..Kind::of("certificates.k8s.io", "ClusterTrustBundle")
 };
 
-fn bundle(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
+fn validate_bundle(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let (name, signer) = (new.at("metadata.name"), new.at("spec.signerName"));
     let prefix = format!("{}:", signer.text().replace('/', ":"));
     let prefix = if signer.is_empty() { "" } else { &prefix };
@@ -46,24 +46,24 @@ fn bundle(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
         // A missing name is reported elsewhere.
         _ if name.is_empty() => {}
         _ if signer.is_empty() && name.text().contains(':') => {
-            let words = "ClusterTrustBundle without signer name must not have \":\" in its name";
-            name.invalid(errors, words);
+            let message = "ClusterTrustBundle without signer name must not have \":\" in its name";
+            name.invalid(errors, message);
         }
-        Some(own) => {
-            for fault in formats::dns_subdomain(own) {
+        Some(suffix) => {
+            for fault in formats::dns_subdomain(suffix) {
                 name.invalid(errors, fault);
             }
         }
         None => {
             let signer = signer.text();
-            let words = format!(
+            let message = format!(
                 "ClusterTrustBundle for signerName {signer} must be named with prefix {prefix}"
             );
-            name.invalid(errors, words);
+            name.invalid(errors, message);
         }
     }
     if !signer.is_empty() {
-        signer_name(&signer, errors);
+        validate_signer_name(&signer, errors);
     }
     let trusted = new.at("spec.trustBundle");
     if let Some(old) = old {
@@ -72,15 +72,15 @@ fn bundle(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
             return;
         }
     }
-    for fault in faults_of_bundle(trusted.text()) {
+    for fault in bundle_errors(trusted.text()) {
         trusted.invalid_as(errors, "<value omitted>", fault);
     }
 }
 
 /// Returns the errors in a PEM bundle, which must consist of CA certificates without duplicates.
-fn faults_of_bundle(text: &str) -> Vec<String> {
+fn bundle_errors(text: &str) -> Vec<String> {
     let mut anchors: HashMap<Vec<u8>, usize> = HashMap::new();
-    let (mut faults, mut twice) = (Vec::new(), Vec::new());
+    let (mut faults, mut duplicates) = (Vec::new(), Vec::new());
     for (index, pem) in credentials::pem::blocks(text.as_bytes()).flatten().enumerate() {
         if pem.label != "CERTIFICATE" {
             faults.push(format!("entry {index} has bad block type: {}", pem.label));
@@ -96,19 +96,19 @@ fn faults_of_bundle(text: &str) -> Vec<String> {
         }
         let first = *anchors.entry(pem.contents).or_insert(index);
         if first != index {
-            twice.push(format!("duplicate trust anchor (indices [{first} {index}])"));
+            duplicates.push(format!("duplicate trust anchor (indices [{first} {index}])"));
         }
     }
     if faults.is_empty() && anchors.is_empty() {
         faults.push("at least one trust anchor must be provided".to_owned());
     }
-    if faults.is_empty() { twice } else { faults }
+    if faults.is_empty() { duplicates } else { faults }
 }
 
-struct Bundles;
+struct TrustBundleBehaviour;
 
 #[async_trait]
-impl Behaviour for Bundles {
+impl Behaviour for TrustBundleBehaviour {
     /// Implements the ClusterTrustBundleAttest admission plugin: the user needs the `attest`
     /// permission for the signer.
     async fn check(
@@ -122,13 +122,13 @@ impl Behaviour for Bundles {
         let signer = new["spec"]["signerName"].as_str().unwrap_or_default();
         if signer.is_empty()
             || !registry.runs_plugin("ClusterTrustBundleAttest")
-            || is_only_let_go(new, old)
-            || may(context, "attest", signer)
+            || changes_only_gc_fields(new, old)
+            || is_authorized_for_signer(context, "attest", signer)
         {
             return Ok(());
         }
-        let why = format!("user not permitted to attest for signerName {}", quoted(signer));
-        Err(refusals::of_admission(&target.resource, new, &why))
+        let reason = format!("user not permitted to attest for signerName {}", quoted(signer));
+        Err(refusals::admission_forbidden(&target.resource, new, &reason))
     }
 }
 

@@ -9,13 +9,15 @@ use serde_json::json;
 use values::formats;
 
 use super::pod_certificate;
-use super::signers::{LIFE_SECONDS_MIN, life_seconds_max, may, signer_name};
+use super::signers::{
+    LIFE_SECONDS_MIN, is_authorized_for_signer, life_seconds_max, validate_signer_name,
+};
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::{ResourceRule, StatusMetadata};
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalars};
 use crate::registry::{Behaviour, Registry};
-use crate::selector::{FieldLabels, UnknownFieldWords};
+use crate::selector::{FieldLabels, UnknownFieldMessage};
 use crate::status::{BadValue, FieldErrors, Status, quoted};
 use crate::tables::columns::{Column, NAME, Printer};
 use crate::tables::read::{items, labels, text};
@@ -29,7 +31,7 @@ pub(crate) const KIND: Kind = Kind {
         default: |request| {
             with(request, "spec", |spec| fill(spec, "maxExpirationSeconds", 86_400));
         },
-        create: |request, errors| self::request(&request.at("spec"), errors),
+        create: |request, errors| self::validate_spec(&request.at("spec"), errors),
         update: |new, old, errors| checks::immutable(&new.at("spec"), &old.at("spec"), errors),
         ..NAMED
     },
@@ -41,14 +43,14 @@ pub(crate) const KIND: Kind = Kind {
         ..ResourceRule::BASE
     },
     printer: COLUMNS,
-    behaviour: &PodRequests,
+    behaviour: &PodCertificateRequestBehaviour,
     ..Kind::of("certificates.k8s.io", "PodCertificateRequest")
 };
 
-struct PodRequests;
+struct PodCertificateRequestBehaviour;
 
 #[async_trait]
-impl Behaviour for PodRequests {
+impl Behaviour for PodCertificateRequestBehaviour {
     async fn check_status(
         &self,
         registry: &Registry,
@@ -58,12 +60,20 @@ impl Behaviour for PodRequests {
         old: &Value,
     ) -> Result<(), Status> {
         let mut errors = FieldErrors::new();
-        pod_certificate::status(&At::root(new), &At::root(old), registry.seams(), &mut errors);
+        pod_certificate::validate_status_update(
+            &At::root(new),
+            &At::root(old),
+            registry.seams(),
+            &mut errors,
+        );
         let signer = text(old, "spec.signerName");
-        if errors.is_empty() && new["status"] != old["status"] && !may(context, "sign", signer) {
+        if errors.is_empty()
+            && new["status"] != old["status"]
+            && !is_authorized_for_signer(context, "sign", signer)
+        {
             let (user, signer) = (quoted(&context.user.name), quoted(signer));
-            let words = format!("User {user} is not permitted to \"sign\" for signer {signer}");
-            At::root(new).at("spec.signerName").forbidden(&mut errors, words);
+            let message = format!("User {user} is not permitted to \"sign\" for signer {signer}");
+            At::root(new).at("spec.signerName").forbidden(&mut errors, message);
         }
         match errors.is_empty() {
             true => Ok(()),
@@ -73,10 +83,10 @@ impl Behaviour for PodRequests {
 }
 
 /// Validates the subject, the signer and the proof of possession of the key.
-fn request(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     const UID_BYTES_MAX: usize = 128;
     let signer = spec.at("signerName");
-    signer_name(&signer, errors);
+    validate_signer_name(&signer, errors);
     for (name, uid) in [
         ("podName", "podUID"),
         ("serviceAccountName", "serviceAccountUID"),
@@ -101,12 +111,12 @@ fn request(spec: &At, errors: &mut FieldErrors) {
     let has = |field: &'static str| !spec.of_any_type().at(field).is_empty();
     let given = ["stubPKCS10Request", "pkixPublicKey", "proofOfPossession"].map(has);
     match given {
-        [true, false, false] => signed_request(&spec.at("stubPKCS10Request"), errors),
-        [false, true, true] => proved_key(spec, errors),
+        [true, false, false] => validate_pkcs10_request(&spec.at("stubPKCS10Request"), errors),
+        [false, true, true] => validate_proof_of_possession(spec, errors),
         _ => {
-            let words = "exactly one of (stubPKCS10Request) or (pkixPublicKey, proofOfPossession) \
+            let message = "exactly one of (stubPKCS10Request) or (pkixPublicKey, proofOfPossession) \
                          must be set";
-            spec.invalid_as(errors, BadValue::Omitted, words);
+            spec.invalid_as(errors, BadValue::Omitted, message);
         }
     }
 }
@@ -115,7 +125,7 @@ fn request(spec: &At, errors: &mut FieldErrors) {
 const PROOF_MAX: usize = 10 * 1024;
 
 /// Decodes a base64 field. Reports an error and returns `None` if the decoded value is too long.
-fn bytes(at: &At, errors: &mut FieldErrors) -> Option<Vec<u8>> {
+fn decode_limited(at: &At, errors: &mut FieldErrors) -> Option<Vec<u8>> {
     let bytes = STANDARD.decode(at.text()).unwrap_or_default();
     if bytes.len() > PROOF_MAX {
         at.too_long(errors, PROOF_MAX);
@@ -126,7 +136,7 @@ fn bytes(at: &At, errors: &mut FieldErrors) -> Option<Vec<u8>> {
 
 /// Returns the error message for an invalid key. `malformed` is the field-specific message for a
 /// key that cannot be parsed.
-fn fault(error: RequestedKeyError, malformed: &'static str) -> &'static str {
+fn key_error_message(error: RequestedKeyError, malformed: &'static str) -> &'static str {
     match error {
         RequestedKeyError::Malformed => malformed,
         RequestedKeyError::Curve(_) => "elliptic public keys must use curve P256 or P384",
@@ -138,14 +148,14 @@ fn fault(error: RequestedKeyError, malformed: &'static str) -> &'static str {
 }
 
 /// Validates a PKCS#10 request. Only its public key and its signature by that key are checked.
-fn signed_request(at: &At, errors: &mut FieldErrors) {
-    let Some(request) = bytes(at, errors) else { return };
+fn validate_pkcs10_request(at: &At, errors: &mut FieldErrors) {
+    let Some(request) = decode_limited(at, errors) else { return };
     let malformed = "must be a valid PKCS#10 CSR";
     let Ok(key) = CertificateRequest::key_in(&request) else {
         return at.invalid_as(errors, BadValue::Omitted, malformed);
     };
     if let Err(error) = RequestedKey::from_info(&key) {
-        let shown = match error {
+        let bad_value = match error {
             RequestedKeyError::Curve(_) | RequestedKeyError::Modulus(_) => error.to_string().into(),
             _ => BadValue::Omitted,
         };
@@ -154,32 +164,32 @@ fn signed_request(at: &At, errors: &mut FieldErrors) {
             RequestedKeyError::Curve(_) => {
                 "elliptic public keys must use curve P256, P384, or P521"
             }
-            _ => fault(error, malformed),
+            _ => key_error_message(error, malformed),
         };
-        at.invalid_as(errors, shown, message);
+        at.invalid_as(errors, bad_value, message);
     } else if CertificateRequest::from_der(&request).is_err() {
         at.invalid_as(errors, BadValue::Omitted, "invalid signature");
     }
 }
 
 /// Validates a public key and its proof of possession, which is a signature of the pod's UID.
-fn proved_key(spec: &At, errors: &mut FieldErrors) {
+fn validate_proof_of_possession(spec: &At, errors: &mut FieldErrors) {
     let (key, proof) = (spec.at("pkixPublicKey"), spec.at("proofOfPossession"));
-    let Some(info) = bytes(&key, errors) else { return };
-    let Some(signature) = bytes(&proof, errors) else { return };
+    let Some(info) = decode_limited(&key, errors) else { return };
+    let Some(signature) = decode_limited(&proof, errors) else { return };
     match RequestedKey::from_info(&info) {
         Ok(known) if known.is_proved_by(spec.text_of("podUID").as_bytes(), &signature) => {}
         Ok(_) => {
-            let words = "could not verify proof-of-possession signature";
-            proof.invalid_as(errors, BadValue::Omitted, words);
+            let message = "could not verify proof-of-possession signature";
+            proof.invalid_as(errors, BadValue::Omitted, message);
         }
         Err(error) => {
-            let words = fault(error, "must be a valid PKIX-serialized public key");
+            let message = key_error_message(error, "must be a valid PKIX-serialized public key");
             match error {
                 RequestedKeyError::Curve(_) | RequestedKeyError::Modulus(_) => {
-                    key.invalid_as(errors, error.to_string(), words);
+                    key.invalid_as(errors, error.to_string(), message);
                 }
-                _ => key.invalid(errors, words),
+                _ => key.invalid(errors, message),
             }
         }
     }
@@ -205,15 +215,17 @@ const COLUMNS: Printer = Printer::of(&[
         });
         json!(last.unwrap_or("Pending"))
     }),
-    Column::string("UnverifiedUserAnnotations", "Unverified annotations that the pod passes to the signer.", |object, _| {
-        json!(labels(object, "spec.unverifiedUserAnnotations"))
-    }),
+    Column::string(
+        "UnverifiedUserAnnotations",
+        "Unverified annotations that the pod passes to the signer.",
+        |object, _| json!(labels(object, "spec.unverifiedUserAnnotations")),
+    ),
 ]);
 
 const FIELDS: FieldLabels = FieldLabels {
     supported: &[NAME_FIELD, NAMESPACE_FIELD, "spec.signerName", "spec.podName", "spec.nodeName"],
     renamed: &[],
-    words: UnknownFieldWords::NotSupported,
+    message_style: UnknownFieldMessage::NotSupported,
 };
 
 fn selectable_fields(object: &Value) -> Fields {

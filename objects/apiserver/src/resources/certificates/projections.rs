@@ -1,6 +1,6 @@
 //! Validation of ClusterTrustBundles and pod certificates as sources of a projected volume.
 
-use super::signers::{LIFE_SECONDS_MIN, life_seconds_max, signer_name};
+use super::signers::{LIFE_SECONDS_MIN, life_seconds_max, validate_signer_name};
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
@@ -19,10 +19,10 @@ const KEY_TYPES: [&str; 6] =
 pub(crate) fn validate(source: &At, errors: &mut FieldErrors) {
     let (bundle, certificate) = (source.at("clusterTrustBundle"), source.at("podCertificate"));
     if bundle.is_set() {
-        trust_bundle(&bundle, errors);
+        validate_trust_bundle(&bundle, errors);
     }
     if certificate.is_set() {
-        pod_certificate(&certificate, errors);
+        validate_pod_certificate(&certificate, errors);
         if PATHS[1..].iter().all(|path| source.text_of(path).is_empty()) {
             let fields = "credentialBundlePath, keyPath, and certificateChainPath";
             certificate.required(errors, format!("specify at least one of {fields}"));
@@ -30,7 +30,7 @@ pub(crate) fn validate(source: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn trust_bundle(bundle: &At, errors: &mut FieldErrors) {
+fn validate_trust_bundle(bundle: &At, errors: &mut FieldErrors) {
     let (name, signer) = (bundle.at("name"), bundle.at("signerName"));
     let selector = bundle.at("labelSelector");
     match (name.is_set(), signer.is_set()) {
@@ -41,7 +41,7 @@ fn trust_bundle(bundle: &At, errors: &mut FieldErrors) {
         }
         (true, false) => {}
         (false, true) => {
-            signer_name(&signer, errors);
+            validate_signer_name(&signer, errors);
             checks::label_selector(&selector, errors);
         }
         (false, false) => bundle.required(errors, "either name or signerName must be specified"),
@@ -49,9 +49,9 @@ fn trust_bundle(bundle: &At, errors: &mut FieldErrors) {
     checks::required(&bundle.at("path"), errors);
 }
 
-fn pod_certificate(certificate: &At, errors: &mut FieldErrors) {
+fn validate_pod_certificate(certificate: &At, errors: &mut FieldErrors) {
     let (signer, key_type) = (certificate.at("signerName"), certificate.at("keyType"));
-    signer_name(&signer, errors);
+    validate_signer_name(&signer, errors);
     if !KEY_TYPES.contains(&key_type.text()) {
         key_type.not_supported(errors, &KEY_TYPES);
     }

@@ -7,7 +7,7 @@ use schema::Value;
 
 use crate::status::FieldErrors;
 use crate::validation::at::At;
-use crate::validation::edit::{self, make};
+use crate::validation::edit::{self, ensure_object};
 
 /// The condition types that record an approver's decision, which cannot be undone.
 const DECISIONS: [&str; 2] = ["Approved", "Denied"];
@@ -23,14 +23,14 @@ fn of_type<'a>(list: &'a [Value], kind: &'a str) -> impl Iterator<Item = &'a Val
 
 /// Returns whether a status update changes the certificate or the conditions, which only the signer
 /// may do.
-pub(super) fn is_signed_anew(new: &Value, old: &Value) -> bool {
+pub(super) fn changes_signer_fields(new: &Value, old: &Value) -> bool {
     new["status"]["certificate"] != old["status"]["certificate"]
         || conditions(new) != conditions(old)
 }
 
 /// Fills in missing condition timestamps with the current time. An unchanged condition keeps its
 /// previous `lastTransitionTime`.
-pub(super) fn stamp(new: &mut Value, old: &Value, now: &str) {
+pub(super) fn fill_condition_times(new: &mut Value, old: &Value, now: &str) {
     let key = |condition: &Value| (condition["type"].clone(), condition["status"].clone());
     let last_first = conditions(old).iter().rev();
     let times: HashMap<_, _> = last_first.map(|it| (key(it), &it["lastTransitionTime"])).collect();
@@ -69,7 +69,7 @@ pub(super) fn keep_all_but_conditions(new: &mut Value, old: &Value) {
     let conditions = new.pointer("/status/conditions").cloned();
     edit::take_from(new, old, "spec");
     edit::take_from(new, old, "status");
-    match (conditions, make(new, "status")) {
+    match (conditions, ensure_object(new, "status")) {
         (Some(conditions), Some(status)) => edit::set(status, "conditions", conditions),
         (None, Some(status)) => edit::remove(status, "conditions"),
         _ => {}
@@ -90,8 +90,8 @@ pub(super) fn validate(new: &At, old: &At, changed: RequestPart, errors: &mut Fi
     let count = |request: &At, kind: &str| of_type(conditions(request.value), kind).count();
     for kind in DECISIONS.into_iter().chain([FAILED]) {
         if count(new, kind) < count(old, kind) {
-            let words = format!("updates may not remove a condition of type \"{kind}\"");
-            list.forbidden(errors, words);
+            let message = format!("updates may not remove a condition of type \"{kind}\"");
+            list.forbidden(errors, message);
         }
     }
     if changed != RequestPart::Approval {
@@ -126,8 +126,8 @@ pub(super) fn validate_conditions(list: &At, errors: &mut FieldErrors) {
     }
     if DECISIONS.iter().all(|kind| seen.contains(kind)) {
         let last = list.items().filter(|one| DECISIONS.contains(&one.text_of("type"))).last();
-        let words = "Approved and Denied conditions are mutually exclusive";
-        list.invalid_as(errors, last.map_or("", |one| one.text_of("type")), words);
+        let message = "Approved and Denied conditions are mutually exclusive";
+        list.invalid_as(errors, last.map_or("", |one| one.text_of("type")), message);
     }
 }
 
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn decisions_and_certificates_are_added_by_those_who_may_and_never_taken_back() {
+    fn csr_approval_and_certificate_need_their_subresource_and_cannot_be_undone() {
         use RequestPart::{Approval, Metadata, Status};
         let fresh = request(&[], "");
         let approved = request(&["Approved"], "");
@@ -172,14 +172,14 @@ mod tests {
     }
 
     #[test]
-    fn conditions_get_the_time_at_which_they_came_to_be() {
+    fn new_conditions_get_the_current_time_and_old_ones_keep_transition_time() {
         let old = json!({"status": {"conditions": [
             {"type": "A", "status": "True", "lastTransitionTime": "then"},
         ]}});
         let mut new = json!({"status": {"conditions": [
             {"type": "A", "status": "True"}, {"type": "B", "status": "True"},
         ]}});
-        stamp(&mut new, &old, "now");
+        fill_condition_times(&mut new, &old, "now");
         let times = |at: usize| {
             let condition = &new["status"]["conditions"][at];
             [&condition["lastUpdateTime"], &condition["lastTransitionTime"]]
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signer_cannot_reword_an_approval() {
+    fn status_update_cannot_modify_the_approved_condition() {
         let old = request(&["Approved"], "");
         let mut new = old.clone();
         new["status"]["conditions"][0]["reason"] = json!("mine");

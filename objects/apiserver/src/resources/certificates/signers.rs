@@ -24,28 +24,28 @@ pub(super) fn life_seconds_max(signer: &str) -> i64 {
 
 /// Returns whether the user is authorized for `verb` on the signer, or on all signers in its
 /// domain.
-pub(super) fn may(context: &RequestContext, verb: &str, signer: &str) -> bool {
+pub(super) fn is_authorized_for_signer(context: &RequestContext, verb: &str, signer: &str) -> bool {
     let domain = signer.split('/').next().unwrap_or_default();
     let all = format!("{domain}/*");
     let signers =
         ActedOn { group: "certificates.k8s.io", resource: "signers", ..Default::default() };
     let allows = |authorizers: &Arc<Authorizers>| {
-        let may = |name| Action::on(&context.user, verb, ActedOn { name, ..signers });
-        [signer, &all].into_iter().any(|name| authorizers.allow(&may(name)))
+        let action = |name| Action::on(&context.user, verb, ActedOn { name, ..signers });
+        [signer, &all].into_iter().any(|name| authorizers.allow(&action(name)))
     };
     context.user.is_in(MASTERS) || context.authorizers.as_ref().is_some_and(allows)
 }
 
 /// Validates a signer name, which has the form `domain/path`.
-pub(super) fn signer_name(name: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_signer_name(name: &At, errors: &mut FieldErrors) {
     if !checks::required(name, errors) {
         return;
     }
     let Some((domain, path)) = name.text().split_once('/').filter(|(_, path)| !path.contains('/'))
     else {
-        let words = "must be a fully qualified domain and path of the form \
+        let message = "must be a fully qualified domain and path of the form \
             'example.com/signer-name'";
-        return name.invalid(errors, words);
+        return name.invalid(errors, message);
     };
     for (part, form) in [
         (domain, formats::dns_label as formats::Format),
@@ -60,7 +60,7 @@ pub(super) fn signer_name(name: &At, errors: &mut FieldErrors) {
         }
     }
     if !domain.contains('.') {
-        let words = "should be a domain with at least two segments separated by dots";
-        name.invalid_as(errors, domain, words);
+        let message = "should be a domain with at least two segments separated by dots";
+        name.invalid_as(errors, domain, message);
     }
 }

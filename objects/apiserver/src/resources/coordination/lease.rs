@@ -16,8 +16,8 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         known_finalizers: false,
-        create: |lease, errors| self::lease(&lease.at("spec"), errors),
-        update: |lease, _, errors| self::lease(&lease.at("spec"), errors),
+        create: |lease, errors| self::validate_spec(&lease.at("spec"), errors),
+        update: |lease, _, errors| self::validate_spec(&lease.at("spec"), errors),
         ..GENERIC
     },
     rule: ResourceRule {
@@ -29,7 +29,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("coordination.k8s.io", "Lease")
 };
 
-fn lease(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     let duration = spec.at("leaseDurationSeconds");
     if duration.is_set() && duration.int() <= 0 {
         duration.invalid(errors, "must be greater than 0");
@@ -37,8 +37,8 @@ fn lease(spec: &At, errors: &mut FieldErrors) {
     checks::non_negative(&spec.at("leaseTransitions"), errors);
     let strategy = spec.at("strategy");
     if !spec.at("preferredHolder").is_empty() && strategy.is_empty() {
-        let words = "may only be specified if `strategy` is defined";
-        spec.at("preferredHolder").forbidden(errors, words);
+        let message = "may only be specified if `strategy` is defined";
+        spec.at("preferredHolder").forbidden(errors, message);
     }
 }
 

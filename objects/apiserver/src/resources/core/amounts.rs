@@ -46,7 +46,7 @@ const COUNTED: [&str; 9] = [
 ];
 
 /// Validates a resource name, which must be a standard name or have a domain prefix.
-pub(crate) fn resource_name(name: &str, at: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_resource_name(name: &str, at: &At, errors: &mut FieldErrors) {
     let faults = formats::qualified_name(name);
     if faults.is_empty() && !name.contains('/') && !is_standard(name) {
         at.invalid_as(errors, name, "must be a standard resource type or fully qualified");
@@ -57,8 +57,8 @@ pub(crate) fn resource_name(name: &str, at: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates the name of a resource that a container requests.
-pub(crate) fn container_resource_name(name: &str, at: &At, errors: &mut FieldErrors) {
-    resource_name(name, at, errors);
+pub(crate) fn validate_container_resource_name(name: &str, at: &At, errors: &mut FieldErrors) {
+    validate_resource_name(name, at, errors);
     if name.contains('/') {
         if !is_native(name) && !is_extended(name) {
             at.invalid_as(errors, name, "doesn't follow extended resource name standard");
@@ -72,13 +72,13 @@ pub(crate) fn container_resource_name(name: &str, at: &At, errors: &mut FieldErr
 
 /// Validates a resource quantity: it must not be negative, and must be an integer for object counts
 /// and extended resources.
-pub(crate) fn resource_quantity(name: &str, at: &At, errors: &mut FieldErrors) {
-    non_negative(at, errors);
+pub(crate) fn validate_resource_quantity(name: &str, at: &At, errors: &mut FieldErrors) {
+    validate_non_negative_quantity(at, errors);
     let whole = COUNTED.contains(&name) || is_extended(name);
     // Compat: Kubernetes tests for an integer in milli-units, which must fit in 64 bits.
     let is_whole = |amount: Amount| amount.is_whole() && amount.has_thousandths();
-    if whole && !Amount::of_json(at.value).is_none_or(is_whole) {
-        at.invalid_as(errors, shown(at.value), "must be an integer");
+    if whole && !Amount::from_json(at.value).is_none_or(is_whole) {
+        at.invalid_as(errors, format_quantity(at.value), "must be an integer");
     }
 }
 
@@ -105,9 +105,9 @@ pub(crate) fn round_up_requirements(object: &mut Value) {
 }
 
 /// Validates that a quantity is not negative.
-pub(crate) fn non_negative(at: &At, errors: &mut FieldErrors) {
-    if Amount::of_json(at.value).is_some_and(Amount::is_negative) {
-        at.invalid_as(errors, shown(at.value), NEGATIVE);
+pub(crate) fn validate_non_negative_quantity(at: &At, errors: &mut FieldErrors) {
+    if Amount::from_json(at.value).is_some_and(Amount::is_negative) {
+        at.invalid_as(errors, format_quantity(at.value), NEGATIVE);
     }
 }
 
@@ -118,7 +118,7 @@ pub(crate) fn can_be_overcommitted(name: &str) -> bool {
 }
 
 /// Formats a quantity as a string.
-pub(crate) fn shown(value: &Value) -> String {
+pub(crate) fn format_quantity(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         other => other.to_string(),
@@ -137,23 +137,24 @@ pub(crate) fn is_quota_name(name: &str) -> bool {
 
 /// Returns whether a resource is a pod count or a compute resource of pods, which a scoped quota
 /// can limit for a subset of pods.
-pub(crate) fn is_of_pods(name: &str) -> bool {
+pub(crate) fn is_pod_resource(name: &str) -> bool {
     COMPUTE.contains(&name) || name == "pods"
 }
 
 /// Rejects a negative capacity. Compat: the error reports the value as an integer, rounded away
 /// from zero.
-pub(crate) fn valid_capacity(amount: &At, errors: &mut FieldErrors) {
-    if let Some(negative) = Amount::of_json(amount.value).filter(|it| it.is_negative()) {
+pub(crate) fn validate_capacity(amount: &At, errors: &mut FieldErrors) {
+    if let Some(negative) = Amount::from_json(amount.value).filter(|it| it.is_negative()) {
         let whole = i64::try_from(negative.thousandths().div_euclid(1000)).unwrap_or(i64::MIN);
         amount.invalid_as(errors, whole, "must be a valid resource quantity");
     }
 }
 
 /// Adds a warning if a quantity of bytes is not an integer.
-pub(crate) fn part_of_a_byte(amount: &At, warnings: &mut Vec<String>) {
-    if !Amount::of_json(amount.value).is_none_or(Amount::is_whole) {
-        let words = format!("fractional byte value \"{}\" is invalid", shown(amount.value));
-        warnings.push(format!("{}: {words}, must be an integer", amount.path()));
+pub(crate) fn warn_fractional_bytes(amount: &At, warnings: &mut Vec<String>) {
+    if !Amount::from_json(amount.value).is_none_or(Amount::is_whole) {
+        let message =
+            format!("fractional byte value \"{}\" is invalid", format_quantity(amount.value));
+        warnings.push(format!("{}: {message}, must be an integer", amount.path()));
     }
 }

@@ -3,24 +3,24 @@
 
 use async_trait::async_trait;
 
-use super::pod::binding::{bind, bound_pod};
-use crate::registry::request::{Creation, VerbAnswer};
+use super::pod::binding::{bind, binding_target};
+use crate::registry::request::{Creation, VerbResponse};
 use crate::registry::{Behaviour, Kind, Registry};
 use crate::status::Status;
 
 /// The definition of the Binding kind.
-pub(crate) const KIND: Kind = Kind { behaviour: &Bindings, ..Kind::of("", "Binding") };
+pub(crate) const KIND: Kind = Kind { behaviour: &BindingBehaviour, ..Kind::of("", "Binding") };
 
-struct Bindings;
+struct BindingBehaviour;
 
 #[async_trait]
-impl Behaviour for Bindings {
+impl Behaviour for BindingBehaviour {
     async fn create(
         &self,
         registry: &Registry,
         creation: Creation<'_>,
-    ) -> Result<VerbAnswer, Status> {
-        let target = &bound_pod(registry, creation.target, &creation.input)?;
+    ) -> Result<VerbResponse, Status> {
+        let target = &binding_target(registry, creation.target, &creation.input)?;
         bind(registry, Creation { target, ..creation }).await
     }
 }

@@ -35,21 +35,25 @@ impl TokenCheck for BootstrapTokenCheck {
         token: &str,
         audiences: &[String],
     ) -> Result<Option<TokenOwner>, TokenRejection> {
-        let for_us = audiences.iter().filter(|one| self.audiences.contains(one));
-        let for_us: Vec<String> = for_us.cloned().collect();
-        let Some((id, secret)) = parts(token).filter(|_| !for_us.is_empty()) else {
+        let accepted_audiences = audiences.iter().filter(|one| self.audiences.contains(one));
+        let accepted_audiences: Vec<String> = accepted_audiences.cloned().collect();
+        let Some((id, secret)) = split_token(token).filter(|_| !accepted_audiences.is_empty())
+        else {
             return Ok(None);
         };
-        let row = self.registry.resource("", "v1", "secrets");
-        let Some(row) = row else { return Ok(None) };
-        let found = self.registry.newest(&row, NAMESPACE, &format!("bootstrap-token-{id}")).await?;
+        let resource = self.registry.resource("", "v1", "secrets");
+        let Some(resource) = resource else { return Ok(None) };
+        let found = self
+            .registry
+            .get_latest(&resource, NAMESPACE, &format!("bootstrap-token-{id}"))
+            .await?;
         let now = self.registry.seams().clock.now();
         let user = found.and_then(|found| owner(&found.value, id, secret, now));
-        Ok(user.map(|user| TokenOwner { user, audiences: for_us }))
+        Ok(user.map(|user| TokenOwner { user, audiences: accepted_audiences }))
     }
 }
 
-fn parts(token: &str) -> Option<(&str, &str)> {
+fn split_token(token: &str) -> Option<(&str, &str)> {
     let (id, secret) = token.split_once('.')?;
     let is_plain =
         |text: &str| text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
@@ -65,13 +69,13 @@ fn owner(found: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Option<
         String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default()
     };
     let expiration = data("expiration");
-    let is_over = !expiration.is_empty()
+    let is_expired = !expiration.is_empty()
         && names::parse_time(&expiration).is_none_or(|expiration| expiration <= now);
     if object::is_deleting(found)
         || found["type"] != TYPE
         || data("token-id") != id
-        || !is_same(&data("token-secret"), secret)
-        || is_over
+        || !constant_time_eq(&data("token-secret"), secret)
+        || is_expired
         || data("usage-bootstrap-authentication") != "true"
     {
         return None;
@@ -95,7 +99,7 @@ fn owner(found: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Option<
 
 /// Compares two strings in constant time, so that timing does not reveal how much of the secret is
 /// correct.
-fn is_same(one: &str, other: &str) -> bool {
+fn constant_time_eq(one: &str, other: &str) -> bool {
     let differences = one.bytes().zip(other.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
     one.len() == other.len() && differences == 0
 }
@@ -107,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_counts_as_long_as_its_secret_says() {
+    fn bootstrap_token_is_valid_only_if_its_secret_matches_and_has_not_expired() {
         let now: jiff::Timestamp = "2026-12-01T00:00:00Z".parse().expect("a time");
         let secret = |change: &[(&str, &str)]| {
             let mut data = json!({});
@@ -131,7 +135,7 @@ mod tests {
         let more = "system:bootstrappers:kubeadm:default-node-token";
         let both = Some(vec![GROUP.to_owned(), more.to_owned()]);
         assert_eq!(groups(&[("auth-extra-groups", more)]), both);
-        let refused = [
+        let rejected = [
             ("token-secret", "0123456789abcdee"),
             ("token-id", "abcdeg"),
             ("usage-bootstrap-authentication", "false"),
@@ -140,17 +144,17 @@ mod tests {
             ("auth-extra-groups", "system:masters"),
             ("auth-extra-groups", "system:bootstrappers:"),
         ];
-        for change in refused {
+        for change in rejected {
             assert_eq!(groups(&[change]), None, "{change:?}");
         }
     }
 
     #[test]
-    fn only_the_form_of_bootstrap_tokens_is_looked_up() {
-        assert_eq!(parts("abcdef.0123456789abcdef"), Some(("abcdef", "0123456789abcdef")));
+    fn only_tokens_in_the_bootstrap_token_format_are_looked_up() {
+        assert_eq!(split_token("abcdef.0123456789abcdef"), Some(("abcdef", "0123456789abcdef")));
         for text in ["abcdef0123456789abcdef", "abcde.0123456789abcdef", "ABCDEF.0123456789abcdef"]
         {
-            assert_eq!(parts(text), None, "{text}");
+            assert_eq!(split_token(text), None, "{text}");
         }
     }
 }

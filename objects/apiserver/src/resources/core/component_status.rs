@@ -13,7 +13,7 @@ pub(crate) const KIND: Kind = Kind { printer: COLUMNS, ..Kind::of("", "Component
 const COLUMNS: Printer = Printer::of(&[
     NAME,
     Column::string("Status", "Whether the component is healthy.", |object, _| {
-        let status = healthy(object).map(|condition| text(condition, "status"));
+        let status = health_condition(object).map(|condition| text(condition, "status"));
         json!(match status {
             None => "Unknown",
             Some("True") => "Healthy",
@@ -21,13 +21,13 @@ const COLUMNS: Printer = Printer::of(&[
         })
     }),
     Column::string("Message", "The message of the health check.", |object, _| {
-        json!(healthy(object).map_or("", |condition| text(condition, "message")))
+        json!(health_condition(object).map_or("", |condition| text(condition, "message")))
     }),
     Column::string("Error", "The error of the health check.", |object, _| {
-        json!(healthy(object).map_or("", |condition| text(condition, "error")))
+        json!(health_condition(object).map_or("", |condition| text(condition, "error")))
     }),
 ]);
 
-fn healthy(object: &Value) -> Option<&Value> {
+fn health_condition(object: &Value) -> Option<&Value> {
     condition(items(object, "conditions"), "Healthy")
 }

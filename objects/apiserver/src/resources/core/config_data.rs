@@ -9,7 +9,7 @@ use crate::validation::at::At;
 /// decoding.
 pub(super) const DATA_BYTES_MAX: usize = 1 << 20;
 
-pub(super) fn config_key(at: &At, key: &str, errors: &mut FieldErrors) {
+pub(super) fn validate_config_key(at: &At, key: &str, errors: &mut FieldErrors) {
     for fault in formats::config_key(key) {
         at.invalid_as(errors, key, fault);
     }
@@ -21,18 +21,23 @@ pub(super) fn decoded_len(text: &str) -> usize {
 
 /// Validates an update of an object that has `immutable: true`: neither that flag nor the data may
 /// change.
-pub(super) fn locked(new: &At, old: &At, fields: &[&'static str], errors: &mut FieldErrors) {
-    const WORDS: &str = "field is immutable when `immutable` is set";
+pub(super) fn validate_immutable_data(
+    new: &At,
+    old: &At,
+    fields: &[&'static str],
+    errors: &mut FieldErrors,
+) {
+    const MESSAGE: &str = "field is immutable when `immutable` is set";
     if !old.at("immutable").flag() {
         return;
     }
     if !new.at("immutable").flag() {
-        new.at("immutable").forbidden(errors, WORDS);
+        new.at("immutable").forbidden(errors, MESSAGE);
     }
     for field in fields {
-        let (now, was) = (new.at(field), old.at(field));
-        if now.value != was.value && (!now.is_empty() || !was.is_empty()) {
-            now.forbidden(errors, WORDS);
+        let (new_data, old_data) = (new.at(field), old.at(field));
+        if new_data.value != old_data.value && (!new_data.is_empty() || !old_data.is_empty()) {
+            new_data.forbidden(errors, MESSAGE);
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use serde_json::json;
 
-use super::config_data::{DATA_BYTES_MAX, config_key, decoded_len, locked};
+use super::config_data::{
+    DATA_BYTES_MAX, decoded_len, validate_config_key, validate_immutable_data,
+};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
@@ -14,10 +16,10 @@ use crate::validation::metadata::NameRule;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
-        create: config_map,
+        create: validate_config_map,
         update: |new, old, errors| {
-            locked(new, old, &["data", "binaryData"], errors);
-            config_map(new, errors);
+            validate_immutable_data(new, old, &["data", "binaryData"], errors);
+            validate_config_map(new, errors);
         },
         ..GENERIC
     },
@@ -25,18 +27,18 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("", "ConfigMap")
 };
 
-fn config_map(map: &At, errors: &mut FieldErrors) {
+fn validate_config_map(map: &At, errors: &mut FieldErrors) {
     let (texts, binaries) = (map.at("data"), map.at("binaryData"));
     let mut bytes = 0;
     for (key, value) in texts.entries() {
-        config_key(&value, key, errors);
+        validate_config_key(&value, key, errors);
         if binaries.value.get(key).is_some() {
             value.invalid_as(errors, key, "duplicate of key present in binaryData");
         }
         bytes += value.text().len();
     }
     for (key, value) in binaries.entries() {
-        config_key(&value, key, errors);
+        validate_config_key(&value, key, errors);
         bytes += decoded_len(value.text());
     }
     if bytes > DATA_BYTES_MAX {

@@ -23,10 +23,10 @@ pub(crate) const KIND: Kind = Kind {
                 each(subset, "ports", |port| fill_zero(port, "protocol", "TCP"));
             });
         },
-        create: |object, errors| subsets(&object.at("subsets"), errors),
+        create: |object, errors| validate_subsets(&object.at("subsets"), errors),
         update: |new, old, errors| {
             if new.at("subsets").value != old.at("subsets").value {
-                subsets(&new.at("subsets"), errors);
+                validate_subsets(&new.at("subsets"), errors);
             }
         },
         ..GENERIC
@@ -42,13 +42,13 @@ pub(crate) const KIND: Kind = Kind {
 
 pub(crate) const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 
-fn subsets(list: &At, errors: &mut FieldErrors) {
+fn validate_subsets(list: &At, errors: &mut FieldErrors) {
     for subset in list.items() {
-        let (ready, waiting) = (subset.at("addresses"), subset.at("notReadyAddresses"));
-        if ready.len() + waiting.len() == 0 {
+        let (ready, not_ready) = (subset.at("addresses"), subset.at("notReadyAddresses"));
+        if ready.len() + not_ready.len() == 0 {
             subset.required(errors, "must specify `addresses` or `notReadyAddresses`");
         }
-        for address in ready.items().chain(waiting.items()) {
+        for address in ready.items().chain(not_ready.items()) {
             let number = address.at("ip");
             ip::legacy(&number, errors);
             checks::optional_format(&address.at("hostname"), errors, formats::dns_label);
@@ -91,22 +91,23 @@ pub(crate) fn addresses_with_ports(object: &Value) -> String {
     }
     // There is one entry for each combination of address and port, so only the entries that are
     // displayed are formatted.
-    let (mut shown, mut count) = (Vec::new(), 0);
+    let (mut displayed, mut count) = (Vec::new(), 0);
     for subset in subsets {
         let hosts = items(subset, "addresses").iter().map(|address| text(address, "ip"));
         let ports = items(subset, "ports");
         count += hosts.len() * ports.len().max(1);
-        let room = SHOWN_MAX - shown.len();
+        let remaining = SHOWN_MAX - displayed.len();
         if ports.is_empty() {
-            shown.extend(hosts.take(room).map(str::to_owned));
+            displayed.extend(hosts.take(remaining).map(str::to_owned));
         } else {
-            let of_port = |port| hosts.clone().map(move |it| host_port(it, integer(port, "port")));
-            shown.extend(ports.iter().flat_map(of_port).take(room));
+            let entries_for_port =
+                |port| hosts.clone().map(move |it| host_port(it, integer(port, "port")));
+            displayed.extend(ports.iter().flat_map(entries_for_port).take(remaining));
         }
     }
-    match count - shown.len() {
-        0 => shown.join(","),
-        more => format!("{} + {more} more...", shown.join(",")),
+    match count - displayed.len() {
+        0 => displayed.join(","),
+        more => format!("{} + {more} more...", displayed.join(",")),
     }
 }
 

@@ -24,8 +24,8 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
         known_finalizers: false,
-        create: |event, errors| shared(event, "reportingComponent", errors),
-        update: |event, _, errors| shared(event, "reportingComponent", errors),
+        create: |event, errors| validate_common_fields(event, "reportingComponent", errors),
+        update: |event, _, errors| validate_common_fields(event, "reportingComponent", errors),
         ..GENERIC
     },
     rule: ResourceRule {
@@ -47,8 +47,8 @@ pub(crate) fn has_time(event: &At) -> bool {
     !event.at("eventTime").is_empty()
 }
 
-pub(crate) fn shared(event: &At, controller: &str, errors: &mut FieldErrors) {
-    const ELSEWHERE: &str = "does not match event.namespace";
+pub(crate) fn validate_common_fields(event: &At, controller: &str, errors: &mut FieldErrors) {
+    const NAMESPACE_MISMATCH: &str = "does not match event.namespace";
     let involved = event.at("involvedObject.namespace");
     let namespace = event.text_of("metadata.namespace");
     if !has_time(event) {
@@ -57,24 +57,24 @@ pub(crate) fn shared(event: &At, controller: &str, errors: &mut FieldErrors) {
             other => other == namespace,
         };
         if !fits {
-            involved.invalid_as(errors, involved.text(), ELSEWHERE);
+            involved.invalid_as(errors, involved.text(), NAMESPACE_MISMATCH);
         }
         return;
     }
     if involved.is_empty() && !matches!(namespace, "default" | "kube-system") {
-        involved.invalid_as(errors, "", ELSEWHERE);
+        involved.invalid_as(errors, "", NAMESPACE_MISMATCH);
     }
     let reporter = event.reported_as(controller).with(event.at("reportingComponent").value);
     checks::required(&reporter, errors);
     checks::format(&reporter, errors, formats::qualified_name);
-    for (field, most) in [("reportingInstance", 128), ("action", 128), ("reason", 128)] {
+    for (field, max_bytes) in [("reportingInstance", 128), ("action", 128), ("reason", 128)] {
         checks::required(&event.at(field), errors);
-        at_most(&event.at(field), most, errors);
+        validate_max_length(&event.at(field), max_bytes, errors);
     }
-    at_most(&event.at("message"), 1024, errors);
+    validate_max_length(&event.at("message"), 1024, errors);
 }
 
-fn at_most(at: &At, bytes_max: usize, errors: &mut FieldErrors) {
+fn validate_max_length(at: &At, bytes_max: usize, errors: &mut FieldErrors) {
     if at.text().len() > bytes_max {
         at.invalid_as(errors, "", format!("can have at most {bytes_max} characters"));
     }
@@ -84,7 +84,9 @@ pub(crate) const COLUMNS: Printer = Printer::of(&[
     Column::string("Last Seen", "When the event last occurred.", |event, now| {
         json!(last_seen(event, now))
     }),
-    Column::string("Type", "The event type: Normal or Warning.", |event, _| json!(text(event, "type"))),
+    Column::string("Type", "The event type: Normal or Warning.", |event, _| {
+        json!(text(event, "type"))
+    }),
     Column::string("Reason", "A short, machine-readable reason.", |event, _| {
         json!(text(event, "reason"))
     }),
@@ -100,7 +102,8 @@ pub(crate) const COLUMNS: Printer = Printer::of(&[
         json!(text(first(event, &["involvedObject", "regarding"]), "fieldPath"))
     })
     .wide(),
-    Column::string("Source", "The reporting component.", |event, _| json!(event_source(event))).wide(),
+    Column::string("Source", "The reporting component.", |event, _| json!(event_source(event)))
+        .wide(),
     Column::string("Message", "A human-readable description.", |event, _| {
         json!(first(event, &["message", "note"]).as_str().unwrap_or_default().trim())
     }),
@@ -108,7 +111,8 @@ pub(crate) const COLUMNS: Printer = Printer::of(&[
         json!(first_seen(event, now))
     })
     .wide(),
-    Column::string("Count", "How often the event occurred.", |event, _| json!(event_count(event))).wide(),
+    Column::string("Count", "How often the event occurred.", |event, _| json!(event_count(event)))
+        .wide(),
     Column { priority: 1, ..NAME },
 ]);
 

@@ -11,7 +11,7 @@ use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
-use crate::validation::edit::{self, each, fill, make};
+use crate::validation::edit::{self, each, ensure_object, fill};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the LimitRange kind.
@@ -19,8 +19,8 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: |object| each(object, "spec.limits", default_limit),
-        create: |object, errors| limits(&object.at("spec.limits"), errors),
-        update: |object, _, errors| limits(&object.at("spec.limits"), errors),
+        create: |object, errors| validate_limits(&object.at("spec.limits"), errors),
+        update: |object, _, errors| validate_limits(&object.at("spec.limits"), errors),
         ..GENERIC
     },
     rule: ResourceRule { create_on_update: true, named_by_uid: true, ..ResourceRule::BASE },
@@ -40,21 +40,21 @@ fn default_limit(limit: &mut Value) {
         if source.is_empty() {
             continue;
         }
-        if let Some(target) = make(limit, to) {
+        if let Some(target) = ensure_object(limit, to) {
             source.into_iter().for_each(|(name, amount)| fill(target, &name, amount));
         }
     }
 }
 
-fn limits(list: &At, errors: &mut FieldErrors) {
+fn validate_limits(list: &At, errors: &mut FieldErrors) {
     let mut types = HashSet::new();
     for limit in list.items() {
         let kind = limit.at("type");
         let faults = formats::qualified_name(kind.text());
         let known = ["Pod", "Container", "PersistentVolumeClaim"].contains(&kind.text());
         if faults.is_empty() && !kind.text().contains('/') && !known {
-            let words = "must be a standard limit type or fully qualified";
-            kind.invalid_as(errors, kind.text(), words);
+            let message = "must be a standard limit type or fully qualified";
+            kind.invalid_as(errors, kind.text(), message);
         }
         for fault in faults {
             kind.invalid_as(errors, kind.text(), fault);
@@ -62,12 +62,12 @@ fn limits(list: &At, errors: &mut FieldErrors) {
         if !types.insert(kind.text()) {
             kind.duplicate_as(errors, kind.text());
         }
-        limit_names(&limit, kind.text(), errors);
-        limit_order(&limit, errors);
+        validate_limit_names(&limit, kind.text(), errors);
+        validate_limit_order(&limit, errors);
     }
 }
 
-fn limit_names(limit: &At, kind: &str, errors: &mut FieldErrors) {
+fn validate_limit_names(limit: &At, kind: &str, errors: &mut FieldErrors) {
     for field in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {
         let amounts = limit.at(field);
         if kind == "Pod" && field.starts_with("default") {
@@ -78,9 +78,9 @@ fn limit_names(limit: &At, kind: &str, errors: &mut FieldErrors) {
         }
         for (name, amount) in amounts.entries() {
             if matches!(kind, "Pod" | "Container") {
-                amounts::container_resource_name(name, &amount, errors);
+                amounts::validate_container_resource_name(name, &amount, errors);
             } else {
-                amounts::resource_name(name, &amount, errors);
+                amounts::validate_resource_name(name, &amount, errors);
             }
         }
     }
@@ -119,38 +119,46 @@ const ORDER: [(&str, &str, &str, &str); 6] = [
     ("default", "max", "default", "default value {} is greater than max value {}"),
 ];
 
-fn limit_order(limit: &At, errors: &mut FieldErrors) {
+fn validate_limit_order(limit: &At, errors: &mut FieldErrors) {
     let mut names = BTreeSet::new();
     for field in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {
         names.extend(limit.at(field).entries().map(|(name, _)| name));
     }
     for name in names {
-        for (small, great, place, words) in ORDER {
-            let (one, other) = (limit.at(small), limit.at(great));
+        for (lower_field, upper_field, reported_field, message) in ORDER {
+            let (one, other) = (limit.at(lower_field), limit.at(upper_field));
             let (one, other) = (one.key(name).value, other.key(name).value);
-            if let (Some(less), Some(more)) = (Amount::of_json(one), Amount::of_json(other))
+            if let (Some(less), Some(more)) = (Amount::from_json(one), Amount::from_json(other))
                 && less > more
             {
                 // Compat: the error shows the lower or the upper bound as in kube-apiserver, which
                 // is not always the value of the reported field.
-                let shown = match (small, great) {
+                let bad_value = match (lower_field, upper_field) {
                     ("default", "max") => other,
                     ("min", "defaultRequest") => other,
                     _ => one,
                 };
-                let words = words.replacen("{}", &amounts::shown(one), 1).replacen(
+                let message = message.replacen("{}", &amounts::format_quantity(one), 1).replacen(
                     "{}",
-                    &amounts::shown(other),
+                    &amounts::format_quantity(other),
                     1,
                 );
-                limit.at(place).key(name).invalid_as(errors, amounts::shown(shown), words);
+                limit.at(reported_field).key(name).invalid_as(
+                    errors,
+                    amounts::format_quantity(bad_value),
+                    message,
+                );
             }
         }
         let ratios = limit.at("maxLimitRequestRatio");
         let ratio = ratios.key(name);
-        if Amount::of_json(ratio.value) < Some(Amount::ONE) && ratio.is_set() {
-            let shown = amounts::shown(ratio.value);
-            ratio.invalid_as(errors, shown.clone(), format!("ratio {shown} is less than 1"));
+        if Amount::from_json(ratio.value) < Some(Amount::ONE) && ratio.is_set() {
+            let bad_value = amounts::format_quantity(ratio.value);
+            ratio.invalid_as(
+                errors,
+                bad_value.clone(),
+                format!("ratio {bad_value} is less than 1"),
+            );
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use schema::Value;
 use values::quantity::Quantity;
-use values::usage::{Amounts, ResourceSide, asked_of_spec};
+use values::usage::{Amounts, ResourceSide, resources_of_spec};
 
 use crate::registry::request::Target;
 use crate::registry::{Admission, Plugin, Registry, ServedResource, object, refusals};
@@ -35,9 +35,9 @@ enum LimitTarget {
 impl LimitTarget {
     /// Returns the kind of object whose limits apply to a request. *Shape*: `None` if no limits
     /// apply to the request.
-    fn by(target: &Target, old: Option<&Value>) -> Option<Self> {
-        let (row, subresource) = (&target.resource, target.subresource.as_deref());
-        let limited = match (row.group(), row.plural(), subresource) {
+    fn for_request(target: &Target, old: Option<&Value>) -> Option<Self> {
+        let (resource, subresource) = (&target.resource, target.subresource.as_deref());
+        let limited = match (resource.group(), resource.plural(), subresource) {
             ("", "pods", None) if old.is_none() => Self::Pod,
             ("", "pods", Some("resize")) => Self::Pod,
             ("", "persistentvolumeclaims", None) => Self::Claim,
@@ -56,16 +56,17 @@ impl Plugin for LimitRanger {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        if LimitTarget::by(target, old) == Some(LimitTarget::Pod) {
-            for range in ranges(registry, &target.namespace).await? {
+        if LimitTarget::for_request(target, old) == Some(LimitTarget::Pod) {
+            for range in list_limit_ranges(registry, &target.namespace).await? {
                 fill_pod(new, &range);
             }
         }
         Ok(())
     }
 
-    fn concerns(&self, row: &ServedResource) -> bool {
-        row.group().is_empty() && matches!(row.plural(), "pods" | "persistentvolumeclaims")
+    fn applies_to(&self, resource: &ServedResource) -> bool {
+        resource.group().is_empty()
+            && matches!(resource.plural(), "pods" | "persistentvolumeclaims")
     }
 
     async fn check_valid(
@@ -74,15 +75,15 @@ impl Plugin for LimitRanger {
         admission: Admission<'_>,
     ) -> Result<Vec<String>, Status> {
         let Admission { target, new, old, .. } = admission;
-        let limited = LimitTarget::by(target, old).zip(new);
+        let limited = LimitTarget::for_request(target, old).zip(new);
         let Some((limited, new)) = limited else { return Ok(Vec::new()) };
-        for range in ranges(registry, &target.namespace).await? {
+        for range in list_limit_ranges(registry, &target.namespace).await? {
             let faults = match limited {
-                LimitTarget::Pod => faults_of_pod(new, &range),
-                LimitTarget::Claim => faults_of_claim(new, &range),
+                LimitTarget::Pod => pod_violations(new, &range),
+                LimitTarget::Claim => claim_violations(new, &range),
             };
-            if let Some(why) = aggregated(faults) {
-                return Err(refusals::of_admission(&target.resource, new, &why));
+            if let Some(reason) = aggregated(faults) {
+                return Err(refusals::admission_forbidden(&target.resource, new, &reason));
             }
         }
         Ok(Vec::new())
@@ -90,11 +91,14 @@ impl Plugin for LimitRanger {
 }
 
 /// Returns the `spec.limits` of each LimitRange in a namespace.
-async fn ranges(registry: &Registry, namespace: &str) -> Result<Vec<Vec<Value>>, Status> {
-    let Some(row) = registry.resource("", "v1", "limitranges") else { return Ok(Vec::new()) };
-    let there = registry.cache(&row).all_in_namespace(namespace).await;
-    let there = there.map_err(|error| refusals::of_cache(&row, "list", error))?;
-    let limits = there.iter().map(|range| {
+async fn list_limit_ranges(
+    registry: &Registry,
+    namespace: &str,
+) -> Result<Vec<Vec<Value>>, Status> {
+    let Some(resource) = registry.resource("", "v1", "limitranges") else { return Ok(Vec::new()) };
+    let cached = registry.cache(&resource).all_in_namespace(namespace).await;
+    let cached = cached.map_err(|error| refusals::from_cache_error(&resource, "list", error))?;
+    let limits = cached.iter().map(|range| {
         let mut range: Value = serde_json::from_slice(&range.json()).map_err(Status::internal)?;
         Ok(match range["spec"]["limits"].take() {
             Value::Array(limits) => limits,
@@ -109,23 +113,25 @@ async fn ranges(registry: &Registry, namespace: &str) -> Result<Vec<Vec<Value>>,
 fn fill_pod(pod: &mut Value, range: &[Value]) {
     let mut notes = Vec::new();
     let sides = [
-        ("requests", defaults_of(range, "defaultRequest"), "request"),
-        ("limits", defaults_of(range, "default"), "limit"),
+        ("requests", container_defaults(range, "defaultRequest"), "request"),
+        ("limits", container_defaults(range, "default"), "limit"),
     ];
-    for (list, called) in CONTAINERS {
+    for (list, container_type) in CONTAINERS {
         let Some(spec) = edit::find(pod, "spec") else { continue };
         edit::each(spec, list, |container| {
             for (side, defaults, noun) in &sides {
                 let filled = fill_container(container, side, defaults);
                 if !filled.is_empty() {
                     let name = edit::text(container, "name");
-                    notes.push(format!("{} {noun} for {called} {name}", filled.join(", ")));
+                    notes.push(format!("{} {noun} for {container_type} {name}", filled.join(", ")));
                 }
             }
         });
     }
-    let metadata = if notes.is_empty() { None } else { edit::make(pod, "metadata") };
-    if let Some(annotations) = metadata.and_then(|metadata| edit::make(metadata, "annotations")) {
+    let metadata = if notes.is_empty() { None } else { edit::ensure_object(pod, "metadata") };
+    if let Some(annotations) =
+        metadata.and_then(|metadata| edit::ensure_object(metadata, "annotations"))
+    {
         let note = format!("LimitRanger plugin set: {}", notes.join("; "));
         edit::set(annotations, ANNOTATION, note);
     }
@@ -133,7 +139,7 @@ fn fill_pod(pod: &mut Value, range: &[Value]) {
 
 /// Returns the container defaults by resource name. If several limits set a default, the last one
 /// wins.
-fn defaults_of<'r>(range: &'r [Value], field: &str) -> BTreeMap<&'r str, &'r Value> {
+fn container_defaults<'r>(range: &'r [Value], field: &str) -> BTreeMap<&'r str, &'r Value> {
     let limits = range.iter().filter(|limit| limit["type"] == "Container");
     let amounts = limits.filter_map(|limit| limit[field].as_object()).flatten();
     amounts.map(|(name, amount)| (name.as_str(), amount)).collect()
@@ -148,8 +154,9 @@ fn fill_container<'r>(
 ) -> Vec<&'r str> {
     let is_missing = |name: &str| container["resources"][side][name].is_null();
     let missing: Vec<&str> = defaults.keys().copied().filter(|name| is_missing(name)).collect();
-    let resources = if missing.is_empty() { None } else { edit::make(container, "resources") };
-    let Some(amounts) = resources.and_then(|resources| edit::make(resources, side)) else {
+    let resources =
+        if missing.is_empty() { None } else { edit::ensure_object(container, "resources") };
+    let Some(amounts) = resources.and_then(|resources| edit::ensure_object(resources, side)) else {
         return Vec::new();
     };
     for name in &missing {
@@ -158,26 +165,26 @@ fn fill_container<'r>(
     missing
 }
 
-fn faults_of_pod(pod: &Value, range: &[Value]) -> Vec<String> {
+fn pod_violations(pod: &Value, range: &[Value]) -> Vec<String> {
     let mut faults = Vec::new();
     for limit in range {
         if limit["type"] == "Container" {
             let lists = CONTAINERS.map(|(list, _)| pod["spec"][list].as_array());
             for container in lists.into_iter().flatten().flatten() {
-                let of =
-                    |side: ResourceSide| Amounts::of_json(&container["resources"][side.field()]);
+                let amounts_of =
+                    |side: ResourceSide| Amounts::from_json(&container["resources"][side.field()]);
                 let demand = ResourceDemand {
-                    requests: of(ResourceSide::Requests),
-                    limits: of(ResourceSide::Limits),
+                    requests: amounts_of(ResourceSide::Requests),
+                    limits: amounts_of(ResourceSide::Limits),
                 };
                 demand.check("Container", limit, &mut faults);
             }
         }
         if limit["type"] == "Pod" {
-            let of = |side| asked_of_spec(pod, side);
+            let amounts_of = |side| resources_of_spec(pod, side);
             let demand = ResourceDemand {
-                requests: of(ResourceSide::Requests),
-                limits: of(ResourceSide::Limits),
+                requests: amounts_of(ResourceSide::Requests),
+                limits: amounts_of(ResourceSide::Limits),
             };
             demand.check("Pod", limit, &mut faults);
         }
@@ -186,28 +193,28 @@ fn faults_of_pod(pod: &Value, range: &[Value]) -> Vec<String> {
 }
 
 /// Returns a claim's limit violations. Only the claim's requests are checked.
-fn faults_of_claim(claim: &Value, range: &[Value]) -> Vec<String> {
+fn claim_violations(claim: &Value, range: &[Value]) -> Vec<String> {
     const CLAIM: &str = "PersistentVolumeClaim";
-    let requests = Amounts::of_json(&claim["spec"]["resources"]["requests"]);
+    let requests = Amounts::from_json(&claim["spec"]["resources"]["requests"]);
     let demand = ResourceDemand { requests, limits: Amounts::default() };
     let mut faults = Vec::new();
     for limit in range.iter().filter(|limit| limit["type"] == CLAIM) {
-        faults.extend(each(&limit["min"], |name, least| demand.below(CLAIM, name, least)));
-        faults.extend(each(&limit["max"], |name, most| {
-            let why = match demand.requests.get(name) {
+        faults.extend(check_each(&limit["min"], |name, min| demand.check_min(CLAIM, name, min)));
+        faults.extend(check_each(&limit["max"], |name, max| {
+            let reason = match demand.requests.get(name) {
                 None => ".  No request is specified".to_owned(),
-                Some(request) if request > most => format!(", but request is {request}"),
+                Some(request) if request > max => format!(", but request is {request}"),
                 Some(_) => return None,
             };
-            Some(format!("maximum {name} usage per {CLAIM} is {most}{why}"))
+            Some(format!("maximum {name} usage per {CLAIM} is {max}{reason}"))
         }));
     }
     faults
 }
 
 /// Applies a check to each quantity in a JSON resource list, and collects the violations.
-fn each(amounts: &Value, fault: impl Fn(&str, &Quantity) -> Option<String>) -> Vec<String> {
-    Amounts::of_json(amounts).iter().filter_map(|(name, amount)| fault(name, amount)).collect()
+fn check_each(amounts: &Value, fault: impl Fn(&str, &Quantity) -> Option<String>) -> Vec<String> {
+    Amounts::from_json(amounts).iter().filter_map(|(name, amount)| fault(name, amount)).collect()
 }
 
 /// The resource requests and limits of a container, pod or claim.
@@ -218,48 +225,48 @@ struct ResourceDemand {
 
 impl ResourceDemand {
     fn check(&self, kind: &str, limit: &Value, faults: &mut Vec<String>) {
-        faults.extend(each(&limit["min"], |name, least| self.below(kind, name, least)));
-        faults.extend(each(&limit["max"], |name, most| self.above(kind, name, most)));
+        faults.extend(check_each(&limit["min"], |name, min| self.check_min(kind, name, min)));
+        faults.extend(check_each(&limit["max"], |name, max| self.check_max(kind, name, max)));
         let ratios = &limit["maxLimitRequestRatio"];
-        faults.extend(each(ratios, |name, ratio| self.beyond_ratio(kind, name, ratio)));
+        faults.extend(check_each(ratios, |name, ratio| self.check_ratio(kind, name, ratio)));
     }
 
-    fn below(&self, kind: &str, name: &str, least: &Quantity) -> Option<String> {
-        let why = match (self.requests.get(name), self.limits.get(name)) {
+    fn check_min(&self, kind: &str, name: &str, min: &Quantity) -> Option<String> {
+        let reason = match (self.requests.get(name), self.limits.get(name)) {
             (None, _) => ".  No request is specified".to_owned(),
-            (Some(request), _) if request < least => format!(", but request is {request}"),
-            (_, Some(limit)) if limit < least => format!(", but limit is {limit}"),
+            (Some(request), _) if request < min => format!(", but request is {request}"),
+            (_, Some(limit)) if limit < min => format!(", but limit is {limit}"),
             _ => return None,
         };
-        Some(format!("minimum {name} usage per {kind} is {least}{why}"))
+        Some(format!("minimum {name} usage per {kind} is {min}{reason}"))
     }
 
-    fn above(&self, kind: &str, name: &str, most: &Quantity) -> Option<String> {
-        let why = match (self.requests.get(name), self.limits.get(name)) {
+    fn check_max(&self, kind: &str, name: &str, max: &Quantity) -> Option<String> {
+        let reason = match (self.requests.get(name), self.limits.get(name)) {
             (_, None) => ".  No limit is specified".to_owned(),
-            (_, Some(limit)) if limit > most => format!(", but limit is {limit}"),
-            (Some(request), _) if request > most => format!(", but request is {request}"),
+            (_, Some(limit)) if limit > max => format!(", but limit is {limit}"),
+            (Some(request), _) if request > max => format!(", but request is {request}"),
             _ => return None,
         };
-        Some(format!("maximum {name} usage per {kind} is {most}{why}"))
+        Some(format!("maximum {name} usage per {kind} is {max}{reason}"))
     }
 
-    fn beyond_ratio(&self, kind: &str, name: &str, most: &Quantity) -> Option<String> {
-        let there = |amount: &&Quantity| !amount.is_zero();
-        let request = self.requests.get(name).filter(there);
-        let limit = self.limits.get(name).filter(there);
-        let why = match (request, limit) {
+    fn check_ratio(&self, kind: &str, name: &str, max: &Quantity) -> Option<String> {
+        let is_nonzero = |amount: &&Quantity| !amount.is_zero();
+        let request = self.requests.get(name).filter(is_nonzero);
+        let limit = self.limits.get(name).filter(is_nonzero);
+        let reason = match (request, limit) {
             (None, _) => "no request is specified or request is 0".to_owned(),
             (_, None) => "no limit is specified or limit is 0".to_owned(),
             (Some(request), Some(limit)) => {
                 let ratio = thousandths(limit) / thousandths(request);
-                if ratio * 1000.0 <= thousandths(most) {
+                if ratio * 1000.0 <= thousandths(max) {
                     return None;
                 }
                 format!("provided ratio is {ratio:.6}")
             }
         };
-        Some(format!("{name} max limit to request ratio per {kind} is {most}, but {why}"))
+        Some(format!("{name} max limit to request ratio per {kind} is {max}, but {reason}"))
     }
 }
 
@@ -280,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_get_the_defaults_that_they_do_not_say_and_the_pod_tells_of_it() {
+    fn missing_container_resources_are_defaulted_and_recorded_in_an_annotation() {
         let range = [json!({"type": "Container",
             "default": {"cpu": "1", "memory": "1Gi"}, "defaultRequest": {"cpu": "100m"}})];
         let mut pod = json!({"spec": {
@@ -304,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_beyond_the_limits_is_told_in_the_words_of_kubernetes() {
+    fn limit_violations_are_reported_with_kubernetes_messages() {
         let limit = |bounds: Value| {
             let mut limit = bounds;
             limit["type"] = json!("Container");
@@ -349,28 +356,28 @@ mod tests {
                  request is 0",
             ),
         ];
-        for (resources, bounds, words) in table {
+        for (resources, bounds, message) in table {
             let pod = json!({"spec": {"containers": [container("a", resources)]}});
-            assert_eq!(faults_of_pod(&pod, &limit(bounds)), [words]);
+            assert_eq!(pod_violations(&pod, &limit(bounds)), [message]);
         }
     }
 
     #[test]
-    fn a_pod_is_measured_as_a_whole_and_a_claim_by_its_request() {
+    fn pod_limits_apply_to_the_container_total_and_claim_limits_to_the_request() {
         let half = || container("a", json!({"requests": {"cpu": "600m"}, "limits": {"cpu": "1"}}));
         let pod = json!({"spec": {"containers": [half(), half()]}});
         let range = [json!({"type": "Pod", "max": {"cpu": "1500m"}, "min": {"cpu": "1"}})];
-        let words = "maximum cpu usage per Pod is 1500m, but limit is 2";
-        assert_eq!(faults_of_pod(&pod, &range), [words]);
+        let message = "maximum cpu usage per Pod is 1500m, but limit is 2";
+        assert_eq!(pod_violations(&pod, &range), [message]);
         let range = [json!({"type": "PersistentVolumeClaim",
             "min": {"storage": "1Gi"}, "max": {"storage": "2Gi"}})];
         let faults = |size: &str| {
             let spec = json!({"resources": {"requests": {"storage": size}}});
-            faults_of_claim(&json!({"spec": spec}), &range)
+            claim_violations(&json!({"spec": spec}), &range)
         };
-        let words = "storage usage per PersistentVolumeClaim is";
-        assert_eq!(faults("512Mi"), [format!("minimum {words} 1Gi, but request is 512Mi")]);
-        assert_eq!(faults("3Gi"), [format!("maximum {words} 2Gi, but request is 3Gi")]);
+        let message = "storage usage per PersistentVolumeClaim is";
+        assert_eq!(faults("512Mi"), [format!("minimum {message} 1Gi, but request is 512Mi")]);
+        assert_eq!(faults("3Gi"), [format!("maximum {message} 2Gi, but request is 3Gi")]);
         assert!(faults("2Gi").is_empty());
     }
 }

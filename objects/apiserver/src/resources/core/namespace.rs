@@ -20,7 +20,7 @@ use crate::status::{FieldErrors, Status};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::text;
 use crate::validation::at::At;
-use crate::validation::edit::{self, make, set};
+use crate::validation::edit::{self, ensure_object, set};
 use crate::validation::metadata::{self, NameRule};
 
 /// The definition of the Namespace kind.
@@ -31,8 +31,8 @@ pub(crate) const KIND: Kind = Kind {
         prepare_create,
         prepare_update,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        create: finalizers,
-        update: |new, _, errors| finalizers(new, errors),
+        create: validate_finalizers,
+        update: |new, _, errors| validate_finalizers(new, errors),
         status,
         deletion,
         ..GENERIC
@@ -54,54 +54,54 @@ const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 /// Decides how to delete a namespace. The first deletion marks the namespace as terminating, and it
 /// is removed once its `spec.finalizers` are empty.
 fn deletion(
-    row: &ServedResource,
+    resource: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
     now: Timestamp,
 ) -> Result<DeletionStep, Status> {
     let name = object::text(&current.value, "name");
     if IMMORTAL.contains(&name) {
-        let why = "this namespace may not be deleted";
-        return Err(Status::forbidden(row.group(), row.plural(), name, why));
+        let message = "this namespace may not be deleted";
+        return Err(Status::forbidden(resource.group(), resource.plural(), name, message));
     }
-    check_preconditions(row, name, options, current)?;
+    check_preconditions(resource, name, options, current)?;
     if object::is_deleting(&current.value) {
-        let held = current.value["spec"]["finalizers"].as_array();
-        if held.is_none_or(Vec::is_empty) {
-            return deletion::plain(row, options, current, now);
+        let spec_finalizers = current.value["spec"]["finalizers"].as_array();
+        if spec_finalizers.is_none_or(Vec::is_empty) {
+            return deletion::default_deletion(resource, options, current, now);
         }
         return Ok(DeletionStep::Pending);
     }
-    let mut ending = current.value.clone();
-    object::set(&mut ending, "deletionTimestamp", Value::from(time_text(now)));
-    ending["status"]["phase"] = Value::from("Terminating");
-    if let Some(finalizers) = collector_finalizers(row, &ending, options) {
-        object::set_finalizers(&mut ending, finalizers);
+    let mut terminating = current.value.clone();
+    object::set(&mut terminating, "deletionTimestamp", Value::from(time_text(now)));
+    terminating["status"]["phase"] = Value::from("Terminating");
+    if let Some(finalizers) = collector_finalizers(resource, &terminating, options) {
+        object::set_finalizers(&mut terminating, finalizers);
     }
-    Ok(DeletionStep::Mark(Box::new(ending)))
+    Ok(DeletionStep::Mark(Box::new(terminating)))
 }
 
 fn check_preconditions(
-    row: &ServedResource,
+    resource: &ServedResource,
     name: &str,
     options: &DeleteOptions,
     current: &Current,
 ) -> Result<(), Status> {
-    let there = object::text(&current.value, "uid");
-    if let Some(wanted) = options.preconditions.uid.as_deref().filter(|uid| *uid != there) {
-        let why = format!(
-            "Precondition failed: UID in precondition: {wanted}, UID in object meta: {there}"
+    let actual = object::text(&current.value, "uid");
+    if let Some(expected) = options.preconditions.uid.as_deref().filter(|uid| *uid != actual) {
+        let message = format!(
+            "Precondition failed: UID in precondition: {expected}, UID in object meta: {actual}"
         );
-        return Err(Status::conflict(row.group(), row.plural(), name, &why));
+        return Err(Status::conflict(resource.group(), resource.plural(), name, &message));
     }
-    let there = current.revision.to_string();
-    let wanted = options.preconditions.resource_version.as_deref();
-    if let Some(wanted) = wanted.filter(|version| *version != there) {
-        let why = format!(
-            "Precondition failed: ResourceVersion in precondition: {wanted}, ResourceVersion in \
-             object meta: {there}"
+    let actual = current.revision.to_string();
+    let expected = options.preconditions.resource_version.as_deref();
+    if let Some(expected) = expected.filter(|version| *version != actual) {
+        let message = format!(
+            "Precondition failed: ResourceVersion in precondition: {expected}, ResourceVersion in \
+             object meta: {actual}"
         );
-        return Err(Status::conflict(row.group(), row.plural(), name, &why));
+        return Err(Status::conflict(resource.group(), resource.plural(), name, &message));
     }
     Ok(())
 }
@@ -111,19 +111,20 @@ const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// The finalizer that the namespace controller removes after all objects in the namespace are
 /// deleted.
-const OWN_FINALIZER: &str = "kubernetes";
+const KUBERNETES_FINALIZER: &str = "kubernetes";
 
 fn default(namespace: &mut Value) {
     label_with_name(namespace);
-    if let Some(status) = make(namespace, "status") {
+    if let Some(status) = ensure_object(namespace, "status") {
         edit::fill_zero(status, "phase", "Active");
     }
 }
 
 fn label_with_name(namespace: &mut Value) {
     let name = edit::text(namespace, "metadata.name").to_owned();
-    let labels = make(namespace, "metadata")
-        .and_then(|metadata| if name.is_empty() { None } else { make(metadata, "labels") });
+    let labels = ensure_object(namespace, "metadata").and_then(|metadata| {
+        if name.is_empty() { None } else { ensure_object(metadata, "labels") }
+    });
     if let Some(labels) = labels {
         set(labels, NAME_LABEL, name);
     }
@@ -132,10 +133,10 @@ fn label_with_name(namespace: &mut Value) {
 fn prepare_create(namespace: &mut Value) {
     set(namespace, "status", json!({ "phase": "Active" }));
     label_with_name(namespace);
-    let Some(spec) = make(namespace, "spec") else { return };
+    let Some(spec) = ensure_object(namespace, "spec") else { return };
     let mut list = spec.get("finalizers").and_then(Value::as_array).cloned().unwrap_or_default();
-    if !list.iter().any(|name| name == OWN_FINALIZER) {
-        list.push(json!(OWN_FINALIZER));
+    if !list.iter().any(|name| name == KUBERNETES_FINALIZER) {
+        list.push(json!(KUBERNETES_FINALIZER));
     }
     set(spec, "finalizers", list);
 }
@@ -144,13 +145,13 @@ fn prepare_create(namespace: &mut Value) {
 /// change the finalizers.
 fn prepare_update(new: &mut Value, old: &Value) {
     edit::take_from(new, old, "status");
-    let was = old.get("spec").cloned().unwrap_or_default();
-    if let Some(spec) = make(new, "spec") {
-        edit::take_from(spec, &was, "finalizers");
+    let old_spec = old.get("spec").cloned().unwrap_or_default();
+    if let Some(spec) = ensure_object(new, "spec") {
+        edit::take_from(spec, &old_spec, "finalizers");
     }
 }
 
-fn finalizers(namespace: &At, errors: &mut FieldErrors) {
+fn validate_finalizers(namespace: &At, errors: &mut FieldErrors) {
     let list = namespace.at("spec.finalizers");
     for item in list.items() {
         for fault in formats::qualified_name(item.text()) {
@@ -161,15 +162,15 @@ fn finalizers(namespace: &At, errors: &mut FieldErrors) {
 }
 
 fn status(new: &At, _: &At, errors: &mut FieldErrors) {
-    let (phase, place) = (new.at("status.phase"), new.reported_as("status.Phase"));
-    let (wanted, state) = if new.has("metadata.deletionTimestamp") {
+    let (phase, reported_path) = (new.at("status.phase"), new.reported_as("status.Phase"));
+    let (expected, state) = if new.has("metadata.deletionTimestamp") {
         ("Terminating", "is not empty")
     } else {
         ("Active", "is empty")
     };
-    if phase.text() != wanted {
-        let words = format!("may only be '{wanted}' if `deletionTimestamp` {state}");
-        place.invalid_as(errors, phase.text(), words);
+    if phase.text() != expected {
+        let message = format!("may only be '{expected}' if `deletionTimestamp` {state}");
+        reported_path.invalid_as(errors, phase.text(), message);
     }
 }
 

@@ -14,7 +14,7 @@ use crate::status::{BadValue, FieldErrors, quoted};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, boolean_or, condition, items, text, text_or};
 use crate::validation::at::At;
-use crate::validation::edit::{self, make, set};
+use crate::validation::edit::{self, ensure_object, set};
 use crate::validation::ip;
 use crate::validation::metadata::NameRule;
 
@@ -23,8 +23,8 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default,
-        admission: OwnAdmission::of_creations("TaintNodesByCondition", taint_as_not_ready),
-        prepare_create: without_config,
+        admission: OwnAdmission::on_create("TaintNodesByCondition", taint_as_not_ready),
+        prepare_create: drop_dynamic_config,
         prepare_update: |new, old| edit::take_from(new, old, "status"),
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings,
@@ -68,25 +68,25 @@ fn default(node: &mut Value) {
 /// are scheduled until the node reports that it is ready.
 fn taint_as_not_ready(node: &mut Value) {
     const NOT_READY: &str = "node.kubernetes.io/not-ready";
-    let Some(spec) = make(node, "spec") else { return };
+    let Some(spec) = ensure_object(node, "spec") else { return };
     let mut list = spec.get("taints").and_then(Value::as_array).cloned().unwrap_or_default();
-    let there = |taint: &Value| {
+    let is_not_ready_taint = |taint: &Value| {
         edit::text(taint, "key") == NOT_READY && edit::text(taint, "effect") == "NoSchedule"
     };
-    if !list.iter().any(there) {
+    if !list.iter().any(is_not_ready_taint) {
         list.push(json!({ "key": NOT_READY, "effect": "NoSchedule" }));
         set(spec, "taints", list);
     }
 }
 
 /// Drops the dynamic kubelet configuration fields, which kubelets have stopped reading.
-fn without_config(node: &mut Value) {
+fn drop_dynamic_config(node: &mut Value) {
     edit::with(node, "spec", |spec| edit::remove(spec, "configSource"));
     edit::with(node, "status", |status| edit::remove(status, "config"));
 }
 
 /// Returns the warning for a deprecated node label, or `None` for any other label.
-pub(crate) fn replaced_label(label: &str) -> Option<&'static str> {
+pub(crate) fn deprecated_label_warning(label: &str) -> Option<&'static str> {
     Some(match label {
         "beta.kubernetes.io/arch" => "deprecated since v1.14; use \"kubernetes.io/arch\" instead",
         "beta.kubernetes.io/os" => "deprecated since v1.14; use \"kubernetes.io/os\" instead",
@@ -130,8 +130,8 @@ fn create(node: &At, errors: &mut FieldErrors) {
         &node.reported_as("metadata.taints").with(node.at("spec.taints").value),
         errors,
     );
-    resources(node, errors);
-    declared_features(&node.at("status.declaredFeatures"), errors);
+    validate_resources(node, errors);
+    validate_declared_features(&node.at("status.declaredFeatures"), errors);
     let networks = node.at("spec.podCIDRs");
     for network in networks.items() {
         ip::network(&network, errors);
@@ -147,7 +147,7 @@ fn create(node: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates the features that a node declares: the names must be well-formed, sorted and unique.
-fn declared_features(list: &At, errors: &mut FieldErrors) {
+fn validate_declared_features(list: &At, errors: &mut FieldErrors) {
     const SHAPE: &str = "must start with an UpperCamelCase segment, with subsequent segments \
         separated by '/' (e.g., MyFeature or MyFeature/mySubFeature), and contain only \
         alphanumeric characters and slashes";
@@ -168,38 +168,42 @@ fn declared_features(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn resources(node: &At, errors: &mut FieldErrors) {
+fn validate_resources(node: &At, errors: &mut FieldErrors) {
     for list in ["status.capacity", "status.allocatable"] {
         let list = node.at(list);
         for (name, amount) in list.entries() {
-            amounts::resource_quantity(name, &list.reported_as(name).with(amount.value), errors);
+            amounts::validate_resource_quantity(
+                name,
+                &list.reported_as(name).with(amount.value),
+                errors,
+            );
         }
     }
 }
 
 fn update(new: &At, old: &At, errors: &mut FieldErrors) {
-    resources(new, errors);
-    declared_features(&new.at("status.declaredFeatures"), errors);
+    validate_resources(new, errors);
+    validate_declared_features(&new.at("status.declaredFeatures"), errors);
     let addresses = new.at("status.addresses");
     let mut seen = HashSet::new();
     for address in addresses.items() {
         if !seen.insert(address.value) {
             let text = |field| Value::from(address.text_of(field));
             let (kind, number) = (text("type"), text("address"));
-            let shown = format!("{{\"Type\":{kind},\"Address\":{number}}}");
-            address.duplicate_as(errors, BadValue::Raw(shown));
+            let formatted = format!("{{\"Type\":{kind},\"Address\":{number}}}");
+            address.duplicate_as(errors, BadValue::Raw(formatted));
         }
     }
-    let (networks, was) = (new.at("spec.podCIDRs"), old.at("spec.podCIDRs"));
-    if !was.is_empty() && networks.value != was.value {
+    let (networks, old_networks) = (new.at("spec.podCIDRs"), old.at("spec.podCIDRs"));
+    if !old_networks.is_empty() && networks.value != old_networks.value {
         networks.forbidden(errors, "node updates may not change podCIDR except from \"\" to valid");
     }
     taints::validate(&new.reported_as("metadata.taints").with(new.at("spec.taints").value), errors);
     let (provider, before) = (new.at("spec.providerID"), old.text_of("spec.providerID"));
     if !before.is_empty() && provider.text() != before {
-        let word = if provider.is_empty() { "cleared" } else { "modified" };
-        let words = format!("field cannot be {word} once set");
-        provider.invalid_as(errors, BadValue::Value(Value::from(provider.text())), words);
+        let change = if provider.is_empty() { "cleared" } else { "modified" };
+        let message = format!("field cannot be {change} once set");
+        provider.invalid_as(errors, BadValue::Value(Value::from(provider.text())), message);
     }
 }
 
@@ -235,9 +239,11 @@ const COLUMNS: Printer = Printer::of(&[
         }
     })
     .wide(),
-    Column::string("Container-Runtime", "The node's container runtime and its version.", |object, _| {
-        json!(text_or(object, "status.nodeInfo.containerRuntimeVersion", "<unknown>"))
-    })
+    Column::string(
+        "Container-Runtime",
+        "The node's container runtime and its version.",
+        |object, _| json!(text_or(object, "status.nodeInfo.containerRuntimeVersion", "<unknown>")),
+    )
     .wide(),
 ]);
 

@@ -4,7 +4,7 @@ use schema::Value;
 use serde_json::json;
 use values::quantity::Amount;
 
-use super::persistent_volume_claim::{OLD_CLASS, access_modes};
+use super::persistent_volume_claim::{BETA_CLASS_ANNOTATION, validate_access_modes};
 use super::volume_columns::{ATTRIBUTES, MODE, STATUS, STORAGE_CLASS, short_access_modes};
 use super::{amounts, pod, volumes};
 use crate::registry::kind::{GENERIC, Hooks, Kind, OwnAdmission};
@@ -14,7 +14,7 @@ use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, scalar_or, text, texts};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, add_finalizer, fill, make, set};
+use crate::validation::edit::{self, add_finalizer, ensure_object, fill, set};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the PersistentVolume kind.
@@ -22,7 +22,7 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: default_volume,
-        admission: OwnAdmission::of_creations("StorageObjectInUseProtection", |volume| {
+        admission: OwnAdmission::on_create("StorageObjectInUseProtection", |volume| {
             add_finalizer(volume, "kubernetes.io/pv-protection")
         }),
         prepare_create: |volume| {
@@ -37,9 +37,9 @@ pub(crate) const KIND: Kind = Kind {
                 edit::take_from(status, was, "lastPhaseTransitionTime");
             }
         },
-        create: |it, errors| volume(&it.at("spec"), errors),
+        create: |it, errors| validate_spec(&it.at("spec"), errors),
         update: |new, old, errors| {
-            volume(&new.at("spec"), errors);
+            validate_spec(&new.at("spec"), errors);
             if SOURCES
                 .iter()
                 .any(|name| new.at("spec").at(name).value != old.at("spec").at(name).value)
@@ -64,8 +64,11 @@ const SOURCES_WITHOUT_WARNING: [&str; 3] = ["gitRepo", "flocker", "quobyte"];
 fn warnings(volume: &At) -> Vec<String> {
     let mut warnings = Vec::new();
     let annotations = volume.at("metadata.annotations");
-    for (name, words) in [
-        (OLD_CLASS, "deprecated since v1.8; use \"storageClassName\" attribute instead"),
+    for (name, message) in [
+        (
+            BETA_CLASS_ANNOTATION,
+            "deprecated since v1.8; use \"storageClassName\" attribute instead",
+        ),
         (
             "volume.beta.kubernetes.io/mount-options",
             "deprecated since v1.31; use \"mountOptions\" attribute instead",
@@ -73,32 +76,32 @@ fn warnings(volume: &At) -> Vec<String> {
     ] {
         let annotation = annotations.key(name);
         if annotation.is_set() {
-            warnings.push(format!("{}: {words}", annotation.path()));
+            warnings.push(format!("{}: {message}", annotation.path()));
         }
     }
     let spec = volume.at("spec");
     let policy = spec.at("persistentVolumeReclaimPolicy");
     if policy.text() == "Recycle" {
-        let words = "The Recycle reclaim policy is deprecated. Instead, the recommended approach \
+        let message = "The Recycle reclaim policy is deprecated. Instead, the recommended approach \
                      is to use dynamic provisioning.";
-        warnings.push(format!("{}: {words}", policy.path()));
+        warnings.push(format!("{}: {message}", policy.path()));
     }
     for term in spec.at("nodeAffinity.required.nodeSelectorTerms").items() {
-        pod::old_ways::node_term(&term, false, &mut warnings);
+        pod::old_ways::warn_node_term(&term, false, &mut warnings);
     }
-    for (source, shown, words) in pod::old_ways::GONE_SOURCES {
+    for (source, reported_field, message) in pod::old_ways::DEPRECATED_SOURCES {
         if spec.has(source) && !SOURCES_WITHOUT_WARNING.contains(&source) {
-            warnings.push(format!("{}: {words}", spec.reported_as(shown).path()));
+            warnings.push(format!("{}: {message}", spec.reported_as(reported_field).path()));
         }
     }
     warnings
 }
 
 fn default_volume(volume: &mut Value) {
-    if let Some(status) = make(volume, "status") {
+    if let Some(status) = ensure_object(volume, "status") {
         edit::fill_zero(status, "phase", "Pending");
     }
-    let Some(spec) = make(volume, "spec") else { return };
+    let Some(spec) = ensure_object(volume, "spec") else { return };
     edit::fill_zero(spec, "persistentVolumeReclaimPolicy", "Retain");
     fill(spec, "volumeMode", "Filesystem");
     edit::with(spec, "hostPath", |path| fill(path, "type", ""));
@@ -130,12 +133,12 @@ const SOURCES: [&str; 22] = [
     "csi",
 ];
 
-fn volume(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     let (modes, capacity) = (spec.at("accessModes"), spec.at("capacity"));
     if modes.is_empty() {
         modes.required(errors, "");
     }
-    access_modes(&modes, errors);
+    validate_access_modes(&modes, errors);
     if capacity.is_empty() {
         capacity.required(errors, "");
     }
@@ -144,9 +147,13 @@ fn volume(spec: &At, errors: &mut FieldErrors) {
         capacity.not_supported_as(errors, capacity.value.into(), &["storage"]);
     }
     for (_, amount) in capacity.entries() {
-        amounts::valid_capacity(&amount, errors);
-        if Amount::of_json(amount.value) <= Some(Amount::ZERO) {
-            amount.invalid_as(errors, amounts::shown(amount.value), "must be greater than zero");
+        amounts::validate_capacity(&amount, errors);
+        if Amount::from_json(amount.value) <= Some(Amount::ZERO) {
+            amount.invalid_as(
+                errors,
+                amounts::format_quantity(amount.value),
+                "must be greater than zero",
+            );
         }
     }
     let policy = spec.at("persistentVolumeReclaimPolicy");
@@ -155,16 +162,16 @@ fn volume(spec: &At, errors: &mut FieldErrors) {
     if affinity.is_set() {
         let required = affinity.at("required");
         if required.is_set() {
-            pod::scheduling::node_selector(&required, errors);
+            pod::scheduling::validate_node_selector(&required, errors);
         } else {
             required.required(errors, "must specify required node constraints");
         }
     }
-    source(spec, errors);
+    validate_source(spec, errors);
     checks::optional_one_of(&spec.at("volumeMode"), errors, &["Block", "Filesystem"]);
 }
 
-fn source(spec: &At, errors: &mut FieldErrors) {
+fn validate_source(spec: &At, errors: &mut FieldErrors) {
     let mut given = 0;
     for name in SOURCES.iter().filter(|name| spec.has(name)) {
         given += 1;
@@ -200,8 +207,8 @@ fn source(spec: &At, errors: &mut FieldErrors) {
     }
     let recycled = spec.text_of("persistentVolumeReclaimPolicy") == "Recycle";
     if spec.text_of("hostPath.path") == "/" && recycled {
-        let words = "may not be 'recycle' for a hostPath mount of '/'";
-        spec.at("persistentVolumeReclaimPolicy").forbidden(errors, words);
+        let message = "may not be 'recycle' for a hostPath mount of '/'";
+        spec.at("persistentVolumeReclaimPolicy").forbidden(errors, message);
     }
 }
 
@@ -213,9 +220,11 @@ const COLUMNS: Printer = Printer::of(&[
     Column::string("Access Modes", "The ways in which the volume can be mounted.", |object, _| {
         json!(short_access_modes(&texts(object, "spec.accessModes")))
     }),
-    Column::string("Reclaim Policy", "What happens to the volume when its claim is deleted.", |object, _| {
-        json!(text(object, "spec.persistentVolumeReclaimPolicy"))
-    }),
+    Column::string(
+        "Reclaim Policy",
+        "What happens to the volume when its claim is deleted.",
+        |object, _| json!(text(object, "spec.persistentVolumeReclaimPolicy")),
+    ),
     STATUS,
     Column::string("Claim", "The claim that the volume is bound to.", |object, _| {
         match at(object, "spec.claimRef") {

@@ -6,7 +6,7 @@ use super::pod::{default_template, template_warnings, validate_template};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::tables::columns::{Column, NAME, Printer};
-use crate::tables::read::{labels, of_containers};
+use crate::tables::read::{join_container_field, labels};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the PodTemplate kind.
@@ -31,10 +31,10 @@ pub(crate) const KIND: Kind = Kind {
 const COLUMNS: Printer = Printer::of(&[
     NAME,
     Column::string("Containers", "The names of the containers.", |object, _| {
-        of_containers(object, "template", "name")
+        join_container_field(object, "template", "name")
     }),
     Column::string("Images", "The images of the containers.", |object, _| {
-        of_containers(object, "template", "image")
+        join_container_field(object, "template", "image")
     }),
     Column::string("Pod Labels", "The labels of the pod template.", |object, _| {
         json!(labels(object, "template.metadata.labels"))

@@ -9,15 +9,15 @@ use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{DefaultPropagation, Generation, ResourceRule, Scale};
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalar_or_absent};
 use crate::resources::apps::columns::{CONTAINERS, CURRENT, DESIRED, IMAGES, READY};
-use crate::resources::apps::replicas::{counts, parts_of_replicas};
-use crate::resources::apps::template::always_restarts;
+use crate::resources::apps::replicas::{validate_counts, validate_replica_subsets};
+use crate::resources::apps::template::validate_restart_always;
 use crate::selector::FieldLabels;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::labels;
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, fill, is_zero, make, set};
+use crate::validation::edit::{self, ensure_object, fill, is_zero, set};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the ReplicationController kind.
@@ -28,12 +28,12 @@ pub(crate) const KIND: Kind = Kind {
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
         create: |object, errors| {
-            spec(&object.at("spec"), errors);
+            validate_spec(&object.at("spec"), errors);
             // Compat: Kubernetes' generated name validation reports its error last, and does not
             // check `generateName`.
             checks::optional_format(&object.at("metadata.name"), errors, formats::long_name);
         },
-        update: |new, _, errors| spec(&new.at("spec"), errors),
+        update: |new, _, errors| validate_spec(&new.at("spec"), errors),
         status,
         ..GENERIC
     },
@@ -57,23 +57,23 @@ fn default(object: &mut Value) {
         let empty = |value: Option<&Value>| {
             is_zero(value) || value.and_then(Value::as_object).is_some_and(|map| map.is_empty())
         };
-        if let Some(metadata) = make(object, "metadata")
+        if let Some(metadata) = ensure_object(object, "metadata")
             && empty(metadata.get("labels"))
         {
             set(metadata, "labels", labels.clone());
         }
-        if let Some(spec) = make(object, "spec")
+        if let Some(spec) = ensure_object(object, "spec")
             && empty(spec.get("selector"))
         {
             set(spec, "selector", labels);
         }
     }
-    if let Some(spec) = make(object, "spec") {
+    if let Some(spec) = ensure_object(object, "spec") {
         fill(spec, "replicas", 1);
     }
 }
 
-fn spec(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     let selector = spec.at("selector");
     if selector.is_empty() {
         selector.required(errors, "");
@@ -88,10 +88,10 @@ fn spec(spec: &At, errors: &mut FieldErrors) {
             labels.invalid(errors, "`selector` does not match template `labels`");
         }
         pod::validate_template(&template, errors);
-        always_restarts(&template, errors);
+        validate_restart_always(&template, errors);
         if template.has("spec.activeDeadlineSeconds") {
-            let words = "activeDeadlineSeconds in ReplicationController is not Supported";
-            template.at("spec.activeDeadlineSeconds").forbidden(errors, words);
+            let message = "activeDeadlineSeconds in ReplicationController is not Supported";
+            template.at("spec.activeDeadlineSeconds").forbidden(errors, message);
         }
     } else {
         template.required(errors, "");
@@ -103,10 +103,10 @@ fn spec(spec: &At, errors: &mut FieldErrors) {
 fn status(new: &At, _: &At, errors: &mut FieldErrors) {
     let status = new.at("status");
     let parts = ["fullyLabeledReplicas", "readyReplicas", "availableReplicas"];
-    counts(&status, &["replicas"], errors);
-    counts(&status, &parts, errors);
-    counts(&status, &["observedGeneration"], errors);
-    parts_of_replicas(&status, &parts, errors);
+    validate_counts(&status, &["replicas"], errors);
+    validate_counts(&status, &parts, errors);
+    validate_counts(&status, &["observedGeneration"], errors);
+    validate_replica_subsets(&status, &parts, errors);
 }
 
 const COLUMNS: Printer = Printer::of(&[

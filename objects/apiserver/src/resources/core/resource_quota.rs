@@ -25,9 +25,9 @@ pub(crate) const KIND: Kind = Kind {
             }
         },
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        create: |object, errors| quota(&object.at("spec"), errors),
+        create: |object, errors| validate_spec(&object.at("spec"), errors),
         update: |new, old, errors| {
-            quota(&new.at("spec"), errors);
+            validate_spec(&new.at("spec"), errors);
             let set = |at: &At| at.items().map(|it| it.text().to_owned()).collect::<BTreeSet<_>>();
             if set(&new.at("spec.scopes")) != set(&old.at("spec.scopes")) {
                 new.at("spec.scopes").invalid(errors, checks::IMMUTABLE);
@@ -50,14 +50,14 @@ const SCOPES: [&str; 7] = [
     "VolumeAttributesClass",
 ];
 
-fn quota(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     let hard = spec.at("hard");
     for (name, amount) in hard.entries() {
-        amounts::resource_name(name, &amount, errors);
+        amounts::validate_resource_name(name, &amount, errors);
         if !name.contains('/') && !amounts::is_quota_name(name) {
             amount.invalid_as(errors, name, "must be a standard resource for quota");
         }
-        amounts::resource_quantity(name, &amount, errors);
+        amounts::validate_resource_quantity(name, &amount, errors);
     }
     let scopes = spec.at("scopes");
     let has = |name: &str| scopes.items().any(|scope| scope.text() == name);
@@ -72,7 +72,7 @@ fn quota(spec: &At, errors: &mut FieldErrors) {
             continue;
         }
         for (name, _) in hard.entries() {
-            if amounts::is_quota_name(name) && !scope_fits(scope.text(), name) {
+            if amounts::is_quota_name(name) && !scope_applies_to(scope.text(), name) {
                 scopes.invalid(errors, "unsupported scope applied to resource");
             }
         }
@@ -82,21 +82,21 @@ fn quota(spec: &At, errors: &mut FieldErrors) {
             scopes.invalid(errors, "conflicting scopes");
         }
     }
-    scope_selector(&spec.at("scopeSelector"), errors);
+    validate_scope_selector(&spec.at("scopeSelector"), errors);
 }
 
-fn scope_fits(scope: &str, name: &str) -> bool {
+fn scope_applies_to(scope: &str, name: &str) -> bool {
     match scope {
         "BestEffort" => name == "pods",
         "VolumeAttributesClass" => {
             matches!(name, "persistentvolumeclaims" | "requests.storage")
         }
-        _ if SCOPES.contains(&scope) => amounts::is_of_pods(name),
+        _ if SCOPES.contains(&scope) => amounts::is_pod_resource(name),
         _ => true,
     }
 }
 
-fn scope_selector(selector: &At, errors: &mut FieldErrors) {
+fn validate_scope_selector(selector: &At, errors: &mut FieldErrors) {
     // Compat: the field paths in these errors omit the index of the expression, as in
     // kube-apiserver, which also omits `scopeSelector` from some paths.
     let list = selector.at("matchExpressions");
@@ -112,9 +112,9 @@ fn scope_selector(selector: &At, errors: &mut FieldErrors) {
                 "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector",
             ),
             "Exists" | "DoesNotExist" if !values.is_empty() => {
-                let words = "must be no value when `operator` is 'Exist' or 'DoesNotExist' for \
+                let message = "must be no value when `operator` is 'Exist' or 'DoesNotExist' for \
                     scope selector";
-                list.reported_as("values").with(values.value).invalid(errors, words);
+                list.reported_as("values").with(values.value).invalid(errors, message);
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
             text => {
@@ -127,19 +127,19 @@ fn scope_selector(selector: &At, errors: &mut FieldErrors) {
 const COLUMNS: Printer = Printer::of(&[
     NAME,
     Column::string("Request", "The used and the allowed amounts, except limits.", |object, _| {
-        json!(usage(object, false))
+        json!(format_usage(object, false))
     }),
     Column::string("Limit", "The used and the allowed amounts of limits.", |object, _| {
-        json!(usage(object, true))
+        json!(format_usage(object, true))
     }),
     AGE,
 ]);
 
-fn usage(quota: &Value, limits: bool) -> String {
+fn format_usage(quota: &Value, limits: bool) -> String {
     let used = at(quota, "status.used");
     let hard = at(quota, "status.hard").as_object().into_iter().flatten();
-    let shown = hard.filter(|(name, _)| name.starts_with("limits.") == limits);
-    let parts: Vec<_> = shown
+    let selected = hard.filter(|(name, _)| name.starts_with("limits.") == limits);
+    let parts: Vec<_> = selected
         .map(|(name, hard)| {
             format!("{name}: {}/{}", scalar_or(&used[name], "0"), scalar_or(hard, "0"))
         })

@@ -5,7 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use schema::Value;
 use serde_json::json;
 
-use super::config_data::{DATA_BYTES_MAX, config_key, decoded_len, locked};
+use super::config_data::{
+    DATA_BYTES_MAX, decoded_len, validate_config_key, validate_immutable_data,
+};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::ResourceRule;
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalars};
@@ -23,7 +25,7 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: |secret| {
-            merge_text(secret);
+            merge_string_data(secret);
             fill_zero(secret, "type", "Opaque");
         },
         prepare_update: |new, old| {
@@ -32,10 +34,10 @@ pub(crate) const KIND: Kind = Kind {
             }
         },
         warnings: certificate_warnings,
-        create: secret,
+        create: validate_secret,
         update: |new, old, errors| {
-            locked(new, old, &["data"], errors);
-            secret(new, errors);
+            validate_immutable_data(new, old, &["data"], errors);
+            validate_secret(new, errors);
             if new.text_of("type") != old.text_of("type") {
                 new.at("type").invalid(errors, checks::IMMUTABLE);
             }
@@ -48,7 +50,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 /// Merges the plain-text entries of `stringData` into `data`, base64-encoded.
-fn merge_text(secret: &mut Value) {
+fn merge_string_data(secret: &mut Value) {
     let Some(map) = secret.as_object_mut() else { return };
     let Some(Value::Object(texts)) = map.remove("stringData") else { return };
     let data = map.entry("data").or_insert_with(|| Value::Object(serde_json::Map::new()));
@@ -63,11 +65,11 @@ fn merge_text(secret: &mut Value) {
     }
 }
 
-fn secret(secret: &At, errors: &mut FieldErrors) {
+fn validate_secret(secret: &At, errors: &mut FieldErrors) {
     let data = secret.at("data");
     let mut bytes = 0;
     for (key, value) in data.entries() {
-        config_key(&value, key, errors);
+        validate_config_key(&value, key, errors);
         bytes += decoded_len(value.text());
     }
     if bytes > DATA_BYTES_MAX {
@@ -87,8 +89,8 @@ fn secret(secret: &At, errors: &mut FieldErrors) {
                 name.required(errors, "");
             }
         }
-        "kubernetes.io/dockercfg" => json_file(&data, ".dockercfg", errors),
-        "kubernetes.io/dockerconfigjson" => json_file(&data, ".dockerconfigjson", errors),
+        "kubernetes.io/dockercfg" => validate_json_entry(&data, ".dockercfg", errors),
+        "kubernetes.io/dockerconfigjson" => validate_json_entry(&data, ".dockerconfigjson", errors),
         "kubernetes.io/basic-auth" if !has("username") && !has("password") => {
             need(&["username", "password"], errors);
         }
@@ -116,19 +118,19 @@ fn certificate_warnings(secret: &Value, _: Option<&Value>) -> Vec<String> {
     Vec::new()
 }
 
-fn json_file(data: &At, key: &str, errors: &mut FieldErrors) {
+fn validate_json_entry(data: &At, key: &str, errors: &mut FieldErrors) {
     let file = data.key(key);
     if !file.is_set() {
         return file.required(errors, "");
     }
     let bytes = STANDARD.decode(file.text()).unwrap_or_default();
-    if let Some(fault) = not_an_object(&bytes) {
+    if let Some(fault) = json_object_error(&bytes) {
         file.invalid_as(errors, "<secret contents redacted>", fault);
     }
 }
 
 /// Returns the error message of Go's JSON decoder if `bytes` is not a JSON object.
-fn not_an_object(bytes: &[u8]) -> Option<String> {
+fn json_object_error(bytes: &[u8]) -> Option<String> {
     match serde_json::from_slice::<Value>(bytes) {
         Ok(Value::Object(_) | Value::Null) => None,
         Ok(other) => {
@@ -144,8 +146,8 @@ fn not_an_object(bytes: &[u8]) -> Option<String> {
         Err(fault) if fault.is_eof() => Some("unexpected end of JSON input".to_owned()),
         Err(_) => {
             let first = bytes.iter().find(|byte| !byte.is_ascii_whitespace());
-            let shown = char::from(*first.unwrap_or(&b' '));
-            Some(format!("invalid character '{shown}' looking for beginning of value"))
+            let character = char::from(*first.unwrap_or(&b' '));
+            Some(format!("invalid character '{character}' looking for beginning of value"))
         }
     }
 }

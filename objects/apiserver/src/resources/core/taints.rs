@@ -10,7 +10,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 
 /// Validates the effect of a taint or toleration.
-pub(crate) fn effect(at: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_effect(at: &At, errors: &mut FieldErrors) {
     checks::one_of(at, errors, &["NoSchedule", "PreferNoSchedule", "NoExecute"]);
 }
 
@@ -27,21 +27,21 @@ pub(crate) fn validate(list: &At, errors: &mut FieldErrors) {
         if !faults.is_empty() {
             taint.at("value").invalid_as(errors, value, faults.join(";"));
         }
-        let its_effect = taint.at("effect");
-        if checks::required(&its_effect, errors) {
-            effect(&its_effect, errors);
+        let taint_effect = taint.at("effect");
+        if checks::required(&taint_effect, errors) {
+            validate_effect(&taint_effect, errors);
         }
-        if !seen.insert((key.text(), its_effect.text())) {
+        if !seen.insert((key.text(), taint_effect.text())) {
             // Compat: the error shows the Go field names.
             let time = taint.at("timeAdded").value;
-            let shown = format!(
+            let bad_value = format!(
                 "{{\"Key\":{},\"Value\":{},\"Effect\":{},\"TimeAdded\":{time}}}",
                 Value::from(key.text()),
                 Value::from(value),
-                Value::from(its_effect.text()),
+                Value::from(taint_effect.text()),
             );
-            let words = "taints must be unique by key and effect pair";
-            taint.duplicate_because(errors, BadValue::Raw(shown), words);
+            let message = "taints must be unique by key and effect pair";
+            taint.duplicate_because(errors, BadValue::Raw(bad_value), message);
         }
     }
 }

@@ -44,7 +44,7 @@ pub(crate) fn validate_all<'p, 'v>(
         } else {
             errors.append(found);
         }
-        claim_is_not_made_here(&ephemeral, &volume, pod_name, errors);
+        reject_ephemeral_claim_reference(&ephemeral, &volume, pod_name, errors);
     }
     good
 }
@@ -53,7 +53,7 @@ fn volume_name(volume: &Value) -> &str {
     volume.get("name").and_then(Value::as_str).unwrap_or("")
 }
 
-fn claim_is_not_made_here(
+fn reject_ephemeral_claim_reference(
     ephemeral: &HashSet<&str>,
     volume: &At,
     pod: Option<&str>,
@@ -63,8 +63,8 @@ fn claim_is_not_made_here(
     let (Some(pod), Some(name)) = (pod, claim.as_str()) else { return };
     let owner = name.strip_prefix(pod).and_then(|rest| rest.strip_prefix('-'));
     if owner.is_some_and(|owner| ephemeral.contains(owner)) {
-        let words = "must not reference a PVC that gets created for an ephemeral volume";
-        volume.at("persistentVolumeClaim").at("claimName").invalid(errors, words);
+        let message = "must not reference a PVC that gets created for an ephemeral volume";
+        volume.at("persistentVolumeClaim").at("claimName").invalid(errors, message);
     }
 }
 
@@ -110,14 +110,16 @@ fn source(volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
         given += 1;
         if given > 1 {
             // Compat: kube-apiserver spells two of the source names differently in its errors.
-            let shown = match *name {
+            let reported_name = match *name {
                 "downwardAPI" => "downwarAPI",
                 "cephfs" => "cephFS",
                 name => name,
             };
-            volume.reported_as(shown).forbidden(errors, "may not specify more than 1 volume type");
+            volume
+                .reported_as(reported_name)
+                .forbidden(errors, "may not specify more than 1 volume type");
         } else {
-            look_into(name, &source, volume, pod_name, errors);
+            validate_source_fields(name, &source, volume, pod_name, errors);
         }
     }
     if given == 0 {
@@ -125,7 +127,7 @@ fn source(volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
     }
 }
 
-fn look_into(
+fn validate_source_fields(
     name: &str,
     source: &At,
     volume: &At,
@@ -135,7 +137,7 @@ fn look_into(
     match name {
         "emptyDir" => {
             let limit = source.at("sizeLimit");
-            if Amount::of_json(limit.value).is_some_and(Amount::is_negative) {
+            if Amount::from_json(limit.value).is_some_and(Amount::is_negative) {
                 limit.forbidden(errors, "SizeLimit field must be a valid resource quantity");
             }
         }
@@ -156,7 +158,7 @@ fn look_into(
         "downwardAPI" => {
             mode(&source.at("defaultMode"), errors);
             for file in source.at("items").items() {
-                shown_file(&file, source, errors);
+                validate_downward_api_file(&file, source, errors);
             }
         }
         "projected" => projected(source, errors),
@@ -184,7 +186,7 @@ fn host_path(source: &At, errors: &mut FieldErrors) {
     ];
     let path = source.at("path");
     if checks::required(&path, errors) {
-        no_steps_back(&path, errors);
+        validate_no_backsteps(&path, errors);
         checks::one_of(&source.at("type"), errors, &TYPES);
     }
 }
@@ -210,7 +212,7 @@ fn key_to_path(item: &At, errors: &mut FieldErrors) {
     mode(&item.at("mode"), errors);
 }
 
-fn shown_file(file: &At, list: &At, errors: &mut FieldErrors) {
+fn validate_downward_api_file(file: &At, list: &At, errors: &mut FieldErrors) {
     // Compat: the field paths in these errors omit the item's index.
     let path = list.reported_as("path").with(file.at("path").value);
     if checks::required(&path, errors) {
@@ -221,14 +223,14 @@ fn shown_file(file: &At, list: &At, errors: &mut FieldErrors) {
         (list.reported_as("fieldRef"), list.reported_as("resourceFieldRef"));
     match (field.is_null(), resource.is_null()) {
         (false, both) => {
-            environment::field_reference(&field_at.with(field), true, errors);
+            environment::validate_field_ref(&field_at.with(field), true, errors);
             if !both {
-                let words = "fieldRef and resourceFieldRef can not be specified simultaneously";
-                list.invalid_as(errors, "resource", words);
+                let message = "fieldRef and resourceFieldRef can not be specified simultaneously";
+                list.invalid_as(errors, "resource", message);
             }
         }
         (true, false) => {
-            environment::resource_reference(&resource_at.with(resource), true, errors);
+            environment::validate_resource_field_ref(&resource_at.with(resource), true, errors);
         }
         (true, true) => {
             list.required(errors, "one of fieldRef and resourceFieldRef is required");
@@ -257,11 +259,11 @@ fn projected(source: &At, errors: &mut FieldErrors) {
                 }
             }
         }
-        let shown = part.at("downwardAPI");
-        if shown.is_set() {
+        let downward_api = part.at("downwardAPI");
+        if downward_api.is_set() {
             given += 1;
-            for file in shown.at("items").items() {
-                shown_file(&file, &shown, errors);
+            for file in downward_api.at("items").items() {
+                validate_downward_api_file(&file, &downward_api, errors);
                 let path = file.text_of("path");
                 if !path.is_empty() && !taken.insert(path.to_owned()) {
                     source.invalid_as(errors, path, "conflicting duplicate paths");
@@ -336,7 +338,7 @@ pub(crate) fn relative_path(at: &At, errors: &mut FieldErrors) {
     if at.text().starts_with('/') {
         at.invalid_as(errors, at.text(), "must be a relative path");
     }
-    no_steps_back(at, errors);
+    validate_no_backsteps(at, errors);
 }
 
 fn file_path(at: &At, errors: &mut FieldErrors) {
@@ -347,7 +349,7 @@ fn file_path(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Rejects a path that contains a `..` element.
-pub(crate) fn no_steps_back(at: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_no_backsteps(at: &At, errors: &mut FieldErrors) {
     if at.text().split('/').any(|part| part == "..") {
         at.invalid_as(errors, at.text(), "must not contain '..'");
     }

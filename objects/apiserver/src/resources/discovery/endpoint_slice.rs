@@ -25,7 +25,7 @@ pub(crate) const KIND: Kind = Kind {
         create: |object, errors| slice(object, None, errors),
         update: |new, old, errors| {
             slice(new, Some(old), errors);
-            checks::immutable_unshown(&new.at("addressType"), &old.at("addressType"), errors);
+            checks::immutable_without_value(&new.at("addressType"), &old.at("addressType"), errors);
         },
         ..GENERIC
     },
@@ -125,8 +125,8 @@ fn slice_address(list: &At, address: &At, kind: &str, errors: &mut FieldErrors) 
         (None, "IPv4" | "IPv6") => ip::legacy(address, errors),
         (Some(number), "IPv4" | "IPv6") => {
             if number.is_ipv4() != (kind == "IPv4") {
-                let words = format!("must be an {kind} address");
-                list.with(address.value).invalid(errors, words);
+                let message = format!("must be an {kind} address");
+                list.with(address.value).invalid(errors, message);
             }
             ip::canonical(address, errors);
             ip::usable(address, errors);

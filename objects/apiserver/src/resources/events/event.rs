@@ -10,9 +10,9 @@ use serde_json::Map;
 use crate::registry::kind::{Conversion, GENERIC, Hooks, Kind};
 use crate::registry::rules::{DefaultPropagation, ResourceRule};
 use crate::resources::core::event::{
-    COLUMNS, SELECTABLE, TTL, has_time, selectable_fields, shared,
+    COLUMNS, SELECTABLE, TTL, has_time, selectable_fields, validate_common_fields,
 };
-use crate::selector::{FieldLabels, UnknownFieldWords};
+use crate::selector::{FieldLabels, UnknownFieldMessage};
 use crate::status::{BadValue, FieldErrors};
 use crate::validation::at::At;
 use crate::validation::checks;
@@ -40,7 +40,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 fn create(event: &At, errors: &mut FieldErrors) {
-    shared(event, "reportingController", errors);
+    validate_common_fields(event, "reportingController", errors);
     metadata::validate(&event.at("metadata"), NameRule::Subdomain, true, errors);
     series(event, errors);
     if !has_time(event) {
@@ -78,14 +78,14 @@ fn series(event: &At, errors: &mut FieldErrors) {
 }
 
 fn update(new: &At, old: &At, errors: &mut FieldErrors) {
-    shared(new, "reportingController", errors);
+    validate_common_fields(new, "reportingController", errors);
     if new.at("series").value != old.at("series").value {
         series(new, errors);
     }
     for field in ["involvedObject", "source", "related"] {
         let (now, was) = (new.at(field), old.at(field));
         if now.value != was.value {
-            now.invalid_as(errors, in_go(&now), checks::IMMUTABLE);
+            now.invalid_as(errors, format_as_go(&now), checks::IMMUTABLE);
         }
     }
     for field in ["firstTimestamp", "lastTimestamp", "count", "eventTime"] {
@@ -95,8 +95,8 @@ fn update(new: &At, old: &At, errors: &mut FieldErrors) {
         checks::immutable_text(&new.at(field), &old.at(field), errors);
     }
     let (reporter, was) = (new.at("reportingComponent"), old.at("reportingComponent"));
-    let shown = new.reported_as("reportingController");
-    checks::immutable_text(&shown.with(reporter.value), &was, errors);
+    let reported = new.reported_as("reportingController");
+    checks::immutable_text(&reported.with(reporter.value), &was, errors);
 }
 
 /// The fields of an object reference and of an event source, each with its Go name.
@@ -113,17 +113,17 @@ const REFERENCE: &[(&str, &str)] = &[
 const SOURCE: &[(&str, &str)] = &[("component", "Component"), ("host", "Host")];
 
 /// Formats an event's object reference or source as Go does, with all fields in Go's order.
-fn in_go(part: &At) -> BadValue {
+fn format_as_go(part: &At) -> BadValue {
     let path = part.path();
     if path == "related" && !part.is_set() {
         return BadValue::Value(Value::Null);
     }
     let fields = if path == "source" { SOURCE } else { REFERENCE };
-    let shown = |(field, name): &(&'static str, &str)| {
+    let formatted = |(field, name): &(&'static str, &str)| {
         format!("\"{name}\":{}", Value::from(part.text_of(field)))
     };
-    let shown: Vec<String> = fields.iter().map(shown).collect();
-    BadValue::Raw(format!("{{{}}}", shown.join(",")))
+    let formatted: Vec<String> = fields.iter().map(formatted).collect();
+    BadValue::Raw(format!("{{{}}}", formatted.join(",")))
 }
 
 const FIELDS: FieldLabels = FieldLabels {
@@ -138,7 +138,7 @@ const FIELDS: FieldLabels = FieldLabels {
         ("regarding.fieldPath", "involvedObject.fieldPath"),
         ("reportingController", "reportingComponent"),
     ],
-    words: UnknownFieldWords::NotSupported,
+    message_style: UnknownFieldMessage::NotSupported,
 };
 
 /// The fields that are renamed between the two groups, as (served name, stored name).

@@ -15,7 +15,7 @@ use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, condition, integer, items, text};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, fill_zero, make};
+use crate::validation::edit::{self, ensure_object, fill_zero};
 use crate::validation::metadata::NameRule;
 
 /// The defaults, validation, storage rules and table columns of FlowSchema.
@@ -23,7 +23,7 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: |schema| {
-            if let Some(spec) = make(schema, "spec") {
+            if let Some(spec) = ensure_object(schema, "spec") {
                 fill_zero(spec, "matchingPrecedence", 1000);
             }
         },
@@ -55,8 +55,8 @@ fn schema(object: &At, errors: &mut FieldErrors) {
     }
     let method = spec.at("distinguisherMethod.type");
     if spec.has("distinguisherMethod") && !matches!(method.text(), "ByNamespace" | "ByUser") {
-        let shown = BadValue::Raw(format!("{{\"Type\":{}}}", Value::from(method.text())));
-        method.not_supported_as(errors, shown, &["ByNamespace", "ByUser"]);
+        let bad_value = BadValue::Raw(format!("{{\"Type\":{}}}", Value::from(method.text())));
+        method.not_supported_as(errors, bad_value, &["ByNamespace", "ByUser"]);
     }
     let level = spec.at("priorityLevelConfiguration.name");
     if level.is_empty() {
@@ -65,42 +65,42 @@ fn schema(object: &At, errors: &mut FieldErrors) {
     checks::optional_format(&level, errors, formats::dns_subdomain);
     for rule in spec.at("rules").items() {
         if rule.at("subjects").is_empty() {
-            let words = "subjects must contain at least one value";
-            rule.at("subjects").required(errors, words);
+            let message = "subjects must contain at least one value";
+            rule.at("subjects").required(errors, message);
         }
         if rule.at("resourceRules").is_empty() && rule.at("nonResourceRules").is_empty() {
-            let words = "at least one of resourceRules and nonResourceRules has to be non-empty";
-            rule.required(errors, words);
+            let message = "at least one of resourceRules and nonResourceRules has to be non-empty";
+            rule.required(errors, message);
         }
         validation::rule(&rule, errors);
     }
     validation::mandatory(object, &SCHEMAS, errors);
 }
 
-const COLUMNS: Printer = Printer {
-    order: Some(by_precedence),
-    ..Printer::of(&[
-        NAME,
-        Column::string("PriorityLevel", "The priority level of its requests.", |object, _| {
-            json!(text(object, "spec.priorityLevelConfiguration.name"))
-        }),
-        Column::string("MatchingPrecedence", "Lower values are matched first.", |object, _| {
-            json!(integer(object, "spec.matchingPrecedence"))
-        }),
-        Column::string("DistinguisherMethod", "How flows are distinguished.", |object, _| match at(
-            object,
-            "spec.distinguisherMethod",
-        ) {
-            Value::Null => json!("<none>"),
-            method => json!(text(method, "type")),
-        }),
-        AGE,
-        Column::string("MissingPL", "Whether the priority level is missing.", |object, _| {
-            let dangling = condition(items(object, "status.conditions"), "Dangling");
-            json!(dangling.map_or("?", |condition| text(condition, "status")))
-        }),
-    ])
-};
+const COLUMNS: Printer =
+    Printer {
+        order: Some(by_precedence),
+        ..Printer::of(&[
+            NAME,
+            Column::string("PriorityLevel", "The priority level of its requests.", |object, _| {
+                json!(text(object, "spec.priorityLevelConfiguration.name"))
+            }),
+            Column::string("MatchingPrecedence", "Lower values are matched first.", |object, _| {
+                json!(integer(object, "spec.matchingPrecedence"))
+            }),
+            Column::string("DistinguisherMethod", "How flows are distinguished.", |object, _| {
+                match at(object, "spec.distinguisherMethod") {
+                    Value::Null => json!("<none>"),
+                    method => json!(text(method, "type")),
+                }
+            }),
+            AGE,
+            Column::string("MissingPL", "Whether the priority level is missing.", |object, _| {
+                let dangling = condition(items(object, "status.conditions"), "Dangling");
+                json!(dangling.map_or("?", |condition| text(condition, "status")))
+            }),
+        ])
+    };
 
 fn by_precedence(a: &Value, b: &Value) -> Ordering {
     let precedence = |schema: &Value| integer(schema, "spec.matchingPrecedence");

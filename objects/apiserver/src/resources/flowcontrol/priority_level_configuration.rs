@@ -12,7 +12,7 @@ use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, text};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, fill, fill_zero, make};
+use crate::validation::edit::{self, ensure_object, fill, fill_zero};
 use crate::validation::metadata::NameRule;
 
 /// The defaults, validation, storage rules and table columns of PriorityLevelConfiguration.
@@ -35,7 +35,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 fn default_level(level: &mut Value) {
-    let Some(spec) = make(level, "spec") else { return };
+    let Some(spec) = ensure_object(level, "spec") else { return };
     edit::with(spec, "exempt", |exempt| {
         fill(exempt, "nominalConcurrencyShares", 0);
         fill(exempt, "lendablePercent", 0);
@@ -140,21 +140,21 @@ const COLUMNS: Printer = Printer::of(&[
         json!(text(object, "spec.type"))
     }),
     Column::string("NominalConcurrencyShares", "The share of server concurrency.", |object, _| {
-        limited_shown(object, "nominalConcurrencyShares")
+        limited_cell(object, "nominalConcurrencyShares")
     }),
     Column::string("Queues", "The number of queues.", |object, _| {
-        limited_shown(object, "limitResponse.queuing.queues")
+        limited_cell(object, "limitResponse.queuing.queues")
     }),
     Column::string("HandSize", "The number of queues per flow.", |object, _| {
-        limited_shown(object, "limitResponse.queuing.handSize")
+        limited_cell(object, "limitResponse.queuing.handSize")
     }),
     Column::string("QueueLengthLimit", "The maximum length of a queue.", |object, _| {
-        limited_shown(object, "limitResponse.queuing.queueLengthLimit")
+        limited_cell(object, "limitResponse.queuing.queueLengthLimit")
     }),
     AGE,
 ]);
 
-fn limited_shown(level: &Value, path: &'static str) -> Value {
+fn limited_cell(level: &Value, path: &'static str) -> Value {
     match at(at(level, "spec.limited"), path) {
         Value::Null => json!("<none>"),
         number => number.clone(),

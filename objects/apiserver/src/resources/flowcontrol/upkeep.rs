@@ -42,7 +42,9 @@ pub(crate) fn with_defaults(seats: usize) -> Fairness {
 /// Maintains the default objects and keeps `fairness` configured, forever. Without `fairness` it
 /// only maintains the default objects.
 pub(crate) async fn keep(registry: &Registry, fairness: Option<&Fairness>) {
-    let objects = |plural, manager| Some(SystemObjects::of(registry, GROUP, plural)?.by(manager));
+    let objects = |plural, manager| {
+        Some(SystemObjects::for_resource(registry, GROUP, plural)?.with_manager(manager))
+    };
     let (Some(schema_objects), Some(level_objects), Some(statuses)) = (
         objects("flowschemas", PRODUCER),
         objects("prioritylevelconfigurations", PRODUCER),
@@ -54,9 +56,9 @@ pub(crate) async fn keep(registry: &Registry, fairness: Option<&Fairness>) {
     let restore = async {
         loop {
             let mut pause = PAUSE;
-            if let (Some(schemas), Some(levels)) = (schemas.now(), levels.now()) {
-                level_objects.write_all(restoring(&levels, &LEVELS)).await;
-                schema_objects.write_all(restoring(&schemas, &SCHEMAS)).await;
+            if let (Some(schemas), Some(levels)) = (schemas.current(), levels.current()) {
+                level_objects.write_all(restore_writes(&levels, &LEVELS)).await;
+                schema_objects.write_all(restore_writes(&schemas, &SCHEMAS)).await;
                 pause = RESTORE_INTERVAL;
             }
             tokio::time::sleep(pause).await;
@@ -66,13 +68,17 @@ pub(crate) async fn keep(registry: &Registry, fairness: Option<&Fairness>) {
         let Some(fairness) = fairness else { return };
         loop {
             changed.notified().await;
-            let (Some(schemas), Some(levels)) = (schemas.now(), levels.now()) else { continue };
-            let levels = completed(levels, &LEVELS);
-            let writes =
-                schemas.values().filter_map(|it| dangling(&statuses, it, &levels)).collect();
+            let (Some(schemas), Some(levels)) = (schemas.current(), levels.current()) else {
+                continue;
+            };
+            let levels = with_missing_defaults(levels, &LEVELS);
+            let writes = schemas
+                .values()
+                .filter_map(|it| dangling_condition_write(&statuses, it, &levels))
+                .collect();
             // Order: configure before writing the condition, because clients take the condition to
             // mean that their flow schema is in effect.
-            fairness.configure(&completed(schemas, &SCHEMAS), &levels);
+            fairness.configure(&with_missing_defaults(schemas, &SCHEMAS), &levels);
             if !statuses.write_all(writes).await {
                 changed.notify_one();
             }
@@ -98,14 +104,14 @@ async fn lend(fairness: Option<&Fairness>) {
     }
 }
 
-fn completed(mut stored: ByName<Value>, defaults: &ByName<Value>) -> ByName<Value> {
+fn with_missing_defaults(mut stored: ByName<Value>, defaults: &ByName<Value>) -> ByName<Value> {
     for (name, default) in defaults {
         stored.entry(name.clone()).or_insert_with(|| Arc::clone(default));
     }
     stored
 }
 
-fn restoring(stored: &ByName<Value>, defaults: &ByName<Value>) -> Vec<SystemWrite> {
+fn restore_writes(stored: &ByName<Value>, defaults: &ByName<Value>) -> Vec<SystemWrite> {
     let missing = defaults.iter().filter(|(name, _)| !stored.contains_key(*name));
     let mut writes: Vec<_> = missing.map(|(_, it)| SystemWrite::Create(Value::clone(it))).collect();
     for (name, old) in stored {
@@ -136,7 +142,7 @@ fn restoring(stored: &ByName<Value>, defaults: &ByName<Value>) -> Vec<SystemWrit
 
 /// Returns the write that corrects a flow schema's `Dangling` condition, or `None` if the condition
 /// is already correct.
-fn dangling(
+fn dangling_condition_write(
     objects: &SystemObjects<'_>,
     schema: &Value,
     levels: &ByName<Value>,
@@ -168,13 +174,16 @@ mod tests {
             let mut object = Value::clone(&LEVELS["system"]);
             object["spec"]["limited"]["lendablePercent"] = 1.into();
             object["metadata"]["annotations"][AUTO_UPDATE] = annotation.into();
-            restoring(&completed([(name.to_owned(), Arc::new(object))].into(), &LEVELS), &LEVELS)
+            restore_writes(
+                &with_missing_defaults([(name.to_owned(), Arc::new(object))].into(), &LEVELS),
+                &LEVELS,
+            )
         };
         assert_eq!(after("system", "true"), [SystemWrite::Update(Value::clone(&LEVELS["system"]))]);
         assert_eq!(after("system", "false"), []);
         assert!(matches!(after("catch-all", "false")[..], [SystemWrite::Update(_)]));
         assert!(matches!(after("of-another-release", "true")[..], [SystemWrite::Delete(_)]));
         assert_eq!(after("of-a-user", ""), []);
-        assert_eq!(restoring(&ByName::new(), &LEVELS).len(), 8);
+        assert_eq!(restore_writes(&ByName::new(), &LEVELS).len(), 8);
     }
 }

@@ -21,8 +21,8 @@ pub(super) fn mandatory(object: &At, defaults: &ByName<Value>, errors: &mut Fiel
     let Some(default) = defaults.get(name).filter(|_| MANDATORY.contains(&name)) else { return };
     if defaults::spec_for(default, object.value) != object.value["spec"] {
         let free = default["spec"].get(EXEMPT).map_or("", |_| " except the 'spec.exempt' field");
-        let words = format!("spec of '{name}'{free} must equal the fixed value");
-        object.at("spec").invalid(errors, words);
+        let message = format!("spec of '{name}'{free} must equal the fixed value");
+        object.at("spec").invalid(errors, message);
     }
 }
 
@@ -40,12 +40,12 @@ fn subject(subject: &At, errors: &mut FieldErrors) {
     }
     for (kind, field) in SUBJECTS {
         let part = subject.at(field);
-        let words =
+        let message =
             |is: &str, not: &str| format!("{field} is {is} when subject kind is {not}'{kind}'");
         match (kind == own.text(), part.is_set()) {
             (false, false) => {}
-            (false, true) => part.forbidden(errors, words("forbidden", "not ")),
-            (true, false) => part.required(errors, words("required", "")),
+            (false, true) => part.forbidden(errors, message("forbidden", "not ")),
+            (true, false) => part.required(errors, message("required", "")),
             (true, true) if kind == "ServiceAccount" => account(&part, errors),
             (true, true) => _ = checks::required(&part.at("name"), errors),
         }
@@ -67,8 +67,8 @@ fn account(account: &At, errors: &mut FieldErrors) {
 /// `*`.
 fn names(list: &At, plural: &str, if_empty: Option<&str>, errors: &mut FieldErrors) -> bool {
     let has_star = list.items().any(|item| item.text() == "*");
-    if let Some(words) = if_empty.filter(|_| list.is_empty()) {
-        list.required(errors, words);
+    if let Some(message) = if_empty.filter(|_| list.is_empty()) {
+        list.required(errors, message);
     } else if has_star && list.len() > 1 {
         list.invalid(errors, format!("if '*' is present, must not specify other {plural}"));
     }

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::simulated::{is_simulated, is_stopped};
 use crate::cache::{ListPage, Object, ObjectShape};
-use crate::registry::{Behaviour, GetOptions, Kind, ListOptions, Registry, Target, VerbAnswer};
+use crate::registry::{Behaviour, GetOptions, Kind, ListOptions, Registry, Target, VerbResponse};
 use crate::status::Status;
 use crate::storage::StoredValue;
 use crate::tables::columns::{Column, NAME, Printer};
@@ -27,7 +27,7 @@ const GROUP: &str = "metrics.k8s.io";
 pub(super) const NODE: Kind = Kind { name: "NodeMetrics", ..POD };
 /// The request handling and table columns of PodMetrics.
 pub(super) const POD: Kind =
-    Kind { printer: COLUMNS, behaviour: &InventedMetrics, ..Kind::of(GROUP, "PodMetrics") };
+    Kind { printer: COLUMNS, behaviour: &SimulatedMetrics, ..Kind::of(GROUP, "PodMetrics") };
 
 const COLUMNS: Printer = Printer::of(&[
     NAME,
@@ -44,24 +44,26 @@ fn total(metrics: &Value) -> Value {
 /// Registers the metrics API group with a new registry.
 pub(crate) fn serve(registry: &Registry) {
     let facts = ["v1", "v1beta1"].map(|it| include_str!("facts.txt").replace("VERSION", it));
-    let schema = schema::facts::parse_own(&facts.concat()).expect("the facts are valid");
+    let schema =
+        schema::facts::parse_with_shared_types(&facts.concat()).expect("the facts are valid");
     registry.add(&Arc::new(schema)).expect("no built-in resource is in this group");
 }
 
-struct InventedMetrics;
+struct SimulatedMetrics;
 
 #[async_trait]
-impl Behaviour for InventedMetrics {
+impl Behaviour for SimulatedMetrics {
     async fn get(
         &self,
         registry: &Registry,
         target: &Target,
         _: &GetOptions,
-    ) -> Result<VerbAnswer, Status> {
-        let row = &target.resource;
+    ) -> Result<VerbResponse, Status> {
+        let resource = &target.resource;
         let found = self.list(registry, target, &ListOptions::default()).await?.items.pop();
-        let found = found.ok_or_else(|| Status::not_found(GROUP, row.plural(), &target.name))?;
-        Ok(VerbAnswer::object(found.json()))
+        let found =
+            found.ok_or_else(|| Status::not_found(GROUP, resource.plural(), &target.name))?;
+        Ok(VerbResponse::object(found.json()))
     }
 
     async fn list(
@@ -70,12 +72,12 @@ impl Behaviour for InventedMetrics {
         target: &Target,
         options: &ListOptions,
     ) -> Result<ListPage, Status> {
-        let row = &target.resource;
+        let resource = &target.resource;
         let core = |plural| registry.resource("", "v1", plural).ok_or_else(Status::no_such_path);
-        let measured = Target { resource: core(row.plural())?, ..target.clone() };
+        let measured = Target { resource: core(resource.plural())?, ..target.clone() };
         let mut listed = registry.list_objects(&measured, options).await?;
         let mut by_node: HashMap<String, Vec<Arc<Object>>> = HashMap::new();
-        if !row.namespaced() {
+        if !resource.namespaced() {
             let all = Target { resource: core("pods")?, name: String::new(), ..target.clone() };
             for pod in registry.list_objects(&all, &ListOptions::default()).await?.items {
                 by_node.entry(node_of(&pod).to_owned()).or_default().push(pod);
@@ -84,13 +86,14 @@ impl Behaviour for InventedMetrics {
         let nodes = core("nodes")?;
         let mut reporting: HashMap<String, bool> = HashMap::new();
         for object in std::mem::take(&mut listed.items) {
-            let node = if row.namespaced() { node_of(&object) } else { object.name() };
+            let node = if resource.namespaced() { node_of(&object) } else { object.name() };
             let reports = || registry.cache(&nodes).peek(None, node).is_some_and(|it| reports(&it));
             if !*reporting.entry(node.to_owned()).or_insert_with(reports) {
                 continue;
             }
             let pods = by_node.get(node).map_or(&[][..], Vec::as_slice);
-            let metrics = if row.namespaced() { of_pod(&object) } else { Some(of_node(pods)) };
+            let metrics =
+                if resource.namespaced() { pod_metrics(&object) } else { Some(node_metrics(pods)) };
             listed
                 .items
                 .extend(metrics.map(|it| complete(registry, target, &object, it)).transpose()?);
@@ -112,9 +115,9 @@ fn reports(node: &Object) -> bool {
     is_simulated(&node) && !is_stopped(&node)
 }
 
-fn of_pod(pod: &Object) -> Option<Value> {
+fn pod_metrics(pod: &Object) -> Option<Value> {
     let pod = parsed(pod);
-    let containers: Vec<_> = usage::of_containers(&pod)
+    let containers: Vec<_> = usage::container_usage(&pod)
         .map(
             |(container, usage)| json!({"name": text(container, "name"), "usage": usage.to_json()}),
         )
@@ -122,8 +125,8 @@ fn of_pod(pod: &Object) -> Option<Value> {
     (!containers.is_empty()).then(|| json!({"containers": containers}))
 }
 
-fn of_node(pods: &[Arc<Object>]) -> Value {
-    let of_pod = |pod: &Arc<Object>| usage::of_containers(&parsed(pod)).map(|(_, it)| it).sum();
+fn node_metrics(pods: &[Arc<Object>]) -> Value {
+    let of_pod = |pod: &Arc<Object>| usage::container_usage(&parsed(pod)).map(|(_, it)| it).sum();
     json!({"usage": pods.iter().map(of_pod).sum::<ResourceUsage>().to_json()})
 }
 
@@ -134,9 +137,9 @@ fn complete(
     measured: &Object,
     mut metrics: Value,
 ) -> Result<Arc<Object>, Status> {
-    let (row, now) = (&target.resource, registry.seams().now_text());
-    metrics["kind"] = json!(row.kind());
-    metrics["apiVersion"] = json!(row.facts.api_version());
+    let (resource, now) = (&target.resource, registry.seams().now_text());
+    metrics["kind"] = json!(resource.kind());
+    metrics["apiVersion"] = json!(resource.facts.api_version());
     metrics["metadata"] =
         json!({"name": measured.name(), "labels": measured.labels(), "creationTimestamp": now});
     if let Some(namespace) = measured.namespace() {
@@ -145,7 +148,7 @@ fn complete(
     metrics["timestamp"] = json!(now);
     // Keep the window short, because the autoscaler ignores a new pod's metrics for one window.
     metrics["window"] = json!("1s");
-    let (shape, revision) = (registry.cache(row).shape(), measured.revision());
+    let (shape, revision) = (registry.cache(resource).shape(), measured.revision());
     let key = shape.key(measured.namespace(), measured.name());
     let stored =
         StoredValue { key, value: metrics.to_string().into(), revision, create_revision: revision };

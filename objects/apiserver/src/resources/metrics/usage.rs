@@ -36,7 +36,7 @@ impl std::iter::Sum for ResourceUsage {
 }
 
 /// Returns the running containers of a pod, each with its resource usage.
-pub(super) fn of_containers(pod: &Value) -> impl Iterator<Item = (&Value, ResourceUsage)> {
+pub(super) fn container_usage(pod: &Value) -> impl Iterator<Item = (&Value, ResourceUsage)> {
     let lists = [
         ("spec.initContainers", "status.initContainerStatuses"),
         ("spec.containers", "status.containerStatuses"),
@@ -48,15 +48,15 @@ pub(super) fn of_containers(pod: &Value) -> impl Iterator<Item = (&Value, Resour
         .collect();
     let count = running.len() as i128;
     running.into_iter().map(move |(container, _)| {
-        let cpu = annotated(pod, container, "cpu", count).unwrap_or(IDLE.cpu);
-        let memory = annotated(pod, container, "memory", count).unwrap_or(IDLE.memory);
+        let cpu = annotated_usage(pod, container, "cpu", count).unwrap_or(IDLE.cpu);
+        let memory = annotated_usage(pod, container, "memory", count).unwrap_or(IDLE.memory);
         (container, ResourceUsage { cpu, memory })
     })
 }
 
 /// Returns one container's share of the usage in the pod's annotation, for a pod with `count`
 /// running containers.
-fn annotated(pod: &Value, container: &Value, resource: &str, count: i128) -> Option<i128> {
+fn annotated_usage(pod: &Value, container: &Value, resource: &str, count: i128) -> Option<i128> {
     let annotation = &pod["metadata"]["annotations"][format!("engram.dev/{resource}-usage")];
     let Some(percent) = annotation.as_str()?.strip_suffix('%') else {
         return Some(amount(annotation)? / count);
@@ -68,5 +68,5 @@ fn annotated(pod: &Value, container: &Value, resource: &str, count: i128) -> Opt
 
 /// Parses a quantity into thousandths, clamped so that no sum or product overflows.
 fn amount(quantity: &Value) -> Option<i128> {
-    Some(Amount::of_json(quantity)?.thousandths().clamp(0, i64::MAX.into()))
+    Some(Amount::from_json(quantity)?.thousandths().clamp(0, i64::MAX.into()))
 }

@@ -41,8 +41,9 @@ const CLASS: &str = "kubernetes.io/ingress.class";
 fn warnings(ingress: &Value, old: Option<&Value>) -> Vec<String> {
     let is_annotated = !ingress["metadata"]["annotations"][CLASS].is_null()
         && ingress["spec"]["ingressClassName"].is_null();
-    let words = "is deprecated, please use 'spec.ingressClassName' instead";
-    let warning = (old.is_none() && is_annotated).then(|| format!("annotation {CLASS:?} {words}"));
+    let message = "is deprecated, please use 'spec.ingressClassName' instead";
+    let warning =
+        (old.is_none() && is_annotated).then(|| format!("annotation {CLASS:?} {message}"));
     warning.into_iter().collect()
 }
 
@@ -76,10 +77,10 @@ impl Behaviour for Ingresses {
 fn ingress(spec: &At, errors: &mut FieldErrors) {
     let (rules, fallback) = (spec.at("rules"), spec.at("defaultBackend"));
     if rules.is_empty() && !fallback.is_set() {
-        let words = "either `defaultBackend` or `rules` must be specified";
-        let shown =
+        let message = "either `defaultBackend` or `rules` must be specified";
+        let bad_value =
             if rules.is_set() { BadValue::from(rules.value) } else { BadValue::Raw("null".into()) };
-        spec.invalid_as(errors, shown, words);
+        spec.invalid_as(errors, bad_value, message);
     }
     if fallback.is_set() {
         backend(&fallback, errors);

@@ -86,9 +86,11 @@ const COLUMNS: Printer = Printer::of(&[
     Column::string("Controller", "The controller of the class.", |object, _| {
         json!(text(object, "spec.controller"))
     }),
-    Column::string("Parameters", "The object that holds the controller's parameters.", |object, _| {
-        json!(parameters(at(object, "spec.parameters")))
-    }),
+    Column::string(
+        "Parameters",
+        "The object that holds the controller's parameters.",
+        |object, _| json!(parameters(at(object, "spec.parameters"))),
+    ),
     AGE,
 ]);
 

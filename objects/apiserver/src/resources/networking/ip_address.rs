@@ -22,7 +22,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         update: |new, old, errors| {
             let field = "spec.parentRef";
-            checks::immutable_unshown(&new.at(field), &old.at(field), errors);
+            checks::immutable_without_value(&new.at(field), &old.at(field), errors);
         },
         ..GENERIC
     },
@@ -64,12 +64,12 @@ const COLUMNS: Printer = Printer {
     ..Printer::of(&[
         NAME,
         Column::string("ParentRef", "The owner of the address.", |object, _| {
-            json!(parent_shown(at(object, "spec.parentRef")))
+            json!(format_parent(at(object, "spec.parentRef")))
         }),
     ])
 };
 
-fn parent_shown(parent: &Value) -> String {
+fn format_parent(parent: &Value) -> String {
     if parent.is_null() {
         return "<none>".to_owned();
     }

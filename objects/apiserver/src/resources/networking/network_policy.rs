@@ -9,7 +9,7 @@ use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::selector;
 use crate::validation::at::At;
-use crate::validation::edit::{each, fill, is_zero, make, set};
+use crate::validation::edit::{each, ensure_object, fill, is_zero, set};
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, ip};
 
@@ -32,7 +32,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 fn default_policy(policy: &mut Value) {
-    let Some(spec) = make(policy, "spec") else { return };
+    let Some(spec) = ensure_object(policy, "spec") else { return };
     for direction in ["ingress", "egress"] {
         each(spec, direction, |rule| each(rule, "ports", |port| fill(port, "protocol", "TCP")));
     }
@@ -62,11 +62,11 @@ fn policy(spec: &At, errors: &mut FieldErrors) {
     for kind in types.items() {
         checks::one_of(&kind, errors, &["Ingress", "Egress"]);
     }
-    networks_given(spec, errors);
+    require_cidrs(spec, errors);
 }
 
 /// Requires a `cidr` in each `ipBlock`. Compat: this error is reported after all others.
-fn networks_given(spec: &At, errors: &mut FieldErrors) {
+fn require_cidrs(spec: &At, errors: &mut FieldErrors) {
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         for rule in spec.at(direction).items() {
             for peer in rule.at(peers).items().filter(|peer| peer.has("ipBlock")) {

@@ -43,8 +43,8 @@ fn networks(list: &At, errors: &mut FieldErrors) {
     }
     if list.len() > 2 {
         // Compat: the error shows the whole spec.
-        let shown = BadValue::Raw(format!("{{\"CIDRs\":{}}}", list.value));
-        return list.invalid_as(errors, shown, "may only hold up to 2 values");
+        let bad_value = BadValue::Raw(format!("{{\"CIDRs\":{}}}", list.value));
+        return list.invalid_as(errors, bad_value, "may only hold up to 2 values");
     }
     for network in list.items() {
         ip::network(&network, errors);
@@ -55,9 +55,9 @@ fn networks(list: &At, errors: &mut FieldErrors) {
         .map(|network| network.addr().is_ipv4())
         .collect();
     if v4.len() == 2 && v4[0] == v4[1] {
-        let words = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and \
+        let message = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and \
             2001:db8::/64";
-        list.invalid(errors, words);
+        list.invalid(errors, message);
     }
 }
 

@@ -21,31 +21,31 @@ const OTHER_OVERHEAD: &str =
 /// *Errors*: 403 if the class does not exist, or the pod conflicts with it.
 pub(crate) async fn fill(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     pod: &mut Value,
 ) -> Result<(), Status> {
     if !registry.runs_plugin(PLUGIN) {
         return Ok(());
     }
-    let Some(class) = class_of(registry, row, pod).await? else { return Ok(()) };
-    let filled =
-        add_overhead(&mut pod["spec"], &class).and_then(|()| add_nodes(&mut pod["spec"], &class));
-    filled.map_err(|why| refusals::of_admission(row, pod, &why))
+    let Some(class) = class_of(registry, resource, pod).await? else { return Ok(()) };
+    let filled = add_overhead(&mut pod["spec"], &class)
+        .and_then(|()| add_scheduling(&mut pod["spec"], &class));
+    filled.map_err(|reason| refusals::admission_forbidden(resource, pod, &reason))
 }
 
 /// Rejects a new pod whose overhead differs from that of its RuntimeClass, even if a webhook
 /// changed it.
 pub(crate) async fn check(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     pod: &Value,
 ) -> Result<(), Status> {
     if !registry.runs_plugin(PLUGIN) {
         return Ok(());
     }
-    let class = class_of(registry, row, pod).await?.unwrap_or_default();
+    let class = class_of(registry, resource, pod).await?.unwrap_or_default();
     let given = &pod["spec"]["overhead"];
-    let why = match &class["overhead"] {
+    let reason = match &class["overhead"] {
         Value::Null if given.is_null() => return Ok(()),
         Value::Null => {
             "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead"
@@ -53,20 +53,20 @@ pub(crate) async fn check(
         overhead if amounts(given) == amounts(&overhead["podFixed"]) => return Ok(()),
         _ => OTHER_OVERHEAD,
     };
-    Err(refusals::of_admission(row, pod, why))
+    Err(refusals::admission_forbidden(resource, pod, reason))
 }
 
 /// Returns the RuntimeClass that a pod specifies, if any. *Errors*: 403 if the class does not
 /// exist.
 async fn class_of(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     pod: &Value,
 ) -> Result<Option<Value>, Status> {
     let Some(name) = pod["spec"][NAME].as_str() else { return Ok(None) };
-    let Some(class) = registry.named(CLASSES, "", name).await? else {
-        let why = format!("pod rejected: RuntimeClass {} not found", quoted(name));
-        return Err(refusals::of_admission(row, pod, &why));
+    let Some(class) = registry.get_referenced(CLASSES, "", name).await? else {
+        let reason = format!("pod rejected: RuntimeClass {} not found", quoted(name));
+        return Err(refusals::admission_forbidden(resource, pod, &reason));
     };
     Ok(Some(class))
 }
@@ -91,10 +91,10 @@ fn add_overhead(spec: &mut Value, class: &Value) -> Result<(), String> {
 fn amounts(map: &Value) -> Vec<(&String, Option<Amount>)> {
     let mut amounts: Vec<_> = map.as_object().into_iter().flatten().collect();
     amounts.sort_unstable_by_key(|(name, _)| *name);
-    amounts.into_iter().map(|(name, amount)| (name, Amount::of_json(amount))).collect()
+    amounts.into_iter().map(|(name, amount)| (name, Amount::from_json(amount))).collect()
 }
 
-fn add_nodes(spec: &mut Value, class: &Value) -> Result<(), String> {
+fn add_scheduling(spec: &mut Value, class: &Value) -> Result<(), String> {
     let scheduling = &class["scheduling"];
     for (label, value) in scheduling["nodeSelector"].as_object().into_iter().flatten() {
         let given = &spec["nodeSelector"][label];
@@ -110,13 +110,13 @@ fn add_nodes(spec: &mut Value, class: &Value) -> Result<(), String> {
     let more = scheduling["tolerations"].as_array().filter(|more| !more.is_empty());
     if let Some(more) = more {
         let own = spec["tolerations"].as_array().cloned().unwrap_or_default();
-        set(spec, "tolerations", merged([&own[..], more].concat()));
+        set(spec, "tolerations", merge_tolerations([&own[..], more].concat()));
     }
     Ok(())
 }
 
 /// Removes the tolerations that another toleration in the list already covers.
-fn merged(all: Vec<Value>) -> Vec<Value> {
+fn merge_tolerations(all: Vec<Value>) -> Vec<Value> {
     // The comparison is quadratic, so a longer list is left unchanged. It tolerates the same taints
     // either way.
     const COMPARED_MAX: usize = 256;
@@ -180,12 +180,12 @@ mod tests {
     }
 
     fn filled(mut spec: Value) -> Result<Value, String> {
-        add_overhead(&mut spec, &class()).and_then(|()| add_nodes(&mut spec, &class()))?;
+        add_overhead(&mut spec, &class()).and_then(|()| add_scheduling(&mut spec, &class()))?;
         Ok(spec)
     }
 
     #[test]
-    fn a_pod_gets_what_its_runtime_costs_and_needs() {
+    fn pod_gets_overhead_and_scheduling_from_its_runtime_class() {
         let narrow = json!({"key": "runtime", "operator": "Equal", "value": "a"});
         let other = json!({"key": "other", "operator": "Exists"});
         let wanted = json!({
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_says_something_else_than_its_class_is_refused() {
+    fn pod_that_conflicts_with_its_runtime_class_is_rejected() {
         let table = [
             (json!({"overhead": {"cpu": "1"}}), "pod rejected: Pod's Overhead doesn't match"),
             (
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_toleration_includes_what_is_narrower() {
+    fn broader_toleration_covers_narrower_toleration() {
         let any = json!({"operator": "Exists"});
         let lost = json!({"key": "a", "operator": "Exists", "effect": "NoExecute"});
         let short = json!({

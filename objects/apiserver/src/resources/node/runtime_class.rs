@@ -28,7 +28,7 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, old, errors| {
             checks::optional_format(&new.at("handler"), errors, formats::dns_label);
             runtime(new, errors);
-            checks::immutable_unshown(&new.at("handler"), &old.at("handler"), errors);
+            checks::immutable_without_value(&new.at("handler"), &old.at("handler"), errors);
             checks::required(&new.at("handler"), errors);
         },
         ..GENERIC
@@ -47,11 +47,11 @@ fn runtime(class: &At, errors: &mut FieldErrors) {
     let overhead = class.reported_as("overhead.limits");
     let overhead = overhead.with(class.at("overhead.podFixed").value);
     for (name, amount) in overhead.entries() {
-        amounts::container_resource_name(name, &amount, errors);
-        amounts::resource_quantity(name, &amount, errors);
+        amounts::validate_container_resource_name(name, &amount, errors);
+        amounts::validate_resource_quantity(name, &amount, errors);
     }
     checks::labels(&class.at("scheduling.nodeSelector"), errors);
-    scheduling::tolerations(&class.at("scheduling.tolerations"), errors);
+    scheduling::validate_tolerations(&class.at("scheduling.tolerations"), errors);
 }
 
 const COLUMNS: Printer = Printer::of(&[

@@ -65,17 +65,18 @@ impl NodeAuthorizer {
         let role = roles::builtin().into_iter().find(|it| it["metadata"]["name"] == "system:node");
         Arc::new(NodeAuthorizer {
             relations: RwLock::default(),
-            rules: PolicyRule::all_of(&role.unwrap_or_default()),
+            rules: PolicyRule::from_role(&role.unwrap_or_default()),
             filled: watch::Sender::default(),
         })
     }
 
     /// Watches the registry forever and keeps the relations between objects and nodes up to date.
     pub(crate) async fn follow(self: Arc<Self>, registry: Arc<Registry>) {
-        let rows = FOLLOWED.map(|(group, plural)| (plural, registry.resource(group, "v1", plural)));
+        let resources =
+            FOLLOWED.map(|(group, plural)| (plural, registry.resource(group, "v1", plural)));
         let nodes = &*self;
-        let follow = rows.iter().filter_map(|(plural, row)| {
-            let cache = registry.cache(row.as_ref()?);
+        let follow = resources.iter().filter_map(|(plural, resource)| {
+            let cache = registry.cache(resource.as_ref()?);
             let mut is_filled = false;
             let take = move |followed| {
                 nodes.take(plural, followed);
@@ -94,27 +95,29 @@ impl NodeAuthorizer {
         };
         match followed {
             FollowEvent::All(objects) => {
-                let ways = objects.iter().map(|object| (key(object), ways(resource, object)));
-                let ways: Vec<_> = ways.collect();
+                let edges = objects.iter().map(|object| (key(object), edges_of(resource, object)));
+                let edges: Vec<_> = edges.collect();
                 let mut relations = self.relations.write();
                 relations.clear(resource);
-                ways.into_iter().for_each(|(reason, ways)| relations.put(reason, ways));
+                edges.into_iter().for_each(|(reason, edges)| relations.put(reason, edges));
             }
             FollowEvent::Put(object) => {
-                let ways = ways(resource, &object);
-                self.relations.write().put(key(&object), ways);
+                let edges = edges_of(resource, &object);
+                self.relations.write().put(key(&object), edges);
             }
             FollowEvent::Gone(object) => self.relations.write().remove(&key(&object)),
         }
     }
 
     fn decide(&self, node: &str, action: &Action<'_>) -> Result<(), DenialReason> {
-        let ActionObject::Resource(on) = action.object else { return self.by_rules(action) };
+        let ActionObject::Resource(on) = action.object else {
+            return self.authorize_by_rules(action);
+        };
         let verb = action.verb;
         match (on.group, on.resource) {
             ("", "secrets" | "configmaps") => self.read_named(node, verb, &on),
             ("", "persistentvolumeclaims") if on.subresource == "status" => match verb {
-                "update" | "patch" => self.related(node, &on),
+                "update" | "patch" => self.authorize_related(node, &on),
                 _ => Err("can only get/update/patch this type".into()),
             },
             ("", "persistentvolumeclaims" | "persistentvolumes")
@@ -124,23 +127,23 @@ impl NodeAuthorizer {
             ("coordination.k8s.io", "leases") => lease(node, verb, &on),
             ("storage.k8s.io", "csinodes") => csi_node(node, verb, &on),
             ("resource.k8s.io", "resourceslices") => self.slice(node, verb, &on),
-            ("", "nodes") => own_node(node, verb, &on),
+            ("", "nodes") => authorize_node(node, verb, &on),
             ("", "pods") => self.pod(node, verb, &on),
             ("certificates.k8s.io", "podcertificaterequests") => {
                 self.certificate_request(node, verb, &on)
             }
-            _ => self.by_rules(action),
+            _ => self.authorize_by_rules(action),
         }
     }
 
-    fn by_rules(&self, action: &Action<'_>) -> Result<(), DenialReason> {
+    fn authorize_by_rules(&self, action: &Action<'_>) -> Result<(), DenialReason> {
         let allows = self.rules.iter().any(|rule| rule.allows(action));
         if allows { Ok(()) } else { Err(DenialReason::default()) }
     }
 
     /// Allows access if the object is related to the node, for example because a pod on the node
     /// uses it.
-    fn related(&self, node: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
+    fn authorize_related(&self, node: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         if on.name.is_empty() {
             return Err("No Object name found".into());
         }
@@ -165,7 +168,7 @@ impl NodeAuthorizer {
         if on.namespace.is_empty() {
             return Err("can only read namespaced object of this type".into());
         }
-        self.related(node, on)
+        self.authorize_related(node, on)
     }
 
     fn get(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
@@ -175,13 +178,13 @@ impl NodeAuthorizer {
         if !on.subresource.is_empty() {
             return Err("cannot get subresource".into());
         }
-        self.related(node, on)
+        self.authorize_related(node, on)
     }
 
     fn account(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         match (verb, on.subresource) {
             ("get", "") => self.read_named(node, verb, on),
-            ("create", "token") if !on.name.is_empty() => self.related(node, on),
+            ("create", "token") if !on.name.is_empty() => self.authorize_related(node, on),
             ("create", _) if !on.name.is_empty() => {
                 Err("can only create token subresource of serviceaccount".into())
             }
@@ -195,8 +198,8 @@ impl NodeAuthorizer {
         }
         match verb {
             "create" => Ok(()),
-            "get" | "update" | "patch" | "delete" => self.related(node, on),
-            "watch" | "list" | "deletecollection" if selects(on, node) => Ok(()),
+            "get" | "update" | "patch" | "delete" => self.authorize_related(node, on),
+            "watch" | "list" | "deletecollection" if selects_node(on, node) => Ok(()),
             "watch" | "list" | "deletecollection" => Err("can only list/watch/deletecollection \
                 resourceslices with nodeName field selector"
                 .into()),
@@ -211,8 +214,8 @@ impl NodeAuthorizer {
     fn pod(&self, node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         match (on.subresource, verb) {
             ("", "get") => self.get(node, verb, on),
-            ("", "list" | "watch") if selects(on, node) => Ok(()),
-            ("", "list" | "watch") if !on.name.is_empty() => self.related(node, on),
+            ("", "list" | "watch") if selects_node(on, node) => Ok(()),
+            ("", "list" | "watch") if !on.name.is_empty() => self.authorize_related(node, on),
             ("", "list" | "watch") => {
                 Err("can only list/watch pods with spec.nodeName field selector".into())
             }
@@ -230,13 +233,13 @@ impl NodeAuthorizer {
         on: &ActedOn<'_>,
     ) -> Result<(), DenialReason> {
         if !on.subresource.is_empty() {
-            let why = "nodes may not access the status subresource of PodCertificateRequests";
-            return Err(why.into());
+            let reason = "nodes may not access the status subresource of PodCertificateRequests";
+            return Err(reason.into());
         }
         match verb {
             "create" => Ok(()),
-            "get" => self.related(node, on),
-            "list" | "watch" if selects(on, node) => Ok(()),
+            "get" => self.authorize_related(node, on),
+            "list" | "watch" if selects_node(on, node) => Ok(()),
             "list" | "watch" => Err("can only list/watch podcertificaterequests with nodeName \
                 field selector"
                 .into()),
@@ -246,7 +249,7 @@ impl NodeAuthorizer {
 }
 
 /// Returns whether the request's field selector restricts it to the objects of this node.
-fn selects(on: &ActedOn<'_>, node: &str) -> bool {
+fn selects_node(on: &ActedOn<'_>, node: &str) -> bool {
     on.fields.iter().any(|it| it.equal && it.field == "spec.nodeName" && it.value == node)
 }
 
@@ -258,8 +261,8 @@ fn lease(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
         return Err(format!("can only access leases in the {LEASES:?} system namespace").into());
     }
     if verb != "create" && on.name != node {
-        let why = "can only access node lease with the same name as the requesting node";
-        return Err(why.into());
+        let reason = "can only access node lease with the same name as the requesting node";
+        return Err(reason.into());
     }
     Ok(())
 }
@@ -278,7 +281,7 @@ fn csi_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason
     }
 }
 
-fn own_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
+fn authorize_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
     match (on.subresource, verb) {
         ("", "create" | "update" | "patch") | ("status", "update" | "patch") => Ok(()),
         ("", "get" | "list" | "watch") => match on.name {
@@ -295,7 +298,7 @@ fn own_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason
 }
 
 /// Returns the edges that an object adds to the graph from objects to nodes.
-fn ways(resource: &'static str, object: &Object) -> Vec<(RelatedObject, RelationEnd)> {
+fn edges_of(resource: &'static str, object: &Object) -> Vec<(RelatedObject, RelationEnd)> {
     // Parsing cannot fail, because a cache holds only valid JSON.
     let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
     let own = RelatedObject::new(resource, object.namespace().unwrap_or_default(), object.name());
@@ -341,11 +344,11 @@ impl Authorizer for NodeAuthorizer {
         if node_of(user).is_none() {
             return KnownRules::default();
         }
-        let why = "node authorizer does not support user rule resolution";
-        KnownRules { errors: vec![why.to_owned()], is_incomplete: true, ..KnownRules::default() }
+        let reason = "node authorizer does not support user rule resolution";
+        KnownRules { errors: vec![reason.to_owned()], is_incomplete: true, ..KnownRules::default() }
     }
 
-    async fn filled(&self) {
+    async fn wait_until_synced(&self) {
         let mut filled = self.filled.subscribe();
         // The sender lives as long as `self`.
         let _ = filled.wait_for(|count| *count >= FOLLOWED.len()).await;

@@ -21,21 +21,21 @@ fn items<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
 pub(super) fn of_pod(pod: &Value) -> Vec<RelatedObject> {
     let mirrored = &pod["metadata"]["annotations"]["kubernetes.io/config.mirror"];
     // A node creates mirror pods itself, so they must not grant it access to anything.
-    if mirrored.is_null() { all_of_pod(pod) } else { Vec::new() }
+    if mirrored.is_null() { all_pod_references(pod) } else { Vec::new() }
 }
 
 /// Returns whether a pod refers to any Secret.
-pub(crate) fn names_secret(pod: &Value) -> bool {
-    all_of_pod(pod).iter().any(|object| object.resource() == "secrets")
+pub(crate) fn references_secret(pod: &Value) -> bool {
+    all_pod_references(pod).iter().any(|object| object.resource() == "secrets")
 }
 
 /// Returns the first kind of API object that a pod refers to, worded as in rejection messages.
-pub(super) fn first_named(pod: &Value) -> Option<&'static str> {
+pub(super) fn first_referenced_resource(pod: &Value) -> Option<&'static str> {
     // Defaults are not applied yet, so the deprecated `serviceAccount` field counts too.
     if !text(&pod["spec"], "serviceAccount").is_empty() {
         return Some("serviceaccounts");
     }
-    let named = all_of_pod(pod);
+    let named = all_pod_references(pod);
     let resources = ["serviceaccounts", "secrets", "configmaps", "resourceclaims"];
     let of_resource = |wanted: &&str| named.iter().any(|it| it.resource() == *wanted);
     if let Some(found) = resources.into_iter().find(of_resource) {
@@ -64,16 +64,16 @@ pub(super) fn first_named(pod: &Value) -> Option<&'static str> {
     })
 }
 
-fn all_of_pod(pod: &Value) -> Vec<RelatedObject> {
+fn all_pod_references(pod: &Value) -> Vec<RelatedObject> {
     let namespace = text(&pod["metadata"], "namespace");
     let spec = &pod["spec"];
     let mut named = vec![("serviceaccounts", text(spec, "serviceAccountName"))];
     named.extend(items(spec, "imagePullSecrets").map(|it| ("secrets", text(it, "name"))));
     for field in ["initContainers", "containers", "ephemeralContainers"] {
-        items(spec, field).for_each(|container| of_container(container, &mut named));
+        items(spec, field).for_each(|container| add_container_references(container, &mut named));
     }
     for volume in items(spec, "volumes") {
-        of_volume(volume, &mut named);
+        add_volume_references(volume, &mut named);
     }
     let made: Vec<String> = items(spec, "volumes")
         .filter(|volume| volume["ephemeral"].is_object())
@@ -95,7 +95,7 @@ fn all_of_pod(pod: &Value) -> Vec<RelatedObject> {
     named.map(|(resource, name)| RelatedObject::new(resource, namespace, name)).collect()
 }
 
-fn of_container<'a>(container: &'a Value, named: &mut Vec<(&'static str, &'a str)>) {
+fn add_container_references<'a>(container: &'a Value, named: &mut Vec<(&'static str, &'a str)>) {
     for source in items(container, "envFrom") {
         named.push(("secrets", text(&source["secretRef"], "name")));
         named.push(("configmaps", text(&source["configMapRef"], "name")));
@@ -107,7 +107,7 @@ fn of_container<'a>(container: &'a Value, named: &mut Vec<(&'static str, &'a str
     }
 }
 
-fn of_volume<'a>(volume: &'a Value, named: &mut Vec<(&'static str, &'a str)>) {
+fn add_volume_references<'a>(volume: &'a Value, named: &mut Vec<(&'static str, &'a str)>) {
     named.push(("secrets", text(&volume["secret"], "secretName")));
     named.push(("secrets", text(&volume["azureFile"], "secretName")));
     named.push(("secrets", text(&volume["csi"]["nodePublishSecretRef"], "name")));

@@ -33,7 +33,7 @@ impl RelatedObject {
 /// The outgoing edges of an object. Each edge is counted, because several objects can add the same
 /// edge.
 #[derive(Debug, Default)]
-struct Ways {
+struct OutgoingEdges {
     nodes: HashMap<String, usize>,
     objects: HashMap<RelatedObject, usize>,
 }
@@ -48,39 +48,39 @@ pub(super) enum RelationEnd {
 /// The graph of all edges that lead from objects to nodes.
 #[derive(Debug, Default)]
 pub(super) struct Relations {
-    ways: HashMap<RelatedObject, Ways>,
+    edges: HashMap<RelatedObject, OutgoingEdges>,
     /// The edges that each object added to the graph.
     by_reason: HashMap<RelatedObject, Vec<(RelatedObject, RelationEnd)>>,
 }
 
 impl Relations {
     /// Replaces the edges that the object `reason` adds to the graph.
-    pub(super) fn put(&mut self, reason: RelatedObject, ways: Vec<(RelatedObject, RelationEnd)>) {
+    pub(super) fn put(&mut self, reason: RelatedObject, edges: Vec<(RelatedObject, RelationEnd)>) {
         self.remove(&reason);
-        for (from, to) in &ways {
-            let ways = self.ways.entry(from.clone()).or_default();
+        for (from, to) in &edges {
+            let edges = self.edges.entry(from.clone()).or_default();
             match to {
-                RelationEnd::Node(node) => *ways.nodes.entry(node.clone()).or_default() += 1,
+                RelationEnd::Node(node) => *edges.nodes.entry(node.clone()).or_default() += 1,
                 RelationEnd::Object(object) => {
-                    *ways.objects.entry(object.clone()).or_default() += 1
+                    *edges.objects.entry(object.clone()).or_default() += 1
                 }
             }
         }
-        if !ways.is_empty() {
-            self.by_reason.insert(reason, ways);
+        if !edges.is_empty() {
+            self.by_reason.insert(reason, edges);
         }
     }
 
     /// Removes the edges that the object `reason` added to the graph.
     pub(super) fn remove(&mut self, reason: &RelatedObject) {
         for (from, to) in self.by_reason.remove(reason).unwrap_or_default() {
-            let Some(ways) = self.ways.get_mut(&from) else { continue };
+            let Some(edges) = self.edges.get_mut(&from) else { continue };
             match to {
-                RelationEnd::Node(node) => take_one(&mut ways.nodes, &node),
-                RelationEnd::Object(object) => take_one(&mut ways.objects, &object),
+                RelationEnd::Node(node) => decrement(&mut edges.nodes, &node),
+                RelationEnd::Object(object) => decrement(&mut edges.objects, &object),
             }
-            if ways.nodes.is_empty() && ways.objects.is_empty() {
-                self.ways.remove(&from);
+            if edges.nodes.is_empty() && edges.objects.is_empty() {
+                self.edges.remove(&from);
             }
         }
     }
@@ -97,13 +97,13 @@ impl Relations {
     pub(super) fn leads_to(&self, object: &RelatedObject, node: &str) -> bool {
         // The recursion ends because the graph has no cycles: edges lead only from a Secret to a
         // volume, and from a volume to a claim.
-        self.ways.get(object).is_some_and(|ways| {
-            ways.nodes.contains_key(node) || ways.objects.keys().any(|it| self.leads_to(it, node))
+        self.edges.get(object).is_some_and(|edges| {
+            edges.nodes.contains_key(node) || edges.objects.keys().any(|it| self.leads_to(it, node))
         })
     }
 }
 
-fn take_one<K: std::hash::Hash + Eq>(counts: &mut HashMap<K, usize>, key: &K) {
+fn decrement<K: std::hash::Hash + Eq>(counts: &mut HashMap<K, usize>, key: &K) {
     if let Some(count) = counts.get_mut(key) {
         *count -= 1;
         if *count == 0 {

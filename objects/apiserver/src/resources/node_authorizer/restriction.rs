@@ -42,14 +42,14 @@ const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 pub(crate) struct NodeRestriction;
 
 /// The rejection of a node's request: either a reason for a 403, or a complete `Status`.
-enum NodeRefusal {
+enum NodeRejection {
     Because(String),
     With(Status),
 }
 
-impl From<String> for NodeRefusal {
-    fn from(why: String) -> Self {
-        NodeRefusal::Because(why)
+impl From<String> for NodeRejection {
+    fn from(reason: String) -> Self {
+        NodeRejection::Because(reason)
     }
 }
 
@@ -62,20 +62,20 @@ impl Plugin for NodeRestriction {
             "" => Err(format!("could not determine node from user {}", quoted(&user.name)).into()),
             name => RequestingNode { name, registry, admission }.check(),
         };
-        checked.map_err(|refused| match refused {
-            NodeRefusal::With(status) => status,
-            NodeRefusal::Because(why) => {
-                let row = &admission.target.resource;
+        checked.map_err(|rejection| match rejection {
+            NodeRejection::With(status) => status,
+            NodeRejection::Because(reason) => {
+                let resource = &admission.target.resource;
                 let of_object = admission.new.map_or("", |new| object::text(new, "name"));
                 let names = [of_object, &admission.target.name];
                 let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
-                Status::forbidden(row.group(), row.plural(), name, &why)
+                Status::forbidden(resource.group(), resource.plural(), name, &reason)
             }
         })
     }
 
-    fn concerns(&self, row: &ServedResource) -> bool {
-        (row.group(), row.plural()) == ("resource.k8s.io", "resourceslices")
+    fn applies_to(&self, resource: &ServedResource) -> bool {
+        (resource.group(), resource.plural()) == ("resource.k8s.io", "resourceslices")
     }
 
     /// Checks the deletion of a ResourceSlice, which needs the stored object.
@@ -99,11 +99,11 @@ struct RequestingNode<'a> {
 }
 
 impl RequestingNode<'_> {
-    fn check(&self) -> Result<(), NodeRefusal> {
+    fn check(&self) -> Result<(), NodeRejection> {
         let target = self.admission.target;
-        let row = &target.resource;
+        let resource = &target.resource;
         let subresource = target.subresource.as_deref().unwrap_or_default();
-        match (row.group(), row.plural(), subresource) {
+        match (resource.group(), resource.plural(), subresource) {
             ("", "pods", "") => self.pod(),
             ("", "pods", "status") => self.pod_status(),
             ("", "pods", "eviction") => self.eviction(),
@@ -123,31 +123,31 @@ impl RequestingNode<'_> {
             ("coordination.k8s.io", "leases", _) if target.namespace != LEASES => {
                 Err(format!("can only access leases in the {LEASES:?} system namespace").into())
             }
-            ("coordination.k8s.io", "leases", _) => self.named_as_itself("node lease"),
+            ("coordination.k8s.io", "leases", _) => self.require_own_name("node lease"),
             ("storage.k8s.io", "csinodes", "status") => {
-                self.named_as_itself("CSINode")?;
+                self.require_own_name("CSINode")?;
                 Err("CSIVolumeHealth feature gate is disabled".to_owned().into())
             }
-            ("storage.k8s.io", "csinodes", _) => self.named_as_itself("CSINode"),
+            ("storage.k8s.io", "csinodes", _) => self.require_own_name("CSINode"),
             ("resource.k8s.io", "resourceslices", _) => self.slice(),
             _ => Ok(()),
         }
     }
 
-    fn refuse<T>(&self, why: &str) -> Result<T, NodeRefusal> {
-        Err(format!("node {} {why}", quoted(self.name)).into())
+    fn reject<T>(&self, reason: &str) -> Result<T, NodeRejection> {
+        Err(format!("node {} {reason}", quoted(self.name)).into())
     }
 
     /// Returns the name of the request's object, from the path or else from the body.
-    fn asked_name(&self) -> &str {
+    fn requested_name(&self) -> &str {
         let of_object = self.admission.new.map_or("", |new| object::text(new, "name"));
         Some(self.admission.target.name.as_str())
             .filter(|name| !name.is_empty())
             .unwrap_or(of_object)
     }
 
-    fn named_as_itself(&self, what: &str) -> Result<(), NodeRefusal> {
-        if self.asked_name() == self.name {
+    fn require_own_name(&self, what: &str) -> Result<(), NodeRejection> {
+        if self.requested_name() == self.name {
             return Ok(());
         }
         Err(format!("can only access {what} with the same name as the requesting node").into())
@@ -159,7 +159,7 @@ impl RequestingNode<'_> {
         plural: &str,
         namespace: Option<&str>,
         name: &str,
-    ) -> Result<Value, NodeRefusal> {
+    ) -> Result<Value, NodeRejection> {
         self.peek_in("", plural, namespace, name)
     }
 
@@ -170,22 +170,24 @@ impl RequestingNode<'_> {
         plural: &str,
         namespace: Option<&str>,
         name: &str,
-    ) -> Result<Value, NodeRefusal> {
-        let row = self.registry.resource(group, "v1", plural);
-        let there = row.and_then(|row| self.registry.cache(&row).peek(namespace, name));
+    ) -> Result<Value, NodeRejection> {
+        let resource = self.registry.resource(group, "v1", plural);
         let there =
-            there.ok_or_else(|| NodeRefusal::With(Status::not_found(group, plural, name)))?;
-        serde_json::from_slice(&there.json()).map_err(|it| NodeRefusal::With(Status::internal(it)))
+            resource.and_then(|resource| self.registry.cache(&resource).peek(namespace, name));
+        let there =
+            there.ok_or_else(|| NodeRejection::With(Status::not_found(group, plural, name)))?;
+        serde_json::from_slice(&there.json())
+            .map_err(|it| NodeRejection::With(Status::internal(it)))
     }
 
     /// Returns whether the pod in the request's path is bound to the node. *Errors*: 404.
-    fn owns_pod(&self) -> Result<bool, NodeRefusal> {
+    fn owns_pod(&self) -> Result<bool, NodeRejection> {
         let target = self.admission.target;
         let pod = self.peek("pods", Some(&target.namespace), &target.name)?;
         Ok(pod["spec"]["nodeName"] == self.name)
     }
 
-    fn eviction(&self) -> Result<(), NodeRefusal> {
+    fn eviction(&self) -> Result<(), NodeRejection> {
         if self.owns_pod()? {
             return Ok(());
         }
@@ -196,59 +198,59 @@ impl RequestingNode<'_> {
 
     /// Checks a pod request: a node may only create mirror pods for its static pods, and delete
     /// pods that are bound to it.
-    fn pod(&self) -> Result<(), NodeRefusal> {
+    fn pod(&self) -> Result<(), NodeRejection> {
         let pod = match (self.admission.new, self.admission.old) {
             (Some(pod), None) => pod,
             (None, _) if self.owns_pod()? => return Ok(()),
             (None, _) => {
-                return self.refuse("can only delete pods with spec.nodeName set to itself");
+                return self.reject("can only delete pods with spec.nodeName set to itself");
             }
             _ => {
                 let name = quoted(self.name);
-                let why = format!(
+                let reason = format!(
                     "unexpected operation \"UPDATE\", node {name} can only create and delete \
                      mirror pods"
                 );
-                return Err(why.into());
+                return Err(reason.into());
             }
         };
         if pod["metadata"]["annotations"][MIRROR].is_null() {
             let name = quoted(self.name);
-            let why = format!(
+            let reason = format!(
                 "pod does not have {MIRROR:?} annotation, node {name} can only create mirror pods"
             );
-            return Err(why.into());
+            return Err(reason.into());
         }
         if pod["spec"]["nodeName"] != self.name {
-            return self.refuse("can only create pods with spec.nodeName set to itself");
+            return self.reject("can only create pods with spec.nodeName set to itself");
         }
         self.owner(pod)?;
-        match references::first_named(pod) {
-            Some(what) => self.refuse(&format!("can not create pods that reference {what}")),
+        match references::first_referenced_resource(pod) {
+            Some(what) => self.reject(&format!("can not create pods that reference {what}")),
             None => Ok(()),
         }
     }
 
     /// Checks that the node is the only owner of a mirror pod.
-    fn owner(&self, pod: &Value) -> Result<(), NodeRefusal> {
+    fn owner(&self, pod: &Value) -> Result<(), NodeRejection> {
         let owners = pod["metadata"]["ownerReferences"].as_array();
         let owner = match owners.map(Vec::as_slice).unwrap_or_default() {
             [owner] => owner,
-            [] => return self.refuse("can only create pods with an owner reference set to itself"),
+            [] => return self.reject("can only create pods with an owner reference set to itself"),
             _ => {
-                let why = "can only create pods with a single owner reference set to itself";
-                return self.refuse(why);
+                let reason = "can only create pods with a single owner reference set to itself";
+                return self.reject(reason);
             }
         };
         if owner["apiVersion"] != "v1" || owner["kind"] != "Node" || owner["name"] != self.name {
-            return self.refuse("can only create pods with an owner reference set to itself");
+            return self.reject("can only create pods with an owner reference set to itself");
         }
         if owner["controller"] != true {
-            let why = "can only create pods with a controller owner reference set to itself";
-            return self.refuse(why);
+            let reason = "can only create pods with a controller owner reference set to itself";
+            return self.reject(reason);
         }
         if owner["blockOwnerDeletion"] == true {
-            return self.refuse("must not set blockOwnerDeletion on an owner reference");
+            return self.reject("must not set blockOwnerDeletion on an owner reference");
         }
         let node = self.peek("nodes", None, self.name)?;
         let (there, given) =
@@ -260,16 +262,16 @@ impl RequestingNode<'_> {
         Ok(())
     }
 
-    fn pod_status(&self) -> Result<(), NodeRefusal> {
+    fn pod_status(&self) -> Result<(), NodeRejection> {
         let (Some(new), Some(old)) = (self.admission.new, self.admission.old) else {
             return Err("unexpected operation \"CREATE\"".to_owned().into());
         };
         if old["spec"]["nodeName"] != self.name {
-            let why = "can only update pod status for pods with spec.nodeName set to itself";
-            return self.refuse(why);
+            let reason = "can only update pod status for pods with spec.nodeName set to itself";
+            return self.reject(reason);
         }
         if !labels_changed(new, old).is_empty() {
-            return self.refuse("cannot update labels through pod status");
+            return self.reject("cannot update labels through pod status");
         }
         for (field, what) in [
             ("resourceClaimStatuses", "resource claim statues"),
@@ -277,16 +279,16 @@ impl RequestingNode<'_> {
             ("nodeAllocatableResourceClaimStatuses", "node allocatable resource claim statuses"),
         ] {
             if new["status"][field] != old["status"][field] {
-                return self.refuse(&format!("cannot update {what}"));
+                return self.reject(&format!("cannot update {what}"));
             }
         }
         Ok(())
     }
 
-    fn node(&self) -> Result<(), NodeRefusal> {
-        let asked = self.asked_name();
-        if asked != self.name {
-            return self.refuse(&format!("is not allowed to modify node {}", quoted(asked)));
+    fn node(&self) -> Result<(), NodeRejection> {
+        let requested = self.requested_name();
+        if requested != self.name {
+            return self.reject(&format!("is not allowed to modify node {}", quoted(requested)));
         }
         let Some(new) = self.admission.new else { return Ok(()) };
         let forbidden = |old: &Value| -> Vec<String> {
@@ -295,24 +297,24 @@ impl RequestingNode<'_> {
         let config_source = &new["spec"]["configSource"];
         let Some(old) = self.admission.old else {
             if !config_source.is_null() {
-                return self.refuse("is not allowed to create pods with a non-nil configSource");
+                return self.reject("is not allowed to create pods with a non-nil configSource");
             }
             let labels = forbidden(&Value::Null);
             if labels.is_empty() {
                 return Ok(());
             }
             let labels = labels.join(", ");
-            return self.refuse(&format!("is not allowed to set the following labels: {labels}"));
+            return self.reject(&format!("is not allowed to set the following labels: {labels}"));
         };
         if !config_source.is_null() && *config_source != old["spec"]["configSource"] {
-            let why = "is not allowed to update configSource to a new non-nil configSource";
-            return self.refuse(why);
+            let reason = "is not allowed to update configSource to a new non-nil configSource";
+            return self.reject(reason);
         }
         if new["spec"]["taints"] != old["spec"]["taints"] {
-            return self.refuse("is not allowed to modify taints");
+            return self.reject("is not allowed to modify taints");
         }
         if new["metadata"]["ownerReferences"] != old["metadata"]["ownerReferences"] {
-            return self.refuse("is not allowed to modify ownerReferences");
+            return self.reject("is not allowed to modify ownerReferences");
         }
         match forbidden(old).join(", ") {
             labels if labels.is_empty() => Ok(()),
@@ -320,7 +322,7 @@ impl RequestingNode<'_> {
         }
     }
 
-    fn claim_status(&self) -> Result<(), NodeRefusal> {
+    fn claim_status(&self) -> Result<(), NodeRejection> {
         let (Some(new), Some(old)) = (self.admission.new, self.admission.old) else {
             return Err("unexpected operation \"CREATE\"".to_owned().into());
         };
@@ -339,12 +341,12 @@ impl RequestingNode<'_> {
         if rest(new) == rest(old) {
             return Ok(());
         }
-        self.refuse(
+        self.reject(
             "is not allowed to update fields other than status.quantity and status.conditions",
         )
     }
 
-    fn slice(&self) -> Result<(), NodeRefusal> {
+    fn slice(&self) -> Result<(), NodeRejection> {
         let (slice, verb) = match (self.admission.new, self.admission.old) {
             (Some(new), None) => (new, "create"),
             (None, Some(old)) => (old, "delete"),
@@ -385,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_gives_itself_only_labels_that_draw_no_pods() {
+    fn node_may_not_set_restricted_labels_on_itself() {
         let table = [
             ("app", true),
             ("acme.com/x", true),

@@ -60,14 +60,14 @@ fn authorizer() -> Arc<NodeAuthorizer> {
     authorizer
 }
 
-fn asked(authorizer: &NodeAuthorizer, verb: &str, on: ActedOn<'_>) -> Result<(), String> {
+fn authorize(authorizer: &NodeAuthorizer, verb: &str, on: ActedOn<'_>) -> Result<(), String> {
     let node = User::named("system:node:n1", "system:nodes");
     let action = Action::on(&node, verb, on);
     if authorizer.allows(&action) { Ok(()) } else { Err(authorizer.reason(&action)) }
 }
 
 #[test]
-fn a_node_reads_what_its_own_pods_need() {
+fn node_can_read_only_objects_that_its_pods_reference() {
     let authorizer = authorizer();
     let table = [
         ("secrets", "a", "key", true),
@@ -85,26 +85,26 @@ fn a_node_reads_what_its_own_pods_need() {
     ];
     for (resource, namespace, name, wanted) in table {
         let on = ActedOn { resource, namespace, name, ..ActedOn::default() };
-        let refusal = "no relationship found between node 'n1' and this object".to_owned();
-        let wanted = if wanted { Ok(()) } else { Err(refusal) };
-        assert_eq!(asked(&authorizer, "get", on), wanted, "{resource} {namespace}/{name}");
+        let denial = "no relationship found between node 'n1' and this object".to_owned();
+        let wanted = if wanted { Ok(()) } else { Err(denial) };
+        assert_eq!(authorize(&authorizer, "get", on), wanted, "{resource} {namespace}/{name}");
     }
 }
 
 #[test]
-fn what_a_pod_no_longer_needs_is_closed_to_its_node() {
+fn node_loses_access_to_a_secret_when_the_last_pod_using_it_is_deleted() {
     let authorizer = authorizer();
     let key = ActedOn { resource: "secrets", namespace: "a", name: "key", ..ActedOn::default() };
     let second = pod("second", "n1", json!({"imagePullSecrets": [{"name": "key"}]}));
     authorizer.take("pods", FollowEvent::Put(Arc::clone(&second)));
     authorizer.take("pods", FollowEvent::Gone(pod("web", "n1", Value::Null)));
-    assert_eq!(asked(&authorizer, "get", key), Ok(()));
+    assert_eq!(authorize(&authorizer, "get", key), Ok(()));
     authorizer.take("pods", FollowEvent::Gone(second));
-    assert!(asked(&authorizer, "get", key).is_err());
+    assert!(authorize(&authorizer, "get", key).is_err());
 }
 
 #[test]
-fn a_node_reports_on_itself_and_lists_its_own_pods() {
+fn node_can_access_only_its_own_node_object_lease_and_pod_list() {
     let authorizer = authorizer();
     let fields = |node: &str| {
         [FieldTerm { field: "spec.nodeName".to_owned(), equal: true, value: node.to_owned() }]
@@ -144,9 +144,9 @@ fn a_node_reports_on_itself_and_lists_its_own_pods() {
         // Allowed by the static role that all nodes have.
         ("watch", services, ""),
     ];
-    for (verb, on, refusal) in table {
-        let wanted = if refusal.is_empty() { Ok(()) } else { Err(refusal.to_owned()) };
-        assert_eq!(asked(&authorizer, verb, on), wanted, "{verb} {on:?}");
+    for (verb, on, denial) in table {
+        let wanted = if denial.is_empty() { Ok(()) } else { Err(denial.to_owned()) };
+        assert_eq!(authorize(&authorizer, verb, on), wanted, "{verb} {on:?}");
     }
-    assert_eq!(asked(&authorizer, "delete", services), Err(String::new()));
+    assert_eq!(authorize(&authorizer, "delete", services), Err(String::new()));
 }

@@ -21,18 +21,23 @@ fn registry() -> Arc<Registry> {
 /// Reads an object as JSON and as protobuf, and asserts that both give the same result.
 fn read(registry: &Registry, object: &Value) -> Value {
     let text = |field: &str| object[field].as_str().expect("a string");
-    let (schema, id) = Schema::of_stored(text("apiVersion"), text("kind")).expect("a known type");
+    let (schema, id) =
+        Schema::find_stored_type(text("apiVersion"), text("kind")).expect("a known type");
     let normalized = typed::normalize(schema, id, object.clone()).expect("the right types");
     let encoded = protobuf::encode(schema, id, &normalized).expect("encoded");
     let catalogue = registry.catalogue();
-    let row = catalogue.resources().iter().find(|row| row.kind() == text("kind")).expect("served");
+    let resource = catalogue
+        .resources()
+        .iter()
+        .find(|resource| resource.kind() == text("kind"))
+        .expect("served");
     let [from_json, from_protobuf] = [Bytes::from(object.to_string()), encoded].map(|value| {
-        let (key, revision) = (row.key("default", "a"), Revision(1));
+        let (key, revision) = (resource.key("default", "a"), Revision(1));
         let stored = StoredValue { key, value, revision, create_revision: revision };
-        registry.read_stored(row, &stored).expect("readable").value
+        registry.read_stored(resource, &stored).expect("readable").value
     });
     assert_eq!(from_json, from_protobuf);
-    assert_eq!(from_json["apiVersion"], row.stored_api_version());
+    assert_eq!(from_json["apiVersion"], resource.stored_api_version());
     from_json
 }
 
@@ -83,26 +88,28 @@ fn is_superseded(kind: &str, path: &str) -> bool {
 }
 
 #[tokio::test]
-async fn the_table_has_every_version_of_every_stored_kind() {
+async fn conversion_table_covers_every_version_of_every_stored_kind() {
     let (schema, _) =
-        Schema::of_stored("apiregistration.k8s.io/v1beta1", "APIService").expect("known");
+        Schema::find_stored_type("apiregistration.k8s.io/v1beta1", "APIService").expect("known");
     let catalogue = registry().catalogue();
     let mut wanted = BTreeSet::from([("CronJob".to_owned(), "batch/v1beta1".to_owned())]);
-    for row in catalogue.resources().iter().filter(|row| row.facts.has_verb("watch")) {
+    for resource in catalogue.resources().iter().filter(|resource| resource.facts.has_verb("watch"))
+    {
         let kinds = schema.types().flat_map(|(_, facts)| &facts.kinds);
-        let versions = kinds.filter(|it| it.kind == row.kind()).map(|it| it.api_version());
-        let others = versions.filter(|version| *version != row.stored_api_version());
-        wanted.extend(others.map(|version| (row.kind().to_owned(), version)));
+        let versions = kinds.filter(|it| it.kind == resource.kind()).map(|it| it.api_version());
+        let others = versions.filter(|version| *version != resource.stored_api_version());
+        wanted.extend(others.map(|version| (resource.kind().to_owned(), version)));
     }
     let listed = ALL.iter().map(|old| (old.kind.to_owned(), old.api_version.to_owned()));
     assert_eq!(listed.collect::<BTreeSet<_>>(), wanted);
 }
 
 #[tokio::test]
-async fn no_old_version_loses_a_field() {
+async fn converting_an_old_api_version_loses_no_field() {
     let registry = registry();
     for old in ALL {
-        let (schema, id) = Schema::of_stored(old.api_version, old.kind).expect("a known type");
+        let (schema, id) =
+            Schema::find_stored_type(old.api_version, old.kind).expect("a known type");
         let mut object = filled(schema, &Shape::Object(id), "", &mut Vec::new()).expect("a struct");
         (object["apiVersion"], object["kind"]) = (old.api_version.into(), old.kind.into());
         let converted = read(&registry, &object);
@@ -117,7 +124,7 @@ async fn no_old_version_loses_a_field() {
 const CASES: &str = include_str!("cases.yaml");
 
 #[tokio::test]
-async fn old_objects_keep_their_meaning() {
+async fn objects_in_old_api_versions_convert_to_the_expected_values() {
     let registry = registry();
     let cases = schema::decode::yaml(CASES.as_bytes(), Default::default()).expect("YAML").value;
     for case in cases["cases"].as_array().expect("a list") {

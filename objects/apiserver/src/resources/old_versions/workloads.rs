@@ -5,7 +5,7 @@ use schema::Value;
 use serde_json::json;
 
 use super::take;
-use crate::validation::edit::{fill, fill_zero, make, set, with};
+use crate::validation::edit::{ensure_object, fill, fill_zero, set, with};
 
 /// The annotations in which `apps/v1` keeps the removed fields `rollbackTo` and
 /// `templateGeneration`.
@@ -58,7 +58,9 @@ pub(super) fn beta_stateful_set(object: &mut Value) {
 }
 
 fn annotate(object: &mut Value, name: &str, number: i64) {
-    if let Some(annotations) = make(object, "metadata").and_then(|it| make(it, "annotations")) {
+    if let Some(annotations) =
+        ensure_object(object, "metadata").and_then(|it| ensure_object(it, "annotations"))
+    {
         set(annotations, name, number.to_string());
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use schema::Value;
 
-use super::checks::{ContainerNames, Pod, Violation, items, listed, plural, text};
+use super::checks::{ContainerNames, Pod, Violation, items, plural, quoted_list, text};
 use crate::status::quoted;
 
 /// The capabilities that containers have by default.
@@ -58,7 +58,7 @@ fn may_be_set(known: &[(&str, u64)], name: &str, minor: u64) -> bool {
 
 /// Returns whether a profile's type is neither `RuntimeDefault` nor `Localhost`, and if so adds the
 /// type to `types`.
-pub(super) fn is_other_profile<'a>(profile: &'a Value, types: &mut BTreeSet<&'a str>) -> bool {
+pub(super) fn is_forbidden_profile<'a>(profile: &'a Value, types: &mut BTreeSet<&'a str>) -> bool {
     let name = text(&profile["type"]);
     let is_other = !profile.is_null() && !matches!(name, "RuntimeDefault" | "Localhost");
     if is_other {
@@ -70,7 +70,7 @@ pub(super) fn is_other_profile<'a>(profile: &'a Value, types: &mut BTreeSet<&'a 
 pub(super) fn app_armor(pod: Pod<'_>, _: u64) -> Option<Violation> {
     const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
     let mut types = BTreeSet::new();
-    let mut setters = pod.setters(|at| is_other_profile(&at["appArmorProfile"], &mut types));
+    let mut setters = pod.setters(|at| is_forbidden_profile(&at["appArmorProfile"], &mut types));
     let annotations = pod.annotations.as_object().into_iter().flatten();
     let is_other = |name: &str, value: &str| {
         let is_usual = matches!(value, "" | "runtime/default") || value.starts_with("localhost/");
@@ -89,14 +89,15 @@ pub(super) fn app_armor(pod: Pod<'_>, _: u64) -> Option<Violation> {
         detail: format!(
             "{} must not set AppArmor profile type to {}",
             setters.join(" and "),
-            listed(&values)
+            quoted_list(&values)
         ),
     })
 }
 
 pub(super) fn capabilities(pod: Pod<'_>, _: u64) -> Option<Violation> {
     let mut added = BTreeSet::new();
-    let containers = pod.containers_that(|one| adds_other(one, &CAPABILITIES, &mut added))?;
+    let containers =
+        pod.containers_that(|one| adds_forbidden_capabilities(one, &CAPABILITIES, &mut added))?;
     Some(Violation {
         reason: "non-default capabilities",
         detail: must_not_add(&containers, &added),
@@ -104,7 +105,7 @@ pub(super) fn capabilities(pod: Pod<'_>, _: u64) -> Option<Violation> {
 }
 
 /// Returns whether a container adds capabilities outside `allowed`, and collects them in `others`.
-pub(super) fn adds_other<'a>(
+pub(super) fn adds_forbidden_capabilities<'a>(
     container: &'a Value,
     allowed: &[&str],
     others: &mut BTreeSet<&'a str>,
@@ -116,7 +117,7 @@ pub(super) fn adds_other<'a>(
 }
 
 pub(super) fn must_not_add(containers: &ContainerNames, added: &BTreeSet<&str>) -> String {
-    let (who, what) = (&containers.text, listed(added));
+    let (who, what) = (&containers.text, quoted_list(added));
     format!("{who} must not include {what} in securityContext.capabilities.add")
 }
 
@@ -132,7 +133,7 @@ pub(super) fn host_paths(pod: Pod<'_>, _: u64) -> Option<Violation> {
     let names: Vec<&str> = volumes.map(|volume| text(&volume["name"])).collect();
     (!names.is_empty()).then(|| Violation {
         reason: "hostPath volumes",
-        detail: format!("{} {}", plural(names.len(), "volume", "volumes"), listed(&names)),
+        detail: format!("{} {}", plural(names.len(), "volume", "volumes"), quoted_list(&names)),
     })
 }
 
@@ -165,9 +166,9 @@ pub(super) fn probe_hosts(pod: Pod<'_>, _: u64) -> Option<Violation> {
             &lifecycle["postStart"],
             &lifecycle["preStop"],
         ];
-        let asked =
+        let probed_hosts =
             handlers.iter().flat_map(|it| [&it["httpGet"]["host"], &it["tcpSocket"]["host"]]);
-        for host in asked.map(text).filter(|host| !host.is_empty()) {
+        for host in probed_hosts.map(text).filter(|host| !host.is_empty()) {
             names.insert(text(&container["name"]));
             hosts.insert(host);
         }
@@ -176,7 +177,7 @@ pub(super) fn probe_hosts(pod: Pod<'_>, _: u64) -> Option<Violation> {
     let word = plural(hosts.len(), "probe or lifecycle host", "probe or lifecycle hosts");
     Some(Violation {
         reason: "probe or lifecycle host",
-        detail: format!("{text} {use_word} {word} {}", listed(&hosts)),
+        detail: format!("{text} {use_word} {word} {}", quoted_list(&hosts)),
     })
 }
 
@@ -187,7 +188,7 @@ pub(super) fn privileged(pod: Pod<'_>, _: u64) -> Option<Violation> {
 }
 
 pub(super) fn proc_mount(pod: Pod<'_>, minor: u64) -> Option<Violation> {
-    if minor >= 35 && pod.has_own_users() {
+    if minor >= 35 && pod.has_user_namespace() {
         return None;
     }
     let mut mounts = BTreeSet::new();
@@ -197,7 +198,7 @@ pub(super) fn proc_mount(pod: Pod<'_>, minor: u64) -> Option<Violation> {
         mounts.extend(other);
         other.is_some()
     })?;
-    let (who, what) = (containers.text, listed(&mounts));
+    let (who, what) = (containers.text, quoted_list(&mounts));
     let detail = format!("{who} must not set securityContext.procMount to {what}");
     Some(Violation { reason: "procMount", detail })
 }
@@ -216,7 +217,7 @@ pub(super) fn selinux(pod: Pod<'_>, minor: u64) -> Option<Violation> {
         is_other || !user.is_empty() || !role.is_empty()
     });
     let types = (!types.is_empty())
-        .then(|| format!("{} {}", plural(types.len(), "type", "types"), listed(&types)));
+        .then(|| format!("{} {}", plural(types.len(), "type", "types"), quoted_list(&types)));
     let user = sets_user.then(|| "user may not be set".to_owned());
     let role = sets_role.then(|| "role may not be set".to_owned());
     let faults: Vec<String> = [types, user, role].into_iter().flatten().collect();
@@ -235,13 +236,14 @@ pub(super) fn seccomp(pod: Pod<'_>, minor: u64) -> Option<Violation> {
         return seccomp_annotations(pod);
     }
     let mut types = BTreeSet::new();
-    let setters = pod.setters(|context| is_other_profile(&context["seccompProfile"], &mut types));
+    let setters =
+        pod.setters(|context| is_forbidden_profile(&context["seccompProfile"], &mut types));
     (!setters.is_empty()).then(|| Violation {
         reason: "seccompProfile",
         detail: format!(
             "{} must not set securityContext.seccompProfile.type to {}",
             setters.join(" and "),
-            listed(&types)
+            quoted_list(&types)
         ),
     })
 }
@@ -279,9 +281,9 @@ pub(super) fn sysctls(pod: Pod<'_>, minor: u64) -> Option<Violation> {
 
 pub(super) fn host_process(pod: Pod<'_>, _: u64) -> Option<Violation> {
     let setters = pod.setters(|context| context["windowsOptions"]["hostProcess"] == true);
-    let words = "must not set securityContext.windowsOptions.hostProcess=true";
+    let message = "must not set securityContext.windowsOptions.hostProcess=true";
     (!setters.is_empty()).then(|| Violation {
         reason: "hostProcess",
-        detail: format!("{} {words}", setters.join(" and ")),
+        detail: format!("{} {message}", setters.join(" and ")),
     })
 }

@@ -100,7 +100,7 @@ impl Standard {
     }
 
     /// Returns the pod's violations of this standard as one message, or `None` if there are none.
-    pub(super) fn fault(self, pod: Pod<'_>) -> Option<String> {
+    pub(super) fn violation_message(self, pod: Pod<'_>) -> Option<String> {
         let found = self.violations(pod);
         let texts = found.iter().map(|Violation { reason, detail }| format!("{reason} ({detail})"));
         (!found.is_empty()).then(|| texts.collect::<Vec<_>>().join(", "))
@@ -125,27 +125,27 @@ impl<'a> Pod<'a> {
             .flat_map(move |list| items(&self.spec[list]))
     }
 
-    /// Returns the names of the containers that match `is_so`, formatted as `container "a"`.
+    /// Returns the names of the containers that match `predicate`, formatted as `container "a"`.
     /// *Shape*: `None` if no container matches.
     pub(super) fn containers_that(
         self,
-        mut is_so: impl FnMut(&'a Value) -> bool,
+        mut predicate: impl FnMut(&'a Value) -> bool,
     ) -> Option<ContainerNames> {
-        let found = self.containers().filter(|container| is_so(container));
+        let found = self.containers().filter(|container| predicate(container));
         ContainerNames::of(found.map(|container| text(&container["name"])).collect())
     }
 
-    /// Lists the pod and the containers whose security context matches `is_so`, formatted for a
+    /// Lists the pod and the containers whose security context matches `predicate`, formatted for a
     /// message.
-    pub(super) fn setters(self, mut is_so: impl FnMut(&'a Value) -> bool) -> Vec<String> {
-        let pod = is_so(self.context()).then(|| "pod".to_owned());
-        let containers = self.containers_that(|container| is_so(&container["securityContext"]));
+    pub(super) fn setters(self, mut predicate: impl FnMut(&'a Value) -> bool) -> Vec<String> {
+        let pod = predicate(self.context()).then(|| "pod".to_owned());
+        let containers = self.containers_that(|container| predicate(&container["securityContext"]));
         pod.into_iter().chain(containers.map(|found| found.text)).collect()
     }
 
     /// Returns whether the pod has its own user namespace, so that its root user has no privileges
     /// on the node.
-    pub(super) fn has_own_users(self) -> bool {
+    pub(super) fn has_user_namespace(self) -> bool {
         self.spec["hostUsers"] == false
     }
 
@@ -170,7 +170,7 @@ impl ContainerNames {
         let word = plural(names.len(), "container", "containers");
         let use_word = plural(names.len(), "uses", "use");
         (!names.is_empty())
-            .then(|| ContainerNames { text: format!("{word} {}", listed(&names)), use_word })
+            .then(|| ContainerNames { text: format!("{word} {}", quoted_list(&names)), use_word })
     }
 
     /// Formats a sorted set of container names. Returns `None` if the set is empty.
@@ -192,7 +192,9 @@ pub(super) fn plural(count: usize, one: &'static str, several: &'static str) -> 
 }
 
 /// Quotes and joins strings, as in `"a", "b"`.
-pub(super) fn listed<'t>(texts: impl IntoIterator<Item = &'t (impl AsRef<str> + 't)>) -> String {
+pub(super) fn quoted_list<'t>(
+    texts: impl IntoIterator<Item = &'t (impl AsRef<str> + 't)>,
+) -> String {
     let quoted = texts.into_iter().map(|text| format!("\"{}\"", text.as_ref()));
     quoted.collect::<Vec<_>>().join(", ")
 }

@@ -60,12 +60,12 @@ impl PodSecurityConfiguration {
             let text = |name: &str| defaults[name].as_str().filter(|text| !text.is_empty());
             let level = SecurityLevel::parse(text(name).unwrap_or("privileged"));
             let version = PolicyVersion::parse(text(&version_name).unwrap_or("latest"));
-            let mut take = |name: &str, why: &str| faults.push(format!("{name}: {why}"));
+            let mut take = |name: &str, reason: &str| faults.push(format!("{name}: {reason}"));
             if level.is_none() {
-                take(name, SecurityLevel::WORDS);
+                take(name, SecurityLevel::INVALID_MESSAGE);
             }
             if version.is_none() {
-                take(&version_name, PolicyVersion::WORDS);
+                take(&version_name, PolicyVersion::INVALID_MESSAGE);
             }
             let none = Standard::default();
             Standard {
@@ -100,9 +100,9 @@ impl Exemptions {
             let mut seen = HashSet::new();
             for (at, name) in names.iter().enumerate() {
                 let path = FieldPath::new("exemptions").child(field).index(at);
-                let why = fault(name);
-                if !why.is_empty() {
-                    errors.invalid(&path, name, why);
+                let reason = fault(name);
+                if !reason.is_empty() {
+                    errors.invalid(&path, name, reason);
                 } else if !seen.insert(name) {
                     errors.duplicate(&path, name);
                 }
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_namespace_does_not_say_is_asked_by_the_configuration() {
+    fn configured_defaults_fall_back_to_privileged_and_latest() {
         let value = json!({"defaults": {"enforce": "baseline", "audit-version": "v1.30"}});
         let read = PodSecurityConfiguration::read(&value).expect("valid");
         let Policy { enforce, audit, warn } = read.defaults;
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_configuration_is_refused_in_the_words_of_kubernetes() {
+    fn invalid_configuration_is_rejected_with_the_kubernetes_message() {
         let table = [
             (
                 json!({"defaults": {"enforce": "base", "enforce-version": "1.2"}}),

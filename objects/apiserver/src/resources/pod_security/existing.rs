@@ -29,31 +29,31 @@ pub(super) async fn warnings(
     enforce: Standard,
     exempt: &Exemptions,
 ) -> Vec<String> {
-    let Some(row) = registry.resource("", "v1", "pods") else { return Vec::new() };
+    let Some(resource) = registry.resource("", "v1", "pods") else { return Vec::new() };
     let query = ListQuery { namespace: Some(namespace.to_owned()), ..ListQuery::default() };
-    let Ok(listed) = registry.cache(&row).list(query).await else {
+    let Ok(listed) = registry.cache(&resource).list(query).await else {
         return vec!["failed to list pods while checking new PodSecurity enforce level".to_owned()];
     };
     let clock = &registry.seams().clock;
-    let mut look =
+    let mut survey =
         PodSurvey { enforce, end: clock.now() + TIME_MAX, seen: 0, faults: BTreeMap::new() };
     let (mut controllers, mut siblings) = (HashSet::new(), Vec::new());
     // Check one pod of each controller first, because the pods of a controller are alike.
     for pod in &listed.items {
-        let Some(value) = look.read(pod, clock.now()).await else { break };
+        let Some(value) = survey.read(pod, clock.now()).await else { break };
         if exempt.runtime_classes.iter().any(|class| value["spec"]["runtimeClassName"] == **class) {
             continue;
         }
         match controller(&value) {
             Some(uid) if !controllers.insert(uid.to_owned()) => siblings.push(pod),
-            _ => look.at(&value),
+            _ => survey.check_pod(&value),
         }
     }
     for pod in siblings {
-        let Some(value) = look.read(pod, clock.now()).await else { break };
-        look.at(&value);
+        let Some(value) = survey.read(pod, clock.now()).await else { break };
+        survey.check_pod(&value);
     }
-    look.warnings(namespace, listed.items.len())
+    survey.warnings(namespace, listed.items.len())
 }
 
 fn controller(pod: &Value) -> Option<&str> {
@@ -84,7 +84,7 @@ impl PodSurvey {
         Some(serde_json::from_slice(&pod.json()).unwrap_or_default())
     }
 
-    fn at(&mut self, pod: &Value) {
+    fn check_pod(&mut self, pod: &Value) {
         self.seen += 1;
         let found = self.enforce.violations(Pod::of(pod));
         if found.is_empty() {

@@ -59,18 +59,18 @@ const HARMLESS: [&str; 8] =
     ["attach", "binding", "eviction", "exec", "log", "portforward", "proxy", "status"];
 
 impl PodSubject {
-    fn of(row: &ServedResource) -> Option<Self> {
+    fn of(resource: &ServedResource) -> Option<Self> {
         let mut known = SUBJECTS.iter();
-        let known =
-            known.find(|(group, plural, _)| *plural == row.plural() && *group == row.group());
+        let known = known
+            .find(|(group, plural, _)| *plural == resource.plural() && *group == resource.group());
         known.map(|(_, _, subject)| *subject)
     }
 }
 
 #[async_trait]
 impl Plugin for PodSecurity {
-    fn concerns(&self, row: &ServedResource) -> bool {
-        PodSubject::of(row).is_some()
+    fn applies_to(&self, resource: &ServedResource) -> bool {
+        PodSubject::of(resource).is_some()
     }
 
     async fn check_valid(
@@ -81,28 +81,30 @@ impl Plugin for PodSecurity {
         let Admission { context, target, new: Some(new), old } = admission else {
             return Ok(Vec::new());
         };
-        let row = &target.resource;
+        let resource = &target.resource;
         let subresource = target.subresource.as_deref();
-        match PodSubject::of(row) {
+        match PodSubject::of(resource) {
             Some(PodSubject::Labels) if subresource.is_none() => {
-                self.0.check_labels(registry, row, new, old).await
+                self.0.check_labels(registry, resource, new, old).await
             }
             Some(PodSubject::Pod) if subresource.is_none_or(|name| !HARMLESS.contains(&name)) => {
                 if self.0.exempts(context, new, new)
-                    || old.is_some_and(|old| !runs_something_else(new, old))
+                    || old.is_some_and(|old| !changes_containers(new, old))
                 {
                     return Ok(Vec::new());
                 }
-                let asked = self.0.asked(registry, object::text(new, "namespace")).await?;
-                asked.check_pod(context, row, new)
+                let policy =
+                    self.0.namespace_policy(registry, object::text(new, "namespace")).await?;
+                policy.check_pod(context, resource, new)
             }
             Some(PodSubject::Template(place)) if subresource.is_none() => {
                 let Some(template) = new.pointer(place) else { return Ok(Vec::new()) };
                 if self.0.exempts(context, new, template) {
                     return Ok(Vec::new());
                 }
-                let asked = self.0.asked(registry, object::text(new, "namespace")).await?;
-                Ok(asked.look_at(context, Pod::of(template)))
+                let policy =
+                    self.0.namespace_policy(registry, object::text(new, "namespace")).await?;
+                Ok(policy.audit_and_warn(context, Pod::of(template)))
             }
             _ => Ok(Vec::new()),
         }
@@ -123,7 +125,7 @@ impl PodSecurityConfiguration {
         let is_exempt =
             |(_, names, name): &(&str, &Vec<String>, &str)| names.iter().any(|known| known == name);
         let Some((reason, ..)) = reasons.into_iter().find(is_exempt) else { return false };
-        note(context, "exempt", || reason.to_owned());
+        annotate_audit(context, "exempt", || reason.to_owned());
         true
     }
 
@@ -132,7 +134,7 @@ impl PodSecurityConfiguration {
     async fn check_labels(
         &self,
         registry: &Registry,
-        row: &ServedResource,
+        resource: &ServedResource,
         new: &Value,
         old: Option<&Value>,
     ) -> Result<Vec<String>, Status> {
@@ -144,11 +146,20 @@ impl PodSecurityConfiguration {
         let before = old.map(read);
         let name = object::text(new, "name");
         if !bad.is_empty() && before.as_ref().is_none_or(|(_, known)| *known != bad) {
-            return Err(Status::invalid(row.group(), row.kind(), name, BadLabel::errors(&bad)));
+            return Err(Status::invalid(
+                resource.group(),
+                resource.kind(),
+                name,
+                BadLabel::errors(&bad),
+            ));
         }
         let is_exempt = self.exemptions.namespaces.iter().any(|exempt| exempt == name);
         let Some((before, _)) = before else {
-            return Ok(if is_exempt { self.warn_of_exempt(new, &policy) } else { Vec::new() });
+            return Ok(if is_exempt {
+                self.exempt_namespace_warnings(new, &policy)
+            } else {
+                Vec::new()
+            });
         };
         let (now, before) = (policy.enforce, before.enforce);
         let is_relaxed = now.version == before.version && now.level <= before.level;
@@ -156,13 +167,13 @@ impl PodSecurityConfiguration {
             return Ok(Vec::new());
         }
         if is_exempt {
-            return Ok(self.warn_of_exempt(new, &policy));
+            return Ok(self.exempt_namespace_warnings(new, &policy));
         }
         Ok(existing::warnings(registry, name, now, &self.exemptions).await)
     }
 
     /// Returns the warning that the policy labels of an exempt namespace are ignored.
-    fn warn_of_exempt(&self, namespace: &Value, policy: &Policy) -> Vec<String> {
+    fn exempt_namespace_warnings(&self, namespace: &Value, policy: &Policy) -> Vec<String> {
         if policy.is_privileged() || *policy == self.defaults {
             return Vec::new();
         }
@@ -185,17 +196,22 @@ impl PodSecurityConfiguration {
     }
 
     /// Returns the Pod Security policy of a namespace. *Errors*: the namespace does not exist.
-    async fn asked(&self, registry: &Registry, namespace: &str) -> Result<NamespacePolicy, Status> {
+    async fn namespace_policy(
+        &self,
+        registry: &Registry,
+        namespace: &str,
+    ) -> Result<NamespacePolicy, Status> {
         let missing =
             || Status::internal(format!("failed to lookup namespace {}", quoted(namespace)));
-        let row = registry.namespaces().ok_or_else(missing)?;
+        let resource = registry.namespaces().ok_or_else(missing)?;
         let defaults = &self.defaults;
-        let (policy, bad) = match registry.cache(&row).peek(None, namespace) {
+        let (policy, bad) = match registry.cache(&resource).peek(None, namespace) {
             Some(found) => {
                 Policy::of(|name| found.labels().get(name).map(String::as_str), defaults)
             }
             None => {
-                let found = registry.newest(&row, "", namespace).await?.ok_or_else(missing)?;
+                let found =
+                    registry.get_latest(&resource, "", namespace).await?.ok_or_else(missing)?;
                 let labels = &found.value["metadata"]["labels"];
                 Policy::of(|name| labels[name].as_str(), defaults)
             }
@@ -206,7 +222,7 @@ impl PodSecurityConfiguration {
 
 /// Returns whether an update changes a pod's container images or adds containers. No other mutable
 /// field affects Pod Security.
-fn runs_something_else(new: &Value, old: &Value) -> bool {
+fn changes_containers(new: &Value, old: &Value) -> bool {
     let (new, old) = (&new["spec"], &old["spec"]);
     let differs = |list: &&str| {
         let images = [new, old].map(|spec| items(&spec[*list]).map(|one| &one["image"]));
@@ -232,36 +248,41 @@ impl NamespacePolicy {
     fn check_pod(
         &self,
         context: &RequestContext,
-        row: &ServedResource,
+        resource: &ServedResource,
         pod: &Value,
     ) -> Result<Vec<String>, Status> {
         let enforce = self.policy.enforce;
-        note(context, "enforce-policy", || enforce.to_string());
-        let fault = enforce.fault(Pod::of(pod));
-        let warnings = self.look_at(context, Pod::of(pod));
+        annotate_audit(context, "enforce-policy", || enforce.to_string());
+        let fault = enforce.violation_message(Pod::of(pod));
+        let warnings = self.audit_and_warn(context, Pod::of(pod));
         let Some(fault) = fault else { return Ok(warnings) };
-        let why = format!("violates PodSecurity {}: {fault}", quoted(&enforce.to_string()));
-        Err(Status::forbidden(row.group(), row.plural(), object::text(pod, "name"), &why))
+        let reason = format!("violates PodSecurity {}: {fault}", quoted(&enforce.to_string()));
+        Err(Status::forbidden(
+            resource.group(),
+            resource.plural(),
+            object::text(pod, "name"),
+            &reason,
+        ))
     }
 
     /// Records violations of the audit standard in the audit log, and returns warnings for
     /// violations of the warn standard.
-    fn look_at(&self, context: &RequestContext, pod: Pod<'_>) -> Vec<String> {
+    fn audit_and_warn(&self, context: &RequestContext, pod: Pod<'_>) -> Vec<String> {
         let Policy { audit, warn, .. } = self.policy;
         if self.bad.is_empty() && self.policy.is_privileged() {
             return Vec::new();
         }
         let violation = |standard: policy::Standard| {
-            let fault = standard.fault(pod)?;
+            let fault = standard.violation_message(pod)?;
             let standard = quoted(&standard.to_string());
             Some(format!("would violate PodSecurity {standard}: {fault}"))
         };
         if context.annotations.is_some() {
             if let Some(errors) = BadLabel::errors(&self.bad).aggregate() {
-                note(context, "error", || format!("Failed to parse policy: {errors}"));
+                annotate_audit(context, "error", || format!("Failed to parse policy: {errors}"));
             }
             if let Some(fault) = violation(audit) {
-                note(context, "audit-violations", || fault);
+                annotate_audit(context, "audit-violations", || fault);
             }
         }
         violation(warn).into_iter().collect()
@@ -269,7 +290,7 @@ impl NamespacePolicy {
 }
 
 /// Adds an annotation to the request's audit events.
-fn note(context: &RequestContext, name: &str, text: impl FnOnce() -> String) {
+fn annotate_audit(context: &RequestContext, name: &str, text: impl FnOnce() -> String) {
     if let Some(annotations) = &context.annotations {
         annotations.add(format!("pod-security.kubernetes.io/{name}"), text());
     }

@@ -22,7 +22,8 @@ pub(super) enum SecurityLevel {
 impl SecurityLevel {
     const ALL: [Self; 3] = [Self::Privileged, Self::Baseline, Self::Restricted];
     /// The error message for an invalid level.
-    pub(super) const WORDS: &'static str = "must be one of privileged, baseline, restricted";
+    pub(super) const INVALID_MESSAGE: &'static str =
+        "must be one of privileged, baseline, restricted";
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|level| level.name() == text)
@@ -49,7 +50,7 @@ pub(super) enum PolicyVersion {
 
 impl PolicyVersion {
     /// The error message for an invalid version.
-    pub(super) const WORDS: &'static str = "must be \"latest\" or \"v1.x\"";
+    pub(super) const INVALID_MESSAGE: &'static str = "must be \"latest\" or \"v1.x\"";
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         if text == "latest" {
@@ -103,7 +104,7 @@ pub(super) struct Policy {
 pub(super) struct BadLabel {
     name: &'static str,
     value: String,
-    why: &'static str,
+    reason: &'static str,
 }
 
 impl BadLabel {
@@ -111,8 +112,8 @@ impl BadLabel {
     pub(super) fn errors(labels: &[Self]) -> FieldErrors {
         let mut errors = FieldErrors::new();
         let path = FieldPath::new("metadata").child("labels");
-        for BadLabel { name, value, why } in labels {
-            errors.invalid(&path.key(name), value, *why);
+        for BadLabel { name, value, reason } in labels {
+            errors.invalid(&path.key(name), value, *reason);
         }
         errors
     }
@@ -140,8 +141,8 @@ impl Policy {
         let warned = labels.level("pod-security.kubernetes.io/warn", SecurityLevel::Privileged);
         let version = labels.version("pod-security.kubernetes.io/warn-version");
         let mut warn = defaults.warn.with(warned, version);
-        let says_more = enforced.is_some() && is_known && enforce.level > warn.level;
-        if warned.is_none() && says_more {
+        let enforce_is_stricter = enforced.is_some() && is_known && enforce.level > warn.level;
+        if warned.is_none() && enforce_is_stricter {
             warn = enforce.with(None, version);
         }
         (Policy { enforce, audit, warn }, labels.bad)
@@ -164,7 +165,11 @@ impl<'a, F: Fn(&str) -> Option<&'a str>> Labels<F> {
         let text = (self.get)(name)?;
         let known = SecurityLevel::parse(text);
         if known.is_none() {
-            self.bad.push(BadLabel { name, value: text.to_owned(), why: SecurityLevel::WORDS });
+            self.bad.push(BadLabel {
+                name,
+                value: text.to_owned(),
+                reason: SecurityLevel::INVALID_MESSAGE,
+            });
         }
         known.or(Some(otherwise))
     }
@@ -173,7 +178,11 @@ impl<'a, F: Fn(&str) -> Option<&'a str>> Labels<F> {
         let text = (self.get)(name)?;
         let known = PolicyVersion::parse(text);
         if known.is_none() {
-            self.bad.push(BadLabel { name, value: text.to_owned(), why: PolicyVersion::WORDS });
+            self.bad.push(BadLabel {
+                name,
+                value: text.to_owned(),
+                reason: PolicyVersion::INVALID_MESSAGE,
+            });
         }
         known.or(Some(PolicyVersion::Latest))
     }
@@ -197,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_say_what_is_asked_of_pods() {
+    fn namespace_labels_set_the_enforce_audit_and_warn_standards() {
         let none = "privileged:latest";
         let table: [(LabelPairs, String, usize); 8] = [
             (&[], format!("{none} {none} {none}"), 0),
@@ -233,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_labels_do_not_say_is_asked_by_default() {
+    fn missing_labels_fall_back_to_the_default_policy() {
         let standard = |level| Standard { level, version: PolicyVersion::Minor(30) };
         let warn = standard(SecurityLevel::Restricted);
         let defaults =
@@ -249,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_those_of_releases() {
+    fn policy_version_must_be_latest_or_a_v1_minor_version() {
         for text in ["latest", "v1.0", "v1.37", "v1.99"] {
             assert!(PolicyVersion::parse(text).is_some(), "{text}");
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use schema::Value;
 
-use super::baseline::{self, adds_other, must_not_add};
-use super::checks::{Pod, Violation, items, listed, plural, text};
+use super::baseline::{self, adds_forbidden_capabilities, must_not_add};
+use super::checks::{Pod, Violation, items, plural, quoted_list, text};
 
 /// The allowed volume types.
 const VOLUMES: [&str; 9] = [
@@ -51,8 +51,8 @@ pub(super) fn privilege_escalation(pod: Pod<'_>, minor: u64) -> Option<Violation
     }
     let may = |one: &Value| one["securityContext"]["allowPrivilegeEscalation"] != false;
     let containers = pod.containers_that(may)?;
-    let words = "must set securityContext.allowPrivilegeEscalation=false";
-    let detail = format!("{} {words}", containers.text);
+    let message = "must set securityContext.allowPrivilegeEscalation=false";
+    let detail = format!("{} {message}", containers.text);
     Some(Violation { reason: "allowPrivilegeEscalation != false", detail })
 }
 
@@ -68,7 +68,8 @@ pub(super) fn capabilities(pod: Pod<'_>, minor: u64) -> Option<Violation> {
         format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", containers.text)
     });
     let mut added = BTreeSet::new();
-    let adding = pod.containers_that(|one| adds_other(one, &["NET_BIND_SERVICE"], &mut added));
+    let adding = pod
+        .containers_that(|one| adds_forbidden_capabilities(one, &["NET_BIND_SERVICE"], &mut added));
     let adding = adding.map(|containers| must_not_add(&containers, &added));
     let faults: Vec<String> = keeping.into_iter().chain(adding).collect();
     (!faults.is_empty())
@@ -91,38 +92,39 @@ pub(super) fn volumes(pod: Pod<'_>, _: u64) -> Option<Violation> {
         sources.insert(OTHER_VOLUMES.into_iter().find(has).unwrap_or("unknown"));
     }
     let count = names.len();
-    let words = plural(sources.len(), "restricted volume type", "restricted volume types");
+    let message = plural(sources.len(), "restricted volume type", "restricted volume types");
     (count > 0).then(|| Violation {
         reason: "restricted volume types",
         detail: format!(
-            "{} {} {} {words} {}",
+            "{} {} {} {message} {}",
             plural(count, "volume", "volumes"),
-            listed(&names),
+            quoted_list(&names),
             plural(count, "uses", "use"),
-            listed(&sources)
+            quoted_list(&sources)
         ),
     })
 }
 
 pub(super) fn non_root(pod: Pod<'_>, minor: u64) -> Option<Violation> {
-    if minor >= 35 && pod.has_own_users() {
+    if minor >= 35 && pod.has_user_namespace() {
         return None;
     }
-    let said = |context: &Value| context["runAsNonRoot"].as_bool();
-    let setters = pod.setters(|context| said(context) == Some(false));
+    let run_as_non_root = |context: &Value| context["runAsNonRoot"].as_bool();
+    let setters = pod.setters(|context| run_as_non_root(context) == Some(false));
     let detail = if !setters.is_empty() {
         format!("{} must not set securityContext.runAsNonRoot=false", setters.join(" and "))
-    } else if said(pod.context()) == Some(true) {
+    } else if run_as_non_root(pod.context()) == Some(true) {
         return None;
     } else {
-        let silent = pod.containers_that(|one| said(&one["securityContext"]).is_none())?;
-        format!("pod or {} must set securityContext.runAsNonRoot=true", silent.text)
+        let unset =
+            pod.containers_that(|one| run_as_non_root(&one["securityContext"]).is_none())?;
+        format!("pod or {} must set securityContext.runAsNonRoot=true", unset.text)
     };
     Some(Violation { reason: "runAsNonRoot != true", detail })
 }
 
 pub(super) fn user(pod: Pod<'_>, minor: u64) -> Option<Violation> {
-    if minor >= 35 && pod.has_own_users() {
+    if minor >= 35 && pod.has_user_namespace() {
         return None;
     }
     let setters = pod.setters(|context| context["runAsUser"] == 0);
@@ -139,15 +141,15 @@ pub(super) fn seccomp(pod: Pod<'_>, minor: u64) -> Option<Violation> {
     if let Some(violation) = baseline::seccomp(pod, minor) {
         return Some(violation);
     }
-    let is_silent = |context: &Value| context["seccompProfile"].is_null();
-    if !is_silent(pod.context()) {
+    let is_unset = |context: &Value| context["seccompProfile"].is_null();
+    if !is_unset(pod.context()) {
         return None;
     }
-    let silent = pod.containers_that(|one| is_silent(&one["securityContext"]))?;
+    let unset = pod.containers_that(|one| is_unset(&one["securityContext"]))?;
     let detail = format!(
         "pod or {} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \
          \"Localhost\"",
-        silent.text
+        unset.text
     );
     Some(Violation { reason: "seccompProfile", detail })
 }

@@ -4,7 +4,9 @@ use serde_json::json;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule};
-use crate::resources::apps::replicas::{at_most_all, count_or_percent, counts};
+use crate::resources::apps::replicas::{
+    validate_at_most_100_percent, validate_count_or_percent, validate_counts,
+};
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, integer, scalar_or};
@@ -25,7 +27,7 @@ pub(crate) const KIND: Kind = Kind {
             const COUNTS: [&str; 4] =
                 ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"];
             conditions(&object.at("status.conditions"), errors);
-            counts(&object.at("status"), &COUNTS, errors);
+            validate_counts(&object.at("status"), &COUNTS, errors);
         },
         ..GENERIC
     },
@@ -41,13 +43,13 @@ pub(crate) const KIND: Kind = Kind {
 fn budget(spec: &At, errors: &mut FieldErrors) {
     let (least, most) = (spec.at("minAvailable"), spec.at("maxUnavailable"));
     if least.is_set() && most.is_set() {
-        let words = "minAvailable and maxUnavailable cannot be both set";
-        spec.invalid_as(errors, budget_shown(spec), words);
+        let message = "minAvailable and maxUnavailable cannot be both set";
+        spec.invalid_as(errors, format_spec(spec), message);
     }
     for at in [&least, &most] {
         if at.is_set() {
-            count_or_percent(at, errors);
-            at_most_all(at, errors);
+            validate_count_or_percent(at, errors);
+            validate_at_most_100_percent(at, errors);
         }
     }
     checks::label_selector(&spec.at("selector"), errors);
@@ -56,7 +58,7 @@ fn budget(spec: &At, errors: &mut FieldErrors) {
 }
 
 /// Formats the spec for an error. Compat: it uses the Go field names, with null for unset fields.
-fn budget_shown(spec: &At) -> BadValue {
+fn format_spec(spec: &At) -> BadValue {
     BadValue::Raw(format!(
         "{{\"MinAvailable\":{},\"Selector\":{},\"MaxUnavailable\":{},\
          \"UnhealthyPodEvictionPolicy\":{}}}",

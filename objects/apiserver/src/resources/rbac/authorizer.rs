@@ -33,11 +33,11 @@ impl Rbac {
 
     /// Watches the registry's roles and bindings forever and keeps the grants up to date.
     pub(crate) async fn follow(self: Arc<Self>, registry: Arc<Registry>) {
-        let rows =
+        let resources =
             RbacPart::ALL.map(|part| (part, registry.resource(GROUP, VERSION, part.plural())));
-        let follow = rows
-            .iter()
-            .filter_map(|(part, row)| Some(self.follow_part(*part, registry.cache(row.as_ref()?))));
+        let follow = resources.iter().filter_map(|(part, resource)| {
+            Some(self.follow_part(*part, registry.cache(resource.as_ref()?)))
+        });
         futures::future::join_all(follow).await;
     }
 
@@ -56,7 +56,7 @@ impl Rbac {
                     });
                 }
                 FollowEvent::Put(object) => put(&mut grants, part, &object),
-                FollowEvent::Gone(object) => grants.remove(part, object.place()),
+                FollowEvent::Gone(object) => grants.remove(part, object.relative_key()),
             }
         };
         cache.follow(take).await;
@@ -68,10 +68,10 @@ impl Rbac {
 pub(super) fn put(grants: &mut Grants, part: RbacPart, object: &Object) {
     // Drop the object's grants, because the unreadable update may have revoked them.
     if object.read_error().is_some() {
-        return grants.remove(part, object.place());
+        return grants.remove(part, object.relative_key());
     }
     let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
-    grants.put(part, object.place(), &value);
+    grants.put(part, object.relative_key(), &value);
 }
 
 #[async_trait]
@@ -92,7 +92,7 @@ impl Authorizer for Rbac {
         self.grants.read().rules(user, namespace)
     }
 
-    async fn filled(&self) {
+    async fn wait_until_synced(&self) {
         let mut filled = self.filled.subscribe();
         // The sender lives as long as `self`.
         let _ = filled.wait_for(|filled| filled.len() == RbacPart::ALL.len()).await;

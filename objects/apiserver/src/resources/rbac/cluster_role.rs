@@ -30,8 +30,8 @@ fn cluster_role(role: &At, errors: &mut FieldErrors) {
     let aggregation = role.at("aggregationRule");
     let selectors = aggregation.at("clusterRoleSelectors");
     if aggregation.is_set() && selectors.is_empty() {
-        let words = "at least one clusterRoleSelector required if aggregationRule is non-nil";
-        selectors.required(errors, words);
+        let message = "at least one clusterRoleSelector required if aggregationRule is non-nil";
+        selectors.required(errors, message);
     }
     for selector in selectors.items() {
         checks::label_selector(&selector, errors);

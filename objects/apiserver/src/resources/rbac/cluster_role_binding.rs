@@ -1,7 +1,7 @@
 //! ClusterRoleBinding: grants a role in the whole cluster.
 
 use super::escalation::RoleBindings;
-use super::role_binding::{COLUMNS, binding, default, role_kept};
+use super::role_binding::{COLUMNS, binding, default, validate_role_ref_update};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::ResourceRule;
 use crate::validation::metadata::NameRule;
@@ -14,7 +14,7 @@ pub(crate) const KIND: Kind = Kind {
         create: |it, errors| binding(it, false, errors),
         update: |new, old, errors| {
             binding(new, false, errors);
-            role_kept(&new.at("roleRef"), &old.at("roleRef"), errors);
+            validate_role_ref_update(&new.at("roleRef"), &old.at("roleRef"), errors);
         },
         ..GENERIC
     },

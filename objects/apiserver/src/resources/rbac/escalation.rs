@@ -38,15 +38,16 @@ impl Behaviour for Roles {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        let maker = RoleAuthor { registry, context, target };
+        let author = RoleAuthor { registry, context, target };
         // Compat: the name of a new role is not yet known at this point.
-        let on = ActedOn { resource: target.resource.plural(), name: &target.name, ..maker.here() };
-        if is_only_let_go(new, old) || maker.may("escalate", on) {
+        let on =
+            ActedOn { resource: target.resource.plural(), name: &target.name, ..author.here() };
+        if changes_only_gc_fields(new, old) || author.may("escalate", on) {
             return Ok(());
         }
-        let grants = maker.grants().await?;
-        maker.check(&grants, &PolicyRule::all_of(new), new)?;
-        let gathers = |role: &Value| {
+        let grants = author.grants().await?;
+        author.check(&grants, &PolicyRule::from_role(new), new)?;
+        let aggregates = |role: &Value| {
             let selectors = role["aggregationRule"]["clusterRoleSelectors"].as_array();
             selectors.is_some_and(|selectors| !selectors.is_empty())
         };
@@ -54,11 +55,11 @@ impl Behaviour for Roles {
             {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]},
             {"verbs": ["*"], "nonResourceURLs": ["*"]},
         ]});
-        if (gathers(new) || old.is_some_and(gathers))
-            && maker.check(&grants, &PolicyRule::all_of(&everything), new).is_err()
+        if (aggregates(new) || old.is_some_and(aggregates))
+            && author.check(&grants, &PolicyRule::from_role(&everything), new).is_err()
         {
-            let why = "must have cluster-admin privileges to use the aggregationRule";
-            return Err(maker.forbidden(new, why));
+            let reason = "must have cluster-admin privileges to use the aggregationRule";
+            return Err(author.forbidden(new, reason));
         }
         Ok(())
     }
@@ -74,7 +75,7 @@ impl Behaviour for RoleBindings {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        let maker = RoleAuthor { registry, context, target };
+        let author = RoleAuthor { registry, context, target };
         let text = |field: &str| new["roleRef"][field].as_str().unwrap_or_default().to_owned();
         let (kind, name) = (text("kind"), text("name"));
         let (resource, place) = match kind.as_str() {
@@ -82,17 +83,17 @@ impl Behaviour for RoleBindings {
             "Role" => (RbacPart::Roles.plural(), format!("{}/{name}", target.namespace)),
             _ => ("", String::new()),
         };
-        let role = ActedOn { resource, name: &name, ..maker.here() };
-        if is_only_let_go(new, old) || maker.may("bind", role) {
+        let role = ActedOn { resource, name: &name, ..author.here() };
+        if changes_only_gc_fields(new, old) || author.may("bind", role) {
             return Ok(());
         }
         if resource.is_empty() {
-            let why = format!("unsupported role reference kind: {}", quoted(&kind));
-            return Err(Status::unknown(why));
+            let reason = format!("unsupported role reference kind: {}", quoted(&kind));
+            return Err(Status::unknown(reason));
         }
-        let grants = maker.grants().await?;
+        let grants = author.grants().await?;
         match grants.role(&place) {
-            Some(rules) => maker.check(&grants, rules, new),
+            Some(rules) => author.check(&grants, rules, new),
             None => Err(Status::not_found(GROUP, resource, &name)),
         }
     }
@@ -124,14 +125,17 @@ impl RoleAuthor<'_> {
     async fn grants(&self) -> Result<Grants, Status> {
         let mut grants = Grants::default();
         for part in RbacPart::ALL {
-            let Some(row) = self.registry.resource(GROUP, VERSION, part.plural()) else { continue };
-            if row.namespaced() && self.target.namespace.is_empty() {
+            let Some(resource) = self.registry.resource(GROUP, VERSION, part.plural()) else {
+                continue;
+            };
+            if resource.namespaced() && self.target.namespace.is_empty() {
                 continue;
             }
-            let namespace = row.namespaced().then(|| self.target.namespace.clone());
+            let namespace = resource.namespaced().then(|| self.target.namespace.clone());
             let query = ListQuery { namespace, ..ListQuery::default() };
-            let listed = self.registry.cache(&row).list(query).await;
-            let listed = listed.map_err(|error| refusals::of_cache(&row, "list", error))?;
+            let listed = self.registry.cache(&resource).list(query).await;
+            let listed =
+                listed.map_err(|error| refusals::from_cache_error(&resource, "list", error))?;
             for object in &listed.items {
                 put(&mut grants, part, object);
             }
@@ -146,35 +150,35 @@ impl RoleAuthor<'_> {
         let owned = grants.roles(user, &self.target.namespace);
         let missing = rule::missing(owned.rules(), wanted);
         if missing.rules.is_empty() {
-            let why = "the rules are too large to compare with the user's permissions: split them \
+            let reason = "the rules are too large to compare with the user's permissions: split them \
                        into smaller rules, or grant the user \"escalate\" or \"bind\"";
-            return if missing.is_incomplete { Err(self.forbidden(new, why)) } else { Ok(()) };
+            return if missing.is_incomplete { Err(self.forbidden(new, reason)) } else { Ok(()) };
         }
-        let mut why = format!(
+        let mut reason = format!(
             "user {} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
             quoted(&user.name),
             rule::quoted_list(&user.groups),
-            rule::shown(&missing.rules)
+            rule::describe(&missing.rules)
         );
         if missing.is_incomplete {
-            why.push_str("\n(the list is truncated)");
+            reason.push_str("\n(the list is truncated)");
         }
         match &owned.errors[..] {
             [] => {}
-            [one] => why.push_str(&format!("; resolution errors: [{one}]")),
-            several => why.push_str(&format!("; resolution errors: [[{}]]", several.join(", "))),
+            [one] => reason.push_str(&format!("; resolution errors: [{one}]")),
+            several => reason.push_str(&format!("; resolution errors: [[{}]]", several.join(", "))),
         }
-        Err(self.forbidden(new, &why))
+        Err(self.forbidden(new, &reason))
     }
 
-    fn forbidden(&self, new: &Value, why: &str) -> Status {
-        Status::forbidden(GROUP, self.target.resource.plural(), object::text(new, "name"), why)
+    fn forbidden(&self, new: &Value, reason: &str) -> Status {
+        Status::forbidden(GROUP, self.target.resource.plural(), object::text(new, "name"), reason)
     }
 }
 
 /// Returns whether an update changes only the fields used by garbage collection: finalizers and
 /// owner references.
-pub(crate) fn is_only_let_go(new: &Value, old: Option<&Value>) -> bool {
+pub(crate) fn changes_only_gc_fields(new: &Value, old: Option<&Value>) -> bool {
     let Some(old) = old else { return false };
     let without = |object: &Value| {
         let mut object = object.clone();

@@ -54,11 +54,11 @@ enum RoleSubject {
     /// A user or a service account, identified by its user name.
     User {
         name: String,
-        shown: String,
+        display: String,
     },
     Group {
         name: String,
-        shown: String,
+        display: String,
     },
 }
 
@@ -67,7 +67,7 @@ struct Binding {
     /// The key of the bound role in `roles`.
     role: String,
     /// The binding and its role as formatted in authorization reasons, without the subject.
-    shown: String,
+    display: String,
     /// The message to report if the role does not exist.
     no_role: String,
     subjects: Vec<RoleSubject>,
@@ -88,7 +88,7 @@ impl Grants {
         let (namespace, name) = place.split_once('/').unwrap_or(("", place));
         match part {
             RbacPart::ClusterRoles | RbacPart::Roles => {
-                self.roles.insert(place.to_owned(), PolicyRule::all_of(object));
+                self.roles.insert(place.to_owned(), PolicyRule::from_role(object));
             }
             RbacPart::ClusterBindings => self.everywhere.put(name, Binding::read("", name, object)),
             RbacPart::Bindings => {
@@ -153,7 +153,7 @@ impl Grants {
         if let Some(binding) = self.allowing(action) {
             return format!(
                 "RBAC: allowed by {} to {}",
-                binding.shown,
+                binding.display,
                 binding.subject(action.user)
             );
         }
@@ -249,13 +249,13 @@ impl Binding {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let reference = &object["roleRef"];
         let (kind, role) = (text(&reference["kind"]), text(&reference["name"]));
-        let shown = match namespace {
+        let display = match namespace {
             "" => format!("ClusterRoleBinding {}", quoted(name)),
             _ => format!("RoleBinding {}", quoted(&format!("{name}/{namespace}"))),
         };
         let subjects = object["subjects"].as_array().into_iter().flatten();
         Binding {
-            shown: format!("{shown} of {kind} {}", quoted(&role)),
+            display: format!("{display} of {kind} {}", quoted(&role)),
             no_role: format!(
                 "{}.rbac.authorization.k8s.io {} not found",
                 kind.to_lowercase(),
@@ -271,8 +271,8 @@ impl Binding {
     /// Returns the first subject that matches the user, formatted for an authorization reason.
     fn subject(&self, user: &User) -> &str {
         let found = self.subjects.iter().find_map(|subject| match subject {
-            RoleSubject::User { name, shown } if *name == user.name => Some(shown),
-            RoleSubject::Group { name, shown } if user.is_in(name) => Some(shown),
+            RoleSubject::User { name, display } if *name == user.name => Some(display),
+            RoleSubject::Group { name, display } if user.is_in(name) => Some(display),
             _ => None,
         });
         found.map_or("", String::as_str)
@@ -285,19 +285,19 @@ impl RoleSubject {
     fn read(namespace: &str, subject: &Value) -> Option<RoleSubject> {
         let text = |field: &str| subject[field].as_str().unwrap_or_default();
         let (kind, name) = (text("kind"), text("name").to_owned());
-        let shown = format!("{kind} {}", quoted(&name));
+        let display = format!("{kind} {}", quoted(&name));
         match kind {
-            "User" => Some(RoleSubject::User { name, shown }),
-            "Group" => Some(RoleSubject::Group { name, shown }),
+            "User" => Some(RoleSubject::User { name, display }),
+            "Group" => Some(RoleSubject::Group { name, display }),
             "ServiceAccount" => {
                 let namespace = match text("namespace") {
                     "" if namespace.is_empty() => return None,
                     "" => namespace,
                     own => own,
                 };
-                let shown = format!("{kind} {}", quoted(&format!("{name}/{namespace}")));
+                let display = format!("{kind} {}", quoted(&format!("{name}/{namespace}")));
                 let name = format!("{SERVICE_ACCOUNT}{namespace}:{name}");
-                Some(RoleSubject::User { name, shown })
+                Some(RoleSubject::User { name, display })
             }
             _ => None,
         }

@@ -68,7 +68,7 @@ fn reason(grants: &Grants, name: &str, verb: &str, resource: &str, namespace: &s
 }
 
 #[test]
-fn a_binding_gives_its_role_to_its_subjects_where_it_stands() {
+fn binding_grants_its_role_to_its_subjects_only_in_its_scope() {
     let grants = grants();
     let viewer = "RBAC: allowed by ClusterRoleBinding \"viewers\" of ClusterRole \"viewer\" to \
                   Group \"staff\"";
@@ -98,7 +98,7 @@ fn a_binding_gives_its_role_to_its_subjects_where_it_stands() {
 }
 
 #[test]
-fn what_is_taken_back_counts_no_more() {
+fn removed_roles_and_bindings_no_longer_grant_access() {
     let mut grants = grants();
     grants.remove(RbacPart::ClusterBindings, "viewers");
     assert_eq!(reason(&grants, "joe", "get", "pods", ""), "");
@@ -113,7 +113,7 @@ fn what_is_taken_back_counts_no_more() {
 }
 
 #[test]
-fn rules_are_listed_once_for_each_binding() {
+fn rules_are_listed_once_when_a_binding_matches_a_user_twice() {
     let mut grants = grants();
     let twice = json!([{"kind": "Group", "name": "staff"}, {"kind": "User", "name": "joe"}]);
     grants.put(RbacPart::ClusterBindings, "viewers", &binding("ClusterRole", "viewer", twice));

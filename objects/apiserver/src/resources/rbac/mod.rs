@@ -10,7 +10,7 @@ mod grants_tests;
 pub(crate) mod role;
 pub(crate) mod role_binding;
 
-pub(crate) use escalation::is_only_let_go;
+pub(crate) use escalation::changes_only_gc_fields;
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 const VERSION: &str = "v1";

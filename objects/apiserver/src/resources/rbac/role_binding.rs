@@ -12,7 +12,7 @@ use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{items, text};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, each, fill_zero, make};
+use crate::validation::edit::{self, each, ensure_object, fill_zero};
 use crate::validation::metadata::NameRule;
 
 /// The defaults, validation, storage rules and table columns of RoleBinding.
@@ -23,7 +23,7 @@ pub(crate) const KIND: Kind = Kind {
         create: |it, errors| binding(it, true, errors),
         update: |new, old, errors| {
             binding(new, true, errors);
-            role_kept(&new.at("roleRef"), &old.at("roleRef"), errors);
+            validate_role_ref_update(&new.at("roleRef"), &old.at("roleRef"), errors);
         },
         ..GENERIC
     },
@@ -36,7 +36,7 @@ pub(crate) const KIND: Kind = Kind {
 const GROUP: &str = "rbac.authorization.k8s.io";
 
 pub(super) fn default(binding: &mut Value) {
-    if let Some(reference) = make(binding, "roleRef") {
+    if let Some(reference) = ensure_object(binding, "roleRef") {
         fill_zero(reference, "apiGroup", GROUP);
     }
     each(binding, "subjects", |subject| {
@@ -67,14 +67,14 @@ pub(super) fn binding(binding: &At, namespaced: bool, errors: &mut FieldErrors) 
 }
 
 /// Rejects a change of `roleRef`. Compat: the error shows the Go field names.
-pub(super) fn role_kept(new: &At, old: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_role_ref_update(new: &At, old: &At, errors: &mut FieldErrors) {
     if new.value == old.value {
         return;
     }
     let text = |field| Value::from(new.text_of(field));
     let (group, kind, name) = (text("apiGroup"), text("kind"), text("name"));
-    let shown = format!("{{\"APIGroup\":{group},\"Kind\":{kind},\"Name\":{name}}}");
-    new.invalid_as(errors, BadValue::Raw(shown), checks::IMMUTABLE);
+    let bad_value = format!("{{\"APIGroup\":{group},\"Kind\":{kind},\"Name\":{name}}}");
+    new.invalid_as(errors, BadValue::Raw(bad_value), checks::IMMUTABLE);
 }
 
 fn subject(subject: &At, namespaced: bool, errors: &mut FieldErrors) {
@@ -99,8 +99,7 @@ pub(super) const COLUMNS: Printer = Printer::of(&[
     }),
     AGE,
     Column::string("Users", "The bound users.", |object, _| subjects(object, "User")).wide(),
-    Column::string("Groups", "The bound groups.", |object, _| subjects(object, "Group"))
-        .wide(),
+    Column::string("Groups", "The bound groups.", |object, _| subjects(object, "Group")).wide(),
     Column::string("ServiceAccounts", "The bound service accounts.", |object, _| {
         subjects(object, "ServiceAccount")
     })

@@ -96,7 +96,7 @@ async fn check_admin_label(
     errors: &mut FieldErrors,
 ) -> Result<(), Status> {
     let namespaces = registry.namespaces().ok_or_else(Status::no_such_path)?;
-    let namespace = registry.newest(&namespaces, "", &target.namespace).await?;
+    let namespace = registry.get_latest(&namespaces, "", &target.namespace).await?;
     if namespace.is_none_or(|it| it.value["metadata"]["labels"][ADMIN_LABEL] != "true") {
         let message = format!(
             "admin access to devices requires the `{ADMIN_LABEL}: true` label on the containing \

@@ -33,7 +33,7 @@ impl<'v> DeviceId<'v> {
     }
 
     /// Formats the device ID for an error. Compat: kube-apiserver prints its internal type.
-    fn shown(self) -> BadValue {
+    fn to_bad_value(self) -> BadValue {
         let parts = [self.driver, self.pool, self.device, self.share];
         let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         BadValue::Raw(quoted(&parts.join("/")))
@@ -75,14 +75,14 @@ pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
         }
     }
     if !allocation.is_set() || !was.has("allocation") {
-        devices::fits(&allocation.at("devices.results"), RESULTS_MAX, errors);
+        devices::check_max_items(&allocation.at("devices.results"), RESULTS_MAX, errors);
     } else if allocation.value != was.at("allocation").value {
         allocation.invalid_as(errors, Value::Null, "field cannot be modified once set");
     }
 }
 
 fn validate_consumers(consumers: &At, errors: &mut FieldErrors) {
-    if !devices::fits(consumers, CONSUMERS_MAX, errors) {
+    if !devices::check_max_items(consumers, CONSUMERS_MAX, errors) {
         return;
     }
     for consumer in consumers.items() {
@@ -100,9 +100,9 @@ fn validate_devices(status: &At, errors: &mut FieldErrors) {
     for entry in status.at("devices").items() {
         let id = DeviceId::of(entry.value);
         if !allocated.contains(&id) {
-            entry.invalid_as(errors, id.shown(), "must be an allocated device in the claim");
+            entry.invalid_as(errors, id.to_bad_value(), "must be an allocated device in the claim");
         } else if !seen.insert(id) {
-            entry.duplicate_as(errors, id.shown());
+            entry.duplicate_as(errors, id.to_bad_value());
         }
     }
 }

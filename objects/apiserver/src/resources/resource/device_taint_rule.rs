@@ -19,7 +19,7 @@ use crate::validation::edit::{fill, take_from, with};
 /// The defaults, validation, storage rules and table columns of DeviceTaintRule.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
-        prepare_create: be_dated,
+        prepare_create: default_time_added,
         prepare_update: |new, old| take_from(new, old, "spec.taint.timeAdded"),
         create: |rule, errors| self::rule(&rule.at("spec"), None, errors),
         update: |new, old, errors| {
@@ -37,7 +37,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 /// Defaults the taint's `timeAdded` to the creation time.
-fn be_dated(rule: &mut Value) {
+fn default_time_added(rule: &mut Value) {
     let now = rule["metadata"]["creationTimestamp"].clone();
     with(rule, "spec.taint", |taint| fill(taint, "timeAdded", now));
 }

@@ -58,19 +58,19 @@ pub(super) fn claim(spec: &At, errors: &mut FieldErrors) {
     let devices = spec.at("devices");
     let requests = devices.at("requests");
     let names = Names::of(&requests);
-    if fits(&requests, LIST_MAX, errors) {
+    if check_max_items(&requests, LIST_MAX, errors) {
         requests.items().for_each(|request| self::request(&request, errors));
         unique_names(&requests, errors);
     }
     let constraints = devices.at("constraints");
-    if fits(&constraints, LIST_MAX, errors) {
+    if check_max_items(&constraints, LIST_MAX, errors) {
         for constraint in constraints.items() {
             references(&constraint.at("requests"), &names, errors);
             self::constraint(&constraint, errors);
         }
     }
     let configs = devices.at("config");
-    if fits(&configs, LIST_MAX, errors) {
+    if check_max_items(&configs, LIST_MAX, errors) {
         for config in configs.items() {
             references(&config.at("requests"), &names, errors);
             self::config(&config, errors);
@@ -79,7 +79,7 @@ pub(super) fn claim(spec: &At, errors: &mut FieldErrors) {
 }
 
 /// Returns whether a list has at most `most` items, and reports an error if it has more.
-pub(super) fn fits(list: &At, most: usize, errors: &mut FieldErrors) -> bool {
+pub(super) fn check_max_items(list: &At, most: usize, errors: &mut FieldErrors) -> bool {
     if list.len() > most {
         list.too_many(errors, most);
     }
@@ -89,23 +89,24 @@ pub(super) fn fits(list: &At, most: usize, errors: &mut FieldErrors) -> bool {
 fn unique_names(list: &At, errors: &mut FieldErrors) {
     checks::unique(list.items().map(|it| it.text_of("name")), errors, |index, errors, _| {
         let item = list.index(index);
-        item.duplicate_as(errors, BadValue::Raw(shown(item.value)));
+        item.duplicate_as(errors, BadValue::Raw(format_request(item.value)));
     });
 }
 
 /// Formats a request for an error. Compat: the fields are in the order of the Go struct.
-fn shown(value: &Value) -> String {
+fn format_request(value: &Value) -> String {
     const FIRST: [&str; 5] = ["name", "exactly", "firstAvailable", "deviceClassName", "selectors"];
     match value {
         Value::Object(map) => {
             let place = |name: &str| FIRST.iter().position(|it| *it == name);
             let mut members: Vec<_> = map.iter().collect();
             members.sort_by_key(|(name, _)| place(name).unwrap_or(FIRST.len()));
-            let member = |(name, value): (&String, &Value)| format!("{name:?}:{}", shown(value));
+            let member =
+                |(name, value): (&String, &Value)| format!("{name:?}:{}", format_request(value));
             format!("{{{}}}", members.into_iter().map(member).collect::<Vec<_>>().join(","))
         }
         Value::Array(items) => {
-            format!("[{}]", items.iter().map(shown).collect::<Vec<_>>().join(","))
+            format!("[{}]", items.iter().map(format_request).collect::<Vec<_>>().join(","))
         }
         other => other.to_string(),
     }
@@ -116,19 +117,19 @@ fn request(request: &At, errors: &mut FieldErrors) {
     let (exactly, any) = (request.at("exactly"), request.at("firstAvailable"));
     match (exactly.is_set(), !any.is_empty()) {
         (false, false) => {
-            let words = "exactly one of `exactly` or `firstAvailable` is required";
-            request.required(errors, words);
+            let message = "exactly one of `exactly` or `firstAvailable` is required";
+            request.required(errors, message);
         }
         (true, true) => {
-            let words = "exactly one of `exactly` or `firstAvailable` is required, but multiple \
+            let message = "exactly one of `exactly` or `firstAvailable` is required, but multiple \
                          fields are set";
-            request.invalid_as(errors, Value::Null, words);
+            request.invalid_as(errors, Value::Null, message);
         }
-        (true, false) => wanted(&exactly, errors),
-        (false, true) if fits(&any, ALTERNATIVES_MAX, errors) => {
+        (true, false) => validate_exact_request(&exactly, errors),
+        (false, true) if check_max_items(&any, ALTERNATIVES_MAX, errors) => {
             for one in any.items() {
                 checks::format(&one.at("name"), errors, formats::dns_label);
-                wanted(&one, errors);
+                validate_exact_request(&one, errors);
             }
             unique_names(&any, errors);
         }
@@ -137,7 +138,7 @@ fn request(request: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates the device class, selectors, count and tolerations of a request.
-fn wanted(at: &At, errors: &mut FieldErrors) {
+fn validate_exact_request(at: &At, errors: &mut FieldErrors) {
     checks::required_format(&at.at("deviceClassName"), errors, formats::dns_subdomain);
     selectors(&at.at("selectors"), errors);
     let (mode, count) = (at.at("allocationMode"), at.at("count"));
@@ -171,7 +172,7 @@ fn toleration(at: &At, errors: &mut FieldErrors) {
 
 /// Validates a list of device selectors.
 pub(super) fn selectors(list: &At, errors: &mut FieldErrors) {
-    if fits(list, LIST_MAX, errors) {
+    if check_max_items(list, LIST_MAX, errors) {
         for selector in list.items().filter(|selector| !selector.has("cel")) {
             selector.at("cel").required(errors, "");
         }
@@ -179,9 +180,9 @@ pub(super) fn selectors(list: &At, errors: &mut FieldErrors) {
 }
 
 fn references(list: &At, names: &Names<'_>, errors: &mut FieldErrors) {
-    const WORDS: &str = "must be the name of a request in the claim or the name of a request and \
+    const MESSAGE: &str = "must be the name of a request in the claim or the name of a request and \
                          a subrequest separated by '/'";
-    if !fits(list, LIST_MAX, errors) {
+    if !check_max_items(list, LIST_MAX, errors) {
         return;
     }
     for name in list.items() {
@@ -192,7 +193,7 @@ fn references(list: &At, names: &Names<'_>, errors: &mut FieldErrors) {
             }
         }
         if !names.has(name.text()) {
-            name.invalid(errors, WORDS);
+            name.invalid(errors, MESSAGE);
         }
     }
     checks::unique(list.items().map(|it| it.text()), errors, |index, errors, name| {
@@ -206,9 +207,9 @@ fn constraint(at: &At, errors: &mut FieldErrors) {
         (true, _) => full_name(&matching, errors),
         (_, true) => full_name(&distinct, errors),
         _ => {
-            let words = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, \
+            let message = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, \
                          but multiple fields are set";
-            at.required(errors, words);
+            at.required(errors, message);
         }
     }
 }
@@ -217,8 +218,8 @@ fn constraint(at: &At, errors: &mut FieldErrors) {
 fn full_name(at: &At, errors: &mut FieldErrors) {
     attribute_name(at, at.text(), errors);
     if !at.text().contains('/') {
-        let words = "a fully qualified name must be a domain and a name separated by a slash";
-        at.invalid(errors, words);
+        let message = "a fully qualified name must be a domain and a name separated by a slash";
+        at.invalid(errors, message);
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) const KIND: Kind = Kind {
         default: |claim| with(claim, "spec", devices::default_claim),
         create: |claim, errors| devices::claim(&claim.at("spec"), errors),
         update: |new, old, errors| {
-            checks::immutable_unshown(&new.at("spec"), &old.at("spec"), errors);
+            checks::immutable_without_value(&new.at("spec"), &old.at("spec"), errors);
         },
         prepare_status: claim_status::drop_deallocated,
         status: claim_status::validate,

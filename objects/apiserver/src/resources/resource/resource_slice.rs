@@ -8,9 +8,9 @@ use super::devices;
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::registry::selectable::{Fields, NAME_FIELD, scalars};
-use crate::resources::core::pod::scheduling::node_selector;
+use crate::resources::core::pod::scheduling::validate_node_selector;
 use crate::resources::core::volumes::driver_name;
-use crate::selector::{FieldLabels, UnknownFieldWords};
+use crate::selector::{FieldLabels, UnknownFieldMessage};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::text;
@@ -21,9 +21,9 @@ use crate::validation::edit::{each, fill};
 /// The defaults, validation, storage rules and table columns of ResourceSlice.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
-        prepare_create: be_dated,
+        prepare_create: default_time_added,
         create: |slice, errors| self::slice(&slice.at("spec"), errors),
-        update: change,
+        update: validate_update,
         ..NAMED
     },
     rule: ResourceRule {
@@ -38,14 +38,14 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 /// Defaults `timeAdded` of each device taint to the creation time.
-fn be_dated(slice: &mut Value) {
+fn default_time_added(slice: &mut Value) {
     let now = slice["metadata"]["creationTimestamp"].clone();
     each(slice, "spec.devices", |device| {
         each(device, "taints", |taint| fill(taint, "timeAdded", now.clone()));
     });
 }
 
-fn change(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     slice(&new.at("spec"), errors);
     for field in ["spec.pool.name", "spec.driver", "spec.nodeName"] {
         checks::immutable(&new.at(field), &old.at(field), errors);
@@ -63,7 +63,7 @@ fn slice(spec: &At, errors: &mut FieldErrors) {
     if generation.int() < 0 {
         generation.invalid(errors, "must be greater than or equal to zero");
     }
-    places(spec, errors);
+    validate_node_selection(spec, errors);
     let (counters, devices) = (spec.at("sharedCounters"), spec.at("devices"));
     if counters.is_set() && devices.is_set() {
         spec.invalid_as(errors, "", "only one of `sharedCounters` or `devices` is allowed");
@@ -81,7 +81,7 @@ fn slice(spec: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates that exactly one of the four fields that select the devices' nodes is set.
-fn places(spec: &At, errors: &mut FieldErrors) {
+fn validate_node_selection(spec: &At, errors: &mut FieldErrors) {
     const WAYS: [&str; 4] = ["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"];
     const ONE: &str = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, \
                        `perDeviceNodeSelection` is required";
@@ -96,7 +96,7 @@ fn places(spec: &At, errors: &mut FieldErrors) {
             }
             "nodeName" => checks::format(&place, errors, formats::dns_subdomain),
             "nodeSelector" => {
-                node_selector(&place, errors);
+                validate_node_selector(&place, errors);
                 let terms = place.at("nodeSelectorTerms");
                 if terms.len() != 1 {
                     terms.invalid(errors, "must have exactly one node selector term");
@@ -114,8 +114,8 @@ fn places(spec: &At, errors: &mut FieldErrors) {
         0 => spec.required(errors, ONE),
         1 => {}
         _ => {
-            let words = format!("{ONE}, but multiple fields are set");
-            spec.invalid_as(errors, format!("{{{}}}", given.join(", ")), words);
+            let message = format!("{ONE}, but multiple fields are set");
+            spec.invalid_as(errors, format!("{{{}}}", given.join(", ")), message);
         }
     }
 }
@@ -133,8 +133,8 @@ fn device(device: &At, errors: &mut FieldErrors) {
             0 => attribute.invalid_as(errors, "", format!("must specify one of: {all}")),
             1 => {}
             _ => {
-                let words = format!("must specify exactly one of: {all}");
-                attribute.invalid_as(errors, format!("{{{}}}", given.join(", ")), words);
+                let message = format!("must specify exactly one of: {all}");
+                attribute.invalid_as(errors, format!("{{{}}}", given.join(", ")), message);
             }
         }
     }
@@ -165,7 +165,7 @@ const COLUMNS: Printer = Printer::of(&[
 const FIELDS: FieldLabels = FieldLabels {
     supported: &[NAME_FIELD, "spec.nodeName", "spec.driver", "spec.pool.name"],
     renamed: &[],
-    words: UnknownFieldWords::NotSupportedFor("resource.k8s.io/v1, Kind=ResourceSlice"),
+    message_style: UnknownFieldMessage::NotSupportedFor("resource.k8s.io/v1, Kind=ResourceSlice"),
 };
 
 fn selectable_fields(object: &Value) -> Fields {

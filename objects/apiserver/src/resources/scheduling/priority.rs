@@ -43,7 +43,7 @@ impl PodPriority {
 /// *Errors*: the class does not exist, or the pod specifies different values.
 pub(crate) async fn fill(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     pod: &mut Value,
 ) -> Result<(), Status> {
     if !registry.runs_plugin(PLUGIN) {
@@ -52,9 +52,9 @@ pub(crate) async fn fill(
     let name = pod["spec"][NAME].as_str().unwrap_or_default().to_owned();
     let class = match name.as_str() {
         "" => global_default(registry).await?,
-        name => Some(registry.named(CLASSES, "", name).await?.ok_or_else(|| {
-            refusals::of_admission(
-                row,
+        name => Some(registry.get_referenced(CLASSES, "", name).await?.ok_or_else(|| {
+            refusals::admission_forbidden(
+                resource,
                 pod,
                 &format!("no PriorityClass with name {name} was found"),
             )
@@ -64,21 +64,21 @@ pub(crate) async fn fill(
     let computed = "priority admission controller computed";
     let given = pod["spec"]["priority"].as_i64().filter(|given| *given != priority.value);
     if let Some(given) = given {
-        let why = format!(
+        let reason = format!(
             "the integer value of priority ({given}) must not be provided in pod spec; {computed} \
              {} from the given PriorityClass name",
             priority.value
         );
-        return Err(refusals::of_admission(row, pod, &why));
+        return Err(refusals::admission_forbidden(resource, pod, &reason));
     }
     let policy = priority.preemption_policy;
     let given = pod["spec"][POLICY].as_str().filter(|given| *given != policy);
     if let Some(given) = given {
-        let why = format!(
+        let reason = format!(
             "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; \
              {computed} {policy} from the given PriorityClass name"
         );
-        return Err(refusals::of_admission(row, pod, &why));
+        return Err(refusals::admission_forbidden(resource, pod, &reason));
     }
     let Some(spec) = pod["spec"].as_object_mut() else { return Ok(()) };
     spec.insert("priority".to_owned(), priority.value.into());
@@ -105,7 +105,7 @@ pub(crate) fn keep(registry: &Registry, pod: &mut Value, old: &Value) {
 /// Rejects a second PriorityClass that is marked as the global default.
 pub(crate) async fn check_only_default(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     class: &Value,
 ) -> Result<(), Status> {
     if class[GLOBAL_DEFAULT] != true || !registry.runs_plugin(PLUGIN) {
@@ -116,24 +116,24 @@ pub(crate) async fn check_only_default(
     if class["metadata"]["name"] == name {
         return Ok(());
     }
-    let why =
+    let reason =
         format!("PriorityClass {name} is already marked as default. Only one default can exist");
-    Err(refusals::of_admission(row, class, &why))
+    Err(refusals::admission_forbidden(resource, class, &reason))
 }
 
 /// Returns the global default PriorityClass. If a race created several, returns the one with the
 /// lowest value.
 async fn global_default(registry: &Registry) -> Result<Option<Value>, Status> {
     let (group, version, plural) = CLASSES;
-    let Some(row) = registry.resource(group, version, plural) else { return Ok(None) };
+    let Some(resource) = registry.resource(group, version, plural) else { return Ok(None) };
     let query = ListQuery {
         // Accept a possibly stale cache, because this query runs whenever a pod is created.
         resource_version: Some("0".to_owned()),
         selection: Selection::by(|class| class.field(GLOBAL_DEFAULT) == Some("true")),
         ..ListQuery::default()
     };
-    let listed = registry.cache(&row).list(query).await;
-    let listed = listed.map_err(|error| refusals::of_cache(&row, "list", error))?;
+    let listed = registry.cache(&resource).list(query).await;
+    let listed = listed.map_err(|error| refusals::from_cache_error(&resource, "list", error))?;
     let classes = listed.items.iter().map(|class| serde_json::from_slice(&class.json()));
     let classes: Vec<Value> = classes.collect::<Result<_, _>>().map_err(Status::internal)?;
     Ok(classes.into_iter().min_by_key(|class| class["value"].as_i64()))

@@ -29,7 +29,7 @@ pub(crate) const KIND: Kind = Kind {
                 let why = "this is a system priority class and cannot be deleted";
                 return Err(Status::forbidden(row.group(), row.plural(), name, why));
             }
-            deletion::plain(row, options, current, now)
+            deletion::default_deletion(row, options, current, now)
         },
         create: priority,
         update: |new, old, errors| {
@@ -73,28 +73,28 @@ const PRIORITY_MAX: i64 = 1_000_000_000;
 fn priority(class: &At, errors: &mut FieldErrors) {
     let (name, value) = (class.at("metadata.name"), class.at("value"));
     if name.text().starts_with("system-") {
-        let why = match name.text() {
-            "system-node-critical" => known(value.int(), 2_000_001_000, class),
-            "system-cluster-critical" => known(value.int(), 2_000_000_000, class),
+        let reason = match name.text() {
+            "system-node-critical" => system_class_error(value.int(), 2_000_001_000, class),
+            "system-cluster-critical" => system_class_error(value.int(), 2_000_000_000, class),
             other => Some(format!("{other} is not a known system priority class")),
         };
-        if let Some(why) = why {
-            let words = "priority class names with 'system-' prefix are reserved for system use \
+        if let Some(reason) = reason {
+            let message = "priority class names with 'system-' prefix are reserved for system use \
                 only. error:";
-            name.forbidden(errors, format!("{words} {why}"));
+            name.forbidden(errors, format!("{message} {reason}"));
         }
     } else if value.int() > PRIORITY_MAX {
-        let words = "maximum allowed value of a user defined priority is";
-        value.forbidden(errors, format!("{words} {PRIORITY_MAX}"));
+        let message = "maximum allowed value of a user defined priority is";
+        value.forbidden(errors, format!("{message} {PRIORITY_MAX}"));
     }
     let policy = class.at("preemptionPolicy");
     checks::optional_one_of(&policy, errors, &["PreemptLowerPriority", "Never"]);
 }
 
-fn known(value: i64, its_value: i64, class: &At) -> Option<String> {
+fn system_class_error(value: i64, expected: i64, class: &At) -> Option<String> {
     let name = class.text_of("metadata.name");
-    if value != its_value {
-        return Some(format!("value of {name} PriorityClass must be {its_value}"));
+    if value != expected {
+        return Some(format!("value of {name} PriorityClass must be {expected}"));
     }
     let global = class.at("globalDefault").flag();
     global.then(|| format!("globalDefault of {name} PriorityClass must be false"))

@@ -30,8 +30,8 @@ impl Behaviour for ClaimClasses {
         claim: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        let names_none = old.is_none() && class_of(claim).is_none();
-        if !names_none || !registry.runs_plugin("DefaultStorageClass") {
+        let has_no_class = old.is_none() && class_of(claim).is_none();
+        if !has_no_class || !registry.runs_plugin("DefaultStorageClass") {
             return Ok(());
         }
         if let Some(name) = default_class::name(registry, CLASSES, &DEFAULT).await? {
@@ -52,19 +52,19 @@ impl Behaviour for ClaimClasses {
         if !registry.runs_plugin("PersistentVolumeClaimResize") {
             return Ok(());
         }
-        let refuse = |why| Err(refusals::of_admission(&target.resource, claim, why));
+        let reject = |reason| Err(refusals::admission_forbidden(&target.resource, claim, reason));
         if old["status"]["phase"] != "Bound" {
-            return refuse("Only bound persistent volume claims can be expanded");
+            return reject("Only bound persistent volume claims can be expanded");
         }
         let name = class_of(claim).filter(|name| !name.is_empty() && class_of(old) == Some(name));
         let class = match name {
-            Some(name) => registry.named(CLASSES, "", name).await?,
+            Some(name) => registry.get_referenced(CLASSES, "", name).await?,
             None => None,
         };
         if class.is_some_and(|class| class["allowVolumeExpansion"] == true) {
             return Ok(());
         }
-        refuse(
+        reject(
             "only dynamically provisioned pvc can be resized and the storageclass that provisions \
              the pvc must support resize",
         )
@@ -79,5 +79,5 @@ fn class_of(claim: &Value) -> Option<&str> {
 }
 
 fn size(claim: &Value) -> Amount {
-    Amount::of_json(&claim["spec"]["resources"]["requests"]["storage"]).unwrap_or_default()
+    Amount::from_json(&claim["spec"]["resources"]["requests"]["storage"]).unwrap_or_default()
 }

@@ -12,7 +12,7 @@ use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, boolean_or, items, text, texts};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, fill, make, set};
+use crate::validation::edit::{self, ensure_object, fill, set};
 use crate::validation::metadata::NameRule;
 
 /// The defaults, validation, storage rules and table columns of CSIDriver.
@@ -46,7 +46,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 fn default_driver(driver: &mut Value) {
-    let Some(spec) = make(driver, "spec") else { return };
+    let Some(spec) = ensure_object(driver, "spec") else { return };
     fill(spec, "attachRequired", true);
     for field in [
         "podInfoOnMount",
@@ -99,14 +99,15 @@ const COLUMNS: Printer = Printer::of(&[
     Column::boolean("StorageCapacity", "Whether capacities are published.", |object, _| {
         json!(boolean_or(object, "spec.storageCapacity", false))
     }),
-    Column::string("TokenRequests", "The audiences of the driver's tokens.", |object, _| {
-        match at(object, "spec.tokenRequests") {
-            Value::Null => json!("<unset>"),
-            _ => {
-                let requests = items(object, "spec.tokenRequests").iter();
-                let audiences: Vec<_> = requests.map(|r| text(r, "audience")).collect();
-                json!(audiences.join(","))
-            }
+    Column::string("TokenRequests", "The audiences of the driver's tokens.", |object, _| match at(
+        object,
+        "spec.tokenRequests",
+    ) {
+        Value::Null => json!("<unset>"),
+        _ => {
+            let requests = items(object, "spec.tokenRequests").iter();
+            let audiences: Vec<_> = requests.map(|r| text(r, "audience")).collect();
+            json!(audiences.join(","))
         }
     }),
     Column::boolean("RequiresRepublish", "Whether mounts are renewed.", |object, _| {

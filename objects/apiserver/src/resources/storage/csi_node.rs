@@ -79,14 +79,14 @@ fn update_node(new: &At, old: &At, errors: &mut FieldErrors) {
         let fixed = ["nodeID", "topologyKeys"];
         if fixed.iter().any(|field| now.at(field).value != before.at(field).value) {
             let field = |name: &'static str| now.at(name).value.to_string();
-            let shown = format!(
+            let bad_value = format!(
                 "{{\"Name\":{},\"NodeID\":{},\"TopologyKeys\":{},\"Allocatable\":{}}}",
                 field("name"),
                 field("nodeID"),
                 field("topologyKeys"),
                 field("allocatable"),
             );
-            list.invalid_as(errors, BadValue::Raw(shown), checks::IMMUTABLE);
+            list.invalid_as(errors, BadValue::Raw(bad_value), checks::IMMUTABLE);
         }
     }
 }

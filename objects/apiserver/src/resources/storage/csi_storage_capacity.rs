@@ -33,7 +33,7 @@ fn capacity(object: &At, errors: &mut FieldErrors) {
         name.invalid_as(errors, name.text(), fault);
     }
     for field in ["capacity", "maximumVolumeSize"] {
-        amounts::non_negative(&object.at(field), errors);
+        amounts::validate_non_negative_quantity(&object.at(field), errors);
     }
     checks::label_selector(&object.at("nodeTopology"), errors);
 }

@@ -32,7 +32,7 @@ pub(crate) const KIND: Kind = Kind {
             storage(new, errors);
             checks::required(&new.at("provisioner"), errors);
             for field in ["provisioner", "parameters", "reclaimPolicy", "volumeBindingMode"] {
-                checks::immutable_unshown(&new.at(field), &old.at(field), errors);
+                checks::immutable_without_value(&new.at(field), &old.at(field), errors);
             }
         },
         ..GENERIC
@@ -89,15 +89,15 @@ fn topologies(terms: &At, errors: &mut FieldErrors) {
     // Compat: an empty term is reported as a duplicate.
     let mut seen = BTreeSet::from([TermValues::new()]);
     for term in terms.items() {
-        let asked = term_of(&term, errors);
-        if !seen.insert(asked) {
+        let required = term_of(&term, errors);
+        if !seen.insert(required) {
             term.at("matchLabelExpressions").duplicate_as(errors, "");
         }
     }
 }
 
 fn term_of<'v>(term: &At<'_, 'v>, errors: &mut FieldErrors) -> TermValues<'v> {
-    let mut asked = TermValues::new();
+    let mut required = TermValues::new();
     for expression in term.at("matchLabelExpressions").items() {
         let (key, values) = (expression.at("key"), expression.at("values"));
         checks::required(&values, errors);
@@ -108,15 +108,15 @@ fn term_of<'v>(term: &At<'_, 'v>, errors: &mut FieldErrors) -> TermValues<'v> {
             }
         }
         checks::format(&key, errors, formats::qualified_name);
-        if asked.insert(key.text(), different).is_some() {
+        if required.insert(key.text(), different).is_some() {
             key.duplicate(errors);
         }
     }
-    asked
+    required
 }
 
 const COLUMNS: Printer = Printer {
-    default_of: Some(|classes| default_class::place(classes, &DEFAULT)),
+    default_of: Some(|classes| default_class::default_index(classes, &DEFAULT)),
     ..Printer::of(&[
         NAME,
         Column::string("Provisioner", "The provisioner of the volumes.", |object, _| {

@@ -20,7 +20,7 @@ pub(crate) const KIND: Kind = Kind {
         create: |it, errors| attachment(&it.at("spec"), errors),
         update: |new, old, errors| {
             attachment(&new.at("spec"), errors);
-            checks::immutable_unshown(&new.at("spec"), &old.at("spec"), errors);
+            checks::immutable_without_value(&new.at("spec"), &old.at("spec"), errors);
         },
         ..GENERIC
     },

@@ -14,7 +14,7 @@ use crate::validation::metadata::NameRule;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
-        admission: OwnAdmission::of_creations("StorageObjectInUseProtection", |class| {
+        admission: OwnAdmission::on_create("StorageObjectInUseProtection", |class| {
             add_finalizer(class, "kubernetes.io/vac-protection")
         }),
         create: |class, errors| {

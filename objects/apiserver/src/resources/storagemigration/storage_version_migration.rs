@@ -13,7 +13,12 @@ use crate::validation::checks;
 
 /// The validation, storage rules and table columns of StorageVersionMigration.
 pub(crate) const KIND: Kind = Kind {
-    hooks: Hooks { create: migration, update: change, status: change_status, ..NAMED },
+    hooks: Hooks {
+        create: migration,
+        update: validate_update,
+        status: validate_status_update,
+        ..NAMED
+    },
     rule: ResourceRule {
         unconditional_update: false,
         status_metadata: StatusMetadata::KeepAll,
@@ -39,7 +44,7 @@ fn migration(migration: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn change(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     migration(new, errors);
     let (spec, resource) = (new.at("spec"), new.at("spec.resource"));
     if spec.value != old.at("spec").value {
@@ -49,7 +54,7 @@ fn change(new: &At, old: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates a status update. The recorded progress of a migration cannot be reverted.
-fn change_status(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_status_update(new: &At, old: &At, errors: &mut FieldErrors) {
     let is = |migration: &At, wanted: &str| {
         let conditions = migration.at("status.conditions");
         conditions.items().any(|it| it.text_of("type") == wanted && it.text_of("status") == "True")
@@ -61,13 +66,13 @@ fn change_status(new: &At, old: &At, errors: &mut FieldErrors) {
         revision.invalid(errors, checks::IMMUTABLE);
     }
     if is(new, "Succeeded") && is(new, "Failed") {
-        let words = "Both success and failed conditions cannot be true at the same time";
-        conditions.invalid(errors, words);
+        let message = "Both success and failed conditions cannot be true at the same time";
+        conditions.invalid(errors, message);
     }
     for (condition, name) in [("Succeeded", "Success"), ("Failed", "Failed")] {
         if is(old, condition) && !is(new, condition) {
-            let words = format!("{name} condition cannot be set to false once it is true");
-            conditions.invalid(errors, words);
+            let message = format!("{name} condition cannot be set to false once it is true");
+            conditions.invalid(errors, message);
         }
     }
 }

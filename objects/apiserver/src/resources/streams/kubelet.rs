@@ -13,7 +13,7 @@ use super::options::{self, LogOptions};
 use super::{StreamRequest, simulated};
 use crate::calls::{Backend, CallBody, host_and_port};
 use crate::resources::simulated::is_simulated;
-use crate::rest::answer::{self, Answer, Body};
+use crate::rest::answer::{self, Body, HttpResponse};
 use crate::rest::{forward, websocket};
 use crate::status::{Reason, Status, quoted};
 use crate::tables::read::{integer, items, text};
@@ -21,47 +21,47 @@ use crate::tables::read::{integer, items, text};
 const DEFAULT_PORT: u16 = 10250;
 /// The maximum size of a kubelet error body that is included in the response. A longer body is
 /// omitted.
-const REFUSAL_BYTES_MAX: usize = 50_000;
+const ERROR_BODY_BYTES_MAX: usize = 50_000;
 
 /// Handles the `log` subresource.
-pub(super) async fn log(request: &StreamRequest<'_>) -> Result<Answer, Status> {
-    let StreamRequest { door, ask, name, .. } = *request;
-    let options = LogOptions::read(&ask.query, name)?;
+pub(super) async fn log(request: &StreamRequest<'_>) -> Result<HttpResponse, Status> {
+    let StreamRequest { state, info, name, .. } = *request;
+    let options = LogOptions::read(&info.query, name)?;
     let pod = request.object("pods", name).await?;
-    let container = container(&pod, ask.query.first("container").unwrap_or_default())?;
+    let container = container(&pod, info.query.first("container").unwrap_or_default())?;
     let node = match text(&pod, "spec.nodeName") {
         "" => return Ok(answer::bare(StatusCode::NO_CONTENT)),
         node => request.object("nodes", node).await?,
     };
     let chunks = if is_simulated(&node) {
         simulated::check_alive(&node)?;
-        simulated::log(&door.registry, &pod, container, options)?
+        simulated::log(&state.registry, &pod, container, options)?
     } else {
         let url = url(request, &node, "containerLogs", Some(container), &options.kubelet_query())?;
-        let backend = match ask.query.flag("insecureSkipTLSVerifyBackend") {
+        let backend = match info.query.flag("insecureSkipTLSVerifyBackend") {
             Some(true) => Backend::UnverifiedKubelet,
             _ => Backend::Kubelet,
         };
         let call = Request::get(&url).body(CallBody::default()).map_err(Status::internal)?;
-        let sent = door.nodes.send(backend, call).await;
+        let sent = state.nodes.send(backend, call).await;
         let response = sent.map_err(|error| Status::unknown(format!("Get \"{url}\": {error}")))?;
         if !response.status().is_success() {
-            return Err(log_refusal(name, response).await);
+            return Err(log_error_status(name, response).await);
         }
         forward::chunks(response.into_body())
     };
-    Ok(match websocket::upgrade_of(ask) {
-        Some(upgrade) => websocket::answer_log(ask, upgrade, chunks),
+    Ok(match websocket::upgrade_of(info) {
+        Some(upgrade) => websocket::serve_log(info, upgrade, chunks),
         None => answer::typed(StatusCode::OK, "text/plain", Body::fallible(chunks)),
     })
 }
 
-async fn log_refusal(pod: &str, response: Response<Incoming>) -> Status {
+async fn log_error_status(pod: &str, response: Response<Incoming>) -> Status {
     let code = response.status().as_u16();
-    let body = Limited::new(response.into_body(), REFUSAL_BYTES_MAX).collect().await;
+    let body = Limited::new(response.into_body(), ERROR_BODY_BYTES_MAX).collect().await;
     let body = body.map(|body| body.to_bytes()).unwrap_or_default();
     let body = String::from_utf8_lossy(&body);
-    let (reason, words) = match code {
+    let (reason, summary) = match code {
         400 => return Status::bad_request(body),
         401 => (Reason::Unauthorized, "the server has asked for the client to provide credentials"),
         403 => (Reason::Forbidden, body.trim_end()),
@@ -69,7 +69,7 @@ async fn log_refusal(pod: &str, response: Response<Incoming>) -> Status {
         500 => return Status::internal(body),
         _ => return Status::internal(format!("the kubelet answered {code}: {}", quoted(&body))),
     };
-    let message = format!("{words} ( pods/log {pod})");
+    let message = format!("{summary} ( pods/log {pod})");
     Status { code, reason, message, ..Status::not_found("", "pods/log", pod) }
 }
 
@@ -77,8 +77,8 @@ async fn log_refusal(pod: &str, response: Response<Incoming>) -> Status {
 pub(super) async fn session(
     request: &StreamRequest<'_>,
     options: &Value,
-) -> Result<Answer, Status> {
-    let StreamRequest { door, ask, name, subresource, .. } = *request;
+) -> Result<HttpResponse, Status> {
+    let StreamRequest { state, info, name, subresource, .. } = *request;
     let pod = request.object("pods", name).await?;
     let (route, container) = match subresource {
         "portforward" => ("portForward", None),
@@ -88,23 +88,23 @@ pub(super) async fn session(
         "" => return Err(Status::bad_request(format!("pod {name} does not have a host assigned"))),
         node => request.object("nodes", node).await?,
     };
-    if ask.upgrade.is_none() {
+    if info.upgrade.is_none() {
         return Err(Status::bad_request("Upgrade request required"));
     }
     if is_simulated(&node) {
         simulated::check_alive(&node)?;
         let container = container.filter(|_| subresource == "exec");
-        let container = container.ok_or_else(|| simulated::refusal(subresource))?;
-        return simulated::exec(ask, &pod, container, options);
+        let container = container.ok_or_else(|| simulated::not_simulated_error(subresource))?;
+        return simulated::exec(info, &pod, container, options);
     }
     let url = url(request, &node, route, container, &options::kubelet_query(options))?;
-    let call = Request::builder().method(&ask.method).uri(url).body(CallBody::default());
+    let call = Request::builder().method(&info.method).uri(url).body(CallBody::default());
     let mut call = call.map_err(|error| Status::bad_request(error.to_string()))?;
-    *call.headers_mut() = forward::headers(door, ask, &[]).map_err(Status::internal)?;
-    let sent = door.nodes.send(Backend::Kubelet, call).await;
+    *call.headers_mut() = forward::headers(state, info, &[]).map_err(Status::internal)?;
+    let sent = state.nodes.send(Backend::Kubelet, call).await;
     let response =
         sent.map_err(|error| Status::unknown(format!("error dialing backend: {error}")))?;
-    forward::answer(ask, response).map_err(Status::unknown)
+    forward::relay_response(info, response).map_err(Status::unknown)
 }
 
 /// Returns the container with this name, or the pod's only container if no name is given.
@@ -132,7 +132,7 @@ fn url(
     container: Option<&Value>,
     query: &str,
 ) -> Result<String, Status> {
-    let (host, port) = address(node, &request.door.nodes.address_types)?;
+    let (host, port) = address(node, &request.state.nodes.address_types)?;
     let (address, namespace) = (host_and_port(host, port), &request.path.namespace);
     let container = container.map(|it| format!("/{}", text(it, "name"))).unwrap_or_default();
     let mark = if query.is_empty() { "" } else { "?" };

@@ -11,7 +11,7 @@ use flate2::write::MultiGzDecoder;
 use futures::{StreamExt as _, stream};
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LOCATION};
 
-use crate::rest::answer::{self, Answer};
+use crate::rest::answer::{self, HttpResponse};
 use crate::rest::forward::ByteChunks;
 use crate::rest::request_info::header;
 
@@ -39,7 +39,7 @@ const TEXT_ENDS: [&str; 4] = ["</script", "</style", "</textarea", "</title"];
 const KEPT_BYTES_MAX: usize = 2048;
 /// The maximum number of compressed bytes to decompress at a time. The data can grow a
 /// thousandfold.
-const PACKED_BYTES_MAX: usize = 512;
+const COMPRESSED_BYTES_MAX: usize = 512;
 
 /// The information needed to rewrite links to a backend so that they go through the proxy.
 pub(super) struct LinkPrefix {
@@ -51,24 +51,24 @@ pub(super) struct LinkPrefix {
 
 impl LinkPrefix {
     /// Rewrites a redirect or an HTML page. Any other response is returned unchanged.
-    pub(super) fn apply(self, mut answer: Answer) -> Answer {
-        let headers = answer.headers_mut();
+    pub(super) fn apply(self, mut response: HttpResponse) -> HttpResponse {
+        let headers = response.headers_mut();
         if let Some(location) = headers.get_mut(LOCATION) {
             if let Ok(new) = http::HeaderValue::try_from(self.rewrite(location.as_bytes())) {
                 *location = new;
             }
-            return answer;
+            return response;
         }
         let media = header(headers, CONTENT_TYPE).split(';').next().unwrap_or_default();
         let is_readable = matches!(header(headers, CONTENT_ENCODING), "" | "gzip");
         if media.trim() != "text/html" || !is_readable || headers.contains_key(CONTENT_RANGE) {
-            return answer;
+            return response;
         }
         headers.remove(CONTENT_LENGTH);
-        let is_packed = headers.remove(CONTENT_ENCODING).is_some_and(|it| it == "gzip");
+        let is_compressed = headers.remove(CONTENT_ENCODING).is_some_and(|it| it == "gzip");
         let mut scanner = PageScanner::default();
-        answer::map_stream(answer, move |chunks| {
-            let chunks = if is_packed { unpacked(chunks) } else { chunks };
+        answer::map_stream(response, move |chunks| {
+            let chunks = if is_compressed { decompress(chunks) } else { chunks };
             let with_end = chunks.map(Some).chain(stream::iter([None]));
             let rewrite = move |chunk: Option<std::io::Result<Bytes>>| match chunk {
                 Some(chunk) => chunk.map(|chunk| Bytes::from(scanner.pass(&self, &chunk))),
@@ -94,14 +94,14 @@ impl LinkPrefix {
     }
 }
 
-fn unpacked(chunks: ByteChunks) -> ByteChunks {
+fn decompress(chunks: ByteChunks) -> ByteChunks {
     let start = (chunks, Bytes::new(), MultiGzDecoder::new(Vec::new()));
     let unpacked = stream::try_unfold(start, |(mut chunks, mut rest, mut decoder)| async move {
         if rest.is_empty() {
             let Some(chunk) = chunks.next().await else { return Ok(None) };
             rest = chunk?;
         }
-        decoder.write_all(&rest.split_to(rest.len().min(PACKED_BYTES_MAX)))?;
+        decoder.write_all(&rest.split_to(rest.len().min(COMPRESSED_BYTES_MAX)))?;
         decoder.flush()?;
         Ok(Some((Bytes::from(take(decoder.get_mut())), (chunks, rest, decoder))))
     });
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_links_to_the_server_change_wherever_a_page_is_cut() {
+    fn only_backend_links_are_rewritten_regardless_of_chunk_boundaries() {
         let links = LinkPrefix { prefix: "/P".into(), hosts: ["pod:80".into(), "api".into()] };
         let long = format!("<img src='%/{}'>", "x".repeat(3 * KEPT_BYTES_MAX));
         for page in [

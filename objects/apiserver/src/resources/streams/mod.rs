@@ -28,7 +28,7 @@ use crate::access::path::{Path, ResourcePath};
 use crate::calls::CallBody;
 use crate::registry::{RequestContext, Target};
 use crate::rest::ApiState;
-use crate::rest::answer::{self, Answer};
+use crate::rest::answer::{self, HttpResponse};
 use crate::rest::request_info::RequestInfo;
 use crate::rest::{verbs, warnings};
 use crate::status::Status;
@@ -37,18 +37,18 @@ const STOPPING: &str = "the API server is stopping";
 
 /// Returns the future that handles a streaming request, or `None` for any other request.
 pub(crate) fn route<'a>(
-    door: &'a Arc<ApiState>,
-    ask: &'a RequestInfo,
+    state: &'a Arc<ApiState>,
+    info: &'a RequestInfo,
     body: &'a mut CallBody,
-) -> Option<BoxFuture<'a, Answer>> {
-    let request = StreamRequest::of(door, ask)?;
-    Some(Box::pin(async move { request.answer(body).await }))
+) -> Option<BoxFuture<'a, HttpResponse>> {
+    let request = StreamRequest::of(state, info)?;
+    Some(Box::pin(async move { request.respond(body).await }))
 }
 
 /// A request for a streaming connection.
 struct StreamRequest<'a> {
-    door: &'a Arc<ApiState>,
-    ask: &'a RequestInfo,
+    state: &'a Arc<ApiState>,
+    info: &'a RequestInfo,
     path: &'a ResourcePath,
     /// The name of the target object. For a proxy it may include a scheme and port:
     /// `https:web:443`.
@@ -60,35 +60,41 @@ struct StreamRequest<'a> {
 impl<'a> StreamRequest<'a> {
     /// Recognizes a streaming request. Returns `None` for any other request, and for a method that
     /// the subresource does not accept.
-    fn of(door: &'a Arc<ApiState>, ask: &'a RequestInfo) -> Option<Self> {
-        let Path::Resource(path) = &ask.attributes.path else { return None };
-        let (name, subresource) = (path.name.as_deref()?, verbs::connects(path)?);
-        let takes_method = ask.attributes.verb.is_some()
-            || (subresource == "proxy" && matches!(ask.method, Method::HEAD | Method::OPTIONS));
-        let is_served = ask.attributes.facts.is_some() && !path.watch && takes_method;
-        is_served.then_some(Self { door, ask, path, name, subresource })
+    fn of(state: &'a Arc<ApiState>, info: &'a RequestInfo) -> Option<Self> {
+        let Path::Resource(path) = &info.attributes.path else { return None };
+        let (name, subresource) = (path.name.as_deref()?, verbs::connection_subresource(path)?);
+        let takes_method = info.attributes.verb.is_some()
+            || (subresource == "proxy" && matches!(info.method, Method::HEAD | Method::OPTIONS));
+        let is_served = info.attributes.facts.is_some() && !path.watch && takes_method;
+        is_served.then_some(Self { state, info, path, name, subresource })
     }
 
     /// Opens the connection and returns the response, whose body carries the stream.
-    async fn answer(&self, body: &mut CallBody) -> Answer {
-        let counted = self.door.metrics.connection_begins();
-        let (context, shutdown) = (verbs::context(self.door, self.ask), self.door.shutdown.clone());
+    async fn respond(&self, body: &mut CallBody) -> HttpResponse {
+        let counted = self.state.metrics.track_connection();
+        let (context, shutdown) =
+            (verbs::context(self.state, self.info), self.state.shutdown.clone());
         let opened = shutdown.run_until_cancelled(self.open(&context, body)).await;
         let opened = opened.unwrap_or_else(|| Err(Status::unavailable(STOPPING)));
-        let mut answer = opened.unwrap_or_else(|it| answer::refusal(&it, self.ask.refusal_form()));
-        warnings::warn(&mut answer, &context.warnings.all());
-        let answer = answer::map_stream(answer, |chunks| {
+        let mut response =
+            opened.unwrap_or_else(|it| answer::from_status(&it, self.info.error_form()));
+        warnings::warn(&mut response, &context.warnings.all());
+        let response = answer::map_stream(response, |chunks| {
             let chunks = chunks.take_until(shutdown.clone().cancelled_owned());
             // End with an error on shutdown, so that a truncated log does not look complete.
             let end = std::iter::once_with(move || shutdown.is_cancelled()).filter(|cut| *cut);
             chunks.chain(stream::iter(end.map(|_| Err(io::Error::other(STOPPING))))).boxed()
         });
-        answer.map(|body| body.keeping(counted))
+        response.map(|body| body.keeping(counted))
     }
 
-    async fn open(&self, context: &RequestContext, body: &mut CallBody) -> Result<Answer, Status> {
+    async fn open(
+        &self,
+        context: &RequestContext,
+        body: &mut CallBody,
+    ) -> Result<HttpResponse, Status> {
         verbs::check_names(self.path)?;
-        let registry = &self.door.registry;
+        let registry = &self.state.registry;
         let target = Target {
             resource: registry
                 .resource("", "v1", &self.path.resource)
@@ -101,24 +107,26 @@ impl<'a> StreamRequest<'a> {
         if self.subresource == "log" {
             return kubelet::log(self).await;
         }
-        let mut options = options::of_connection(self, registry.body_type(&target)?.kind)?;
+        let mut options = options::connection_options(self, registry.body_type(&target)?.kind)?;
         registry.admit_connection(context, &target, &mut options).await?;
         if self.subresource == "proxy" {
-            return proxies::answer(self, &options, body).await;
+            return proxies::forward_request(self, &options, body).await;
         }
         // A WebSocket starts with GET, but permission to read must not imply permission to run a
         // command.
-        self.door.authorizers.check(&Action { verb: "create", ..self.ask.attributes.action() })?;
+        self.state
+            .authorizers
+            .check(&Action { verb: "create", ..self.info.attributes.action() })?;
         kubelet::session(self, &options).await
     }
 
     /// Returns the latest state of a node, or of an object in the request's namespace.
     /// *Errors*: 404.
     async fn object(&self, plural: &str, name: &str) -> Result<Value, Status> {
-        let registry = &self.door.registry;
-        let row = registry.resource("", "v1", plural).ok_or_else(Status::no_such_path)?;
-        let namespace = if row.namespaced() { self.path.namespace.as_str() } else { "" };
-        let found = registry.newest(&row, namespace, name).await?;
+        let registry = &self.state.registry;
+        let resource = registry.resource("", "v1", plural).ok_or_else(Status::no_such_path)?;
+        let namespace = if resource.namespaced() { self.path.namespace.as_str() } else { "" };
+        let found = registry.get_latest(&resource, namespace, name).await?;
         found.map(|it| it.value).ok_or_else(|| Status::not_found("", plural, name))
     }
 }

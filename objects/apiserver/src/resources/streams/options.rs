@@ -55,8 +55,8 @@ impl LogOptions {
                 .map_err(|error| Status::bad_request(error.to_string()))?,
         };
         if options.since_seconds.is_some() && options.since_time.is_some() {
-            let why = "at most one of `sinceTime` or `sinceSeconds` may be specified";
-            errors.forbidden(&FieldPath::new("[]"), why);
+            let reason = "at most one of `sinceTime` or `sinceSeconds` may be specified";
+            errors.forbidden(&FieldPath::new("[]"), reason);
         }
         if query.first("stream").is_some() {
             errors.forbidden(&FieldPath::new("stream"), "may not be specified");
@@ -92,8 +92,8 @@ impl LogOptions {
 
 /// Builds the options object that admission sees, such as a `PodExecOptions`. *Errors*: 400 for an
 /// invalid port.
-pub(super) fn of_connection(request: &StreamRequest<'_>, kind: &str) -> Result<Value, Status> {
-    let query = &request.ask.query;
+pub(super) fn connection_options(request: &StreamRequest<'_>, kind: &str) -> Result<Value, Status> {
+    let query = &request.info.query;
     let mut options = json!({"apiVersion": "v1", "kind": kind});
     let mut set = |name: &str, value: Value| {
         if value != "" && value != false && value != json!([]) {
@@ -103,7 +103,7 @@ pub(super) fn of_connection(request: &StreamRequest<'_>, kind: &str) -> Result<V
     match request.subresource {
         "proxy" => {
             let path = request.path.subresource.as_deref().and_then(|it| it.strip_prefix("proxy"));
-            let slash = if request.ask.uri.path().ends_with('/') { "/" } else { "" };
+            let slash = if request.info.uri.path().ends_with('/') { "/" } else { "" };
             set("path", format!("{}{slash}", path.unwrap_or_default()).into());
         }
         "portforward" => {

@@ -15,7 +15,7 @@ use super::{StreamRequest, kubelet, options, simulated};
 use crate::calls::{Backend, CallBody, host_and_port};
 use crate::resources::simulated::{is_simulated, is_simulated_pod};
 use crate::resources::{no_endpoints, port_name};
-use crate::rest::answer::{self, Answer};
+use crate::rest::answer::{self, HttpResponse};
 use crate::rest::forward;
 use crate::status::{Status, quoted};
 use crate::tables::read::{integer, items, text};
@@ -30,43 +30,45 @@ const CORS_HEADERS: [HeaderName; 4] = [
 ];
 
 /// Forwards a proxy request to its backend and returns the backend's response.
-pub(super) async fn answer(
+pub(super) async fn forward_request(
     request: &StreamRequest<'_>,
     options: &Value,
     body: &mut CallBody,
-) -> Result<Answer, Status> {
-    let StreamRequest { door, ask, .. } = *request;
+) -> Result<HttpResponse, Status> {
+    let StreamRequest { state, info, .. } = *request;
     let (backend, scheme, address) = locate(request).await?;
     let (prefix, path) = (prefix(request), text(options, "path"));
-    let query = ask.uri.query().map(|query| format!("?{query}"));
+    let query = info.uri.query().map(|query| format!("?{query}"));
     // Drop the query from upgrades to a kubelet. Otherwise read access to a node's proxy could be
     // used to run commands over a WebSocket.
-    let query = query.filter(|_| ask.upgrade.is_none() || backend == Backend::Workload);
+    let query = query.filter(|_| info.upgrade.is_none() || backend == Backend::Workload);
     let query = query.unwrap_or_default();
-    if path.is_empty() && ask.upgrade.is_none() && matches!(ask.method, Method::GET | Method::HEAD)
+    if path.is_empty()
+        && info.upgrade.is_none()
+        && matches!(info.method, Method::GET | Method::HEAD)
     {
         // Redirect to add a trailing slash, which relative links on the root page need.
-        let mut answer = answer::bare(StatusCode::MOVED_PERMANENTLY);
-        answer::header(&mut answer, LOCATION, &format!("{prefix}/{query}"));
-        return Ok(answer);
+        let mut reply = answer::bare(StatusCode::MOVED_PERMANENTLY);
+        answer::header(&mut reply, LOCATION, &format!("{prefix}/{query}"));
+        return Ok(reply);
     }
     let path = clean_path(path);
-    let host = ask.uri.authority().map_or(ask.header(HOST), |it| it.as_str());
+    let host = info.uri.authority().map_or(info.header(HOST), |it| it.as_str());
     let more = [("host", host), ("x-forwarded-uri", &format!("{prefix}{path}"))];
-    let headers = forward::headers(door, ask, &more).map_err(Status::internal)?;
+    let headers = forward::headers(state, info, &more).map_err(Status::internal)?;
     let call =
-        Request::builder().method(&ask.method).uri(format!("{scheme}://{address}{path}{query}"));
+        Request::builder().method(&info.method).uri(format!("{scheme}://{address}{path}{query}"));
     let call = call.body(std::mem::take(body));
     let mut call = call.map_err(|error| Status::bad_request(error.to_string()))?;
     *call.headers_mut() = headers;
     let unreachable =
         |error| Status::unavailable(format!("error trying to reach service: {error}"));
-    let response = door.nodes.send(backend, call).await.map_err(unreachable)?;
-    let mut answer = forward::answer(ask, response).map_err(Status::unknown)?;
+    let response = state.nodes.send(backend, call).await.map_err(unreachable)?;
+    let mut reply = forward::relay_response(info, response).map_err(Status::unknown)?;
     for name in CORS_HEADERS {
-        answer.headers_mut().remove(name);
+        reply.headers_mut().remove(name);
     }
-    Ok(LinkPrefix { prefix, hosts: [address, host.to_owned()] }.apply(answer))
+    Ok(LinkPrefix { prefix, hosts: [address, host.to_owned()] }.apply(reply))
 }
 
 /// Returns the request's path up to and including `proxy`.
@@ -115,14 +117,14 @@ async fn locate(request: &StreamRequest<'_>) -> Result<(Backend, &'static str, S
         )));
     }
     let (host, port) = match kind {
-        "pod" => of_pod(request, scheme, name, port).await?,
-        "service" => of_service(request, name, port).await?,
+        "pod" => pod_address(request, scheme, name, port).await?,
+        "service" => service_address(request, name, port).await?,
         _ => {
             let node = request.object("nodes", name).await?;
             if is_simulated(&node) {
-                return Err(simulated::refusal("proxy"));
+                return Err(simulated::not_simulated_error("proxy"));
             }
-            let (host, own_port) = kubelet::address(&node, &request.door.nodes.address_types)?;
+            let (host, own_port) = kubelet::address(&node, &request.state.nodes.address_types)?;
             let ip = resolve(host).await?;
             if port.is_empty() || port == own_port.to_string() {
                 return Ok((Backend::Kubelet, "https", host_and_port(host, own_port)));
@@ -134,15 +136,15 @@ async fn locate(request: &StreamRequest<'_>) -> Result<(Backend, &'static str, S
     Ok((Backend::Workload, scheme, host_and_port(&host, port)))
 }
 
-async fn of_pod(
+async fn pod_address(
     request: &StreamRequest<'_>,
     scheme: &str,
     name: &str,
     port: &str,
 ) -> Result<(String, u16), Status> {
     let pod = request.object("pods", name).await?;
-    if is_simulated_pod(&request.door.registry, &pod).await? {
-        return Err(simulated::refusal("proxy"));
+    if is_simulated_pod(&request.state.registry, &pod).await? {
+        return Err(simulated::not_simulated_error("proxy"));
     }
     let first = items(&pod, "spec.containers").iter().find_map(|it| items(it, "ports").first());
     let first = first.and_then(|it| u16::try_from(integer(it, "containerPort")).ok());
@@ -153,12 +155,12 @@ async fn of_pod(
     Ok((text(&pod, "status.podIP").to_owned(), port))
 }
 
-async fn of_service(
+async fn service_address(
     request: &StreamRequest<'_>,
     name: &str,
     port: &str,
 ) -> Result<(String, u16), Status> {
-    let (registry, namespace) = (&request.door.registry, &request.path.namespace);
+    let (registry, namespace) = (&request.state.registry, &request.path.namespace);
     let service;
     let port = match port.parse() {
         Ok(number) => {
@@ -167,7 +169,7 @@ async fn of_service(
         }
         Err(_) => port,
     };
-    let mut refusal = Status::unavailable(no_endpoints(name));
+    let mut rejection = Status::unavailable(no_endpoints(name));
     for endpoint in registry.ready_endpoints(namespace, name, port).await {
         // Verify the address against the pod, because a user who can write EndpointSlices can put
         // any address in them.
@@ -175,12 +177,12 @@ async fn of_service(
         let is_own = text(&pod, "metadata.namespace") == namespace
             && items(&pod, "status.podIPs").iter().any(|it| it["ip"] == endpoint.host);
         if is_simulated_pod(registry, &pod).await? {
-            refusal = simulated::refusal("proxy");
+            rejection = simulated::not_simulated_error("proxy");
         } else if is_own {
             return Ok((endpoint.host, endpoint.port));
         }
     }
-    Err(refusal)
+    Err(rejection)
 }
 
 /// Resolves a host name to one IP address, after checking that all its addresses are allowed.
@@ -193,11 +195,11 @@ async fn resolve(host: &str) -> Result<String, Status> {
 }
 
 fn check_address(text: &str) -> Result<(), Status> {
-    let is_refused = match text.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+    let is_forbidden = match text.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
         Ok(ip) if ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() => true,
         Ok(IpAddr::V4(ip)) => ip.is_link_local() || ip.is_broadcast(),
         Ok(IpAddr::V6(ip)) => ip.is_unicast_link_local(),
         Err(_) => true,
     };
-    if is_refused { Err(Status::bad_request("address not allowed")) } else { Ok(()) }
+    if is_forbidden { Err(Status::bad_request("address not allowed")) } else { Ok(()) }
 }

@@ -22,7 +22,9 @@ pub(super) async fn publish(
     registry: &Registry,
     assumed: &ClusterAssumptions,
 ) -> Result<(), Status> {
-    let Some(objects) = SystemObjects::of(registry, "", "configmaps") else { return Ok(()) };
+    let Some(objects) = SystemObjects::for_resource(registry, "", "configmaps") else {
+        return Ok(());
+    };
     let old = objects.cached(Some(NAMESPACE), NAME);
     let empty = || json!({"metadata": {"name": NAME, "namespace": NAMESPACE}});
     let mut new = old.clone().unwrap_or_else(empty);

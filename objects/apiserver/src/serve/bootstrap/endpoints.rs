@@ -23,13 +23,13 @@ const KEYS: &str = "/masterleases/";
 /// How long a server counts as alive after it renewed its key.
 ///
 /// *Source*: `DefaultEndpointReconcilerTTL`.
-const ALIVE: Duration = Duration::from_secs(15);
+const LEASE_TTL: Duration = Duration::from_secs(15);
 
 /// Renews the key of the server at this address, and updates the endpoints to list all live
 /// servers.
 pub(crate) async fn announce(registry: &Registry, ip: Ipv4Addr, port: u16) -> Result<(), Status> {
     let (storage, key) = (registry.storage(), format!("{KEYS}{ip}"));
-    let there = storage.get(&key).await.map_err(failed)?.stored;
+    let existing = storage.get(&key).await.map_err(failed)?.stored;
     let value = json!({
         "apiVersion": "v1",
         "kind": "Endpoints",
@@ -37,25 +37,25 @@ pub(crate) async fn announce(registry: &Registry, ip: Ipv4Addr, port: u16) -> Re
         "subsets": [{"addresses": [{"ip": ip}]}],
     });
     let value = value.to_string().into_bytes().into();
-    let revision = there.map_or(Revision::NONE, |there| there.revision);
+    let revision = existing.map_or(Revision::NONE, |existing| existing.revision);
     // A conflict is harmless: another process with the same address has just renewed the key.
-    storage.replace(&key, revision, value, Some(ALIVE)).await.map_err(failed)?;
-    lead(registry, port).await
+    storage.replace(&key, revision, value, Some(LEASE_TTL)).await.map_err(failed)?;
+    reconcile_endpoints(registry, port).await
 }
 
 /// Removes the address of a stopping server from the endpoints.
 pub(crate) async fn withdraw(registry: &Registry, ip: Ipv4Addr, port: u16) -> Result<(), Status> {
     let (storage, key) = (registry.storage(), format!("{KEYS}{ip}"));
-    let Some(there) = storage.get(&key).await.map_err(failed)?.stored else { return Ok(()) };
-    storage.delete_if(&key, there.revision).await.map_err(failed)?;
-    lead(registry, port).await
+    let Some(existing) = storage.get(&key).await.map_err(failed)?.stored else { return Ok(()) };
+    storage.delete_if(&key, existing.revision).await.map_err(failed)?;
+    reconcile_endpoints(registry, port).await
 }
 
 fn failed(error: crate::storage::StorageError) -> Status {
     Status::unavailable(format!("the API servers of this cluster are not known: {error}"))
 }
 
-async fn lead(registry: &Registry, port: u16) -> Result<(), Status> {
+async fn reconcile_endpoints(registry: &Registry, port: u16) -> Result<(), Status> {
     let page = PageRequest { prefix: KEYS, start: None, limit: 0, revision: Revision::NONE };
     let living = registry.storage().page(page).await.map_err(failed)?;
     // List the addresses in key order, as kube-apiserver does.
@@ -119,8 +119,8 @@ async fn write(registry: &Registry, wanted: BootstrapObject) -> Result<(), Statu
         name: "kubernetes".to_owned(),
         subresource: None,
     };
-    let there: Value = match registry.get(&context(), &target, &GetOptions::default()).await {
-        Ok(answer) => serde_json::from_slice(answer.body.bytes()).map_err(Status::internal)?,
+    let existing: Value = match registry.get(&context(), &target, &GetOptions::default()).await {
+        Ok(response) => serde_json::from_slice(response.body.bytes()).map_err(Status::internal)?,
         Err(status) if status.reason == Reason::NotFound => {
             target.name.clear();
             let (input, options) = (input(wanted.object)?, CreateOptions::default());
@@ -128,7 +128,7 @@ async fn write(registry: &Registry, wanted: BootstrapObject) -> Result<(), Statu
         }
         Err(status) => return Err(status),
     };
-    let mut new = there.clone();
+    let mut new = existing.clone();
     for part in ["subsets", "endpoints", "ports"] {
         if let Some(value) = wanted.object.get(part) {
             new[part] = value.clone();
@@ -137,7 +137,7 @@ async fn write(registry: &Registry, wanted: BootstrapObject) -> Result<(), Statu
     for (name, value) in wanted.object["metadata"]["labels"].as_object().into_iter().flatten() {
         new["metadata"]["labels"][name] = value.clone();
     }
-    if new == there {
+    if new == existing {
         return Ok(());
     }
     registry.update(&context(), &target, input(new)?, &UpdateOptions::default()).await.map(drop)

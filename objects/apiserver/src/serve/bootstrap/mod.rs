@@ -31,7 +31,7 @@ use crate::status::{Reason, Status};
 const AGAIN: Duration = Duration::from_secs(10);
 pub(super) const SOON: Duration = Duration::from_millis(100);
 /// How long a stopping server tries to remove its address from the endpoints.
-const WITHDRAW: Duration = Duration::from_secs(2);
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The network and certificate settings from which the system objects are built.
 #[derive(Debug, Clone)]
@@ -76,7 +76,7 @@ pub(crate) async fn keep(
     let _: Option<()> = shutdown.run_until_cancelled(ensure).await;
     let Some(ip) = assumed.published else { return };
     let withdraw = endpoints::withdraw(&registry, ip, assumed.port);
-    match tokio::time::timeout(WITHDRAW, withdraw).await {
+    match tokio::time::timeout(WITHDRAW_TIMEOUT, withdraw).await {
         Ok(Ok(())) => {}
         Ok(Err(status)) => {
             tracing::warn!(error = status.message, "failed to remove this server's endpoint")
@@ -89,10 +89,10 @@ pub(crate) async fn keep(
 
 async fn ensure(registry: &Registry, assumed: &ClusterAssumptions) -> Result<(), Status> {
     // Order: create the namespaces first, because other objects are created in them.
-    let namespaces = namespaces().into_iter().map(|object| one(registry, object));
+    let namespaces = namespaces().into_iter().map(|object| create_if_missing(registry, object));
     futures::future::try_join_all(namespaces).await?;
     let others = objects(assumed).into_iter().chain([token_tracking(registry)]);
-    let others = others.map(|object| one(registry, object));
+    let others = others.map(|object| create_if_missing(registry, object));
     let others = futures::future::try_join_all(others);
     tokio::try_join!(others, authentication::publish(registry, assumed))?;
     match assumed.published {
@@ -107,7 +107,7 @@ struct BootstrapObject {
     object: Value,
 }
 
-async fn one(registry: &Registry, wanted: BootstrapObject) -> Result<(), Status> {
+async fn create_if_missing(registry: &Registry, wanted: BootstrapObject) -> Result<(), Status> {
     let BootstrapObject { group, plural, object } = wanted;
     let resource = registry.resource(group, "v1", plural);
     let Some(resource) = resource else { return Ok(()) };

@@ -46,7 +46,10 @@ enum RoleChange {
 pub(in crate::serve) async fn reconcile(registry: Arc<Registry>, step: Arc<StartupStep>) {
     loop {
         let own = OWN_ACCOUNTS.map(|(name, account, role)| binding(name, account, role));
-        let objects = roles::builtin().into_iter().chain(own).map(|object| one(&registry, object));
+        let objects = roles::builtin()
+            .into_iter()
+            .chain(own)
+            .map(|object| reconcile_object(&registry, object));
         match futures::future::try_join_all(objects).await {
             Ok(_) => return step.done(),
             Err(status) => {
@@ -67,7 +70,7 @@ fn binding(name: &str, account: &str, role: &str) -> Value {
     })
 }
 
-async fn one(registry: &Registry, wanted: Value) -> Result<(), Status> {
+async fn reconcile_object(registry: &Registry, wanted: Value) -> Result<(), Status> {
     let text = |name: &str| wanted["metadata"][name].as_str().unwrap_or_default().to_owned();
     let plural = match wanted["kind"].as_str() {
         Some("ClusterRole") => "clusterroles",
@@ -83,8 +86,8 @@ async fn one(registry: &Registry, wanted: Value) -> Result<(), Status> {
     // The cache may miss a recent write by another server; this server's write then fails with a
     // conflict and is retried.
     let cached = GetOptions { resource_version: "0".to_owned() };
-    let there = match registry.get(&context(), &target, &cached).await {
-        Ok(answer) => serde_json::from_slice(answer.body.bytes()).map_err(Status::internal)?,
+    let existing = match registry.get(&context(), &target, &cached).await {
+        Ok(response) => serde_json::from_slice(response.body.bytes()).map_err(Status::internal)?,
         Err(status) if status.reason == Reason::NotFound => Value::Null,
         Err(status) => return Err(status),
     };
@@ -93,7 +96,7 @@ async fn one(registry: &Registry, wanted: Value) -> Result<(), Status> {
         let value = value.map_err(Status::internal)?;
         Ok::<_, Status>(Input { value, ..Input::default() })
     };
-    let change = if there.is_null() { None } else { Some(change(&there, &wanted)) };
+    let change = if existing.is_null() { None } else { Some(required_change(&existing, &wanted)) };
     match change {
         Some(RoleChange::Nothing) => return Ok(()),
         Some(RoleChange::Update(value)) => {
@@ -101,7 +104,7 @@ async fn one(registry: &Registry, wanted: Value) -> Result<(), Status> {
             return registry.update(&context, &target, input(value)?, &options).await.map(drop);
         }
         Some(RoleChange::Replace) => {
-            let uid = there["metadata"]["uid"].as_str().map(str::to_owned);
+            let uid = existing["metadata"]["uid"].as_str().map(str::to_owned);
             let preconditions = Preconditions { uid, ..Preconditions::default() };
             let options = DeleteOptions { preconditions, ..DeleteOptions::default() };
             registry.delete(&context(), &target, &options).await?;
@@ -112,26 +115,27 @@ async fn one(registry: &Registry, wanted: Value) -> Result<(), Status> {
     registry.create(&context(), &all, input(wanted)?, &CreateOptions::default()).await.map(drop)
 }
 
-fn change(there: &Value, wanted: &Value) -> RoleChange {
-    if there["metadata"]["annotations"][AUTO_UPDATE] == "false" {
+fn required_change(existing: &Value, wanted: &Value) -> RoleChange {
+    if existing["metadata"]["annotations"][AUTO_UPDATE] == "false" {
         return RoleChange::Nothing;
     }
-    if there["roleRef"] != wanted["roleRef"] {
+    if existing["roleRef"] != wanted["roleRef"] {
         return RoleChange::Replace;
     }
-    let mut new = there.clone();
+    let mut new = existing.clone();
     for field in ["annotations", "labels"] {
         add_members(&mut new["metadata"], field, &wanted["metadata"][field]);
     }
     if wanted["roleRef"].is_null() {
-        let missing = rule::missing(&PolicyRule::all_of(there), &PolicyRule::all_of(wanted));
+        let missing =
+            rule::missing(&PolicyRule::from_role(existing), &PolicyRule::from_role(wanted));
         add_items(&mut new, "rules", missing.rules.iter().map(PolicyRule::to_value));
         add_selectors(&mut new, wanted);
     } else {
         let subjects = wanted["subjects"].as_array().into_iter().flatten().cloned();
         add_items(&mut new, "subjects", subjects);
     }
-    if new == *there { RoleChange::Nothing } else { RoleChange::Update(new) }
+    if new == *existing { RoleChange::Nothing } else { RoleChange::Update(new) }
 }
 
 /// Adds the default's missing aggregation selectors to a role, or removes the aggregation rule if
@@ -160,10 +164,10 @@ fn add_members(object: &mut Value, field: &str, wanted: &Value) {
 
 /// Adds the missing items of `wanted` to a list field of an object.
 fn add_items(object: &mut Value, field: &str, wanted: impl IntoIterator<Item = Value>) {
-    let there = object.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
-    let missing: Vec<Value> = wanted.into_iter().filter(|item| !there.contains(item)).collect();
+    let existing = object.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
+    let missing: Vec<Value> = wanted.into_iter().filter(|item| !existing.contains(item)).collect();
     if !missing.is_empty() {
-        object[field] = [there, missing].concat().into();
+        object[field] = [existing, missing].concat().into();
     }
 }
 
@@ -180,21 +184,21 @@ mod tests {
     }
 
     #[test]
-    fn a_role_gets_what_it_lacks_and_keeps_what_was_added() {
+    fn reconciling_a_role_adds_missing_rules_and_keeps_extra_rules() {
         let wanted = role(json!([rule(&["get", "list"])]), "true");
-        assert_eq!(change(&wanted, &wanted), RoleChange::Nothing);
+        assert_eq!(required_change(&wanted, &wanted), RoleChange::Nothing);
         let more = role(json!([rule(&["*"])]), "true");
-        assert_eq!(change(&more, &wanted), RoleChange::Nothing);
+        assert_eq!(required_change(&more, &wanted), RoleChange::Nothing);
         let less = role(json!([rule(&["get", "delete"])]), "true");
-        let mended = role(json!([rule(&["get", "delete"]), rule(&["list"])]), "true");
-        assert_eq!(change(&less, &wanted), RoleChange::Update(mended));
+        let reconciled = role(json!([rule(&["get", "delete"]), rule(&["list"])]), "true");
+        assert_eq!(required_change(&less, &wanted), RoleChange::Update(reconciled));
         let own = role(json!([]), "false");
-        assert_eq!(change(&own, &wanted), RoleChange::Nothing);
+        assert_eq!(required_change(&own, &wanted), RoleChange::Nothing);
     }
 
     #[test]
-    fn a_role_gathers_others_only_if_it_is_meant_to() {
-        let gathers = |labels: &[&str]| {
+    fn reconciled_role_has_an_aggregation_rule_only_if_the_default_has_one() {
+        let aggregating = |labels: &[&str]| {
             let selectors: Vec<_> =
                 labels.iter().map(|label| json!({"matchLabels": {*label: "true"}})).collect();
             let mut role = role(Value::Null, "true");
@@ -202,24 +206,36 @@ mod tests {
             role
         };
         let plain = role(Value::Null, "true");
-        assert_eq!(change(&gathers(&["a"]), &gathers(&["a"])), RoleChange::Nothing);
         assert_eq!(
-            change(&gathers(&["b"]), &gathers(&["a"])),
-            RoleChange::Update(gathers(&["b", "a"]))
+            required_change(&aggregating(&["a"]), &aggregating(&["a"])),
+            RoleChange::Nothing
         );
-        assert_eq!(change(&gathers(&["a"]), &plain), RoleChange::Update(plain.clone()));
-        assert_eq!(change(&plain, &gathers(&["a"])), RoleChange::Update(gathers(&["a"])));
+        assert_eq!(
+            required_change(&aggregating(&["b"]), &aggregating(&["a"])),
+            RoleChange::Update(aggregating(&["b", "a"]))
+        );
+        assert_eq!(
+            required_change(&aggregating(&["a"]), &plain),
+            RoleChange::Update(plain.clone())
+        );
+        assert_eq!(
+            required_change(&plain, &aggregating(&["a"])),
+            RoleChange::Update(aggregating(&["a"]))
+        );
     }
 
     #[test]
-    fn a_binding_gets_its_subjects_back_and_is_made_anew_for_another_role() {
+    fn binding_regains_missing_subjects_and_is_recreated_if_its_role_differs() {
         let binding = |role: &str, users: &[&str]| {
             let subjects: Vec<_> = users.iter().map(|name| json!({"name": name})).collect();
             json!({"metadata": {"name": "b"}, "roleRef": {"name": role}, "subjects": subjects})
         };
         let wanted = binding("x", &["ann"]);
-        let mended = binding("x", &["joe", "ann"]);
-        assert_eq!(change(&binding("x", &["joe"]), &wanted), RoleChange::Update(mended));
-        assert_eq!(change(&binding("y", &["ann"]), &wanted), RoleChange::Replace);
+        let reconciled = binding("x", &["joe", "ann"]);
+        assert_eq!(
+            required_change(&binding("x", &["joe"]), &wanted),
+            RoleChange::Update(reconciled)
+        );
+        assert_eq!(required_change(&binding("y", &["ann"]), &wanted), RoleChange::Replace);
     }
 }

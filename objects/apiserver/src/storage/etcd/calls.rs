@@ -27,17 +27,17 @@ use super::monitor::EndpointState;
 use crate::storage::{Revision, StorageError, WriteCertainty};
 
 /// The delay before the next attempt, once all endpoints have been tried.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The minimum interval between two warnings about an unreachable store.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum size of a response. It is high because etcd returns as much data as was requested.
-const ANSWER_BYTES_MAX: usize = 1 << 30;
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// The error message of a call or watch that abandons an unresponsive endpoint.
 pub(super) const SILENT: &str = "the endpoint does not respond";
 
 /// The future response of a gRPC call.
-type PendingAnswer<T> = BoxFuture<'static, Result<Response<T>, Status>>;
+type PendingResponse<T> = BoxFuture<'static, Result<Response<T>, Status>>;
 
 /// The kind of a call, which decides whether it may be retried after a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl Calls {
     }
 
     pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, StorageError> {
-        let send = move |service| -> PendingAnswer<_> {
+        let send = move |service| -> PendingResponse<_> {
             let request = request.clone();
             async move { kv(service).range(request).await }.boxed()
         };
@@ -69,7 +69,7 @@ impl Calls {
     }
 
     pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, StorageError> {
-        let send = move |service| -> PendingAnswer<_> {
+        let send = move |service| -> PendingResponse<_> {
             let request = request.clone();
             async move { kv(service).txn(request).await }.boxed()
         };
@@ -80,7 +80,7 @@ impl Calls {
         &self,
         request: CompactionRequest,
     ) -> Result<CompactionResponse, StorageError> {
-        let send = move |service| -> PendingAnswer<_> {
+        let send = move |service| -> PendingResponse<_> {
             async move { kv(service).compact(request).await }.boxed()
         };
         self.call(RetryClass::Write, send).await
@@ -91,7 +91,7 @@ impl Calls {
         &self,
         request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, StorageError> {
-        let send = move |service| -> PendingAnswer<_> {
+        let send = move |service| -> PendingResponse<_> {
             async move { LeaseClient::new(service).lease_grant(request).await }.boxed()
         };
         self.call(RetryClass::Read, send).await
@@ -102,8 +102,8 @@ impl Calls {
         (self.endpoints.pick(), self.deadline)
     }
 
-    pub(super) fn failed(&self, picked: &PickedEndpoint) {
-        self.endpoints.failed(picked);
+    pub(super) fn report_failure(&self, picked: &PickedEndpoint) {
+        self.endpoints.report_failure(picked);
     }
 
     /// Logs a rate-limited warning that the store is unreachable. Callers often give up before the
@@ -118,35 +118,36 @@ impl Calls {
 
     async fn call<T>(
         &self,
-        nature: RetryClass,
-        send: impl Fn(GrpcService) -> PendingAnswer<T> + Send + Sync,
+        retry_class: RetryClass,
+        send: impl Fn(GrpcService) -> PendingResponse<T> + Send + Sync,
     ) -> Result<T, StorageError> {
         let end = Instant::now() + self.deadline;
         let mut tries = 0;
         loop {
             let mut picked = self.endpoints.pick();
-            let sent = tokio::time::timeout_at(end, self.attempt(nature, &mut picked, &send)).await;
+            let sent =
+                tokio::time::timeout_at(end, self.attempt(retry_class, &mut picked, &send)).await;
             let status = match sent {
-                Ok(Ok(answer)) => return Ok(answer.into_inner()),
+                Ok(Ok(reply)) => return Ok(reply.into_inner()),
                 Ok(Err(status)) => status,
                 Err(_) => {
-                    self.endpoints.failed(&picked);
-                    return Err(timed_out(nature));
+                    self.endpoints.report_failure(&picked);
+                    return Err(timed_out(retry_class));
                 }
             };
-            let error = error(&status, nature);
+            let error = error(&status, retry_class);
             let transient =
                 matches!(error, StorageError::Unavailable { .. } | StorageError::Overloaded { .. });
             if let StorageError::Unavailable { reason, .. } = &error {
                 self.warn(reason);
-                self.endpoints.failed(&picked);
+                self.endpoints.report_failure(&picked);
             }
-            if !transient || !error.may_retry() || Instant::now() + PAUSE >= end {
+            if !transient || !error.may_retry() || Instant::now() + RETRY_DELAY >= end {
                 return Err(error);
             }
             tries += 1;
             if tries % self.endpoints.len() == 0 {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -157,17 +158,17 @@ impl Calls {
     /// names. The first read keeps running, because it may be what keeps its endpoint busy.
     async fn attempt<T>(
         &self,
-        nature: RetryClass,
+        retry_class: RetryClass,
         picked: &mut PickedEndpoint,
-        send: &(impl Fn(GrpcService) -> PendingAnswer<T> + Sync),
+        send: &(impl Fn(GrpcService) -> PendingResponse<T> + Sync),
     ) -> Result<Response<T>, Status> {
         let first = send(picked.service.clone());
         let fallback = async {
-            if nature == RetryClass::Write {
-                picked.falls_to(EndpointState::Dead).await;
+            if retry_class == RetryClass::Write {
+                picked.wait_until_degraded(EndpointState::Dead).await;
                 return Err(Status::unavailable(SILENT));
             }
-            picked.falls_to(EndpointState::Silent).await;
+            picked.wait_until_degraded(EndpointState::Silent).await;
             *picked = self.endpoints.pick();
             send(picked.service.clone()).await
         };
@@ -180,11 +181,11 @@ impl Calls {
 }
 
 fn kv(service: GrpcService) -> KvClient<GrpcService> {
-    KvClient::new(service).max_decoding_message_size(ANSWER_BYTES_MAX)
+    KvClient::new(service).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
-fn timed_out(nature: RetryClass) -> StorageError {
-    let outcome = match nature {
+fn timed_out(retry_class: RetryClass) -> StorageError {
+    let outcome = match retry_class {
         RetryClass::Read => WriteCertainty::NotApplied,
         RetryClass::Write => WriteCertainty::Unknown,
     };
@@ -196,7 +197,7 @@ pub(super) fn read_error(status: &Status) -> StorageError {
     error(status, RetryClass::Read)
 }
 
-fn error(status: &Status, nature: RetryClass) -> StorageError {
+fn error(status: &Status, retry_class: RetryClass) -> StorageError {
     let reason = status.message().to_owned();
     match EtcdError::from_message(status.message()) {
         Some(EtcdError::Compacted) => return StorageError::Compacted { compacted: Revision::NONE },
@@ -208,7 +209,7 @@ fn error(status: &Status, nature: RetryClass) -> StorageError {
         Some(EtcdError::NotSupportedForLearner) => return StorageError::unavailable(reason),
         _ => {}
     }
-    let outcome = match nature {
+    let outcome = match retry_class {
         RetryClass::Read => WriteCertainty::NotApplied,
         RetryClass::Write if was_not_sent(status) => WriteCertainty::NotApplied,
         RetryClass::Write => WriteCertainty::Unknown,
@@ -236,14 +237,14 @@ fn was_not_sent(status: &Status) -> bool {
 /// Returns the status message followed by the messages of its causes, because tonic's own is only
 /// "transport error".
 fn full_message(status: &Status) -> String {
-    let mut words = status.message().to_owned();
+    let mut message = status.message().to_owned();
     let causes = std::iter::successors(status.source(), |error| (*error).source());
     for cause in causes.map(ToString::to_string) {
-        if !words.contains(&cause) {
-            words = format!("{words}: {cause}");
+        if !message.contains(&cause) {
+            message = format!("{message}: {cause}");
         }
     }
-    words
+    message
 }
 
 #[cfg(test)]
@@ -251,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_the_store_say_what_can_be_done() {
+    fn etcd_errors_map_to_storage_errors() {
         let etcd = |error: EtcdError| Status::new(Code::from(error.code() as i32), error.message());
         let unknown = |status: Status| error(&status, RetryClass::Write);
         assert!(matches!(unknown(etcd(EtcdError::Compacted)), StorageError::Compacted { .. }));
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_whose_connection_broke_is_never_called_safe_to_repeat() {
+    fn a_write_on_a_broken_connection_is_not_retryable() {
         let broken = Status::unavailable("connection reset");
         assert!(!error(&broken, RetryClass::Write).may_retry());
         assert!(error(&broken, RetryClass::Read).may_retry());

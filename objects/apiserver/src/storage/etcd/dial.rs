@@ -60,7 +60,7 @@ impl EtcdTls {
 }
 
 fn client_config(cas: Option<TrustedCertificates>, identity: Option<CertifiedKey>) -> ClientConfig {
-    let cas = cas.unwrap_or_else(TrustedCertificates::of_system);
+    let cas = cas.unwrap_or_else(TrustedCertificates::from_system);
     let mut config = Arc::unwrap_or_clone(trust::config(Some(cas), identity.map(Arc::new)));
     config.alpn_protocols = vec![b"h2".to_vec()];
     config.resumption = rustls::client::Resumption::disabled();

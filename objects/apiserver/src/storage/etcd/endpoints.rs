@@ -64,7 +64,7 @@ pub(super) struct PickedEndpoint {
 
 impl PickedEndpoint {
     /// Completes when the endpoint is in this state or a worse one.
-    pub(super) fn falls_to(&self, state: EndpointState) -> BoxFuture<'static, ()> {
+    pub(super) fn wait_until_degraded(&self, state: EndpointState) -> BoxFuture<'static, ()> {
         let mut states = self.state.clone();
         Box::pin(async move {
             // A watch may outlive the storage that opened it.
@@ -76,15 +76,16 @@ impl PickedEndpoint {
 }
 
 impl Endpoints {
-    pub(super) fn one(service: GrpcService) -> Self {
+    pub(super) fn single(service: GrpcService) -> Self {
         Self::monitored(vec![service], Vec::new())
     }
 
     pub(super) fn remote(endpoints: &[String], tls: &EtcdTls) -> Result<Self, StorageError> {
         let (mut services, mut probes) = (Vec::new(), Vec::new());
         for url in endpoints.iter().map(|url| url.trim()) {
-            let (dialer, uri) = StoreDialer::parse(url, tls)
-                .map_err(|why| refused(format!("the endpoint {url:?} cannot be used: {why}")))?;
+            let (dialer, uri) = StoreDialer::parse(url, tls).map_err(|reason| {
+                refused(format!("the endpoint {url:?} cannot be used: {reason}"))
+            })?;
             if tls.has_files() && matches!(dialer, StoreDialer::Tcp) {
                 let endpoint = url;
                 tracing::warn!(endpoint, "the store is reached without TLS: its URL says http");
@@ -135,7 +136,7 @@ impl Endpoints {
     }
 
     /// Prefers the next endpoint, unless another caller has already moved on from this one.
-    pub(super) fn failed(&self, picked: &PickedEndpoint) {
+    pub(super) fn report_failure(&self, picked: &PickedEndpoint) {
         let next = (picked.index + 1) % self.all.len();
         let relaxed = Ordering::Relaxed;
         let _ = self.preferred.compare_exchange(picked.index, next, relaxed, relaxed);
@@ -171,17 +172,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn endpoints_that_cannot_be_used_are_refused_with_the_reason() {
-        let rows = [
+    async fn invalid_endpoints_are_rejected_with_a_reason() {
+        let cases = [
             ("https://a", "it has no port"),
             ("unix://", "it has no path"),
             ("ftp://a:1", "must be http, https or unix"),
             ("http://", "cannot be used"),
             ("http://a b", "cannot be used"),
         ];
-        for (text, reason) in rows {
-            let refusal = remote(&[text.to_owned()]).err().expect("refused");
-            assert!(refusal.to_string().contains(reason), "{text}: {refusal}");
+        for (text, reason) in cases {
+            let error = remote(&[text.to_owned()]).err().expect("refused");
+            assert!(error.to_string().contains(reason), "{text}: {error}");
         }
         assert!(remote(&[]).is_err());
         let two = remote(&["127.0.0.1:1".to_owned(), "http://b:2".to_owned()]);
@@ -189,14 +190,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failed_endpoint_is_left_once_however_many_calls_failed_on_it() {
+    async fn several_failures_on_one_endpoint_cause_only_one_failover() {
         let texts = ["http://a:1".to_owned(), "http://b:1".to_owned()];
         let endpoints = remote(&texts).expect("fine");
         let (first, second) = (endpoints.pick(), endpoints.pick());
-        endpoints.failed(&first);
-        endpoints.failed(&second);
+        endpoints.report_failure(&first);
+        endpoints.report_failure(&second);
         assert_eq!(endpoints.pick().index, 1);
-        endpoints.failed(&endpoints.pick());
+        endpoints.report_failure(&endpoints.pick());
         assert_eq!(endpoints.pick().index, 0);
     }
 }

@@ -65,7 +65,7 @@ fn store(behaviours: &[Behaviour]) -> (Calls, impl Fn() -> Vec<usize> + use<>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_leaves_frozen_endpoints_within_two_seconds_and_later_writes_avoid_them() {
+async fn reads_fail_over_from_frozen_endpoints_in_2s_and_later_writes_avoid_them() {
     let (calls, received) = store(&[FROZEN, FROZEN, HEALTHY]);
     let began = Instant::now();
     calls.range(RangeRequest::default()).await.expect("served");

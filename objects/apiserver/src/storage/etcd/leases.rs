@@ -52,11 +52,11 @@ impl LeasePool {
         }
         let shared = (seconds / 20).min(SHARED_SECONDS_MAX);
         let ttl = i64::try_from(seconds + shared).unwrap_or(i64::MAX);
-        let answer = calls.grant(LeaseGrantRequest { ttl, id: 0 }).await?;
+        let response = calls.grant(LeaseGrantRequest { ttl, id: 0 }).await?;
         // Count from before the grant request, because the store started the lease's clock later.
         let shared_until = now + Duration::from_secs(shared);
-        granted.insert(seconds, SharedLease { id: answer.id, shared_until, objects: 1 });
-        Ok(answer.id)
+        granted.insert(seconds, SharedLease { id: response.id, shared_until, objects: 1 });
+        Ok(response.id)
     }
 
     /// Stops using a lease.

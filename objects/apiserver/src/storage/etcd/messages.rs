@@ -13,7 +13,7 @@ use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
 
 use crate::storage::{
-    ChangeKind, CompactionRound, KeyChange, PageAnswer, PageRequest, Revision, StoredValue,
+    ChangeKind, CompactionRound, KeyChange, PageRequest, PageResponse, Revision, StoredValue,
     WriteOutcome,
 };
 
@@ -98,13 +98,13 @@ impl KeyPrefix {
         }
     }
 
-    pub(super) fn page(&self, answer: RangeResponse, asked: Revision) -> PageAnswer {
-        let newest = Revision::of(answer.header.map_or(0, |header| header.revision));
-        PageAnswer {
-            more: answer.more,
-            count: usize::try_from(answer.count).unwrap_or(0),
-            revision: if asked == Revision::NONE { newest } else { asked },
-            items: answer.kvs.into_iter().map(|kv| self.stored(kv)).collect(),
+    pub(super) fn page(&self, response: RangeResponse, requested: Revision) -> PageResponse {
+        let newest = Revision::from_signed(response.header.map_or(0, |header| header.revision));
+        PageResponse {
+            more: response.more,
+            count: usize::try_from(response.count).unwrap_or(0),
+            revision: if requested == Revision::NONE { newest } else { requested },
+            items: response.kvs.into_iter().map(|kv| self.stored(kv)).collect(),
         }
     }
 
@@ -112,17 +112,18 @@ impl KeyPrefix {
         StoredValue {
             key: self.relative(&kv.key),
             value: kv.value,
-            revision: Revision::of(kv.mod_revision),
-            create_revision: Revision::of(kv.create_revision),
+            revision: Revision::from_signed(kv.mod_revision),
+            create_revision: Revision::from_signed(kv.create_revision),
         }
     }
 
-    pub(super) fn written(&self, answer: TxnResponse) -> WriteOutcome {
-        let revision = Revision::of(answer.header.as_ref().map_or(0, |header| header.revision));
-        if answer.succeeded {
+    pub(super) fn write_outcome(&self, response: TxnResponse) -> WriteOutcome {
+        let revision =
+            Revision::from_signed(response.header.as_ref().map_or(0, |header| header.revision));
+        if response.succeeded {
             return WriteOutcome::Done { revision };
         }
-        let current = only_range(answer).and_then(|range| range.kvs.into_iter().next());
+        let current = only_range(response).and_then(|range| range.kvs.into_iter().next());
         WriteOutcome::Changed { current: current.map(|kv| self.stored(kv)), revision }
     }
 
@@ -137,15 +138,15 @@ impl KeyPrefix {
         Some(KeyChange {
             kind,
             key: self.relative(&kv.key),
-            revision: Revision::of(kv.mod_revision),
+            revision: Revision::from_signed(kv.mod_revision),
             value: kv.value,
             previous: event.prev_kv.map(|kv| kv.value),
         })
     }
 }
 
-fn only_range(answer: TxnResponse) -> Option<RangeResponse> {
-    match answer.responses.into_iter().next()?.response? {
+fn only_range(response: TxnResponse) -> Option<RangeResponse> {
+    match response.responses.into_iter().next()?.response? {
         response_op::Response::ResponseRange(range) => Some(range),
         _ => None,
     }
@@ -175,21 +176,22 @@ pub(super) fn record(key: &'static str, known: CompactionRound) -> TxnRequest {
 }
 
 /// Derives the current compaction round from the response to [`record`].
-pub(super) fn round(answer: TxnResponse, known: CompactionRound) -> CompactionRound {
-    let revision = Revision::of(answer.header.as_ref().map_or(0, |header| header.revision));
-    if answer.succeeded {
+pub(super) fn round(response: TxnResponse, known: CompactionRound) -> CompactionRound {
+    let revision =
+        Revision::from_signed(response.header.as_ref().map_or(0, |header| header.revision));
+    if response.succeeded {
         return CompactionRound {
             number: known.number + 1,
             revision,
             compacted: known.revision.max(known.compacted),
         };
     }
-    let kv = only_range(answer).and_then(|range| range.kvs.into_iter().next());
+    let kv = only_range(response).and_then(|range| range.kvs.into_iter().next());
     let Some(kv) = kv else { return CompactionRound { number: 0, revision, ..known } };
-    let said = std::str::from_utf8(&kv.value).ok().and_then(|text| text.parse().ok());
+    let recorded = std::str::from_utf8(&kv.value).ok().and_then(|text| text.parse().ok());
     CompactionRound {
         number: kv.version,
         revision,
-        compacted: said.unwrap_or(Revision::NONE).max(known.compacted),
+        compacted: recorded.unwrap_or(Revision::NONE).max(known.compacted),
     }
 }

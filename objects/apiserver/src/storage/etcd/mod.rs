@@ -38,7 +38,7 @@ use self::messages::KeyPrefix;
 use self::shared_read::SharedRead;
 use super::compaction::RECORD_KEY;
 use super::{
-    CompactionRound, KeyState, PageAnswer, PageRequest, Revision, Storage, StorageError,
+    CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage, StorageError,
     StorageWatch, WatchFrom, WriteOutcome,
 };
 
@@ -83,16 +83,16 @@ impl EtcdStorage {
     ///
     /// *Errors*: no endpoint, or an invalid one.
     pub fn remote(endpoints: &[String], options: EtcdOptions) -> Result<Self, StorageError> {
-        Ok(Self::over(Endpoints::remote(endpoints, &options.tls)?, options))
+        Ok(Self::with_endpoints(Endpoints::remote(endpoints, &options.tls)?, options))
     }
 
     /// Creates a storage that calls the services of a store in this process.
     #[must_use]
     pub fn in_process(service: GrpcService, options: EtcdOptions) -> Self {
-        Self::over(Endpoints::one(service), options)
+        Self::with_endpoints(Endpoints::single(service), options)
     }
 
-    fn over(endpoints: Endpoints, options: EtcdOptions) -> Self {
+    fn with_endpoints(endpoints: Endpoints, options: EtcdOptions) -> Self {
         EtcdStorage(Arc::new(StorageParts {
             keys: KeyPrefix::new(&options.prefix),
             calls: Calls::new(endpoints, options.deadline),
@@ -103,10 +103,10 @@ impl EtcdStorage {
 }
 
 impl StorageParts {
-    async fn range(&self, request: RangeRequest) -> Result<PageAnswer, StorageError> {
-        let asked = Revision::of(request.revision);
-        let answer = self.calls.range(request).await?;
-        Ok(self.keys.page(answer, asked))
+    async fn range(&self, request: RangeRequest) -> Result<PageResponse, StorageError> {
+        let requested = Revision::from_signed(request.revision);
+        let response = self.calls.range(request).await?;
+        Ok(self.keys.page(response, requested))
     }
 
     /// Sends a conditional write. If its lease no longer exists, nothing was written, so it is
@@ -118,7 +118,7 @@ impl StorageParts {
         value: Option<Bytes>,
         ttl: Option<Duration>,
     ) -> Result<WriteOutcome, StorageError> {
-        let mut again = true;
+        let mut may_retry = true;
         loop {
             let lease = match ttl {
                 Some(ttl) => self.leases.lease(&self.calls, ttl).await?,
@@ -130,11 +130,11 @@ impl StorageParts {
             };
             super::WriteProgress::mark_started();
             match self.calls.txn(request).await {
-                Err(error) if again && lease != 0 && leases::is_gone(&error) => {
-                    again = false;
+                Err(error) if may_retry && lease != 0 && leases::is_gone(&error) => {
+                    may_retry = false;
                     self.leases.forget(lease).await;
                 }
-                answer => return Ok(self.keys.written(answer?)),
+                response => return Ok(self.keys.write_outcome(response?)),
             }
         }
     }
@@ -148,11 +148,11 @@ impl StorageParts {
 #[async_trait]
 impl Storage for EtcdStorage {
     async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
-        let answer = self.0.range(self.0.keys.get(key)).await?;
-        Ok(KeyState { stored: answer.items.into_iter().next(), revision: answer.revision })
+        let response = self.0.range(self.0.keys.get(key)).await?;
+        Ok(KeyState { stored: response.items.into_iter().next(), revision: response.revision })
     }
 
-    async fn page(&self, page: PageRequest<'_>) -> Result<PageAnswer, StorageError> {
+    async fn page(&self, page: PageRequest<'_>) -> Result<PageResponse, StorageError> {
         self.0.range(self.0.keys.range(page)).await
     }
 
@@ -165,10 +165,10 @@ impl Storage for EtcdStorage {
         loop {
             let page = PageRequest { prefix, start: start.as_deref(), limit: KEYS_PAGE, revision };
             let request = RangeRequest { keys_only: true, ..self.0.keys.range(page) };
-            let answer = self.0.range(request).await?;
-            start = answer.items.last().map(|last| format!("{}\0", last.key));
-            keys.extend(answer.items.into_iter().map(|stored| (stored.key, stored.revision)));
-            if !answer.more {
+            let response = self.0.range(request).await?;
+            start = response.items.last().map(|last| format!("{}\0", last.key));
+            keys.extend(response.items.into_iter().map(|stored| (stored.key, stored.revision)));
+            if !response.more {
                 return Ok(keys);
             }
         }

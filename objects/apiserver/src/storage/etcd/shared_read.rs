@@ -77,7 +77,7 @@ mod tests {
     use tokio::sync::Semaphore;
 
     #[tokio::test]
-    async fn callers_that_come_during_a_read_share_the_next_one() {
+    async fn callers_that_arrive_during_a_read_share_the_next_read() {
         let shared = SharedRead::default();
         let reads = Arc::new(AtomicU64::new(0));
         let gate = Arc::new(Semaphore::new(0));

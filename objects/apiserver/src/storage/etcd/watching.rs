@@ -28,7 +28,7 @@ use crate::storage::{ChangeBatch, Revision, StorageError, StorageWatch, WatchFro
 /// The capacity of the request queue: the create request and one progress request. When the queue
 /// is full, another progress request is not needed.
 const REQUESTS_MAX: usize = 2;
-const ANSWER_BYTES_MAX: usize = 1 << 30;
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
 const CLOSED: &str = "the watch was closed by the store";
 
 pub(super) async fn open(
@@ -45,10 +45,12 @@ pub(super) async fn open(
 
     let (picked, deadline) = calls.pick();
     let client = WatchClient::new(picked.service.clone());
-    let mut client = client.max_decoding_message_size(ANSWER_BYTES_MAX);
-    let opening =
-        async { tokio::join!(client.watch(request), tells_progress(picked.service.clone())) };
-    let silent = || picked.falls_to(EndpointState::Silent).map(|()| Status::unavailable(SILENT));
+    let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let opening = async {
+        tokio::join!(client.watch(request), has_reliable_progress(picked.service.clone()))
+    };
+    let silent =
+        || picked.wait_until_degraded(EndpointState::Silent).map(|()| Status::unavailable(SILENT));
     let opened = async {
         tokio::select! {
             opened = opening => opened,
@@ -56,19 +58,19 @@ pub(super) async fn open(
         }
     };
     let error = match tokio::time::timeout(deadline, opened).await {
-        Ok((Ok(answer), tells_progress)) => {
+        Ok((Ok(response), progress_is_reliable)) => {
             // The final `Err` is needed because `select` outlasts the stream that ends first.
             let closed = stream::iter([Err(Status::unavailable(CLOSED))]);
-            let responses = answer.into_inner().chain(closed);
+            let responses = response.into_inner().chain(closed);
             let batches = batches(stream::select(responses, silent().map(Err).into_stream()), keys);
-            let ask = move || drop(sender.try_send(progress()));
-            let watching = StorageWatch::new(batches.boxed(), ask);
-            return Ok(if tells_progress { watching } else { watching.without_progress() });
+            let request_progress = move || drop(sender.try_send(progress()));
+            let watching = StorageWatch::new(batches.boxed(), request_progress);
+            return Ok(if progress_is_reliable { watching } else { watching.without_progress() });
         }
         Ok((Err(status), _)) => read_error(&status),
         Err(_) => StorageError::unavailable("the watch was not opened in time"),
     };
-    calls.failed(&picked);
+    calls.report_failure(&picked);
     Err(error)
 }
 
@@ -76,10 +78,10 @@ pub(super) async fn open(
 ///
 /// *Source*: an etcd before 3.4.31 or 3.5.13 may report progress before it has sent the changes;
 /// kube-apiserver checks the version, too (`feature_support_checker.go`).
-async fn tells_progress(service: GrpcService) -> bool {
+async fn has_reliable_progress(service: GrpcService) -> bool {
     let status = MaintenanceClient::new(service).status(StatusRequest {}).await;
     match status {
-        Ok(answer) => is_right_about_progress(&answer.into_inner().version),
+        Ok(response) => version_has_reliable_progress(&response.into_inner().version),
         Err(error) => {
             tracing::debug!(%error, "the store does not report its version");
             false
@@ -87,7 +89,7 @@ async fn tells_progress(service: GrpcService) -> bool {
     }
 }
 
-fn is_right_about_progress(version: &str) -> bool {
+fn version_has_reliable_progress(version: &str) -> bool {
     let mut numbers = version.split(['.', '-', '+']).map(str::parse::<u32>);
     let [Some(Ok(major)), Some(Ok(minor)), Some(Ok(patch))] =
         [numbers.next(), numbers.next(), numbers.next()]
@@ -115,20 +117,20 @@ fn progress() -> WatchRequest {
 }
 
 fn batches(
-    answers: impl Stream<Item = Result<WatchResponse, Status>> + Send + Unpin + 'static,
+    responses: impl Stream<Item = Result<WatchResponse, Status>> + Send + Unpin + 'static,
     keys: KeyPrefix,
 ) -> impl Stream<Item = Result<ChangeBatch, StorageError>> + Send + 'static {
-    stream::unfold(Some((answers, keys)), |open| async move {
-        let (mut answers, keys) = open?;
+    stream::unfold(Some((responses, keys)), |open| async move {
+        let (mut responses, keys) = open?;
         loop {
-            let batch = match answers.next().await {
-                Some(Ok(answer)) => batch(answer, &keys),
+            let batch = match responses.next().await {
+                Some(Ok(response)) => batch(response, &keys),
                 Some(Err(status)) => Some(Err(read_error(&status))),
                 None => Some(Err(StorageError::unavailable(CLOSED))),
             };
             match batch {
                 None => {}
-                Some(Ok(batch)) => return Some((Ok(batch), Some((answers, keys)))),
+                Some(Ok(batch)) => return Some((Ok(batch), Some((responses, keys)))),
                 Some(Err(error)) => return Some((Err(error), None)),
             }
         }
@@ -137,26 +139,28 @@ fn batches(
 
 /// Converts a watch response to a batch. Returns `None` for the response that confirms the watch's
 /// creation.
-fn batch(answer: WatchResponse, keys: &KeyPrefix) -> Option<Result<ChangeBatch, StorageError>> {
-    if answer.canceled || answer.compact_revision != 0 {
-        return Some(Err(canceled(&answer)));
+fn batch(response: WatchResponse, keys: &KeyPrefix) -> Option<Result<ChangeBatch, StorageError>> {
+    if response.canceled || response.compact_revision != 0 {
+        return Some(Err(canceled(&response)));
     }
-    if answer.created {
+    if response.created {
         return None;
     }
     // Only a response without events reports progress: other responses may carry a revision whose
     // events are still to come.
-    let revision = answer.header.map_or(0, |header| header.revision);
-    let progress = answer.events.is_empty().then(|| Revision::of(revision));
-    let changes = answer.events.into_iter().filter_map(|event| keys.change(event)).collect();
+    let revision = response.header.map_or(0, |header| header.revision);
+    let progress = response.events.is_empty().then(|| Revision::from_signed(revision));
+    let changes = response.events.into_iter().filter_map(|event| keys.change(event)).collect();
     Some(Ok(ChangeBatch { changes, progress }))
 }
 
-fn canceled(answer: &WatchResponse) -> StorageError {
-    if answer.compact_revision != 0 || answer.cancel_reason == status::WATCH_COMPACTED {
-        return StorageError::Compacted { compacted: Revision::of(answer.compact_revision) };
+fn canceled(response: &WatchResponse) -> StorageError {
+    if response.compact_revision != 0 || response.cancel_reason == status::WATCH_COMPACTED {
+        return StorageError::Compacted {
+            compacted: Revision::from_signed(response.compact_revision),
+        };
     }
-    StorageError::unavailable(format!("the watch was canceled: {}", answer.cancel_reason))
+    StorageError::unavailable(format!("the watch was canceled: {}", response.cancel_reason))
 }
 
 #[cfg(test)]
@@ -164,12 +168,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_stores_are_not_asked_for_progress() {
+    fn progress_is_not_requested_from_old_etcd_versions() {
         for right in ["3.4.31", "3.5.13", "3.5.13+vendor", "3.6.0-rc.1", "3.7.3", "4.0.0"] {
-            assert!(is_right_about_progress(right), "{right}");
+            assert!(version_has_reliable_progress(right), "{right}");
         }
         for wrong in ["3.3.27", "3.4.30", "3.5.0", "3.5.12", "", "3.6", "x.y.z"] {
-            assert!(!is_right_about_progress(wrong), "{wrong}");
+            assert!(!version_has_reliable_progress(wrong), "{wrong}");
         }
     }
 }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 pub trait Authorizer: Send + Sync {
     /// Decides one authorization check. It is called while an expression is evaluated, at most
     /// twice for each evaluation.
-    fn decide(&self, question: &Question) -> Decision;
+    fn decide(&self, attributes: &AuthorizationCheck) -> Decision;
 }
 
 /// The principal whose permissions are checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Asker {
+pub enum CheckPrincipal {
     /// The user of the request.
     #[default]
     User,
@@ -27,9 +27,9 @@ pub enum Asker {
 
 /// The attributes of an authorization check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Question {
+pub struct AuthorizationCheck {
     /// The principal whose permissions are checked.
-    pub asker: Asker,
+    pub principal: CheckPrincipal,
     /// The verb to check, such as `list`.
     pub verb: String,
     /// The URL path, for a non-resource check.
@@ -66,7 +66,7 @@ pub struct Decision {
 #[doc(hidden)]
 pub struct Access {
     pub(crate) authorizer: Arc<dyn Authorizer>,
-    pub(crate) question: Question,
+    pub(crate) attributes: AuthorizationCheck,
     pub(crate) stage: Stage,
 }
 
@@ -82,7 +82,7 @@ pub(crate) enum Stage {
 impl fmt::Debug for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Access")
-            .field("question", &self.question)
+            .field("question", &self.attributes)
             .field("stage", &self.stage)
             .finish()
     }
@@ -99,4 +99,3 @@ impl Access {
         }
     }
 }
-

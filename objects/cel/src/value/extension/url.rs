@@ -48,7 +48,7 @@ pub(crate) fn parse(text: &str) -> Result<Url, String> {
         _ => ("", rest),
     };
     let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
-    checked_host(host).map_err(&fail)?;
+    check_host(host).map_err(&fail)?;
     let path = escaped_path(path).map_err(&fail)?;
     // Without a slash after the scheme there is no path: `mailto:someone`.
     let path = if rest.starts_with('/') { path } else { String::new() };
@@ -74,7 +74,7 @@ fn scheme(text: &str) -> Result<(String, &str), String> {
     Ok((String::new(), text))
 }
 
-fn checked_host(host: &str) -> Result<(), String> {
+fn check_host(host: &str) -> Result<(), String> {
     let after = match host.strip_prefix('[') {
         Some(rest) => rest.split_once(']').ok_or("missing ']' in host")?.1,
         None => host.rfind(':').map_or("", |at| &host[at..]),

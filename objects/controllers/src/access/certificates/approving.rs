@@ -18,11 +18,11 @@ use kube::api::PostParams;
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-use super::{KUBELET_CLIENT, conditions, has, is_issued, kubelet, queued};
+use super::{KUBELET_CLIENT, conditions, has_condition, is_issued, kubelet, queue_requests};
 
 /// Runs the approving controller until shutdown.
 pub async fn run(context: Context) {
-    let Some((requests, queue)) = queued(&context, is_undecided).await else { return };
+    let Some((requests, queue)) = queue_requests(&context, is_undecided).await else { return };
     let it = Arc::new((context.client.clone(), requests));
     reconcile_keys(
         &context,
@@ -45,29 +45,29 @@ pub async fn run(context: Context) {
 fn is_undecided(request: &CertificateSigningRequest) -> bool {
     request.spec.signer_name == KUBELET_CLIENT
         && !is_issued(request)
-        && !has(request, "Approved")
-        && !has(request, "Denied")
+        && !has_condition(request, "Approved")
+        && !has_condition(request, "Denied")
 }
 
 async fn decide(client: &Client, request: &CertificateSigningRequest) -> ReconcileResult {
     let usages = request.spec.usages.as_deref().unwrap_or_default();
-    let asked = CertificateRequest::from_pem(&request.spec.request.0).ok();
-    let asked = asked.filter(|asked| kubelet::check_client(asked, usages).is_ok());
-    let Some(asked) = asked else { return Ok(None) };
-    let is_own = request.spec.username.as_deref() == Some(asked.common_name.as_str());
+    let parsed = CertificateRequest::from_pem(&request.spec.request.0).ok();
+    let parsed = parsed.filter(|parsed| kubelet::check_client(parsed, usages).is_ok());
+    let Some(parsed) = parsed else { return Ok(None) };
+    let is_own = request.spec.username.as_deref() == Some(parsed.common_name.as_str());
     let own = "Auto approving self kubelet client certificate after SubjectAccessReview.";
     let any = "Auto approving kubelet client certificate after SubjectAccessReview.";
-    if is_own && may(client, request, "selfnodeclient").await? {
+    if is_own && is_authorized(client, request, "selfnodeclient").await? {
         return approve(client, request, own).await;
     }
-    if may(client, request, "nodeclient").await? {
+    if is_authorized(client, request, "nodeclient").await? {
         return approve(client, request, any).await;
     }
     Ok(None)
 }
 
 /// Returns whether the requester is authorized to have such a certificate approved automatically.
-async fn may(
+async fn is_authorized(
     client: &Client,
     request: &CertificateSigningRequest,
     subresource: &str,

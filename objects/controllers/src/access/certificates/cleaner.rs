@@ -15,12 +15,12 @@ use kube::api::DeleteParams;
 use super::{conditions, is_issued};
 
 /// The interval between two checks of all certificate requests.
-const PULSE: Duration = Duration::from_secs(3600);
+const POLL_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long an issued, denied or failed request is kept, so that the requester can fetch the
 /// result.
-const SETTLED: SignedDuration = SignedDuration::from_hours(1);
+const SETTLED_RETENTION: SignedDuration = SignedDuration::from_hours(1);
 /// How long a request is kept while it waits for a decision or for its certificate.
-const WAITING: SignedDuration = SignedDuration::from_hours(24);
+const PENDING_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 
 /// Runs the certificate request cleaner until shutdown.
 pub async fn run(context: Context) {
@@ -29,14 +29,14 @@ pub async fn run(context: Context) {
         return;
     }
     let api = Api::<CertificateSigningRequest>::all(context.client.clone());
-    let mut pulse = tokio::time::interval(PULSE);
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
             () = context.shutdown.cancelled() => return,
-            _ = pulse.tick() => {}
+            _ = ticker.tick() => {}
         }
         let now = context.clock.now();
-        for request in requests.list().into_iter().filter(|request| is_over(request, now)) {
+        for request in requests.list().into_iter().filter(|request| is_expired(request, now)) {
             let name = request.name_any();
             let deleted = ignore_not_found(api.delete(&name, &DeleteParams::default()).await);
             if let Err(error) = deleted {
@@ -46,19 +46,19 @@ pub async fn run(context: Context) {
     }
 }
 
-fn is_over(request: &CertificateSigningRequest, now: Timestamp) -> bool {
+fn is_expired(request: &CertificateSigningRequest, now: Timestamp) -> bool {
     let is_older = |time: Option<&Time>, age: SignedDuration| {
         time.is_some_and(|time| now.duration_since(time.0) > age)
     };
     let all = conditions(request);
     if all.is_empty() {
-        return is_older(request.metadata.creation_timestamp.as_ref(), WAITING);
+        return is_older(request.metadata.creation_timestamp.as_ref(), PENDING_RETENTION);
     }
     all.iter().any(|condition| {
         let age = match condition.type_.as_str() {
-            "Denied" | "Failed" => SETTLED,
-            "Approved" if is_issued(request) => SETTLED,
-            "Approved" => WAITING,
+            "Denied" | "Failed" => SETTLED_RETENTION,
+            "Approved" if is_issued(request) => SETTLED_RETENTION,
+            "Approved" => PENDING_RETENTION,
             _ => return false,
         };
         is_older(condition.last_update_time.as_ref(), age)
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settled_requests_stay_an_hour_and_waiting_ones_a_day() {
+    fn settled_requests_are_kept_for_an_hour_and_pending_requests_for_a_day() {
         let now: Timestamp = "2026-12-02T12:00:00Z".parse().expect("a time");
         let table = [
             ("", "", "2026-12-01T13:00:00Z", false),
@@ -95,7 +95,7 @@ mod tests {
                 "status": {"conditions": conditions, "certificate": certificate},
             }));
             let request = request.expect("a request");
-            assert_eq!(is_over(&request, now), over, "{condition} {certificate} {time}");
+            assert_eq!(is_expired(&request, now), over, "{condition} {certificate} {time}");
         }
     }
 }

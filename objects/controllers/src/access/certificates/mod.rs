@@ -47,7 +47,7 @@ impl Default for Signers {
 impl Signers {
     /// Uses one certificate authority for all signer names.
     #[must_use]
-    pub fn of(authority: &Authority) -> Self {
+    pub fn from_authority(authority: &Authority) -> Self {
         let all = [CLIENT, KUBELET_CLIENT, KUBELET_SERVING];
         let authorities = all.into_iter().map(|name| (name, authority.clone())).collect();
         Signers { authorities, ..Signers::default() }
@@ -58,7 +58,7 @@ impl Signers {
 /// requests that match `is_wanted`.
 ///
 /// *Shape*: `None` if the controllers shut down before the informer has synced.
-async fn queued(
+async fn queue_requests(
     context: &Context,
     is_wanted: fn(&CertificateSigningRequest) -> bool,
 ) -> Option<(Informer<CertificateSigningRequest>, Queue<ObjectKey>)> {
@@ -76,7 +76,7 @@ fn conditions(request: &CertificateSigningRequest) -> &[CertificateSigningReques
     status.and_then(|status| status.conditions.as_deref()).unwrap_or_default()
 }
 
-fn has(request: &CertificateSigningRequest, condition: &str) -> bool {
+fn has_condition(request: &CertificateSigningRequest, condition: &str) -> bool {
     conditions(request).iter().any(|one| one.type_ == condition)
 }
 

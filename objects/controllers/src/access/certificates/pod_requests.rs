@@ -50,7 +50,7 @@ mod tests {
             let created = values::time::text(start - SignedDuration::from_mins(minutes));
             let metadata = json!({"namespace": "n", "name": name, "creationTimestamp": created});
             let request = serde_json::from_value(json!({"metadata": metadata})).unwrap();
-            context.informer::<PodCertificateRequest>().take(Update::Applied(request));
+            context.informer::<PodCertificateRequest>().apply(Update::Applied(request));
         }
         let mut running = std::pin::pin!(run(context));
         assert!(tokio::time::timeout(Duration::from_secs(5), &mut running).await.is_err());

@@ -17,7 +17,8 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::{
-    CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers, conditions, has, is_issued, kubelet, queued,
+    CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers, conditions, has_condition, is_issued,
+    kubelet, queue_requests,
 };
 
 /// The minimum lifetime of a certificate, in seconds.
@@ -28,7 +29,7 @@ pub async fn run(context: Context, signers: Signers) {
     if signers.authorities.is_empty() {
         return;
     }
-    let Some((requests, queue)) = queued(&context, is_waiting).await else { return };
+    let Some((requests, queue)) = queue_requests(&context, is_waiting).await else { return };
     let api = Api::<CertificateSigningRequest>::all(context.client.clone());
     let it = Arc::new((api, requests, signers, context.clock));
     reconcile_keys(
@@ -51,9 +52,9 @@ pub async fn run(context: Context, signers: Signers) {
 }
 
 fn is_waiting(request: &CertificateSigningRequest) -> bool {
-    has(request, "Approved")
-        && !has(request, "Denied")
-        && !has(request, "Failed")
+    has_condition(request, "Approved")
+        && !has_condition(request, "Denied")
+        && !has_condition(request, "Failed")
         && !is_issued(request)
 }
 
@@ -72,27 +73,27 @@ fn status(
     let read = CertificateRequest::from_pem(&spec.request.0).map_err(|error| error.to_string());
     let checked = read.and_then(|read| check(&read, usages, &spec.signer_name).map(|()| read));
 
-    let asked = match checked {
-        Ok(asked) => asked,
-        Err(why) => {
+    let parsed = match checked {
+        Ok(parsed) => parsed,
+        Err(reason) => {
             let mut all = json!(conditions(request));
             let now = values::time::text(now);
             let failed = json!({
                 "type": "Failed", "status": "True", "reason": "SignerValidationFailure",
-                "message": why, "lastUpdateTime": now,
+                "message": reason, "lastUpdateTime": now,
             });
             all.as_array_mut().into_iter().for_each(|all| all.push(failed.clone()));
             return Ok(Some(json!({"conditions": all})));
         }
     };
-    let wish = spec.expiration_seconds.map_or(signers.seconds_max, i64::from);
+    let requested_seconds = spec.expiration_seconds.map_or(signers.seconds_max, i64::from);
     let terms = Terms {
         usages,
         now_seconds: now.as_second(),
-        seconds: wish.max(SECONDS_MIN).min(signers.seconds_max),
+        seconds: requested_seconds.max(SECONDS_MIN).min(signers.seconds_max),
         serial: rand::random(),
     };
-    let pem = authority.sign(&asked, &terms).map_err(|error| Error::Object(error.to_string()))?;
+    let pem = authority.sign(&parsed, &terms).map_err(|error| Error::Object(error.to_string()))?;
     Ok(Some(json!({"certificate": ByteString(pem.into_bytes())})))
 }
 
@@ -103,9 +104,9 @@ fn check(request: &CertificateRequest, usages: &[String], signer: &str) -> Resul
         KUBELET_SERVING => kubelet::check_serving(request, usages),
         CLIENT => {
             let known = ["client auth", "digital signature", "key encipherment"];
-            let odd = usages.iter().find(|usage| !known.contains(&usage.as_str()));
-            match odd {
-                Some(odd) => Err(format!("invalid usage for client certificate: {odd}")),
+            let invalid = usages.iter().find(|usage| !known.contains(&usage.as_str()));
+            match invalid {
+                Some(invalid) => Err(format!("invalid usage for client certificate: {invalid}")),
                 None if usages.iter().any(|usage| usage == "client auth") => Ok(()),
                 None => {
                     Err("missing required usage for client certificate: client auth".to_owned())
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn each_signer_signs_what_it_is_there_for() {
+    fn each_signer_accepts_only_its_own_subjects_and_usages() {
         let (node, group) = ("system:node:n1", &["system:nodes"][..]);
         let (client, serving) = ("digital signature,client auth", "digital signature,server auth");
         let table = [
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_approved_waits_for_a_signature() {
+    fn only_approved_requests_without_a_certificate_wait_for_signing() {
         let request = |conditions: &[&str], certificate: &str| {
             let conditions: Vec<_> =
                 conditions.iter().map(|kind| json!({"type": kind, "status": "True"})).collect();

@@ -22,7 +22,7 @@ pub(super) struct DaemonHosts(Mutex<HashMap<ObjectKey, (SetVersion, BTreeSet<Str
 
 impl DaemonHosts {
     /// Returns the nodes that the template fits, and the nodes that have one of the set's pods.
-    pub(super) fn of(
+    pub(super) fn nodes_for(
         &self,
         template: &DaemonTemplate<'_>,
         nodes: &Informer<Node>,

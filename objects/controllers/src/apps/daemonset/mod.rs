@@ -110,20 +110,20 @@ impl DaemonSets {
         let may_act = self.own.expectations.met(key);
         let pods = claim_all(&self.own.client, &*set, &set.spec.selector, &self.pods).await?;
         let template = DaemonTemplate::new(&set, hash_of(&revisions.newest));
-        let nodes = self.hosts.of(&template, &self.nodes, &pods);
+        let nodes = self.hosts.nodes_for(&template, &self.nodes, &pods);
         let availability = Availability::at(self.clock.now(), set.spec.min_ready_seconds);
         let layout = DaemonLayout::new(&template, &nodes, &pods, availability);
         let mut outcome = Ok(Some(RECHECK));
         if may_act {
-            outcome = self.act(&template, &layout).await;
+            outcome = self.sync_pods(&template, &layout).await;
             status.observed_generation = set.metadata.generation;
-            self.shorten_history(&set, &pods, &revisions).await?;
+            self.truncate_history(&set, &pods, &revisions).await?;
         }
         self.write_status(&set, layout.status(status)).await?;
         Ok(outcome?.into_iter().chain(availability.next_change(&pods)).min())
     }
 
-    async fn act(
+    async fn sync_pods(
         &self,
         template: &DaemonTemplate<'_>,
         layout: &DaemonLayout<'_>,
@@ -140,9 +140,9 @@ impl DaemonSets {
             plan = layout.update();
         }
         plan.delete.truncate(BURST);
-        let (count, make) =
+        let (count, build_pod) =
             (plan.create.len().min(BURST), |at: usize| template.pod_for(plan.create[at]));
-        let created = self.own.create(&key, set, &set.spec.template, count, &make).await;
+        let created = self.own.create(&key, set, &set.spec.template, count, &build_pod).await;
         self.own.delete(&key, set, &plan.delete).await?;
         created.map(|()| delays.into_iter().min())
     }
@@ -167,7 +167,7 @@ impl DaemonSets {
 
     /// Deletes old revisions beyond the history limit. Revisions that pods still use count against
     /// the limit, but are kept.
-    async fn shorten_history(
+    async fn truncate_history(
         &self,
         set: &DaemonSet,
         pods: &[Arc<Pod>],

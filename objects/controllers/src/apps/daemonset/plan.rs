@@ -33,7 +33,7 @@ pub(super) struct DaemonLayout<'a> {
     hosts: BTreeMap<&'a str, DaemonHost<'a>>,
     /// Unscheduled pods whose target node no longer exists. The pod garbage collector deletes pods
     /// that were already bound.
-    homeless: Vec<Arc<Pod>>,
+    without_node: Vec<Arc<Pod>>,
 }
 
 struct DaemonHost<'a> {
@@ -55,17 +55,19 @@ impl<'a> DaemonLayout<'a> {
         pods: &'a [Arc<Pod>],
         availability: Availability,
     ) -> Self {
-        let (mut hosts, mut homeless) = (BTreeMap::new(), Vec::new());
+        let (mut hosts, mut without_node) = (BTreeMap::new(), Vec::new());
         for node in nodes {
             let host = DaemonHost { fit: template.fit(node), pods: Vec::new() };
             hosts.insert(node.metadata.name.as_deref().unwrap_or_default(), host);
         }
         for pod in pods {
-            let is_leaving = is_being_deleted(&pod.metadata);
+            let is_terminating = is_being_deleted(&pod.metadata);
             let Some(node) = target_node(pod) else { continue };
             match hosts.get_mut(node) {
-                Some(host) if !(is_leaving && pods::is_finished(pod)) => host.pods.push(pod),
-                None if !is_leaving && pods::node_name(pod).is_none() => homeless.push(pod.clone()),
+                Some(host) if !(is_terminating && pods::is_finished(pod)) => host.pods.push(pod),
+                None if !is_terminating && pods::node_name(pod).is_none() => {
+                    without_node.push(pod.clone())
+                }
                 _ => {}
             }
         }
@@ -79,12 +81,12 @@ impl<'a> DaemonLayout<'a> {
                 )
             });
         }
-        Self { template, availability, hosts, homeless }
+        Self { template, availability, hosts, without_node }
     }
 
     /// Plans a pod for each node that lacks one, and the deletion of surplus pods.
     pub(super) fn upkeep(&self) -> DaemonPlan<'a> {
-        let mut plan = DaemonPlan { create: Vec::new(), delete: self.homeless.clone() };
+        let mut plan = DaemonPlan { create: Vec::new(), delete: self.without_node.clone() };
         let may_surge = self.surge(1) > 0;
         for (name, host) in &self.hosts {
             if host.fit == NodeFit::Unfit {

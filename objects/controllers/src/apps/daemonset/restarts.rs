@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_delay_doubles_for_each_node_until_the_set_changes() {
+    fn restart_delay_doubles_per_node_and_resets_when_the_daemon_set_changes() {
         let (delays, mut set, now) =
             (RestartDelays::default(), DaemonSet::default(), Instant::now());
         assert_eq!(delays.try_restart(&set, "a", now), Ok(()));

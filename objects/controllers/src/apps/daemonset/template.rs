@@ -19,7 +19,7 @@ const GENERATION_LABEL: &str = "pod-template-generation";
 const NAME_FIELD: &str = "metadata.name";
 
 /// The taints under `node.kubernetes.io/` that every daemon pod tolerates.
-const NODE_TROUBLES: [(&str, &str); 6] = [
+const TOLERATED_TAINTS: [(&str, &str); 6] = [
     ("not-ready", "NoExecute"),
     ("unreachable", "NoExecute"),
     ("disk-pressure", "NoSchedule"),
@@ -51,9 +51,9 @@ impl<'a> DaemonTemplate<'a> {
         let mut tolerations = spec.and_then(|spec| spec.tolerations.clone()).unwrap_or_default();
         let on_host_network = spec.is_some_and(|spec| spec.host_network == Some(true));
         let network = on_host_network.then_some(("network-unavailable", "NoSchedule"));
-        for (trouble, effect) in NODE_TROUBLES.into_iter().chain(network) {
+        for (taint_name, effect) in TOLERATED_TAINTS.into_iter().chain(network) {
             let added = Toleration {
-                key: Some(format!("node.kubernetes.io/{trouble}")),
+                key: Some(format!("node.kubernetes.io/{taint_name}")),
                 operator: Some("Exists".to_owned()),
                 effect: Some(effect.to_owned()),
                 ..Toleration::default()

@@ -53,7 +53,7 @@ impl Size {
 impl Budget {
     /// Computes the budget from a Deployment's spec. Surge and unavailability are 0 unless the
     /// strategy is RollingUpdate.
-    pub fn of(spec: &DeploymentSpec) -> Self {
+    pub fn from_spec(spec: &DeploymentSpec) -> Self {
         let desired = spec.replicas.unwrap_or(1);
         let strategy = spec.strategy.clone().unwrap_or_default();
         if strategy.type_.as_deref() == Some("Recreate") {
@@ -68,12 +68,12 @@ impl Budget {
     }
 
     /// Returns the maximum total number of replicas.
-    pub fn most(self) -> i32 {
+    pub fn max_replicas(self) -> i32 {
         self.desired.saturating_add(self.surge)
     }
 
     /// Returns the minimum number of replicas that must stay available.
-    pub fn fewest(self) -> i32 {
+    pub fn min_available(self) -> i32 {
         self.desired - self.unavailable
     }
 }
@@ -95,20 +95,21 @@ pub(crate) fn resolve(value: Option<&IntOrString>, desired: i32, up: bool) -> i3
 
 /// Returns the initial size of a new ReplicaSet. It is 0 while the status of any old set is out of
 /// date.
-pub fn first_size(budget: Budget, old: &[Size]) -> i32 {
+pub fn initial_size(budget: Budget, old: &[Size]) -> i32 {
     if !old.iter().all(|set| set.counted) {
         return 0;
     }
-    let room = budget.most().saturating_sub(occupied(old));
-    room.clamp(0, budget.desired)
+    let headroom = budget.max_replicas().saturating_sub(occupied(old));
+    headroom.clamp(0, budget.desired)
 }
 
 /// Computes the next step of a rolling update: the sizes of the new set and of the old sets (oldest
 /// first). The sizes are unchanged if there is nothing to do yet.
 pub fn roll(budget: Budget, new: Size, old: &[Size]) -> (i32, Vec<i32>) {
     let stay: Vec<i32> = old.iter().map(|set| set.wanted).collect();
-    let room = budget.most().saturating_sub(new.occupied().saturating_add(occupied(old))).max(0);
-    let next = budget.desired.min(new.wanted.saturating_add(room));
+    let headroom =
+        budget.max_replicas().saturating_sub(new.occupied().saturating_add(occupied(old))).max(0);
+    let next = budget.desired.min(new.wanted.saturating_add(headroom));
     // Order: scale up in a step of its own, so that the added replicas are seen as unavailable
     // before any scale-down.
     if next != new.wanted {
@@ -124,7 +125,7 @@ fn shrink(budget: Budget, new: Size, old: &[Size]) -> Vec<i32> {
     let mut sizes: Vec<i32> = old.iter().map(|set| set.wanted).collect();
     // Count every old replica as available here, because an unavailable one may become available at
     // any moment.
-    let surplus = i64::from(new.staying()) - i64::from(budget.fewest());
+    let surplus = i64::from(new.staying()) - i64::from(budget.min_available());
     let mut slack = wide_total(old.iter().map(|set| set.wanted)) + surplus;
     if slack <= 0 {
         return sizes;
@@ -146,8 +147,8 @@ fn shrink(budget: Budget, new: Size, old: &[Size]) -> Vec<i32> {
 /// Returns the sizes after `desired` changed in the middle of a rollout. Every set is scaled
 /// proportionally, and the rounding remainder goes to the first set. `sets` must be sorted largest
 /// first, with ties newest first when growing and oldest first when shrinking.
-pub fn in_proportion(budget: Budget, replicas_now: i32, sets: &[Size]) -> Vec<i32> {
-    let allowed = if budget.desired > 0 { budget.most() } else { 0 };
+pub fn scale_proportionally(budget: Budget, replicas_now: i32, sets: &[Size]) -> Vec<i32> {
+    let allowed = if budget.desired > 0 { budget.max_replicas() } else { 0 };
     let change = i64::from(allowed) - wide_total(sets.iter().map(|set| set.wanted));
     let mut sizes: Vec<i32> = sets.iter().map(|set| set.wanted).collect();
     let mut left = change;

@@ -18,7 +18,7 @@ fn spec(desired: i32, surge: &str, unavailable: &str) -> Budget {
         max_surge: Some(value(surge)),
         max_unavailable: Some(value(unavailable)),
     };
-    Budget::of(&DeploymentSpec {
+    Budget::from_spec(&DeploymentSpec {
         replicas: Some(desired),
         strategy: Some(k8s_openapi::api::apps::v1::DeploymentStrategy {
             type_: Some("RollingUpdate".into()),
@@ -42,7 +42,7 @@ fn percentages_round_up_for_surge_and_down_for_unavailable() {
 #[test]
 fn three_replicas_roll_one_by_one() {
     let budget = Budget { desired: 3, surge: 1, unavailable: 0 };
-    assert_eq!(first_size(budget, &[size(3, 3)]), 1);
+    assert_eq!(initial_size(budget, &[size(3, 3)]), 1);
     assert_eq!(roll(budget, size(1, 0), &[size(3, 3)]), (1, vec![3]), "waits for the new one");
     assert_eq!(roll(budget, size(1, 1), &[size(3, 3)]), (1, vec![2]));
     assert_eq!(roll(budget, size(1, 1), &[size(2, 2)]), (2, vec![2]));
@@ -50,16 +50,16 @@ fn three_replicas_roll_one_by_one() {
 }
 
 #[test]
-fn nothing_is_added_while_a_set_may_have_pods_that_are_not_counted() {
+fn no_scale_up_while_a_replica_set_status_is_out_of_date() {
     let budget = Budget { desired: 5, surge: 2, unavailable: 1 };
     let was_creating = Size { actual: 0, counted: false, ..size(0, 0) };
-    assert_eq!(first_size(budget, &[size(4, 4), was_creating]), 0);
+    assert_eq!(initial_size(budget, &[size(4, 4), was_creating]), 0);
     assert_eq!(roll(budget, size(0, 0), &[size(4, 4), was_creating]), (0, vec![4, 0]));
     assert_eq!(roll(budget, size(0, 0), &[size(4, 4), size(0, 0)]), (3, vec![4, 0]));
 }
 
 #[test]
-fn replicas_that_do_not_serve_go_first() {
+fn unavailable_old_replicas_are_removed_first() {
     let budget = Budget { desired: 10, surge: 2, unavailable: 2 };
     // Eight replicas are available, four of them new. Four of the eight old replicas never became
     // available.
@@ -71,11 +71,11 @@ fn replicas_that_do_not_serve_go_first() {
 fn a_rollout_grows_and_shrinks_in_proportion() {
     let before = |wanted, allowed_before| Size { allowed_before, ..size(wanted, wanted) };
     let grown = Budget { desired: 20, surge: 4, unavailable: 2 };
-    assert_eq!(in_proportion(grown, 12, &[before(8, 12), before(4, 12)]), [16, 8]);
+    assert_eq!(scale_proportionally(grown, 12, &[before(8, 12), before(4, 12)]), [16, 8]);
     let shrunk = Budget { desired: 5, surge: 1, unavailable: 1 };
-    assert_eq!(in_proportion(shrunk, 12, &[before(8, 12), before(4, 12)]), [4, 2]);
+    assert_eq!(scale_proportionally(shrunk, 12, &[before(8, 12), before(4, 12)]), [4, 2]);
     let nothing = Budget { desired: 0, surge: 0, unavailable: 0 };
-    assert_eq!(in_proportion(nothing, 12, &[before(8, 12), before(4, 12)]), [0, 0]);
+    assert_eq!(scale_proportionally(nothing, 12, &[before(8, 12), before(4, 12)]), [0, 0]);
 }
 
 /// A model of a Deployment: the desired size of each set, and how many of its pods exist and are
@@ -194,7 +194,7 @@ fn worlds() -> impl Strategy<Value = RolloutWorld> {
         let unavailable = if surge == 0 { unavailable.max(1) } else { unavailable };
         let budget = Budget { desired, surge, unavailable: unavailable.min(desired) };
         // The old sets together stay within the maximum replica count.
-        let mut left = budget.most();
+        let mut left = budget.max_replicas();
         let mut sets: Vec<Set> = Vec::new();
         for (wanted, percent) in parts.drain(..) {
             let wanted = wanted.min(left);
@@ -219,24 +219,25 @@ fn steps() -> impl Strategy<Value = Vec<RolloutStep>> {
 
 proptest! {
     #[test]
-    fn no_step_takes_what_is_needed_or_adds_what_is_not_allowed(
+    fn no_step_violates_max_unavailable_or_max_surge(
         mut world in worlds(),
         steps in steps(),
     ) {
         for step in steps {
             let (serving, pods) = (world.serving(), world.pods());
             world.take(step);
-            let fewest = world.budget.fewest();
+            let fewest = world.budget.min_available();
             prop_assert!(
                 world.serving() >= serving.min(fewest),
                 "{step:?} took serving pods below {fewest}: {world:?}"
             );
-            prop_assert!(world.pods() <= pods.max(world.budget.most()), "{step:?}: {world:?}");
+            let pods_max = pods.max(world.budget.max_replicas());
+            prop_assert!(world.pods() <= pods_max, "{step:?}: {world:?}");
         }
     }
 
     #[test]
-    fn a_rollout_comes_to_its_end_when_pods_come_up(mut world in worlds(), steps in steps()) {
+    fn a_rollout_completes_when_pods_become_available(mut world in worlds(), steps in steps()) {
         for step in steps {
             world.take(step);
         }
@@ -254,7 +255,7 @@ proptest! {
     }
 
     #[test]
-    fn proportions_add_up_to_what_is_allowed(
+    fn proportionally_scaled_sizes_add_up_to_the_maximum_replica_count(
         desired in 0..200i32,
         surge in 0..20i32,
         sizes in prop::collection::vec(1..100i32, 1..6),
@@ -266,8 +267,8 @@ proptest! {
             .map(|wanted| Size { allowed_before: sum, ..size(*wanted, *wanted) })
             .collect();
         sets.sort_by_key(|set| std::cmp::Reverse(set.wanted));
-        let after: i32 = in_proportion(budget, sum, &sets).iter().sum();
-        prop_assert_eq!(after, if desired == 0 { 0 } else { budget.most() });
+        let after: i32 = scale_proportionally(budget, sum, &sets).iter().sum();
+        prop_assert_eq!(after, if desired == 0 { 0 } else { budget.max_replicas() });
     }
 }
 
@@ -277,8 +278,9 @@ fn the_largest_counts_do_not_overflow() {
     let full =
         Size { wanted: most, actual: most, available: most, counted: true, allowed_before: 1 };
     let budget = Budget { desired: most, surge: most, unavailable: 0 };
-    assert_eq!(first_size(budget, &[full, full]), 0);
+    assert_eq!(initial_size(budget, &[full, full]), 0);
     assert_eq!(roll(budget, full, &[full, full]), (most, vec![0, 0]));
-    let sizes = in_proportion(Budget { desired: 1, surge: 0, unavailable: 0 }, most, &[full; 3]);
+    let sizes =
+        scale_proportionally(Budget { desired: 1, surge: 0, unavailable: 0 }, most, &[full; 3]);
     assert!(sizes.iter().all(|size| *size >= 0), "{sizes:?}");
 }

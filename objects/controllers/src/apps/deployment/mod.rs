@@ -37,7 +37,7 @@ use crate::own_writes::OwnWrites;
 use crate::pod_control::claim::claim_all;
 
 /// The minimum interval between two reconciliations of a Deployment while its sets change.
-const PACE: Duration = Duration::from_millis(20);
+const MIN_RECONCILE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs the Deployment controller until shutdown.
 pub async fn run(context: Context) {
@@ -50,7 +50,7 @@ pub async fn run(context: Context) {
         pods: context.informer(),
         own: OwnWrites::default(),
         written: OwnWrites::default(),
-        queue: Queue::paced(PACE),
+        queue: Queue::paced(MIN_RECONCILE_INTERVAL),
     });
     if !all_synced!(context, controller.deployments, controller.sets, controller.pods) {
         return;
@@ -113,7 +113,7 @@ impl View {
     }
 
     fn budget(&self) -> arithmetic::Budget {
-        arithmetic::Budget::of(&self.deployment.spec)
+        arithmetic::Budget::from_spec(&self.deployment.spec)
     }
 
     /// Updates the view with a ReplicaSet that the server returned from a write.
@@ -213,7 +213,7 @@ impl Deployments {
             return Err(Error::Behind(object.to_string()));
         }
         let sets = claim_all(&self.client, &*deployment, &spec.selector, &self.sets).await?;
-        let status = status::filled(deployment.status.as_ref());
+        let status = status::with_defaults(deployment.status.as_ref());
         let (key, new) = (key.clone(), None);
         let mut view = View { key, deployment, sets, new, status, revision: None };
         view.new = revision::sort_and_find(&view.deployment, &mut view.sets);
@@ -226,9 +226,9 @@ impl Deployments {
     /// through the status subresource avoids a new generation.
     async fn write_status(&self, view: &View) -> Result<(), Error> {
         let meta = view.deployment.meta();
-        let shown = meta.annotations.as_ref().and_then(|a| a.get(revision::REVISION));
-        let number = view.revision.as_ref().filter(|number| Some(*number) != shown);
-        let same = status::filled(view.deployment.status.as_ref()) == view.status;
+        let annotated = meta.annotations.as_ref().and_then(|a| a.get(revision::REVISION));
+        let number = view.revision.as_ref().filter(|number| Some(*number) != annotated);
+        let same = status::with_defaults(view.deployment.status.as_ref()) == view.status;
         if same && number.is_none() {
             return Ok(());
         }

@@ -48,7 +48,7 @@ impl Deployments {
 
     /// Syncs the new set with the Deployment's annotations, the newest revision number and
     /// `minReadySeconds`. Also records the revision number for the Deployment.
-    pub(super) async fn keep_new_set(&self, view: &mut View) -> Result<(), Error> {
+    pub(super) async fn sync_new_set(&self, view: &mut View) -> Result<(), Error> {
         let Some(new) = view.new_set().cloned() else { return Ok(()) };
         let annotations = revision::annotations(&view.deployment, &new, next_revision(view));
         let min_ready = min_ready_seconds(&view.deployment);
@@ -73,7 +73,7 @@ impl Deployments {
         } else {
             NewSetOutcome::Found(&name)
         };
-        status::note(&deployment, &mut view.status, &outcome, self.now());
+        status::record_new_set(&deployment, &mut view.status, &outcome, self.now());
         view.revision = annotations.get(revision::REVISION).cloned();
         Ok(())
     }
@@ -92,7 +92,7 @@ impl Deployments {
                     self.recorder.normal(&*view.deployment, "ScalingReplicaSet", message);
                 }
                 let deployment = view.deployment.clone();
-                status::note(
+                status::record_new_set(
                     &deployment,
                     &mut view.status,
                     &NewSetOutcome::Created(&name),
@@ -101,14 +101,14 @@ impl Deployments {
                 view.revision = revision::annotation(&set, revision::REVISION).map(Into::into);
                 Ok(())
             }
-            Err(error) if is_already_exists(&error) => self.name_is_taken(view, &set).await,
+            Err(error) if is_already_exists(&error) => self.handle_name_conflict(view, &set).await,
             Err(error) => {
                 if !is_namespace_terminating(&error) {
-                    let (name, why) = (set.name_any(), message_of(&error));
-                    let message = format!("Failed to create new replica set {name:?}: {why}");
+                    let (name, reason) = (set.name_any(), message_of(&error));
+                    let message = format!("Failed to create new replica set {name:?}: {reason}");
                     let failed = NewSetOutcome::Failed(&message);
                     let deployment = view.deployment.clone();
-                    status::note(&deployment, &mut view.status, &failed, self.now());
+                    status::record_new_set(&deployment, &mut view.status, &failed, self.now());
                     self.recorder.warning(&*deployment, "ReplicaSetCreateError", message);
                 }
                 Err(error.into())
@@ -119,7 +119,7 @@ impl Deployments {
     /// Handles a name conflict on creation. Either the set belongs to this Deployment and the cache
     /// does not show it yet, or two templates have the same hash, in which case the next attempt
     /// uses another hash.
-    async fn name_is_taken(&self, view: &mut View, set: &ReplicaSet) -> Result<(), Error> {
+    async fn handle_name_conflict(&self, view: &mut View, set: &ReplicaSet) -> Result<(), Error> {
         let name = set.name_any();
         let found = self.api(view).get(&name).await?;
         let mut found = [Arc::new(found)];
@@ -153,7 +153,7 @@ impl Deployments {
     ) -> Result<(), Error> {
         let (from, budget) = (wanted(set), view.budget());
         let noted = revision::count(set, revision::DESIRED) == Some(budget.desired)
-            && revision::count(set, revision::MAX) == Some(budget.most());
+            && revision::count(set, revision::MAX) == Some(budget.max_replicas());
         if from == to && noted {
             return Ok(());
         }
@@ -178,7 +178,9 @@ impl Deployments {
         let mut old = view.old_sets();
         old.retain(|set| !is_being_deleted(&set.metadata));
         old.sort_by(|a, b| {
-            revision::revision(a).cmp(&revision::revision(b)).then_with(|| revision::older(a, b))
+            revision::revision(a)
+                .cmp(&revision::revision(b))
+                .then_with(|| revision::compare_by_age(a, b))
         });
         let keep = usize::try_from(limit).unwrap_or_default();
         let excess = old.len().saturating_sub(keep);
@@ -207,7 +209,7 @@ fn next_revision(view: &View) -> i64 {
 fn sized_for(budget: arithmetic::Budget) -> Value {
     json!({
         revision::DESIRED: budget.desired.to_string(),
-        revision::MAX: budget.most().to_string(),
+        revision::MAX: budget.max_replicas().to_string(),
     })
 }
 
@@ -225,13 +227,13 @@ fn new_set(view: &View) -> ReplicaSet {
         Some(labels)
     };
     let (mut template, mut selector) = (spec.template, spec.selector);
-    let mut of_pods = template.metadata.take().unwrap_or_default();
-    of_pods.labels = labelled(of_pods.labels);
+    let mut pod_metadata = template.metadata.take().unwrap_or_default();
+    pod_metadata.labels = labelled(pod_metadata.labels);
     selector.match_labels = labelled(selector.match_labels);
     let budget = view.budget();
     let replicas = if status::is_rolling(&view.deployment) {
         let old: Vec<_> = view.old_sets().iter().map(|set| size(set)).collect();
-        arithmetic::first_size(budget, &old)
+        arithmetic::initial_size(budget, &old)
     } else {
         budget.desired
     };
@@ -239,7 +241,7 @@ fn new_set(view: &View) -> ReplicaSet {
         metadata: ObjectMeta {
             name: Some(set_name(&view.key.name, &hash)),
             namespace: Some(view.key.namespace.clone()),
-            labels: of_pods.labels.clone(),
+            labels: pod_metadata.labels.clone(),
             owner_references: Some(vec![controller_reference(&*view.deployment)]),
             ..ObjectMeta::default()
         },
@@ -247,9 +249,9 @@ fn new_set(view: &View) -> ReplicaSet {
     };
     let mut annotations = revision::annotations(&view.deployment, &set, next_revision(view));
     annotations.insert(revision::DESIRED.into(), budget.desired.to_string());
-    annotations.insert(revision::MAX.into(), budget.most().to_string());
+    annotations.insert(revision::MAX.into(), budget.max_replicas().to_string());
     set.metadata.annotations = Some(annotations);
-    template.metadata = Some(of_pods);
+    template.metadata = Some(pod_metadata);
     set.spec = ReplicaSetSpec {
         replicas: Some(replicas),
         min_ready_seconds: spec.min_ready_seconds,

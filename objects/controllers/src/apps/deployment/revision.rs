@@ -49,7 +49,7 @@ pub(super) fn sort_and_find(
     deployment: &Deployment,
     sets: &mut [Arc<ReplicaSet>],
 ) -> Option<usize> {
-    sets.sort_by(|a, b| older(a, b));
+    sets.sort_by(|a, b| compare_by_age(a, b));
     let template = canonical(Some(&deployment.spec.template));
     sets.iter().position(|set| {
         let own = set.spec.template.as_ref();
@@ -58,7 +58,7 @@ pub(super) fn sort_and_find(
 }
 
 /// Compares ReplicaSets by creation time, then by name.
-pub(super) fn older(a: &ReplicaSet, b: &ReplicaSet) -> Ordering {
+pub(super) fn compare_by_age(a: &ReplicaSet, b: &ReplicaSet) -> Ordering {
     let (x, y) = (&a.metadata, &b.metadata);
     let by_age = x.creation_timestamp.as_ref().map(|t| t.0);
     by_age.cmp(&y.creation_timestamp.as_ref().map(|t| t.0)).then_with(|| x.name.cmp(&y.name))
@@ -82,7 +82,7 @@ fn prune(value: &mut Value) {
             // Keep empty selectors: an empty selector selects everything, and a missing one does
             // not.
             map.retain(|key, v| {
-                !is_nothing(v) || key == "labelSelector" || key == "namespaceSelector"
+                !is_empty_value(v) || key == "labelSelector" || key == "namespaceSelector"
             });
         }
         Value::Array(items) => items.iter_mut().for_each(prune),
@@ -90,7 +90,7 @@ fn prune(value: &mut Value) {
     }
 }
 
-fn is_nothing(value: &Value) -> bool {
+fn is_empty_value(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Object(map) => map.is_empty(),
@@ -130,13 +130,13 @@ pub(super) fn annotations(deployment: &Deployment, set: &ReplicaSet, next: i64) 
         && let Some(past) = annotations.insert(REVISION.into(), next.to_string())
     {
         let history = annotations.remove(HISTORY).unwrap_or_default();
-        annotations.insert(HISTORY.into(), appended(&history, &past));
+        annotations.insert(HISTORY.into(), append_to_history(&history, &past));
     }
     annotations
 }
 
 /// Appends a revision number to the history, dropping the oldest entries if it gets too long.
-fn appended(history: &str, past: &str) -> String {
+fn append_to_history(history: &str, past: &str) -> String {
     let list = if history.is_empty() { past.to_owned() } else { format!("{history},{past}") };
     let mut kept = list.as_str();
     while kept.len() > HISTORY_MAX
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_finds_the_old_set_and_gives_it_the_next_number() {
+    fn a_rollback_reuses_the_old_replica_set_with_the_next_revision_number() {
         let mut sets = [
             set("b", "demo:2", "2026-01-02T00:00:00Z", "2"),
             set("a", "demo:1", "2026-01-01T00:00:00Z", "1"),
@@ -193,13 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn a_new_template_has_no_set() {
+    fn a_new_template_matches_no_existing_replica_set() {
         let mut sets = [set("a", "demo:1", "2026-01-01T00:00:00Z", "1")];
         assert_eq!(sort_and_find(&deployment("demo:3"), &mut sets), None);
     }
 
     #[test]
-    fn the_hash_follows_the_template_and_the_collisions() {
+    fn the_hash_depends_on_the_template_and_the_collision_count() {
         let template = deployment("demo:1").spec.template;
         let other = deployment("demo:2").spec.template;
         assert_eq!(hash(&template, None), hash(&template, Some(0)));
@@ -209,10 +209,10 @@ mod tests {
     }
 
     #[test]
-    fn the_history_forgets_its_first_numbers() {
+    fn a_full_revision_history_drops_its_oldest_entries() {
         let long = (1000..1600).map(|n| n.to_string()).collect::<Vec<_>>().join(",");
-        let list = appended(&long, "1600");
+        let list = append_to_history(&long, "1600");
         assert!(list.len() <= HISTORY_MAX && list.ends_with(",1600"));
-        assert_eq!(appended("", "1"), "1");
+        assert_eq!(append_to_history("", "1"), "1");
     }
 }

@@ -20,13 +20,13 @@ pub(super) fn size(set: &ReplicaSet) -> Size {
         wanted: wanted(set),
         actual: status.map_or(0, |s| s.replicas),
         available: status.and_then(|s| s.available_replicas).unwrap_or_default(),
-        counted: is_counted(set),
+        counted: has_current_status(set),
         allowed_before: revision::count(set, revision::MAX).unwrap_or_default(),
     }
 }
 
 /// Returns whether the ReplicaSet's status reflects its current spec.
-pub(super) fn is_counted(set: &ReplicaSet) -> bool {
+pub(super) fn has_current_status(set: &ReplicaSet) -> bool {
     let seen = set.status.as_ref().and_then(|s| s.observed_generation);
     seen >= set.metadata.generation
 }
@@ -34,20 +34,20 @@ pub(super) fn is_counted(set: &ReplicaSet) -> bool {
 impl Deployments {
     pub(super) async fn act(&self, view: &mut View) -> ReconcileResult {
         if is_being_deleted(&view.deployment.metadata) {
-            self.count(view);
+            self.update_counts(view);
             return Ok(None);
         }
-        status::paused(&view.deployment, &mut view.status, self.now());
+        status::update_paused(&view.deployment, &mut view.status, self.now());
         let paused = view.deployment.spec.paused.unwrap_or_default();
         if view.new.is_some() {
-            self.keep_new_set(view).await?;
+            self.sync_new_set(view).await?;
         }
         if paused || is_resized(view) {
             self.resize(view).await?;
             if paused {
                 self.clean_up(view).await?;
             }
-            self.count(view);
+            self.update_counts(view);
             return Ok(None);
         }
         if status::is_rolling(&view.deployment) {
@@ -58,18 +58,19 @@ impl Deployments {
         if status::is_complete(&view.deployment, &view.status) {
             self.clean_up(view).await?;
         }
-        self.count(view);
+        self.update_counts(view);
         let new = view.new_set().cloned();
         let now = self.now();
-        status::progress(&view.deployment, &mut view.status, new.as_deref(), now);
-        status::failures(&mut view.status, new.as_deref(), &view.sets);
-        Ok(status::next_look(&view.deployment, &view.status, now))
+        status::update_progress(&view.deployment, &mut view.status, new.as_deref(), now);
+        status::update_replica_failure(&mut view.status, new.as_deref(), &view.sets);
+        Ok(status::requeue_delay(&view.deployment, &view.status, now))
     }
 
-    fn count(&self, view: &mut View) {
+    fn update_counts(&self, view: &mut View) {
         let new = view.new_set().cloned();
         let (deployment, sets) = (&view.deployment, &view.sets);
-        view.status = status::counted(deployment, &view.status, new.as_deref(), sets, self.now());
+        view.status =
+            status::compute_status(deployment, &view.status, new.as_deref(), sets, self.now());
     }
 
     async fn roll(&self, view: &mut View) -> Result<(), Error> {
@@ -96,7 +97,7 @@ impl Deployments {
             stopping |= wanted(set) != 0;
             self.set_size(view, set, 0).await?;
         }
-        if stopping || self.still_runs(&old) {
+        if stopping || self.has_running_pods(&old) {
             return Ok(());
         }
         if view.new.is_none() {
@@ -109,10 +110,10 @@ impl Deployments {
     }
 
     /// Returns whether any pod of these sets may still be running, including terminating pods.
-    fn still_runs(&self, sets: &[Arc<ReplicaSet>]) -> bool {
+    fn has_running_pods(&self, sets: &[Arc<ReplicaSet>]) -> bool {
         sets.iter().any(|set| {
             let uid = set.metadata.uid.as_deref().unwrap_or_default();
-            !is_counted(set)
+            !has_current_status(set)
                 || size(set).actual > 0
                 || self.pods.controlled_by(uid).iter().any(|pod| !pods::is_finished(pod))
         })
@@ -139,14 +140,14 @@ impl Deployments {
             return Ok(());
         }
         let budget = view.budget();
-        let grows = budget.most() > arithmetic::total(active.iter().map(|set| wanted(set)));
+        let grows = budget.max_replicas() > arithmetic::total(active.iter().map(|set| wanted(set)));
         active.sort_by(|a, b| {
-            let by_age = revision::older(a, b);
+            let by_age = revision::compare_by_age(a, b);
             wanted(b).cmp(&wanted(a)).then(if grows { by_age.reverse() } else { by_age })
         });
         let sizes: Vec<_> = active.iter().map(|set| size(set)).collect();
         let replicas_now = view.status.replicas.unwrap_or_default();
-        let sizes = arithmetic::in_proportion(budget, replicas_now, &sizes);
+        let sizes = arithmetic::scale_proportionally(budget, replicas_now, &sizes);
         for (set, size) in active.iter().zip(sizes) {
             self.resize_one(view, set, size).await?;
         }

@@ -22,7 +22,7 @@ const PAUSED: &str = "DeploymentPaused";
 
 /// Returns the status with the zero values that the server omits filled in, so that statuses can be
 /// compared.
-pub(super) fn filled(status: Option<&DeploymentStatus>) -> DeploymentStatus {
+pub(super) fn with_defaults(status: Option<&DeploymentStatus>) -> DeploymentStatus {
     let status = status.cloned().unwrap_or_default();
     DeploymentStatus {
         replicas: Some(status.replicas.unwrap_or_default()),
@@ -37,14 +37,14 @@ pub(super) fn filled(status: Option<&DeploymentStatus>) -> DeploymentStatus {
 
 /// Computes the replica counts and the Available condition. The other conditions are taken from
 /// `before`.
-pub(super) fn counted(
+pub(super) fn compute_status(
     deployment: &Deployment,
     before: &DeploymentStatus,
     new: Option<&ReplicaSet>,
     sets: &[Arc<ReplicaSet>],
     now: Timestamp,
 ) -> DeploymentStatus {
-    let budget = Budget::of(&deployment.spec);
+    let budget = Budget::from_spec(&deployment.spec);
     let sum = |of: fn(&ReplicaSetStatus) -> i32| total(sets.iter().map(|set| status_of(set, of)));
     let available: i32 = sum(|s| s.available_replicas.unwrap_or_default());
     let wanted: i32 = total(sets.iter().map(|set| super::wanted(set)));
@@ -59,13 +59,13 @@ pub(super) fn counted(
         collision_count: before.collision_count,
         conditions: before.conditions.clone(),
     };
-    let enough = available >= budget.fewest();
-    let (word, reason, message) = if enough {
+    let enough = available >= budget.min_available();
+    let (condition_status, reason, message) = if enough {
         ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
     } else {
         ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
     };
-    set(&mut status, condition("Available", word, reason, message.into(), now));
+    set(&mut status, condition("Available", condition_status, reason, message.into(), now));
     status
 }
 
@@ -82,14 +82,14 @@ fn status_of(set: &ReplicaSet, of: fn(&ReplicaSetStatus) -> i32) -> i32 {
 fn terminating(sets: &[Arc<ReplicaSet>]) -> Option<i32> {
     let of = |set: &Arc<ReplicaSet>| {
         let status = set.status.clone().unwrap_or_default();
-        let not_looked_at = status.observed_generation.unwrap_or_default() == 0;
-        status.terminating_replicas.or(not_looked_at.then_some(0))
+        let is_unobserved = status.observed_generation.unwrap_or_default() == 0;
+        status.terminating_replicas.or(is_unobserved.then_some(0))
     };
     sets.iter().try_fold(0_i32, |sum, set| Some(sum.saturating_add(of(set)?)))
 }
 
 /// Updates the Progressing condition according to the state of the rollout.
-pub(super) fn progress(
+pub(super) fn update_progress(
     deployment: &Deployment,
     status: &mut DeploymentStatus,
     new: Option<&ReplicaSet>,
@@ -98,22 +98,22 @@ pub(super) fn progress(
     let Some(deadline) = deadline(deployment) else {
         return remove(status, PROGRESSING);
     };
-    let before = filled(deployment.status.as_ref());
+    let before = with_defaults(deployment.status.as_ref());
     let current = find(status, PROGRESSING).cloned();
     let settled = status.replicas == status.updated_replicas
         && current.as_ref().is_some_and(|c| reason(c) == AVAILABLE_REASON);
     if settled {
         return;
     }
-    let what = match new.and_then(|set| set.metadata.name.as_deref()) {
+    let subject = match new.and_then(|set| set.metadata.name.as_deref()) {
         Some(name) => format!("ReplicaSet {name:?}"),
         None => format!("Deployment {:?}", deployment.metadata.name.clone().unwrap_or_default()),
     };
     if is_complete(deployment, status) {
-        let message = format!("{what} has successfully progressed.");
+        let message = format!("{subject} has successfully progressed.");
         set(status, condition(PROGRESSING, "True", AVAILABLE_REASON, message, now));
     } else if has_progressed(&before, status) {
-        let message = format!("{what} is progressing.");
+        let message = format!("{subject} is progressing.");
         // Remove the condition first, because progress must refresh the update time even though
         // reason and status stay the same.
         remove(status, PROGRESSING);
@@ -123,14 +123,14 @@ pub(super) fn progress(
         }
         set(status, progressing);
     } else if current.as_ref().is_some_and(|c| has_timed_out(c, deadline, now)) {
-        let message = format!("{what} has timed out progressing.");
+        let message = format!("{subject} has timed out progressing.");
         set(status, condition(PROGRESSING, "False", TIMED_OUT, message, now));
     }
 }
 
 /// Copies the first ReplicaFailure condition of the ReplicaSets to the Deployment, preferring the
 /// new set's.
-pub(super) fn failures(
+pub(super) fn update_replica_failure(
     status: &mut DeploymentStatus,
     new: Option<&ReplicaSet>,
     sets: &[Arc<ReplicaSet>],
@@ -157,7 +157,11 @@ pub(super) fn failures(
 }
 
 /// Records in the Progressing condition that the rollout was paused or resumed.
-pub(super) fn paused(deployment: &Deployment, status: &mut DeploymentStatus, now: Timestamp) {
+pub(super) fn update_paused(
+    deployment: &Deployment,
+    status: &mut DeploymentStatus,
+    now: Timestamp,
+) {
     if deadline(deployment).is_none() {
         return;
     }
@@ -176,16 +180,16 @@ pub(super) fn paused(deployment: &Deployment, status: &mut DeploymentStatus, now
 
 /// Records in the Progressing condition whether the new set was found or created, unless the
 /// Deployment has no progress deadline.
-pub(super) fn note(
+pub(super) fn record_new_set(
     deployment: &Deployment,
     status: &mut DeploymentStatus,
-    news: &NewSetOutcome<'_>,
+    outcome: &NewSetOutcome<'_>,
     now: Timestamp,
 ) {
     if deadline(deployment).is_none() {
         return;
     }
-    let (word, reason, message) = match news {
+    let (condition_status, reason, message) = match outcome {
         NewSetOutcome::Found(_) if find(status, PROGRESSING).is_some() => return,
         NewSetOutcome::Found(name) => {
             ("True", "FoundNewReplicaSet", format!("Found new replica set {name:?}"))
@@ -195,7 +199,7 @@ pub(super) fn note(
         }
         NewSetOutcome::Failed(message) => ("False", "ReplicaSetCreateError", (*message).to_owned()),
     };
-    set(status, condition(PROGRESSING, word, reason, message, now));
+    set(status, condition(PROGRESSING, condition_status, reason, message, now));
 }
 
 /// Returns whether the Progressing condition still reports the finished rollout of another set.
@@ -218,7 +222,7 @@ pub(super) enum NewSetOutcome<'a> {
 
 /// Returns the delay after which the Deployment must be reconciled again to check its progress
 /// deadline.
-pub(super) fn next_look(
+pub(super) fn requeue_delay(
     deployment: &Deployment,
     status: &DeploymentStatus,
     now: Timestamp,
@@ -347,24 +351,26 @@ mod tests {
     }
 
     /// Returns the reason and message of a condition after one status update at `now`.
-    fn look(
+    fn condition_after_update(
         deployment: &Deployment,
         new: &Arc<ReplicaSet>,
         now: Timestamp,
         type_: &str,
     ) -> (String, String) {
-        let before = filled(deployment.status.as_ref());
+        let before = with_defaults(deployment.status.as_ref());
         let sets = [new.clone()];
-        let mut status = counted(deployment, &before, Some(new.as_ref()), &sets, now);
-        progress(deployment, &mut status, Some(new.as_ref()), now);
+        let mut status = compute_status(deployment, &before, Some(new.as_ref()), &sets, now);
+        update_progress(deployment, &mut status, Some(new.as_ref()), now);
         let found = find(&status, type_).cloned().unwrap_or_default();
         (found.reason.unwrap_or_default(), found.message.unwrap_or_default())
     }
 
     #[test]
-    fn availability_is_what_the_strategy_allows() {
+    fn the_available_condition_respects_max_unavailable() {
         let (now, deployment) = (Timestamp::UNIX_EPOCH, deployment(json!({})));
-        let reason = |available| look(&deployment, &set_of("a", 4, available), now, "Available").0;
+        let reason = |available| {
+            condition_after_update(&deployment, &set_of("a", 4, available), now, "Available").0
+        };
         assert_eq!(reason(3), "MinimumReplicasAvailable");
         assert_eq!(reason(2), "MinimumReplicasUnavailable");
     }
@@ -380,22 +386,28 @@ mod tests {
         before["availableReplicas"] = json!(1);
         let stuck = deployment(before);
         let (set, kind) = (set_of("a", 4, 1), PROGRESSING);
-        assert_eq!(look(&stuck, &set, at(59), kind).0, "ReplicaSetUpdated");
-        let timed_out = look(&stuck, &set, at(61), kind);
+        assert_eq!(condition_after_update(&stuck, &set, at(59), kind).0, "ReplicaSetUpdated");
+        let timed_out = condition_after_update(&stuck, &set, at(61), kind);
         let message = "ReplicaSet \"a\" has timed out progressing.";
         assert_eq!(timed_out, (TIMED_OUT.into(), message.into()));
-        assert_eq!(look(&stuck, &set_of("a", 4, 2), at(61), kind).0, "ReplicaSetUpdated");
-        assert_eq!(look(&stuck, &set_of("a", 4, 4), at(61), kind).0, AVAILABLE_REASON);
+        assert_eq!(
+            condition_after_update(&stuck, &set_of("a", 4, 2), at(61), kind).0,
+            "ReplicaSetUpdated"
+        );
+        assert_eq!(
+            condition_after_update(&stuck, &set_of("a", 4, 4), at(61), kind).0,
+            AVAILABLE_REASON
+        );
     }
 
     #[test]
-    fn the_deadline_is_waited_for_and_no_longer() {
+    fn a_deployment_is_requeued_at_its_deadline_unless_it_has_timed_out() {
         let start = Timestamp::UNIX_EPOCH;
         let running = deployment(progressing(start, "ReplicaSetUpdated"));
-        let status = filled(running.status.as_ref());
+        let status = with_defaults(running.status.as_ref());
         let now = start + SignedDuration::from_secs(20);
-        assert_eq!(next_look(&running, &status, now), Some(Duration::from_secs(41)));
+        assert_eq!(requeue_delay(&running, &status, now), Some(Duration::from_secs(41)));
         let over = deployment(progressing(start, TIMED_OUT));
-        assert_eq!(next_look(&over, &filled(over.status.as_ref()), now), None);
+        assert_eq!(requeue_delay(&over, &with_defaults(over.status.as_ref()), now), None);
     }
 }

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{
     ReplicationController, ReplicationControllerCondition, ReplicationControllerStatus,
 };
 
-use super::status::filled;
+use super::status::with_defaults;
 use crate::apps::workload::Workload;
 
 /// A kind that specifies a number of identical pods.
@@ -27,7 +27,7 @@ impl ReplicaKind for ReplicaSet {
     }
 
     fn with_status(&self, status: ReplicaSetStatus) -> Option<Self> {
-        (filled(self.status.as_ref()) != status)
+        (with_defaults(self.status.as_ref()) != status)
             .then(|| Self { status: Some(status), ..self.clone() })
     }
 }
@@ -65,7 +65,7 @@ impl ReplicaKind for ReplicationController {
 
     fn with_status(&self, mut status: ReplicaSetStatus) -> Option<Self> {
         status.terminating_replicas = None;
-        if filled(self.as_replica_set().status.as_ref()) == status {
+        if with_defaults(self.as_replica_set().status.as_ref()) == status {
             return None;
         }
         let conditions =

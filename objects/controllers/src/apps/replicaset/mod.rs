@@ -82,15 +82,15 @@ impl<K: ReplicaKind> ReplicaSets<K> {
         }
         let all_seen = self.own.expectations.met(key);
         let may_act = all_seen && !is_being_deleted(&set.metadata);
-        let mine = claim_all(&self.own.client, &*owner, &spec.selector, &self.pods).await?;
-        let terminating = mine.iter().filter(|pod| pods::is_terminating(pod)).count();
-        let active: Vec<_> = mine.into_iter().filter(|pod| pods::is_active(pod)).collect();
+        let claimed = claim_all(&self.own.client, &*owner, &spec.selector, &self.pods).await?;
+        let terminating = claimed.iter().filter(|pod| pods::is_terminating(pod)).count();
+        let active: Vec<_> = claimed.into_iter().filter(|pod| pods::is_active(pod)).collect();
         let acted = if may_act { self.scale(key, &owner, &set, &active).await } else { Ok(()) };
         let now = self.clock.now();
         let failure = acted.as_ref().err().map(Error::message);
         let wanted = ReplicaSetStatus {
             observed_generation: status::observed_generation(&set, all_seen),
-            ..status::of(&set, &active, terminating, failure.as_deref(), now)
+            ..status::compute(&set, &active, terminating, failure.as_deref(), now)
         };
         if let Some(changed) = owner.with_status(wanted) {
             ignore_not_found(requests::update_status(&self.own.client, &changed).await)?;
@@ -107,18 +107,19 @@ impl<K: ReplicaKind> ReplicaSets<K> {
         active: &[Arc<Pod>],
     ) -> Result<(), Error> {
         let wanted = set.spec.replicas.unwrap_or(1);
-        let rate = CreationRate::of(wanted);
+        let rate = CreationRate::for_pod_count(wanted);
         let wanted = usize::try_from(wanted).unwrap_or_default();
         if active.len() < wanted {
             let template = set.spec.template.clone().unwrap_or_default();
-            let make = |_| pods::from_template(set, controller_reference(owner), &template);
+            let build_pod = |_| pods::from_template(set, controller_reference(owner), &template);
             let count = rate.limit(wanted - active.len()).min(BURST);
-            self.own.create(key, owner, &template, count, &make).await?;
+            self.own.create(key, owner, &template, count, &build_pod).await?;
             rate.pause(count).await;
             Ok(())
         } else if active.len() > wanted {
             let count = (active.len() - wanted).min(BURST);
-            let victims = ranking::victims(active, &self.related(set), count, self.clock.now());
+            let victims =
+                ranking::pods_to_delete(active, &self.related_pods(set), count, self.clock.now());
             self.own.delete(key, owner, &victims).await
         } else {
             Ok(())
@@ -127,7 +128,7 @@ impl<K: ReplicaKind> ReplicaSets<K> {
 
     /// Returns the pods of all ReplicaSets with the same owner. A scale-down prefers to delete pods
     /// from nodes that run several of these pods.
-    fn related(&self, set: &ReplicaSet) -> Vec<Arc<Pod>> {
+    fn related_pods(&self, set: &ReplicaSet) -> Vec<Arc<Pod>> {
         let uid = set.metadata.uid.clone().unwrap_or_default();
         let uids: Vec<_> = match controller_of(&set.metadata) {
             Some(owner) => {

@@ -17,18 +17,18 @@ const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
 /// Returns the `count` pods of `active` to delete. The pods in `related` are counted per node to
 /// find the most crowded nodes.
-pub(super) fn victims(
+pub(super) fn pods_to_delete(
     active: &[Arc<Pod>],
     related: &[Arc<Pod>],
     count: usize,
     now: Timestamp,
 ) -> Vec<Arc<Pod>> {
-    let mut crowds: HashMap<&str, usize> = HashMap::new();
+    let mut pods_per_node: HashMap<&str, usize> = HashMap::new();
     for pod in related.iter().filter(|pod| pods::is_active(pod)) {
-        *crowds.entry(pods::node_name(pod).unwrap_or_default()).or_default() += 1;
+        *pods_per_node.entry(pods::node_name(pod).unwrap_or_default()).or_default() += 1;
     }
     let mut ranked: Vec<_> =
-        active.iter().map(|pod| (Rank::of(pod, &crowds, now), pod.clone())).collect();
+        active.iter().map(|pod| (Rank::from_pod(pod, &pods_per_node, now), pod.clone())).collect();
     ranked.sort_by(|(a, _), (b, _)| a.cmp(b));
     ranked.into_iter().take(count).map(|(_, pod)| pod).collect()
 }
@@ -50,7 +50,7 @@ struct Rank {
 }
 
 impl Rank {
-    fn of(pod: &Pod, crowds: &HashMap<&str, usize>, now: Timestamp) -> Self {
+    fn from_pod(pod: &Pod, pods_per_node: &HashMap<&str, usize>, now: Timestamp) -> Self {
         let node = pods::node_name(pod);
         let ready = pods::ready_since(pod);
         let created = pod.metadata.creation_timestamp.as_ref().map_or(now, |t| t.0);
@@ -63,11 +63,13 @@ impl Rank {
             },
             ready: ready.is_some(),
             cost: deletion_cost(pod),
-            crowd: Reverse(crowds.get(node.unwrap_or_default()).copied().unwrap_or_default()),
-            ready_age: ready.map_or(0, |since| magnitude(now, since)),
+            crowd: Reverse(
+                pods_per_node.get(node.unwrap_or_default()).copied().unwrap_or_default(),
+            ),
+            ready_age: ready.map_or(0, |since| log_age(now, since)),
             restarts: Reverse(restarts(pod)),
             sidecar_restarts: Reverse(sidecar_restarts(pod)),
-            age: magnitude(now, created),
+            age: log_age(now, created),
             uid: pod.metadata.uid.clone().unwrap_or_default(),
         }
     }
@@ -90,7 +92,7 @@ fn sidecar_restarts(pod: &Pod) -> i32 {
 
 /// Returns the age on a logarithmic scale: 1 plus the base-2 logarithm of its nanoseconds, or 0 if
 /// `since` is not in the past.
-fn magnitude(now: Timestamp, since: Timestamp) -> u32 {
+fn log_age(now: Timestamp, since: Timestamp) -> u32 {
     match now.cmp(&since) {
         Ordering::Greater => 1 + (now.as_nanosecond() - since.as_nanosecond()).ilog2(),
         _ => 0,
@@ -120,12 +122,12 @@ mod tests {
     fn order(pods: Vec<Value>) -> Vec<String> {
         let pods: Vec<Arc<Pod>> =
             pods.into_iter().map(|p| Arc::new(serde_json::from_value(p).expect("a pod"))).collect();
-        let ranked = victims(&pods, &pods, pods.len(), Timestamp::now());
+        let ranked = pods_to_delete(&pods, &pods, pods.len(), Timestamp::now());
         ranked.iter().filter_map(|p| p.metadata.name.clone()).collect()
     }
 
     #[test]
-    fn what_serves_least_goes_first() {
+    fn unscheduled_pending_and_unready_pods_are_deleted_first() {
         let served_long = pod("served-long", "n1", "Running", Some(900));
         let served_short = pod("served-short", "n2", "Running", Some(10));
         let not_ready = pod("not-ready", "n3", "Running", None);
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cheaper_pod_goes_before_one_on_a_crowded_node() {
+    fn deletion_cost_takes_precedence_over_node_crowding() {
         let crowded = pod("crowded", "n1", "Running", Some(10));
         let crowd = pod("crowd", "n1", "Running", Some(900));
         let mut cheap = pod("cheap", "n2", "Running", Some(900));

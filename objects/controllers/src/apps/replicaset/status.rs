@@ -15,7 +15,7 @@ const REPLICA_FAILURE: &str = "ReplicaFailure";
 
 /// Computes the status of the ReplicaSet. `failure` is the error message if pods could not be
 /// created or deleted.
-pub(super) fn of(
+pub(super) fn compute(
     set: &ReplicaSet,
     active: &[Arc<Pod>],
     terminating: usize,
@@ -33,7 +33,7 @@ pub(super) fn of(
     let too_few = active.len() < usize::try_from(spec.replicas.unwrap_or(1)).unwrap_or_default();
     ReplicaSetStatus {
         replicas: count(active, |_| true),
-        fully_labeled_replicas: Some(count(active, |pod| has_all(pod, &labels))),
+        fully_labeled_replicas: Some(count(active, |pod| has_all_labels(pod, &labels))),
         ready_replicas: Some(count(active, pods::is_ready)),
         available_replicas: Some(count(active, |pod| availability.includes(pod))),
         terminating_replicas: Some(i32::try_from(terminating).unwrap_or(i32::MAX)),
@@ -58,7 +58,7 @@ fn count(active: &[Arc<Pod>], counts: impl Fn(&Pod) -> bool) -> i32 {
 
 /// Returns the status with the zero values that the server omits filled in, so that it can be
 /// compared with a computed status.
-pub(super) fn filled(status: Option<&ReplicaSetStatus>) -> ReplicaSetStatus {
+pub(super) fn with_defaults(status: Option<&ReplicaSetStatus>) -> ReplicaSetStatus {
     let status = status.cloned().unwrap_or_default();
     ReplicaSetStatus {
         fully_labeled_replicas: Some(status.fully_labeled_replicas.unwrap_or_default()),
@@ -69,7 +69,7 @@ pub(super) fn filled(status: Option<&ReplicaSetStatus>) -> ReplicaSetStatus {
     }
 }
 
-fn has_all(pod: &Pod, labels: &Labels) -> bool {
+fn has_all_labels(pod: &Pod, labels: &Labels) -> bool {
     let has = pod.metadata.labels.as_ref();
     labels.iter().all(|(key, value)| has.and_then(|h| h.get(key)) == Some(value))
 }

@@ -27,7 +27,7 @@ impl StatefulSets {
         set: &StatefulSet,
         pod: &Pod,
     ) -> Result<bool, Error> {
-        if !RetentionPolicy::of(set).delete_when_scaled {
+        if !RetentionPolicy::from_set(set).delete_when_scaled {
             return Ok(false);
         }
         let reference = controller_reference(pod);
@@ -74,7 +74,7 @@ impl StatefulSets {
         claim.metadata.namespace = set.namespace();
         claim.labels_mut().extend(set.spec.selector.match_labels.clone().unwrap_or_default());
         claim.metadata.owner_references =
-            Some(ClaimOwners::of(set, pod, claim.owner_references()).references);
+            Some(ClaimOwners::compute(set, pod, claim.owner_references()).references);
         let member = format!("Pod {} in StatefulSet {}", pod.name_any(), set.name_any());
         let recorder = &self.own.recorder;
         match requests::create(&self.own.client, &claim).await {
@@ -85,10 +85,11 @@ impl StatefulSets {
             ),
             Err(error) if is_already_exists(&error) => {}
             Err(error) => {
-                let why = message_of(&error);
-                let message = format!("Create Claim {name} for {member} failed error: {why}");
+                let error_message = message_of(&error);
+                let message =
+                    format!("Create Claim {name} for {member} failed error: {error_message}");
                 recorder.warning(set, "FailedCreate", message);
-                return Err(format!("failed to create PVC {name}: {why}"));
+                return Err(format!("failed to create PVC {name}: {error_message}"));
             }
         }
         Ok(())
@@ -104,7 +105,7 @@ impl StatefulSets {
         let mut changed = false;
         for template in claim_templates(set) {
             let Some(claim) = self.claim(&claim_key(template, pod)).await? else { continue };
-            let owners = ClaimOwners::of(set, pod, claim.owner_references());
+            let owners = ClaimOwners::compute(set, pod, claim.owner_references());
             let differs = owners.references != claim.owner_references();
             if owners.has_conflict && (differs || pod.metadata.uid.is_none()) {
                 // Compat: the typo "manging" is copied from Kubernetes' message.
@@ -149,7 +150,7 @@ struct RetentionPolicy {
 }
 
 impl RetentionPolicy {
-    fn of(set: &StatefulSet) -> Self {
+    fn from_set(set: &StatefulSet) -> Self {
         let policy = set.spec.persistent_volume_claim_retention_policy.as_ref();
         Self {
             delete_with_set: policy.and_then(|it| it.when_deleted.as_deref()) == Some("Delete"),
@@ -166,21 +167,26 @@ struct ClaimOwners {
 }
 
 impl ClaimOwners {
-    fn of(set: &StatefulSet, pod: &Pod, present: &[OwnerReference]) -> Self {
-        let policy = RetentionPolicy::of(set);
+    fn compute(set: &StatefulSet, pod: &Pod, present: &[OwnerReference]) -> Self {
+        let policy = RetentionPolicy::from_set(set);
         let deletes = policy.delete_with_set || policy.delete_when_scaled;
         let (by_set, by_pod) = (controller_reference(set), controller_reference(pod));
-        let ours = |owner: &OwnerReference| {
-            [&by_set, &by_pod].into_iter().find(|ours| has_same_name(ours, owner))
+        let matching_owner = |owner: &OwnerReference| {
+            [&by_set, &by_pod]
+                .into_iter()
+                .find(|matching_owner| has_same_name(matching_owner, owner))
         };
         let mut references = present.to_vec();
-        if present.iter().any(|owner| ours(owner).is_some_and(|ours| ours.uid != owner.uid)) {
+        if present.iter().any(|owner| {
+            matching_owner(owner).is_some_and(|matching_owner| matching_owner.uid != owner.uid)
+        }) {
             // An earlier StatefulSet or pod with the same name owns the claim. Leave the claim to
             // the garbage collector.
             return Self { references, has_conflict: deletes };
         }
-        let is_foreign =
-            present.iter().any(|owner| ours(owner).is_none() && owner.controller == Some(true));
+        let is_foreign = present
+            .iter()
+            .any(|owner| matching_owner(owner).is_none() && owner.controller == Some(true));
         let is_surplus = ordinal(set, pod).is_some_and(|number| !ordinals(set).contains(&number));
         let wanted = if is_foreign {
             None
@@ -189,7 +195,7 @@ impl ClaimOwners {
         } else {
             policy.delete_with_set.then_some(&by_set)
         };
-        references.retain(|owner| ours(owner).is_none() || Some(owner) == wanted);
+        references.retain(|owner| matching_owner(owner).is_none() || Some(owner) == wanted);
         references.extend(wanted.filter(|wanted| !present.contains(wanted)).cloned());
         Self { references, has_conflict: deletes && is_foreign }
     }
@@ -218,11 +224,11 @@ mod tests {
             "spec": {"replicas": 1, "persistentVolumeClaimRetentionPolicy": policy}});
         let (set, pod) = (serde_json::from_value(set).unwrap(), test_pod(pod, "", ""));
         let before = [controller_reference(&*test_pod(owner, "", ""))];
-        ClaimOwners::of(&set, &pod, &before).references.into_iter().map(|it| it.uid).collect()
+        ClaimOwners::compute(&set, &pod, &before).references.into_iter().map(|it| it.uid).collect()
     }
 
     #[test]
-    fn only_a_surplus_pod_takes_its_claim_with_it() {
+    fn only_a_pod_removed_by_scale_down_becomes_owner_of_its_claim() {
         assert_eq!(owners("Delete", "Delete", "db-1", "db-1"), "db-1");
         assert_eq!(owners("Delete", "Delete", "db-0", "db-0"), "db");
         assert_eq!(owners("Retain", "Delete", "db-0", "db-0"), "");

@@ -57,7 +57,7 @@ pub(super) fn new_pod(
 /// Returns the merge patch that restores the identity of an adopted or edited pod, or `None` if the
 /// identity is intact. The server rejects a patch that changes volumes, and the resulting event
 /// shows the user that the pod must be deleted.
-pub(super) fn repair(set: &StatefulSet, pod: &Pod) -> Option<Value> {
+pub(super) fn repair_patch(set: &StatefulSet, pod: &Pod) -> Option<Value> {
     let by_name: HashMap<_, _> = volumes(pod).iter().map(|it| (&it.name, it)).collect();
     let has_claims = claim_templates(set).iter().all(|template| {
         let volume = by_name.get(&template.name_any());

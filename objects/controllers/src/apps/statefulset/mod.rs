@@ -116,7 +116,7 @@ impl StatefulSets {
         let outcome = self.execute(&set, &plan, &revisions).await;
         let deleted = if outcome.is_ok() { &plan.delete[..] } else { &[] };
         self.write_status(&set, numbered.status(status, deleted)).await?;
-        self.shorten_history(&set, &pods, revisions).await?;
+        self.truncate_history(&set, &pods, revisions).await?;
         outcome.map(|()| availability.next_change(&pods))
     }
 
@@ -134,7 +134,7 @@ impl StatefulSets {
         for pod in &plan.repair {
             self.repair_pod(set, pod).await?;
         }
-        let rate = CreationRate::of(set.spec.replicas.unwrap_or(1));
+        let rate = CreationRate::for_pod_count(set.spec.replicas.unwrap_or(1));
         let ordinals = &plan.create[..rate.limit(plan.create.len())];
         self.create_pods(set, ordinals, revisions).await?;
         rate.pause(ordinals.len()).await;
@@ -188,7 +188,7 @@ impl StatefulSets {
 
     /// Deletes the oldest revisions beyond `revisionHistoryLimit`. Revisions in use do not count
     /// against the limit, and a negative limit keeps all revisions.
-    async fn shorten_history(
+    async fn truncate_history(
         &self,
         set: &StatefulSet,
         pods: &[Arc<Pod>],

@@ -74,7 +74,7 @@ impl<'a> NumberedPods<'a> {
                 Some(pod) if pods::phase(pod) == "Pending" => plan.pending.push(pod.clone()),
                 Some(_) => {}
             }
-            let must_wait = is_ordered && !pod.is_some_and(|pod| self.serves(pod));
+            let must_wait = is_ordered && !pod.is_some_and(|pod| self.is_available(pod));
             if must_wait || plan.create.len() == CREATIONS_MAX {
                 return plan;
             }
@@ -83,7 +83,8 @@ impl<'a> NumberedPods<'a> {
         plan.surplus = self.surplus.values().rev().copied().cloned().collect();
         plan.delete = match plan.surplus.split_first() {
             Some((highest, lower)) if is_ordered => {
-                let may_go = self.serves(highest) || lower.iter().all(|pod| self.serves(pod));
+                let may_go =
+                    self.is_available(highest) || lower.iter().all(|pod| self.is_available(pod));
                 Vec::from_iter(may_go.then(|| highest.clone()))
             }
             _ => [plan.surplus.clone(), self.next_to_update(newest)].concat(),
@@ -100,20 +101,22 @@ impl<'a> NumberedPods<'a> {
         }
         let (rolling, replicas) = (rolling_update(self.set), self.set.spec.replicas.unwrap_or(1));
         let allowed = resolve(rolling.and_then(|it| it.max_unavailable.as_ref()), replicas, false);
-        let unavailable = replicas - count(self.members.values().filter(|pod| self.serves(pod)));
+        let unavailable =
+            replicas - count(self.members.values().filter(|pod| self.is_available(pod)));
         let budget = usize::try_from(allowed.max(1) - unavailable).unwrap_or(0);
         let first =
             ordinals(self.set).start + i64::from(rolling.and_then(|it| it.partition).unwrap_or(0));
         let candidates = self.members.range(first..).rev().map(|(_, pod)| Arc::clone(pod));
         let outdated = candidates
             .filter(|pod| pods::is_active(pod) && label(&pod.metadata, REVISION_LABEL) != newest);
-        let (serving, mut chosen): (Vec<_>, Vec<_>) = outdated.partition(|pod| self.serves(pod));
+        let (serving, mut chosen): (Vec<_>, Vec<_>) =
+            outdated.partition(|pod| self.is_available(pod));
         chosen.extend(serving.into_iter().take(budget));
         chosen
     }
 
-    fn serves(&self, pod: &Pod) -> bool {
-        pods::is_active(pod) && is_up(pod) && self.availability.includes(pod)
+    fn is_available(&self, pod: &Pod) -> bool {
+        pods::is_active(pod) && is_running_and_ready(pod) && self.availability.includes(pod)
     }
 
     /// Fills in the replica counts of `status`, whose revision names must already be set. `deleted`
@@ -131,12 +134,15 @@ impl<'a> NumberedPods<'a> {
             };
             count(all().filter(is_on)) - count(deleted.iter().filter(is_on))
         };
-        let (ready, updated) =
-            (count(all().filter(|pod| is_up(pod))), staying_on(&status.update_revision));
+        let (ready, updated) = (
+            count(all().filter(|pod| is_running_and_ready(pod))),
+            staying_on(&status.update_revision),
+        );
         if [count(all()), ready, updated] == [self.set.spec.replicas.unwrap_or(1); 3] {
             status.current_revision = status.update_revision.clone();
         }
-        let available = all().filter(|pod| is_up(pod) && self.availability.includes(pod));
+        let available =
+            all().filter(|pod| is_running_and_ready(pod) && self.availability.includes(pod));
         StatefulSetStatus {
             observed_generation: self.set.metadata.generation,
             replicas: count(all()),
@@ -168,7 +174,7 @@ fn rolling_update(set: &StatefulSet) -> Option<&RollingUpdateStatefulSetStrategy
     set.spec.update_strategy.as_ref()?.rolling_update.as_ref()
 }
 
-fn is_up(pod: &Pod) -> bool {
+fn is_running_and_ready(pod: &Pod) -> bool {
     pods::phase(pod) == "Running" && pods::is_ready(pod)
 }
 
@@ -223,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parallel_update_keeps_to_its_budget_and_its_partition() {
+    fn parallel_update_respects_max_unavailable_and_partition() {
         let spec = json!({"replicas": 4, "podManagementPolicy": "Parallel",
             "updateStrategy": {"rollingUpdate": {"partition": 1, "maxUnavailable": "70%"}}});
         for (states, expected) in [
@@ -248,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_numbers_make_a_bounded_plan() {
+    fn plan_size_is_bounded_with_maximum_replicas_and_start_ordinal() {
         let spec = json!({"replicas": i32::MAX, "ordinals": {"start": i32::MAX},
             "podManagementPolicy": "Parallel"});
         assert_eq!(steps(&spec, "").matches('+').count(), CREATIONS_MAX);

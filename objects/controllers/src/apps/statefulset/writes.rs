@@ -39,7 +39,8 @@ impl StatefulSets {
     }
 
     pub(super) async fn repair_pod(&self, set: &StatefulSet, pod: &Pod) -> Result<(), Error> {
-        let result = match (self.set_claim_owners(set, pod).await, identity::repair(set, pod)) {
+        let result = match (self.set_claim_owners(set, pod).await, identity::repair_patch(set, pod))
+        {
             (Ok(false), None) => return Ok(()),
             (Ok(_), Some(patch)) => {
                 requests::patch(&self.own.client, pod, patch).await.map_err(Error::from)

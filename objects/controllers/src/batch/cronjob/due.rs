@@ -24,8 +24,8 @@ pub(super) enum Due {
 /// Finds the most recent scheduled time for which no Job has been started yet.
 pub(super) fn due(cron_job: &CronJob, schedule: &Schedule, zone: &TimeZone, now: Timestamp) -> Due {
     let created = cron_job.metadata.creation_timestamp.as_ref().map_or(now, |t| t.0);
-    let served = cron_job.status.as_ref().and_then(|s| s.last_schedule_time.as_ref());
-    let mut since = served.map_or(created, |t| t.0);
+    let last_scheduled = cron_job.status.as_ref().and_then(|s| s.last_schedule_time.as_ref());
+    let mut since = last_scheduled.map_or(created, |t| t.0);
     let deadline = cron_job.spec.starting_deadline_seconds;
     let deadline = deadline.map(SignedDuration::from_secs);
     if let Some(earliest) = deadline.and_then(|d| now.checked_sub(d).ok()) {
@@ -43,7 +43,7 @@ pub(super) fn due(cron_job: &CronJob, schedule: &Schedule, zone: &TimeZone, now:
 /// Returns the time zone of a CronJob, which defaults to UTC.
 pub(super) fn zone(spec: &CronJobSpec) -> Result<TimeZone, String> {
     let name = spec.time_zone.as_deref().unwrap_or_default();
-    values::zone::find(name).map_err(|why| format!("invalid timeZone: {name:?}: {why}"))
+    values::zone::find(name).map_err(|cause| format!("invalid timeZone: {name:?}: {cause}"))
 }
 
 /// Formats a time as RFC 3339 in the given time zone.
@@ -75,37 +75,37 @@ mod tests {
         due(cron_job, &schedule, &TimeZone::UTC, now.parse().expect("a time"))
     }
 
-    fn served(time: &str, many_missed: bool) -> Due {
+    fn due_at(time: &str, many_missed: bool) -> Due {
         Due::At { time: time.parse().expect("a time"), many_missed }
     }
 
     #[test]
-    fn only_the_last_missed_time_is_made_up_for() {
+    fn only_the_latest_missed_start_time_is_due() {
         let new = cron_job(None, None);
         assert_eq!(at(&new, "2026-11-21T12:00:59Z"), Due::Not);
-        assert_eq!(at(&new, "2026-11-21T12:01:00Z"), served("2026-11-21T12:01:00Z", false));
-        assert_eq!(at(&new, "2026-11-21T12:05:10Z"), served("2026-11-21T12:05:00Z", false));
-        assert_eq!(at(&new, "2026-11-21T15:05:10Z"), served("2026-11-21T15:05:00Z", true));
+        assert_eq!(at(&new, "2026-11-21T12:01:00Z"), due_at("2026-11-21T12:01:00Z", false));
+        assert_eq!(at(&new, "2026-11-21T12:05:10Z"), due_at("2026-11-21T12:05:00Z", false));
+        assert_eq!(at(&new, "2026-11-21T15:05:10Z"), due_at("2026-11-21T15:05:00Z", true));
         let done = cron_job(Some("2026-11-21T12:05:00Z"), None);
         assert_eq!(at(&done, "2026-11-21T12:05:10Z"), Due::Not);
     }
 
     #[test]
-    fn a_deadline_bounds_what_is_made_up_for() {
+    fn start_times_older_than_the_starting_deadline_are_skipped() {
         let strict = cron_job(Some("2026-11-21T12:01:00Z"), Some(20));
-        assert_eq!(at(&strict, "2026-11-21T12:05:10Z"), served("2026-11-21T12:05:00Z", false));
+        assert_eq!(at(&strict, "2026-11-21T12:05:10Z"), due_at("2026-11-21T12:05:00Z", false));
         assert_eq!(at(&strict, "2026-11-21T12:05:30Z"), Due::Not);
     }
 
     #[test]
-    fn a_long_pause_is_made_up_for_by_one_job() {
+    fn only_one_job_is_due_after_a_long_pause() {
         let paused = cron_job(Some("2024-01-01T00:00:00Z"), None);
-        assert_eq!(at(&paused, "2026-11-21T12:05:10Z"), served("2026-11-21T12:05:00Z", true));
+        assert_eq!(at(&paused, "2026-11-21T12:05:10Z"), due_at("2026-11-21T12:05:00Z", true));
     }
 
     #[test]
-    fn a_deadline_that_never_ends_is_no_deadline() {
-        let patient = cron_job(Some("2026-11-21T12:01:00Z"), Some(i64::MAX));
-        assert_eq!(at(&patient, "2026-11-21T12:02:10Z"), served("2026-11-21T12:02:00Z", false));
+    fn maximum_starting_deadline_behaves_like_no_deadline() {
+        let unlimited = cron_job(Some("2026-11-21T12:01:00Z"), Some(i64::MAX));
+        assert_eq!(at(&unlimited, "2026-11-21T12:02:10Z"), due_at("2026-11-21T12:02:00Z", false));
     }
 }

@@ -39,7 +39,7 @@ use due::Due;
 
 /// The margin added to the requeue delay, so that the scheduled time has certainly passed when the
 /// CronJob is reconciled.
-const LATE: Duration = Duration::from_millis(100);
+const REQUEUE_MARGIN: Duration = Duration::from_millis(100);
 
 /// Runs the CronJob controller until shutdown.
 pub async fn run(context: Context) {
@@ -104,11 +104,11 @@ impl CronJobs {
         let uid = cron_job.uid().unwrap_or_default();
         self.jobs.check_controlled_by(&uid)?;
         let mut jobs = self.jobs.controlled_by(&uid);
-        jobs.sort_by_key(|job| started(job));
+        jobs.sort_by_key(|job| start_time(job));
         let before = cron_job.status.clone().unwrap_or_default();
         let mut status = before.clone();
-        self.follow(&cron_job, &jobs, &mut status);
-        let result = self.act(key, &cron_job, &jobs, &mut status).await;
+        self.update_active_jobs(&cron_job, &jobs, &mut status);
+        let result = self.sync_jobs(key, &cron_job, &jobs, &mut status).await;
         if status != before {
             self.write_status(key, &cron_job, &status).await?;
         }
@@ -116,29 +116,34 @@ impl CronJobs {
     }
 
     /// Updates the list of active Jobs and the last successful time in the status.
-    fn follow(&self, cron_job: &CronJob, jobs: &[Arc<Job>], status: &mut CronJobStatus) {
+    fn update_active_jobs(
+        &self,
+        cron_job: &CronJob,
+        jobs: &[Arc<Job>],
+        status: &mut CronJobStatus,
+    ) {
         let mut active = status.active.take().unwrap_or_default();
         for job in jobs {
             let is_listed = active.iter().any(|r| r.uid == job.metadata.uid);
-            match finished(job) {
+            match finished_condition(job) {
                 // A manually created Job does not block scheduled Jobs and is not replaced by them.
                 None if !is_listed => {
-                    let news = "Saw a job that the controller did not create or forgot";
+                    let prefix = "Saw a job that the controller did not create or forgot";
                     self.recorder.warning(
                         cron_job,
                         "UnexpectedJob",
-                        format!("{news}: {}", job.name_any()),
+                        format!("{prefix}: {}", job.name_any()),
                     );
                 }
-                Some(how) => {
+                Some(outcome) => {
                     if is_listed {
                         let name = job.name_any();
-                        let message = format!("Saw completed job: {name}, condition: {how}");
+                        let message = format!("Saw completed job: {name}, condition: {outcome}");
                         self.recorder.normal(cron_job, "SawCompletedJob", message);
                     }
                     active.retain(|r| r.uid != job.metadata.uid);
                     let completed = job.status.as_ref().and_then(|s| s.completion_time.clone());
-                    if how == "Complete" && completed > status.last_successful_time {
+                    if outcome == "Complete" && completed > status.last_successful_time {
                         status.last_successful_time = completed;
                     }
                 }
@@ -157,7 +162,7 @@ impl CronJobs {
         status.active = (!active.is_empty()).then_some(active);
     }
 
-    async fn act(
+    async fn sync_jobs(
         &self,
         key: &ObjectKey,
         cron_job: &CronJob,
@@ -174,8 +179,8 @@ impl CronJobs {
         let Some(next) = schedule.next(now, &zone) else {
             // Compat: kube-controller-manager reports a schedule that never fires with this
             // message.
-            let why = "time difference between two schedules is less than 1 second";
-            let message = format!("invalid schedule: {} : {why}", spec.schedule);
+            let cause = "time difference between two schedules is less than 1 second";
+            let message = format!("invalid schedule: {} : {cause}", spec.schedule);
             self.recorder.warning(cron_job, "InvalidSchedule", message);
             return Ok(None);
         };
@@ -195,7 +200,7 @@ impl CronJobs {
                 self.start(key, cron_job, jobs, status, (time, &zone)).await?;
             }
         }
-        Ok(Some(next.duration_since(now).unsigned_abs() + LATE))
+        Ok(Some(next.duration_since(now).unsigned_abs() + REQUEUE_MARGIN))
     }
 
     /// Parses the CronJob's schedule and time zone. If either is invalid, records a warning event
@@ -203,7 +208,8 @@ impl CronJobs {
     fn schedule(&self, cron_job: &CronJob) -> Option<(Schedule, TimeZone)> {
         let line = &cron_job.spec.schedule;
         let zone = due::zone(&cron_job.spec);
-        let zone = zone.inspect_err(|why| self.recorder.warning(cron_job, "UnknownTimeZone", why));
+        let zone =
+            zone.inspect_err(|cause| self.recorder.warning(cron_job, "UnknownTimeZone", cause));
         let zone = zone.ok()?;
         if line.contains("TZ") {
             let message = format!(
@@ -215,8 +221,8 @@ impl CronJobs {
         }
         match Schedule::parse(line) {
             Ok(schedule) => Some((schedule, zone)),
-            Err(why) => {
-                let message = format!("unparseable schedule: {line:?} : {why}");
+            Err(cause) => {
+                let message = format!("unparseable schedule: {line:?} : {cause}");
                 self.recorder.warning(cron_job, "UnparseableSchedule", message);
                 None
             }
@@ -293,11 +299,13 @@ impl CronJobs {
             ("Complete", spec.successful_jobs_history_limit),
             ("Failed", spec.failed_jobs_history_limit),
         ];
-        for (how, limit) in limits {
+        for (outcome, limit) in limits {
             let Some(limit) = limit.and_then(|l| usize::try_from(l).ok()) else { continue };
             let of_kind: Vec<_> = jobs
                 .iter()
-                .filter(|job| finished(job) == Some(how) && !is_being_deleted(job.meta()))
+                .filter(|job| {
+                    finished_condition(job) == Some(outcome) && !is_being_deleted(job.meta())
+                })
                 .collect();
             for job in of_kind.iter().take(of_kind.len().saturating_sub(limit)) {
                 self.delete(cron_job, job).await?;
@@ -351,13 +359,13 @@ impl CronJobs {
     }
 }
 
-fn started(job: &Job) -> Option<Timestamp> {
+fn start_time(job: &Job) -> Option<Timestamp> {
     let start = job.status.as_ref().and_then(|s| s.start_time.as_ref());
     start.or(job.metadata.creation_timestamp.as_ref()).map(|t| t.0)
 }
 
 /// Returns `Complete` or `Failed` if the Job has finished.
-fn finished(job: &Job) -> Option<&str> {
+fn finished_condition(job: &Job) -> Option<&str> {
     let conditions = job.status.as_ref()?.conditions.as_deref()?;
     let is_end = |type_: &str| matches!(type_, "Complete" | "Failed");
     let end = conditions.iter().find(|c| is_end(&c.type_) && c.status == "True")?;

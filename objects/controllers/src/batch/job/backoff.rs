@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn each_failure_doubles_the_wait_and_a_success_ends_it() {
+    fn backoff_doubles_with_each_failure_and_resets_on_success() {
         let one = FailureStreak::default().after(&[], &[ended(0)]);
         assert_eq!((wait(one, 3), wait(one, 10)), (Some(7), None));
         let three = one.after(&[], &[ended(20), ended(30)]);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_without_container_states_ended_when_it_was_deleted() {
+    fn finish_time_falls_back_to_deletion_time_without_container_statuses() {
         let deleted = json!({"metadata": {"deletionTimestamp": at(30).to_string(),
             "deletionGracePeriodSeconds": 30, "creationTimestamp": at(-9).to_string()}});
         let pod: Pod = serde_json::from_value(deleted).expect("a pod");

@@ -21,7 +21,7 @@ pub(super) enum Precondition {
 /// Adds the tracking finalizer to a pod, provided that the pod is unchanged. Returns the updated
 /// pod.
 ///
-/// # Errors Fails if the request fails or the pod has changed. The caller can retry.
+/// *Errors*: fails if the request fails or the pod has changed. The caller can retry.
 pub(super) async fn add_finalizer(client: &Client, pod: &Pod) -> Result<Pod, kube::Error> {
     let patch = Patch::Strategic(json!({"metadata": {
         "uid": pod.metadata.uid,
@@ -34,7 +34,8 @@ pub(super) async fn add_finalizer(client: &Client, pod: &Pod) -> Result<Pod, kub
 
 /// Removes the tracking finalizer from a pod.
 ///
-/// # Errors Fails if the request fails. The caller can retry. It is not an error if the pod is gone or another pod has its name.
+/// *Errors*: fails if the request fails. The caller can retry. It is not an error if the pod is
+/// gone or another pod has its name.
 pub(super) async fn remove_finalizer(
     client: &Client,
     pod: &Pod,

@@ -39,14 +39,14 @@ impl JobEnd {
 /// Returns the Job's outcome if the Job should finish now. Reaching all completions is not checked
 /// here, because pods may still be running at that point.
 pub(super) fn decide(view: &JobView, now: Timestamp) -> Option<JobEnd> {
-    decided_before(view)
+    earlier_decision(view)
         .or_else(|| by_failure_policy(view))
         .or_else(|| by_limits(view, now))
         .or_else(|| by_failed_indexes(view))
         .or_else(|| by_success_policy(view))
 }
 
-fn decided_before(view: &JobView) -> Option<JobEnd> {
+fn earlier_decision(view: &JobView) -> Option<JobEnd> {
     [("SuccessCriteriaMet", true), ("FailureTarget", false)].into_iter().find_map(
         |(type_, succeeded)| {
             let condition =
@@ -128,7 +128,7 @@ fn by_success_policy(view: &JobView) -> Option<JobEnd> {
 fn is_met(rule: &SuccessPolicyRule, succeeded: &IndexSet, completions: i32) -> bool {
     let enough = |count: i32| rule.succeeded_count.is_some_and(|wanted| count >= wanted);
     let Some(text) = &rule.succeeded_indexes else { return enough(succeeded.len()) };
-    let asked = IndexSet::parse(text, completions);
-    let shared = asked.shared_with(succeeded);
-    asked.len() > 0 && (shared == asked.len() || enough(shared))
+    let required = IndexSet::parse(text, completions);
+    let shared = required.intersection_len(succeeded);
+    required.len() > 0 && (shared == required.len() || enough(shared))
 }

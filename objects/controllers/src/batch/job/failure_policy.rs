@@ -22,7 +22,7 @@ pub(super) enum PodFailure {
 
 /// Returns the action of the first policy rule that matches the pod. If no rule matches, the
 /// failure counts towards the backoff limits.
-pub(super) fn judge(policy: Option<&PodFailurePolicy>, pod: &Pod) -> PodFailure {
+pub(super) fn classify_failure(policy: Option<&PodFailurePolicy>, pod: &Pod) -> PodFailure {
     let rules = policy.map(|policy| policy.rules.as_slice()).unwrap_or_default();
     let matched =
         rules.iter().enumerate().find_map(|(at, rule)| Some((at, rule, cause(rule, pod)?)));
@@ -94,7 +94,7 @@ mod tests {
             "state": {"terminated": {"exitCode": code}}})
     }
 
-    fn judged(rules: &Value) -> PodFailure {
+    fn classify_with_rules(rules: &Value) -> PodFailure {
         let policy = serde_json::from_value(json!({"rules": rules})).expect("a policy");
         let pod = json!({
             "metadata": {"namespace": "n", "name": "p"},
@@ -105,7 +105,7 @@ mod tests {
                 "initContainerStatuses": [ended("first", 3)],
             },
         });
-        judge(Some(&policy), &serde_json::from_value(pod).expect("a pod"))
+        classify_failure(Some(&policy), &serde_json::from_value(pod).expect("a pod"))
     }
 
     #[test]
@@ -139,12 +139,12 @@ mod tests {
                 ),
             ),
         ] {
-            assert_eq!(judged(&rules), expected, "{rules}");
+            assert_eq!(classify_with_rules(&rules), expected, "{rules}");
         }
     }
 
     #[test]
     fn without_a_policy_every_failure_counts() {
-        assert_eq!(judge(None, &Pod::default()), PodFailure::Counts);
+        assert_eq!(classify_failure(None, &Pod::default()), PodFailure::Counts);
     }
 }

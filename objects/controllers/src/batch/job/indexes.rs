@@ -21,10 +21,10 @@ impl IndexSet {
             let (first, last) = (first.parse().ok()?, last.parse::<i32>().ok()?.min(limit - 1));
             (first <= last).then_some((first, last))
         };
-        Self::of_ranges(text.split(',').filter_map(range).collect())
+        Self::from_ranges(text.split(',').filter_map(range).collect())
     }
 
-    fn of_ranges(mut ranges: Vec<(i32, i32)>) -> Self {
+    fn from_ranges(mut ranges: Vec<(i32, i32)>) -> Self {
         ranges.sort_unstable();
         let mut joined: Vec<(i32, i32)> = Vec::with_capacity(ranges.len());
         for (first, last) in ranges {
@@ -37,8 +37,8 @@ impl IndexSet {
     }
 
     /// Returns the union of both sets.
-    pub(super) fn with(&self, other: &Self) -> Self {
-        Self::of_ranges(self.ranges.iter().chain(&other.ranges).copied().collect())
+    pub(super) fn union(&self, other: &Self) -> Self {
+        Self::from_ranges(self.ranges.iter().chain(&other.ranges).copied().collect())
     }
 
     pub(super) fn contains(&self, index: i32) -> bool {
@@ -52,7 +52,7 @@ impl IndexSet {
     }
 
     /// Returns the number of indexes that are in both sets.
-    pub(super) fn shared_with(&self, other: &Self) -> i32 {
+    pub(super) fn intersection_len(&self, other: &Self) -> i32 {
         let (mut mine, mut theirs) =
             (self.ranges.iter().peekable(), other.ranges.iter().peekable());
         let mut shared = 0;
@@ -82,7 +82,7 @@ impl IndexSet {
 
 impl FromIterator<i32> for IndexSet {
     fn from_iter<I: IntoIterator<Item = i32>>(indexes: I) -> Self {
-        Self::of_ranges(indexes.into_iter().map(|index| (index, index)).collect())
+        Self::from_ranges(indexes.into_iter().map(|index| (index, index)).collect())
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn indexes_are_printed_and_read_in_ranges() {
+    fn index_sets_are_formatted_and_parsed_as_ranges() {
         for text in ["", "0", "0,1", "0-2,4,6,7", "5-99"] {
             assert_eq!(set(text).to_string(), text);
         }
@@ -119,12 +119,12 @@ mod tests {
     }
 
     #[test]
-    fn sets_are_joined_compared_and_completed() {
-        let all = set("0-2,7").with(&set("2-4,6"));
+    fn index_sets_support_union_intersection_and_finding_missing_indexes() {
+        let all = set("0-2,7").union(&set("2-4,6"));
         assert_eq!((all.to_string().as_str(), all.len()), ("0-4,6,7", 7));
         assert!(all.contains(4) && all.contains(7) && !all.contains(5) && !all.contains(8));
-        assert_eq!(all.shared_with(&set("1-6")), 5);
-        assert_eq!(set("").shared_with(&all), 0);
+        assert_eq!(all.intersection_len(&set("1-6")), 5);
+        assert_eq!(set("").intersection_len(&all), 0);
         assert_eq!(all.first_missing(3, 100), [5, 8, 9]);
         assert_eq!(all.first_missing(3, 9), [5, 8]);
         assert!(all.first_missing(0, 9).is_empty());

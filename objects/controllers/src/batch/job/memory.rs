@@ -40,13 +40,13 @@ fn version(job: &Job) -> u64 {
 }
 
 impl JobMemory {
-    fn with<R>(&self, job: &Job, use_it: impl FnOnce(&mut JobRecord) -> R) -> R {
+    fn with<R>(&self, job: &Job, action: impl FnOnce(&mut JobRecord) -> R) -> R {
         let mut jobs = self.jobs.lock();
         let known = jobs.entry(ObjectKey::of(job)).or_default();
         if known.job != job.metadata.uid {
             *known = JobRecord { job: job.metadata.uid.clone(), ..JobRecord::default() };
         }
-        use_it(known)
+        action(known)
     }
 
     /// Records the Job that the server returned from a status write.
@@ -66,17 +66,18 @@ impl JobMemory {
     }
 
     /// Records that the pod's finalizer could not be removed.
-    pub(super) fn still_holds(&self, job: &Job, pod: &Pod) {
+    pub(super) fn release_failed(&self, job: &Job, pod: &Pod) {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         self.with(job, |known| known.released.remove(uid));
     }
 
     /// Returns the UIDs of the pods whose finalizer was removed but still appears in the cache.
     pub(super) fn released(&self, job: &Job, pods: &[Arc<Pod>]) -> HashSet<String> {
-        let shown = pods.iter().filter(|pod| has_finalizer(pod));
-        let shown: HashSet<_> = shown.filter_map(|pod| pod.metadata.uid.as_deref()).collect();
+        let with_finalizer = pods.iter().filter(|pod| has_finalizer(pod));
+        let with_finalizer: HashSet<_> =
+            with_finalizer.filter_map(|pod| pod.metadata.uid.as_deref()).collect();
         self.with(job, |known| {
-            known.released.retain(|uid| shown.contains(uid.as_str()));
+            known.released.retain(|uid| with_finalizer.contains(uid.as_str()));
             known.released.clone()
         })
     }
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_older_than_the_own_write_is_known_as_such() {
+    fn cached_job_older_than_the_last_status_write_is_detected() {
         let memory = JobMemory::default();
         memory.wrote(&job("a", "10"));
         assert!(memory.is_ahead_of(&job("a", "9")) && !memory.is_ahead_of(&job("a", "10")));
@@ -123,12 +124,12 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_finalizer_is_remembered_until_the_cache_shows_it() {
+    fn finalizer_removal_is_remembered_until_the_cache_catches_up() {
         let (memory, job) = (JobMemory::default(), job("a", "1"));
         let stale = [pod("p", &[super::super::view::FINALIZER]), pod("q", &[])];
         memory.release(&job, &stale);
         assert_eq!(memory.released(&job, &stale), HashSet::from(["p".to_owned()]));
-        memory.still_holds(&job, &stale[0]);
+        memory.release_failed(&job, &stale[0]);
         assert!(memory.released(&job, &stale).is_empty());
     }
 }

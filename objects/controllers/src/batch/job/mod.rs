@@ -57,10 +57,10 @@ use plan::PodChanges;
 use status::{JobProgress, has_ended};
 use view::{JobView, has_finalizer};
 
-pub(super) use status::end_of;
+pub(super) use status::terminal_condition;
 
 /// The requeue delay for a Job whose pod creations or deletions have not been observed yet.
-const UNSEEN: Duration = Duration::from_secs(60);
+const EXPECTATIONS_RECHECK: Duration = Duration::from_secs(60);
 /// The maximum number of concurrent finalizer removals.
 const CALLS_MAX: usize = 32;
 
@@ -163,11 +163,11 @@ impl Jobs {
                 *pod = Arc::new(add_finalizer(client, pod).await?);
             }
         }
-        let view = JobView::of(&job, spec, &pods, &self.memory.released(&job, &pods));
-        self.follow(key, view, is_current).await
+        let view = JobView::new(&job, spec, &pods, &self.memory.released(&job, &pods));
+        self.sync_job(key, view, is_current).await
     }
 
-    async fn follow(
+    async fn sync_job(
         &self,
         key: &ObjectKey,
         mut view: JobView<'_>,
@@ -178,8 +178,9 @@ impl Jobs {
         let streak = streak.after(&view.newly_succeeded, &view.newly_failed);
         let end = ending::decide(&view, now);
         let changes = plan::next(&view, end.as_ref(), is_current, streak, now);
-        let again = if is_current { changes.again } else { Some(UNSEEN) };
-        let acted = self.act(key, &mut view, changes, end.is_some()).await;
+        let requeue_after =
+            if is_current { changes.requeue_after } else { Some(EXPECTATIONS_RECHECK) };
+        let acted = self.apply_pod_changes(key, &mut view, changes, end.is_some()).await;
         let mut progress = JobProgress { end, is_current, ..JobProgress::default() };
         match &acted {
             Ok((created, deleted)) => {
@@ -188,18 +189,18 @@ impl Jobs {
             }
             Err(_) => progress.has_failures = true,
         }
-        let update = status::after(&view, progress, now);
+        let update = status::compute(&view, progress, now);
         if view.status != update.status {
             self.write_status(job, &view.status, &update.status).await?;
         }
         self.memory.set_streak(job, streak);
         self.release(job, &update.counted).await?;
         acted?;
-        Ok(again)
+        Ok(requeue_after)
     }
 
     /// Creates or deletes pods. Returns the number of created pods and the deleted pods.
-    async fn act(
+    async fn apply_pod_changes(
         &self,
         key: &ObjectKey,
         view: &mut JobView<'_>,
@@ -217,10 +218,11 @@ impl Jobs {
             self.own.delete(key, job, &delete).await?;
         }
         let parallelism = view.spec.parallelism.unwrap_or(1);
-        let rate = CreationRate::of(parallelism.min(view.spec.completions.unwrap_or(i32::MAX)));
+        let rate =
+            CreationRate::for_pod_count(parallelism.min(view.spec.completions.unwrap_or(i32::MAX)));
         let created = rate.limit(changes.create.len());
-        let make = |at: usize| template::pod_of(job, &changes.create[at]);
-        self.own.create(key, job, &view.spec.template, created, &make).await?;
+        let build_pod = |at: usize| template::build_pod(job, &changes.create[at]);
+        self.own.create(key, job, &view.spec.template, created, &build_pod).await?;
         rate.pause(created).await;
         Ok((created, delete))
     }
@@ -233,7 +235,7 @@ impl Jobs {
         let client = &self.own.client;
         let calls = pods.iter().map(|pod| async move {
             let removed = remove_finalizer(client, pod, Precondition::SamePod).await;
-            removed.inspect_err(|_| self.memory.still_holds(job, pod))
+            removed.inspect_err(|_| self.memory.release_failed(job, pod))
         });
         // Collect the futures first, because the compiler cannot check the lifetimes of a stream of
         // borrowing closures.
@@ -260,20 +262,23 @@ impl Jobs {
         let written = api.update_fields(&job.name_any(), Some("status"), &fields).await;
         if let Some(written) = ignore_not_found(written)? {
             self.memory.wrote(&written);
-            self.tell(job, before, status);
+            self.record_events(job, before, status);
         }
         Ok(())
     }
 
     /// Records events for the changes from `before` to `status`.
-    fn tell(&self, job: &Job, before: &JobStatus, status: &JobStatus) {
+    fn record_events(&self, job: &Job, before: &JobStatus, status: &JobStatus) {
         let recorder = &self.own.recorder;
-        match (status::holds(before, "Suspended"), status::holds(status, "Suspended")) {
+        match (
+            status::is_condition_true(before, "Suspended"),
+            status::is_condition_true(status, "Suspended"),
+        ) {
             (false, true) => recorder.normal(job, "Suspended", "Job suspended"),
             (true, false) => recorder.normal(job, "Resumed", "Job resumed"),
             _ => {}
         }
-        let Some(end) = status::end_of(status) else { return };
+        let Some(end) = status::terminal_condition(status) else { return };
         if end.type_ == "Complete" {
             let wanted = job.spec.as_ref().and_then(|spec| spec.completions);
             if wanted.is_some_and(|wanted| status.succeeded > Some(wanted)) {

@@ -38,13 +38,13 @@ impl Orphans {
     /// Runs the controller until shutdown. The informers must already be synced.
     pub(super) async fn run(self: Arc<Self>, context: &Context) {
         on_change(&self.jobs, &self, |it, change| match change {
-            Change::Deleted(job) => it.look_at_pods_of(job),
+            Change::Deleted(job) => it.enqueue_pods_of(job),
             // A new Job with the same name replaced the old one so quickly that the deletion event
             // was missed.
             Change::Updated { old, new } if old.metadata.uid != new.metadata.uid => {
-                it.look_at_pods_of(old);
+                it.enqueue_pods_of(old);
             }
-            change if has_ended(change.object()) => it.look_at_pods_of(change.object()),
+            change if has_ended(change.object()) => it.enqueue_pods_of(change.object()),
             _ => {}
         });
         on_change(&self.pods, &self, Self::pod_changed);
@@ -54,7 +54,7 @@ impl Orphans {
         .await;
     }
 
-    fn look_at_pods_of(&self, job: &Job) {
+    fn enqueue_pods_of(&self, job: &Job) {
         let pods = self.pods.controlled_by(job.metadata.uid.as_deref().unwrap_or_default());
         for pod in pods.iter().filter(|pod| has_finalizer(pod)) {
             self.queue.add(ObjectKey::of(&**pod));
@@ -65,8 +65,9 @@ impl Orphans {
         let pod = change.object();
         // Only check pods that are being deleted or have no controller. The Job of any other pod
         // may simply not be in the cache yet.
-        let may_be = is_being_deleted(&pod.metadata) || controller_of(&pod.metadata).is_none();
-        if may_be && has_finalizer(pod) && !matches!(change, Change::Deleted(_)) {
+        let may_be_orphan =
+            is_being_deleted(&pod.metadata) || controller_of(&pod.metadata).is_none();
+        if may_be_orphan && has_finalizer(pod) && !matches!(change, Change::Deleted(_)) {
             self.queue.add(ObjectKey::of(&**pod));
         }
     }

@@ -19,7 +19,9 @@ use k8s_openapi::api::core::v1::Pod;
 use super::backoff::{FailureStreak, ended_at};
 use super::ending::{self, JobEnd};
 use super::indexes::IndexSet;
-use super::view::{FAILURES, IGNORED_FAILURES, IndexProgress, JobView, count_of, index_of, number};
+use super::view::{
+    FAILURES, IGNORED_FAILURES, IndexProgress, JobView, count_of, index_of, to_count,
+};
 
 /// The maximum number of pods created or deleted in one reconciliation, so that other Jobs are not
 /// starved.
@@ -32,7 +34,7 @@ pub(super) struct PodChanges {
     pub(super) delete: Vec<Arc<Pod>>,
     /// The delay after which the Job must be reconciled again, for example because a backoff
     /// expires.
-    pub(super) again: Option<Duration>,
+    pub(super) requeue_after: Option<Duration>,
 }
 
 /// A pod to create.
@@ -62,29 +64,29 @@ pub(super) fn next(
     }
     let mut changes = scale(view, streak, now);
     let deadline = ending::deadline_left(view, now).map(|left| left.unsigned_abs());
-    changes.again = changes.again.into_iter().chain(deadline).min();
+    changes.requeue_after = changes.requeue_after.into_iter().chain(deadline).min();
     changes
 }
 
 fn scale(view: &JobView, streak: FailureStreak, now: Timestamp) -> PodChanges {
-    let (active, wanted) = (number(view.active.len()), wanted_active(view));
-    let mut delete = excess(view, usize::try_from(active - wanted).unwrap_or_default());
+    let (active, wanted) = (to_count(view.active.len()), wanted_active(view));
+    let mut delete = excess_pods(view, usize::try_from(active - wanted).unwrap_or_default());
     if !delete.is_empty() {
         delete.truncate(BATCH_MAX);
         return PodChanges { delete, ..PodChanges::default() };
     }
-    let leaving = if view.waits_for_ends() { view.terminating } else { 0 };
+    let leaving = if view.waits_for_termination() { view.terminating } else { 0 };
     let missing = usize::try_from(wanted - leaving - active).unwrap_or_default().min(BATCH_MAX);
     match &view.indexes {
         _ if missing == 0 => PodChanges::default(),
         // With `backoffLimitPerIndex`, each index has its own backoff.
-        Some(indexes) if indexes.failed.is_some() => retries(view, indexes, missing, now),
+        Some(indexes) if indexes.failed.is_some() => plan_indexed_pods(view, indexes, missing, now),
         indexes => match (streak.wait(now), indexes) {
-            (Some(wait), _) => PodChanges { again: Some(wait), ..PodChanges::default() },
+            (Some(wait), _) => PodChanges { requeue_after: Some(wait), ..PodChanges::default() },
             (None, None) => {
                 PodChanges { create: vec![NewPod::default(); missing], ..PodChanges::default() }
             }
-            (None, Some(indexes)) => retries(view, indexes, missing, now),
+            (None, Some(indexes)) => plan_indexed_pods(view, indexes, missing, now),
         },
     }
 }
@@ -92,33 +94,40 @@ fn scale(view: &JobView, streak: FailureStreak, now: Timestamp) -> PodChanges {
 /// Returns how many pods should be running: up to `parallelism`, but no more than the remaining
 /// completions.
 fn wanted_active(view: &JobView) -> i32 {
-    let at_a_time = view.spec.parallelism.unwrap_or(1);
+    let parallelism = view.spec.parallelism.unwrap_or(1);
     match view.spec.completions {
-        Some(wanted) => at_a_time.min(wanted - view.succeeded).max(0),
+        Some(wanted) => parallelism.min(wanted - view.succeeded).max(0),
         // Without `completions`, running pods may finish after the first success, but no new pods
         // start.
-        None if view.succeeded > 0 => number(view.active.len()),
-        None => at_a_time,
+        None if view.succeeded > 0 => to_count(view.active.len()),
+        None => parallelism,
     }
 }
 
 /// Plans pods for the lowest indexes that are neither running nor finished, except for indexes that
 /// are still in backoff.
-fn retries(view: &JobView, indexes: &IndexProgress, missing: usize, now: Timestamp) -> PodChanges {
-    let running = view
-        .pods
-        .iter()
-        .filter(|pod| pods::is_active(pod) || (view.waits_for_ends() && pods::is_terminating(pod)));
+fn plan_indexed_pods(
+    view: &JobView,
+    indexes: &IndexProgress,
+    missing: usize,
+    now: Timestamp,
+) -> PodChanges {
+    let running = view.pods.iter().filter(|pod| {
+        pods::is_active(pod) || (view.waits_for_termination() && pods::is_terminating(pod))
+    });
     let running: IndexSet = running.filter_map(|pod| index_of(pod)).collect();
-    let mut taken = indexes.succeeded.with(&running);
+    let mut taken = indexes.succeeded.union(&running);
     if let Some(failed) = &indexes.failed {
-        taken = taken.with(failed);
+        taken = taken.union(failed);
     }
     let mut changes = PodChanges::default();
     for index in taken.first_missing(missing, view.completions()) {
         let replaces = indexes.retried.get(&index).cloned();
         match replaces.as_ref().and_then(|pod| retry_wait(pod, now)) {
-            Some(wait) => changes.again = Some(changes.again.map_or(wait, |least| least.min(wait))),
+            Some(wait) => {
+                changes.requeue_after =
+                    Some(changes.requeue_after.map_or(wait, |least| least.min(wait)))
+            }
             None => changes.create.push(NewPod { index: Some(index), replaces }),
         }
     }
@@ -133,18 +142,18 @@ fn retry_wait(last: &Pod, now: Timestamp) -> Option<Duration> {
 /// Returns the pods to delete: all pods without a valid index, all but one pod of each index, and
 /// then further pods until there are `count`, starting with those that have made the least
 /// progress.
-fn excess(view: &JobView, count: usize) -> Vec<Arc<Pod>> {
+fn excess_pods(view: &JobView, count: usize) -> Vec<Arc<Pod>> {
     let mut ranked = view.active.clone();
     ranked.sort_by_key(|pod| progress(pod));
     let mut last_of: BTreeMap<i32, usize> = BTreeMap::new();
-    for (at, pod) in ranked.iter().enumerate().filter(|(_, pod)| view.has_place(pod)) {
+    for (at, pod) in ranked.iter().enumerate().filter(|(_, pod)| view.is_countable(pod)) {
         last_of.extend(index_of(pod).map(|index| (index, at)));
     }
-    let has_right = |(at, pod): (usize, &Arc<Pod>)| {
+    let may_stay = |(at, pod): (usize, &Arc<Pod>)| {
         !view.is_indexed() || index_of(pod).is_some_and(|index| last_of.get(&index) == Some(&at))
     };
     let (stay, mut go): (Vec<_>, Vec<_>) =
-        ranked.iter().enumerate().partition(|(at, pod)| has_right((*at, pod)));
+        ranked.iter().enumerate().partition(|(at, pod)| may_stay((*at, pod)));
     let more = count.saturating_sub(go.len());
     go.extend(stay.into_iter().take(more));
     go.into_iter().map(|(_, pod)| pod.clone()).collect()

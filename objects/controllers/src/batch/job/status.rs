@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::ending::JobEnd;
 use super::failure_policy::PodFailure;
-use super::view::{JobView, index_of, number};
+use super::view::{JobView, index_of, to_count};
 
 /// The maximum number of UIDs in `uncountedTerminatedPods`. The list is bounded because it is
 /// stored with every version of the Job.
@@ -49,11 +49,11 @@ pub(super) struct StatusUpdate {
 }
 
 /// Computes the Job's status after the actions in `progress`.
-pub(super) fn after(view: &JobView, progress: JobProgress, now: Timestamp) -> StatusUpdate {
+pub(super) fn compute(view: &JobView, progress: JobProgress, now: Timestamp) -> StatusUpdate {
     let mut status = view.status.clone();
-    let gone = number(progress.deleted.len());
-    let active = number(view.active.len()) - gone + number(progress.created);
-    let ready = |pods: &[Arc<Pod>]| number(pods.iter().filter(|pod| pods::is_ready(pod)).count());
+    let gone = to_count(progress.deleted.len());
+    let active = to_count(view.active.len()) - gone + to_count(progress.created);
+    let ready = |pods: &[Arc<Pod>]| to_count(pods.iter().filter(|pod| pods::is_ready(pod)).count());
     status.active = Some(active);
     status.ready = Some(ready(&view.active) - ready(&progress.deleted));
     status.terminating = Some(view.terminating + gone);
@@ -69,8 +69,11 @@ pub(super) fn after(view: &JobView, progress: JobProgress, now: Timestamp) -> St
     }
     // If the outcome cannot be written to the status yet, release no pods: a pod may be the only
     // evidence of that outcome.
-    let counted =
-        if is_decided && end.is_none() { Vec::new() } else { count(view, &end, &mut status) };
+    let counted = if is_decided && end.is_none() {
+        Vec::new()
+    } else {
+        count_finished_pods(view, &end, &mut status)
+    };
     if let Some(indexes) = &view.indexes {
         status.succeeded = Some(indexes.succeeded.len());
         status.completed_indexes =
@@ -89,25 +92,29 @@ fn is_completed(view: &JobView, active: i32) -> bool {
 
 fn suspend_or_resume(status: &mut JobStatus, view: &JobView, now: Timestamp) {
     if view.is_suspended() {
-        set(status, "Suspended", "True", "JobSuspended", "Job suspended", now);
+        set_condition(status, "Suspended", "True", "JobSuspended", "Job suspended", now);
         // The active deadline restarts when the Job is resumed.
         status.start_time = None;
     } else if view.is_resuming() {
-        set(status, "Suspended", "False", "JobResumed", "Job resumed", now);
+        set_condition(status, "Suspended", "False", "JobResumed", "Job resumed", now);
         status.start_time = Some(Time(now));
     }
 }
 
 /// Advances every finished pod by one step of the counting protocol. Returns the pods whose
 /// finalizer can now be removed.
-fn count(view: &JobView, end: &Option<JobEnd>, status: &mut JobStatus) -> Vec<Arc<Pod>> {
+fn count_finished_pods(
+    view: &JobView,
+    end: &Option<JobEnd>,
+    status: &mut JobStatus,
+) -> Vec<Arc<Pod>> {
     let lists = status.uncounted_terminated_pods.take().unwrap_or_default();
     let mut uncounted = [lists.succeeded.unwrap_or_default(), lists.failed.unwrap_or_default()];
     let counters = [&mut status.succeeded, &mut status.failed];
     for ((uids, counter), least) in uncounted.iter_mut().zip(counters).zip(view.counted) {
         let before = uids.len();
         uids.retain(|uid| view.tracks(uid));
-        let moved = number(before - uids.len());
+        let moved = to_count(before - uids.len());
         *counter = Some(counter.unwrap_or_default().saturating_add(moved).max(least));
     }
     let mut counted = Vec::new();
@@ -148,7 +155,7 @@ fn may_be_released(view: &JobView, end: &Option<JobEnd>, pod: &Pod) -> bool {
 /// failed; pods that are stopped because the Job succeeded do not.
 fn counts_as_failed(view: &JobView, end: &Option<JobEnd>, pod: &Pod) -> bool {
     (view.has_failed(pod) || end.as_ref().is_some_and(|end| !end.succeeded))
-        && view.has_place(pod)
+        && view.is_countable(pod)
         && view.failure(pod) != PodFailure::Ignored
 }
 
@@ -159,21 +166,21 @@ fn finish(status: &mut JobStatus, view: &JobView, end: &JobEnd, counted: bool, n
         true => ("SuccessCriteriaMet", "Complete"),
         false => ("FailureTarget", "Failed"),
     };
-    let was_shown = holds(&view.status, target);
-    if !was_shown {
-        return set(status, target, "True", &end.reason, &end.message, now);
+    let has_interim_condition = is_condition_true(&view.status, target);
+    if !has_interim_condition {
+        return set_condition(status, target, "True", &end.reason, &end.message, now);
     }
     let lists = status.uncounted_terminated_pods.clone().unwrap_or_default();
     let counted = counted && lists.succeeded.is_none() && lists.failed.is_none();
     if counted && status.terminating == Some(0) && status.active == Some(0) {
-        set(status, last, "True", &end.reason, &end.message, now);
+        set_condition(status, last, "True", &end.reason, &end.message, now);
         if end.succeeded {
             status.completion_time = Some(Time(now));
         }
     }
 }
 
-fn set(
+fn set_condition(
     status: &mut JobStatus,
     type_: &str,
     value: &str,
@@ -205,12 +212,12 @@ pub(super) fn condition<'s>(status: &'s JobStatus, type_: &str) -> Option<&'s Jo
 }
 
 /// Returns whether the condition exists and has the status `True`.
-pub(super) fn holds(status: &JobStatus, type_: &str) -> bool {
+pub(super) fn is_condition_true(status: &JobStatus, type_: &str) -> bool {
     condition(status, type_).is_some_and(|condition| condition.status == "True")
 }
 
 /// Returns the Job's `Complete` or `Failed` condition, if the Job has finished.
-pub(crate) fn end_of(status: &JobStatus) -> Option<&JobCondition> {
+pub(crate) fn terminal_condition(status: &JobStatus) -> Option<&JobCondition> {
     ["Complete", "Failed"]
         .into_iter()
         .find_map(|type_| condition(status, type_).filter(|condition| condition.status == "True"))
@@ -218,12 +225,12 @@ pub(crate) fn end_of(status: &JobStatus) -> Option<&JobCondition> {
 
 /// Returns whether the Job has completed or failed.
 pub(super) fn has_ended(job: &Job) -> bool {
-    job.status.as_ref().is_some_and(|status| end_of(status).is_some())
+    job.status.as_ref().is_some_and(|status| terminal_condition(status).is_some())
 }
 
 /// Returns the status with the zero values that the server omits filled in, so that it can be
 /// compared with a computed status.
-pub(super) fn filled(status: Option<&JobStatus>) -> JobStatus {
+pub(super) fn with_defaults(status: Option<&JobStatus>) -> JobStatus {
     let status = status.cloned().unwrap_or_default();
     JobStatus {
         active: Some(status.active.unwrap_or_default()),

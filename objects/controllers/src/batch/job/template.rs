@@ -6,7 +6,7 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
 use kube::ResourceExt;
 
-use super::failure_policy::{PodFailure, judge};
+use super::failure_policy::{PodFailure, classify_failure};
 use super::plan::NewPod;
 use super::view::{FAILURES, FINALIZER, IGNORED_FAILURES, INDEX, count_of, has_finalizer};
 
@@ -16,7 +16,7 @@ const VARIABLE: &str = "JOB_COMPLETION_INDEX";
 const PREFIX_MAX: usize = 58;
 
 /// Builds a new pod for the Job.
-pub(super) fn pod_of(job: &Job, new: &NewPod) -> Pod {
+pub(super) fn build_pod(job: &Job, new: &NewPod) -> Pod {
     let spec = job.spec.clone().unwrap_or_default();
     let mut pod = pods::from_template(job, controller_reference(job), &spec.template);
     if !has_finalizer(&pod) {
@@ -26,15 +26,17 @@ pub(super) fn pod_of(job: &Job, new: &NewPod) -> Pod {
         add_index(&mut pod, &job.name_any(), index);
         if spec.backoff_limit_per_index.is_some() {
             let policy = spec.pod_failure_policy.as_ref();
-            let ignored =
-                new.replaces.as_ref().map(|last| judge(policy, last) == PodFailure::Ignored);
+            let ignored = new
+                .replaces
+                .as_ref()
+                .map(|last| classify_failure(policy, last) == PodFailure::Ignored);
             let before = |name| new.replaces.as_ref().map_or(0, |last| count_of(last, name));
             let failures = before(FAILURES).saturating_add((ignored == Some(false)).into());
-            let passed_over =
+            let ignored_failures =
                 before(IGNORED_FAILURES).saturating_add((ignored == Some(true)).into());
             pod.annotations_mut().insert(FAILURES.into(), failures.to_string());
-            if passed_over > 0 {
-                pod.annotations_mut().insert(IGNORED_FAILURES.into(), passed_over.to_string());
+            if ignored_failures > 0 {
+                pod.annotations_mut().insert(IGNORED_FAILURES.into(), ignored_failures.to_string());
             }
         }
     }
@@ -89,9 +91,9 @@ mod tests {
     }
 
     #[test]
-    fn every_container_learns_its_index_unless_it_has_a_variable_of_that_name() {
+    fn index_variable_is_added_to_every_container_that_does_not_define_it() {
         let new = NewPod { index: Some(3), replaces: None };
-        let pod = pod_of(&job("work", json!({})), &new);
+        let pod = build_pod(&job("work", json!({})), &new);
         assert_eq!(pod.finalizers(), [FINALIZER]);
         assert_eq!((&pod.labels()[INDEX], &pod.annotations()[INDEX]), (&"3".into(), &"3".into()));
         assert_eq!(pod.metadata.generate_name.as_deref(), Some("work-3-"));
@@ -111,20 +113,20 @@ mod tests {
     }
 
     #[test]
-    fn a_long_name_is_cut_before_the_index() {
+    fn long_job_name_is_truncated_to_keep_the_index_in_the_pod_name() {
         let new = NewPod { index: Some(12), replaces: None };
-        let pod = pod_of(&job(&"n".repeat(62), json!({})), &new);
+        let pod = build_pod(&job(&"n".repeat(62), json!({})), &new);
         assert_eq!(pod.metadata.generate_name, Some(format!("{}-12-", "n".repeat(54))));
     }
 
     #[test]
-    fn a_replacement_goes_on_with_the_failures_of_its_index() {
+    fn replacement_pod_inherits_the_failure_count_of_its_index() {
         let policy = json!({"rules": [{"action": "Ignore", "onPodConditions":
             [{"type": "DisruptionTarget", "status": "True"}]}]});
         let job = job("work", json!({"backoffLimitPerIndex": 5, "podFailurePolicy": policy}));
         let failures = |last: Option<Value>| {
             let last = last.map(|pod| Arc::new(serde_json::from_value(pod).expect("a pod")));
-            let pod = pod_of(&job, &NewPod { index: Some(0), replaces: last });
+            let pod = build_pod(&job, &NewPod { index: Some(0), replaces: last });
             (count_of(&pod, FAILURES), pod.annotations().get(IGNORED_FAILURES).cloned())
         };
         assert_eq!(failures(None), (0, None));

@@ -62,20 +62,21 @@ struct SyncSummary {
     reason: String,
     status: JobStatus,
     released: Vec<String>,
-    again: Option<u64>,
+    requeue_after: Option<u64>,
 }
 
-fn look(job: &Job, pods: &[Value], second: i64) -> SyncSummary {
+fn reconcile_once(job: &Job, pods: &[Value], second: i64) -> SyncSummary {
     let (pods, now) = (typed(pods), at(second));
     let spec = job.spec.as_ref().expect("a specification");
-    let view = JobView::of(job, spec, &pods, &HashSet::new());
+    let view = JobView::new(job, spec, &pods, &HashSet::new());
     let streak = view.earlier_streak().after(&view.newly_succeeded, &view.newly_failed);
     let end = ending::decide(&view, now);
     let changes = plan::next(&view, end.as_ref(), true, streak, now);
     let names = |pods: &[Arc<Pod>]| pods.iter().map(|pod| pod.name_any()).collect();
     let index = |new: &plan::NewPod| new.index.map_or("-".to_owned(), |index| index.to_string());
     let created: Vec<_> = changes.create.iter().map(index).collect();
-    let (deleted, again) = (names(&changes.delete), changes.again.map(|wait| wait.as_secs()));
+    let (deleted, requeue_after) =
+        (names(&changes.delete), changes.requeue_after.map(|wait| wait.as_secs()));
     let reason = end.as_ref().map(|end| end.reason.clone()).unwrap_or_default();
     let progress = JobProgress {
         end,
@@ -84,18 +85,18 @@ fn look(job: &Job, pods: &[Value], second: i64) -> SyncSummary {
         created: created.len(),
         deleted: changes.delete,
     };
-    let update = status::after(&view, progress, now);
+    let update = status::compute(&view, progress, now);
     let released = names(&update.counted);
-    SyncSummary { created, deleted, reason, status: update.status, released, again }
+    SyncSummary { created, deleted, reason, status: update.status, released, requeue_after }
 }
 
-fn shown(status: &JobStatus) -> Vec<(&str, &str)> {
+fn true_conditions(status: &JobStatus) -> Vec<(&str, &str)> {
     let conditions = status.conditions.iter().flatten().filter(|c| c.status == "True");
     conditions.map(|c| (c.type_.as_str(), c.reason.as_deref().unwrap_or_default())).collect()
 }
 
 #[test]
-fn no_more_pods_run_than_may_and_than_are_needed() {
+fn active_pods_are_limited_by_parallelism_and_remaining_completions() {
     let counted = |succeeded: i32, own: Value| {
         let mut job = job(own);
         job.status = Some(JobStatus { succeeded: Some(succeeded), ..JobStatus::default() });
@@ -116,8 +117,8 @@ fn no_more_pods_run_than_may_and_than_are_needed() {
         // Without `completions`, no pods are created or deleted after the first success.
         (1, &queue, 2, 0, 0),
     ] {
-        let look = look(&counted(done, own.clone()), &running(active), 0);
-        let seen = (look.created.len(), look.deleted.len());
+        let summary = reconcile_once(&counted(done, own.clone()), &running(active), 0);
+        let seen = (summary.created.len(), summary.deleted.len());
         assert_eq!(seen, (created, deleted), "{own} after {done} with {active}");
     }
 }
@@ -125,30 +126,30 @@ fn no_more_pods_run_than_may_and_than_are_needed() {
 #[test]
 fn finished_pods_that_are_deleted_stay_counted() {
     let mut job = job(json!({"completions": 3}));
-    let first = look(&job, &[pod("a", Some(0), 0)], 0);
+    let first = reconcile_once(&job, &[pod("a", Some(0), 0)], 0);
     assert_eq!((first.released, first.created.len()), (vec!["a".to_owned()], 1));
     let uncounted = first.status.uncounted_terminated_pods.clone().unwrap_or_default();
     assert_eq!((first.status.succeeded, uncounted.succeeded), (Some(0), Some(vec!["a".into()])));
     job.status = Some(first.status);
-    let second = look(&job, &[pod("b", None, 0)], 0);
+    let second = reconcile_once(&job, &[pod("b", None, 0)], 0);
     assert_eq!((second.status.succeeded, second.created.len()), (Some(1), 0));
 }
 
 #[test]
-fn what_an_older_release_ran_is_counted_by_what_is_left() {
+fn finished_pods_without_a_finalizer_from_an_older_release_are_counted() {
     let untracked = |uid: &str, exit: i32| {
         let mut pod = pod(uid, Some(exit), 0);
         pod["metadata"]["finalizers"] = json!([]);
         pod
     };
     let pods = [untracked("a", 0), untracked("b", 0), untracked("c", 1), pod("d", Some(0), 0)];
-    let look = look(&job(json!({"completions": 3})), &pods, 0);
-    let counters = (look.status.succeeded, look.status.failed);
-    assert_eq!((look.created.len(), counters), (0, (Some(2), Some(1))));
+    let summary = reconcile_once(&job(json!({"completions": 3})), &pods, 0);
+    let counters = (summary.status.succeeded, summary.status.failed);
+    assert_eq!((summary.created.len(), counters), (0, (Some(2), Some(1))));
 }
 
 #[test]
-fn restarts_count_where_containers_are_started_again() {
+fn container_restarts_count_towards_backoff_limit_with_on_failure_policy() {
     let own = |limit: i32| {
         job(json!({"backoffLimit": limit,
             "template": {"spec": {"restartPolicy": "OnFailure", "containers": []}}}))
@@ -161,66 +162,69 @@ fn restarts_count_where_containers_are_started_again() {
     for (limit, restarts, reason) in
         [(2, 1, ""), (2, 2, "BackoffLimitExceeded"), (0, 0, ""), (0, 1, "BackoffLimitExceeded")]
     {
-        let look = look(&own(limit), &restarted(restarts), 0);
-        assert_eq!(look.reason, reason, "{restarts} restarts with a limit of {limit}");
+        let summary = reconcile_once(&own(limit), &restarted(restarts), 0);
+        assert_eq!(summary.reason, reason, "{restarts} restarts with a limit of {limit}");
     }
 }
 
 #[test]
-fn a_failure_delays_the_next_pod_and_too_many_end_the_job() {
+fn pod_failures_delay_the_next_pod_and_fail_the_job_past_the_backoff_limit() {
     let two = job(json!({"backoffLimit": 2}));
     let failed = |count: i64| -> Vec<_> {
         (1..=count).map(|number| pod(&number.to_string(), Some(1), number)).collect()
     };
-    let waits = look(&two, &failed(2), 7);
-    assert_eq!((waits.created.len(), waits.again), (0, Some(15)));
-    assert_eq!(look(&two, &failed(2), 22).created.len(), 1);
-    let ended = look(&two, &failed(3), 22);
-    assert_eq!(shown(&ended.status), [("FailureTarget", "BackoffLimitExceeded")]);
+    let waits = reconcile_once(&two, &failed(2), 7);
+    assert_eq!((waits.created.len(), waits.requeue_after), (0, Some(15)));
+    assert_eq!(reconcile_once(&two, &failed(2), 22).created.len(), 1);
+    let ended = reconcile_once(&two, &failed(3), 22);
+    assert_eq!(true_conditions(&ended.status), [("FailureTarget", "BackoffLimitExceeded")]);
 }
 
 #[test]
-fn a_deleted_pod_is_replaced_at_once_or_after_its_end() {
+fn replacement_policy_decides_when_a_terminating_pod_is_replaced() {
     let leaving = [deleted(pod("a", None, 0))];
-    let usual = look(&job(json!({})), &leaving, 11);
+    let usual = reconcile_once(&job(json!({})), &leaving, 11);
     assert_eq!((usual.created.len(), usual.released.len()), (1, 1), "though it may still run");
-    let patient = job(json!({"podReplacementPolicy": "Failed"}));
-    let waits = look(&patient, &leaving, 11);
+    let wait_for_failure = job(json!({"podReplacementPolicy": "Failed"}));
+    let waits = reconcile_once(&wait_for_failure, &leaving, 11);
     assert_eq!((waits.created.len(), waits.released.len()), (0, 0));
     assert_eq!(waits.status.terminating, Some(1));
-    assert_eq!(look(&patient, &[deleted(pod("a", Some(137), 0))], 11).created.len(), 1);
+    assert_eq!(
+        reconcile_once(&wait_for_failure, &[deleted(pod("a", Some(137), 0))], 11).created.len(),
+        1
+    );
 }
 
 #[test]
-fn a_job_shows_that_it_will_end_and_ends_when_its_pods_are_over() {
+fn job_gets_failure_target_first_and_failed_once_all_pods_have_stopped() {
     let mut failing = job(json!({"parallelism": 2, "backoffLimit": 0}));
     let mut pods = vec![pod("a", Some(1), 0), pod("b", None, 0)];
-    let first = look(&failing, &pods, 0);
+    let first = reconcile_once(&failing, &pods, 0);
     assert_eq!((first.deleted, first.released.len()), (vec!["b".to_owned()], 2));
-    assert_eq!(shown(&first.status), [("FailureTarget", "BackoffLimitExceeded")]);
+    assert_eq!(true_conditions(&first.status), [("FailureTarget", "BackoffLimitExceeded")]);
     failing.status = Some(first.status);
     pods.iter_mut().for_each(|pod| pod["metadata"]["finalizers"] = json!([]));
     pods[1] = deleted(pods[1].clone());
-    let second = look(&failing, &pods, 1);
+    let second = reconcile_once(&failing, &pods, 1);
     assert_eq!((second.status.failed, second.status.terminating), (Some(2), Some(1)));
-    assert_eq!(shown(&second.status).len(), 1, "one may still run");
+    assert_eq!(true_conditions(&second.status).len(), 1, "one may still run");
     failing.status = Some(second.status);
-    let last = look(&failing, &pods[..1], 2).status;
+    let last = reconcile_once(&failing, &pods[..1], 2).status;
     let reason = "BackoffLimitExceeded";
-    assert_eq!(shown(&last), [("FailureTarget", reason), ("Failed", reason)]);
+    assert_eq!(true_conditions(&last), [("FailureTarget", reason), ("Failed", reason)]);
     assert_eq!(last.completion_time, None);
 }
 
 #[test]
-fn a_suspension_counts_no_pod_and_begins_the_deadline_anew() {
+fn suspending_a_job_does_not_count_its_deleted_pods_and_resets_the_deadline() {
     let mut job = job(json!({"activeDeadlineSeconds": 20}));
     let running = [pod("a", None, 0)];
-    let first = look(&job, &running, 0);
-    assert_eq!((first.again, &first.status.start_time), (Some(20), &Some(k8s_time(0))));
+    let first = reconcile_once(&job, &running, 0);
+    assert_eq!((first.requeue_after, &first.status.start_time), (Some(20), &Some(k8s_time(0))));
     job.status = Some(first.status);
     let spec = job.spec.as_mut().expect("a specification");
     spec.suspend = Some(true);
-    let stopped = look(&job, &running, 5);
+    let stopped = reconcile_once(&job, &running, 5);
     assert_eq!((stopped.deleted.len(), stopped.released.len()), (1, 0));
     assert_eq!((&stopped.status.start_time, stopped.status.active), (&None, Some(0)));
     assert_eq!(status::patch(&stopped.status)["startTime"], Value::Null, "the patch removes it");
@@ -229,10 +233,10 @@ fn a_suspension_counts_no_pod_and_begins_the_deadline_anew() {
     kept.start_time = Some(k8s_time(0));
     job.status = Some(kept);
     job.spec.as_mut().expect("a specification").suspend = Some(false);
-    let resumed = look(&job, &[], 100);
-    assert_eq!((resumed.reason.as_str(), resumed.again), ("", Some(20)));
+    let resumed = reconcile_once(&job, &[], 100);
+    assert_eq!((resumed.reason.as_str(), resumed.requeue_after), ("", Some(20)));
     assert_eq!(resumed.status.start_time, Some(k8s_time(100)));
-    assert_eq!(shown(&resumed.status), []);
+    assert_eq!(true_conditions(&resumed.status), []);
 }
 
 fn k8s_time(second: i64) -> k8s_openapi::apimachinery::pkg::apis::meta::v1::Time {
@@ -240,49 +244,52 @@ fn k8s_time(second: i64) -> k8s_openapi::apimachinery::pkg::apis::meta::v1::Time
 }
 
 #[test]
-fn an_index_is_tried_as_often_as_it_may_and_the_others_go_on() {
+fn failed_index_is_retried_up_to_its_limit_while_other_indexes_continue() {
     let own = json!({"completionMode": "Indexed", "completions": 3, "parallelism": 3,
         "backoffLimit": i32::MAX, "backoffLimitPerIndex": 1});
     let per_index = job(own.clone());
     let first = |failures| with_index(pod("a", Some(1), 0), 0, failures);
     let others = [with_index(pod("b", Some(0), 0), 1, 0), with_index(pod("c", None, 0), 2, 0)];
     let with_others = |pod: Value| [&[pod], others.as_slice()].concat();
-    let waits = look(&per_index, &with_others(first(0)), 4);
-    assert_eq!((waits.created.len(), waits.again), (0, Some(6)));
+    let waits = reconcile_once(&per_index, &with_others(first(0)), 4);
+    assert_eq!((waits.created.len(), waits.requeue_after), (0, Some(6)));
     assert_eq!(waits.released, ["b"], "the failed pod is kept until its replacement exists");
-    assert_eq!(look(&per_index, &with_others(first(0)), 10).created, ["0"]);
-    let given_up = look(&per_index, &with_others(first(1)), 10);
+    assert_eq!(reconcile_once(&per_index, &with_others(first(0)), 10).created, ["0"]);
+    let given_up = reconcile_once(&per_index, &with_others(first(1)), 10);
     assert_eq!((given_up.created.len(), given_up.reason.as_str()), (0, ""));
     let status = &given_up.status;
     assert_eq!(status.failed_indexes.as_deref(), Some("0"));
     assert_eq!(status.completed_indexes.as_deref(), Some("1"));
     let all_ended = [first(1), others[0].clone(), with_index(pod("c", Some(0), 0), 2, 0)];
-    assert_eq!(look(&per_index, &all_ended, 10).reason, "FailedIndexes");
+    assert_eq!(reconcile_once(&per_index, &all_ended, 10).reason, "FailedIndexes");
     let mut strict = own;
     strict["maxFailedIndexes"] = json!(0);
-    assert_eq!(look(&job(strict), &with_others(first(1)), 10).reason, "MaxFailedIndexesExceeded");
+    assert_eq!(
+        reconcile_once(&job(strict), &with_others(first(1)), 10).reason,
+        "MaxFailedIndexesExceeded"
+    );
 }
 
 #[test]
-fn a_failure_policy_ends_the_job_or_passes_a_failure_over() {
+fn pod_failure_policy_fails_the_job_or_ignores_the_failure() {
     let own = |action: &str| {
         let codes = json!({"operator": "In", "values": [42]});
         job(json!({"backoffLimit": 0, "podReplacementPolicy": "Failed",
             "podFailurePolicy": {"rules": [{"action": action, "onExitCodes": codes}]}}))
     };
     let failed = [pod("a", Some(42), 0)];
-    let ended = look(&own("FailJob"), &failed, 0);
-    assert_eq!(shown(&ended.status), [("FailureTarget", "PodFailurePolicy")]);
-    let ignored = look(&own("Ignore"), &failed, 10);
+    let ended = reconcile_once(&own("FailJob"), &failed, 0);
+    assert_eq!(true_conditions(&ended.status), [("FailureTarget", "PodFailurePolicy")]);
+    let ignored = reconcile_once(&own("Ignore"), &failed, 10);
     assert_eq!((ignored.reason.as_str(), ignored.created.len()), ("", 1));
     assert_eq!(ignored.released, ["a"]);
     let uncounted = ignored.status.uncounted_terminated_pods.unwrap_or_default();
     assert_eq!((ignored.status.failed, uncounted.failed), (Some(0), None));
-    assert_eq!(look(&own("Count"), &failed, 10).reason, "BackoffLimitExceeded");
+    assert_eq!(reconcile_once(&own("Count"), &failed, 10).reason, "BackoffLimitExceeded");
 }
 
 #[test]
-fn a_success_policy_stops_the_others_and_counts_none_of_them_as_failed() {
+fn met_success_policy_deletes_remaining_pods_without_counting_them_as_failed() {
     let own = |rule: Value| {
         job(json!({"completionMode": "Indexed", "completions": 4, "parallelism": 4,
             "successPolicy": {"rules": [{"succeededIndexes": "3"}, rule]}}))
@@ -295,24 +302,24 @@ fn a_success_policy_stops_the_others_and_counts_none_of_them_as_failed() {
         (json!({"succeededCount": 1}), true),
         (json!({"succeededCount": 2}), false),
     ] {
-        let look = look(&own(rule.clone()), &pods, 0);
-        assert_eq!(look.reason == "SuccessPolicy", met, "{rule}");
+        let summary = reconcile_once(&own(rule.clone()), &pods, 0);
+        assert_eq!(summary.reason == "SuccessPolicy", met, "{rule}");
         if met {
-            assert_eq!(shown(&look.status), [("SuccessCriteriaMet", "SuccessPolicy")]);
-            let uncounted = look.status.uncounted_terminated_pods.unwrap_or_default();
-            assert_eq!((look.deleted, uncounted.failed), (vec!["b".to_owned()], None));
+            assert_eq!(true_conditions(&summary.status), [("SuccessCriteriaMet", "SuccessPolicy")]);
+            let uncounted = summary.status.uncounted_terminated_pods.unwrap_or_default();
+            assert_eq!((summary.deleted, uncounted.failed), (vec!["b".to_owned()], None));
         }
     }
 }
 
 #[test]
-fn of_each_index_one_pod_stays_the_one_that_came_farthest() {
+fn only_the_most_advanced_pod_of_each_index_is_kept() {
     let indexed = job(json!({"completionMode": "Indexed", "completions": 2, "parallelism": 2}));
     let mut pending = with_index(pod("late", None, 0), 0, 0);
     pending["status"]["phase"] = json!("Pending");
     let pods =
         [pending, with_index(pod("early", None, 0), 0, 0), with_index(pod("out", None, 0), 2, 0)];
-    let mut deleted = look(&indexed, &pods, 0).deleted;
+    let mut deleted = reconcile_once(&indexed, &pods, 0).deleted;
     deleted.sort();
     assert_eq!(deleted, ["late", "out"]);
 }
@@ -328,19 +335,19 @@ struct JobWorld {
     second: i64,
     /// The pods whose finalizer was removed but still appears in the current controller's cache.
     released: HashSet<String>,
-    made: usize,
+    created_count: usize,
 }
 
 /// One event in the simulation.
 #[derive(Debug, Clone, Copy)]
 enum JobEvent {
     /// The controller reconciles the Job and is stopped after `calls` API calls.
-    Look { calls: usize },
+    Reconcile { calls: usize },
     /// The controller's cache catches up with its writes.
-    Seen,
+    CacheSynced,
     /// The controller restarts or kube-controller-manager takes over, so all in-memory state is
     /// lost.
-    Swap,
+    Restart,
     /// A running pod exits with this code.
     End { pod: usize, code: i32 },
     /// Another client deletes a pod.
@@ -348,11 +355,11 @@ enum JobEvent {
 }
 
 impl JobWorld {
-    fn happen(&mut self, happening: JobEvent) {
+    fn apply(&mut self, event: JobEvent) {
         self.second += 700;
-        match happening {
-            JobEvent::Look { calls } => self.look(calls),
-            JobEvent::Seen | JobEvent::Swap => self.released.clear(),
+        match event {
+            JobEvent::Reconcile { calls } => self.reconcile(calls),
+            JobEvent::CacheSynced | JobEvent::Restart => self.released.clear(),
             JobEvent::End { pod, code } => {
                 let running = |pod: &&mut Value| pod["status"]["phase"] == "Running";
                 let mut running: Vec<_> = self.pods.iter_mut().filter(running).collect();
@@ -383,7 +390,7 @@ impl JobWorld {
         });
     }
 
-    fn look(&mut self, calls: usize) {
+    fn reconcile(&mut self, calls: usize) {
         if has_ended(&self.job) {
             return;
         }
@@ -395,7 +402,7 @@ impl JobWorld {
         }
         let (job, pods, now) = (self.job.clone(), typed(&seen), at(self.second));
         let spec = job.spec.as_ref().expect("a specification");
-        let view = JobView::of(&job, spec, &pods, &self.released);
+        let view = JobView::new(&job, spec, &pods, &self.released);
         let end = ending::decide(&view, now);
         let changes = plan::next(&view, end.as_ref(), true, FailureStreak::default(), now);
         let mut calls = std::iter::repeat_n((), calls);
@@ -403,13 +410,13 @@ impl JobWorld {
             if calls.next().is_none() {
                 return;
             }
-            self.made += 1;
-            self.pods.push(pod(&format!("pod-{}", self.made), None, 0));
+            self.created_count += 1;
+            self.pods.push(pod(&format!("pod-{}", self.created_count), None, 0));
         }
         assert!(changes.delete.is_empty(), "no pod should be deleted: {changes:?}");
         let created = changes.create.len();
         let progress = JobProgress { end, is_current: true, created, ..JobProgress::default() };
-        let update = status::after(&view, progress, now);
+        let update = status::compute(&view, progress, now);
         if calls.next().is_none() {
             return;
         }
@@ -428,37 +435,39 @@ impl JobWorld {
     }
 }
 
-fn happenings() -> impl Strategy<Value = Vec<JobEvent>> {
-    let happening = prop_oneof![
-        3 => (0..9usize).prop_map(|calls| JobEvent::Look { calls }),
-        1 => Just(JobEvent::Seen),
-        1 => Just(JobEvent::Swap),
+fn job_events() -> impl Strategy<Value = Vec<JobEvent>> {
+    let event = prop_oneof![
+        3 => (0..9usize).prop_map(|calls| JobEvent::Reconcile { calls }),
+        1 => Just(JobEvent::CacheSynced),
+        1 => Just(JobEvent::Restart),
         3 => (0..9usize, 0..2i32).prop_map(|(pod, code)| JobEvent::End { pod, code }),
         2 => (0..9usize).prop_map(|pod| JobEvent::Delete { pod }),
     ];
-    prop::collection::vec(happening, 0..60)
+    prop::collection::vec(event, 0..60)
 }
 
 proptest! {
     #[test]
-    fn each_pod_counts_once_wherever_the_controller_stops(happenings in happenings()) {
+    fn each_pod_is_counted_once_even_if_the_controller_stops_at_any_point(
+        happenings in job_events(),
+    ) {
         let own = json!({"completions": 6, "parallelism": 3, "backoffLimit": i32::MAX});
         let mut world = JobWorld {
             job: job(own), pods: Vec::new(), ended: <_>::default(), second: 0,
-            released: HashSet::new(), made: 0,
+            released: HashSet::new(), created_count: 0,
         };
         for happening in happenings {
-            world.happen(happening);
+            world.apply(happening);
         }
         for _ in 0..20 {
-            world.happen(JobEvent::Look { calls: usize::MAX });
-            world.happen(JobEvent::Seen);
-            world.happen(JobEvent::End { pod: 0, code: 0 });
+            world.apply(JobEvent::Reconcile { calls: usize::MAX });
+            world.apply(JobEvent::CacheSynced);
+            world.apply(JobEvent::End { pod: 0, code: 0 });
         }
         let status = world.job.status.clone().unwrap_or_default();
         prop_assert!(has_ended(&world.job), "{world:?}");
         prop_assert_eq!(status.succeeded, Some(6), "no work is repeated");
-        let ended = world.ended.map(|uids| view::number(uids.len()));
+        let ended = world.ended.map(|uids| view::to_count(uids.len()));
         prop_assert_eq!([status.succeeded, status.failed], ended.map(Some));
         prop_assert!(world.pods.iter().all(|pod| pod["metadata"]["finalizers"] == json!([])));
     }

@@ -20,7 +20,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
 use super::backoff::{FailureStreak, ended_at};
-use super::failure_policy::{PodFailure, judge};
+use super::failure_policy::{PodFailure, classify_failure};
 use super::indexes::IndexSet;
 use super::status;
 
@@ -91,13 +91,13 @@ pub(super) struct IndexProgress {
 impl<'a> JobView<'a> {
     /// Builds the snapshot. `released` holds the UIDs of pods whose finalizer this process has
     /// removed, although `pods` may still show it.
-    pub(super) fn of(
+    pub(super) fn new(
         job: &'a Job,
         spec: &'a JobSpec,
         pods: &'a [Arc<Pod>],
         released: &HashSet<String>,
     ) -> Self {
-        let status = status::filled(job.status.as_ref());
+        let status = status::with_defaults(job.status.as_ref());
         let tracked = pods.iter().filter(|pod| has_finalizer(pod)).filter_map(|pod| uid_of(pod));
         let count = |test: fn(&Pod) -> bool| pods.iter().filter(|pod| test(pod)).count();
         let mut view = Self {
@@ -106,7 +106,7 @@ impl<'a> JobView<'a> {
             pods,
             tracked: tracked.filter(|uid| !released.contains(*uid)).collect(),
             active: pods.iter().filter(|pod| pods::is_active(pod)).cloned().collect(),
-            terminating: number(count(pods::is_terminating)),
+            terminating: to_count(count(pods::is_terminating)),
             newly_succeeded: Vec::new(),
             newly_failed: Vec::new(),
             counted: [0; 2],
@@ -115,7 +115,7 @@ impl<'a> JobView<'a> {
             indexes: None,
             status,
         };
-        view.add_new_ends();
+        view.add_newly_finished();
         if view.is_indexed() {
             let progress = view.index_progress();
             view.succeeded = progress.succeeded.len();
@@ -124,13 +124,13 @@ impl<'a> JobView<'a> {
         view
     }
 
-    fn add_new_ends(&mut self) {
+    fn add_newly_finished(&mut self) {
         let uncounted = self.status.uncounted_terminated_pods.clone().unwrap_or_default();
         let (succeeded, failed) = (uncounted.succeeded, uncounted.failed);
         let (succeeded, failed) = (succeeded.unwrap_or_default(), failed.unwrap_or_default());
         let is_new = |pod: &&Arc<Pod>, known: &[String]| {
             let is_known = || known.iter().any(|uid| Some(uid) == pod.metadata.uid.as_ref());
-            self.is_tracked(pod) && self.has_place(pod) && !is_known()
+            self.is_tracked(pod) && self.is_countable(pod) && !is_known()
         };
         let pods = || self.pods.iter();
         let new_successes: Vec<_> = pods()
@@ -141,19 +141,19 @@ impl<'a> JobView<'a> {
             pods().filter(|pod| self.has_failed(pod) && is_new(pod, &failed)).cloned().collect();
         let counting = new_failures.iter().filter(|pod| self.failure(pod) != PodFailure::Ignored);
         let counting = counting.count();
-        let shown = |phase: &str| {
-            let there = pods().filter(|pod| !self.is_tracked(pod) && self.has_place(pod));
-            let there = there.filter(|pod| !is_being_deleted(&pod.metadata));
-            let ended = there.filter(|pod| pods::phase(pod) == phase);
-            number(ended.filter(|pod| self.failure(pod) != PodFailure::Ignored).count())
+        let existing = |phase: &str| {
+            let untracked = pods().filter(|pod| !self.is_tracked(pod) && self.is_countable(pod));
+            let untracked = untracked.filter(|pod| !is_being_deleted(&pod.metadata));
+            let ended = untracked.filter(|pod| pods::phase(pod) == phase);
+            to_count(ended.filter(|pod| self.failure(pod) != PodFailure::Ignored).count())
         };
-        let counted = [shown("Succeeded"), shown("Failed")];
-        let before = |counter: i32, listed: &[String], shown: i32| {
-            counter.saturating_add(number(listed.len())).max(shown)
+        let counted = [existing("Succeeded"), existing("Failed")];
+        let before = |counter: i32, listed: &[String], existing: i32| {
+            counter.saturating_add(to_count(listed.len())).max(existing)
         };
         self.succeeded = before(self.succeeded, &succeeded, counted[0]);
-        self.succeeded = self.succeeded.saturating_add(number(new_successes.len()));
-        self.failed = before(self.failed, &failed, counted[1]).saturating_add(number(counting));
+        self.succeeded = self.succeeded.saturating_add(to_count(new_successes.len()));
+        self.failed = before(self.failed, &failed, counted[1]).saturating_add(to_count(counting));
         self.counted = counted;
         (self.newly_succeeded, self.newly_failed) = (new_successes, new_failures);
     }
@@ -161,18 +161,19 @@ impl<'a> JobView<'a> {
     fn index_progress(&self) -> IndexProgress {
         let limit = self.completions();
         let known = |text: Option<&String>| IndexSet::parse(text.map_or("", String::as_str), limit);
-        let tracked = || self.pods.iter().filter(|pod| self.is_tracked(pod) && self.has_place(pod));
+        let tracked =
+            || self.pods.iter().filter(|pod| self.is_tracked(pod) && self.is_countable(pod));
         let new = tracked().filter(|pod| pods::phase(pod) == "Succeeded");
         let new: IndexSet = new.filter_map(|pod| index_of(pod)).collect();
-        let succeeded = known(self.status.completed_indexes.as_ref()).with(&new);
+        let succeeded = known(self.status.completed_indexes.as_ref()).union(&new);
         let Some(tries) = self.spec.backoff_limit_per_index else {
             return IndexProgress { succeeded, ..IndexProgress::default() };
         };
         let new = tracked().filter(|pod| self.fails_index(pod, tries));
         let new: IndexSet = new.filter_map(|pod| index_of(pod)).collect();
-        let failed = known(self.status.failed_indexes.as_ref()).with(&new);
+        let failed = known(self.status.failed_indexes.as_ref()).union(&new);
         let active: IndexSet = self.active.iter().filter_map(|pod| index_of(pod)).collect();
-        let done = succeeded.with(&failed).with(&active);
+        let done = succeeded.union(&failed).union(&active);
         let mut retried: BTreeMap<i32, Arc<Pod>> = BTreeMap::new();
         for pod in tracked().filter(|pod| self.has_failed(pod)) {
             let Some(index) = index_of(pod).filter(|index| !done.contains(*index)) else {
@@ -197,7 +198,7 @@ impl<'a> JobView<'a> {
 
     /// Evaluates the Job's pod failure policy for the pod.
     pub(super) fn failure(&self, pod: &Pod) -> PodFailure {
-        judge(self.spec.pod_failure_policy.as_ref(), pod)
+        classify_failure(self.spec.pod_failure_policy.as_ref(), pod)
     }
 
     /// Returns whether the pod counts as failed. A deleted pod counts immediately, because its node
@@ -207,13 +208,13 @@ impl<'a> JobView<'a> {
         match pods::phase(pod) {
             "Failed" => true,
             "Succeeded" => false,
-            _ => !self.waits_for_ends() && is_being_deleted(&pod.metadata),
+            _ => !self.waits_for_termination() && is_being_deleted(&pod.metadata),
         }
     }
 
     /// Returns whether a pod is replaced only after it has fully terminated (`podReplacementPolicy:
     /// Failed`).
-    pub(super) fn waits_for_ends(&self) -> bool {
+    pub(super) fn waits_for_termination(&self) -> bool {
         self.spec.pod_replacement_policy.as_deref() == Some("Failed")
     }
 
@@ -255,7 +256,7 @@ impl<'a> JobView<'a> {
 
     /// Returns whether the pod counts for the Job at all. In an indexed Job, only pods with a valid
     /// index count.
-    pub(super) fn has_place(&self, pod: &Pod) -> bool {
+    pub(super) fn is_countable(&self, pod: &Pod) -> bool {
         !self.is_indexed() || index_of(pod).is_some_and(|index| index < self.completions())
     }
 
@@ -265,7 +266,7 @@ impl<'a> JobView<'a> {
 
     /// Returns whether the Job has been resumed but its status still reports it as suspended.
     pub(super) fn is_resuming(&self) -> bool {
-        !self.is_suspended() && status::holds(&self.status, "Suspended")
+        !self.is_suspended() && status::is_condition_true(&self.status, "Suspended")
     }
 
     /// Returns the time since which the Job has been running without suspension, or `None` if it is
@@ -289,6 +290,6 @@ fn uid_of(pod: &Pod) -> Option<&str> {
 }
 
 /// Converts a pod count to the `i32` that status fields use.
-pub(super) fn number(count: usize) -> i32 {
+pub(super) fn to_count(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
 }

@@ -13,19 +13,19 @@ use serde_json::{Value, json};
 
 use super::Collector;
 use super::graph::{FOREGROUND, ORPHAN, ObservedObject};
-use super::verdict::{GarbageVerdict, OwnerState, judge};
+use super::verdict::{GarbageVerdict, OwnerState, decide};
 use crate::pod_control::CALLS_MAX;
 
 /// The delay before rechecking an owner that exists but has not appeared in a watch, because its
 /// deletion might be missed too.
-const UNSEEN_OWNER: Duration = Duration::from_secs(5);
+const UNSEEN_OWNER_RECHECK: Duration = Duration::from_secs(5);
 
 impl Collector {
     /// Examines one object and takes the required action: keeps it, removes owner references or a
     /// finalizer, or deletes it.
     pub(super) async fn examine(&self, uid: &str) -> ReconcileResult {
         let Some(object) = self.graph.lock().get(uid) else { return Ok(None) };
-        if object.leaves_dependents() {
+        if object.orphans_dependents() {
             return self.orphan_dependents(&object).await;
         }
         if object.waits_for_dependents() {
@@ -37,14 +37,14 @@ impl Collector {
         let mut owners = Vec::new();
         let mut unseen = false;
         for reference in &object.owners {
-            let (owner, was_seen) = self.look_up(&object, reference).await?;
+            let (owner, was_seen) = self.look_up_owner(&object, reference).await?;
             unseen |= !was_seen && owner != OwnerState::Gone;
             owners.push(owner);
         }
         let dependents = self.graph.lock().dependents_of(uid);
         let in_cycle = dependents.iter().any(|d| d.waits_for_dependents());
-        match judge(&object, &owners, in_cycle, !dependents.is_empty()) {
-            GarbageVerdict::Keep => Ok(unseen.then_some(UNSEEN_OWNER)),
+        match decide(&object, &owners, in_cycle, !dependents.is_empty()) {
+            GarbageVerdict::Keep => Ok(unseen.then_some(UNSEEN_OWNER_RECHECK)),
             GarbageVerdict::Drop(owners) => self.drop_owners(&object, &owners).await,
             GarbageVerdict::Delete { policy, unblock } => {
                 self.delete(&object, policy, unblock).await
@@ -53,7 +53,7 @@ impl Collector {
     }
 
     /// Returns the state of an owner, and whether the state was known without asking the server.
-    async fn look_up(
+    async fn look_up_owner(
         &self,
         object: &ObservedObject,
         reference: &OwnerReference,
@@ -66,7 +66,7 @@ impl Collector {
         if is_misplaced {
             // A cluster-scoped object names a namespaced owner. The owner's namespace is unknown,
             // so keep the object.
-            self.complain(object, reference);
+            self.warn_invalid_namespace(object, reference);
             return Ok((OwnerState::Solid, true));
         }
         let namespace = if resource.namespaced { object.namespace.as_str() } else { "" };
@@ -77,10 +77,10 @@ impl Collector {
             };
             let same = owner.namespace == namespace && owner.name == reference.name;
             if same && group_kind(&owner.resource) == group_kind(&resource) {
-                return Ok((standing(owner), true));
+                return Ok((owner_state(owner), true));
             }
             if owner.namespace != namespace {
-                self.complain(object, reference);
+                self.warn_invalid_namespace(object, reference);
             }
         }
         if self.graph.lock().is_gone(&reference.uid, namespace) {
@@ -93,12 +93,12 @@ impl Collector {
         if owner.is_none() {
             self.graph.lock().note_gone(&reference.uid, namespace);
         }
-        Ok((owner.as_ref().map_or(OwnerState::Gone, standing), false))
+        Ok((owner.as_ref().map_or(OwnerState::Gone, owner_state), false))
     }
 
     /// Records a warning event for an invalid owner reference that points outside the object's
     /// namespace.
-    fn complain(&self, object: &ObservedObject, owner: &OwnerReference) {
+    fn warn_invalid_namespace(&self, object: &ObservedObject, owner: &OwnerReference) {
         let about = ObjectReference {
             api_version: Some(object.resource.api.api_version.clone()),
             kind: Some(object.resource.api.kind.clone()),
@@ -161,7 +161,7 @@ impl Collector {
         let patched = api.patch(&object.name, &PatchParams::default(), &patch).await;
         // Discard the response and rely on the watch, because the response may be older than the
         // latest watch event.
-        self.unless_overtaken(object, ignore_not_found(patched).map(drop))?;
+        self.map_conflict(object, ignore_not_found(patched).map(drop))?;
         Ok(None)
     }
 
@@ -190,13 +190,13 @@ impl Collector {
         };
         let api = object.resource.objects(&self.client, &object.namespace);
         let deleted = ignore_not_found(api.delete(&object.name, &params).await);
-        self.unless_overtaken(object, deleted.map(drop))?;
+        self.map_conflict(object, deleted.map(drop))?;
         Ok(None)
     }
 
     /// Converts a conflict into `Error::Behind`. A conflict means that the object has changed, and
     /// its watch will report the change.
-    fn unless_overtaken<T>(
+    fn map_conflict<T>(
         &self,
         object: &ObservedObject,
         result: Result<T, kube::Error>,
@@ -209,6 +209,6 @@ impl Collector {
     }
 }
 
-fn standing(owner: &ObservedObject) -> OwnerState {
+fn owner_state(owner: &ObservedObject) -> OwnerState {
     if owner.waits_for_dependents() { OwnerState::Waiting } else { OwnerState::Solid }
 }

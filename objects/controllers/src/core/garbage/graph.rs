@@ -56,7 +56,7 @@ impl ObservedObject {
     }
 
     /// Returns whether the object is being deleted with the orphan policy.
-    pub(super) fn leaves_dependents(&self) -> bool {
+    pub(super) fn orphans_dependents(&self) -> bool {
         self.deleting && self.has(ORPHAN)
     }
 
@@ -109,7 +109,7 @@ impl Graph {
             if object.waits_for_dependents() {
                 work.extend(self.dependents_of(&uid).iter().map(|d| d.uid.clone()));
             }
-            if object.waits_for_dependents() || object.leaves_dependents() {
+            if object.waits_for_dependents() || object.orphans_dependents() {
                 work.push(uid);
             }
         } else if object.owners.iter().any(|owner| !self.is_solid(owner, &object.namespace)) {
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unseen_owner_makes_its_dependent_worth_a_look() {
+    fn dependent_of_an_unobserved_owner_is_queued() {
         let mut graph = Graph::default();
         assert_eq!(graph.observe(owned("d", "o")), ["d"]);
         assert!(graph.observe(observed(json!({"uid": "o"}))).is_empty());
@@ -210,14 +210,14 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_of_another_namespace_makes_its_dependent_worth_a_look() {
+    fn dependent_of_an_owner_in_another_namespace_is_queued() {
         let mut graph = Graph::default();
         graph.observe(observed(json!({"uid": "o", "namespace": "elsewhere"})));
         assert_eq!(graph.observe(owned("d", "o")), ["d"]);
     }
 
     #[test]
-    fn the_end_of_an_owner_wakes_its_dependents() {
+    fn removing_an_owner_queues_its_dependents() {
         let mut graph = Graph::default();
         graph.observe(observed(json!({"uid": "o"})));
         graph.observe(owned("d", "o"));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_owner_is_woken_by_the_end_of_its_last_dependent() {
+    fn owner_in_foreground_deletion_is_queued_when_its_last_dependent_is_removed() {
         let mut graph = Graph::default();
         graph.observe(owned("d", "o"));
         let mut work = graph.observe(observed(json!({"uid": "o", "finalizers": [FOREGROUND],
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_reference_is_forgotten() {
+    fn removed_owner_reference_is_dropped_from_the_graph() {
         let mut graph = Graph::default();
         graph.observe(observed(json!({"uid": "o"})));
         graph.observe(owned("d", "o"));

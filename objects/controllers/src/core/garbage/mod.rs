@@ -34,9 +34,9 @@ use graph::{Graph, ObservedObject};
 
 /// The interval at which discovery is repeated to find new resources. Compat: the same as in
 /// kube-controller-manager.
-const REDISCOVERY: Duration = Duration::from_secs(30);
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 /// The timeout after which collection starts even if some resources could not be listed.
-const PATIENCE: Duration = Duration::from_secs(30);
+const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the garbage collector until shutdown.
 pub async fn run(context: Context) {
@@ -50,7 +50,7 @@ pub async fn run(context: Context) {
     let monitors = monitors::Monitors::new(context.clone(), collector.clone());
     tokio::select! {
         () = context.shutdown.cancelled() => return,
-        () = monitors.start(PATIENCE) => {}
+        () = monitors.start(INITIAL_SYNC_TIMEOUT) => {}
     }
     let discover = rediscover(monitors, context.shutdown.clone());
 
@@ -72,7 +72,7 @@ async fn rediscover(monitors: monitors::Monitors, shutdown: CancellationToken) {
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(REDISCOVERY) => {}
+            () = tokio::time::sleep(DISCOVERY_INTERVAL) => {}
         }
         let result = supervise::current().guard_async(&"discovery", monitors.discover()).await;
         if let Some(Err(error)) = result {

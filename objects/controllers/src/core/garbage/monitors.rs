@@ -18,7 +18,7 @@ use super::Collector;
 use super::graph::ObservedObject;
 
 /// The verbs that a resource must support to be garbage collected.
-const NEEDED: [&str; 3] = ["list", "watch", "delete"];
+const REQUIRED_VERBS: [&str; 3] = ["list", "watch", "delete"];
 
 /// One watched resource.
 struct Monitor {
@@ -39,7 +39,7 @@ impl Monitors {
 
     /// Retries discovery until it succeeds, then waits for all watches to sync. The wait has a
     /// timeout, so that one resource that cannot be listed does not block all garbage collection.
-    pub(super) async fn start(&self, patience: Duration) {
+    pub(super) async fn start(&self, sync_timeout: Duration) {
         let mut pause = Duration::from_millis(50);
         while let Err(error) = self.discover().await {
             tracing::debug!(%error, "resources were not discovered");
@@ -53,7 +53,7 @@ impl Monitors {
                 let _ = synced.wait_for(|done| *done).await;
             }
         };
-        if tokio::time::timeout(patience, all).await.is_err() {
+        if tokio::time::timeout(sync_timeout, all).await.is_err() {
             tracing::warn!("starting garbage collection although some resources are not listed");
         }
     }
@@ -67,7 +67,7 @@ impl Monitors {
         for resource in resources {
             let key = (resource.api.group.clone(), resource.api.kind.clone());
             known.entry(key).or_insert_with(|| resource.clone());
-            if !resource.can(&NEEDED) || resource.is_events() {
+            if !resource.supports(&REQUIRED_VERBS) || resource.is_events() {
                 continue;
             }
             let name = resource.dotted();
@@ -134,7 +134,7 @@ impl Monitors {
         let collector = self.collector.clone();
         let mut seen = HashSet::new();
         self.context.spawn(reflector::follow(api, WatchParams::default(), stop, move |update| {
-            take(&collector, &resource, &mut seen, update);
+            apply_update(&collector, &resource, &mut seen, update);
             done.send_replace(true);
         }));
     }
@@ -142,7 +142,7 @@ impl Monitors {
 
 /// Applies an update from a watch that is not shared. `seen` holds the resource's known UIDs, so
 /// that deleted objects can be detected when the watch restarts.
-fn take(
+fn apply_update(
     collector: &Collector,
     resource: &Arc<ResourceType>,
     seen: &mut HashSet<String>,

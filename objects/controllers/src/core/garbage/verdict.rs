@@ -31,7 +31,7 @@ pub(super) enum GarbageVerdict {
 /// Decides the action for an object that is not being deleted. `owners` is in the order of the
 /// object's owner references. `in_cycle` is true if a dependent of the object is itself waiting for
 /// its own dependents.
-pub(super) fn judge(
+pub(super) fn decide(
     object: &ObservedObject,
     owners: &[OwnerState],
     in_cycle: bool,
@@ -54,10 +54,10 @@ pub(super) fn judge(
     if is(OwnerState::Waiting) && has_dependents {
         return GarbageVerdict::Delete { policy: PropagationPolicy::Foreground, unblock: in_cycle };
     }
-    let asked = |finalizer| object.finalizers.iter().any(|f| f == finalizer);
-    let policy = if asked(super::graph::ORPHAN) {
+    let has_finalizer = |finalizer| object.finalizers.iter().any(|f| f == finalizer);
+    let policy = if has_finalizer(super::graph::ORPHAN) {
         PropagationPolicy::Orphan
-    } else if asked(super::graph::FOREGROUND) {
+    } else if has_finalizer(super::graph::FOREGROUND) {
         PropagationPolicy::Foreground
     } else {
         PropagationPolicy::Background
@@ -88,37 +88,37 @@ mod tests {
     }
 
     #[test]
-    fn one_solid_owner_keeps_an_object_and_the_others_are_dropped() {
+    fn object_with_a_live_owner_is_kept_and_loses_its_other_owner_references() {
         let plain = object(&[]);
         assert_eq!(
-            judge(&plain, &[OwnerState::Solid, OwnerState::Solid], false, false),
+            decide(&plain, &[OwnerState::Solid, OwnerState::Solid], false, false),
             GarbageVerdict::Keep
         );
-        let dropped = judge(&plain, &[OwnerState::Solid, OwnerState::Gone], false, false);
+        let dropped = decide(&plain, &[OwnerState::Solid, OwnerState::Gone], false, false);
         assert_eq!(dropped, GarbageVerdict::Drop(vec!["b".into()]));
-        let dropped = judge(&plain, &[OwnerState::Waiting, OwnerState::Solid], false, true);
+        let dropped = decide(&plain, &[OwnerState::Waiting, OwnerState::Solid], false, true);
         assert_eq!(dropped, GarbageVerdict::Drop(vec!["a".into()]));
     }
 
     #[test]
-    fn without_owners_left_an_object_goes_as_its_finalizers_ask() {
+    fn object_without_owners_is_deleted_with_the_policy_of_its_finalizers() {
         let gone = [OwnerState::Gone, OwnerState::Gone];
         let background = delete(PropagationPolicy::Background, false);
-        assert_eq!(judge(&object(&[]), &gone, false, true), background);
+        assert_eq!(decide(&object(&[]), &gone, false, true), background);
         let orphan = delete(PropagationPolicy::Orphan, false);
-        assert_eq!(judge(&object(&["orphan"]), &gone, false, true), orphan);
+        assert_eq!(decide(&object(&["orphan"]), &gone, false, true), orphan);
         let foreground = delete(PropagationPolicy::Foreground, false);
-        assert_eq!(judge(&object(&["foregroundDeletion"]), &gone, false, false), foreground);
+        assert_eq!(decide(&object(&["foregroundDeletion"]), &gone, false, false), foreground);
     }
 
     #[test]
-    fn a_waiting_owner_passes_the_wait_on_and_cycles_are_cut() {
+    fn foreground_deletion_propagates_to_dependents_and_breaks_cycles() {
         let owners = [OwnerState::Waiting, OwnerState::Gone];
         let foreground = delete(PropagationPolicy::Foreground, false);
-        assert_eq!(judge(&object(&[]), &owners, false, true), foreground);
+        assert_eq!(decide(&object(&[]), &owners, false, true), foreground);
         let cut = delete(PropagationPolicy::Foreground, true);
-        assert_eq!(judge(&object(&[]), &owners, true, true), cut);
+        assert_eq!(decide(&object(&[]), &owners, true, true), cut);
         let background = delete(PropagationPolicy::Background, false);
-        assert_eq!(judge(&object(&[]), &owners, false, false), background);
+        assert_eq!(decide(&object(&[]), &owners, false, false), background);
     }
 }

@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::contents::RemainingContents;
 
 /// Each condition type, with the reason and message that it has when there is no problem.
-const WELL: [(&str, &str, &str); 5] = [
+const OK_CONDITIONS: [(&str, &str, &str); 5] = [
     (
         "NamespaceDeletionDiscoveryFailure",
         "ResourcesDiscovered",
@@ -36,14 +36,14 @@ const WELL: [(&str, &str, &str); 5] = [
 ];
 
 /// Computes the conditions after one deletion pass. Conditions of other types are kept.
-pub(super) fn of(
+pub(super) fn compute(
     before: &[NamespaceCondition],
-    left: &RemainingContents,
+    remaining: &RemainingContents,
     now: Timestamp,
 ) -> Vec<NamespaceCondition> {
     let mut conditions = before.to_vec();
-    for (type_, reason, message) in WELL {
-        let (status, reason, message) = match trouble(type_, left) {
+    for (type_, reason, message) in OK_CONDITIONS {
+        let (status, reason, message) = match problem(type_, remaining) {
             Some((reason, message)) => ("True", reason, message),
             None => ("False", reason, message.to_owned()),
         };
@@ -68,24 +68,24 @@ pub(super) fn of(
     conditions
 }
 
-fn trouble(type_: &str, left: &RemainingContents) -> Option<(&'static str, String)> {
+fn problem(type_: &str, remaining: &RemainingContents) -> Option<(&'static str, String)> {
     match type_ {
         "NamespaceDeletionDiscoveryFailure" => {
-            left.undiscovered.clone().map(|message| ("DiscoveryFailed", message))
+            remaining.discovery_error.clone().map(|message| ("DiscoveryFailed", message))
         }
-        "NamespaceDeletionContentFailure" if !left.errors.is_empty() => {
-            let (count, all) = (left.errors.len(), left.errors.join(", "));
+        "NamespaceDeletionContentFailure" if !remaining.errors.is_empty() => {
+            let (count, all) = (remaining.errors.len(), remaining.errors.join(", "));
             let message = format!("Failed to delete all resource types, {count} remaining: {all}");
             Some(("ContentDeletionFailed", message))
         }
         "NamespaceContentRemaining" => {
-            let all = list(&left.objects, |name, count| {
+            let all = list(&remaining.objects, |name, count| {
                 format!("{name} has {count} resource instances")
             })?;
             Some(("SomeResourcesRemain", format!("Some resources are remaining: {all}")))
         }
         "NamespaceFinalizersRemaining" => {
-            let all = list(&left.finalizers, |name, count| {
+            let all = list(&remaining.finalizers, |name, count| {
                 format!("{name} in {count} resource instances")
             })?;
             let message = format!("Some content in the namespace has finalizers remaining: {all}");
@@ -95,9 +95,9 @@ fn trouble(type_: &str, left: &RemainingContents) -> Option<(&'static str, Strin
     }
 }
 
-fn list(counts: &BTreeMap<String, usize>, say: fn(&str, usize) -> String) -> Option<String> {
-    let said: Vec<_> = counts.iter().map(|(name, count)| say(name, *count)).collect();
-    (!said.is_empty()).then(|| said.join(", "))
+fn list(counts: &BTreeMap<String, usize>, describe: fn(&str, usize) -> String) -> Option<String> {
+    let descriptions: Vec<_> = counts.iter().map(|(name, count)| describe(name, *count)).collect();
+    (!descriptions.is_empty()).then(|| descriptions.join(", "))
 }
 
 #[cfg(test)]
@@ -105,12 +105,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_remains_is_named_and_times_move_only_with_the_status() {
+    fn conditions_list_remaining_content_and_keep_times_unless_the_status_changes() {
         let (early, late) = (Timestamp::UNIX_EPOCH, Timestamp::MAX);
-        let mut left = RemainingContents::default();
-        left.objects.insert("pods.".into(), 2);
-        left.finalizers.insert("example.com/hold".into(), 1);
-        let first = of(&[], &left, early);
+        let mut remaining = RemainingContents::default();
+        remaining.objects.insert("pods.".into(), 2);
+        remaining.finalizers.insert("example.com/hold".into(), 1);
+        let first = compute(&[], &remaining, early);
         assert_eq!(
             first[3].message.as_deref(),
             Some("Some resources are remaining: pods. has 2 resource instances")
@@ -123,10 +123,10 @@ mod tests {
                  example.com/hold in 1 resource instances"
             )
         );
-        left.objects.insert("pods.".into(), 1);
-        let second = of(&first, &left, late);
+        remaining.objects.insert("pods.".into(), 1);
+        let second = compute(&first, &remaining, late);
         assert_eq!(second[3].last_transition_time, Some(Time(early)));
-        let last = of(&second, &RemainingContents::default(), late);
+        let last = compute(&second, &RemainingContents::default(), late);
         assert_eq!((last[3].status.as_str(), last.len()), ("False", 5));
         assert_eq!(last[3].last_transition_time, Some(Time(late)));
     }

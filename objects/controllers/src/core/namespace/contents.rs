@@ -18,13 +18,13 @@ pub(super) struct RemainingContents {
     /// The errors for resources that could not be deleted or listed.
     pub(super) errors: Vec<String>,
     /// The error message if resource discovery failed.
-    pub(super) undiscovered: Option<String>,
+    pub(super) discovery_error: Option<String>,
 }
 
 impl RemainingContents {
     /// Returns whether the namespace is known to be empty.
     pub(super) fn is_empty(&self) -> bool {
-        self.objects.is_empty() && self.errors.is_empty() && self.undiscovered.is_none()
+        self.objects.is_empty() && self.errors.is_empty() && self.discovery_error.is_none()
     }
 }
 
@@ -37,13 +37,13 @@ pub(super) async fn delete(client: &Client, namespace: &str) -> RemainingContent
     let resources = match discover(client).await {
         Ok(resources) => resources,
         Err(error) => {
-            left.undiscovered = Some(message_of(&error));
+            left.discovery_error = Some(message_of(&error));
             left.errors.push(message_of(&error));
             return left;
         }
     };
-    left.undiscovered = before.or(discovery_failure(client).await);
-    let deletable = resources.into_iter().filter(|r| r.namespaced && r.can(&["delete"]));
+    left.discovery_error = before.or(discovery_failure(client).await);
+    let deletable = resources.into_iter().filter(|r| r.namespaced && r.supports(&["delete"]));
     let (pods, others): (Vec<_>, Vec<_>) =
         deletable.partition(|r| r.api.group.is_empty() && r.api.plural == "pods");
     for resource in &pods {
@@ -102,7 +102,7 @@ async fn try_delete_all(
     namespace: &str,
     resource: &ResourceType,
 ) -> Result<Vec<Vec<String>>, kube::Error> {
-    if !resource.can(&["list"]) {
+    if !resource.supports(&["list"]) {
         return Ok(Vec::new());
     }
     let api = resource.objects(client, namespace);
@@ -112,7 +112,7 @@ async fn try_delete_all(
         return Ok(Vec::new());
     }
     let params = DeleteParams::background();
-    let at_once = resource.can(&["deletecollection"])
+    let at_once = resource.supports(&["deletecollection"])
         && match api.call(|to| to.delete_collection(&params, &all)).await {
             Ok(_) => true,
             Err(error) if status_of(&error) == Some(405) => false,

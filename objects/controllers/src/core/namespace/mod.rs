@@ -30,7 +30,7 @@ use serde_json::json;
 /// The finalizer that keeps a namespace until its content is deleted.
 const FINALIZER: &str = "kubernetes";
 /// The maximum delay before rechecking a namespace for content whose deletion is not watched.
-const LOOK_AGAIN_MAX: Duration = Duration::from_secs(15);
+const RECHECK_DELAY_MAX: Duration = Duration::from_secs(15);
 
 /// Runs the namespace controller until shutdown.
 pub async fn run(context: Context) {
@@ -74,8 +74,8 @@ impl Namespaces {
         let Change::Deleted(pod) = change else { return };
         let namespace = pod.namespace().unwrap_or_default();
         let key = ObjectKey::new("", namespace.clone());
-        let is_leaving = self.namespaces.get(&key).is_some_and(|n| is_being_deleted(n.meta()));
-        if is_leaving && !self.pods.has_any_in(&namespace) {
+        let is_terminating = self.namespaces.get(&key).is_some_and(|n| is_being_deleted(n.meta()));
+        if is_terminating && !self.pods.has_any_in(&namespace) {
             self.queue.add(key);
         }
     }
@@ -83,12 +83,12 @@ impl Namespaces {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(namespace) = self.namespaces.get(key) else { return Ok(None) };
         let finalizers = namespace.spec.as_ref().and_then(|s| s.finalizers.as_deref());
-        let has_ours = finalizers.unwrap_or_default().iter().any(|f| f == FINALIZER);
-        if !is_being_deleted(namespace.meta()) || !has_ours {
+        let has_finalizer = finalizers.unwrap_or_default().iter().any(|f| f == FINALIZER);
+        if !is_being_deleted(namespace.meta()) || !has_finalizer {
             return Ok(None);
         }
         let left = contents::delete(&self.client, &key.name).await;
-        self.show(&namespace, &left).await?;
+        self.write_conditions(&namespace, &left).await?;
         if let Some(first) = left.errors.first() {
             return Err(Error::Object(format!("not all contents were deleted: {first}")));
         }
@@ -96,26 +96,26 @@ impl Namespaces {
             self.finalize(&namespace).await?;
             return Ok(None);
         }
-        Ok(Some(self.look_again_after(&namespace)))
+        Ok(Some(self.recheck_delay(&namespace)))
     }
 
     /// Returns the delay before the next deletion pass, which grows the longer the namespace has
     /// been terminating. The deletion of the last pod triggers a pass regardless.
-    fn look_again_after(&self, namespace: &Namespace) -> Duration {
+    fn recheck_delay(&self, namespace: &Namespace) -> Duration {
         let since =
             namespace.meta().deletion_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |t| t.0);
         let waited = self.clock.now().duration_since(since).unsigned_abs();
         let least_ms = if self.pods.has_any_in(&namespace.name_any()) { 5000 } else { 250 };
-        (waited / 4).clamp(Duration::from_millis(least_ms), LOOK_AGAIN_MAX)
+        (waited / 4).clamp(Duration::from_millis(least_ms), RECHECK_DELAY_MAX)
     }
 
-    async fn show(
+    async fn write_conditions(
         &self,
         namespace: &Namespace,
         left: &contents::RemainingContents,
     ) -> Result<(), Error> {
         let before = namespace.status.clone().and_then(|s| s.conditions).unwrap_or_default();
-        let after = conditions::of(&before, left, self.clock.now());
+        let after = conditions::compute(&before, left, self.clock.now());
         if before == after {
             return Ok(());
         }

@@ -38,13 +38,13 @@ fn is_ended(pod: &Pod) -> bool {
     pods::is_finished(pod) && pod.metadata.deletion_grace_period_seconds == Some(0)
 }
 
-/// Returns the finished pods to delete so that at most `most` remain; 0 keeps all pods. Evicted
+/// Returns the finished pods to delete so that at most `limit` remain; 0 keeps all pods. Evicted
 /// pods are chosen first, because no controller counts them, and then the oldest.
-pub(super) fn surplus(pods: &[Arc<Pod>], most: usize) -> Vec<Arc<Pod>> {
+pub(super) fn surplus(pods: &[Arc<Pod>], limit: usize) -> Vec<Arc<Pod>> {
     let is_there = |pod: &&Arc<Pod>| !is_being_deleted(&pod.metadata);
     let finished = pods.iter().filter(|pod| pods::is_finished(pod));
     let mut finished: Vec<_> = finished.filter(is_there).cloned().collect();
-    if most == 0 || finished.len() <= most {
+    if limit == 0 || finished.len() <= limit {
         return Vec::new();
     }
     finished.sort_by_cached_key(|pod| {
@@ -52,7 +52,7 @@ pub(super) fn surplus(pods: &[Arc<Pod>], most: usize) -> Vec<Arc<Pod>> {
         let created = meta.creation_timestamp.as_ref().map(|time| time.0);
         (Reverse(was_evicted(pod)), created, meta.name.clone())
     });
-    finished.truncate(finished.len() - most);
+    finished.truncate(finished.len() - limit);
     finished
 }
 
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_finished_pods_go_after_those_that_were_evicted() {
+    fn evicted_pods_are_collected_first_then_the_oldest_finished_pods() {
         let at = |minute: u8| json!({"creationTimestamp": format!("2026-01-01T00:0{minute}:00Z")});
         let evicted = json!({"phase": "Failed", "reason": "Evicted"});
         let leaving = json!({"deletionTimestamp": "2026-01-01T00:00:00Z"});
@@ -88,8 +88,8 @@ mod tests {
             pod("running", at(0), json!({"phase": "Running"}), None),
             pod("leaving", leaving, json!({"phase": "Succeeded"}), None),
         ];
-        let names = |most| {
-            let surplus = surplus(&pods, most);
+        let names = |limit| {
+            let surplus = surplus(&pods, limit);
             surplus.iter().map(|pod| pod.metadata.name.clone().expect("named")).collect::<Vec<_>>()
         };
         assert_eq!(names(1), ["evicted", "old", "a", "b"]);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_stranded_when_no_node_will_end_it() {
+    fn terminating_pod_is_stranded_when_no_kubelet_will_remove_it() {
         let node = |ready: &str, taint: &str| -> Node {
             let node = json!({
                 "metadata": {"name": "n"},

@@ -131,16 +131,16 @@ mod tests {
             let calls = Cell::new(0);
             let total = ledger.total(&ObjectKey::new("n", "quota"), &json!(spec), &|it| {
                 calls.set(calls.get() + 1);
-                Amounts::of_json(&json!(it.data))
+                Amounts::from_json(&json!(it.data))
             });
             format!("{} from {}", total.get("m").unwrap(), calls.get())
         };
-        ledger.objects.take(Update::Applied(object(100, "1G")));
+        ledger.objects.apply(Update::Applied(object(100, "1G")));
         assert_eq!(total("a"), "1G from 1");
-        ledger.objects.take(Update::Restarted((0..100).map(|it| object(it, "1Gi")).collect()));
+        ledger.objects.apply(Update::Restarted((0..100).map(|it| object(it, "1Gi")).collect()));
         assert_eq!(total("a"), "100Gi from 100");
-        ledger.objects.take(Update::Deleted(object(1, "1Gi")));
-        ledger.objects.take(Update::Applied(object(2, "5Gi")));
+        ledger.objects.apply(Update::Deleted(object(1, "1Gi")));
+        ledger.objects.apply(Update::Applied(object(2, "5Gi")));
         assert_eq!(total("a"), "103Gi from 1");
         assert_eq!(total("b"), "103Gi from 99");
         ledger.forget(&ObjectKey::new("n", "quota"));

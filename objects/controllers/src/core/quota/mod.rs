@@ -33,11 +33,11 @@ use kube::{Client, ResourceExt};
 use serde::Serialize;
 use serde_json::{Value, json};
 use values::quantity::Quantity;
-use values::usage::{Amounts, QuotaMeasure, paid_by_pod, pod_of_claim};
+use values::usage::{Amounts, QuotaMeasure, charged_to_pod, pod_of_claim};
 
 use charges::{RecentCharges, UNTIL_SEEN};
 use ledger::UsageLedger;
-use numbers::ObjectNumbers;
+use numbers::ObjectCounts;
 
 /// The minimum interval between two recounts of a quota. It batches changes, because the objects of
 /// a namespace tend to change together.
@@ -57,7 +57,7 @@ pub async fn run(context: Context) {
         claims: UsageLedger::new(context.informer()),
         device_claims: context.informer(),
         device_classes: context.informer(),
-        numbers: ObjectNumbers::new(context.clone(), wake.clone()),
+        numbers: ObjectCounts::new(context.clone(), wake.clone()),
         recent: RecentCharges::default(),
     });
     if !all_synced!(
@@ -159,7 +159,7 @@ struct QuotaCounter {
     claims: UsageLedger<PersistentVolumeClaim>,
     device_claims: Informer<ResourceClaim>,
     device_classes: Informer<DeviceClass>,
-    numbers: ObjectNumbers,
+    numbers: ObjectCounts,
     recent: RecentCharges,
     clock: Clock,
 }
@@ -171,11 +171,11 @@ impl QuotaCounter {
         if old.spec != new.spec {
             self.wake.queue.add(key.clone());
         }
-        let used = |quota: &ResourceQuota| Amounts::of_json(&json(&quota.status)["used"]);
+        let used = |quota: &ResourceQuota| Amounts::from_json(&json(&quota.status)["used"]);
         let (before, now) = (used(old), used(new));
         // Order: schedule another recount for the time by which the charged object must be in the
         // cache.
-        if before != now && self.recent.note(&key, now.growth_from(&before)) {
+        if before != now && self.recent.record(&key, now.growth_from(&before)) {
             self.wake.queue.add_after(key, UNTIL_SEEN);
         }
     }
@@ -188,15 +188,15 @@ impl QuotaCounter {
             return Ok(None);
         };
         let (spec, status) = (json(&quota.spec), json(&quota.status));
-        let hard = Amounts::of_json(&spec["hard"]);
-        let shown = Amounts::of_json(&status["used"]);
+        let hard = Amounts::from_json(&spec["hard"]);
+        let reported = Amounts::from_json(&status["used"]);
         let counted = self.count(key, &spec, &hard).await?;
         // Order: read the recent charges after the quota, so that they include every charge in that
         // copy of the quota.
-        let recent = self.recent.of(key);
-        let mut used = shown.only(|name| hard.get(name).is_some());
-        charges::put_counted(&mut used, &counted, recent.as_ref().unwrap_or(&Amounts::default()));
-        if used != shown || Amounts::of_json(&status["hard"]) != hard {
+        let recent = self.recent.total(key);
+        let mut used = reported.only(|name| hard.get(name).is_some());
+        charges::apply_recount(&mut used, &counted, recent.as_ref().unwrap_or(&Amounts::default()));
+        if used != reported || Amounts::from_json(&status["hard"]) != hard {
             self.write_status(&quota, &hard, &used).await?;
         }
         Ok(recent.map(|_| UNTIL_SEEN))
@@ -211,20 +211,21 @@ impl QuotaCounter {
         hard: &Amounts,
     ) -> Result<Amounts, Error> {
         let namespace = &quota.namespace;
-        let look = QuotaLook { quota, spec, hard, now: self.clock.now() };
-        let mut used = look.sum("pods", &self.pods);
-        used.add(&look.sum("services", &self.services));
-        used.add(&look.sum("persistentvolumeclaims", &self.claims));
-        used.add(&self.count_devices(&look)?);
+        let recount = QuotaRecount { quota, spec, hard, now: self.clock.now() };
+        let mut used = recount.sum("pods", &self.pods);
+        used.add(&recount.sum("services", &self.services));
+        used.add(&recount.sum("persistentvolumeclaims", &self.claims));
+        used.add(&self.count_devices(&recount)?);
         let mut served = None;
         for name in hard.names() {
             let Some((group, resource)) = QuotaMeasure::counted_resource(name) else { continue };
-            let measure = QuotaMeasure::of(group, resource).filter(|_| used.get(name).is_none());
+            let measure =
+                QuotaMeasure::for_resource(group, resource).filter(|_| used.get(name).is_none());
             let Some(measure) = measure else { continue };
             if !measure.is_in_scope(spec, &Value::Null) {
                 used.set(name, Quantity::from(0));
             } else if let Some(number) =
-                self.numbers.of(group, resource, namespace, &mut served).await?
+                self.numbers.count_objects(group, resource, namespace, &mut served).await?
             {
                 used.set(name, Quantity::from(number));
             }
@@ -234,26 +235,26 @@ impl QuotaCounter {
 
     /// Counts the devices that ResourceClaims use. Only quotas that limit devices wait for these
     /// informers, because older API servers do not serve these kinds.
-    fn count_devices(&self, look: &QuotaLook<'_>) -> Result<Amounts, Error> {
+    fn count_devices(&self, recount: &QuotaRecount<'_>) -> Result<Amounts, Error> {
         let classes: Vec<_> =
             self.device_classes.list().iter().map(|class| json(&**class)).collect();
-        let measure = QuotaMeasure::of_devices(&classes);
-        let limited = look.hard.names().filter(|name| measure.goes_by(name));
+        let measure = QuotaMeasure::for_devices(&classes);
+        let limited = recount.hard.names().filter(|name| measure.matches_name(name));
         let mut used: Amounts = limited.map(|name| (name.to_owned(), Quantity::from(0))).collect();
-        if used.is_empty() || !measure.is_in_scope(look.spec, &Value::Null) {
+        if used.is_empty() || !measure.is_in_scope(recount.spec, &Value::Null) {
             return Ok(used);
         }
         if !self.device_claims.is_synced() {
             return Err(Error::Behind("resourceclaims are being listed".to_owned()));
         }
-        let claims = self.device_claims.in_namespace(&look.quota.namespace);
+        let claims = self.device_claims.in_namespace(&recount.quota.namespace);
         let claims: Vec<_> = claims.iter().map(|claim| json(&**claim)).collect();
         for claim in &claims {
-            let mut usage = measure.usage(claim, look.now).only(|name| used.get(name).is_some());
+            let mut usage = measure.usage(claim, recount.now).only(|name| used.get(name).is_some());
             let key =
-                pod_of_claim(claim).map(|(name, _)| ObjectKey::new(&look.quota.namespace, name));
+                pod_of_claim(claim).map(|(name, _)| ObjectKey::new(&recount.quota.namespace, name));
             if let Some(pod) = key.and_then(|key| self.pods.objects.get(&key)) {
-                usage.reduce(&paid_by_pod(claim, &json(&*pod), &claims, look.now));
+                usage.reduce(&charged_to_pod(claim, &json(&*pod), &claims, recount.now));
             }
             used.add(&usage);
         }
@@ -278,7 +279,7 @@ impl QuotaCounter {
 }
 
 /// The inputs for counting the usage of one quota in its namespace.
-struct QuotaLook<'a> {
+struct QuotaRecount<'a> {
     quota: &'a ObjectKey,
     /// The quota's spec.
     spec: &'a Value,
@@ -286,11 +287,13 @@ struct QuotaLook<'a> {
     now: Timestamp,
 }
 
-impl QuotaLook<'_> {
+impl QuotaRecount<'_> {
     /// Returns how much of the quota's limited resources the objects of one core resource use.
     fn sum<K: InformerKind + Serialize>(&self, resource: &str, ledger: &UsageLedger<K>) -> Amounts {
-        let Some(measure) = QuotaMeasure::of("", resource) else { return Amounts::default() };
-        let limited = self.hard.only(|name| measure.goes_by(name));
+        let Some(measure) = QuotaMeasure::for_resource("", resource) else {
+            return Amounts::default();
+        };
+        let limited = self.hard.only(|name| measure.matches_name(name));
         if limited.is_empty() {
             ledger.forget(self.quota);
             return limited;
@@ -316,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_that_ends_or_is_resized_frees_what_it_used() {
+    fn finishing_or_resizing_a_pod_frees_quota() {
         let pod = |phase: &str, cpu: &str| -> Pod {
             let report = json!({"name": "c", "image": "i", "imageID": "", "ready": true,
                 "restartCount": 0, "resources": {"requests": {"cpu": cpu}}});

@@ -21,13 +21,13 @@ use super::QuotaWaker;
 /// How long to wait before repeating discovery for a resource that the server does not have.
 const REDISCOVERY: Duration = Duration::from_secs(30);
 /// The timeout after which a quota's status is written without a resource that cannot be listed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server's resources, keyed by `plural.group`.
 pub(super) type ServedResources = HashMap<String, Arc<ResourceType>>;
 
 /// The object counts of the resources that quotas limit by count.
-pub(super) struct ObjectNumbers {
+pub(super) struct ObjectCounts {
     context: Context,
     wake: QuotaWaker,
     /// The state of each counted resource, keyed by `plural.group`.
@@ -41,7 +41,7 @@ enum CountedResource {
     Watched(Instant, Arc<Mutex<ObjectNames>>),
 }
 
-impl ObjectNumbers {
+impl ObjectCounts {
     pub(super) fn new(context: Context, wake: QuotaWaker) -> Self {
         Self { context, wake, resources: Mutex::default() }
     }
@@ -49,8 +49,8 @@ impl ObjectNumbers {
     /// Returns the number of objects of a resource in a namespace, or `None` if it cannot be
     /// determined. `served` caches the discovery result for the other resources of the same quota.
     ///
-    /// # Errors Fails if the server is unreachable or the objects have not been listed yet.
-    pub(super) async fn of(
+    /// *Errors*: fails if the server is unreachable or the objects have not been listed yet.
+    pub(super) async fn count_objects(
         &self,
         group: &str,
         resource: &str,
@@ -62,7 +62,7 @@ impl ObjectNumbers {
         match self.resources.lock().get(&dotted) {
             Some(CountedResource::Watched(since, names)) => {
                 return match names.lock().count(namespace) {
-                    None if since.elapsed() < PATIENCE => behind(),
+                    None if since.elapsed() < LIST_TIMEOUT => behind(),
                     count => Ok(count),
                 };
             }
@@ -77,7 +77,7 @@ impl ObjectNumbers {
             });
         }
         let found = served.as_ref().and_then(|served| served.get(&dotted));
-        let found = found.filter(|it| it.namespaced && it.can(&["list", "watch"]));
+        let found = found.filter(|it| it.namespaced && it.supports(&["list", "watch"]));
         let (mut resources, now) = (self.resources.lock(), Instant::now());
         let Some(resource) = found else {
             resources.insert(dotted, CountedResource::Missing(now));
@@ -97,7 +97,7 @@ impl ObjectNumbers {
         let api = resource.objects(&self.context.client, "");
         let shutdown = self.context.shutdown.clone();
         let follow = reflector::follow(api, WatchParams::default(), shutdown, move |update| {
-            let to_wake = to.lock().take(update);
+            let to_wake = to.lock().apply(update);
             match to_wake {
                 QuotasToWake::None => {}
                 QuotasToWake::OfNamespace(namespace) => wake.namespace(&namespace),
@@ -130,7 +130,7 @@ impl ObjectNames {
         self.is_synced.then(|| u32::try_from(count).unwrap_or(u32::MAX))
     }
 
-    fn take(&mut self, update: Update<Metadata>) -> QuotasToWake {
+    fn apply(&mut self, update: Update<Metadata>) -> QuotasToWake {
         match update {
             Update::Applied(object) => {
                 self.insert(&object);
@@ -181,18 +181,18 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_counted_once_everything_was_listed() {
+    fn object_counts_are_available_only_after_the_initial_list() {
         let mut names = ObjectNames::default();
         assert_eq!(names.count("a"), None);
         let state = vec![object("a", "x"), object("a", "y"), object("b", "x")];
-        assert_eq!(names.take(Update::Restarted(state)), QuotasToWake::All);
-        assert_eq!(names.take(Update::Applied(object("a", "y"))), QuotasToWake::None);
+        assert_eq!(names.apply(Update::Restarted(state)), QuotasToWake::All);
+        assert_eq!(names.apply(Update::Applied(object("a", "y"))), QuotasToWake::None);
         assert_eq!(
             (names.count("a"), names.count("b"), names.count("c")),
             (Some(2), Some(1), Some(0))
         );
         assert_eq!(
-            names.take(Update::Deleted(object("a", "x"))),
+            names.apply(Update::Deleted(object("a", "x"))),
             QuotasToWake::OfNamespace("a".to_owned())
         );
         assert_eq!(names.count("a"), Some(1));

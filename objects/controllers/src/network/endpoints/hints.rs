@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn zones_get_endpoints_by_their_cpus_unless_some_would_be_overloaded() {
+    fn endpoints_are_assigned_to_zones_by_cpu_unless_that_overloads_some() {
         assert_eq!(balance([4, 4], "abab").unwrap(), "abab");
         assert_eq!(balance([4, 4], "aaaa").unwrap(), "bbaa");
         assert_eq!(balance([12, 4], "aabb").unwrap(), "aaab");

@@ -47,7 +47,7 @@ pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
         return;
     }
     let (queue, workers) = (Queue::paced(PACE), context.workers);
-    it.members.feed(&queue);
+    it.members.subscribe(&queue);
     queue_changes(&it.endpoints, &queue, |change| both_states(change).any(is_managed));
     // Queue all existing Endpoints, because their Service may have been deleted while no controller
     // was running.
@@ -129,7 +129,7 @@ fn endpoints(service: &Service, pods: &[Arc<Pod>], old: Option<&Endpoints>) -> E
 }
 
 fn subset(service: &Service, pod: &Pod, family: &str) -> Option<EndpointSubset> {
-    let publishes_all = resolve::publishes_all(service);
+    let publishes_all = resolve::publishes_not_ready(service);
     let ports = resolve::ports(service, pod);
     let needs_ports = service.spec.as_ref()?.ports.as_ref().is_some_and(|ports| !ports.is_empty());
     if (is_being_deleted(&pod.metadata) && !publishes_all) || (needs_ports && ports.is_empty()) {
@@ -158,13 +158,13 @@ fn truncate(subsets: &mut Vec<EndpointSubset>) -> bool {
     }
     let lists = subsets.iter_mut().map(|it| (&mut it.addresses, &mut it.not_ready_addresses));
     let (ready, others): (Vec<_>, Vec<_>) = lists.unzip();
-    let mut room = ADDRESSES_MAX;
+    let mut capacity_left = ADDRESSES_MAX;
     for lists in [ready, others] {
         let lists: Vec<_> = lists.into_iter().flatten().collect();
-        let (total, budget) = (lists.iter().map(|list| list.len()).sum::<usize>(), room);
+        let (total, budget) = (lists.iter().map(|list| list.len()).sum::<usize>(), capacity_left);
         for list in lists {
-            list.truncate((list.len() * budget).div_ceil(total.max(1)).min(room));
-            room -= list.len();
+            list.truncate((list.len() * budget).div_ceil(total.max(1)).min(capacity_left));
+            capacity_left -= list.len();
         }
     }
     subsets.retain(|subset| subsets::addresses(subset).next().is_some());
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn above_a_thousand_addresses_the_ready_ones_stay_and_an_annotation_says_so() {
+    fn endpoints_over_capacity_keep_ready_addresses_and_are_annotated() {
         let pods: Vec<_> = (0..1200).map(|it| pod(&format!("10.1.{it}"), it >= 300, 80)).collect();
         let large = endpoints(&by_name(), &pods, None);
         assert_eq!(large.annotations()[OVER_CAPACITY], "truncated");

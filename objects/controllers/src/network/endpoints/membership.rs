@@ -31,11 +31,13 @@ impl ServiceMembers {
     }
 
     /// Queues a Service whenever it or one of its pods changes.
-    pub(super) fn feed(self: &Arc<Self>, queue: &Queue<ObjectKey>) {
+    pub(super) fn subscribe(self: &Arc<Self>, queue: &Queue<ObjectKey>) {
         queue_changes(&self.services, queue, |_| true);
         let queue = queue.clone();
         on_change(&self.pods, self, move |members, change| {
-            if !matches!(change, Change::Updated { old, new } if resolve::serves_alike(old, new)) {
+            if !matches!(change, Change::Updated { old, new }
+                if resolve::has_same_endpoints(old, new))
+            {
                 both_states(change).for_each(|pod| queue_all(&queue, members.services_of(pod)));
             }
         });

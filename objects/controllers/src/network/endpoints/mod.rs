@@ -25,7 +25,7 @@ const PACE: Duration = Duration::from_millis(100);
 pub async fn run(context: Context, selected: BTreeSet<&'static str>, slice_endpoints_max: usize) {
     let members = Arc::new(ServiceMembers::new(&context));
     if selected.contains("endpoints-controller") {
-        let own = context.clone().by_account("endpoint-controller");
+        let own = context.clone().with_account("endpoint-controller");
         let health = context.health.controller("endpoints-controller");
         context.tasks.spawn(health.supervise(legacy::run(own, members.clone())));
     }

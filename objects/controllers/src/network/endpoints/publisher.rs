@@ -45,7 +45,7 @@ pub(super) async fn run(context: Context, members: Arc<ServiceMembers>, endpoint
     if !all_synced!(context, it.members.services, it.members.pods, it.nodes, slices) {
         return;
     }
-    it.members.feed(&it.queue);
+    it.members.subscribe(&it.queue);
     on_change(&it.nodes, &it, SlicePublisher::node_changed);
     let workers = context.workers;
     reconcile_keys(&context, "endpointslice", workers, &it.queue, &it, |it, key| {
@@ -92,7 +92,7 @@ impl SlicePublisher {
             return Ok(None);
         };
         let mut pods = self.members.pods_of(&service);
-        pods.retain(|pod| resolve::publishes_all(&service) || self.has_node(&service, pod));
+        pods.retain(|pod| resolve::publishes_not_ready(&service) || self.has_node(&service, pod));
         let zone = |node: &str| hints::zone(&*self.nodes.get(&ObjectKey::new("", node))?).cloned();
         let mut groups = Vec::new();
         for family in resolve::families(&service) {
@@ -122,15 +122,15 @@ impl SlicePublisher {
         let exists = self.nodes.get(&ObjectKey::new("", node)).is_some();
         if !exists {
             let (pod, key) = (pod.name_any(), ObjectKey::of(service));
-            let why = format!("skipping Pod {pod} for Service {key}: Node {node} Not Found");
-            self.report_failure(service, &why);
+            let cause = format!("skipping Pod {pod} for Service {key}: Node {node} Not Found");
+            self.report_failure(service, &cause);
         }
         exists
     }
 
-    fn report_failure(&self, service: &Service, why: &str) {
+    fn report_failure(&self, service: &Service, cause: &str) {
         let key = ObjectKey::of(service);
-        let message = format!("Error updating Endpoint Slices for Service {key}: {why}");
+        let message = format!("Error updating Endpoint Slices for Service {key}: {cause}");
         self.recorder.warning(service, "FailedToUpdateEndpointSlices", message);
     }
 
@@ -148,9 +148,9 @@ impl SlicePublisher {
             if self.with_balance.lock().remove(&key) {
                 warn("Topology Aware Hints has been disabled");
             }
-        } else if let Err(why) = self.zones.lock().balance(&mut ready) {
+        } else if let Err(cause) = self.zones.lock().balance(&mut ready) {
             self.with_balance.lock().remove(&key);
-            warn(&why);
+            warn(&cause);
         } else if self.with_balance.lock().insert(key) {
             let text = message("Topology Aware Hints has been enabled");
             self.recorder.normal(service, "TopologyAwareHintsEnabled", text);

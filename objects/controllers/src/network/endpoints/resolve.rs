@@ -44,7 +44,7 @@ pub(super) fn labels(service: &Service) -> Labels {
 }
 
 /// Returns whether a pod update leaves the pod's endpoints unchanged.
-pub(super) fn serves_alike(old: &Pod, new: &Pod) -> bool {
+pub(super) fn has_same_endpoints(old: &Pod, new: &Pod) -> bool {
     let ips = |pod: &Pod| pod.status.as_ref().and_then(|s| s.pod_ips.clone());
     old.metadata.uid == new.metadata.uid
         && old.labels() == new.labels()
@@ -103,7 +103,7 @@ fn endpoint(
     Endpoint {
         addresses: vec![address],
         conditions: Some(EndpointConditions {
-            ready: Some(publishes_all(service) || (serving && !terminating)),
+            ready: Some(publishes_not_ready(service) || (serving && !terminating)),
             serving: Some(serving),
             terminating: Some(terminating),
         }),
@@ -116,7 +116,7 @@ fn endpoint(
 }
 
 /// Returns whether the Service also publishes the addresses of pods that are not ready.
-pub(super) fn publishes_all(service: &Service) -> bool {
+pub(super) fn publishes_not_ready(service: &Service) -> bool {
     service.spec.as_ref().and_then(|s| s.publish_not_ready_addresses).unwrap_or_default()
 }
 
@@ -201,7 +201,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn pods_are_listed_by_the_ports_that_they_give() {
+    fn endpoints_are_grouped_by_resolved_target_port() {
         let pods =
             [pod("10.1.0.1", true, 80), pod("10.1.0.2", false, 80), pod("10.1.0.3", true, 8080)];
         let slices = groups(&by_name(), &pods, "IPv4", &|_| Some("z".into()));
@@ -217,7 +217,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn nothing_served_is_one_empty_slice() {
+    fn service_without_pods_gets_one_empty_slice() {
         let slices = groups(&by_name(), &[], "IPv4", &|_| None);
         assert_eq!((slices.len(), slices[0].endpoints.len()), (1, 0));
         assert!(!has_selector(&service(json!({"ports": []}))));

@@ -85,15 +85,15 @@ fn pack_group(
         is_spare
     });
     let mut new = unplaced.into_values();
-    let room = |plan: &SlicePlan| size_max.saturating_sub(plan.content.endpoints.len());
+    let free_capacity = |plan: &SlicePlan| size_max.saturating_sub(plan.content.endpoints.len());
     plans.sort_by_key(|plan| Reverse(plan.content.endpoints.len()));
     for changed in plans.iter_mut().filter(|plan| !plan.is_unchanged()) {
-        let count = room(changed);
+        let count = free_capacity(changed);
         changed.content.endpoints.extend(new.by_ref().take(count));
     }
     while new.len() > 0 || plans.is_empty() {
-        match plans.iter_mut().find(|plan| room(plan) >= new.len()) {
-            Some(roomy) => roomy.content.endpoints.extend(new.by_ref()),
+        match plans.iter_mut().find(|plan| free_capacity(plan) >= new.len()) {
+            Some(target) => target.content.endpoints.extend(new.by_ref()),
             None => plans.push(plan(None, new.by_ref().take(size_max.max(1)).collect())),
         }
     }
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn one_pod_of_a_thousand_changes_one_slice() {
+    fn changing_one_of_a_thousand_endpoints_rewrites_only_one_slice() {
         let mut slices = Vec::new();
         assert_eq!(writes(&mut slices, 0..1000), 10);
         assert_eq!(writes(&mut slices, 0..1000), 0);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_empty_slice_of_a_service_is_kept_and_used_again() {
+    fn empty_slice_of_a_service_is_kept_and_reused() {
         let mut slices = Vec::new();
         for (count, written) in [(0, 1), (0, 0), (3, 1), (0, 1)] {
             assert_eq!((writes(&mut slices, 0..count), slices.len()), (written, 1));

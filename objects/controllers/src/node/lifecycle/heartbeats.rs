@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// The timestamps of the two kinds of heartbeat that a kubelet sends.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct LifeSigns {
+pub(super) struct HeartbeatTimes {
     /// The time at which the kubelet last renewed its Lease.
     pub(super) lease_renewed: Option<Timestamp>,
     /// The time at which the kubelet last posted the node's status.
@@ -26,9 +26,9 @@ pub(super) struct LifeSigns {
 /// The latest heartbeat of each node, and the local time at which it was observed.
 #[derive(Debug)]
 pub(super) struct Heartbeats {
-    by_node: HashMap<String, (LifeSigns, Instant)>,
+    by_node: HashMap<String, (HeartbeatTimes, Instant)>,
     /// The time at which the API server was last known to be responsive.
-    server_answered: Instant,
+    last_server_response: Instant,
     /// The longest API server outage after which missed node heartbeats still count.
     gap_max: Duration,
 }
@@ -37,27 +37,27 @@ impl Heartbeats {
     /// Creates an empty tracker. The API server must be confirmed as responsive at least every
     /// `gap_max`.
     pub(super) fn new(gap_max: Duration, now: Instant) -> Self {
-        Self { by_node: HashMap::new(), server_answered: now, gap_max }
+        Self { by_node: HashMap::new(), last_server_response: now, gap_max }
     }
 
     /// Records a node's heartbeat timestamps. Returns whether they changed.
-    pub(super) fn hear(&mut self, node: &str, signs: LifeSigns, now: Instant) -> bool {
+    pub(super) fn record(&mut self, node: &str, times: HeartbeatTimes, now: Instant) -> bool {
         match self.by_node.get_mut(node) {
-            Some((known, _)) if *known == signs => false,
+            Some((known, _)) if *known == times => false,
             Some(known) => {
-                *known = (signs, now);
+                *known = (times, now);
                 true
             }
             None => {
-                self.by_node.insert(node.to_owned(), (signs, now));
+                self.by_node.insert(node.to_owned(), (times, now));
                 true
             }
         }
     }
 
     /// Forgets the nodes that no longer exist.
-    pub(super) fn retain(&mut self, is_there: impl Fn(&str) -> bool) {
-        self.by_node.retain(|node, _| is_there(node));
+    pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+        self.by_node.retain(|node, _| exists(node));
     }
 
     /// Returns the time since the node's last heartbeat, or zero for an unknown node.
@@ -74,16 +74,16 @@ impl Heartbeats {
 
     /// Records that the API server responded. After a long outage, restarts the timers of all
     /// nodes.
-    pub(super) fn server_answered(&mut self, now: Instant) {
-        if now.saturating_duration_since(self.server_answered) > self.gap_max {
+    pub(super) fn record_server_response(&mut self, now: Instant) {
+        if now.saturating_duration_since(self.last_server_response) > self.gap_max {
             tracing::info!("the API server is reachable again: restarting node grace periods");
-            self.begin_anew(now);
+            self.reset_timers(now);
         }
-        self.server_answered = now;
+        self.last_server_response = now;
     }
 
     /// Restarts the heartbeat timers of all nodes.
-    pub(super) fn begin_anew(&mut self, now: Instant) {
+    pub(super) fn reset_timers(&mut self, now: Instant) {
         self.by_node.values_mut().for_each(|(_, since)| *since = now);
     }
 }
@@ -94,14 +94,14 @@ mod tests {
 
     const GAP_MAX: Duration = Duration::from_secs(15);
 
-    fn beat(second: i64) -> LifeSigns {
+    fn beat(second: i64) -> HeartbeatTimes {
         let lease_renewed = Some(Timestamp::from_second(second).expect("a time"));
-        LifeSigns { lease_renewed, status_posted: None }
+        HeartbeatTimes { lease_renewed, status_posted: None }
     }
 
     /// Simulates two minutes of heartbeats from node `a`, observed every five seconds while the
     /// server is responsive. Returns the seconds since its last heartbeat at the end.
-    fn silence_after(beats_of_a: impl Fn(u64) -> bool, answers: impl Fn(u64) -> bool) -> u64 {
+    fn silence_after(beats_of_a: impl Fn(u64) -> bool, server_is_up: impl Fn(u64) -> bool) -> u64 {
         let start = Instant::now();
         let mut heartbeats = Heartbeats::new(GAP_MAX, start);
         let mut last = 0;
@@ -110,34 +110,34 @@ mod tests {
             if beats_of_a(second) {
                 last = second;
             }
-            if answers(second) {
-                heartbeats.server_answered(now);
-                heartbeats.hear("a", beat(last as i64), now);
+            if server_is_up(second) {
+                heartbeats.record_server_response(now);
+                heartbeats.record("a", beat(last as i64), now);
             }
         }
         heartbeats.silence("a", start + Duration::from_secs(120)).as_secs()
     }
 
     #[test]
-    fn the_silence_of_a_node_is_counted_by_the_own_clock() {
+    fn time_since_the_last_heartbeat_is_measured_by_the_local_clock() {
         assert_eq!(silence_after(|_| true, |_| true), 0);
         assert_eq!(silence_after(|second| second <= 30, |_| true), 90);
     }
 
     #[test]
-    fn silence_while_the_server_did_not_answer_says_nothing() {
+    fn heartbeats_missed_during_an_api_server_outage_do_not_count() {
         let absent = |from: u64, to: u64| move |second: u64| !(from..to).contains(&second);
         assert_eq!(silence_after(|second| second <= 30, absent(40, 100)), 20);
         assert_eq!(silence_after(|second| second <= 30, absent(40, 50)), 90, "a hiccup");
     }
 
     #[test]
-    fn the_quietest_node_is_known_and_gone_ones_are_forgotten() {
+    fn node_with_the_oldest_heartbeat_is_found_and_deleted_nodes_are_forgotten() {
         let start = Instant::now();
         let mut heartbeats = Heartbeats::new(GAP_MAX, start);
-        assert!(heartbeats.hear("a", beat(1), start));
-        assert!(heartbeats.hear("b", beat(1), start + GAP_MAX));
-        assert!(!heartbeats.hear("a", beat(1), start + GAP_MAX));
+        assert!(heartbeats.record("a", beat(1), start));
+        assert!(heartbeats.record("b", beat(1), start + GAP_MAX));
+        assert!(!heartbeats.record("a", beat(1), start + GAP_MAX));
         assert_eq!(heartbeats.quietest(), Some("a"));
         heartbeats.retain(|node| node != "a");
         assert_eq!(heartbeats.quietest(), Some("b"));

@@ -37,35 +37,39 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use heartbeats::{Heartbeats, LifeSigns};
+use heartbeats::{HeartbeatTimes, Heartbeats};
 use taints::EvictionTaint;
 
 pub use settings::NodeLifecycleSettings;
 
 const LEASES: &str = "kube-node-lease";
 /// The node conditions that only the kubelet can report.
-const OF_KUBELET: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
+const KUBELET_CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 /// The number of monitor periods without an API server response after which missed node heartbeats
 /// are disregarded.
-const PERIODS_WITHOUT_ANSWER: u32 = 3;
+const SERVER_OUTAGE_PERIODS: u32 = 3;
 
 /// Runs the node lifecycle controller until shutdown.
 pub async fn run(context: Context, settings: NodeLifecycleSettings) {
-    let keeper = Arc::new(NodeKeeper::new(&context, settings));
-    queue_changes(&keeper.nodes, &keeper.queue, |_| true);
-    on_change(&keeper.pods, &keeper, NodeKeeper::pod_changed);
-    if !all_synced!(context, keeper.nodes, keeper.leases, keeper.pods) {
+    let controller = Arc::new(NodeLifecycleController::new(&context, settings));
+    queue_changes(&controller.nodes, &controller.queue, |_| true);
+    on_change(&controller.pods, &controller, NodeLifecycleController::pod_changed);
+    if !all_synced!(context, controller.nodes, controller.leases, controller.pods) {
         return;
     }
     let name = "node-lifecycle-controller";
-    let working =
-        reconcile_keys(&context, name, context.workers, &keeper.queue, &keeper, |it, key| {
-            it.look_after(key).boxed()
-        });
-    tokio::join!(working, monitor::run(&keeper));
+    let working = reconcile_keys(
+        &context,
+        name,
+        context.workers,
+        &controller.queue,
+        &controller,
+        |it, key| it.reconcile(key).boxed(),
+    );
+    tokio::join!(working, monitor::run(&controller));
 }
 
-struct NodeKeeper {
+struct NodeLifecycleController {
     context: Context,
     settings: NodeLifecycleSettings,
     nodes: Informer<Node>,
@@ -80,9 +84,9 @@ struct NodeKeeper {
     recorder: Recorder,
 }
 
-impl NodeKeeper {
+impl NodeLifecycleController {
     fn new(context: &Context, settings: NodeLifecycleSettings) -> Self {
-        let gap_max = settings.monitor_period * PERIODS_WITHOUT_ANSWER;
+        let gap_max = settings.monitor_period * SERVER_OUTAGE_PERIODS;
         Self {
             context: context.clone(),
             nodes: context.informer(),
@@ -116,15 +120,15 @@ impl NodeKeeper {
         }
     }
 
-    async fn look_after(&self, key: &ObjectKey) -> ReconcileResult {
+    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(node) = self.nodes.get(key) else {
             self.marked.lock().remove(key);
             return Ok(None);
         };
-        self.hear(&node, Instant::now());
+        self.record_heartbeat(&node, Instant::now());
         let is_lost = taints::readiness(&node) == "Unknown";
         if !is_lost && self.is_overdue(&node) && self.is_silent(&node).await? {
-            self.declare_lost(&node).await?;
+            self.mark_lost(&node).await?;
             // The watch event for this update queues the node again, and the remaining steps run
             // then.
             return Ok(None);
@@ -143,16 +147,16 @@ impl NodeKeeper {
     }
 
     /// Records the node's latest heartbeat timestamps. Returns whether they changed.
-    fn hear(&self, node: &Node, now: Instant) -> bool {
+    fn record_heartbeat(&self, node: &Node, now: Instant) -> bool {
         let posted = taints::ready(node).and_then(|ready| ready.last_heartbeat_time.as_ref());
-        let signs = LifeSigns {
+        let times = HeartbeatTimes {
             lease_renewed: self
                 .leases
                 .get(&ObjectKey::new(LEASES, name_of(node)))
                 .and_then(renewal),
             status_posted: posted.map(|time| time.0),
         };
-        self.heartbeats.lock().hear(name_of(node), signs, now)
+        self.heartbeats.lock().record(name_of(node), times, now)
     }
 
     /// Returns whether the node's last heartbeat is older than its grace period.
@@ -167,31 +171,31 @@ impl NodeKeeper {
     /// Returns whether the node is still overdue after reading its Lease directly from the API
     /// server.
     async fn is_silent(&self, node: &Node) -> Result<bool, Error> {
-        self.ask_for_lease(name_of(node)).await?;
-        self.hear(node, Instant::now());
+        self.check_lease_watch(name_of(node)).await?;
+        self.record_heartbeat(node, Instant::now());
         Ok(self.is_overdue(node))
     }
 
     /// Reads a node's Lease from the API server. If the watch lags behind the server, restarts the
     /// heartbeat timers of all nodes.
-    async fn ask_for_lease(&self, node: &str) -> Result<(), Error> {
+    async fn check_lease_watch(&self, node: &str) -> Result<(), Error> {
         let leases: Api<Lease> = Api::namespaced(self.context.client.clone(), LEASES);
-        let there = leases.get_opt(node).await?.map(Arc::new).and_then(renewal);
+        let on_server = leases.get_opt(node).await?.map(Arc::new).and_then(renewal);
         let seen = self.leases.get(&ObjectKey::new(LEASES, node)).and_then(renewal);
         let now = Instant::now();
         let mut heartbeats = self.heartbeats.lock();
-        heartbeats.server_answered(now);
-        if there > seen {
+        heartbeats.record_server_response(now);
+        if on_server > seen {
             tracing::warn!(
                 node,
                 "the watch of leases is behind: it is not used to mark nodes as lost"
             );
-            heartbeats.begin_anew(now);
+            heartbeats.reset_timers(now);
         }
         Ok(())
     }
 
-    async fn declare_lost(&self, node: &Node) -> Result<(), Error> {
+    async fn mark_lost(&self, node: &Node) -> Result<(), Error> {
         let name = name_of(node);
         let patch = Patch::Strategic(json!({
             // Require an unchanged resource version, because a node that wrote its status in the
@@ -231,11 +235,11 @@ impl NodeKeeper {
         if !self.marked.lock().insert(node.clone()) {
             return Ok(());
         }
-        let there = self.pods.indexed(&node.name);
+        let node_pods = self.pods.indexed(&node.name);
         let marked = pods::mark_not_ready(
             &self.context.client,
             &self.recorder,
-            &there,
+            &node_pods,
             self.context.clock.now(),
         )
         .await;
@@ -273,5 +277,5 @@ fn unknown_conditions(node: &Node, now: Timestamp) -> Vec<Value> {
         }
         condition
     };
-    OF_KUBELET.iter().map(condition).collect()
+    KUBELET_CONDITIONS.iter().map(condition).collect()
 }

@@ -10,26 +10,30 @@ use controller_runtime::key::ObjectKey;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::zones::{ClusterChange, Zones};
-use super::{EvictionTaint, NodeKeeper, taints};
+use super::{EvictionTaint, NodeLifecycleController, taints};
 
 /// Monitors the nodes until shutdown.
-pub(super) async fn run(keeper: &NodeKeeper) {
+pub(super) async fn run(controller: &NodeLifecycleController) {
     tokio::select! {
-        () = keeper.context.shutdown.cancelled() => {}
-        () = look_again_and_again(keeper) => {}
+        () = controller.context.shutdown.cancelled() => {}
+        () = monitor_loop(controller) => {}
     }
 }
 
-async fn look_again_and_again(keeper: &NodeKeeper) {
-    let mut zones = Zones::new(keeper.settings.clone());
-    let mut periods = tokio::time::interval(keeper.settings.monitor_period);
+async fn monitor_loop(controller: &NodeLifecycleController) {
+    let mut zones = Zones::new(controller.settings.clone());
+    let mut periods = tokio::time::interval(controller.settings.monitor_period);
     periods.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let health = supervise::current();
     loop {
         let turn = zones.next_turn();
         tokio::select! {
-            _ = periods.tick() => health.guard_async(&"all nodes", keeper.review(&mut zones)).await,
-            () = until(turn) => health.guard_async(&"a zone", keeper.take_next(&mut zones)).await,
+            _ = periods.tick() => {
+                health.guard_async(&"all nodes", controller.review(&mut zones)).await
+            }
+            () = until(turn) => {
+                health.guard_async(&"a zone", controller.taint_next_node(&mut zones)).await
+            }
         };
     }
 }
@@ -41,9 +45,9 @@ async fn until(time: Option<Instant>) {
     }
 }
 
-impl NodeKeeper {
+impl NodeLifecycleController {
     async fn review(&self, zones: &mut Zones) {
-        if !self.server_answers().await {
+        if !self.is_server_responsive().await {
             return;
         }
         let nodes = self.nodes.list();
@@ -55,7 +59,7 @@ impl NodeKeeper {
             }
             Some(ClusterChange::SomeBack) => {
                 tracing::info!("some nodes are ready again: evictions resume");
-                self.heartbeats.lock().begin_anew(Instant::now());
+                self.heartbeats.lock().reset_timers(Instant::now());
             }
             None => {}
         }
@@ -70,21 +74,21 @@ impl NodeKeeper {
 
     /// Records the heartbeats of all nodes and returns whether the API server is responsive. A new
     /// heartbeat in the watch proves that it is; otherwise the server is queried.
-    async fn server_answers(&self) -> bool {
+    async fn is_server_responsive(&self) -> bool {
         let (nodes, now) = (self.nodes.list(), Instant::now());
-        let news = nodes.iter().filter(|node| self.hear(node, now)).count();
+        let new_heartbeats = nodes.iter().filter(|node| self.record_heartbeat(node, now)).count();
         let quietest = {
             let mut heartbeats = self.heartbeats.lock();
             heartbeats.retain(|node| self.nodes.get(&ObjectKey::new("", node)).is_some());
-            if news > 0 {
-                heartbeats.server_answered(now);
+            if new_heartbeats > 0 {
+                heartbeats.record_server_response(now);
                 return true;
             }
             heartbeats.quietest().map(str::to_owned)
         };
         let Some(quietest) = quietest else { return true };
-        let asked = self.ask_for_lease(&quietest);
-        match tokio::time::timeout(self.settings.monitor_period, asked).await {
+        let request = self.check_lease_watch(&quietest);
+        match tokio::time::timeout(self.settings.monitor_period, request).await {
             Ok(Ok(())) => true,
             Ok(Err(error)) => {
                 tracing::debug!(%error, "cannot read a node's Lease from the API server");
@@ -95,7 +99,7 @@ impl NodeKeeper {
     }
 
     /// Adds the NoExecute taint to the next lost node that is due for eviction.
-    async fn take_next(&self, zones: &mut Zones) {
+    async fn taint_next_node(&self, zones: &mut Zones) {
         let Some(name) = zones.take(Instant::now()) else { return };
         let Some(node) = self.nodes.get(&ObjectKey::new("", name.as_str())) else { return };
         if !taints::lacks_eviction(&node) {

@@ -25,10 +25,10 @@ const MESSAGE: &str = "Node is not ready";
 pub(super) async fn mark_not_ready(
     client: &Client,
     recorder: &Recorder,
-    there: &[Arc<Pod>],
+    node_pods: &[Arc<Pod>],
     now: Timestamp,
 ) -> Result<(), Error> {
-    let ready: Vec<_> = there.iter().filter(|pod| pods::is_ready(pod)).collect();
+    let ready: Vec<_> = node_pods.iter().filter(|pod| pods::is_ready(pod)).collect();
     let mut failures = Vec::new();
     for pod in &ready {
         let condition = json!({

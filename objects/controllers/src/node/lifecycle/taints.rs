@@ -61,11 +61,11 @@ fn is_eviction(taint: &Taint) -> bool {
 pub(super) fn changed(node: &Node, eviction: EvictionTaint, now: Timestamp) -> Option<Vec<Taint>> {
     let spec = node.spec.as_ref();
     let has = spec.and_then(|spec| spec.taints.clone()).unwrap_or_default();
-    let due = due(node, eviction);
+    let due = required_taints(node, eviction);
     let same = |a: &Taint, key: &str, effect: &str| a.key == key && a.effect == effect;
     let kept = has.iter().filter(|taint| {
         let stays = due.iter().any(|(key, effect)| same(taint, key, effect));
-        stays || !is_ours(taint)
+        stays || !is_managed(taint)
     });
     let mut taints: Vec<Taint> = kept.cloned().collect();
     for (key, effect) in due {
@@ -78,14 +78,14 @@ pub(super) fn changed(node: &Node, eviction: EvictionTaint, now: Timestamp) -> O
     (taints != has).then_some(taints)
 }
 
-fn is_ours(taint: &Taint) -> bool {
+fn is_managed(taint: &Taint) -> bool {
     let is_pressure = PRESSURES.iter().any(|(_, key)| taint.key == *key);
     let of_conditions =
         is_pressure || [NOT_READY, UNREACHABLE, UNSCHEDULABLE].contains(&taint.key.as_str());
     is_eviction(taint) || (taint.effect == "NoSchedule" && of_conditions)
 }
 
-fn due(node: &Node, eviction: EvictionTaint) -> Vec<(&'static str, &'static str)> {
+fn required_taints(node: &Node, eviction: EvictionTaint) -> Vec<(&'static str, &'static str)> {
     let mut due = Vec::new();
     let of_readiness = match readiness(node) {
         "True" => None,
@@ -146,7 +146,7 @@ mod tests {
     type TaintCase<'t> = (Option<&'t str>, &'t [&'t str], EvictionTaint, Option<&'t [&'t str]>);
 
     #[test]
-    fn taints_follow_the_readiness_and_pods_are_driven_away_only_where_that_is_asked_for() {
+    fn taints_follow_readiness_and_no_execute_is_added_only_on_request() {
         use EvictionTaint::{Add, Keep, Remove};
         let stop = "node.kubernetes.io/unreachable:NoSchedule";
         let evict = "node.kubernetes.io/unreachable:NoExecute";
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn cordon_and_pressure_become_taints_once() {
+    fn cordon_and_pressure_conditions_add_their_taints_only_once() {
         let mut pressed = node(Some("True"), &[]);
         let conditions = pressed.status.as_mut().and_then(|status| status.conditions.as_mut());
         let pressure = json!({ "type": "DiskPressure", "status": "True" });

@@ -104,7 +104,7 @@ impl Zones {
         for (name, zone) in &mut self.by_name {
             let (state, size) = states.get(name).copied().unwrap_or((Disruption::Normal, 0));
             let rate = if all_lost { 0.0 } else { self.settings.rate(state, size) };
-            zone.pace = zone.pace.at(rate, now);
+            zone.pace = zone.pace.with_rate(rate, now);
         }
         match (was_lost, all_lost) {
             (false, true) => Some(ClusterChange::AllLost),
@@ -158,7 +158,7 @@ impl Pace {
     }
 
     /// Returns the pace with a new rate. If the next eviction was not due yet, its wait restarts.
-    fn at(self, rate: f64, now: Instant) -> Self {
+    fn with_rate(self, rate: f64, now: Instant) -> Self {
         if rate == self.rate {
             return self;
         }
@@ -215,7 +215,7 @@ mod tests {
 
     /// Simulates `seconds` seconds with unchanged node health. Returns the time and name of each
     /// node that was tainted.
-    fn taken(
+    fn simulate_evictions(
         zones: &mut Zones,
         nodes: &[Node],
         start: Instant,
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_nodes_are_taken_at_the_rate_of_their_zone() {
+    fn lost_nodes_are_evicted_at_the_rate_of_their_zone() {
         // Each row has the numbers of ready and lost nodes, and how many are tainted within five
         // minutes.
         let table = [
@@ -255,38 +255,38 @@ mod tests {
         for (name, ready, lost, wanted) in table {
             let mut zones = Zones::new(NodeLifecycleSettings::default());
             let start = Instant::now();
-            let found = taken(&mut zones, &nodes("a", ready, lost), start, 300);
+            let found = simulate_evictions(&mut zones, &nodes("a", ready, lost), start, 300);
             assert_eq!(found.len(), wanted, "{name}: {found:?}");
         }
     }
 
     #[test]
-    fn a_zone_that_is_lost_beside_one_that_works_goes_at_the_usual_rate() {
+    fn fully_lost_zone_is_evicted_at_the_normal_rate_if_another_zone_is_healthy() {
         let mut zones = Zones::new(NodeLifecycleSettings::default());
         let all = [nodes("a", 0, 3), nodes("b", 3, 0)].concat();
-        let found = taken(&mut zones, &all, Instant::now(), 60);
+        let found = simulate_evictions(&mut zones, &all, Instant::now(), 60);
         let expected = [(0, "a-0"), (10, "a-1"), (20, "a-2")];
         assert_eq!(found, expected.map(|(second, name)| (second, name.to_owned())));
     }
 
     #[test]
-    fn nothing_is_taken_while_all_nodes_look_lost_nor_at_once_when_some_are_back() {
+    fn evictions_pause_while_all_nodes_are_lost_and_resume_after_a_delay() {
         let mut zones = Zones::new(NodeLifecycleSettings::default());
         let start = Instant::now();
         let lost = [nodes("a", 0, 3), nodes("b", 0, 1)].concat();
         assert_eq!(zones.review(lost.iter(), start), Some(ClusterChange::AllLost));
         assert!(zones.all_lost());
-        assert_eq!(taken(&mut zones, &lost, start, 300), []);
+        assert_eq!(simulate_evictions(&mut zones, &lost, start, 300), []);
         assert_eq!(zones.next_turn(), None);
         let back = [nodes("a", 1, 2), nodes("b", 0, 1)].concat();
         let later = start + Duration::from_secs(300);
         assert_eq!(zones.review(back.iter(), later), Some(ClusterChange::SomeBack));
         assert_eq!(zones.next_turn(), Some(later + Duration::from_secs(10)));
-        assert_eq!(taken(&mut zones, &back, later, 60).len(), 3);
+        assert_eq!(simulate_evictions(&mut zones, &back, later, 60).len(), 3);
     }
 
     #[test]
-    fn excluded_nodes_do_not_count_and_a_cluster_without_nodes_is_not_lost() {
+    fn zone_health_ignores_excluded_nodes_and_an_empty_cluster_is_not_disrupted() {
         let mut zones = Zones::new(NodeLifecycleSettings::default());
         assert_eq!(zones.review([].iter(), Instant::now()), None);
         let mut all = nodes("a", 1, 1);

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_gets_ranges_that_overlap_nothing_and_freed_ones_come_last() {
+    fn allocated_ranges_do_not_overlap_and_freed_ranges_are_reused_last() {
         let range = |text: &str| text.parse::<IpRange>().unwrap();
         let mut pool = RangePool::new(&NodeRangeSettings {
             cluster: vec![(range("10.0.0.0/21"), 24), (range("fd00::/56"), 64)],

@@ -27,7 +27,7 @@ pub(super) struct Countdown {
 impl Countdown {
     /// Returns the time at which the pod must be evicted, or `None` if it tolerates these taints
     /// indefinitely.
-    pub(super) fn ends(
+    pub(super) fn deadline(
         &mut self,
         taints: &[Taint],
         tolerations: &[Toleration],
@@ -75,43 +75,55 @@ mod tests {
         serde_json::from_value(value).expect("tolerations")
     }
 
-    fn of(key: &str, seconds: Option<i64>) -> Value {
+    fn toleration(key: &str, seconds: Option<i64>) -> Value {
         json!({"key": key, "operator": "Exists", "tolerationSeconds": seconds})
     }
 
     #[test]
-    fn the_first_toleration_to_end_counts_and_what_is_not_tolerated_ends_at_once() {
+    fn shortest_toleration_applies_and_an_untolerated_taint_evicts_immediately() {
         let table: [(&str, &[&str], Value, Option<u64>); 9] = [
             ("no taint", &[], json!([]), None),
-            ("not tolerated", &["a"], json!([of("b", None)]), Some(0)),
-            ("for ever", &["a"], json!([of("a", None)]), None),
-            ("for a while", &["a"], json!([of("a", Some(300))]), Some(300)),
-            ("for no time", &["a"], json!([of("a", Some(0))]), Some(0)),
-            ("for less than no time", &["a"], json!([of("a", Some(-5))]), Some(0)),
-            ("two", &["a", "b"], json!([of("a", Some(300)), of("b", Some(20))]), Some(20)),
-            ("one of two", &["a", "b"], json!([of("a", None), of("b", Some(20))]), Some(20)),
-            ("one not", &["a", "b"], json!([of("a", Some(300))]), Some(0)),
+            ("not tolerated", &["a"], json!([toleration("b", None)]), Some(0)),
+            ("for ever", &["a"], json!([toleration("a", None)]), None),
+            ("for a while", &["a"], json!([toleration("a", Some(300))]), Some(300)),
+            ("for no time", &["a"], json!([toleration("a", Some(0))]), Some(0)),
+            ("for less than no time", &["a"], json!([toleration("a", Some(-5))]), Some(0)),
+            (
+                "two",
+                &["a", "b"],
+                json!([toleration("a", Some(300)), toleration("b", Some(20))]),
+                Some(20),
+            ),
+            (
+                "one of two",
+                &["a", "b"],
+                json!([toleration("a", None), toleration("b", Some(20))]),
+                Some(20),
+            ),
+            ("one not", &["a", "b"], json!([toleration("a", Some(300))]), Some(0)),
         ];
         for (name, has, tolerated, wanted) in table {
             let now = Instant::now();
-            let ends = Countdown::default().ends(&taints(has), &tolerations(tolerated), now);
+            let ends = Countdown::default().deadline(&taints(has), &tolerations(tolerated), now);
             assert_eq!(ends.map(|at| at.duration_since(now).as_secs()), wanted, "{name}");
         }
         let for_all_time = json!([{ "operator": "Exists", "tolerationSeconds": i64::MAX }]);
         let ends = Countdown::default();
         let mut ends = ends;
-        assert!(ends.ends(&taints(&["a"]), &tolerations(for_all_time), Instant::now()).is_some());
+        assert!(
+            ends.deadline(&taints(&["a"]), &tolerations(for_all_time), Instant::now()).is_some()
+        );
     }
 
     #[test]
-    fn the_time_goes_on_while_a_lost_node_changes_its_taint_and_begins_anew_after_it_was_back() {
+    fn countdown_survives_a_switch_of_lost_taints_and_resets_after_node_recovery() {
         let start = Instant::now();
         let at = |second: u64| start + Duration::from_secs(second);
         let five_minutes = json!([{ "operator": "Exists", "tolerationSeconds": 300 }]);
         let five_minutes = tolerations(five_minutes);
         let mut countdown = Countdown::default();
         let mut ends =
-            |second, keys: &[&str]| countdown.ends(&taints(keys), &five_minutes, at(second));
+            |second, keys: &[&str]| countdown.deadline(&taints(keys), &five_minutes, at(second));
         assert_eq!(ends(0, &[LOST[0]]), Some(at(300)));
         assert_eq!(ends(100, &[LOST[1]]), Some(at(300)));
         assert_eq!(ends(200, &[]), None);

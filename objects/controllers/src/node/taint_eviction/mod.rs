@@ -35,7 +35,7 @@ use tokio::time::Instant;
 use countdown::Countdown;
 
 /// The delay before rechecking a node whose taint appears in the watch but not on the server.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 const EVENT: &str = "TaintManagerEviction";
 
 /// Runs the taint eviction controller until shutdown.
@@ -116,7 +116,7 @@ impl TaintEviction {
             return Ok(None);
         };
         let taints = self.taints_of(&pod);
-        let Some(ends) = self.ends(key, &pod, &taints) else { return Ok(None) };
+        let Some(ends) = self.eviction_time(key, &pod, &taints) else { return Ok(None) };
         let left = ends.saturating_duration_since(Instant::now());
         if !left.is_zero() {
             return Ok(Some(left));
@@ -124,21 +124,22 @@ impl TaintEviction {
         let name = pods::node_name(&pod).unwrap_or_default();
         let node = Api::<Node>::all(self.client.clone()).get_opt(name).await?;
         let taints = node.map(|node| no_execute(&node)).unwrap_or_default();
-        match self.ends(key, &pod, &taints) {
+        match self.eviction_time(key, &pod, &taints) {
             Some(ends) if ends <= Instant::now() => self.evict(&pod).await.map(|()| None),
-            _ => Ok(Some(LOOK_AGAIN)),
+            _ => Ok(Some(RECHECK_INTERVAL)),
         }
     }
 
     /// Returns when these taints evict the pod. Records an event if an eviction is cancelled.
-    fn ends(&self, key: &ObjectKey, pod: &Pod, taints: &[Taint]) -> Option<Instant> {
+    fn eviction_time(&self, key: &ObjectKey, pod: &Pod, taints: &[Taint]) -> Option<Instant> {
         let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref());
         let mut tainted = self.tainted.lock();
         let known = tainted.entry(key.clone()).or_default();
         if known.uid != pod.uid() {
             *known = TaintedPod { uid: pod.uid(), ..TaintedPod::default() };
         }
-        let ends = known.countdown.ends(taints, tolerations.unwrap_or_default(), Instant::now());
+        let ends =
+            known.countdown.deadline(taints, tolerations.unwrap_or_default(), Instant::now());
         let before = std::mem::replace(&mut known.ends, ends);
         if taints.is_empty() {
             tainted.remove(key);

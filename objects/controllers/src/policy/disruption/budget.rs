@@ -23,11 +23,11 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 const ALLOWED: &str = "DisruptionAllowed";
 /// The time within which a pod's deletion must be observed after its eviction was allowed. After
 /// that, the pod counts as healthy again.
-const DELETED_WITHIN: SignedDuration = SignedDuration::from_mins(2);
+const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 
 /// The pod counts that a budget requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct PodNumbers {
+pub(super) struct BudgetPodCounts {
     /// The number of pods that should exist.
     pub(super) expected: i32,
     /// The number of pods that must be healthy.
@@ -36,21 +36,24 @@ pub(super) struct PodNumbers {
 
 /// Returns whether the budget is based on the desired replicas of its pods' owners, rather than on
 /// the number of existing pods.
-pub(super) fn goes_by_scale(spec: &PodDisruptionBudgetSpec) -> bool {
+pub(super) fn is_based_on_scale(spec: &PodDisruptionBudgetSpec) -> bool {
     spec.max_unavailable.is_some() || matches!(spec.min_available, Some(IntOrString::String(_)))
 }
 
 /// Computes the required counts from `count`, which is the number of pods, or of replicas for a
 /// budget that is based on scale.
 ///
-/// # Errors Fails if a percentage is invalid.
-pub(super) fn numbers(spec: &PodDisruptionBudgetSpec, count: i32) -> Result<PodNumbers, String> {
+/// *Errors*: fails if a percentage is invalid.
+pub(super) fn numbers(
+    spec: &PodDisruptionBudgetSpec,
+    count: i32,
+) -> Result<BudgetPodCounts, String> {
     let desired_healthy = match (&spec.max_unavailable, &spec.min_available) {
         (Some(most), _) => count.saturating_sub(share(most, count)?).max(0),
         (None, Some(fewest)) => share(fewest, count)?,
-        (None, None) => return Ok(PodNumbers { expected: 0, desired_healthy: 0 }),
+        (None, None) => return Ok(BudgetPodCounts { expected: 0, desired_healthy: 0 }),
     };
-    Ok(PodNumbers { expected: count, desired_healthy })
+    Ok(BudgetPodCounts { expected: count, desired_healthy })
 }
 
 /// Resolves an absolute number, or a percentage of `count` rounded up.
@@ -77,7 +80,11 @@ pub(super) struct DisruptedPods {
 
 impl DisruptedPods {
     /// Classifies the pods in the budget's `status.disruptedPods` as waiting or overdue.
-    pub(super) fn of(budget: &PodDisruptionBudget, pods: &[Arc<Pod>], now: Timestamp) -> Self {
+    pub(super) fn classify(
+        budget: &PodDisruptionBudget,
+        pods: &[Arc<Pod>],
+        now: Timestamp,
+    ) -> Self {
         let listed = budget.status.as_ref().and_then(|status| status.disrupted_pods.as_ref());
         let Some(listed) = listed else { return Self::default() };
         let mut disrupted = Self::default();
@@ -85,7 +92,7 @@ impl DisruptedPods {
             let name = pod.metadata.name.as_deref().unwrap_or_default();
             match listed.get(name) {
                 None => {}
-                Some(since) if saturating_add(since.0, DELETED_WITHIN) < now => {
+                Some(since) if saturating_add(since.0, DELETION_TIMEOUT) < now => {
                     disrupted.overdue.push(pod.clone())
                 }
                 Some(since) => {
@@ -97,9 +104,9 @@ impl DisruptedPods {
     }
 
     /// Returns the delay until the first waiting pod becomes overdue.
-    pub(super) fn look_again_after(&self, now: Timestamp) -> Option<Duration> {
+    pub(super) fn recheck_delay(&self, now: Timestamp) -> Option<Duration> {
         let first =
-            self.waiting.values().map(|since| saturating_add(since.0, DELETED_WITHIN)).min()?;
+            self.waiting.values().map(|since| saturating_add(since.0, DELETION_TIMEOUT)).min()?;
         // Add a small margin, so that the deadline has certainly passed.
         Some(first.duration_since(now).unsigned_abs() + Duration::from_millis(100))
     }
@@ -108,7 +115,7 @@ impl DisruptedPods {
 /// Computes the status of a budget for these pods.
 pub(super) fn status(
     budget: &PodDisruptionBudget,
-    numbers: PodNumbers,
+    numbers: BudgetPodCounts,
     pods: &[Arc<Pod>],
     disrupted: &DisruptedPods,
     now: Timestamp,
@@ -152,7 +159,7 @@ pub(super) fn status(
 /// but allows no disruptions.
 pub(super) fn failed_status(
     budget: &PodDisruptionBudget,
-    why: String,
+    message: String,
     now: Timestamp,
 ) -> PodDisruptionBudgetStatus {
     let known = budget.status.clone().unwrap_or_default();
@@ -160,7 +167,7 @@ pub(super) fn failed_status(
         type_: ALLOWED.to_owned(),
         status: "False".to_owned(),
         reason: "SyncFailed".to_owned(),
-        message: why,
+        message,
         observed_generation: known.observed_generation,
         last_transition_time: Time(now),
     };
@@ -216,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_or_a_percentage_says_how_many_must_be_healthy() {
+    fn desired_healthy_is_computed_from_a_number_or_a_percentage() {
         let table = [
             (json!({"minAvailable": 2}), 5, Ok((5, 2))),
             (json!({"minAvailable": "50%"}), 5, Ok((5, 3))),
@@ -232,16 +239,16 @@ mod tests {
             let found = numbers(&of_spec, count).map(|n| (n.expected, n.desired_healthy));
             assert_eq!(found, expected, "{spec}");
             let by_scale = spec["minAvailable"].is_string() || !spec["maxUnavailable"].is_null();
-            assert_eq!(goes_by_scale(&of_spec), by_scale, "{spec}");
+            assert_eq!(is_based_on_scale(&of_spec), by_scale, "{spec}");
         }
     }
 
     #[test]
-    fn only_healthy_pods_that_stay_can_be_spared() {
+    fn only_ready_non_terminating_pods_count_towards_allowed_disruptions() {
         let spared = |pods: &[(&str, &str)], expected: i32| {
             let budget = budget(json!({"minAvailable": 1}), Value::Null);
             let pods: Vec<_> = pods.iter().map(|(name, how)| pod(name, how)).collect();
-            let numbers = PodNumbers { expected, desired_healthy: 1 };
+            let numbers = BudgetPodCounts { expected, desired_healthy: 1 };
             let status = status(&budget, numbers, &pods, &DisruptedPods::default(), now());
             let reason = status.conditions.expect("a condition").remove(0).reason;
             (status.current_healthy, status.disruptions_allowed, reason)
@@ -262,10 +269,10 @@ mod tests {
         }});
         let budget = budget(json!({"minAvailable": 1}), listed);
         let pods = [pod("a", "ready"), pod("b", "ready"), pod("c", "leaving"), pod("d", "ready")];
-        let disrupted = DisruptedPods::of(&budget, &pods, now());
+        let disrupted = DisruptedPods::classify(&budget, &pods, now());
         assert_eq!(disrupted.overdue, [pods[1].clone()]);
-        assert_eq!(disrupted.look_again_after(now()).expect("a time").as_secs(), 60);
-        let numbers = PodNumbers { expected: 4, desired_healthy: 1 };
+        assert_eq!(disrupted.recheck_delay(now()).expect("a time").as_secs(), 60);
+        let numbers = BudgetPodCounts { expected: 4, desired_healthy: 1 };
         let status = status(&budget, numbers, &pods, &disrupted, now());
         assert_eq!(status.current_healthy, Some(2), "b, which was not deleted, and d");
         let left = status.disrupted_pods.expect("one eviction is pending");
@@ -273,9 +280,9 @@ mod tests {
     }
 
     #[test]
-    fn a_status_that_is_right_stays_as_it_is_to_the_byte() {
+    fn status_is_stable_when_recomputed_and_allows_no_disruptions_after_a_failure() {
         let pods = [pod("a", "ready"), pod("b", "ready")];
-        let numbers = PodNumbers { expected: 2, desired_healthy: 1 };
+        let numbers = BudgetPodCounts { expected: 2, desired_healthy: 1 };
         let mut budget = budget(json!({"minAvailable": 1}), Value::Null);
         let none = DisruptedPods::default();
         let first = status(&budget, numbers, &pods, &none, now());

@@ -21,7 +21,7 @@ use controller_runtime::controller::{all_synced, on_change, queue_changes, recon
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
 use controller_runtime::informer::{Change, Informer};
 use controller_runtime::key::ObjectKey;
-use controller_runtime::objects::selector::{Labels, as_go_prints, selects};
+use controller_runtime::objects::selector::{Labels, format_like_go, selects};
 use controller_runtime::queue::Queue;
 use controller_runtime::recorder::Recorder;
 use futures::FutureExt as _;
@@ -33,7 +33,7 @@ use kube::api::PostParams;
 use kube::{Client, ResourceExt};
 
 use crate::pods_by_label::PodsByLabel;
-use budget::{DisruptedPods, PodNumbers};
+use budget::{BudgetPodCounts, DisruptedPods};
 use scale::PodOwners;
 
 /// The minimum interval between two reconciliations of a budget. It batches changes, because a
@@ -139,31 +139,31 @@ impl Disruption {
             Ok(numbers) => numbers,
             Err(error) => return self.fail(&budget, error, now).await,
         };
-        let disrupted = DisruptedPods::of(&budget, &pods, now);
+        let disrupted = DisruptedPods::classify(&budget, &pods, now);
         for pod in &disrupted.overdue {
             let message = format!("Pod was expected by PDB {key} to be deleted but it wasn't");
             self.recorder.warning(&**pod, "NotDeleted", message);
         }
         let status = budget::status(&budget, numbers, &pods, &disrupted, now);
         self.write_status(&budget, status).await?;
-        Ok(disrupted.look_again_after(now))
+        Ok(disrupted.recheck_delay(now))
     }
 
     async fn numbers(
         &self,
         budget: &PodDisruptionBudget,
         pods: &[Arc<Pod>],
-    ) -> Result<PodNumbers, Error> {
+    ) -> Result<BudgetPodCounts, Error> {
         let spec = budget.spec.clone().unwrap_or_default();
-        let count = if budget::goes_by_scale(&spec) {
+        let count = if budget::is_based_on_scale(&spec) {
             let wanted = self.owners.wanted_replicas(pods).await?;
-            if wanted.misses_pods {
+            if wanted.has_unmanaged_pods {
                 let message = format!(
                     "Pods selected by this PodDisruptionBudget (selector: {}) were found to be \
                      unmanaged. As a result, the status of the PDB cannot be calculated \
                      correctly, which may result in undefined behavior. To account for these pods \
                      please set \".spec.minAvailable\" field of the PDB to an integer value.",
-                    as_go_prints(selector(budget))
+                    format_like_go(selector(budget))
                 );
                 self.recorder.warning(budget, "UnmanagedPods", message);
             }
@@ -181,10 +181,10 @@ impl Disruption {
         error: Error,
         now: Timestamp,
     ) -> ReconcileResult {
-        let why = error.message();
-        let message = format!("Failed to calculate the number of expected pods: {why}");
+        let cause = error.message();
+        let message = format!("Failed to calculate the number of expected pods: {cause}");
         self.recorder.warning(budget, "CalculateExpectedPodCountFailed", message);
-        let status = budget::failed_status(budget, why, now);
+        let status = budget::failed_status(budget, cause, now);
         self.write_status(budget, status).await?;
         match error {
             // Do not retry, because only a change to a pod, an owner or the budget can fix this

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long the discovery result for a kind is cached. It expires because definitions can change.
-const KIND_KNOWN_FOR: Duration = Duration::from_secs(30);
+const DISCOVERY_CACHE_TTL: Duration = Duration::from_secs(30);
 
 /// Looks up the owners of pods and their replica counts.
 pub(super) struct PodOwners {
@@ -45,7 +45,7 @@ pub(super) struct PodOwners {
 pub(super) struct WantedReplicas {
     pub(super) count: i32,
     /// Whether some pods have no controller and are therefore not reflected in the count.
-    pub(super) misses_pods: bool,
+    pub(super) has_unmanaged_pods: bool,
 }
 
 /// The UID and desired replica count of one owner.
@@ -81,23 +81,24 @@ impl PodOwners {
 
     /// Adds up the desired replicas of all owners of these pods, which must be in one namespace.
     ///
-    /// # Errors Returns [`Error::Object`] if an owner is gone or its kind has no scale subresource.
+    /// *Errors*: returns [`Error::Object`] if an owner is gone or its kind has no scale
+    /// subresource.
     pub(super) async fn wanted_replicas(&self, pods: &[Arc<Pod>]) -> Result<WantedReplicas, Error> {
         let mut looked_up = HashSet::new();
         let mut scales = HashMap::new();
         let mut wanted = WantedReplicas::default();
         for pod in pods {
             let Some(owner) = controller_of(&pod.metadata) else {
-                wanted.misses_pods = true;
+                wanted.has_unmanaged_pods = true;
                 continue;
             };
             if !looked_up.insert(&owner.uid) {
                 continue;
             }
             let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-            let scale = match self.known_scale(namespace, owner) {
+            let scale = match self.cached_scale(namespace, owner) {
                 Some(scale) => Some(scale),
-                None => self.ask_for_scale(namespace, owner).await?,
+                None => self.fetch_scale(namespace, owner).await?,
             };
             let scale = scale.ok_or_else(|| {
                 let name = pod.metadata.name.as_deref().unwrap_or_default();
@@ -109,7 +110,7 @@ impl PodOwners {
         Ok(wanted)
     }
 
-    fn known_scale(&self, namespace: &str, owner: &OwnerReference) -> Option<OwnerScale> {
+    fn cached_scale(&self, namespace: &str, owner: &OwnerReference) -> Option<OwnerScale> {
         match (group_of(owner), owner.kind.as_str()) {
             ("", "ReplicationController") => {
                 let found = look_up(&self.replication_controllers, namespace, owner)?;
@@ -135,7 +136,7 @@ impl PodOwners {
 
     /// Fetches the owner's scale subresource. Returns `None` if the owner is gone or another object
     /// has taken its name.
-    async fn ask_for_scale(
+    async fn fetch_scale(
         &self,
         namespace: &str,
         owner: &OwnerReference,
@@ -156,7 +157,7 @@ impl PodOwners {
     async fn scalable_resource(&self, owner: &OwnerReference) -> Result<ApiResource, Error> {
         let key = (owner.api_version.clone(), owner.kind.clone());
         if let Some((since, known)) = self.kinds.lock().get(&key)
-            && since.elapsed() < KIND_KNOWN_FOR
+            && since.elapsed() < DISCOVERY_CACHE_TTL
         {
             return Ok(known.clone());
         }
@@ -175,14 +176,14 @@ impl PodOwners {
         let is_it = |name: &str, kind: &str| kind == owner.kind && !name.contains('/');
         let Some(found) = resources.iter().find(|r| is_it(&r.name, &r.kind)) else {
             let OwnerReference { api_version, kind, .. } = owner;
-            let why = format!("no matches for kind {kind:?} in version {api_version:?}");
-            return Err(Error::Object(why));
+            let message = format!("no matches for kind {kind:?} in version {api_version:?}");
+            return Err(Error::Object(message));
         };
         let plural = &found.name;
         if !resources.iter().any(|r| r.kind == "Scale" && r.name == format!("{plural}/scale")) {
             let dot = if group.is_empty() { "" } else { "." };
-            let why = format!("{plural}{dot}{group} does not implement the scale subresource");
-            return Err(Error::Object(why));
+            let message = format!("{plural}{dot}{group} does not implement the scale subresource");
+            return Err(Error::Object(message));
         }
         let kind = GroupVersionKind::gvk(group, version, &owner.kind);
         let resource = ApiResource::from_gvk_with_plural(&kind, plural);

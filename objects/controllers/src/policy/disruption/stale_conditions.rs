@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_condition_that_led_to_nothing_becomes_stale() {
+    fn disruption_condition_becomes_stale_only_if_the_pod_keeps_running() {
         let now: Timestamp = "2026-01-01T00:10:00Z".parse().expect("a time");
         let target = |since: &str, reason: &str| {
             json!([{"type": CONDITION, "status": "True", "reason": reason,

@@ -51,7 +51,7 @@ pub async fn run(context: Context) {
         slices: context.informer(),
         rules: context.informer(),
         queue: Queue::new(),
-        doomed: Mutex::default(),
+        pending_evictions: Mutex::default(),
         evictions: Mutex::default(),
         recorder: context.recorder(NAME),
     });
@@ -60,7 +60,11 @@ pub async fn run(context: Context) {
     }
     it.listen();
     reconcile_keys(&context, NAME, context.workers, &it.queue, &it, |it, key| {
-        if key.namespace.is_empty() { it.report(key).boxed() } else { it.reconcile(key).boxed() }
+        if key.namespace.is_empty() {
+            it.update_rule_status(key).boxed()
+        } else {
+            it.reconcile(key).boxed()
+        }
     })
     .await;
 }
@@ -75,7 +79,7 @@ struct DeviceEviction {
     queue: Queue<ObjectKey>,
     /// The pods that are scheduled for eviction. The value is the pod's UID once it has been
     /// evicted.
-    doomed: Mutex<HashMap<ObjectKey, Option<String>>>,
+    pending_evictions: Mutex<HashMap<ObjectKey, Option<String>>>,
     /// The number of pods that each rule has evicted, keyed by the rule's UID.
     evictions: Mutex<HashMap<Option<String>, usize>>,
     recorder: Recorder,
@@ -87,11 +91,11 @@ impl DeviceEviction {
         queue_changes(&self.pods, &self.queue, |change| {
             !claims::entries(change.object()).is_empty()
         });
-        on_change(&self.claims, self, |it, change| it.check_users(change.object()));
+        on_change(&self.claims, self, |it, change| it.enqueue_consumers(change.object()));
         on_change(&self.slices, self, |it, change| {
             let had_taints = matches!(change, Change::Updated { old, .. } if has_taints(old));
             if had_taints || has_taints(change.object()) {
-                it.claims.list().iter().for_each(|claim| it.check_users(claim));
+                it.claims.list().iter().for_each(|claim| it.enqueue_consumers(claim));
             }
         });
         on_change(&self.rules, self, |it, change| {
@@ -102,11 +106,11 @@ impl DeviceEviction {
                 Change::Deleted(rule) => drop(it.evictions.lock().remove(&rule.uid())),
                 _ => it.queue.add(ObjectKey::of(&**change.object())),
             }
-            it.claims.list().iter().for_each(|claim| it.check_users(claim));
+            it.claims.list().iter().for_each(|claim| it.enqueue_consumers(claim));
         });
     }
 
-    fn check_users(&self, claim: &ResourceClaim) {
+    fn enqueue_consumers(&self, claim: &ResourceClaim) {
         for key in claims::consumers(claim).iter().filter_map(|it| claims::pod_key(claim, it)) {
             self.queue.add(key);
         }
@@ -119,20 +123,20 @@ impl DeviceEviction {
         rules.retain(|rule| rule.spec.taint.effect == NO_EXECUTE);
         let by_rules = rules.iter().filter_map(|rule| deadline_by_rule(rule, &devices));
         let due = by_rules.chain(devices.iter().filter_map(|it| self.deadline_by_driver(it))).min();
-        let was_doomed = self.doomed.lock().get(key).cloned();
-        if was_doomed.is_some() != due.is_some() {
+        let previous_state = self.pending_evictions.lock().get(key).cloned();
+        if previous_state.is_some() != due.is_some() {
             rules.iter().for_each(|it| self.queue.add_after(ObjectKey::of(&**it), STATUS_DELAY));
         }
         let (Some(pod), Some(due)) = (&pod, due) else {
-            if let (Some(None), Some(pod)) = (self.doomed.lock().remove(key), &pod) {
+            if let (Some(None), Some(pod)) = (self.pending_evictions.lock().remove(key), &pod) {
                 self.recorder.normal(&**pod, EVENT, "Cancelling deletion");
             }
             return Ok(None);
         };
-        if was_doomed == Some(pod.uid()) {
+        if previous_state == Some(pod.uid()) {
             return Ok(None);
         }
-        self.doomed.lock().insert(key.clone(), None);
+        self.pending_evictions.lock().insert(key.clone(), None);
         let left = due.duration_since(self.clock.now());
         if left.is_positive() {
             return Ok(Some(left.unsigned_abs().min(WAIT_MAX)));
@@ -143,7 +147,7 @@ impl DeviceEviction {
             "message": "Device Taint manager: deleting due to NoExecute taint",
         });
         delete_with_condition(&self.client, pod, cause, self.clock.now()).await?;
-        self.doomed.lock().insert(key.clone(), pod.uid());
+        self.pending_evictions.lock().insert(key.clone(), pod.uid());
         for rule in rules.iter().filter(|rule| deadline_by_rule(rule, &devices).is_some()) {
             *self.evictions.lock().entry(rule.uid()).or_default() += 1;
         }

@@ -20,7 +20,7 @@ const CONDITION: &str = "EvictionInProgress";
 const PENDING: &str = "PodsPendingEviction";
 
 impl DeviceEviction {
-    pub(super) async fn report(&self, key: &ObjectKey) -> ReconcileResult {
+    pub(super) async fn update_rule_status(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(rule) = self.rules.get(key) else { return Ok(None) };
         let (reason, message) = self.describe(&rule);
         let generation = rule.metadata.generation;
@@ -53,17 +53,17 @@ impl DeviceEviction {
     fn describe(&self, rule: &DeviceTaintRule) -> (&'static str, String) {
         let pods = self.affected_pods(rule);
         let namespaces: BTreeSet<_> = pods.iter().map(|pod| &pod.namespace).collect();
-        let namespaces = counted(namespaces.len(), "namespace", "different namespaces");
+        let namespaces = pluralize(namespaces.len(), "namespace", "different namespaces");
         let evicted = self.evictions.lock().get(&rule.uid()).copied().unwrap_or_default();
         let (reason, mut message) = match rule.spec.taint.effect.as_str() {
             NO_EXECUTE if !pods.is_empty() => {
-                let pods = counted(pods.len(), "pod needs", "pods need");
+                let pods = pluralize(pods.len(), "pod needs", "pods need");
                 (PENDING, format!("{pods} to be evicted in {namespaces}."))
             }
             NO_EXECUTE => (if evicted > 0 { "Completed" } else { "NotStarted" }, String::new()),
             "None" => {
                 let (devices, pods) =
-                    (self.selected_devices(rule), counted(pods.len(), "pod", "pods"));
+                    (self.selected_devices(rule), pluralize(pods.len(), "pod", "pods"));
                 let message = format!(
                     "{devices} {pods} would be evicted in {namespaces} if the effect was \
                      NoExecute. This information will not be updated again. Recreate the \
@@ -74,7 +74,7 @@ impl DeviceEviction {
             _ => ("OtherEffect", "Eviction only happens for the NoExecute effect.".to_owned()),
         };
         if evicted > 0 {
-            let pods = counted(evicted, "pod", "pods");
+            let pods = pluralize(evicted, "pod", "pods");
             message += &format!(" {pods} evicted since starting the controller.");
         }
         (reason, message.trim_start().to_owned())
@@ -104,12 +104,12 @@ impl DeviceEviction {
             let ids = claims::results(claims::allocation(&claim)).iter().map(DeviceId::of);
             allocated += ids.filter(|id| rule_selects(rule, id)).count();
         }
-        let published = counted(published, "published device", "published devices");
-        let allocated = counted(allocated, "allocated device", "allocated devices");
+        let published = pluralize(published, "published device", "published devices");
+        let allocated = pluralize(allocated, "allocated device", "allocated devices");
         format!("{published} selected. {allocated} selected.")
     }
 }
 
-fn counted(count: usize, one: &str, many: &str) -> String {
+fn pluralize(count: usize, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }

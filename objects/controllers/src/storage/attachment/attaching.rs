@@ -32,7 +32,7 @@ impl DiskAttacher {
         if *stage == DiskStage::Detaching {
             return Ok(());
         }
-        let is_attached = self.ask_driver(&node.name, demand).await?;
+        let is_attached = self.ensure_attachment(&node.name, demand).await?;
         match (&*stage, is_attached) {
             (DiskStage::Attached { .. }, true) => {}
             (_, true) => {
@@ -47,11 +47,11 @@ impl DiskAttacher {
             (earlier, false) => {
                 if matches!(earlier, DiskStage::Attaching { deadline: Some(_) }) {
                     let (driver, handle) = id.csi().unwrap_or_default();
-                    let why = format!(
+                    let reason = format!(
                         "timed out waiting for external-attacher of {driver} CSI driver to attach \
                          volume {handle}"
                     );
-                    self.report_failure(demand, &why);
+                    self.report_failure(demand, &reason);
                 }
                 *stage = DiskStage::Attaching { deadline: Some(Instant::now() + DRIVER_TIMEOUT) };
                 self.queue.add_after(node.clone(), DRIVER_TIMEOUT);
@@ -75,9 +75,9 @@ impl DiskAttacher {
             let users: Vec<_> =
                 others.flat_map(|other| other.pods).map(|pod| ObjectKey::of(&*pod)).collect();
             for pod in &demand.pods {
-                let (volume, why) = (&demand.disk.volume, describe_users(pod, &users));
+                let (volume, reason) = (&demand.disk.volume, describe_users(pod, &users));
                 let message =
-                    format!("Waiting for detach for volume {volume:?} Volume is already {why}");
+                    format!("Waiting for detach for volume {volume:?} Volume is already {reason}");
                 self.recorder.warning(&**pod, "FailedAttachVolume", message);
             }
         }
@@ -85,7 +85,7 @@ impl DiskAttacher {
     }
 
     /// Creates the VolumeAttachment if it is missing. Returns whether the disk is attached.
-    async fn ask_driver(&self, node: &str, demand: &DiskDemand) -> Result<bool, Error> {
+    async fn ensure_attachment(&self, node: &str, demand: &DiskDemand) -> Result<bool, Error> {
         let id = &demand.disk.id;
         let Some((name, (driver, _))) = id.attachment_name(node).zip(id.csi()) else {
             return Ok(true);
@@ -104,18 +104,18 @@ impl DiskAttacher {
         attachment.spec.source.persistent_volume_name = Some(demand.disk.volume.clone());
         match create(&self.client, &attachment).await {
             Err(error) if !is_already_exists(&error) => {
-                let why =
+                let reason =
                     format!("kubernetes.io/csi: attacher.Attach failed: {}", message_of(&error));
-                self.report_failure(demand, &why);
+                self.report_failure(demand, &reason);
                 Err(error.into())
             }
             _ => Ok(false),
         }
     }
 
-    fn report_failure(&self, demand: &DiskDemand, why: &str) {
+    fn report_failure(&self, demand: &DiskDemand, reason: &str) {
         let message =
-            format!("AttachVolume.Attach failed for volume {:?} : {why}", demand.disk.volume);
+            format!("AttachVolume.Attach failed for volume {:?} : {reason}", demand.disk.volume);
         demand
             .pods
             .iter()

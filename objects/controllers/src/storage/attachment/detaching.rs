@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mounted_disk_is_taken_only_from_a_node_that_is_lost_or_out_of_service() {
+    fn mounted_disk_is_detached_only_from_a_lost_or_out_of_service_node() {
         let allows = |mounted: &str, ready: &str, taint: &str, is_overdue| {
             let node = json!({
                 "spec": {"taints": [{"key": format!("node.kubernetes.io/{taint}")}]},

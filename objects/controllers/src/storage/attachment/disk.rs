@@ -28,11 +28,11 @@ impl DiskId {
         Some(format!("csi-{}", sha256_hex([handle, driver, node].concat().as_bytes())))
     }
 
-    fn of_iscsi(portal: &str, target: &str, lun: i32) -> Self {
+    fn from_iscsi(portal: &str, target: &str, lun: i32) -> Self {
         Self(format!("kubernetes.io/iscsi/{portal}:{target}:{lun}"))
     }
 
-    fn of_fibre_channel(source: &FCVolumeSource) -> Option<Self> {
+    fn from_fibre_channel(source: &FCVolumeSource) -> Option<Self> {
         Some(Self(match (&source.target_wwns, source.lun) {
             (Some(targets), Some(lun)) => format!("kubernetes.io/fc/[{}]:{lun}", targets.join(" ")),
             _ => format!("kubernetes.io/fc/[{}]", source.wwids.as_ref()?.join(" ")),
@@ -50,14 +50,14 @@ pub(super) struct AttachableDisk {
 }
 
 impl AttachableDisk {
-    pub(super) fn of_persistent(volume: &PersistentVolume) -> Option<Self> {
+    pub(super) fn from_persistent_volume(volume: &PersistentVolume) -> Option<Self> {
         let spec = volume.spec.as_ref()?;
         let id = match (&spec.csi, &spec.iscsi, &spec.fc) {
             (Some(csi), ..) => DiskId(format!("{CSI}{}^{}", csi.driver, csi.volume_handle)),
-            (_, Some(iscsi), _) => DiskId::of_iscsi(&iscsi.target_portal, &iscsi.iqn, iscsi.lun),
-            (.., Some(source)) => DiskId::of_fibre_channel(source)?,
+            (_, Some(iscsi), _) => DiskId::from_iscsi(&iscsi.target_portal, &iscsi.iqn, iscsi.lun),
+            (.., Some(source)) => DiskId::from_fibre_channel(source)?,
             _ => {
-                let migrated = MigratedVolume::of(volume)?;
+                let migrated = MigratedVolume::from_volume(volume)?;
                 DiskId(format!("{CSI}{}^{}", migrated.driver, migrated.handle?))
             }
         };
@@ -65,10 +65,10 @@ impl AttachableDisk {
         Some(Self { id, volume: volume.name_any(), is_exclusive })
     }
 
-    pub(super) fn of_inline(volume: &Volume) -> Option<Self> {
+    pub(super) fn from_inline_volume(volume: &Volume) -> Option<Self> {
         let id = match &volume.iscsi {
-            Some(iscsi) => DiskId::of_iscsi(&iscsi.target_portal, &iscsi.iqn, iscsi.lun),
-            None => DiskId::of_fibre_channel(volume.fc.as_ref()?)?,
+            Some(iscsi) => DiskId::from_iscsi(&iscsi.target_portal, &iscsi.iqn, iscsi.lun),
+            None => DiskId::from_fibre_channel(volume.fc.as_ref()?)?,
         };
         Some(Self { id, volume: volume.name.clone(), is_exclusive: false })
     }

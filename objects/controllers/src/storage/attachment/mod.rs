@@ -144,7 +144,9 @@ impl DiskAttacher {
         for attachment in self.attachments.list() {
             let name = attachment.spec.source.persistent_volume_name.as_ref();
             let volume = name.and_then(|name| self.volumes.get(&ObjectKey::new("", name)));
-            if let Some(disk) = volume.and_then(|volume| AttachableDisk::of_persistent(&volume)) {
+            if let Some(disk) =
+                volume.and_then(|volume| AttachableDisk::from_persistent_volume(&volume))
+            {
                 note(&attachment.spec.node_name, disk.id, DiskStage::Attaching { deadline: None });
             }
         }
@@ -180,8 +182,9 @@ impl DiskAttacher {
     }
 
     fn queue_node_of(&self, pod: &Pod) {
-        let may_be_disk =
-            |it: &Volume| claim_key(pod, it).is_some() || AttachableDisk::of_inline(it).is_some();
+        let may_be_disk = |it: &Volume| {
+            claim_key(pod, it).is_some() || AttachableDisk::from_inline_volume(it).is_some()
+        };
         if let Some(node) = node_name(pod).filter(|_| volumes_of(pod).iter().any(may_be_disk)) {
             self.queue.add(ObjectKey::new("", node));
         }
@@ -228,13 +231,15 @@ impl DiskAttacher {
     }
 
     fn disk_of(&self, pod: &Pod, volume: &Volume) -> Option<AttachableDisk> {
-        let Some(key) = claim_key(pod, volume) else { return AttachableDisk::of_inline(volume) };
+        let Some(key) = claim_key(pod, volume) else {
+            return AttachableDisk::from_inline_volume(volume);
+        };
         let claim = self.claims.get(&key).filter(|claim| claim.phase() == "Bound")?;
         if volume.ephemeral.is_some() && !is_controlled_by(&claim.metadata, pod) {
             return None;
         }
         let volume = self.volumes.get(&claim.volume_key()?).filter(|it| it.is_bound_to(&claim))?;
-        let disk = AttachableDisk::of_persistent(&volume)?;
+        let disk = AttachableDisk::from_persistent_volume(&volume)?;
         let driver =
             disk.id.csi().and_then(|(name, _)| self.drivers.get(&ObjectKey::new("", name)));
         driver.is_none_or(|driver| driver.spec.attach_required != Some(false)).then_some(disk)

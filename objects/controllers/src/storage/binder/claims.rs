@@ -25,9 +25,9 @@ impl VolumeBinder {
         } else if let Some(volume) = self.choose_volume(&claim) {
             self.bind(&claim, &volume).await?;
         } else {
-            let claim = self.show_unbound(&claim, "Pending").await?;
+            let claim = self.set_unbound_phase(&claim, "Pending").await?;
             if claim.volume_key().is_none() {
-                self.ask_for_volume(claim).await?;
+                self.request_volume(claim).await?;
             }
         }
         Ok(None)
@@ -54,8 +54,8 @@ impl VolumeBinder {
             self.recorder.warning(claim, "FailedBinding", message);
             return None;
         }
-        let Some(why) = matching::mismatch(&volume, claim) else { return Some(volume) };
-        let message = format!("Cannot bind to requested volume {name:?}: {why}");
+        let Some(detail) = matching::mismatch(&volume, claim) else { return Some(volume) };
+        let message = format!("Cannot bind to requested volume {name:?}: {detail}");
         self.recorder.warning(claim, "VolumeMismatch", message);
         None
     }
@@ -80,13 +80,13 @@ impl VolumeBinder {
                 None => lost("its PersistentVolume"),
                 Some(volume) if is_usable(&volume) => return Err(Error::Behind(key.name)),
                 Some(_) => {
-                    let why =
+                    let detail =
                         "Two claims are bound to the same volume, this one is bound incorrectly";
-                    ("ClaimMisbound", why.to_owned())
+                    ("ClaimMisbound", detail.to_owned())
                 }
             },
         };
-        self.show_unbound(claim, "Lost").await?;
+        self.set_unbound_phase(claim, "Lost").await?;
         self.recorder.warning(claim, reason, message);
         Ok(())
     }
@@ -123,7 +123,7 @@ impl VolumeBinder {
         Ok(())
     }
 
-    async fn show_unbound(
+    async fn set_unbound_phase(
         &self,
         claim: &PersistentVolumeClaim,
         phase: &str,

@@ -34,25 +34,28 @@ pub(super) fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim)
     if is_being_deleted(&volume.metadata) {
         return Some(format!("the volume is marked for deletion {:?}", volume.name_any()));
     }
-    let (offer, wish) = (volume.spec.as_ref(), claim.spec.as_ref());
+    let (offer, claim_spec) = (volume.spec.as_ref(), claim.spec.as_ref());
     let offered = offer.and_then(|spec| spec.volume_attributes_class_name.as_deref());
-    let wished = wish.and_then(|spec| spec.volume_attributes_class_name.as_deref());
-    let modes = wish.and_then(|spec| spec.access_modes.as_deref()).unwrap_or_default();
+    let requested = claim_spec.and_then(|spec| spec.volume_attributes_class_name.as_deref());
+    let modes = claim_spec.and_then(|spec| spec.access_modes.as_deref()).unwrap_or_default();
     let same_class = volume.class() == claim.class().unwrap_or_default();
     let checks = [
         (volume.size() >= claim.requested_size(), "requested PV is too small"),
         (same_class || volume.is_reserved_for(claim), "storageClassName does not match"),
-        (offered.unwrap_or("") == wished.unwrap_or(""), "volumeAttributesClassName does not match"),
+        (
+            offered.unwrap_or("") == requested.unwrap_or(""),
+            "volumeAttributesClassName does not match",
+        ),
         (same_volume_mode(volume, claim), "incompatible volumeMode"),
         (modes.iter().all(|mode| volume.access_modes().contains(mode)), "incompatible accessMode"),
     ];
-    checks.into_iter().find(|(passes, _)| !passes).map(|(_, why)| why.to_owned())
+    checks.into_iter().find(|(passes, _)| !passes).map(|(_, reason)| reason.to_owned())
 }
 
 pub(super) fn same_volume_mode(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let offered = volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
-    let wished = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
-    offered.unwrap_or("Filesystem") == wished.unwrap_or("Filesystem")
+    let requested = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
+    offered.unwrap_or("Filesystem") == requested.unwrap_or("Filesystem")
 }
 
 #[cfg(test)]
@@ -78,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_takes_the_smallest_volume_that_suits_it() {
+    fn claim_gets_the_smallest_matching_volume() {
         assert_eq!(choice("1Ti", json!({})), "25Gi");
         assert_eq!(choice("16G", json!({})), "25Gi");
         assert_eq!(choice("15Gi", json!({})), "15Gi");
@@ -96,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reserved_volume_wins_in_any_class_if_it_is_large_enough() {
+    fn reserved_volume_of_any_class_is_preferred_if_large_enough() {
         let reserved = json!({"claimRef": {"name": "c"}, "storageClassName": "fast"});
         assert_eq!(choice("1Ti", reserved.clone()), "1Ti");
         assert_eq!(choice("1Gi", reserved), "25Gi");

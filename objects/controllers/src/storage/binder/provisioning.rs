@@ -32,7 +32,7 @@ const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 impl VolumeBinder {
     /// Takes the next step to provision a volume for the claim, or records an event that explains
     /// what the claim waits for.
-    pub(super) async fn ask_for_volume(
+    pub(super) async fn request_volume(
         &self,
         mut claim: PersistentVolumeClaim,
     ) -> Result<(), Error> {
@@ -45,15 +45,16 @@ impl VolumeBinder {
         }
         let class = claim.class().unwrap_or_default();
         if class.is_empty() {
-            let why = "no persistent volumes available for this claim and no storage class is set";
-            self.recorder.normal(&claim, "FailedBinding", why);
+            let message =
+                "no persistent volumes available for this claim and no storage class is set";
+            self.recorder.normal(&claim, "FailedBinding", message);
         } else if self.waits_for_consumer(class) && !claim.annotations().contains_key(SELECTED_NODE)
         {
             self.report_wait_for_consumer(&claim);
         } else if self.provisions {
             match self.provisioner_of(class) {
-                Ok(provisioner) => self.hand_to(&provisioner, claim).await?,
-                Err(why) => self.recorder.warning(&claim, "ProvisioningFailed", why),
+                Ok(provisioner) => self.assign_provisioner(&provisioner, claim).await?,
+                Err(message) => self.recorder.warning(&claim, "ProvisioningFailed", message),
             }
         }
         Ok(())
@@ -93,7 +94,7 @@ impl VolumeBinder {
         }
     }
 
-    async fn hand_to(
+    async fn assign_provisioner(
         &self,
         provisioner: &str,
         mut claim: PersistentVolumeClaim,
@@ -125,7 +126,7 @@ pub(super) fn is_default(class: &StorageClass) -> bool {
 pub(super) fn with_claim_marks(claim: &PersistentVolumeClaim) -> Option<PersistentVolumeClaim> {
     let provisioner = PROVISIONER.iter().find_map(|key| claim.annotations().get(*key))?;
     let mut marked = claim.clone();
-    name_successor(&mut marked, provisioner);
+    set_migrated_to(&mut marked, provisioner);
     (marked.annotations() != claim.annotations()).then_some(marked)
 }
 
@@ -134,7 +135,7 @@ pub(super) fn with_claim_marks(claim: &PersistentVolumeClaim) -> Option<Persiste
 pub(super) fn with_volume_marks(volume: &PersistentVolume) -> Option<PersistentVolume> {
     let provisioner = volume.annotations().get(PROVISIONED_BY)?;
     let mut marked = volume.clone();
-    name_successor(&mut marked, provisioner);
+    set_migrated_to(&mut marked, provisioner);
     let finalizers = marked.finalizers_mut();
     if driver_for(provisioner).is_some() {
         finalizers.retain(|name| name != BINDER_FINALIZER);
@@ -151,7 +152,7 @@ pub(super) fn with_volume_marks(volume: &PersistentVolume) -> Option<PersistentV
     differs.then_some(marked)
 }
 
-fn name_successor(object: &mut impl ResourceExt, provisioner: &str) {
+fn set_migrated_to(object: &mut impl ResourceExt, provisioner: &str) {
     match driver_for(provisioner) {
         Some(driver) => object.annotations_mut().insert(MIGRATED_TO.into(), driver.into()),
         None => object.annotations_mut().remove(MIGRATED_TO),

@@ -72,9 +72,10 @@ impl VolumeBinder {
             self.recorder.normal(volume, "VolumeRecycled", "Volume recycled");
             return Ok(());
         }
-        let why = pod.status.and_then(|status| status.message);
-        let why = why.as_deref().unwrap_or("pod failed, pod.Status.Message unknown");
-        self.fail(volume, FAILED, format!("Recycle failed: failed to recycle volume: {why}")).await
+        let detail = pod.status.and_then(|status| status.message);
+        let detail = detail.as_deref().unwrap_or("pod failed, pod.Status.Message unknown");
+        self.fail(volume, FAILED, format!("Recycle failed: failed to recycle volume: {detail}"))
+            .await
     }
 
     async fn start_recycler(&self, volume: &PersistentVolume, pod: &Pod) -> Result<(), Error> {
@@ -84,8 +85,8 @@ impl VolumeBinder {
             return Err(Error::Behind(volume.name_any()));
         }
         let Err(error) = create(&self.client, pod).await else { return Ok(()) };
-        let why = message_of(&error);
-        let message = format!("Recycle failed: unexpected error creating recycler pod:  {why}");
+        let detail = message_of(&error);
+        let message = format!("Recycle failed: unexpected error creating recycler pod:  {detail}");
         self.fail(volume, FAILED, message).await
     }
 }

@@ -84,9 +84,9 @@ impl VolumeBinder {
     /// Unbinds the volume from its claim. A reservation that a user made is kept.
     pub(super) async fn unbind(&self, volume: &PersistentVolume) -> Result<(), Error> {
         let mut volume = volume.clone();
-        let by_person = volume.annotations_mut().remove(BOUND_BY_CONTROLLER).is_none();
+        let by_user = volume.annotations_mut().remove(BOUND_BY_CONTROLLER).is_none();
         match &mut volume.spec.get_or_insert_default().claim_ref {
-            Some(claim) if by_person => claim.uid = None,
+            Some(claim) if by_user => claim.uid = None,
             claim => *claim = None,
         }
         update(&self.client, &volume).await?;
@@ -103,8 +103,8 @@ impl VolumeBinder {
     }
 
     async fn delete_volume(&self, volume: &PersistentVolume) -> Result<(), Error> {
-        if let Some(why) = deletion_obstacle(volume) {
-            return self.fail(volume, "VolumeFailedDelete", why).await;
+        if let Some(message) = deletion_obstacle(volume) {
+            return self.fail(volume, "VolumeFailedDelete", message).await;
         }
         if !is_being_deleted(&volume.metadata) {
             delete(&self.client, volume).await?;

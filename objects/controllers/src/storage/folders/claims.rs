@@ -29,16 +29,16 @@ impl FolderProvisioner {
         let Some(claim) = self.claims.get(key).filter(|claim| needs_folder(claim)) else {
             return Ok(None);
         };
-        let why = match self.volume_for(&claim) {
+        let message = match self.volume_for(&claim) {
             Ok(volume) => {
                 return match create(&self.client, &volume).await {
                     Err(error) if !is_already_exists(&error) => Err(error.into()),
                     _ => Ok(None),
                 };
             }
-            Err(why) => why,
+            Err(message) => message,
         };
-        self.recorder.warning(&*claim, "ProvisioningFailed", why);
+        self.recorder.warning(&*claim, "ProvisioningFailed", message);
         let mut claim = PersistentVolumeClaim::clone(&claim);
         let node = claim.annotations_mut().remove(SELECTED_NODE);
         if node.is_some_and(|name| self.nodes.get(&ObjectKey::new("", name)).is_none()) {

@@ -64,17 +64,17 @@ async fn do_tasks(node: &Node, root: &Path) -> Map<String, Value> {
     changes.insert(ROOT.to_owned(), root.to_string_lossy().into());
     let tasks: Vec<_> = tasks(node).collect();
     for (volume, text) in tasks {
-        let (task, answer) = text.split_once(": ").unwrap_or((text, ""));
-        if answer == DONE {
+        let (task, outcome) = text.split_once(": ").unwrap_or((text, ""));
+        if outcome == DONE {
             continue;
         }
         let (root, name, verb) = (root.to_owned(), volume.to_owned(), task.to_owned());
         let result = tokio::task::spawn_blocking(move || do_task(&root, &name, &verb)).await;
-        let answer = match result.unwrap_or_else(|error| Err(error.into())) {
+        let outcome = match result.unwrap_or_else(|error| Err(error.into())) {
             Ok(()) => format!("{task}: {DONE}"),
             Err(error) => format!("{task}: {error}"),
         };
-        changes.insert(format!("{TASK_PREFIX}{volume}"), answer.into());
+        changes.insert(format!("{TASK_PREFIX}{volume}"), outcome.into());
     }
     changes.retain(|key, value| node.annotations().get(key).map(String::as_str) != value.as_str());
     changes
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_name_and_no_link_leads_out_of_the_root() {
+    fn volume_names_and_symlinks_cannot_escape_the_root_folder() {
         let machine = tempfile::tempdir().unwrap();
         let (root, outside) = (machine.path().join("volumes"), machine.path().join("outside"));
         fs::create_dir_all(outside.join("kept")).unwrap();

@@ -29,29 +29,34 @@ impl FolderProvisioner {
             for node in self.nodes.list().iter().filter(|node| task_on(node, key).is_some()) {
                 self.set_task(node, key, None).await?;
             }
-            return self.let_go(volume).await;
+            return self.remove_finalizer(volume).await;
         };
         let reason = if task == CREATE { "ProvisioningFailed" } else { "VolumeFailedDelete" };
         let Some(node) = self.nodes.try_get(&ObjectKey::new("", node_name))? else {
-            let why = format!("node {node_name:?} is gone; delete this volume if it will not return");
-            self.recorder.warning(&volume, reason, why);
-            return self.let_go(volume).await.map(|_| Some(RETRY_PERIOD));
+            let message =
+                format!("node {node_name:?} is gone; delete this volume if it will not return");
+            self.recorder.warning(&volume, reason, message);
+            return self.remove_finalizer(volume).await.map(|_| Some(RETRY_PERIOD));
         };
-        let answer = task_on(&node, key).and_then(|text| text.strip_prefix(task));
-        match answer.map(|text| text.trim_start_matches(": ")) {
+        let outcome = task_on(&node, key).and_then(|text| text.strip_prefix(task));
+        match outcome.map(|text| text.trim_start_matches(": ")) {
             None => self.set_task(&node, key, Some(task)).await?,
             Some("") => {}
             Some(DONE) if task == CREATE => {
                 volume.annotations_mut().remove(PENDING);
                 update(&self.client, &volume).await?;
             }
-            Some(DONE) if is_being_deleted(&volume.metadata) => return self.let_go(volume).await,
+            Some(DONE) if is_being_deleted(&volume.metadata) => {
+                return self.remove_finalizer(volume).await;
+            }
             Some(DONE) => delete(&self.client, &volume).await?,
             Some(error) => {
-                let why = format!("node {node_name:?} cannot {task} the folder: {error}");
+                let message = format!("node {node_name:?} cannot {task} the folder: {error}");
                 match volume.claim_key().and_then(|claim| self.claims.get(&claim)) {
-                    Some(claim) if task == CREATE => self.recorder.warning(&*claim, reason, why),
-                    _ => self.recorder.warning(&volume, reason, why),
+                    Some(claim) if task == CREATE => {
+                        self.recorder.warning(&*claim, reason, message)
+                    }
+                    _ => self.recorder.warning(&volume, reason, message),
                 }
             }
         }
@@ -70,7 +75,7 @@ impl FolderProvisioner {
     }
 
     /// Removes the finalizer of a deleted volume that no claim uses.
-    async fn let_go(&self, mut volume: PersistentVolume) -> ReconcileResult {
+    async fn remove_finalizer(&self, mut volume: PersistentVolume) -> ReconcileResult {
         let is_kept = volume.finalizers().iter().any(|name| name == FINALIZER);
         if is_kept && is_being_deleted(&volume.metadata) && volume.phase() != "Bound" {
             volume.finalizers_mut().retain(|name| name != FINALIZER);

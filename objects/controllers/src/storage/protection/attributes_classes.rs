@@ -32,8 +32,8 @@ pub async fn run(context: Context) {
         return;
     }
     let users = Arc::new((by_class(&claims), by_class(&volumes)));
-    wake_left_classes(&claims, &protection.queue);
-    wake_left_classes(&volumes, &protection.queue);
+    queue_released_classes(&claims, &protection.queue);
+    queue_released_classes(&volumes, &protection.queue);
     let is_used = move |class: &VolumeAttributesClass| {
         let name = class.metadata.name.as_deref().unwrap_or_default();
         users.0.count(name) + users.1.count(name) > 0
@@ -72,7 +72,7 @@ fn by_class<K: NamesClasses>(informer: &Informer<K>) -> Lookup<K> {
 }
 
 /// Queues a class when an object stops referencing it.
-fn wake_left_classes<K: NamesClasses>(informer: &Informer<K>, queue: &Queue<String>) {
+fn queue_released_classes<K: NamesClasses>(informer: &Informer<K>, queue: &Queue<String>) {
     on_change(informer, &Arc::new(queue.clone()), |queue, change| {
         let left = match change {
             Change::Added(_) => return,
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_names_the_classes_it_has_wants_and_is_changed_to() {
+    fn claim_references_its_desired_current_and_target_classes() {
         let claim = json!({
             "metadata": {"name": "c"},
             "spec": {"volumeAttributesClassName": "wanted"},

@@ -57,7 +57,7 @@ pub async fn run(context: Context) {
         return;
     }
     on_change(&controller.claims, &controller, |it, change| {
-        if needs_a_look(change.object()) {
+        if needs_reconcile(change.object()) {
             it.queue_claim(ObjectKey::of(&**change.object()));
         }
     });
@@ -80,7 +80,7 @@ pub async fn run(context: Context) {
 }
 
 /// Returns whether the claim's finalizer or condition may need an update.
-fn needs_a_look(claim: &PersistentVolumeClaim) -> bool {
+fn needs_reconcile(claim: &PersistentVolumeClaim) -> bool {
     let meta = &claim.metadata;
     super::is_held_by(FINALIZER, meta) || super::lacks(FINALIZER, meta) || is_bound(claim)
 }
@@ -123,8 +123,8 @@ impl ClaimProtection {
         let known: HashMap<_, _> = users.map(|pod| (pod.name_any(), pod)).collect();
         let mut usage = ClaimUsage::default();
         usage.count(known.values().map(|pod| &**pod));
-        let mut changes = claims.iter().filter_map(|claim| due(claim, &usage));
-        if changes.any(|change| change == DueChange::RemoveFinalizer) {
+        let mut changes = claims.iter().filter_map(|claim| next_change(claim, &usage));
+        if changes.any(|change| change == ClaimUpdate::RemoveFinalizer) {
             self.check_pods_readable(namespace).await?;
             let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
             let mut params = ListParams::default().limit(PAGE_PODS);
@@ -139,8 +139,8 @@ impl ClaimProtection {
         }
         let mut failure = None;
         for claim in &claims {
-            if let Some(change) = due(claim, &usage)
-                && let Err(error) = self.carry_out(namespace, claim, change).await
+            if let Some(change) = next_change(claim, &usage)
+                && let Err(error) = self.apply_change(namespace, claim, change).await
             {
                 failure = Some(error);
             }
@@ -159,21 +159,21 @@ impl ClaimProtection {
         }
     }
 
-    async fn carry_out(
+    async fn apply_change(
         &self,
         namespace: &str,
         claim: &PersistentVolumeClaim,
-        change: DueChange,
+        change: ClaimUpdate,
     ) -> Result<(), Error> {
         let api = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace);
         match change {
-            DueChange::AddFinalizer => super::add(&api, claim, FINALIZER).await,
-            DueChange::RemoveFinalizer => super::remove(&api, claim, FINALIZER).await,
-            DueChange::ShowUsed | DueChange::ShowUnused => {
+            ClaimUpdate::AddFinalizer => super::add(&api, claim, FINALIZER).await,
+            ClaimUpdate::RemoveFinalizer => super::remove(&api, claim, FINALIZER).await,
+            ClaimUpdate::MarkUsed | ClaimUpdate::MarkUnused => {
                 let conditions = claim.status.as_ref().and_then(|it| it.conditions.clone());
                 let mut conditions = conditions.unwrap_or_default();
                 conditions.retain(|condition| condition.type_ != UNUSED);
-                conditions.push(condition(change == DueChange::ShowUnused, self.clock.now()));
+                conditions.push(condition(change == ClaimUpdate::MarkUnused, self.clock.now()));
                 let fields = json!({
                     "metadata": {
                         "uid": claim.metadata.uid,
@@ -192,34 +192,34 @@ impl ClaimProtection {
 
 /// The next update to write to a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DueChange {
+enum ClaimUpdate {
     AddFinalizer,
     RemoveFinalizer,
     /// The condition `Unused` becomes false.
-    ShowUsed,
+    MarkUsed,
     /// The condition `Unused` becomes true.
-    ShowUnused,
+    MarkUnused,
 }
 
 /// Returns the next update for a claim. Any further update is found after the informer shows this
 /// update.
-fn due(claim: &PersistentVolumeClaim, usage: &ClaimUsage) -> Option<DueChange> {
+fn next_change(claim: &PersistentVolumeClaim, usage: &ClaimUsage) -> Option<ClaimUpdate> {
     let meta = &claim.metadata;
     if is_being_deleted(meta) {
         let is_free = super::is_held_by(FINALIZER, meta) && !usage.protects(claim);
-        return is_free.then_some(DueChange::RemoveFinalizer);
+        return is_free.then_some(ClaimUpdate::RemoveFinalizer);
     }
     if super::lacks(FINALIZER, meta) {
-        return Some(DueChange::AddFinalizer);
+        return Some(ClaimUpdate::AddFinalizer);
     }
     // Only the volume binder writes the status of unbound claims.
     if !is_bound(claim) {
         return None;
     }
-    let shown = unused_condition(claim).map(|condition| condition.status == "True");
-    match usage.has(claim) {
-        true => (shown != Some(false)).then_some(DueChange::ShowUsed),
-        false => (shown != Some(true)).then_some(DueChange::ShowUnused),
+    let reported = unused_condition(claim).map(|condition| condition.status == "True");
+    match usage.is_in_use(claim) {
+        true => (reported != Some(false)).then_some(ClaimUpdate::MarkUsed),
+        false => (reported != Some(true)).then_some(ClaimUpdate::MarkUnused),
     }
 }
 
@@ -285,33 +285,37 @@ mod tests {
             "deletionTimestamp": "2026-01-01T00:00:00Z"});
         let (used, unused) = (used(), ClaimUsage::default());
         let table = [
-            (&deleted, &unused, Some(DueChange::RemoveFinalizer)),
+            (&deleted, &unused, Some(ClaimUpdate::RemoveFinalizer)),
             (&deleted, &used, None),
             (&left, &unused, None),
             (&there, &unused, None),
-            (&json!({}), &used, Some(DueChange::AddFinalizer)),
+            (&json!({}), &used, Some(ClaimUpdate::AddFinalizer)),
         ];
         for (meta, usage, expected) in table {
             let claim = claim(meta.clone(), "Pending", None);
-            assert_eq!(due(&claim, usage), expected, "{meta}");
+            assert_eq!(next_change(&claim, usage), expected, "{meta}");
         }
     }
 
     #[test]
-    fn a_bound_claim_shows_whether_a_pod_uses_it() {
+    fn unused_condition_of_a_bound_claim_tracks_pod_usage() {
         let (used, unused) = (used(), ClaimUsage::default());
         let table = [
-            (None, &unused, Some(DueChange::ShowUnused)),
-            (Some("False"), &unused, Some(DueChange::ShowUnused)),
+            (None, &unused, Some(ClaimUpdate::MarkUnused)),
+            (Some("False"), &unused, Some(ClaimUpdate::MarkUnused)),
             (Some("True"), &unused, None),
-            (None, &used, Some(DueChange::ShowUsed)),
-            (Some("True"), &used, Some(DueChange::ShowUsed)),
+            (None, &used, Some(ClaimUpdate::MarkUsed)),
+            (Some("True"), &used, Some(ClaimUpdate::MarkUsed)),
             (Some("False"), &used, None),
         ];
-        for (shown, usage, expected) in table {
+        for (reported, usage, expected) in table {
             let meta = json!({"finalizers": [FINALIZER]});
-            assert_eq!(due(&claim(meta.clone(), "Bound", shown), usage), expected, "{shown:?}");
-            assert_eq!(due(&claim(meta, "Pending", shown), usage), None, "not bound");
+            assert_eq!(
+                next_change(&claim(meta.clone(), "Bound", reported), usage),
+                expected,
+                "{reported:?}"
+            );
+            assert_eq!(next_change(&claim(meta, "Pending", reported), usage), None, "not bound");
         }
     }
 }

@@ -50,12 +50,12 @@ where
             context.workers,
             &queue,
             &it,
-            |(this, api, is_used), name| this.look_after(api, name, is_used.clone()).boxed(),
+            |(this, api, is_used), name| this.reconcile(api, name, is_used.clone()).boxed(),
         )
         .await;
     }
 
-    async fn look_after(
+    async fn reconcile(
         &self,
         api: &Api<K>,
         name: &str,

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, from_value};
 use values::selector::Operator;
 
-use super::{require, within};
+use super::{require, require_in_range};
 
 pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
@@ -47,16 +47,16 @@ impl PluginArgs {
     fn validate(&self) -> Result<(), String> {
         let strategy = &self.fit.scoring_strategy;
         for resource in strategy.resources.iter().chain(&self.balance.resources) {
-            within("resources.weight", resource.weight, 0..=100)?;
+            require_in_range("resources.weight", resource.weight, 0..=100)?;
         }
         if strategy.kind == ScoringKind::RequestedToCapacityRatio {
             validate_curve(&strategy.requested_to_capacity_ratio.shape)?;
         }
         validate_curve(self.volume_binding.curve())?;
         let weight = self.pod_affinity.hard_pod_affinity_weight.unwrap_or_default();
-        within("hardPodAffinityWeight", weight, 0..=100)?;
+        require_in_range("hardPodAffinityWeight", weight, 0..=100)?;
         let percentage = self.preemption.min_candidate_nodes_percentage.unwrap_or_default();
-        within("minCandidateNodesPercentage", percentage, 0..=100)?;
+        require_in_range("minCandidateNodesPercentage", percentage, 0..=100)?;
         require(
             self.preemption.candidates_among(100) > 0,
             "minCandidateNodesPercentage: cannot be zero at the same time as minCandidateNodesAbsolute",
@@ -165,8 +165,8 @@ fn validate_curve(curve: &[CurvePoint]) -> Result<(), String> {
     let rises = curve.is_sorted_by(|one, next| one.utilization < next.utilization);
     require(rises, "shape: utilization values must be sorted in increasing order")?;
     curve.iter().try_for_each(|point| {
-        within("shape.utilization", point.utilization, 0..=100)?;
-        within("shape.score", point.score, 0..=10)
+        require_in_range("shape.utilization", point.utilization, 0..=100)?;
+        require_in_range("shape.score", point.score, 0..=10)
     })
 }
 
@@ -185,7 +185,11 @@ impl NodeAffinityArgs {
             .flat_map(|it| &it.node_selector_terms)
             .chain(preferred.map(|it| &it.preference));
         let lists = terms.flat_map(|term| [&term.match_expressions, &term.match_fields]);
-        match lists.flatten().flatten().find(|it| Operator::of_nodes(&it.operator).is_none()) {
+        match lists
+            .flatten()
+            .flatten()
+            .find(|it| Operator::from_node_selector_name(&it.operator).is_none())
+        {
             Some(invalid) => {
                 Err(format!("addedAffinity: Unsupported value: {:?}", invalid.operator))
             }

@@ -97,13 +97,13 @@ impl SchedulerConfig {
 
 impl SchedulerFile {
     fn resolve(mut self) -> Result<SchedulerConfig, String> {
-        within("percentageOfNodesToScore", self.percentage_of_nodes_to_score, 0..=100)?;
+        require_in_range("percentageOfNodesToScore", self.percentage_of_nodes_to_score, 0..=100)?;
         let first = self.pod_initial_backoff_seconds.unwrap_or(1);
         let max = self.pod_max_backoff_seconds.unwrap_or(10);
         require(first > 0, "podInitialBackoffSeconds: must be greater than 0")?;
         require(max >= first, "podMaxBackoffSeconds: must be at least podInitialBackoffSeconds")?;
-        for (at, extender) in self.extenders.iter().enumerate() {
-            extender.validate().map_err(|why| format!("extenders[{at}].{why}"))?;
+        for (index, extender) in self.extenders.iter().enumerate() {
+            extender.validate().map_err(|reason| format!("extenders[{index}].{reason}"))?;
         }
         let binders = self.extenders.iter().filter(|extender| extender.binds()).count();
         require(binders <= 1, "extenders: only one extender can implement bind")?;
@@ -114,13 +114,13 @@ impl SchedulerFile {
             only.scheduler_name.get_or_insert_with(|| DEFAULT_NAME.to_owned());
         }
         let mut profiles = BTreeMap::new();
-        for (at, entry) in self.profiles.into_iter().enumerate() {
+        for (index, entry) in self.profiles.into_iter().enumerate() {
             let name = entry.scheduler_name.clone().unwrap_or_default();
-            let field = format!("profiles[{at}].schedulerName");
+            let field = format!("profiles[{index}].schedulerName");
             require(!name.is_empty(), &format!("{field}: Required value"))?;
             require(!profiles.contains_key(&name), &format!("{field}: Duplicate value: {name:?}"))?;
             let profile = entry.resolve(self.percentage_of_nodes_to_score);
-            let mut profile = profile.map_err(|why| format!("profiles[{at}].{why}"))?;
+            let mut profile = profile.map_err(|reason| format!("profiles[{index}].{reason}"))?;
             let ignored = self.extenders.iter().flat_map(Extender::ignored_resources);
             profile.args.fit.ignored_resources.extend(ignored);
             profiles.insert(name, Arc::new(profile));
@@ -152,7 +152,7 @@ pub(crate) fn require(holds: bool, error: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(error.to_owned()) }
 }
 
-fn within(field: &str, value: u32, range: RangeInclusive<u32>) -> Result<(), String> {
+fn require_in_range(field: &str, value: u32, range: RangeInclusive<u32>) -> Result<(), String> {
     let (low, high) = (range.start(), range.end());
     let error = format!("{field}: Invalid value: {value}: not in valid range [{low}, {high}]");
     require(range.contains(&value), &error)

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::args::PluginArgs;
-use super::{require, within};
+use super::{require, require_in_range};
 use crate::framework::plugins::{PLUGINS, SchedulerPlugin};
 
 type WeightedPlugins = Vec<(&'static SchedulerPlugin, i64)>;
@@ -78,7 +78,7 @@ struct ArgsEntry {
 impl ProfileEntry {
     pub(super) fn resolve(mut self, percentage: u32) -> Result<SchedulerProfile, String> {
         let percentage = self.percentage_of_nodes_to_score.unwrap_or(percentage);
-        within("percentageOfNodesToScore", percentage, 0..=100)?;
+        require_in_range("percentageOfNodesToScore", percentage, 0..=100)?;
         let defaults: Vec<_> = PLUGINS.iter().map(|plugin| (plugin, plugin.weight)).collect();
         let all = self.take_point("multiPoint", &defaults)?;
         for point in DEPENDENT_POINTS {
@@ -89,14 +89,14 @@ impl ProfileEntry {
             require(!plugins.is_empty(), &format!("plugins.{point}: one plugin is required"))?;
         }
         let gates = self.take_point("preEnqueue", &all)?;
-        let remedies = self.take_point("postFilter", &all)?;
+        let post_filters = self.take_point("postFilter", &all)?;
         let mut profile = SchedulerProfile {
             filters: self.take_point("filter", &all)?.into_iter().map(|it| it.0).collect(),
             scores: self.take_point("score", &all)?,
             waits_for_gates: position(&gates, "SchedulingGates").is_some(),
             waits_for_claims: position(&gates, "DynamicResources").is_some(),
-            frees_claims: position(&remedies, "DynamicResources").is_some(),
-            preempts: position(&remedies, "DefaultPreemption").is_some(),
+            frees_claims: position(&post_filters, "DynamicResources").is_some(),
+            preempts: position(&post_filters, "DefaultPreemption").is_some(),
             percentage_to_score: percentage as usize,
             args: PluginArgs::default(),
         };
@@ -109,7 +109,10 @@ impl ProfileEntry {
                 names.insert(name.clone()),
                 &format!("pluginConfig: Duplicate value: {name:?}"),
             )?;
-            profile.args.set(&name, args).map_err(|why| format!("pluginConfig[{name}]: {why}"))?;
+            profile
+                .args
+                .set(&name, args)
+                .map_err(|reason| format!("pluginConfig[{name}]: {reason}"))?;
         }
         Ok(profile)
     }
@@ -129,7 +132,7 @@ impl ProfileEntry {
         });
         let (mut first, mut names) = (Vec::new(), BTreeSet::new());
         for PluginEntry { name, weight } in &enabled {
-            let error = |why| format!("plugins.{point}: plugin {name:?} {why}");
+            let error = |reason| format!("plugins.{point}: plugin {name:?} {reason}");
             let plugin = PLUGINS.iter().find(|plugin| plugin.name == name);
             let plugin = plugin.ok_or_else(|| error("does not exist"))?;
             require(extends(plugin, point), &error("does not extend this point"))?;

@@ -36,7 +36,8 @@ pub(crate) async fn attempt(
     chain: &FilterChain<'_>,
     search: &NodeSearch<'_>,
 ) -> (Option<Preemption>, String) {
-    let occupied = search.rejections.iter().filter(|(_, why)| why.kind == RejectionKind::Occupied);
+    let occupied =
+        search.rejections.iter().filter(|(_, rejection)| rejection.kind == RejectionKind::Occupied);
     let mut nodes: Vec<_> = occupied.map(|(node, _)| *node).collect();
     let nominated = cycle.snapshot.nomination(&cycle.pod.uid);
     let unchanged =
@@ -56,24 +57,24 @@ pub(crate) async fn attempt(
     nodes.rotate_left(start);
     let (mut candidates, mut rejections) = (Vec::new(), Vec::new());
     for node in nodes {
-        match victims_on(cycle, chain, node) {
+        match select_victims(cycle, chain, node) {
             Ok(candidate) => candidates.push(candidate),
-            Err(why) => rejections.push(why),
+            Err(rejection) => rejections.push(rejection),
         }
         if candidates.len() >= enough && candidates.iter().any(|it| it.budget_violations == 0) {
             break;
         }
     }
     if candidates.is_empty() {
-        let otherwise = "Preemption is not helpful for scheduling";
-        return (None, summary(cycle.snapshot.node_count(), rejections.iter(), otherwise));
+        let default_reason = "Preemption is not helpful for scheduling";
+        return (None, summary(cycle.snapshot.node_count(), rejections.iter(), default_reason));
     }
     for extender in &cycle.extenders {
         if let Err(error) = extender.review_preemption(cycle, &mut candidates).await {
             return (unchanged, error);
         }
     }
-    let Some(best) = candidates.into_iter().min_by_key(harm) else {
+    let Some(best) = candidates.into_iter().min_by_key(preemption_cost) else {
         return (unchanged, "no candidate node for preemption".to_owned());
     };
     let (node, count) = (&best.node, best.victims.len());
@@ -92,7 +93,7 @@ fn is_victim(pod: &PodInfo) -> bool {
 /// Selects the victims on a node. Removes all pods of lower priority, then adds back each pod with
 /// which the preemptor still fits. Pods protected by a disruption budget and more important pods
 /// are added back first.
-fn victims_on(
+fn select_victims(
     cycle: &Cycle<'_>,
     chain: &FilterChain<'_>,
     node: &NodeInfo,
@@ -102,7 +103,7 @@ fn victims_on(
     if victims.is_empty() {
         return Err(Rejection::unsuitable("No preemption victims found for incoming pod"));
     }
-    chain.check(node, &victims).map_err(|(_, why)| why)?;
+    chain.check(node, &victims).map_err(|(_, rejection)| rejection)?;
     victims.sort_by_key(|pod| Reverse(importance(pod)));
     let mut spent = HashMap::new();
     let mut order: Vec<_> =
@@ -145,7 +146,7 @@ fn importance(pod: &PodInfo) -> (i32, Reverse<Timestamp>) {
     (pod.priority, Reverse(start.map_or(Timestamp::MAX, |time| time.0)))
 }
 
-fn harm(candidate: &Preemption) -> impl Ord + use<> {
+fn preemption_cost(candidate: &Preemption) -> impl Ord + use<> {
     let victims = &candidate.victims;
     let (priority, age) = victims.iter().map(|pod| importance(pod)).max().unzip();
     // Priorities are offset from the lowest possible priority, so that an additional victim never

@@ -61,7 +61,7 @@ pub(crate) fn claims_of(cycle: &Cycle<'_>) -> Option<Vec<Arc<ResourceClaim>>> {
 }
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
-    let needs = DeviceNeeds::of(cycle)?;
+    let needs = DeviceNeeds::from_cycle(cycle)?;
     if needs.allocated.is_empty() && needs.unallocated.is_empty() && needs.extended.is_empty() {
         return Ok(None);
     }
@@ -74,7 +74,7 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
 
 /// Prefers nodes on which device requests get the alternatives listed earlier in `firstAvailable`.
 pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
-    let needs = DeviceNeeds::of(cycle).ok()?;
+    let needs = DeviceNeeds::from_cycle(cycle).ok()?;
     needs.unallocated.iter().flat_map(|claim| &claim.requests).find(|it| it.len() > 1)?;
     let points = nodes.iter().map(|node| {
         let (plan, mut points) = (needs.choose(cycle, node).unwrap_or_default(), 0);
@@ -101,7 +101,8 @@ pub(crate) fn claim_to_free(
         return Some((claim, "deletion of ResourceClaim completed"));
     }
     let claim = claims_of(cycle)?.into_iter().find(|claim| {
-        let mut blocked = search.rejections.iter().filter(|(_, why)| why.reasons == [UNAVAILABLE]);
+        let mut blocked =
+            search.rejections.iter().filter(|(_, rejection)| rejection.reasons == [UNAVAILABLE]);
         claims::consumers(claim).iter().all(|consumer| consumer.uid == cycle.pod.uid)
             && blocked.any(|(node, _)| !is_available(cycle, claim, node))
     })?;
@@ -115,7 +116,7 @@ fn leftover_claim(cycle: &Cycle<'_>) -> Option<Arc<ResourceClaim>> {
 }
 
 impl<'a> DeviceNeeds<'a> {
-    pub(crate) fn of(cycle: &Cycle<'a>) -> Result<Self, Rejection> {
+    pub(crate) fn from_cycle(cycle: &Cycle<'a>) -> Result<Self, Rejection> {
         let mut needs = Self::default();
         for claim in claims_of(cycle).ok_or_else(|| Rejection::unsuitable(UNAVAILABLE))? {
             let key = ObjectKey::of(&*claim);

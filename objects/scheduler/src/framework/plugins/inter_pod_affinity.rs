@@ -29,7 +29,7 @@ impl<'a> DomainTotals<'a> {
     }
 
     /// Returns the sum over all topology domains that the node belongs to.
-    fn around(&self, node: &NodeInfo) -> i64 {
+    fn sum_for_node(&self, node: &NodeInfo) -> i64 {
         self.0.keys().map(|key| self.get(key, node)).sum()
     }
 }
@@ -57,11 +57,12 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
         };
         unsuitable_if(!has_partners(view), "node(s) didn't match pod affinity rules")?;
         occupied_if(
-            unwanted.around(view.node) + view.difference(&|other| objections(pod, other)) > 0,
+            unwanted.sum_for_node(view.node) + view.difference(&|other| objections(pod, other)) > 0,
             "node(s) didn't match pod anti-affinity rules",
         )?;
         occupied_if(
-            objectors.around(view.node) + view.difference(&|other| objections(other, pod)) > 0,
+            objectors.sum_for_node(view.node) + view.difference(&|other| objections(other, pod))
+                > 0,
             "node(s) didn't satisfy existing pods anti-affinity rules",
         )
     })
@@ -117,7 +118,7 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
             points.add(cycle, &rule.term.topology_key, pods, weight);
         }
     }
-    let points: Vec<_> = nodes.iter().map(|node| points.around(node)).collect();
+    let points: Vec<_> = nodes.iter().map(|node| points.sum_for_node(node)).collect();
     let (low, high) = (points.iter().min()?, points.iter().max()?);
     (low < high).then(|| points.iter().map(|it| SCORE_MAX * (it - low) / (high - low)).collect())
 }

@@ -23,7 +23,7 @@ mod volume_zone;
 
 use super::cycle::Cycle;
 use super::rejection::Rejection;
-use crate::queue::Trigger::{self, Devices, Room, Storage, Topology};
+use crate::queue::Trigger::{self, Capacity, Devices, Storage, Topology};
 use crate::snapshot::{NodeInfo, NodeView};
 
 const SCORE_MAX: i64 = 100;
@@ -55,21 +55,21 @@ pub(crate) static PLUGINS: &[SchedulerPlugin] = &[
         .filters(taint_toleration::filter, &[])
         .scores(taint_toleration::score, 3),
     plugin("NodeAffinity").filters(node_affinity::filter, &[]).scores(node_affinity::score, 2),
-    plugin("NodePorts").filters(node_ports::filter, &[Room]),
+    plugin("NodePorts").filters(node_ports::filter, &[Capacity]),
     plugin("NodeResourcesFit")
-        .filters(node_resources_fit::filter, &[Room])
+        .filters(node_resources_fit::filter, &[Capacity])
         .scores(node_resources_fit::score, 1),
-    plugin("VolumeRestrictions").filters(volume_restrictions::filter, &[Room, Storage]),
-    plugin("NodeVolumeLimits").filters(node_volume_limits::filter, &[Room, Storage]),
+    plugin("VolumeRestrictions").filters(volume_restrictions::filter, &[Capacity, Storage]),
+    plugin("NodeVolumeLimits").filters(node_volume_limits::filter, &[Capacity, Storage]),
     plugin("VolumeBinding")
         .filters(volume_binding::filter, &[Storage])
         .scores(volume_binding::score, 1),
     plugin("VolumeZone").filters(volume_zone::filter, &[Storage]),
     plugin("PodTopologySpread")
-        .filters(pod_topology_spread::filter, &[Room, Topology])
+        .filters(pod_topology_spread::filter, &[Capacity, Topology])
         .scores(pod_topology_spread::score, 2),
     plugin("InterPodAffinity")
-        .filters(inter_pod_affinity::filter, &[Room, Topology])
+        .filters(inter_pod_affinity::filter, &[Capacity, Topology])
         .scores(inter_pod_affinity::score, 2),
     plugin("DynamicResources")
         .filters(dynamic_resources::filter, &[Devices])

@@ -119,7 +119,7 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
     let rated_nodes: Vec<_> = rated.iter().map(|at| nodes[*at]).collect();
     let mut penalties = vec![0.0_f64; rated.len()];
     for rule in &rules {
-        let (counts, domains) = crowding(cycle, rule, needed, &rated_nodes);
+        let (counts, domains) = count_domain_pods(cycle, rule, needed, &rated_nodes);
         let weight = (domains as f64 + 2.0).ln();
         for (penalty, count) in penalties.iter_mut().zip(counts) {
             *penalty +=
@@ -137,7 +137,7 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
 
 /// Returns, for each node that has a domain, the number of matching pods in that domain. Also
 /// returns the number of domains that the nodes span.
-fn crowding<'a>(
+fn count_domain_pods<'a>(
     cycle: &Cycle<'_>,
     rule: &SpreadRule<'a>,
     needed: &[SpreadRule<'a>],

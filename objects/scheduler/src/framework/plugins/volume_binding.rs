@@ -82,7 +82,7 @@ struct UnboundClaim {
 }
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
-    let needs = VolumeNeeds::of(cycle)?;
+    let needs = VolumeNeeds::from_cycle(cycle)?;
     if needs.bound.is_empty() && needs.unbound.is_empty() {
         return Ok(None);
     }
@@ -92,7 +92,7 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
 /// Scores nodes by the share of the chosen volumes that the pod would use. If all volumes have yet
 /// to be provisioned, uses the share of the free capacity.
 pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
-    let needs = VolumeNeeds::of(cycle).ok().filter(|needs| !needs.unbound.is_empty())?;
+    let needs = VolumeNeeds::from_cycle(cycle).ok().filter(|needs| !needs.unbound.is_empty())?;
     let curve = cycle.profile.args.volume_binding.curve();
     let scores = nodes.iter().map(|node| {
         let choices = needs.choose(node).unwrap_or_default();
@@ -112,7 +112,7 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
 }
 
 impl VolumeNeeds {
-    pub(crate) fn of(cycle: &Cycle<'_>) -> Result<Self, Rejection> {
+    pub(crate) fn from_cycle(cycle: &Cycle<'_>) -> Result<Self, Rejection> {
         let (mut needs, mut waits_for_binder) = (Self::default(), false);
         for volume in cycle.pod.volumes() {
             let Some(key) = cycle.pod.claim_of(volume) else { continue };
@@ -135,17 +135,17 @@ impl VolumeNeeds {
     }
 
     pub(crate) fn choose(&self, node: &NodeInfo) -> Result<Vec<VolumeChoice>, Rejection> {
-        let of_bound = self.bound.iter().find_map(|volume| match volume {
+        let bound_failure = self.bound.iter().find_map(|volume| match volume {
             Some(volume) => (!is_reachable(volume, &node.object)).then_some(UNREACHABLE),
             None => Some(MISSING),
         });
         let mut choices = Vec::new();
-        let of_unbound = self
+        let unbound_result = self
             .unbound
             .iter()
             .try_for_each(|claim| claim.choose(node, &choices).map(|choice| choices.push(choice)));
         let reasons: Vec<_> =
-            of_bound.into_iter().chain(of_unbound.err()).map(Into::into).collect();
+            bound_failure.into_iter().chain(unbound_result.err()).map(Into::into).collect();
         if reasons.is_empty() {
             return Ok(choices);
         }

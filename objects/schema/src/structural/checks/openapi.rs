@@ -4,19 +4,19 @@ use std::collections::HashSet;
 
 use serde_json::Map;
 
-use super::{below, is_true, list, members, properties, rules, text};
+use super::{child_schema, is_true, list, members, properties, rules, text};
 use crate::Value;
 use crate::structural::faults::Faults;
 use crate::structural::{Fault, SchemaPath};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
-const OF_EVERY_OBJECT: [&str; 3] = ["metadata", "kind", "apiVersion"];
+const META_FIELDS: [&str; 3] = ["metadata", "kind", "apiVersion"];
 
 /// Returns the keyword errors of a schema, from the root downwards.
 pub(super) fn check(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
     let mut faults = Faults::default();
     let root = SchemaContext { is_root: true, ..SchemaContext::default() };
-    node(at, members(schema), &root, &mut faults);
+    check_node(at, members(schema), &root, &mut faults);
     faults.into_vec()
 }
 
@@ -29,7 +29,7 @@ struct SchemaContext {
     no_defaults: Option<String>,
 }
 
-fn node(
+fn check_node(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     context: &SchemaContext,
@@ -38,25 +38,25 @@ fn node(
     if faults.is_full() {
         return;
     }
-    words_of_standard(at, map, context, faults);
+    check_standard_keywords(at, map, context, faults);
     if is_true(map, "uniqueItems") {
-        let words = "uniqueItems cannot be set to true since the runtime complexity becomes \
+        let detail = "uniqueItems cannot be set to true since the runtime complexity becomes \
                      quadratic";
-        faults.push(Fault::forbidden(&at.field("uniqueItems"), words));
+        faults.push(Fault::forbidden(&at.field("uniqueItems"), detail));
     }
-    below_node(at, map, context, faults);
+    check_children(at, map, context, faults);
     if map.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(false)) {
         let place = at.field("x-kubernetes-preserve-unknown-fields");
         faults.push(Fault::invalid(&place, false, "must be true or undefined"));
     }
-    collection_types(at, map, faults);
-    list_keys(at, map, faults);
-    elements(at, map, faults);
+    check_collection_types(at, map, faults);
+    check_list_map_keys(at, map, faults);
+    check_elements(at, map, faults);
     rules::check(at, map, faults);
 }
 
 /// Checks all child schemas of a node. The order of the checks determines the order of the errors.
-fn below_node(
+fn check_children(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     context: &SchemaContext,
@@ -66,16 +66,16 @@ fn below_node(
     if let Some(additional) = map.get("additionalProperties") {
         let place = at.field("additionalProperties");
         if !properties(map).is_empty() && *additional != true {
-            let words = "additionalProperties and properties are mutual exclusive";
-            faults.push(Fault::forbidden(&place, words));
+            let detail = "additionalProperties and properties are mutual exclusive";
+            faults.push(Fault::forbidden(&place, detail));
         }
         let mut context = inner.clone();
         if context.is_in_metadata {
-            let why = "inside additionalProperties applying to object metadata".to_owned();
-            context.no_defaults = Some(why);
+            let reason = "inside additionalProperties applying to object metadata".to_owned();
+            context.no_defaults = Some(reason);
         }
         if additional.is_object() {
-            node(&place, members(additional), &context, faults);
+            check_node(&place, members(additional), &context, faults);
         }
     }
     let all = at.field("properties");
@@ -83,25 +83,25 @@ fn below_node(
     let is_object = is_root || is_true(map, "x-kubernetes-embedded-resource");
     for (name, schema) in properties(map) {
         let mut context = inner.clone();
-        if is_object && OF_EVERY_OBJECT.contains(&name.as_str()) {
+        if is_object && META_FIELDS.contains(&name.as_str()) {
             context.is_in_metadata = true;
             if is_root {
                 context.no_defaults = Some(format!("in top-level {name}"));
             }
         }
-        node(&all.key(name), members(schema), &context, faults);
+        check_node(&all.key(name), members(schema), &context, faults);
     }
-    if let Some(schema) = below(map, "not") {
-        node(&at.field("not"), members(schema), &inner, faults);
+    if let Some(schema) = child_schema(map, "not") {
+        check_node(&at.field("not"), members(schema), &inner, faults);
     }
     for name in ["allOf", "oneOf", "anyOf"] {
         let all = at.field(name);
         for (index, schema) in list(map, name).iter().enumerate() {
-            node(&all.index(index), members(schema), &inner, faults);
+            check_node(&all.index(index), members(schema), &inner, faults);
         }
     }
-    if let Some(schema) = below(map, "items") {
-        node(&at.field("items"), members(schema), &inner, faults);
+    if let Some(schema) = child_schema(map, "items") {
+        check_node(&at.field("items"), members(schema), &inner, faults);
     }
 }
 
@@ -115,7 +115,7 @@ const UNSUPPORTED: [(&str, &str); 6] = [
     ("$ref", "$ref is not supported"),
 ];
 
-fn words_of_standard(
+fn check_standard_keywords(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     context: &SchemaContext,
@@ -126,21 +126,21 @@ fn words_of_standard(
         faults.push(Fault::unsupported(&at.field("type"), kind.into(), TYPES));
     }
     let default = map.get("default").filter(|value| !value.is_null());
-    if let (Some(_), Some(why)) = (default, &context.no_defaults) {
-        faults.push(Fault::forbidden(&at.field("default"), format!("must not be set {why}")));
+    if let (Some(_), Some(reason)) = (default, &context.no_defaults) {
+        faults.push(Fault::forbidden(&at.field("default"), format!("must not be set {reason}")));
     }
-    for (name, words) in UNSUPPORTED {
+    for (name, detail) in UNSUPPORTED {
         if map.contains_key(name) {
-            faults.push(Fault::forbidden(&at.field(name), words));
+            faults.push(Fault::forbidden(&at.field(name), detail));
         }
     }
     if kind == "null" {
-        let words = "type cannot be set to null, use nullable as an alternative";
-        faults.push(Fault::forbidden(&at.field("type"), words));
+        let detail = "type cannot be set to null, use nullable as an alternative";
+        faults.push(Fault::forbidden(&at.field("type"), detail));
     }
     if map.get("items").is_some_and(Value::is_array) {
-        let words = "items must be a schema object and not an array";
-        faults.push(Fault::forbidden(&at.field("items"), words));
+        let detail = "items must be a schema object and not an array";
+        faults.push(Fault::forbidden(&at.field("items"), detail));
     }
     if context.is_in_metadata && is_true(map, "x-kubernetes-embedded-resource") {
         let place = at.field("x-kubernetes-embedded-resource");
@@ -149,41 +149,41 @@ fn words_of_standard(
 }
 
 /// Validates `x-kubernetes-map-type` and `x-kubernetes-list-type`.
-fn collection_types(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
+fn check_collection_types(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
     let kind = text(map, "type");
     for (name, wanted, known) in [
         ("x-kubernetes-map-type", "object", &["atomic", "granular"][..]),
         ("x-kubernetes-list-type", "array", &["atomic", "set", "map"][..]),
     ] {
-        let Some(said) = map.get(name).and_then(Value::as_str) else { continue };
+        let Some(declared) = map.get(name).and_then(Value::as_str) else { continue };
         if kind != wanted {
-            let words = format!("must be {wanted} if {name} is specified");
+            let detail = format!("must be {wanted} if {name} is specified");
             let place = at.field("type");
             faults.push(match kind {
-                "" => Fault::required(&place, words),
-                kind => Fault::invalid(&place, kind, words),
+                "" => Fault::required(&place, detail),
+                kind => Fault::invalid(&place, kind, detail),
             });
-        } else if said == "set" {
-            faults.extend(element_of_set(at, map));
+        } else if declared == "set" {
+            faults.extend(check_set_element(at, map));
         }
-        if !known.contains(&said) {
-            faults.push(Fault::unsupported(&at.field(name), said.into(), known));
+        if !known.contains(&declared) {
+            faults.push(Fault::unsupported(&at.field(name), declared.into(), known));
         }
     }
 }
 
 /// Checks that the elements of a set are atomic, because they are compared as whole values.
-fn element_of_set(at: &SchemaPath<'_>, map: &Map<String, Value>) -> Option<Fault> {
-    let items = members(below(map, "items")?);
+fn check_set_element(at: &SchemaPath<'_>, map: &Map<String, Value>) -> Option<Fault> {
+    let items = members(child_schema(map, "items")?);
     let (name, is_atomic) = match text(items, "type") {
         "array" => ("x-kubernetes-list-type", ["", "atomic"].contains(&list_type(items))),
         "object" => ("x-kubernetes-map-type", text(items, "x-kubernetes-map-type") == "atomic"),
         _ => return None,
     };
-    let shown = items.get("x-kubernetes-list-type").cloned().unwrap_or_default();
-    let words = "must be atomic as item of a list with x-kubernetes-list-type=set";
+    let displayed = items.get("x-kubernetes-list-type").cloned().unwrap_or_default();
+    let detail = "must be atomic as item of a list with x-kubernetes-list-type=set";
     let all = at.field("items");
-    (!is_atomic).then(|| Fault::invalid(&all.field(name), shown, words))
+    (!is_atomic).then(|| Fault::invalid(&all.field(name), displayed, detail))
 }
 
 fn list_type(map: &Map<String, Value>) -> &str {
@@ -191,37 +191,37 @@ fn list_type(map: &Map<String, Value>) -> &str {
 }
 
 /// Validates `x-kubernetes-list-map-keys`.
-fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
+fn check_list_map_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
     let keys = list(map, "x-kubernetes-list-map-keys");
-    let (said, place) = (list_type(map), at.field("x-kubernetes-list-type"));
-    if !keys.is_empty() && said != "map" {
-        let words = "must be map if x-kubernetes-list-map-keys is non-empty";
-        faults.push(match said {
-            "" => Fault::required(&place, words),
-            said => Fault::invalid(&place, said, words),
+    let (declared, place) = (list_type(map), at.field("x-kubernetes-list-type"));
+    if !keys.is_empty() && declared != "map" {
+        let detail = "must be map if x-kubernetes-list-map-keys is non-empty";
+        faults.push(match declared {
+            "" => Fault::required(&place, detail),
+            declared => Fault::invalid(&place, declared, detail),
         });
     }
-    if said != "map" {
+    if declared != "map" {
         return;
     }
     let place = at.field("x-kubernetes-list-map-keys");
     if keys.is_empty() {
-        let words = "must not be empty if x-kubernetes-list-type is map";
-        faults.push(Fault::required(&place, words));
+        let detail = "must not be empty if x-kubernetes-list-type is map";
+        faults.push(Fault::required(&place, detail));
     }
     let all = at.field("items");
-    let Some(items) = below(map, "items").map(members) else {
-        let words = "must have a schema if x-kubernetes-list-type is map";
-        faults.push(Fault::required(&all, words));
+    let Some(items) = child_schema(map, "items").map(members) else {
+        let detail = "must have a schema if x-kubernetes-list-type is map";
+        faults.push(Fault::required(&all, detail));
         return;
     };
     let kind = text(items, "type");
     if kind != "object" {
-        let words = "must be object if parent array's x-kubernetes-list-type is map";
-        faults.push(Fault::invalid(&all.field("type"), kind, words));
+        let detail = "must be object if parent array's x-kubernetes-list-type is map";
+        faults.push(Fault::invalid(&all.field("type"), kind, detail));
         return;
     }
-    let of_items = all.field("properties");
+    let item_properties = all.field("properties");
     // These errors list all keys, so each is reported once. Reporting one per key, as
     // kube-apiserver does, takes quadratic memory.
     let (mut seen, mut reported) = (HashSet::new(), HashSet::new());
@@ -232,8 +232,9 @@ fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults)
         match properties(items).get(name).map(|schema| text(members(schema), "type")) {
             None => faults.extend(once("entries must all be names of item properties")),
             Some("array" | "object") => {
-                let words = "must be a scalar type if parent array's x-kubernetes-list-type is map";
-                faults.push(Fault::invalid(&of_items.key(name).field("type"), kind, words));
+                let detail =
+                    "must be a scalar type if parent array's x-kubernetes-list-type is map";
+                faults.push(Fault::invalid(&item_properties.key(name).field("type"), kind, detail));
             }
             Some(_) => {}
         }
@@ -244,34 +245,35 @@ fn list_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults)
 }
 
 /// Checks that list elements and their keys are always present.
-fn elements(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
-    let said = list_type(map);
-    let Some(items) = below(map, "items").map(members).filter(|_| ["set", "map"].contains(&said))
+fn check_elements(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
+    let declared = list_type(map);
+    let Some(items) =
+        child_schema(map, "items").map(members).filter(|_| ["set", "map"].contains(&declared))
     else {
         return;
     };
     let all = at.field("items");
     if is_true(items, "nullable") {
-        let words = format!("cannot be nullable when x-kubernetes-list-type is {said}");
-        faults.push(Fault::forbidden(&all.field("nullable"), words));
+        let detail = format!("cannot be nullable when x-kubernetes-list-type is {declared}");
+        faults.push(Fault::forbidden(&all.field("nullable"), detail));
     }
-    if said == "set" {
+    if declared == "set" {
         return;
     }
-    let of_items = all.field("properties");
+    let item_properties = all.field("properties");
     let required: HashSet<&Value> = list(items, "required").iter().collect();
     for key in list(map, "x-kubernetes-list-map-keys") {
         let name = key.as_str().unwrap_or_default();
         let Some(schema) = properties(items).get(name).map(members) else { continue };
-        let place = of_items.key(name);
+        let place = item_properties.key(name);
         if !required.contains(key) && !schema.contains_key("default") {
-            let words = "this property is in x-kubernetes-list-map-keys, so it must have a default \
+            let detail = "this property is in x-kubernetes-list-map-keys, so it must have a default \
                          or be a required property";
-            faults.push(Fault::required(&place.field("default"), words));
+            faults.push(Fault::required(&place.field("default"), detail));
         }
         if is_true(schema, "nullable") {
-            let words = "this property is in x-kubernetes-list-map-keys, so it cannot be nullable";
-            faults.push(Fault::forbidden(&place.field("nullable"), words));
+            let detail = "this property is in x-kubernetes-list-map-keys, so it cannot be nullable";
+            faults.push(Fault::forbidden(&place.field("nullable"), detail));
         }
     }
 }

@@ -18,11 +18,11 @@ pub(super) fn check(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut 
     let schema = LazyCell::new(|| StructuralSchema::read(&Value::Object(map.clone())).ok());
     let lacks = |path: &str| (*schema).as_ref().is_some_and(|it| it.at_path(path, true).is_err());
     for (index, rule) in list(map, "x-kubernetes-validations").iter().enumerate() {
-        one(&all.index(index), members(rule), &lacks, faults);
+        check_rule(&all.index(index), members(rule), &lacks, faults);
     }
 }
 
-fn one(
+fn check_rule(
     at: &SchemaPath<'_>,
     rule: &Map<String, Value>,
     schema_lacks: &dyn Fn(&str) -> bool,
@@ -41,13 +41,13 @@ fn one(
     } else if has_lines(message.trim()) {
         faults.push(Fault::invalid(&place, message, "must not contain line breaks"));
     } else if has_lines(expression) && message.trim().is_empty() {
-        let words = "message must be specified if rule contains line breaks";
-        faults.push(Fault::required(&place, words));
+        let detail = "message must be specified if rule contains line breaks";
+        faults.push(Fault::required(&place, detail));
     }
     let by_expression = text(rule, "messageExpression");
     if !by_expression.is_empty() && by_expression.trim().is_empty() {
-        let words = "messageExpression must be non-empty if specified";
-        faults.push(Fault::required(&at.field("messageExpression"), words));
+        let detail = "messageExpression must be non-empty if specified";
+        faults.push(Fault::required(&at.field("messageExpression"), detail));
     }
     if let Some(reason) = rule.get("reason").filter(|it| !REASONS.iter().any(|known| *it == known))
     {

@@ -3,7 +3,7 @@
 use serde_json::{Map, json};
 use values::regex::Regex;
 
-use super::{below, is_true, list, members, properties, text};
+use super::{child_schema, is_true, list, members, properties, text};
 use crate::Value;
 use crate::structural::faults::Faults;
 use crate::structural::{Fault, SchemaPath};
@@ -19,24 +19,29 @@ enum SchemaLevel {
 /// Returns the violations of the structural schema rules, sorted by path.
 pub(super) fn check(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
     let mut faults = Faults::default();
-    node(at, members(schema), SchemaLevel::Root, &mut faults);
-    complete(at, at, members(schema), Some(members(schema)), &mut faults);
+    check_node(at, members(schema), SchemaLevel::Root, &mut faults);
+    check_completeness(at, at, members(schema), Some(members(schema)), &mut faults);
     let mut faults = faults.into_vec();
     faults
         .sort_by_cached_key(|fault| format!("{}: {:?}: {}", fault.path, fault.kind, fault.detail));
     faults
 }
 
-fn node(at: &SchemaPath<'_>, map: &Map<String, Value>, level: SchemaLevel, faults: &mut Faults) {
+fn check_node(
+    at: &SchemaPath<'_>,
+    map: &Map<String, Value>,
+    level: SchemaLevel,
+    faults: &mut Faults,
+) {
     if faults.is_full() {
         return;
     }
     let kind = text(map, "type");
     let is_resource = is_true(map, "x-kubernetes-embedded-resource");
     let keeps_unknown = is_true(map, "x-kubernetes-preserve-unknown-fields");
-    let is_either = is_true(map, "x-kubernetes-int-or-string");
-    match below(map, "items") {
-        Some(items) => node(&at.field("items"), members(items), SchemaLevel::Item, faults),
+    let int_or_string = is_true(map, "x-kubernetes-int-or-string");
+    match child_schema(map, "items") {
+        Some(items) => check_node(&at.field("items"), members(items), SchemaLevel::Item, faults),
         None if kind == "array" => {
             faults.push(Fault::required(&at.field("items"), "must be specified"));
         }
@@ -44,43 +49,43 @@ fn node(at: &SchemaPath<'_>, map: &Map<String, Value>, level: SchemaLevel, fault
     }
     let all = at.field("properties");
     for (name, schema) in properties(map) {
-        node(&all.key(name), members(schema), SchemaLevel::Field, faults);
+        check_node(&all.key(name), members(schema), SchemaLevel::Field, faults);
     }
     let additional = at.field("additionalProperties");
     if map.contains_key("additionalProperties") {
         if level == SchemaLevel::Root {
             faults.push(Fault::forbidden(&additional, "must not be used at the root"));
         }
-        if let Some(schema) = below(map, "additionalProperties") {
-            node(&additional, members(schema), SchemaLevel::Field, faults);
+        if let Some(schema) = child_schema(map, "additionalProperties") {
+            check_node(&additional, members(schema), SchemaLevel::Field, faults);
         }
         if is_resource {
-            let words = "must not be used if x-kubernetes-embedded-resource is set";
-            faults.push(Fault::forbidden(&additional, words));
+            let message = "must not be used if x-kubernetes-embedded-resource is set";
+            faults.push(Fault::forbidden(&additional, message));
         }
     }
     for (name, is_set) in [
         ("x-kubernetes-preserve-unknown-fields", keeps_unknown),
         ("x-kubernetes-embedded-resource", is_resource),
     ] {
-        if is_either && is_set {
-            let words = "must be false if x-kubernetes-int-or-string is true";
-            faults.push(Fault::invalid(&at.field(name), true, words));
+        if int_or_string && is_set {
+            let message = "must be false if x-kubernetes-int-or-string is true";
+            faults.push(Fault::invalid(&at.field(name), true, message));
         }
     }
     let skips_first =
         list(map, "allOf").first().is_some_and(|first| is_int_or_string(members(first)));
-    limits(at, map, is_int_or_string(map), skips_first, level, faults);
-    type_of_node(at, map, level, faults);
-    metadata(at, map, level, faults);
+    check_constraints(at, map, is_int_or_string(map), skips_first, level, faults);
+    check_type(at, map, level, faults);
+    check_metadata(at, map, level, faults);
     if is_resource && !keeps_unknown && properties(map).is_empty() {
-        let words = "must not be empty if x-kubernetes-embedded-resource is true without \
+        let message = "must not be empty if x-kubernetes-embedded-resource is true without \
                      x-kubernetes-preserve-unknown-fields";
-        faults.push(Fault::required(&all, words));
+        faults.push(Fault::required(&all, message));
     }
 }
 
-fn type_of_node(
+fn check_type(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     level: SchemaLevel,
@@ -90,10 +95,10 @@ fn type_of_node(
     let is_untyped = is_true(map, "x-kubernetes-int-or-string")
         || is_true(map, "x-kubernetes-preserve-unknown-fields");
     if is_true(map, "x-kubernetes-embedded-resource") && kind != "object" {
-        let words = "must be object if x-kubernetes-embedded-resource is true";
+        let message = "must be object if x-kubernetes-embedded-resource is true";
         faults.push(match kind {
-            "" => Fault::required(&place, words),
-            kind => Fault::invalid(&place, kind, words),
+            "" => Fault::required(&place, message),
+            kind => Fault::invalid(&place, kind, message),
         });
     } else if kind.is_empty() && !is_untyped {
         faults.push(Fault::required(
@@ -110,9 +115,9 @@ fn type_of_node(
     }
 }
 
-/// Checks that the schema does not redefine `kind`, `apiVersion` or `metadata`, which every object
-/// has.
-fn metadata(
+/// Checks that the schema does not redefine `kind`, `apiVersion` or `check_metadata`, which every
+/// object has.
+fn check_metadata(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     level: SchemaLevel,
@@ -123,8 +128,8 @@ fn metadata(
     let wrong = |name: &str, wanted: &str| {
         let kind = text(members(properties(map).get(name)?), "type");
         let place = all.key(name);
-        let words = format!("must be {wanted}");
-        (kind != wanted).then(|| Fault::invalid(&place.field("type"), kind, words))
+        let message = format!("must be {wanted}");
+        (kind != wanted).then(|| Fault::invalid(&place.field("type"), kind, message))
     };
     if is_object {
         faults.extend(wrong("kind", "string"));
@@ -136,15 +141,15 @@ fn metadata(
         return;
     };
     let is_name = |name: &String| name == "name" || name == "generateName";
-    let says_more = members(schema).iter().any(|(name, value)| match name.as_str() {
+    let has_other_keywords = members(schema).iter().any(|(name, value)| match name.as_str() {
         "type" | "default" => false,
         "properties" => !members(value).keys().all(is_name),
         _ => true,
     });
-    if says_more {
-        let words = "must not specify anything other than name and generateName, but metadata is \
+    if has_other_keywords {
+        let message = "must not specify anything other than name and generateName, but metadata is \
                      implicitly specified";
-        faults.push(Fault::forbidden(&all.key("metadata"), words));
+        faults.push(Fault::forbidden(&all.key("metadata"), message));
     }
 }
 
@@ -154,7 +159,7 @@ fn is_int_or_string(map: &Map<String, Value>) -> bool {
     map.get("anyOf").is_some_and(|any| *any == json!([{"type": "integer"}, {"type": "string"}]))
 }
 
-fn limits(
+fn check_constraints(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     skips_any_of: bool,
@@ -169,18 +174,18 @@ fn limits(
         let all = at.field(name);
         for (index, schema) in list(map, name).iter().enumerate() {
             let skips = name == "allOf" && index == 0 && skips_first;
-            nested(&all.index(index), members(schema), skips, level, faults);
+            check_nested(&all.index(index), members(schema), skips, level, faults);
         }
     }
-    if let Some(schema) = below(map, "not") {
-        nested(&at.field("not"), members(schema), false, level, faults);
+    if let Some(schema) = child_schema(map, "not") {
+        check_nested(&at.field("not"), members(schema), false, level, faults);
     }
     let pattern = text(map, "pattern");
     if !pattern.is_empty()
-        && let Err(why) = Regex::new(pattern)
+        && let Err(reason) = Regex::new(pattern)
     {
-        let words = format!("must be a valid regular expression, but isn't: {why}");
-        faults.push(Fault::invalid(&at.field("pattern"), pattern, words));
+        let message = format!("must be a valid regular expression, but isn't: {reason}");
+        faults.push(Fault::invalid(&at.field("pattern"), pattern, message));
     }
 }
 
@@ -200,7 +205,7 @@ const ONLY_IN_STRUCTURE: [(&str, &str); 12] = [
     ("x-kubernetes-map-type", "must be undefined to be structural"),
 ];
 
-fn nested(
+fn check_nested(
     at: &SchemaPath<'_>,
     map: &Map<String, Value>,
     skips_any_of: bool,
@@ -210,32 +215,32 @@ fn nested(
     if faults.is_full() {
         return;
     }
-    limits(at, map, skips_any_of, false, level, faults);
-    if let Some(schema) = below(map, "items") {
-        nested(&at.field("items"), members(schema), false, level, faults);
+    check_constraints(at, map, skips_any_of, false, level, faults);
+    if let Some(schema) = child_schema(map, "items") {
+        check_nested(&at.field("items"), members(schema), false, level, faults);
     }
     let all = at.field("properties");
     for (name, schema) in properties(map) {
-        nested(&all.key(name), members(schema), false, SchemaLevel::Field, faults);
+        check_nested(&all.key(name), members(schema), false, SchemaLevel::Field, faults);
     }
-    for (name, words) in ONLY_IN_STRUCTURE {
+    for (name, message) in ONLY_IN_STRUCTURE {
         if map.get(name).is_some_and(|value| *value != false && *value != "") {
-            faults.push(Fault::forbidden(&at.field(name), words));
+            faults.push(Fault::forbidden(&at.field(name), message));
         }
     }
     if !list(map, "x-kubernetes-validations").is_empty() {
-        let words = "must be empty to be structural";
-        faults.push(Fault::forbidden(&at.field("x-kubernetes-validations"), words));
+        let message = "must be empty to be structural";
+        faults.push(Fault::forbidden(&at.field("x-kubernetes-validations"), message));
     }
     if properties(map).contains_key("metadata") {
-        let words = "must not be specified in a nested context";
-        faults.push(Fault::forbidden(&all.key("metadata"), words));
+        let message = "must not be specified in a nested context";
+        faults.push(Fault::forbidden(&all.key("metadata"), message));
     }
 }
 
 /// Checks that every field constrained under `not`, `allOf`, `anyOf` or `oneOf` is also declared
 /// outside of them.
-fn complete(
+fn check_completeness(
     at: &SchemaPath<'_>,
     from: &SchemaPath<'_>,
     map: &Map<String, Value>,
@@ -243,9 +248,9 @@ fn complete(
     faults: &mut Faults,
 ) {
     let below_here = |place: &SchemaPath<'_>, schema: &Value, faults: &mut Faults| {
-        complete_nested(at, place, members(schema), structure, faults);
+        check_nested_completeness(at, place, members(schema), structure, faults);
     };
-    if let Some(schema) = below(map, "not") {
+    if let Some(schema) = child_schema(map, "not") {
         below_here(&from.field("not"), schema, faults);
     }
     for name in ["allOf", "anyOf", "oneOf"] {
@@ -256,7 +261,7 @@ fn complete(
     }
 }
 
-fn complete_nested(
+fn check_nested_completeness(
     at: &SchemaPath<'_>,
     from: &SchemaPath<'_>,
     map: &Map<String, Value>,
@@ -267,20 +272,20 @@ fn complete_nested(
         return;
     }
     let Some(structure) = structure else {
-        let words = format!("because it is defined in {}", from.text());
-        faults.push(Fault::required(at, words));
+        let message = format!("because it is defined in {}", from.text());
+        faults.push(Fault::required(at, message));
         return;
     };
-    complete(at, from, map, Some(structure), faults);
-    if let Some(schema) = below(map, "items") {
+    check_completeness(at, from, map, Some(structure), faults);
+    if let Some(schema) = child_schema(map, "items") {
         let (at, from) = (at.field("items"), from.field("items"));
-        let structure = below(structure, "items").map(members);
-        complete_nested(&at, &from, members(schema), structure, faults);
+        let structure = child_schema(structure, "items").map(members);
+        check_nested_completeness(&at, &from, members(schema), structure, faults);
     }
     let (all, all_from) = (at.field("properties"), from.field("properties"));
     for (name, schema) in properties(map) {
         let structure = properties(structure).get(name).map(members);
         let (at, from) = (all.key(name), all_from.key(name));
-        complete_nested(&at, &from, members(schema), structure, faults);
+        check_nested_completeness(&at, &from, members(schema), structure, faults);
     }
 }

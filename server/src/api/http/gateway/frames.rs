@@ -22,7 +22,7 @@ use crate::api::grpc::response::MeteredBody;
 const HEAD_BYTES: usize = 5;
 
 /// Wraps a message in a gRPC frame.
-pub(super) fn framed(message: &[u8]) -> Bytes {
+pub(super) fn encode_frame(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(HEAD_BYTES + message.len());
     frame.put_u8(0);
     // Messages are bounded far below 4 GiB by the limit on requests.
@@ -36,23 +36,23 @@ pub(super) struct Messages {
     body: Pin<Box<MeteredBody>>,
     buffer: BytesMut,
     /// The status from the response headers, which is present if no body follows.
-    refused: Option<Status>,
+    header_status: Option<Status>,
 }
 
 impl Messages {
     /// Creates a reader for the messages of a response.
-    pub(super) fn of(answer: http::Response<MeteredBody>) -> Self {
-        let (head, body) = answer.into_parts();
-        let refused = Status::from_header_map(&head.headers);
-        Messages { body: Box::pin(body), buffer: BytesMut::new(), refused }
+    pub(super) fn from_response(response: http::Response<MeteredBody>) -> Self {
+        let (head, body) = response.into_parts();
+        let header_status = Status::from_header_map(&head.headers);
+        Messages { body: Box::pin(body), buffer: BytesMut::new(), header_status }
     }
 
     /// Returns the next message, or `None` if the response ended successfully.
     ///
     /// *Errors*: the error status with which the response ended.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        if let Some(refused) = self.refused.take() {
-            return ended(refused);
+        if let Some(header_status) = self.header_status.take() {
+            return end_of_stream(header_status);
         }
         loop {
             if let Some(message) = self.whole_message() {
@@ -62,7 +62,7 @@ impl Messages {
                 Some(Ok(frame)) => {
                     if let Some(trailers) = frame.trailers_ref() {
                         let end = Status::from_header_map(trailers);
-                        return ended(end.unwrap_or_else(|| Status::unknown("no status")));
+                        return end_of_stream(end.unwrap_or_else(|| Status::unknown("no status")));
                     }
                     if let Ok(data) = frame.into_data() {
                         self.buffer.extend_from_slice(&data);
@@ -85,7 +85,7 @@ impl Messages {
     }
 }
 
-fn ended(status: Status) -> Result<Option<Bytes>, Status> {
+fn end_of_stream(status: Status) -> Result<Option<Bytes>, Status> {
     if status.code() == Code::Ok { Ok(None) } else { Err(status) }
 }
 
@@ -106,7 +106,7 @@ pub(super) struct Requests {
 impl Requests {
     fn request(&mut self, value: &[u8]) -> Option<Bytes> {
         match read::message(&self.schema, self.message, value) {
-            Ok(message) => Some(framed(&message)),
+            Ok(message) => Some(encode_frame(&message)),
             Err(error) => {
                 tracing::debug!(%error, "rejected a request in a JSON stream");
                 self.ended = true;

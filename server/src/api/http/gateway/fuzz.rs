@@ -32,7 +32,7 @@ fn inputs() -> (Schema, Vec<MessageIndex>) {
         .expect("the descriptors come from the same build");
     let mut schema = Schema::default();
     let inputs =
-        GATEWAY_PATHS.iter().map(|path| schema.of_method(&pool, path.service, path.method));
+        GATEWAY_PATHS.iter().map(|path| schema.add_method(&pool, path.service, path.method));
     let inputs = inputs.map(|found| found.expect("every path has a descriptor").0);
     let inputs = inputs.collect();
     (schema, inputs)

@@ -36,7 +36,7 @@ use crate::api::grpc::router::GrpcRouter;
 use crate::api::plain_error::plain_error;
 use crate::limits::GATEWAY_VALUE_PER_REQUEST_BYTE;
 use crate::metrics::call_record::GatewayClient;
-use frames::{Messages, Requests, framed};
+use frames::{Messages, Requests, encode_frame};
 pub use fuzz::fuzz_gateway;
 pub use paths::{GATEWAY_PATHS, GatewayPath};
 use scan::{ScanError, Scanner};
@@ -85,40 +85,42 @@ impl Gateway {
     /// Handles one request.
     ///
     /// *Cancellation*: dropping the future or the response body cancels the underlying gRPC call.
-    pub(crate) async fn answer(&self, request: Request<Body>) -> Response {
-        if self.0.grpc.shows_user(&request) {
+    pub(crate) async fn handle(&self, request: Request<Body>) -> Response {
+        if self.0.grpc.has_user_certificate(&request) {
             return plain_error(StatusCode::BAD_REQUEST, NO_USER_BY_CERTIFICATE);
         }
         let (mut parts, body) = request.into_parts();
-        if websocket::is_wanted(&parts.headers) {
-            return websocket::upgraded(self.clone(), &mut parts).await;
+        if websocket::is_upgrade_request(&parts.headers) {
+            return websocket::upgrade(self.clone(), &mut parts).await;
         }
-        self.answer_parts(&parts, body, Rest::Drained).await
+        self.handle_parts(&parts, body, TrailingBytes::Drained).await
     }
 
-    async fn answer_parts(&self, parts: &Parts, body: Body, rest: Rest) -> Response {
+    async fn handle_parts(&self, parts: &Parts, body: Body, rest: TrailingBytes) -> Response {
         // Compat: the gateway's former prefix `/v3beta/` still works.
         let path = parts.uri.path();
         let path = path.strip_prefix("/v3beta/").map(|rest| format!("/v3/{rest}"));
         let path = path.as_deref().unwrap_or(parts.uri.path());
         let Some(route) = self.0.routes.get(path) else {
-            return responses::refusal(&Status::not_found("Not Found"));
+            return responses::error_response(&Status::not_found("Not Found"));
         };
         if parts.method != Method::POST {
-            return responses::refusal(&Status::unimplemented("Method Not Allowed"));
+            return responses::error_response(&Status::unimplemented("Method Not Allowed"));
         }
         let client =
             GatewayClient(parts.extensions.get().and_then(|info: &ConnectionInfo| info.remote));
         let call = GatewayCall { gateway: &self.0, route, headers: &parts.headers, client };
         let deadline = match call.deadline() {
             Ok(deadline) => deadline,
-            Err(refused) => return responses::refusal(&refused),
+            Err(status) => return responses::error_response(&status),
         };
-        let answering = call.answer(body, rest);
-        let Some(deadline) = deadline else { return answering.await };
-        match tokio::time::timeout(deadline, answering).await {
-            Ok(answer) => answer,
-            Err(_) => responses::refusal(&Status::deadline_exceeded("context deadline exceeded")),
+        let pending_response = call.execute(body, rest);
+        let Some(deadline) = deadline else { return pending_response.await };
+        match tokio::time::timeout(deadline, pending_response).await {
+            Ok(response) => response,
+            Err(_) => {
+                responses::error_response(&Status::deadline_exceeded("context deadline exceeded"))
+            }
         }
     }
 }
@@ -129,7 +131,7 @@ const NO_USER_BY_CERTIFICATE: &str = "CommonName of client sending a request aga
 
 /// How to treat the bytes that follow the single JSON value of a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Rest {
+enum TrailingBytes {
     /// The remaining bytes are read and discarded, so that the connection can be reused.
     Drained,
     /// The remaining bytes are not read, because the body may never end.
@@ -138,7 +140,7 @@ enum Rest {
 
 impl Route {
     fn new(pool: &DescriptorPool, schema: &mut Schema, path: &GatewayPath) -> Option<Self> {
-        let (input, output) = schema.of_method(pool, path.service, path.method)?;
+        let (input, output) = schema.add_method(pool, path.service, path.method)?;
         let service = pool.get_service_by_name(path.service)?;
         let method = service.methods().find(|method| method.name() == path.method)?;
         Some(Route {
@@ -160,20 +162,20 @@ struct GatewayCall<'a> {
 }
 
 impl GatewayCall<'_> {
-    async fn answer(&self, body: Body, rest: Rest) -> Response {
+    async fn execute(&self, body: Body, rest: TrailingBytes) -> Response {
         let body = if self.route.client_streams {
             tonic::body::Body::new(self.requests(body))
         } else {
-            match self.one_request(body, rest).await {
-                Ok(message) => tonic::body::Body::new(Body::from(framed(&message))),
-                Err(refused) => return responses::refusal(&refused),
+            match self.read_single_request(body, rest).await {
+                Ok(message) => tonic::body::Body::new(Body::from(encode_frame(&message))),
+                Err(status) => return responses::error_response(&status),
             }
         };
-        let messages = Messages::of(self.gateway.grpc.answer(self.request(body)).await);
+        let messages = Messages::from_response(self.gateway.grpc.handle(self.request(body)).await);
         if self.route.server_streams {
             self.stream(messages).await
         } else {
-            self.single(messages).await
+            self.unary_response(messages).await
         }
     }
 
@@ -192,22 +194,26 @@ impl GatewayCall<'_> {
 
     /// Parses the single JSON value of a body into a protobuf message. A body without a value gives
     /// an empty message.
-    async fn one_request(&self, body: Body, rest: Rest) -> Result<Vec<u8>, Status> {
+    async fn read_single_request(
+        &self,
+        body: Body,
+        rest: TrailingBytes,
+    ) -> Result<Vec<u8>, Status> {
         let mut body = body.into_data_stream();
         let mut scanner = Scanner::new(self.gateway.value_bytes_max);
         let mut value = None;
         while value.is_none() {
             let Some(Ok(mut bytes)) = body.next().await else {
-                value = scanner.finish().map_err(|error| refused_value(&error))?;
+                value = scanner.finish().map_err(|error| scan_error_status(&error))?;
                 break;
             };
-            value = scanner.push(&mut bytes).map_err(|error| refused_value(&error))?;
+            value = scanner.push(&mut bytes).map_err(|error| scan_error_status(&error))?;
         }
         let message = match value {
             Some(value) => read::message(&self.gateway.schema, self.route.input, &value),
             None => Ok(Vec::new()),
         };
-        if rest == Rest::Drained {
+        if rest == TrailingBytes::Drained {
             while let Some(Ok(_)) = body.next().await {}
         }
         message.map_err(Status::invalid_argument)
@@ -220,24 +226,24 @@ impl GatewayCall<'_> {
         *request.version_mut() = Version::HTTP_2;
         request.extensions_mut().insert(self.client);
         let headers = request.headers_mut();
-        pass_on(self.headers, headers);
+        forward_metadata(self.headers, headers);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
         request
     }
 
-    async fn single(&self, mut messages: Messages) -> Response {
+    async fn unary_response(&self, mut messages: Messages) -> Response {
         let message = match messages.next().await {
             Ok(message) => message.unwrap_or_default(),
-            Err(status) => return responses::refusal(&status),
+            Err(status) => return responses::error_response(&status),
         };
         if let Err(status) = messages.next().await {
-            return responses::refusal(&status);
+            return responses::error_response(&status);
         }
         let mut text = String::with_capacity(2 * message.len());
         match write::message(&self.gateway.schema, self.route.output, &message, &mut text) {
             Ok(()) => responses::success(text),
-            Err(write::NoMessage) => responses::refusal(&no_message()),
+            Err(write::InvalidProtobuf) => responses::error_response(&invalid_response_status()),
         }
     }
 
@@ -245,7 +251,7 @@ impl GatewayCall<'_> {
         let first = match messages.next().await {
             Ok(Some(first)) => first,
             Ok(None) => return responses::empty_stream(),
-            Err(status) => return responses::stream_refusal(&status),
+            Err(status) => return responses::stream_error_response(&status),
         };
         let schema = Arc::clone(&self.gateway.schema);
         let output = self.route.output;
@@ -258,9 +264,10 @@ impl GatewayCall<'_> {
     fn deadline(&self) -> Result<Option<Duration>, Status> {
         let Some(value) = self.headers.get("grpc-timeout") else { return Ok(None) };
         let text = value.to_str().unwrap_or_default();
-        let wrong = || Status::invalid_argument(format!("invalid grpc-timeout: {text}"));
-        let (number, unit) = text.split_at_checked(text.len().wrapping_sub(1)).ok_or_else(wrong)?;
-        let number: u64 = number.parse().map_err(|_| wrong())?;
+        let invalid = || Status::invalid_argument(format!("invalid grpc-timeout: {text}"));
+        let (number, unit) =
+            text.split_at_checked(text.len().wrapping_sub(1)).ok_or_else(invalid)?;
+        let number: u64 = number.parse().map_err(|_| invalid())?;
         let nanos: u64 = match unit {
             "H" => 3_600_000_000_000,
             "M" => 60_000_000_000,
@@ -268,21 +275,21 @@ impl GatewayCall<'_> {
             "m" => 1_000_000,
             "u" => 1_000,
             "n" => 1,
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
         // Compat: a timeout of zero means no timeout.
         Ok(Some(Duration::from_nanos(number.saturating_mul(nanos))).filter(|d| !d.is_zero()))
     }
 }
 
-fn no_message() -> Status {
+fn invalid_response_status() -> Status {
     Status::internal("the response is not a valid message")
 }
 
 fn result_line(schema: &Schema, output: MessageIndex, message: &[u8]) -> Result<String, Status> {
     let mut text = String::with_capacity(2 * message.len() + 16);
     text.push_str("{\"result\":");
-    write::message(schema, output, message, &mut text).map_err(|_| no_message())?;
+    write::message(schema, output, message, &mut text).map_err(|_| invalid_response_status())?;
     text.push_str("}\n");
     Ok(text)
 }
@@ -315,7 +322,7 @@ impl<F: Fn(&[u8]) -> Result<String, Status>> ResponseLines<F> {
 }
 
 /// Returns the status for a request value that is not valid JSON or is too large.
-fn refused_value(error: &ScanError) -> Status {
+fn scan_error_status(error: &ScanError) -> Status {
     match error {
         ScanError::TooLarge => Status::resource_exhausted(error.to_string()),
         _ => Status::invalid_argument(error.to_string()),
@@ -324,7 +331,7 @@ fn refused_value(error: &ScanError) -> Status {
 
 /// Copies the HTTP headers that become gRPC metadata: `Authorization` and headers with the prefix
 /// `grpc-metadata-`.
-fn pass_on(from: &HeaderMap, to: &mut HeaderMap) {
+fn forward_metadata(from: &HeaderMap, to: &mut HeaderMap) {
     const PREFIX: &str = "grpc-metadata-";
     for (name, value) in from {
         let name = match name.as_str().strip_prefix(PREFIX) {
@@ -332,7 +339,7 @@ fn pass_on(from: &HeaderMap, to: &mut HeaderMap) {
             None => Some(name).filter(|name| **name == header::AUTHORIZATION).cloned(),
         };
         let printable = value.as_bytes().iter().all(|byte| (b' '..=b'~').contains(byte));
-        if let Some(name) = name.filter(|name| printable && !is_ours(name)) {
+        if let Some(name) = name.filter(|name| printable && !is_reserved_header(name)) {
             to.append(name, value.clone());
         }
     }
@@ -340,7 +347,7 @@ fn pass_on(from: &HeaderMap, to: &mut HeaderMap) {
 
 /// Returns whether a header belongs to the gRPC transport and so must not be copied from the
 /// client.
-fn is_ours(name: &HeaderName) -> bool {
+fn is_reserved_header(name: &HeaderName) -> bool {
     name.as_str().starts_with("grpc-")
         || [header::CONTENT_TYPE, header::TE, header::CONNECTION, header::HOST].contains(name)
 }

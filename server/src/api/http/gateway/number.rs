@@ -4,20 +4,20 @@
 
 /// Parses a JSON number token. Returns `None` unless it is an integer with at most as many digits
 /// as a 64-bit number.
-pub(super) fn integer(token: &[u8]) -> Option<i128> {
+pub(super) fn parse_integer(token: &[u8]) -> Option<i128> {
     let (negative, rest) = match token.split_first()? {
         (b'-', rest) => (true, rest),
         _ => (false, token),
     };
-    let (whole, rest) = digits(rest);
+    let (whole, rest) = split_digits(rest);
     if whole.is_empty() {
         return None;
     }
     let (fraction, rest) = match rest.split_first() {
-        Some((b'.', rest)) => digits(rest),
+        Some((b'.', rest)) => split_digits(rest),
         _ => (&rest[..0], rest),
     };
-    let fraction = trimmed(fraction);
+    let fraction = trim_trailing_zeros(fraction);
     let whole = if whole == b"0" { &whole[..0] } else { whole };
     if whole.is_empty() && fraction.is_empty() {
         return Some(0);
@@ -27,14 +27,14 @@ pub(super) fn integer(token: &[u8]) -> Option<i128> {
         _ => Ok(0),
     }
     .ok()?;
-    let value = shifted(whole, fraction, exponent)?;
+    let value = apply_exponent(whole, fraction, exponent)?;
     Some(if negative { -value } else { value })
 }
 
 /// The maximum number of decimal digits in a 64-bit integer.
 const DIGITS_MAX: usize = 20;
 
-fn shifted(whole: &[u8], fraction: &[u8], exponent: i32) -> Option<i128> {
+fn apply_exponent(whole: &[u8], fraction: &[u8], exponent: i32) -> Option<i128> {
     let places = usize::try_from(exponent.unsigned_abs()).ok()?;
     let mut number = Vec::new();
     if exponent >= 0 {
@@ -57,21 +57,21 @@ fn shifted(whole: &[u8], fraction: &[u8], exponent: i32) -> Option<i128> {
     std::str::from_utf8(&number).ok()?.parse().ok()
 }
 
-fn digits(text: &[u8]) -> (&[u8], &[u8]) {
+fn split_digits(text: &[u8]) -> (&[u8], &[u8]) {
     let end = text.iter().position(|byte| !byte.is_ascii_digit()).unwrap_or(text.len());
     text.split_at(end)
 }
 
-fn trimmed(fraction: &[u8]) -> &[u8] {
+fn trim_trailing_zeros(fraction: &[u8]) -> &[u8] {
     let end = fraction.iter().rposition(|digit| *digit != b'0').map_or(0, |at| at + 1);
     &fraction[..end]
 }
 
 /// Returns the number token at the start of a JSON string's content, if there is one. Text after a
 /// delimiter is ignored.
-pub(super) fn leading(text: &[u8]) -> Option<&[u8]> {
+pub(super) fn leading_number(text: &[u8]) -> Option<&[u8]> {
     let sign = usize::from(text.first() == Some(&b'-'));
-    let (whole, _) = digits(&text[sign..]);
+    let (whole, _) = split_digits(&text[sign..]);
     if whole.is_empty() {
         return None;
     }
@@ -79,7 +79,7 @@ pub(super) fn leading(text: &[u8]) -> Option<&[u8]> {
     if let [b'.', digit, ..] = &text[end..]
         && digit.is_ascii_digit()
     {
-        end += 1 + digits(&text[end + 1..]).0.len();
+        end += 1 + split_digits(&text[end + 1..]).0.len();
     }
     if let [b'e' | b'E', next, rest @ ..] = &text[end..] {
         let signed = matches!(next, b'+' | b'-');
@@ -87,16 +87,16 @@ pub(super) fn leading(text: &[u8]) -> Option<&[u8]> {
             return None;
         }
         end += 1 + usize::from(signed);
-        end += digits(&text[end..]).0.len();
+        end += split_digits(&text[end..]).0.len();
     }
     match text.get(end) {
-        Some(byte) if continues(*byte) => None,
+        Some(byte) if is_token_byte(*byte) => None,
         _ => Some(&text[..end]),
     }
 }
 
 /// Returns whether a byte can be part of a number or literal, and so does not end the token.
-pub(super) fn continues(byte: u8) -> bool {
+pub(super) fn is_token_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.' | b'_')
 }
 
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_numbers_have_many_spellings() {
+    fn integers_are_parsed_from_fraction_and_exponent_notation() {
         let rows: [(&str, Option<i128>); 15] = [
             ("true", None),
             ("0", Some(0)),
@@ -124,12 +124,12 @@ mod tests {
             ("123456789012345678901", None),
         ];
         for (text, value) in rows {
-            assert_eq!(integer(text.as_bytes()), value, "{text}");
+            assert_eq!(parse_integer(text.as_bytes()), value, "{text}");
         }
     }
 
     #[test]
-    fn a_text_may_start_with_a_number() {
+    fn leading_number_is_extracted_from_a_string_up_to_a_delimiter() {
         let rows = [
             ("12", Some("12")),
             ("12,x", Some("12")),
@@ -141,7 +141,7 @@ mod tests {
             ("", None),
         ];
         for (text, number) in rows {
-            assert_eq!(leading(text.as_bytes()), number.map(str::as_bytes), "{text}");
+            assert_eq!(leading_number(text.as_bytes()), number.map(str::as_bytes), "{text}");
         }
     }
 }

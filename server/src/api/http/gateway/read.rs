@@ -61,7 +61,7 @@ impl<'a> RequestReader<'a> {
             match after {
                 b',' => {}
                 b'}' => return Ok(()),
-                _ => return Err(ENDED.to_owned()),
+                _ => return Err(UNEXPECTED_EOF.to_owned()),
             }
         }
     }
@@ -79,24 +79,26 @@ impl<'a> RequestReader<'a> {
         let name = self.string()?;
         let raw = &self.text[start..self.at];
         if self.peek() != b':' {
-            return Err(ENDED.to_owned());
+            return Err(UNEXPECTED_EOF.to_owned());
         }
         self.at += 1;
         let schema = self.schema;
-        let Some(field) = schema.message(index).named(&name) else { return self.skip_value() };
-        if !is_new(&mut seen.numbers, field.number) {
+        let Some(field) = schema.message(index).field_by_name(&name) else {
+            return self.skip_value();
+        };
+        if !insert_if_new(&mut seen.numbers, field.number) {
             let raw = String::from_utf8_lossy(raw);
             return Err(self.error_at(start, &format!("duplicate field {raw}")));
         }
         if self.peek() == b'n' {
-            self.at += self.word_bytes();
+            self.at += self.token_len();
             return Ok(());
         }
         if field.list {
             return self.list(field, depth, out);
         }
         if let Some(oneof) = &field.oneof
-            && !is_new(&mut seen.oneofs, oneof.clone())
+            && !insert_if_new(&mut seen.oneofs, oneof.clone())
         {
             let raw = String::from_utf8_lossy(raw);
             let text = format!("error parsing {raw}, oneof {oneof} is already set");
@@ -121,7 +123,7 @@ impl<'a> RequestReader<'a> {
             match after {
                 b',' => {}
                 b']' => return Ok(()),
-                _ => return Err(ENDED.to_owned()),
+                _ => return Err(UNEXPECTED_EOF.to_owned()),
             }
         }
     }
@@ -190,17 +192,18 @@ impl<'a> RequestReader<'a> {
             (kind, b'"') => {
                 let text = self.string()?;
                 let number = if text.trim().len() == text.len() { text.as_bytes() } else { b"" };
-                let value = number::leading(number).and_then(|token| whole(kind, token));
+                let value =
+                    number::leading_number(number).and_then(|token| parse_varint(kind, token));
                 return value.map(Some).ok_or_else(|| {
                     self.at = start;
                     self.invalid_value(field)
                 });
             }
-            (kind, _) => whole(kind, &self.text[start..start + self.word_bytes()]),
+            (kind, _) => parse_varint(kind, &self.text[start..start + self.token_len()]),
         };
         match value {
             Some(value) => {
-                self.at += self.word_bytes();
+                self.at += self.token_len();
                 Ok(Some(value))
             }
             None => Err(self.invalid_value(field)),
@@ -222,8 +225,8 @@ impl<'a> RequestReader<'a> {
                 }
                 b'"' => drop(self.string()?),
                 b',' | b':' => self.at += 1,
-                0 => return Err(ENDED.to_owned()),
-                _ => self.at += self.word_bytes().max(1),
+                0 => return Err(UNEXPECTED_EOF.to_owned()),
+                _ => self.at += self.token_len().max(1),
             }
             if depth == 0 {
                 return Ok(());
@@ -244,9 +247,9 @@ impl<'a> RequestReader<'a> {
     }
 
     /// Returns the length in bytes of the number or literal at the current position.
-    fn word_bytes(&self) -> usize {
+    fn token_len(&self) -> usize {
         let rest = &self.text[self.at..];
-        rest.iter().position(|byte| !number::continues(*byte)).unwrap_or(rest.len())
+        rest.iter().position(|byte| !number::is_token_byte(*byte)).unwrap_or(rest.len())
     }
 
     /// Parses the string at the current position.
@@ -254,11 +257,11 @@ impl<'a> RequestReader<'a> {
         let start = self.at;
         let rest = self.text.get(start + 1..).unwrap_or_default();
         let end = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
-        let end = end.ok_or_else(|| ENDED.to_owned())?;
+        let end = end.ok_or_else(|| UNEXPECTED_EOF.to_owned())?;
         if rest[end] == b'"' {
             self.at = start + 1 + end + 1;
             let text = std::str::from_utf8(&rest[..end]);
-            return text.map(Cow::Borrowed).map_err(|_| self.no_utf8(start));
+            return text.map(Cow::Borrowed).map_err(|_| self.invalid_utf8(start));
         }
         self.escaped_string(start).map(Cow::Owned)
     }
@@ -269,8 +272,8 @@ impl<'a> RequestReader<'a> {
         loop {
             let rest = &self.text[self.at..];
             let end = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
-            let end = end.ok_or_else(|| ENDED.to_owned())?;
-            let plain = std::str::from_utf8(&rest[..end]).map_err(|_| self.no_utf8(start))?;
+            let end = end.ok_or_else(|| UNEXPECTED_EOF.to_owned())?;
+            let plain = std::str::from_utf8(&rest[..end]).map_err(|_| self.invalid_utf8(start))?;
             text.push_str(plain);
             self.at += end;
             if rest[end] == b'"' {
@@ -292,20 +295,20 @@ impl<'a> RequestReader<'a> {
             Some(b't') => '\t',
             Some(b'u') => return self.unicode(start),
             Some(other) => char::from(*other),
-            None => return Err(ENDED.to_owned()),
+            None => return Err(UNEXPECTED_EOF.to_owned()),
         };
         self.at += 2;
         Ok(simple)
     }
 
     fn unicode(&mut self, start: usize) -> ReadResult<char> {
-        let first = self.hex(self.at).ok_or_else(|| ENDED.to_owned())?;
+        let first = self.hex(self.at).ok_or_else(|| UNEXPECTED_EOF.to_owned())?;
         self.at += 6;
         if !(0xd800..0xe000).contains(&first) {
             return char::from_u32(first).ok_or_else(|| self.bad_escape(start));
         }
         if self.text.len() < self.at + 6 {
-            return Err(ENDED.to_owned());
+            return Err(UNEXPECTED_EOF.to_owned());
         }
         let second = match &self.text[self.at..self.at + 2] {
             b"\\u" => self.hex(self.at).filter(|second| (0xdc00..0xe000).contains(second)),
@@ -330,7 +333,7 @@ impl<'a> RequestReader<'a> {
         self.syntax_error_at(start, &format!("invalid escape code {code:?} in string"))
     }
 
-    fn no_utf8(&self, start: usize) -> String {
+    fn invalid_utf8(&self, start: usize) -> String {
         self.syntax_error_at(start, "invalid UTF-8 in string")
     }
 
@@ -358,8 +361,8 @@ impl<'a> RequestReader<'a> {
         let rest = &self.text[self.at.min(self.text.len())..];
         let bytes = match rest.first() {
             None => 0,
-            Some(b'"') => string_bytes(rest),
-            Some(_) => self.word_bytes().max(1),
+            Some(b'"') => string_len(rest),
+            Some(_) => self.token_len().max(1),
         };
         &rest[..bytes]
     }
@@ -383,7 +386,7 @@ impl<'a> RequestReader<'a> {
     }
 }
 
-const ENDED: &str = "proto: unexpected EOF";
+const UNEXPECTED_EOF: &str = "proto: unexpected EOF";
 
 /// The fields and oneofs of a message that were already parsed. Vectors suffice because etcd's
 /// messages are small.
@@ -394,7 +397,7 @@ struct SeenFields {
 }
 
 /// Adds `value` to `seen`, and returns whether it was not there before.
-fn is_new<T: PartialEq>(seen: &mut Vec<T>, value: T) -> bool {
+fn insert_if_new<T: PartialEq>(seen: &mut Vec<T>, value: T) -> bool {
     let new = !seen.contains(&value);
     if new {
         seen.push(value);
@@ -403,7 +406,7 @@ fn is_new<T: PartialEq>(seen: &mut Vec<T>, value: T) -> bool {
 }
 
 /// Returns the length in bytes of the JSON string at the start of `text`, including the quotes.
-fn string_bytes(text: &[u8]) -> usize {
+fn string_len(text: &[u8]) -> usize {
     let mut at = 1;
     while at < text.len() {
         match text[at] {
@@ -423,8 +426,8 @@ fn write_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Parses an integer token into its protobuf varint value. Returns `None` if it does not fit the
 /// field type.
-fn whole(kind: &FieldKind, token: &[u8]) -> Option<u64> {
-    let value = number::integer(token)?;
+fn parse_varint(kind: &FieldKind, token: &[u8]) -> Option<u64> {
+    let value = number::parse_integer(token)?;
     match kind {
         FieldKind::Int64 => i64::try_from(value).ok().map(|value| value as u64),
         FieldKind::Int32 | FieldKind::Enum(_) => {
@@ -466,7 +469,7 @@ mod tests {
     fn read(method: (&str, &str), text: &str) -> Result<Vec<u8>, String> {
         let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
-        let (input, _) = schema.of_method(&pool, method.0, method.1).expect("a known method");
+        let (input, _) = schema.add_method(&pool, method.0, method.1).expect("a known method");
         message(&schema, input, text.as_bytes())
     }
 
@@ -476,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn names_numbers_bytes_and_enums_have_several_spellings() {
+    fn alternative_json_forms_of_names_numbers_bytes_and_enums_are_accepted() {
         let expected = pb::RangeRequest {
             key: vec![0xfb, 0xff].into(),
             limit: 150,
@@ -506,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_values_are_refused_in_protojsons_words() {
+    fn invalid_values_are_rejected_with_protojson_messages() {
         let invalid = "proto: (line 1:8): invalid value for bytes field key: ";
         let limit = "proto: (line 1:10): invalid value for int64 field limit: ";
         let rows = [
@@ -539,13 +542,13 @@ mod tests {
         let bytes = [b"{\"\xff\":1}".as_slice()].concat();
         let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
-        let (input, _) = schema.of_method(&pool, "etcdserverpb.KV", "Put").expect("described");
+        let (input, _) = schema.add_method(&pool, "etcdserverpb.KV", "Put").expect("described");
         let text = "proto: syntax error (line 1:2): invalid UTF-8 in string";
         assert_eq!(message(&schema, input, &bytes), Err(text.to_owned()));
     }
 
     #[test]
-    fn a_oneof_takes_one_value_and_messages_nest_only_so_deep() {
+    fn two_values_for_a_oneof_and_excessive_nesting_are_rejected() {
         let two = r#"{"success":[{"request_put":{},"request_range":{}}]}"#;
         let text = "proto: (line 1:31): error parsing \"request_range\", oneof \
                     etcdserverpb.RequestOp.request is already set";
@@ -557,13 +560,13 @@ mod tests {
     }
 
     #[test]
-    fn changed_bytes_never_panic() {
+    fn mutated_json_never_causes_a_panic() {
         let whole =
             br#"{"compare":[{"key":"YQ==","version":"0"}],"x":[1,{"y":"\u00e9\ud83d\ude00"}],
             "success":[{"request_put":{"key":"YQ==","lease":-1.5e1,"prev_kv":true}}]}"#;
         let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
-        let (input, _) = schema.of_method(&pool, "etcdserverpb.KV", "Txn").expect("described");
+        let (input, _) = schema.add_method(&pool, "etcdserverpb.KV", "Txn").expect("described");
         let mut read = 0;
         for at in 0..whole.len() {
             for byte in *b"{}[]\",:\\0-.eux \xff" {
@@ -582,7 +585,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_of_json_are_errors_and_no_panic() {
+    fn truncated_json_returns_an_error_without_panicking() {
         let whole = r#"{"compare":[{"key":"YQ==","version":"0"}],"success":[{"request_put":
             {"key":"\u00e9\ud83d\ude00","x":[1,{"y":null}],"lease":-1.5e1}}]}"#;
         for end in 0..whole.len() {

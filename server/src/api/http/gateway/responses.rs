@@ -44,7 +44,7 @@ fn error_object(status: &Status) -> String {
 }
 
 /// Builds the response to a failed request.
-pub(super) fn refusal(status: &Status) -> Response {
+pub(super) fn error_response(status: &Status) -> Response {
     let mut response = json(error_object(status));
     *response.status_mut() = http_code(status.code());
     if status.code() == Code::Unauthenticated
@@ -56,7 +56,7 @@ pub(super) fn refusal(status: &Status) -> Response {
 }
 
 /// Builds the response for a stream that failed before its first message.
-pub(super) fn stream_refusal(status: &Status) -> Response {
+pub(super) fn stream_error_response(status: &Status) -> Response {
     let mut response = json(error_line(status));
     *response.status_mut() = http_code(status.code());
     response
@@ -70,7 +70,7 @@ pub(super) fn error_line(status: &Status) -> String {
 /// Builds a successful JSON response.
 pub(super) fn success(body: impl Into<Body>) -> Response {
     let mut response = json(body);
-    served(&mut response);
+    add_grpc_metadata(&mut response);
     response
 }
 
@@ -88,7 +88,7 @@ fn json(body: impl Into<Body>) -> Response {
 
 /// Adds the `grpc-metadata-content-type` header. Compat: grpc-gateway exposes this header of the
 /// underlying gRPC call.
-fn served(response: &mut Response) {
+fn add_grpc_metadata(response: &mut Response) {
     const NAME: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
     response.headers_mut().insert(NAME, HeaderValue::from_static("application/grpc"));
 }
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_are_told_as_the_gateway_tells_them() {
+    fn error_codes_and_bodies_match_grpc_gateway() {
         let rows = [
             (Status::not_found("etcdserver: requested lease not found"), 404),
             (Status::failed_precondition("x"), 400),
@@ -113,7 +113,7 @@ mod tests {
             (Status::data_loss("x"), 500),
         ];
         for (status, code) in rows {
-            assert_eq!(refusal(&status).status().as_u16(), code);
+            assert_eq!(error_response(&status).status().as_u16(), code);
         }
         let status = Status::invalid_argument("a \"b\"");
         assert_eq!(error_line(&status), "{\"error\":{\"code\":3,\"message\":\"a \\\"b\\\"\"}}\n");

@@ -155,7 +155,7 @@ impl Scanner {
         }
     }
 
-    fn go(&mut self, state: ScanState) -> Result<ScanStep, ScanError> {
+    fn transition(&mut self, state: ScanState) -> Result<ScanStep, ScanError> {
         self.state = state;
         Ok(ScanStep::Inside)
     }
@@ -165,13 +165,13 @@ impl Scanner {
             _ if is_space(byte) => Ok(ScanStep::Inside),
             b'{' => self.open(Inside::ObjectKey, ScanState::BeginKeyOrEmpty, byte),
             b'[' => self.open(Inside::Array, ScanState::BeginValueOrEmpty, byte),
-            b'"' => self.go(ScanState::InString),
-            b'-' => self.go(ScanState::Minus),
-            b'0' => self.go(ScanState::Zero),
-            b'1'..=b'9' => self.go(ScanState::Digits),
-            b't' => self.go(ScanState::Word("true", 1)),
-            b'f' => self.go(ScanState::Word("false", 1)),
-            b'n' => self.go(ScanState::Word("null", 1)),
+            b'"' => self.transition(ScanState::InString),
+            b'-' => self.transition(ScanState::Minus),
+            b'0' => self.transition(ScanState::Zero),
+            b'1'..=b'9' => self.transition(ScanState::Digits),
+            b't' => self.transition(ScanState::Word("true", 1)),
+            b'f' => self.transition(ScanState::Word("false", 1)),
+            b'n' => self.transition(ScanState::Word("null", 1)),
             _ => Err(invalid(byte, "looking for beginning of value")),
         }
     }
@@ -179,7 +179,7 @@ impl Scanner {
     fn begin_key(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
         match byte {
             _ if is_space(byte) => Ok(ScanStep::Inside),
-            b'"' => self.go(ScanState::InString),
+            b'"' => self.transition(ScanState::InString),
             _ => Err(invalid(byte, "looking for beginning of object key string")),
         }
     }
@@ -189,16 +189,16 @@ impl Scanner {
             return Err(invalid(byte, "exceeded max depth"));
         }
         self.open.push(inside);
-        self.go(next)
+        self.transition(next)
     }
 
     fn close(&mut self) -> Result<ScanStep, ScanError> {
         self.open.pop();
-        self.ended()
+        self.complete_value()
     }
 
     /// Records that the current byte ended a string, literal, object or array.
-    fn ended(&mut self) -> Result<ScanStep, ScanError> {
+    fn complete_value(&mut self) -> Result<ScanStep, ScanError> {
         self.state = ScanState::EndValue;
         Ok(if self.open.is_empty() { ScanStep::Complete } else { ScanStep::Inside })
     }
@@ -211,13 +211,13 @@ impl Scanner {
         match (*inside, byte) {
             (Inside::ObjectKey, b':') => {
                 *inside = Inside::ObjectValue;
-                self.go(ScanState::BeginValue)
+                self.transition(ScanState::BeginValue)
             }
             (Inside::ObjectValue, b',') => {
                 *inside = Inside::ObjectKey;
-                self.go(ScanState::BeginKey)
+                self.transition(ScanState::BeginKey)
             }
-            (Inside::Array, b',') => self.go(ScanState::BeginValue),
+            (Inside::Array, b',') => self.transition(ScanState::BeginValue),
             (Inside::ObjectValue, b'}') | (Inside::Array, b']') => self.close(),
             (Inside::ObjectKey, _) => Err(invalid(byte, "after object key")),
             (Inside::ObjectValue, _) => Err(invalid(byte, "after object key:value pair")),
@@ -227,8 +227,8 @@ impl Scanner {
 
     fn in_string(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
         match byte {
-            b'"' => self.ended(),
-            b'\\' => self.go(ScanState::Escape),
+            b'"' => self.complete_value(),
+            b'\\' => self.transition(ScanState::Escape),
             0..=0x1f => Err(invalid(byte, "in string literal")),
             _ => Ok(ScanStep::Inside),
         }
@@ -236,16 +236,16 @@ impl Scanner {
 
     fn escape(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
         match self.state {
-            ScanState::EscapeHex(left) if byte.is_ascii_hexdigit() => self.go(match left {
+            ScanState::EscapeHex(left) if byte.is_ascii_hexdigit() => self.transition(match left {
                 1 => ScanState::InString,
                 _ => ScanState::EscapeHex(left - 1),
             }),
             ScanState::EscapeHex(_) => Err(invalid(byte, "in \\u hexadecimal character escape")),
             _ => match byte {
                 b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"' => {
-                    self.go(ScanState::InString)
+                    self.transition(ScanState::InString)
                 }
-                b'u' => self.go(ScanState::EscapeHex(4)),
+                b'u' => self.transition(ScanState::EscapeHex(4)),
                 _ => Err(invalid(byte, "in string escape code")),
             },
         }
@@ -258,23 +258,25 @@ impl Scanner {
             return Err(invalid(byte, &format!("in literal {word} (expecting '{expected}')")));
         }
         if seen + 1 == word.len() {
-            return self.ended();
+            return self.complete_value();
         }
-        self.go(ScanState::Word(word, seen + 1))
+        self.transition(ScanState::Word(word, seen + 1))
     }
 
     fn number(&mut self, byte: u8) -> Result<ScanStep, ScanError> {
         use ScanState::*;
         match (self.state, byte) {
-            (Minus, b'0') => self.go(Zero),
-            (Minus, b'1'..=b'9') | (Digits, b'0'..=b'9') => self.go(Digits),
+            (Minus, b'0') => self.transition(Zero),
+            (Minus, b'1'..=b'9') | (Digits, b'0'..=b'9') => self.transition(Digits),
             (Minus, _) => Err(invalid(byte, "in numeric literal")),
-            (Zero | Digits, b'.') => self.go(Point),
-            (Point | Fraction, b'0'..=b'9') => self.go(Fraction),
+            (Zero | Digits, b'.') => self.transition(Point),
+            (Point | Fraction, b'0'..=b'9') => self.transition(Fraction),
             (Point, _) => Err(invalid(byte, "after decimal point in numeric literal")),
-            (Zero | Digits | Fraction, b'e' | b'E') => self.go(Exponent),
-            (Exponent, b'+' | b'-') => self.go(ExponentSign),
-            (Exponent | ExponentSign | ExponentDigits, b'0'..=b'9') => self.go(ExponentDigits),
+            (Zero | Digits | Fraction, b'e' | b'E') => self.transition(Exponent),
+            (Exponent, b'+' | b'-') => self.transition(ExponentSign),
+            (Exponent | ExponentSign | ExponentDigits, b'0'..=b'9') => {
+                self.transition(ExponentDigits)
+            }
             (Exponent | ExponentSign, _) => Err(invalid(byte, "in exponent of numeric literal")),
             _ => {
                 self.state = EndValue;
@@ -289,11 +291,11 @@ fn is_space(byte: u8) -> bool {
 }
 
 fn invalid(byte: u8, context: &str) -> ScanError {
-    ScanError::Malformed(format!("invalid character {} {context}", quoted(byte)))
+    ScanError::Malformed(format!("invalid character {} {context}", quote_byte(byte)))
 }
 
 /// Quotes a byte the way Go quotes a character.
-fn quoted(byte: u8) -> String {
+fn quote_byte(byte: u8) -> String {
     let inner = match byte {
         b'\'' => "\\'".to_owned(),
         b'\\' => "\\\\".to_owned(),
@@ -315,7 +317,7 @@ fn quoted(byte: u8) -> String {
 mod tests {
     use super::*;
 
-    fn all(text: &str) -> Result<Vec<String>, String> {
+    fn scan_all(text: &str) -> Result<Vec<String>, String> {
         let mut scanner = Scanner::new(1 << 20);
         let mut values = Vec::new();
         // Feed one byte at a time, because chunk boundaries must not matter.
@@ -332,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_cut_out_of_a_stream() {
+    fn a_stream_is_split_into_json_values() {
         let text = " {\"a\": [1, 2.5e3, {}]}\n[]\"x\\u00e9\" 12 -0.5e-7true null{\"b\":{}}";
         let expected = [
             "{\"a\": [1, 2.5e3, {}]}",
@@ -344,12 +346,12 @@ mod tests {
             "null",
             "{\"b\":{}}",
         ];
-        assert_eq!(all(text), Ok(expected.map(str::to_owned).to_vec()));
-        assert_eq!(all(" \n "), Ok(Vec::new()));
+        assert_eq!(scan_all(text), Ok(expected.map(str::to_owned).to_vec()));
+        assert_eq!(scan_all(" \n "), Ok(Vec::new()));
     }
 
     #[test]
-    fn bad_json_is_refused_in_gos_words() {
+    fn malformed_json_is_rejected_with_go_error_messages() {
         let rows = [
             ("xyz", "invalid character 'x' looking for beginning of value"),
             ("{\"a\"", "unexpected EOF"),
@@ -370,14 +372,14 @@ mod tests {
             ("[01]", "invalid character '1' after array element"),
         ];
         for (text, error) in rows {
-            assert_eq!(all(text), Err(error.to_owned()), "{text}");
+            assert_eq!(scan_all(text), Err(error.to_owned()), "{text}");
         }
     }
 
     #[test]
     fn depth_and_size_are_bounded() {
         let deep = "[".repeat(10_001);
-        assert_eq!(all(&deep), Err("invalid character '[' exceeded max depth".to_owned()));
+        assert_eq!(scan_all(&deep), Err("invalid character '[' exceeded max depth".to_owned()));
         let mut scanner = Scanner::new(10);
         let mut long = Bytes::from_static(b"\"12345678901234567890\"");
         assert_eq!(scanner.push(&mut long), Err(ScanError::TooLarge));

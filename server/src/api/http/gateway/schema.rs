@@ -15,7 +15,7 @@ pub(super) struct MessageIndex(usize);
 #[derive(Debug, Default)]
 pub(super) struct Schema {
     messages: Vec<Message>,
-    places: HashMap<String, MessageIndex>,
+    indexes: HashMap<String, MessageIndex>,
 }
 
 /// The fields of a message type.
@@ -73,7 +73,7 @@ impl FieldKind {
 
 impl Message {
     /// Finds a field by its JSON name or its proto name.
-    pub(super) fn named(&self, name: &str) -> Option<&MessageField> {
+    pub(super) fn field_by_name(&self, name: &str) -> Option<&MessageField> {
         let json = self.fields.iter().find(|field| field.json_name == name);
         json.or_else(|| self.fields.iter().find(|field| field.name == name))
     }
@@ -87,7 +87,7 @@ impl Schema {
 
     /// Adds the request and response types of an RPC and returns their indexes, or `None` if the
     /// descriptors lack the RPC.
-    pub(super) fn of_method(
+    pub(super) fn add_method(
         &mut self,
         pool: &DescriptorPool,
         service: &str,
@@ -99,11 +99,11 @@ impl Schema {
     }
 
     fn add(&mut self, message: &MessageDescriptor) -> MessageIndex {
-        if let Some(known) = self.places.get(message.full_name()) {
+        if let Some(known) = self.indexes.get(message.full_name()) {
             return *known;
         }
         let index = MessageIndex(self.messages.len());
-        self.places.insert(message.full_name().to_owned(), index);
+        self.indexes.insert(message.full_name().to_owned(), index);
         self.messages.push(Message::default());
         let fields = message.fields().filter_map(|field| self.field(&field)).collect();
         self.messages[index.0] = Message { fields };
@@ -122,10 +122,10 @@ impl Schema {
             Described::String => FieldKind::Text,
             Described::Bytes => FieldKind::Bytes,
             Described::Enum(values) => {
-                let row = |value: prost_reflect::EnumValueDescriptor| {
+                let variant = |value: prost_reflect::EnumValueDescriptor| {
                     (value.number(), value.name().to_owned())
                 };
-                FieldKind::Enum(values.values().map(row).collect())
+                FieldKind::Enum(values.values().map(variant).collect())
             }
             Described::Message(message) if !message.is_map_entry() => {
                 FieldKind::Message(self.add(&message))
@@ -134,7 +134,7 @@ impl Schema {
         };
         Some(MessageField {
             number: field.number(),
-            name: published(field),
+            name: published_name(field),
             json_name: field.json_name().to_owned(),
             list: field.is_list(),
             presence: field.supports_presence(),
@@ -147,10 +147,10 @@ impl Schema {
 /// Returns the field's name in etcd's published `.proto` files. Where Engram renames a field to
 /// read better in Rust, it declares the published name as the JSON name, which then differs from
 /// the default camel-case name.
-fn published(field: &FieldDescriptor) -> String {
-    let mut words = field.name().split('_');
-    let first = words.next().unwrap_or_default().to_owned();
-    let usual = words.fold(first, |name, word| {
+fn published_name(field: &FieldDescriptor) -> String {
+    let mut parts = field.name().split('_');
+    let first = parts.next().unwrap_or_default().to_owned();
+    let usual = parts.fold(first, |name, word| {
         let mut letters = word.chars();
         let capital = letters.next().map(|letter| letter.to_ascii_uppercase());
         name + &capital.into_iter().collect::<String>() + letters.as_str()
@@ -163,11 +163,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_have_the_names_of_the_published_files() {
+    fn field_names_match_etcds_published_proto_files() {
         let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let names = |message: &str| -> Vec<_> {
             let message = pool.get_message_by_name(message).expect("a message of the API");
-            message.fields().map(|field| published(&field)).collect()
+            message.fields().map(|field| published_name(&field)).collect()
         };
         let member = ["ID", "name", "peerURLs", "clientURLs", "isLearner"];
         assert_eq!(names("etcdserverpb.Member"), member);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn no_field_of_any_rpc_is_of_an_unknown_kind() {
+    fn every_rpc_field_has_a_supported_type() {
         let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
         let mut fields = 0;

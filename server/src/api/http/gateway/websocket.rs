@@ -15,10 +15,10 @@ use futures::{SinkExt as _, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Gateway, Rest};
+use super::{Gateway, TrailingBytes};
 
 /// Returns whether the request headers ask for a WebSocket upgrade.
-pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
+pub(super) fn is_upgrade_request(headers: &HeaderMap) -> bool {
     let has = |name: header::HeaderName, word: &str| {
         let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
         values.flat_map(|value| value.split(',')).any(|part| part.trim().eq_ignore_ascii_case(word))
@@ -27,10 +27,10 @@ pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
 }
 
 /// Upgrades the connection to a WebSocket and runs the call over it.
-pub(super) async fn upgraded(gateway: Gateway, parts: &mut Parts) -> Response {
+pub(super) async fn upgrade(gateway: Gateway, parts: &mut Parts) -> Response {
     let upgrade = match WebSocketUpgrade::from_request_parts(parts, &()).await {
         Ok(upgrade) => upgrade.max_message_size(gateway.0.value_bytes_max),
-        Err(refused) => return refused.into_response(),
+        Err(rejection) => return rejection.into_response(),
     };
     let mut inner = parts.clone();
     // Compat: the call is treated as a POST, regardless of the request's method.
@@ -38,7 +38,7 @@ pub(super) async fn upgraded(gateway: Gateway, parts: &mut Parts) -> Response {
     if let Some(token) = token(&parts.headers) {
         inner.headers.insert(header::AUTHORIZATION, token);
     }
-    upgrade.protocols(["Bearer"]).on_upgrade(move |socket| carry(gateway, inner, socket))
+    upgrade.protocols(["Bearer"]).on_upgrade(move |socket| proxy_call(gateway, inner, socket))
 }
 
 /// Returns the `Authorization` header that the cookie or the sub-protocol stands for.
@@ -66,9 +66,9 @@ fn token_cookie(headers: &HeaderMap) -> Option<&[u8]> {
 }
 
 /// Runs one call over a WebSocket, until the client disconnects or the response ends.
-async fn carry(gateway: Gateway, parts: Parts, socket: WebSocket) {
+async fn proxy_call(gateway: Gateway, parts: Parts, socket: WebSocket) {
     let (mut out, mut incoming) = socket.split();
-    let (pieces, body) = mpsc::channel::<Result<Bytes, std::convert::Infallible>>(1);
+    let (chunks, body) = mpsc::channel::<Result<Bytes, std::convert::Infallible>>(1);
     let reading = async move {
         while let Some(Ok(message)) = incoming.next().await {
             let payload = match message {
@@ -78,7 +78,7 @@ async fn carry(gateway: Gateway, parts: Parts, socket: WebSocket) {
                 Message::Close(_) => return,
             };
             let line = [payload.as_ref(), b"\n"].concat();
-            if pieces.send(Ok(line.into())).await.is_err() {
+            if chunks.send(Ok(line.into())).await.is_err() {
                 // The call accepts no more requests. Responses continue until the client
                 // disconnects.
                 while let Some(Ok(message)) = incoming.next().await {
@@ -90,10 +90,10 @@ async fn carry(gateway: Gateway, parts: Parts, socket: WebSocket) {
             }
         }
     };
-    let answering = async move {
+    let writing = async move {
         let body = Body::from_stream(ReceiverStream::new(body));
-        let answer = gateway.answer_parts(&parts, body, Rest::Left).await;
-        let mut lines = answer.into_body().into_data_stream();
+        let response = gateway.handle_parts(&parts, body, TrailingBytes::Left).await;
+        let mut lines = response.into_body().into_data_stream();
         while let Some(Ok(line)) = lines.next().await {
             let text = String::from_utf8_lossy(&line);
             if out.send(Message::Text(text.trim_end().into())).await.is_err() {
@@ -104,6 +104,6 @@ async fn carry(gateway: Gateway, parts: Parts, socket: WebSocket) {
     };
     tokio::select! {
         () = reading => {}
-        () = answering => {}
+        () = writing => {}
     }
 }

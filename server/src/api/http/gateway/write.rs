@@ -15,7 +15,7 @@ use super::schema::{FieldKind, MessageField, MessageIndex, Schema};
 /// The error for an invalid protobuf message from one of Engram's own services, which indicates a
 /// bug.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct NoMessage;
+pub(super) struct InvalidProtobuf;
 
 /// Appends the JSON form of an encoded message to `out`.
 pub(super) fn message(
@@ -23,15 +23,15 @@ pub(super) fn message(
     index: MessageIndex,
     bytes: &[u8],
     out: &mut String,
-) -> Result<(), NoMessage> {
+) -> Result<(), InvalidProtobuf> {
     let fields = &schema.message(index).fields;
     let mut values = Vec::new();
     split(bytes, |number, value| {
-        let place = fields.iter().position(|field| field.number == number);
-        values.extend(place.map(|place| (place, value)));
+        let position = fields.iter().position(|field| field.number == number);
+        values.extend(position.map(|position| (position, value)));
     })?;
     // The sort is stable, so the elements of a repeated field keep their order.
-    values.sort_by_key(|(place, _)| *place);
+    values.sort_by_key(|(position, _)| *position);
     out.push('{');
     let mut first = true;
     for same in values.chunk_by(|(left, _), (right, _)| left == right) {
@@ -45,7 +45,7 @@ pub(super) fn message(
         if !std::mem::take(&mut first) {
             out.push(',');
         }
-        write!(out, "\"{}\":", field.name).map_err(|_| NoMessage)?;
+        write!(out, "\"{}\":", field.name).map_err(|_| InvalidProtobuf)?;
         if list {
             elements(schema, field, values, out)?;
         } else {
@@ -61,7 +61,7 @@ fn elements(
     field: &MessageField,
     values: &[(usize, WireValue<'_>)],
     out: &mut String,
-) -> Result<(), NoMessage> {
+) -> Result<(), InvalidProtobuf> {
     out.push('[');
     let start = out.len();
     for (_, element) in values {
@@ -70,7 +70,7 @@ fn elements(
         {
             let mut packed = *packed;
             while !packed.is_empty() {
-                let number = decode_varint(&mut packed).map_err(|_| NoMessage)?;
+                let number = decode_varint(&mut packed).map_err(|_| InvalidProtobuf)?;
                 comma(out, start);
                 value(schema, field, &WireValue::Varint(number), out)?;
             }
@@ -98,7 +98,7 @@ fn value(
     field: &MessageField,
     value: &WireValue<'_>,
     out: &mut String,
-) -> Result<(), NoMessage> {
+) -> Result<(), InvalidProtobuf> {
     match (&field.kind, value) {
         (FieldKind::Message(index), WireValue::Bytes(bytes)) => {
             return message(schema, *index, bytes, out);
@@ -110,7 +110,7 @@ fn value(
             Ok(())
         }
         (FieldKind::Text, WireValue::Bytes(bytes)) => {
-            text(std::str::from_utf8(bytes).map_err(|_| NoMessage)?, out);
+            text(std::str::from_utf8(bytes).map_err(|_| InvalidProtobuf)?, out);
             Ok(())
         }
         (FieldKind::Bool, WireValue::Varint(number)) => write!(out, "{}", *number != 0),
@@ -125,9 +125,9 @@ fn value(
                 None => write!(out, "{number}"),
             }
         }
-        _ => return Err(NoMessage),
+        _ => return Err(InvalidProtobuf),
     }
-    .map_err(|_| NoMessage)
+    .map_err(|_| InvalidProtobuf)
 }
 
 /// Appends `text` as a quoted and escaped JSON string.
@@ -172,29 +172,32 @@ impl WireValue<'_> {
 fn split<'a>(
     mut bytes: &'a [u8],
     mut each: impl FnMut(u32, WireValue<'a>),
-) -> Result<(), NoMessage> {
+) -> Result<(), InvalidProtobuf> {
     while !bytes.is_empty() {
-        let (number, wire_type) = decode_key(&mut bytes).map_err(|_| NoMessage)?;
+        let (number, wire_type) = decode_key(&mut bytes).map_err(|_| InvalidProtobuf)?;
         match wire_type {
             WireType::Varint => {
-                each(number, WireValue::Varint(decode_varint(&mut bytes).map_err(|_| NoMessage)?));
+                each(
+                    number,
+                    WireValue::Varint(decode_varint(&mut bytes).map_err(|_| InvalidProtobuf)?),
+                );
             }
             WireType::LengthDelimited => {
-                let length = decode_varint(&mut bytes).map_err(|_| NoMessage)?;
-                let length = usize::try_from(length).map_err(|_| NoMessage)?;
+                let length = decode_varint(&mut bytes).map_err(|_| InvalidProtobuf)?;
+                let length = usize::try_from(length).map_err(|_| InvalidProtobuf)?;
                 each(number, WireValue::Bytes(take(&mut bytes, length)?));
             }
             // No etcd field uses these wire types, so the field is unknown and is skipped.
             WireType::SixtyFourBit => drop(take(&mut bytes, 8)?),
             WireType::ThirtyTwoBit => drop(take(&mut bytes, 4)?),
-            WireType::StartGroup | WireType::EndGroup => return Err(NoMessage),
+            WireType::StartGroup | WireType::EndGroup => return Err(InvalidProtobuf),
         }
     }
     Ok(())
 }
 
-fn take<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], NoMessage> {
-    let (taken, rest) = bytes.split_at_checked(count).ok_or(NoMessage)?;
+fn take<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], InvalidProtobuf> {
+    let (taken, rest) = bytes.split_at_checked(count).ok_or(InvalidProtobuf)?;
     *bytes = rest;
     Ok(taken)
 }
@@ -207,16 +210,16 @@ mod tests {
     use proto::etcdserverpb as pb;
     use proto::mvccpb::KeyValue;
 
-    fn written(method: (&str, &str), bytes: &[u8]) -> Result<String, NoMessage> {
+    fn to_json(method: (&str, &str), bytes: &[u8]) -> Result<String, InvalidProtobuf> {
         let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
-        let (_, output) = schema.of_method(&pool, method.0, method.1).expect("a known method");
+        let (_, output) = schema.add_method(&pool, method.0, method.1).expect("a known method");
         let mut out = String::new();
         message(&schema, output, bytes, &mut out).map(|()| out)
     }
 
     #[test]
-    fn an_answer_is_written_as_etcd_writes_it() {
+    fn response_json_matches_etcd() {
         let header = pb::ResponseHeader { cluster_id: u64::MAX, revision: 2, ..Default::default() };
         let kv = |key: &'static str| KeyValue {
             key: key.into(),
@@ -224,14 +227,14 @@ mod tests {
             value: vec![0xfb, 0xff].into(),
             ..Default::default()
         };
-        let answer = pb::RangeResponse {
+        let response = pb::RangeResponse {
             header: Some(header),
             kvs: vec![kv("a"), kv("b")],
             more: true,
             count: 0,
         };
         assert_eq!(
-            written(("etcdserverpb.KV", "Range"), &answer.encode_to_vec()).as_deref(),
+            to_json(("etcdserverpb.KV", "Range"), &response.encode_to_vec()).as_deref(),
             Ok("{\"header\":{\"cluster_id\":\"18446744073709551615\",\"revision\":\"2\"},\
                 \"kvs\":[{\"key\":\"YQ==\",\"mod_revision\":\"7\",\"value\":\"+/8=\"},\
                 {\"key\":\"Yg==\",\"mod_revision\":\"7\",\"value\":\"+/8=\"}],\"more\":true}")
@@ -239,16 +242,19 @@ mod tests {
         let alarm = pb::AlarmMember { member_id: 1, alarm: 1 };
         let alarms = pb::AlarmResponse { header: None, alarms: vec![alarm] };
         assert_eq!(
-            written(("etcdserverpb.Maintenance", "Alarm"), &alarms.encode_to_vec()).as_deref(),
+            to_json(("etcdserverpb.Maintenance", "Alarm"), &alarms.encode_to_vec()).as_deref(),
             Ok("{\"alarms\":[{\"memberID\":\"1\",\"alarm\":\"NOSPACE\"}]}")
         );
     }
 
     #[test]
-    fn texts_are_escaped_and_broken_bytes_are_an_error() {
+    fn strings_are_escaped_and_invalid_protobuf_is_an_error() {
         let mut out = String::new();
         text("a\"\\\n\u{1}é", &mut out);
         assert_eq!(out, "\"a\\\"\\\\\\n\\u0001é\"");
-        assert_eq!(written(("etcdserverpb.KV", "Range"), &[0x0a, 0x05, 0x01]), Err(NoMessage));
+        assert_eq!(
+            to_json(("etcdserverpb.KV", "Range"), &[0x0a, 0x05, 0x01]),
+            Err(InvalidProtobuf)
+        );
     }
 }

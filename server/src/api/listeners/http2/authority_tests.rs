@@ -229,7 +229,7 @@ fn damaged_input_causes_no_panic_and_holds_at_most_one_block() {
 }
 
 #[test]
-fn blocks_and_tables_above_the_limits_end_the_connection() {
+fn oversized_header_blocks_and_hpack_tables_close_the_connection() {
     let mut large_field = vec![0x40, 1, b'x'];
     put_integer(&mut large_field, 0, 7, 4000);
     large_field.extend([b'v'; 4000]);

@@ -45,7 +45,7 @@ pub(super) async fn serve<I: AsyncRead + AsyncWrite + Unpin>(
     drain: impl Future<Output = ()>,
 ) -> Result<(), h2::Error> {
     let pace = Arc::new(ReadPace::new());
-    let socket = GatheredWrites::answers(AuthorityAdapter::new(socket));
+    let socket = GatheredWrites::responses(AuthorityAdapter::new(socket));
     let mut socket = PacedConnection::new(socket, Arc::clone(&pace));
     let mut serving = pin!(async {
         let mut connection = builder(config).handshake(&mut socket).await?;

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_stops_after_a_turn_and_while_the_client_reads_nothing() {
+    fn reads_are_limited_per_poll_and_while_output_is_blocked() {
         let (output, mut client) = duplex(1);
         let pace = Arc::new(ReadPace::new());
         let mut connection = PacedConnection::new(join(repeat(0), output), Arc::clone(&pace));

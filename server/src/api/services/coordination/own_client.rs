@@ -21,7 +21,7 @@ use tonic::{Extensions, Request, Status};
 
 use crate::api::services::status::status;
 use crate::api::services::stream_end::StreamEnd;
-use crate::api::services::watch_guard::{WatchedRange, call_of};
+use crate::api::services::watch_guard::{WatchedRange, watch_call};
 use crate::api::services::{KvService, LeaseService};
 use crate::member::Member;
 use crate::member::auth::Caller;
@@ -47,7 +47,7 @@ pub(crate) struct FirstKey {
 impl OwnClient {
     /// Creates a client for the caller of `request`, and returns it together with the request's
     /// message.
-    pub(crate) fn of<T>(member: &Arc<Member>, request: Request<T>) -> (Self, T) {
+    pub(crate) fn from_request<T>(member: &Arc<Member>, request: Request<T>) -> (Self, T) {
         let (metadata, extensions, message) = request.into_parts();
         (Self { member: Arc::clone(member), metadata, extensions }, message)
     }
@@ -55,10 +55,10 @@ impl OwnClient {
     /// Returns the conditions that end a waiting call: the member stops, or the caller requires a
     /// leader and there is none.
     pub(crate) fn end(&self) -> StreamEnd {
-        StreamEnd::of(&self.member, &self.metadata)
+        StreamEnd::new(&self.member, &self.metadata)
     }
 
-    fn ask<T>(&self, message: T) -> Request<T> {
+    fn build_request<T>(&self, message: T) -> Request<T> {
         Request::from_parts(self.metadata.clone(), self.extensions.clone(), message)
     }
 
@@ -69,29 +69,33 @@ impl OwnClient {
             return Ok(lease);
         }
         let grant = LeaseGrantRequest { id: 0, ttl: SESSION_TTL_S };
-        let granted = LeaseService(Arc::clone(&self.member)).lease_grant(self.ask(grant)).await?;
+        let granted =
+            LeaseService(Arc::clone(&self.member)).lease_grant(self.build_request(grant)).await?;
         Ok(granted.into_inner().id)
     }
 
     pub(crate) async fn txn(&self, request: TxnRequest) -> Result<spliced::TxnResponse, Status> {
-        let answer = KvService(Arc::clone(&self.member)).txn(self.ask(request)).await?;
-        Ok(answer.into_inner())
+        let response = KvService(Arc::clone(&self.member)).txn(self.build_request(request)).await?;
+        Ok(response.into_inner())
     }
 
     /// Deletes one key and returns the response header.
     pub(crate) async fn delete(&self, key: Bytes) -> Result<Option<ResponseHeader>, Status> {
         let request = DeleteRangeRequest { key, ..Default::default() };
-        let answer = KvService(Arc::clone(&self.member)).delete_range(self.ask(request)).await?;
-        Ok(answer.into_inner().header)
+        let response =
+            KvService(Arc::clone(&self.member)).delete_range(self.build_request(request)).await?;
+        Ok(response.into_inner().header)
     }
 
     /// Reads the first key of a range, linearizably.
     pub(crate) async fn first(&self, request: RangeRequest) -> Result<FirstKey, Status> {
-        let answer =
-            KvService(Arc::clone(&self.member)).range(self.ask(request)).await?.into_inner();
+        let response = KvService(Arc::clone(&self.member))
+            .range(self.build_request(request))
+            .await?
+            .into_inner();
         Ok(FirstKey {
-            first: answer.kvs.first().map(decoded).transpose()?,
-            header: answer.header.unwrap_or_default(),
+            first: response.kvs.first().map(decode_key_value).transpose()?,
+            header: response.header.unwrap_or_default(),
         })
     }
 
@@ -101,9 +105,9 @@ impl OwnClient {
         let (control, output) = self.member.hub().open_stream();
         let request =
             WatchCreateRequest { key, range_end, start_revision: from, ..Default::default() };
-        let (watched, owner) = WatchedRange::of(&request);
+        let (watched, owner) = WatchedRange::from_request(&request);
         let caller = self.extensions.get().cloned().unwrap_or(Caller::anonymous());
-        if let Ok(identity) = self.member.authorize(&caller, call_of(&request)).await {
+        if let Ok(identity) = self.member.authorize(&caller, watch_call(&request)).await {
             // The owner is set only here. Without an owner, the first event is rejected.
             let _first = owner.set(caller.owner(identity));
         }
@@ -113,7 +117,7 @@ impl OwnClient {
 }
 
 /// Decodes a key-value pair that the store returned in encoded form.
-pub(crate) fn decoded(kv: &spliced::EncodedKeyValue) -> Result<KeyValue, Status> {
+pub(crate) fn decode_key_value(kv: &spliced::EncodedKeyValue) -> Result<KeyValue, Status> {
     kv.decode().map_err(|error| Status::internal(format!("a stored key does not decode: {error}")))
 }
 
@@ -134,22 +138,22 @@ impl OwnWatch {
     pub(crate) async fn next(&mut self) -> Result<(ResponseHeader, Event), Status> {
         loop {
             if let Some(event) = self.waiting.pop_front() {
-                if let Some(refusal) = self.watched.refusal(self.member.reader()) {
-                    return Err(status(refusal));
+                if let Some(rejection) = self.watched.permission_error(self.member.reader()) {
+                    return Err(status(rejection));
                 }
                 return Ok(event);
             }
-            let answer = self.output.next().await;
-            let answer = answer.ok_or_else(|| status(EtcdError::WatchCanceled))?;
-            if answer.compact_revision != 0 {
+            let response = self.output.next().await;
+            let response = response.ok_or_else(|| status(EtcdError::WatchCanceled))?;
+            if response.compact_revision != 0 {
                 return Err(status(EtcdError::Compacted));
             }
-            if answer.canceled {
+            if response.canceled {
                 return Err(status(EtcdError::WatchCanceled));
             }
-            let revision = answer.header.as_ref().map_or(0, |header| header.revision);
+            let revision = response.header.as_ref().map_or(0, |header| header.revision);
             let header = ResponseHeader { revision, ..self.member.header_without_revision() };
-            let events = answer.events.decode();
+            let events = response.events.decode();
             let events = events.map_err(|error| Status::internal(error.to_string()))?;
             self.waiting.extend(events.into_iter().map(|event| (header, event)));
         }

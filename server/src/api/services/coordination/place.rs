@@ -20,7 +20,7 @@ use proto::mvccpb::event::EventType;
 use proto::spliced::{self, response_op};
 use tonic::Status;
 
-use super::own_client::{FirstKey, OwnClient, OwnWatch, decoded};
+use super::own_client::{FirstKey, OwnClient, OwnWatch, decode_key_value};
 
 /// Returns the key prefix of the queue for a lock or election name.
 pub(crate) fn prefix_of(name: &[u8]) -> Vec<u8> {
@@ -33,7 +33,7 @@ pub(crate) struct QueuePlace {
     /// The queue key: the prefix followed by the lease ID in hexadecimal.
     pub(crate) key: Bytes,
     /// The key's create revision, which determines the caller's position in the queue.
-    pub(crate) made_at: i64,
+    pub(crate) create_revision: i64,
 }
 
 /// The result of joining a queue.
@@ -50,14 +50,14 @@ pub(crate) struct EnqueueOutcome {
 impl EnqueueOutcome {
     /// Returns whether the caller is already at the head of the queue.
     pub(crate) fn is_first(&self) -> bool {
-        self.first.is_none_or(|first| first == self.place.made_at)
+        self.first.is_none_or(|first| first == self.place.create_revision)
     }
 }
 
 impl QueuePlace {
     /// Adds the key for `lease` to the queue under `prefix`, or finds the key if that lease is
     /// already queued.
-    pub(crate) async fn take(
+    pub(crate) async fn enqueue(
         client: &OwnClient,
         prefix: &[u8],
         lease: i64,
@@ -67,32 +67,33 @@ impl QueuePlace {
         let put = PutRequest { key: key.clone(), value, lease, ..Default::default() };
         let own = RangeRequest { key: key.clone(), ..Default::default() };
         let oldest = || Op::RequestRange(oldest_of(prefix));
-        let answer = client
+        let response = client
             .txn(TxnRequest {
-                compare: vec![made_at(&key, 0)],
+                compare: vec![create_revision_equals(&key, 0)],
                 success: operations([Op::RequestPut(put), oldest()]),
                 failure: operations([Op::RequestRange(own), oldest()]),
             })
             .await?;
-        let before = if answer.succeeded { None } else { first_of(&answer, 0)? };
-        let first = first_of(&answer, 1)?.map(|first| first.create_revision);
-        let header = answer.header.unwrap_or_default();
-        let made_at = before.as_ref().map_or(header.revision, |before| before.create_revision);
-        Ok(EnqueueOutcome { place: QueuePlace { key, made_at }, header, before, first })
+        let before = if response.succeeded { None } else { first_of(&response, 0)? };
+        let first = first_of(&response, 1)?.map(|first| first.create_revision);
+        let header = response.header.unwrap_or_default();
+        let create_revision =
+            before.as_ref().map_or(header.revision, |before| before.create_revision);
+        Ok(EnqueueOutcome { place: QueuePlace { key, create_revision }, header, before, first })
     }
 
     /// Returns the key at the head of the queue under `prefix`.
-    pub(crate) async fn turn(client: &OwnClient, prefix: &[u8]) -> Result<FirstKey, Status> {
+    pub(crate) async fn head(client: &OwnClient, prefix: &[u8]) -> Result<FirstKey, Status> {
         client.first(oldest_of(prefix)).await
     }
 
     /// Watches the queue under `prefix` for new entries, starting at revision `from`.
-    pub(crate) async fn comers(client: &OwnClient, prefix: &[u8], from: i64) -> OwnWatch {
+    pub(crate) async fn watch_queue(client: &OwnClient, prefix: &[u8], from: i64) -> OwnWatch {
         client.watch(prefix.to_vec().into(), prefix_end(prefix).into(), from).await
     }
 
     /// Returns the range request that reads the caller's own key.
-    pub(crate) fn read(&self) -> RangeRequest {
+    pub(crate) fn range_request(&self) -> RangeRequest {
         RangeRequest { key: self.key.clone(), ..Default::default() }
     }
 
@@ -107,7 +108,7 @@ impl QueuePlace {
         loop {
             let before = RangeRequest {
                 sort_order: SortOrder::Descend.into(),
-                max_create_revision: self.made_at - 1,
+                max_create_revision: self.create_revision - 1,
                 ..oldest_of(prefix)
             };
             let found = client.first(before).await?;
@@ -125,17 +126,21 @@ impl QueuePlace {
         value: Bytes,
     ) -> Result<spliced::TxnResponse, Status> {
         let put = PutRequest { key: self.key.clone(), value, lease, ..Default::default() };
-        self.if_mine(client, Op::RequestPut(put)).await
+        self.txn_if_owner(client, Op::RequestPut(put)).await
     }
 
     /// Deletes the caller's key if it still has its original create revision.
     pub(crate) async fn leave(&self, client: &OwnClient) -> Result<spliced::TxnResponse, Status> {
         let delete = DeleteRangeRequest { key: self.key.clone(), ..Default::default() };
-        self.if_mine(client, Op::RequestDeleteRange(delete)).await
+        self.txn_if_owner(client, Op::RequestDeleteRange(delete)).await
     }
 
-    async fn if_mine(&self, client: &OwnClient, then: Op) -> Result<spliced::TxnResponse, Status> {
-        let compare = vec![made_at(&self.key, self.made_at)];
+    async fn txn_if_owner(
+        &self,
+        client: &OwnClient,
+        then: Op,
+    ) -> Result<spliced::TxnResponse, Status> {
+        let compare = vec![create_revision_equals(&self.key, self.create_revision)];
         let request = TxnRequest { compare, success: operations([then]), failure: Vec::new() };
         client.txn(request).await
     }
@@ -160,7 +165,7 @@ fn oldest_of(prefix: &[u8]) -> RangeRequest {
     }
 }
 
-fn made_at(key: &Bytes, revision: i64) -> Compare {
+fn create_revision_equals(key: &Bytes, revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Create.into(),
@@ -175,11 +180,11 @@ fn operations<const N: usize>(requests: [Op; N]) -> Vec<RequestOp> {
 }
 
 /// Returns the first key read by the transaction operation at index `at`.
-fn first_of(answer: &spliced::TxnResponse, at: usize) -> Result<Option<KeyValue>, Status> {
-    let operation = answer.responses.get(at).and_then(|operation| operation.response.as_ref());
+fn first_of(response: &spliced::TxnResponse, at: usize) -> Result<Option<KeyValue>, Status> {
+    let operation = response.responses.get(at).and_then(|operation| operation.response.as_ref());
     match operation {
         Some(response_op::Response::ResponseRange(range)) => {
-            range.kvs.first().map(decoded).transpose()
+            range.kvs.first().map(decode_key_value).transpose()
         }
         _ => Ok(None),
     }
@@ -190,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_the_lease_in_hexadecimal_under_the_name() {
+    fn queue_key_is_the_name_followed_by_the_hex_lease_id() {
         let prefix = prefix_of(b"job");
         assert_eq!(key_of(&prefix, 0x1f), "job/1f");
         assert_eq!(key_of(&prefix, -1), "job/-1");
@@ -198,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_range_of_a_name_holds_its_places_and_no_others() {
+    fn queue_range_covers_only_the_keys_of_its_name() {
         let range = oldest_of(&prefix_of(b"job"));
         assert_eq!((range.key, range.range_end), ("job/".into(), "job0".into()));
     }

@@ -62,13 +62,13 @@ impl JwtTokens {
     }
 
     /// Verifies a token and returns its claims if it is valid and has not expired.
-    pub(crate) fn read(&self, token: &str) -> Result<TokenClaims, EtcdError> {
+    pub(crate) fn verify(&self, token: &str) -> Result<TokenClaims, EtcdError> {
         let now = since_1970().as_secs_f64().floor();
         let is_current = |claims: &ReceivedClaims| {
             claims.exp.is_none_or(|exp| now <= exp) && claims.nbf.is_none_or(|nbf| nbf <= now)
         };
         let given = Token::read(token)
-            .and_then(|it| ReceivedClaims::deserialize(it.verified_by(&self.keys.verifying)?).ok())
+            .and_then(|it| ReceivedClaims::deserialize(it.verify_with(&self.keys.verifying)?).ok())
             .filter(is_current)
             .ok_or(EtcdError::InvalidAuthToken)?;
         // Truncate towards zero, as Go's conversion does. Compat: revision 0 means "no user". No
@@ -119,9 +119,9 @@ mod tests {
     }
 
     #[test]
-    fn every_method_signs_and_verifies_and_no_other_is_accepted() {
+    fn each_jwt_method_accepts_its_own_tokens_and_rejects_other_methods() {
         use Method::*;
-        let rows = [
+        let cases = [
             (HS256, "secret", None),
             (HS384, "secret", None),
             (HS512, "secret", None),
@@ -136,18 +136,18 @@ mod tests {
             (ES512, EC_521, None),
             (EdDSA, ED, Some(ED_PUBLIC)),
         ];
-        let signers = rows.map(|(method, private, public)| {
+        let signers = cases.map(|(method, private, public)| {
             let tokens = open(method, public, Some(private));
             tokens.unwrap_or_else(|error| panic!("{method:?}: {error}"))
         });
         for (at, signer) in signers.iter().enumerate() {
             let token = signer.sign("ann", 7).expect("signed");
             let expected = TokenClaims { username: "ann".into(), auth_revision: 7 };
-            assert_eq!(signer.read(&token), Ok(expected), "{:?}", rows[at].0);
+            assert_eq!(signer.verify(&token), Ok(expected), "{:?}", cases[at].0);
             for (other, verifier) in signers.iter().enumerate().filter(|(other, _)| *other != at) {
-                let refused = verifier.read(&token);
-                let (by, of) = (rows[other].0, rows[at].0);
-                assert_eq!(refused, Err(EtcdError::InvalidAuthToken), "{by:?} took {of:?}");
+                let result = verifier.verify(&token);
+                let (by, of) = (cases[other].0, cases[at].0);
+                assert_eq!(result, Err(EtcdError::InvalidAuthToken), "{by:?} took {of:?}");
             }
         }
     }
@@ -157,12 +157,12 @@ mod tests {
         let signer = open(Method::RS256, None, Some(RSA)).expect("a key");
         let verifier = open(Method::RS256, Some(RSA_PUBLIC), None).expect("a key");
         let token = signer.sign("ann", 7).expect("signed");
-        assert!(verifier.read(&token).is_ok());
+        assert!(verifier.verify(&token).is_ok());
         assert_eq!(verifier.sign("ann", 7).map_err(|e| e.to_string()), Err(VERIFY_ONLY.to_owned()));
     }
 
     #[test]
-    fn wrong_keys_are_refused_in_etcds_words() {
+    fn invalid_jwt_keys_are_rejected_with_etcd_messages() {
         let error = |method, public, private| open(method, public, private).err();
         let rs = Method::RS256;
         let missing = Some("auth: missing key data".to_owned());
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn ended_forged_and_unsigned_tokens_are_none() {
+    fn expired_forged_and_unsigned_tokens_are_rejected() {
         let tokens = open(Method::HS256, None, Some("secret")).expect("a key");
         let make = |claims: serde_json::Value, method: Method, secret: &str| {
             let key = Signer::from_secret(method, secret.as_bytes()).expect("a method for secrets");
@@ -193,16 +193,16 @@ mod tests {
         };
         let plain = || Method::HS256;
         let good = serde_json::json!({"username": "ann", "revision": 7, "exp": 9_999_999_999_u64});
-        assert!(tokens.read(&make(good.clone(), plain(), "secret")).is_ok());
-        let ended = serde_json::json!({"username": "ann", "revision": 7, "exp": 1});
-        let nobody = serde_json::json!({"revision": 7, "exp": 9_999_999_999_u64});
+        assert!(tokens.verify(&make(good.clone(), plain(), "secret")).is_ok());
+        let expired = serde_json::json!({"username": "ann", "revision": 7, "exp": 1});
+        let no_username = serde_json::json!({"revision": 7, "exp": 9_999_999_999_u64});
         let no_revision = serde_json::json!({"username": "ann", "exp": 9_999_999_999_u64});
         let unsigned = "eyJhbGciOiJub25lIn0.eyJ1c2VybmFtZSI6InJvb3QiLCJyZXZpc2lvbiI6N30.";
         for wrong in [
-            make(ended, plain(), "secret"),
+            make(expired, plain(), "secret"),
             make(json!({"username": "ann", "revision": 7, "exp": "never"}), plain(), "secret"),
             make(json!({"username": "ann", "revision": 7, "nbf": 1e10}), plain(), "secret"),
-            make(nobody, plain(), "secret"),
+            make(no_username, plain(), "secret"),
             make(no_revision, plain(), "secret"),
             make(good.clone(), plain(), "guess"),
             make(good, Method::HS512, "secret"),
@@ -210,7 +210,7 @@ mod tests {
             String::new(),
             "a.b.c".to_owned(),
         ] {
-            assert_eq!(tokens.read(&wrong), Err(EtcdError::InvalidAuthToken), "{wrong}");
+            assert_eq!(tokens.verify(&wrong), Err(EtcdError::InvalidAuthToken), "{wrong}");
         }
     }
 }

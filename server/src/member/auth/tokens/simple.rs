@@ -52,8 +52,8 @@ impl SimpleTokens {
     }
 
     /// Generates the random letters of a new token from the system's secure random source.
-    pub(crate) fn draw_prefix() -> String {
-        let mut source = crate::random::secrets();
+    pub(crate) fn random_prefix() -> String {
+        let mut source = crate::random::secure_rng();
         (0..LETTERS).map(|_| char::from(ALPHABET[source.random_range(0..ALPHABET.len())])).collect()
     }
 
@@ -78,11 +78,11 @@ impl SimpleTokens {
 
     /// Updates the token table from an applied batch. Returns whether users or permissions may have
     /// changed.
-    pub(crate) fn applied(&self, batch: &AppliedBatch) -> bool {
+    pub(crate) fn apply_batch(&self, batch: &AppliedBatch) -> bool {
         let mut any = false;
         for outcome in &batch.outcomes {
             if let Ok(Response::Auth(effect)) = &outcome.result {
-                self.take_over(effect);
+                self.apply_effect(effect);
                 any |= !matches!(effect, AuthEffect::Token { .. });
             }
         }
@@ -90,18 +90,18 @@ impl SimpleTokens {
     }
 
     /// Invalidates all tokens, so that clients must authenticate again.
-    pub(crate) fn forget_all(&self) {
+    pub(crate) fn invalidate_all(&self) {
         self.table.write().by_token.clear();
     }
 
-    fn take_over(&self, effect: &AuthEffect) {
+    fn apply_effect(&self, effect: &AuthEffect) {
         match effect {
             AuthEffect::Other => {}
             AuthEffect::Token { username, token } => self.add(username, token),
             AuthEffect::UserEnded(name) => {
                 self.table.write().by_token.retain(|_, known| *known.username != **name);
             }
-            AuthEffect::Disabled => self.forget_all(),
+            AuthEffect::Disabled => self.invalidate_all(),
         }
     }
 
@@ -151,9 +151,9 @@ mod tests {
     }
 
     #[test]
-    fn a_token_lives_while_it_is_used() {
+    fn using_a_token_extends_its_lifetime() {
         let (tokens, clock) = tokens();
-        tokens.take_over(&given("ann", "a.1"));
+        tokens.apply_effect(&given("ann", "a.1"));
         for _ in 0..3 {
             clock.0.fetch_add(1_500, Ordering::Relaxed);
             assert_eq!(tokens.user_of("a.1").as_deref(), Some("ann"));
@@ -164,33 +164,33 @@ mod tests {
     }
 
     #[test]
-    fn tokens_end_with_their_user_and_with_the_switch() {
+    fn tokens_are_invalidated_with_their_user_and_when_auth_is_disabled() {
         let (tokens, _) = tokens();
         for (name, token) in [("ann", "a.1"), ("bob", "b.2"), ("ann", "c.3")] {
-            tokens.take_over(&given(name, token));
+            tokens.apply_effect(&given(name, token));
         }
-        tokens.take_over(&AuthEffect::UserEnded("ann".to_owned()));
+        tokens.apply_effect(&AuthEffect::UserEnded("ann".to_owned()));
         assert_eq!((tokens.user_of("a.1"), tokens.user_of("c.3")), (None, None));
         assert_eq!(tokens.user_of("b.2").as_deref(), Some("bob"));
-        tokens.take_over(&AuthEffect::Disabled);
+        tokens.apply_effect(&AuthEffect::Disabled);
         assert_eq!(tokens.user_of("b.2"), None);
     }
 
     #[test]
-    fn ended_tokens_do_not_pile_up() {
+    fn expired_tokens_do_not_accumulate() {
         let (tokens, clock) = tokens();
         for number in 0..10 * SWEEP_MIN {
             clock.0.fetch_add(10, Ordering::Relaxed);
-            tokens.take_over(&given("ann", &format!("a.{number}")));
+            tokens.apply_effect(&given("ann", &format!("a.{number}")));
         }
         let kept = tokens.table.read().by_token.len();
         assert!(kept <= 2 * SWEEP_MIN, "{kept} are kept, about 200 live");
     }
 
     #[test]
-    fn prefixes_are_letters_and_differ() {
+    fn token_prefixes_are_16_letters_and_unique() {
         let drawn: std::collections::BTreeSet<String> =
-            (0..100).map(|_| SimpleTokens::draw_prefix()).collect();
+            (0..100).map(|_| SimpleTokens::random_prefix()).collect();
         assert_eq!(drawn.len(), 100);
         assert!(
             drawn.iter().all(|one| one.len() == 16 && one.bytes().all(|b| b.is_ascii_alphabetic()))
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_word_a_dot_and_a_number_is_a_token() {
+    fn simple_token_must_be_a_prefix_a_dot_and_an_index() {
         assert_eq!(SimpleTokens::index_of("abc.17"), Some(17));
         for wrong in ["abc", "abc.", "abc.x", "abc.1.2", "abc.-1", "abc.+1", ""] {
             assert_eq!(SimpleTokens::index_of(wrong), None, "{wrong}");

@@ -18,10 +18,10 @@ const RENAMED: i64 = 4;
 /// The size that makes the test webhook never respond.
 const HANGS: i64 = 5;
 
-fn answer(_target: &str, body: Bytes) -> Reply {
+fn handle_conversion(_target: &str, body: Bytes) -> Reply {
     let mut review: Value = serde_json::from_slice(&body).expect("JSON");
     let mut request = review["request"].take();
-    let wanted = request["desiredAPIVersion"].take();
+    let desired_version = request["desiredAPIVersion"].take();
     for object in request["objects"].as_array_mut().expect("a list") {
         let size = object["size"].as_i64().or(object["count"].as_i64());
         match size {
@@ -31,7 +31,7 @@ fn answer(_target: &str, body: Bytes) -> Reply {
         }
         // Set both fields. The server prunes the field that the target version does not have.
         (object["size"], object["count"]) = (size.into(), size.into());
-        object["apiVersion"] = wanted.clone();
+        object["apiVersion"] = desired_version.clone();
     }
     review["response"] = json!({"uid": request["uid"], "result": {"status": "Success"},
         "convertedObjects": request["objects"]});
@@ -39,8 +39,8 @@ fn answer(_target: &str, body: Bytes) -> Reply {
 }
 
 async fn with_webhook() -> (Server, HttpsServer) {
-    let (_, server) = with_default().await;
-    let webhook = HttpsServer::start("localhost", answer).await;
+    let (_, server) = start_with_default_namespace().await;
+    let webhook = HttpsServer::start("localhost", handle_conversion).await;
     let mut tabs = definition("tabs", "Tab");
     let schema = json!({"type": "object", "properties": {"count": {"type": "integer"}}});
     let v2 = json!({"name": "v2", "served": true, "schema": {"openAPIV3Schema": schema}});
@@ -50,7 +50,7 @@ async fn with_webhook() -> (Server, HttpsServer) {
         "clientConfig": {"url": webhook.url("/"), "caBundle": STANDARD.encode(&webhook.ca)},
     }});
     server.create(DEFINITIONS, tabs).await.expect("valid");
-    server.wait("tabs.example.com", is_established).await;
+    server.wait_for("tabs.example.com", is_established).await;
     (server, webhook)
 }
 
@@ -65,56 +65,58 @@ async fn a_list_is_converted_in_batches() {
     let (target, options) = (server.target(V2), ListOptions::default());
     let cache = server.registry.cache(&target.resource);
     let filled = async { while cache.ready().await.is_err() {} };
-    tokio::time::timeout(PATIENCE, filled).await.expect("the cache fills");
-    assert_eq!(webhook.asked.load(Ordering::SeqCst), 2, "1.2 MB in batches of 1 MiB");
-    let listed = server.registry.list(&context(), &target, &options).await.expect("converted");
+    tokio::time::timeout(TIMEOUT, filled).await.expect("the cache fills");
+    assert_eq!(webhook.requests.load(Ordering::SeqCst), 2, "1.2 MB in batches of 1 MiB");
+    let listed =
+        server.registry.list(&system_context(), &target, &options).await.expect("converted");
     assert_eq!(listed.items.len(), 20);
     assert!(listed.items.iter().all(|item| item.json().ends_with(b"\"count\":3}")));
 }
 
 #[tokio::test]
-async fn a_conversion_that_changes_the_name_stores_nothing() {
+async fn create_fails_if_the_conversion_webhook_changes_the_name() {
     let (server, _webhook) = with_webhook().await;
-    let refusal = server.create(V2, json!({"metadata": {"name": "a"}, "count": RENAMED})).await;
-    let wanted = "conversion webhook for example.com/v2, Kind=Tab returned invalid object: must \
+    let rejection = server.create(V2, json!({"metadata": {"name": "a"}, "count": RENAMED})).await;
+    let expected = "conversion webhook for example.com/v2, Kind=Tab returned invalid object: must \
                   have the same name: a != other";
-    assert_eq!(refusal.expect_err("renamed").message, wanted);
+    assert_eq!(rejection.expect_err("renamed").message, expected);
     assert_eq!(server.get(&format!("{V1} a")).await.expect_err("not stored").code, 404);
 }
 
 #[tokio::test]
-async fn a_conversion_that_hangs_ends_in_time() {
+async fn hung_conversion_webhook_times_out() {
     let (server, _webhook) = with_webhook().await;
     tokio::time::pause();
-    let began = tokio::time::Instant::now();
-    let refusal = server.create(V2, json!({"metadata": {"name": "a"}, "count": HANGS})).await;
-    let refusal = refusal.expect_err("no response").message;
-    assert!(refusal.ends_with("?timeout=30s\": context deadline exceeded"), "{refusal}");
-    assert_eq!(began.elapsed().as_secs(), 30);
+    let start = tokio::time::Instant::now();
+    let rejection = server.create(V2, json!({"metadata": {"name": "a"}, "count": HANGS})).await;
+    let rejection = rejection.expect_err("no response").message;
+    assert!(rejection.ends_with("?timeout=30s\": context deadline exceeded"), "{rejection}");
+    assert_eq!(start.elapsed().as_secs(), 30);
 }
 
 #[tokio::test]
-async fn a_version_recovers_when_the_object_that_failed_is_mended() {
+async fn version_cache_recovers_when_the_unconvertible_object_is_fixed() {
     let (server, _webhook) = with_webhook().await;
     let target = server.target(V2);
     let cache = server.registry.cache(&target.resource);
     while cache.ready().await.is_err() {}
     let options = ListOptions::default();
-    let mut watcher = server.registry.watch(&context(), &target, &options).await.expect("open");
+    let mut watcher =
+        server.registry.watch(&system_context(), &target, &options).await.expect("open");
     server.create(V1, json!({"metadata": {"name": "a"}, "size": RENAMED})).await.expect("valid");
     server.merge(&format!("{V1} a"), json!({"size": 2})).await.expect("needs no conversion");
-    let event = tokio::time::timeout(PATIENCE, watcher.next()).await.expect("it is not stuck");
+    let event = tokio::time::timeout(TIMEOUT, watcher.next()).await.expect("it is not stuck");
     assert!(matches!(event, None | Some(WatchEvent::Error(_))), "a watch ends at a gap");
     assert!(cache.peek(Some("default"), "a").expect("cached").json().ends_with(b"\"count\":2}"));
 }
 
 #[tokio::test]
-async fn a_definition_is_emptied_without_its_webhook() {
+async fn deleting_a_crd_removes_its_objects_while_its_webhook_is_down() {
     let (server, webhook) = with_webhook().await;
     server.create(V2, json!({"metadata": {"name": "a"}, "count": 2})).await.expect("valid");
     let key = server.target(V1).resource.key("default", "a");
     webhook.stop().await;
     server.delete(&format!("{DEFINITIONS} tabs.example.com")).await.expect("marked");
-    server.wait("tabs.example.com", |it| it.is_none()).await;
+    server.wait_for("tabs.example.com", |it| it.is_none()).await;
     assert_eq!(server.registry.storage().get(&key).await.expect("memory").stored, None);
 }

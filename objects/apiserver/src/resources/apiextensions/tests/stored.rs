@@ -6,7 +6,11 @@ const TABS: &str = "example.com/v1/tabs";
 const NAME: &str = "tabs.example.com";
 
 /// Starts a server on a store that contains a CRD with the given spec and one custom object.
-async fn started_on(api_version: &str, mut spec: Value, tab: Value) -> (Arc<dyn Storage>, Server) {
+async fn start_with_stored_crd(
+    api_version: &str,
+    mut spec: Value,
+    tab: Value,
+) -> (Arc<dyn Storage>, Server) {
     let storage: Arc<dyn Storage> = Arc::new(MemoryStorage::new());
     (spec["group"], spec["scope"]) = ("example.com".into(), "Namespaced".into());
     spec["names"] = json!({"plural": "tabs", "kind": "Tab"});
@@ -20,8 +24,8 @@ async fn started_on(api_version: &str, mut spec: Value, tab: Value) -> (Arc<dyn 
     ] {
         storage.create(&key, value.to_string().into(), None).await.expect("written");
     }
-    let server = Server::on(&storage).await;
-    server.wait(NAME, is_established).await;
+    let server = Server::start(&storage).await;
+    server.wait_for(NAME, is_established).await;
     (storage, server)
 }
 
@@ -30,7 +34,7 @@ fn validation(size: Value) -> Value {
         "spec": {"type": "object", "properties": {"size": size}}}}})
 }
 
-fn label() -> Value {
+fn label_patch() -> Value {
     json!({"metadata": {"labels": {"a": "b"}}})
 }
 
@@ -39,11 +43,11 @@ async fn a_definition_stored_as_v1beta1_validates_and_keeps_its_objects() {
     let spec = json!({"version": "v1", "preserveUnknownFields": false,
         "subresources": {"status": {}},
         "validation": validation(json!({"type": "integer", "maximum": 5}))});
-    let (storage, server) = started_on("v1beta1", spec, json!({"size": 3})).await;
+    let (storage, server) = start_with_stored_crd("v1beta1", spec, json!({"size": 3})).await;
     // The first server rewrote the CRD when it set the status, so the second server reads the CRD
     // as Engram stores it.
-    for server in [server, Server::on(&storage).await] {
-        let labelled = server.merge(&format!("{TABS} a"), label()).await.expect("patched");
+    for server in [server, Server::start(&storage).await] {
+        let labelled = server.merge(&format!("{TABS} a"), label_patch()).await.expect("patched");
         assert_eq!(labelled["spec"], json!({"size": 3}));
         let too_large = server.merge(&format!("{TABS} a"), json!({"spec": {"size": 6}})).await;
         assert_eq!(too_large.expect_err("invalid").code, 422);
@@ -62,27 +66,27 @@ async fn nothing_is_pruned_without_a_schema_or_with_preserve_unknown_fields() {
         // CRD.
         ("v1", without_schema),
     ] {
-        let (_, server) = started_on(api_version, spec, tab.clone()).await;
-        server.merge(&format!("{TABS} a"), label()).await.expect("patched");
+        let (_, server) = start_with_stored_crd(api_version, spec, tab.clone()).await;
+        server.merge(&format!("{TABS} a"), label_patch()).await.expect("patched");
         assert_eq!(server.get(&format!("{TABS} a")).await.expect("found")["spec"], tab);
     }
 }
 
 #[tokio::test]
-async fn a_definition_without_a_schema_can_be_updated_but_not_made_to_prune() {
-    let (_, server) = started_on("v1beta1", json!({"version": "v1"}), json!({})).await;
+async fn crd_without_a_schema_can_be_updated_but_cannot_enable_pruning() {
+    let (_, server) = start_with_stored_crd("v1beta1", json!({"version": "v1"}), json!({})).await;
     let path = format!("{DEFINITIONS} {NAME}");
-    server.merge(&path, label()).await.expect("patched");
+    server.merge(&path, label_patch()).await.expect("patched");
     let pruning = server.merge(&path, json!({"spec": {"preserveUnknownFields": false}})).await;
     let message = pruning.expect_err("invalid").message;
     assert!(message.contains("because otherwise all fields are pruned"), "{message}");
 }
 
 #[tokio::test]
-async fn a_new_default_is_served_and_an_empty_update_stores_it_once() {
+async fn new_default_is_applied_on_read_and_stored_once_by_a_no_op_update() {
     let spec = json!({"version": "v1", "preserveUnknownFields": false,
         "validation": validation(json!({"type": "integer", "default": 2}))});
-    let (_, server) = started_on("v1beta1", spec, json!({})).await;
+    let (_, server) = start_with_stored_crd("v1beta1", spec, json!({})).await;
     let path = format!("{TABS} a");
     let before = server.get(&path).await.expect("found");
     assert_eq!(before["spec"], json!({"size": 2}));
@@ -93,10 +97,11 @@ async fn a_new_default_is_served_and_an_empty_update_stores_it_once() {
 }
 
 #[tokio::test]
-async fn an_object_in_a_version_that_its_definition_lacks_is_not_updated() {
+async fn object_stored_in_a_version_missing_from_its_crd_cannot_be_updated() {
     let spec = json!({"version": "v2", "preserveUnknownFields": false,
         "validation": validation(json!({"type": "integer"}))});
-    let (_, server) = started_on("v1beta1", spec, json!({"count": 3})).await;
-    let rejected = server.merge("example.com/v2/tabs a", label()).await.expect_err("unreadable");
+    let (_, server) = start_with_stored_crd("v1beta1", spec, json!({"count": 3})).await;
+    let rejected =
+        server.merge("example.com/v2/tabs a", label_patch()).await.expect_err("unreadable");
     assert!(rejected.message.contains("invalid group/version: example.com/v1"), "{rejected:?}");
 }

@@ -7,14 +7,16 @@ use serde_json::json;
 use crate::resources::apps::columns::{CONTAINERS, IMAGES, SELECTOR};
 use crate::tables::age::{human, read};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
-use crate::tables::read::{at, holds, integer, is_being_deleted};
+use crate::tables::read::{at, integer, is_being_deleted, is_condition_true};
 
 pub(crate) const COLUMNS: Printer = Printer::of(&[
     NAME,
     Column::string("Status", "The status of the job.", |job, _| json!(job_status(job))),
-    Column::string("Completions", "The number of succeeded pods and of required completions.", |job, _| {
-        json!(completions(job))
-    }),
+    Column::string(
+        "Completions",
+        "The number of succeeded pods and of required completions.",
+        |job, _| json!(completions(job)),
+    ),
     Column::string("Duration", "How long the job ran, or has been running.", |job, now| {
         json!(job_duration(job, now))
     }),
@@ -25,17 +27,17 @@ pub(crate) const COLUMNS: Printer = Printer::of(&[
 ]);
 
 fn job_status(job: &Value) -> &'static str {
-    if holds(job, "Complete") {
+    if is_condition_true(job, "Complete") {
         "Complete"
-    } else if holds(job, "Failed") {
+    } else if is_condition_true(job, "Failed") {
         "Failed"
     } else if is_being_deleted(job) {
         "Terminating"
-    } else if holds(job, "Suspended") {
+    } else if is_condition_true(job, "Suspended") {
         "Suspended"
-    } else if holds(job, "FailureTarget") {
+    } else if is_condition_true(job, "FailureTarget") {
         "FailureTarget"
-    } else if holds(job, "SuccessCriteriaMet") {
+    } else if is_condition_true(job, "SuccessCriteriaMet") {
         "SuccessCriteriaMet"
     } else {
         "Running"
@@ -45,7 +47,7 @@ fn job_status(job: &Value) -> &'static str {
 fn completions(job: &Value) -> String {
     let succeeded = integer(job, "status.succeeded");
     match (at(job, "spec.completions").as_i64(), integer(job, "spec.parallelism")) {
-        (Some(wanted), _) => format!("{succeeded}/{wanted}"),
+        (Some(desired), _) => format!("{succeeded}/{desired}"),
         (None, parallelism) if parallelism > 1 => format!("{succeeded}/1 of {parallelism}"),
         (None, _) => format!("{succeeded}/1"),
     }

@@ -15,11 +15,11 @@ use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{DefaultPropagation, Generation, ResourceRule};
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalar};
 use crate::resources::core::pod;
-use crate::selector::{FieldLabels, UnknownFieldWords};
+use crate::selector::{FieldLabels, UnknownFieldMessage};
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, fill, make, set};
+use crate::validation::edit::{self, ensure_object, fill, set};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the Job kind.
@@ -28,7 +28,7 @@ pub(crate) const KIND: Kind = Kind {
         name: NameRule::Subdomain,
         default,
         prepare_create,
-        prepare_update: |new, _| labels_of_pods(new),
+        prepare_update: |new, _| default_labels_from_template(new),
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
         create,
@@ -64,9 +64,9 @@ fn default(object: &mut Value) {
     // A new Job gets its default labels later, in `prepare_create`, together with the labels that
     // identify its pods.
     if !edit::text(object, "metadata.uid").is_empty() {
-        labels_of_pods(object);
+        default_labels_from_template(object);
     }
-    let Some(spec) = make(object, "spec") else { return };
+    let Some(spec) = ensure_object(object, "spec") else { return };
     if spec.get("parallelism").is_none() {
         fill(spec, "completions", 1);
     }
@@ -83,9 +83,9 @@ fn default(object: &mut Value) {
 }
 
 /// Copies the pod template's labels to a Job that has no labels of its own.
-fn labels_of_pods(object: &mut Value) {
+fn default_labels_from_template(object: &mut Value) {
     let labels = object.pointer(POD_LABELS).cloned();
-    if let (Some(labels), Some(metadata)) = (labels, make(object, "metadata"))
+    if let (Some(labels), Some(metadata)) = (labels, ensure_object(object, "metadata"))
         && metadata.get("labels").and_then(Value::as_object).is_none_or(|map| map.is_empty())
     {
         set(metadata, "labels", labels);
@@ -96,34 +96,36 @@ fn labels_of_pods(object: &mut Value) {
 fn prepare_create(object: &mut Value) {
     let name = edit::text(object, "metadata.name").to_owned();
     let uid = edit::text(object, "metadata.uid").to_owned();
-    let Some(spec) = make(object, "spec") else { return };
+    let Some(spec) = ensure_object(object, "spec") else { return };
     if spec.get("manualSelector").and_then(Value::as_bool) == Some(true) {
-        return labels_of_pods(object);
+        return default_labels_from_template(object);
     }
-    if let Some(labels) = make(spec, "template")
-        .and_then(|template| make(template, "metadata"))
-        .and_then(|metadata| make(metadata, "labels"))
+    if let Some(labels) = ensure_object(spec, "template")
+        .and_then(|template| ensure_object(template, "metadata"))
+        .and_then(|metadata| ensure_object(metadata, "labels"))
     {
         NAME_LABELS.iter().for_each(|label| fill(labels, label, name.as_str()));
         UID_LABELS.iter().for_each(|label| fill(labels, label, uid.as_str()));
     }
-    if let Some(labels) = make(spec, "selector").and_then(|it| make(it, "matchLabels")) {
+    if let Some(labels) =
+        ensure_object(spec, "selector").and_then(|it| ensure_object(it, "matchLabels"))
+    {
         fill(labels, UID_LABELS[1], uid);
     }
     // Compat: the labels are not copied if the Job's name is not a valid label value.
     if formats::label_value(&name).is_empty() {
-        labels_of_pods(object);
+        default_labels_from_template(object);
     }
 }
 
 fn create(object: &At, errors: &mut FieldErrors) {
     let spec = object.at("spec");
-    generated_selector(object, errors);
-    whole_spec(&spec, errors);
-    name_leaves_room(object, errors);
+    validate_generated_selector(object, errors);
+    validate_spec_with_selector(&spec, errors);
+    validate_indexed_pod_names(object, errors);
 }
 
-fn generated_selector(object: &At, errors: &mut FieldErrors) {
+fn validate_generated_selector(object: &At, errors: &mut FieldErrors) {
     let selector = object.at("spec.selector");
     if object.at("spec.manualSelector").flag() || !selector.is_set() {
         return;
@@ -138,8 +140,8 @@ fn generated_selector(object: &At, errors: &mut FieldErrors) {
         if !at.is_set() {
             at.required(errors, format!("must be '{wanted}'"));
         } else if at.text() != wanted {
-            let shown = labels.value;
-            at.with(shown).invalid(errors, format!("must be '{wanted}'"));
+            let bad_value = labels.value;
+            at.with(bad_value).invalid(errors, format!("must be '{wanted}'"));
         }
     }
     let expected = json!({
@@ -152,7 +154,7 @@ fn generated_selector(object: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn whole_spec(spec: &At, errors: &mut FieldErrors) {
+fn validate_spec_with_selector(spec: &At, errors: &mut FieldErrors) {
     validate_spec(spec, errors);
     let selector = spec.at("selector");
     if selector.is_set() {
@@ -163,12 +165,12 @@ fn whole_spec(spec: &At, errors: &mut FieldErrors) {
     let labels = spec.at("template").at("metadata").at("labels").value;
     let parsed = LabelSelector::from_object(selector.value);
     if parsed.is_ok_and(|parsed| !parsed.matches(labels)) {
-        let words = "`selector` does not match template `labels`";
-        spec.at("template.metadata.labels").invalid(errors, words);
+        let message = "`selector` does not match template `labels`";
+        spec.at("template.metadata.labels").invalid(errors, message);
     }
 }
 
-fn name_leaves_room(object: &At, errors: &mut FieldErrors) {
+fn validate_indexed_pod_names(object: &At, errors: &mut FieldErrors) {
     let completions = object.at("spec.completions").int();
     if object.text_of("spec.completionMode") != "Indexed" || completions <= 0 {
         return;
@@ -176,8 +178,8 @@ fn name_leaves_room(object: &At, errors: &mut FieldErrors) {
     let name = object.at("metadata.name");
     let longest = format!("{}-{}", name.text(), completions - 1);
     if !formats::dns_label(&longest).is_empty() {
-        let words = format!("will not able to create pod with invalid DNS label: {longest}");
-        name.invalid(errors, words);
+        let message = format!("will not able to create pod with invalid DNS label: {longest}");
+        name.invalid(errors, message);
     }
 }
 
@@ -197,10 +199,10 @@ pub(super) fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     if spec.has("maxFailedIndexes") && !spec.has("backoffLimitPerIndex") {
         spec.at("backoffLimitPerIndex").required(errors, "when maxFailedIndexes is specified");
     }
-    managed_by(&spec.at("managedBy"), errors);
-    completion_mode(spec, errors);
-    policies::failure(spec, errors);
-    policies::success(spec, errors);
+    validate_managed_by(&spec.at("managedBy"), errors);
+    validate_completion_mode(spec, errors);
+    policies::validate_failure_policy(spec, errors);
+    policies::validate_success_policy(spec, errors);
     let replacement = spec.at("podReplacementPolicy");
     if spec.has("podFailurePolicy") {
         checks::optional_one_of(&replacement, errors, &["Failed"]);
@@ -208,10 +210,10 @@ pub(super) fn validate_spec(spec: &At, errors: &mut FieldErrors) {
         checks::optional_one_of(&replacement, errors, &["Failed", "TerminatingOrFailed"]);
     }
     pod::validate_template(&spec.at("template"), errors);
-    restart_policy(spec, errors);
+    validate_restart_policy(spec, errors);
 }
 
-fn managed_by(at: &At, errors: &mut FieldErrors) {
+fn validate_managed_by(at: &At, errors: &mut FieldErrors) {
     if !at.is_set() || !checks::required(at, errors) {
         return;
     }
@@ -228,16 +230,16 @@ fn managed_by(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn completion_mode(spec: &At, errors: &mut FieldErrors) {
+fn validate_completion_mode(spec: &At, errors: &mut FieldErrors) {
     const PARALLEL_MAX: i64 = 100_000;
     let (mode, completions) = (spec.at("completionMode"), spec.at("completions"));
     checks::optional_one_of(&mode, errors, &["NonIndexed", "Indexed"]);
     let (parallelism, failed) = (spec.at("parallelism"), spec.at("maxFailedIndexes"));
     if mode.text() != "Indexed" {
         // Compat: these errors are not reported if the completion mode is unknown.
-        let is_plain = matches!(mode.text(), "" | "NonIndexed");
+        let is_non_indexed = matches!(mode.text(), "" | "NonIndexed");
         for field in ["backoffLimitPerIndex", "maxFailedIndexes"] {
-            if is_plain && spec.has(field) {
+            if is_non_indexed && spec.has(field) {
                 spec.at(field).invalid(errors, "requires indexed completion mode");
             }
         }
@@ -247,8 +249,8 @@ fn completion_mode(spec: &At, errors: &mut FieldErrors) {
         completions.required(errors, "when completion mode is Indexed");
     }
     if parallelism.int() > PARALLEL_MAX {
-        let words = "must be less than or equal to 100000 when completion mode is Indexed";
-        parallelism.invalid(errors, words);
+        let message = "must be less than or equal to 100000 when completion mode is Indexed";
+        parallelism.invalid(errors, message);
     }
     if completions.is_set() && failed.int() > completions.int() {
         failed.invalid(errors, "must be less than or equal to completions");
@@ -257,24 +259,24 @@ fn completion_mode(spec: &At, errors: &mut FieldErrors) {
         failed.invalid(errors, "must be less than or equal to 100000");
     }
     if completions.int() > 100_000 && spec.has("backoffLimitPerIndex") {
-        many_completions(&parallelism, &failed, errors);
+        validate_high_completions(&parallelism, &failed, errors);
     }
 }
 
-fn many_completions(parallelism: &At, failed: &At, errors: &mut FieldErrors) {
-    const WORDS: &str = "must be less than or equal to 10000 when completions are above 100000 and \
+fn validate_high_completions(parallelism: &At, failed: &At, errors: &mut FieldErrors) {
+    const MESSAGE: &str = "must be less than or equal to 10000 when completions are above 100000 and \
         used with backoff limit per index";
     if !failed.is_set() {
         failed.required(errors, "must be specified when completions is above 100000");
     }
     for at in [parallelism, failed] {
         if at.int() > 10_000 {
-            at.invalid(errors, WORDS);
+            at.invalid(errors, MESSAGE);
         }
     }
 }
 
-fn restart_policy(spec: &At, errors: &mut FieldErrors) {
+fn validate_restart_policy(spec: &At, errors: &mut FieldErrors) {
     let policy = spec.at("template.spec.restartPolicy");
     match policy.text() {
         "Always" | "" => policy.required(errors, "valid values: \"OnFailure\", \"Never\""),
@@ -288,23 +290,23 @@ fn restart_policy(spec: &At, errors: &mut FieldErrors) {
 }
 
 fn update(new: &At, old: &At, errors: &mut FieldErrors) {
-    let (spec, was) = (new.at("spec"), old.at("spec"));
-    whole_spec(&spec, errors);
-    completions(&spec, &was, errors);
-    checks::immutable(&spec.at("selector"), &was.at("selector"), errors);
-    template(&spec, &was, old, errors);
+    let (spec, old_spec) = (new.at("spec"), old.at("spec"));
+    validate_spec_with_selector(&spec, errors);
+    validate_completions_update(&spec, &old_spec, errors);
+    checks::immutable(&spec.at("selector"), &old_spec.at("selector"), errors);
+    validate_template_update(&spec, &old_spec, old, errors);
     for field in
         ["completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"]
     {
-        checks::immutable(&spec.at(field), &was.at(field), errors);
+        checks::immutable(&spec.at(field), &old_spec.at(field), errors);
     }
-    name_leaves_room(new, errors);
+    validate_indexed_pod_names(new, errors);
 }
 
-/// Validates a change of `completions`. Only an indexed Job may change the field, and only if the
-/// new value equals `parallelism`.
-fn completions(spec: &At, was: &At, errors: &mut FieldErrors) {
-    let (new, old) = (spec.at("completions"), was.at("completions"));
+/// Validates a change of `validate_completions_update`. Only an indexed Job may change the field,
+/// and only if the new value equals `parallelism`.
+fn validate_completions_update(spec: &At, old_spec: &At, errors: &mut FieldErrors) {
+    let (new, old) = (spec.at("completions"), old_spec.at("completions"));
     if new.value == old.value {
         return;
     }
@@ -312,36 +314,36 @@ fn completions(spec: &At, was: &At, errors: &mut FieldErrors) {
     if !elastic {
         new.invalid(errors, checks::IMMUTABLE);
     } else if new.int() != spec.at("parallelism").int() {
-        let words =
+        let message =
             format!("can only be modified in tandem with {}", spec.at("parallelism").path());
-        new.invalid(errors, words);
+        new.invalid(errors, message);
     }
 }
 
 /// Validates that the pod template is unchanged. Scheduling fields and resources may change while
 /// the Job is suspended and has no active pods.
-fn template(spec: &At, was: &At, old: &At, errors: &mut FieldErrors) {
-    let (new, before) = (spec.at("template"), was.at("template"));
-    let is_free = was.at("suspend").flag()
+fn validate_template_update(spec: &At, old_spec: &At, old: &At, errors: &mut FieldErrors) {
+    let (new, before) = (spec.at("template"), old_spec.at("template"));
+    let is_mutable = old_spec.at("suspend").flag()
         && (!old.has("status.startTime") || holds(&old.at("status"), "Suspended"))
         && old.at("status.active").int() == 0;
-    if !is_free {
+    if !is_mutable {
         return checks::immutable(&new, &before, errors);
     }
     let (new, mut allowed) = (new.at("spec"), before.at("spec").value.clone());
     for field in ["nodeSelector", "tolerations", "schedulingGates"] {
         edit::take_from(&mut allowed, new.value, field);
     }
-    node_affinity(&mut allowed, new.value);
+    allow_node_affinity_change(&mut allowed, new.value);
     for list in ["containers", "initContainers"] {
         let containers = allowed.get_mut(list).and_then(Value::as_array_mut);
-        let (containers, wanted) = (containers.into_iter().flatten(), new.at(list));
-        if before.at("spec").at(list).len() != wanted.len() {
+        let (containers, requested) = (containers.into_iter().flatten(), new.at(list));
+        if before.at("spec").at(list).len() != requested.len() {
             continue;
         }
-        for (container, wanted) in containers.zip(wanted.items()) {
-            if edit::text(container, "name") == wanted.text_of("name") {
-                edit::take_from(container, wanted.value, "resources");
+        for (container, requested) in containers.zip(requested.items()) {
+            if edit::text(container, "name") == requested.text_of("name") {
+                edit::take_from(container, requested.value, "resources");
             }
         }
     }
@@ -352,11 +354,11 @@ fn template(spec: &At, was: &At, old: &At, errors: &mut FieldErrors) {
 
 /// Copies the new node affinity into the allowed pod spec. Node affinity is the only affinity that
 /// may change.
-fn node_affinity(allowed: &mut Value, new: &Value) {
-    let wanted = new.get("affinity").cloned().unwrap_or_default();
-    if let Some(own) = make(allowed, "affinity") {
-        edit::take_from(own, &wanted, "nodeAffinity");
-        if wanted.is_null() && own.as_object().is_some_and(|map| map.is_empty()) {
+fn allow_node_affinity_change(allowed: &mut Value, new: &Value) {
+    let requested = new.get("affinity").cloned().unwrap_or_default();
+    if let Some(own) = ensure_object(allowed, "affinity") {
+        edit::take_from(own, &requested, "nodeAffinity");
+        if requested.is_null() && own.as_object().is_some_and(|map| map.is_empty()) {
             edit::remove(allowed, "affinity");
         }
     }
@@ -365,7 +367,7 @@ fn node_affinity(allowed: &mut Value, new: &Value) {
 const FIELDS: FieldLabels = FieldLabels {
     supported: &[NAME_FIELD, NAMESPACE_FIELD, "status.successful"],
     renamed: &[],
-    words: UnknownFieldWords::NotSupportedForKind("Job"),
+    message_style: UnknownFieldMessage::NotSupportedForKind("Job"),
 };
 
 fn selectable_fields(object: &Value) -> Fields {
@@ -379,7 +381,7 @@ fn selectable_fields(object: &Value) -> Fields {
 mod tests {
     use super::*;
 
-    fn made(labels: &Value) -> Value {
+    fn labels_after_create(labels: &Value) -> Value {
         let template = json!({"metadata": {"labels": {"app": "a"}}, "spec": {}});
         let mut job =
             json!({"metadata": {"name": "a", "labels": labels}, "spec": {"template": template}});
@@ -390,9 +392,9 @@ mod tests {
     }
 
     #[test]
-    fn a_job_without_labels_has_all_of_its_pods_and_one_with_labels_keeps_them() {
-        assert_eq!(made(&json!({"app": "a"})), json!({"app": "a"}));
-        let taken = made(&json!(null));
-        assert_eq!((&taken["app"], &taken["controller-uid"]), (&json!("a"), &json!("u")));
+    fn job_inherits_pod_template_labels_only_if_it_has_no_labels() {
+        assert_eq!(labels_after_create(&json!({"app": "a"})), json!({"app": "a"}));
+        let inherited = labels_after_create(&json!(null));
+        assert_eq!((&inherited["app"], &inherited["controller-uid"]), (&json!("a"), &json!("u")));
     }
 }

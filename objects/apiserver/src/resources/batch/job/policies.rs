@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use schema::Value;
 use values::formats;
 
-use super::status::index_ranges;
+use super::status::parse_index_ranges;
 use crate::status::{BadValue, FieldErrors};
 use crate::validation::at::At;
 use crate::validation::checks;
@@ -21,7 +21,7 @@ pub(crate) fn default(spec: &mut Value) {
 }
 
 /// Validates `podFailurePolicy`, if it is set.
-pub(super) fn failure(spec: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_failure_policy(spec: &At, errors: &mut FieldErrors) {
     let rules = spec.at("podFailurePolicy.rules");
     if rules.len() > RULES_MAX {
         rules.too_many(errors, RULES_MAX);
@@ -30,26 +30,26 @@ pub(super) fn failure(spec: &At, errors: &mut FieldErrors) {
     let mut containers = pod.at("containers").texts_of("name");
     containers.extend(pod.at("initContainers").texts_of("name"));
     for rule in rules.items() {
-        action(&rule.at("action"), spec.has("backoffLimitPerIndex"), errors);
+        validate_action(&rule.at("action"), spec.has("backoffLimitPerIndex"), errors);
         let codes = rule.at("onExitCodes");
         if codes.is_set() {
-            exit_codes(&codes, &containers, errors);
+            validate_exit_codes(&codes, &containers, errors);
         }
-        pod_conditions(&rule.at("onPodConditions"), errors);
-        let both = match (codes.is_set(), !rule.at("onPodConditions").is_empty()) {
+        validate_pod_conditions(&rule.at("onPodConditions"), errors);
+        let message = match (codes.is_set(), !rule.at("onPodConditions").is_empty()) {
             (true, true) => "specifying both OnExitCodes and OnPodConditions is not supported",
             (false, false) => "specifying one of OnExitCodes and OnPodConditions is required",
             _ => continue,
         };
-        rule.invalid_as(errors, BadValue::Omitted, both);
+        rule.invalid_as(errors, BadValue::Omitted, message);
     }
 }
 
-fn action(action: &At, per_index: bool, errors: &mut FieldErrors) {
+fn validate_action(action: &At, per_index: bool, errors: &mut FieldErrors) {
     match action.text() {
         "" => {
-            let words = "valid values: [\"Count\" \"FailIndex\" \"FailJob\" \"Ignore\"]";
-            action.required(errors, words);
+            let message = "valid values: [\"Count\" \"FailIndex\" \"FailJob\" \"Ignore\"]";
+            action.required(errors, message);
         }
         "FailIndex" if !per_index => {
             action.invalid(errors, "requires the backoffLimitPerIndex to be set");
@@ -58,7 +58,7 @@ fn action(action: &At, per_index: bool, errors: &mut FieldErrors) {
     }
 }
 
-fn exit_codes(codes: &At, containers: &HashSet<&str>, errors: &mut FieldErrors) {
+fn validate_exit_codes(codes: &At, containers: &HashSet<&str>, errors: &mut FieldErrors) {
     const VALUES_MAX: usize = 255;
     let (operator, container) = (codes.at("operator"), codes.at("containerName"));
     if operator.is_empty() {
@@ -67,8 +67,8 @@ fn exit_codes(codes: &At, containers: &HashSet<&str>, errors: &mut FieldErrors) 
         checks::one_of(&operator, errors, &["In", "NotIn"]);
     }
     if container.is_set() && !containers.contains(container.text()) {
-        let words = "must be one of the container or initContainer names in the pod template";
-        container.invalid(errors, words);
+        let message = "must be one of the container or initContainer names in the pod template";
+        container.invalid(errors, message);
     }
     let values = codes.at("values");
     match values.len() {
@@ -92,7 +92,7 @@ fn exit_codes(codes: &At, containers: &HashSet<&str>, errors: &mut FieldErrors) 
     }
 }
 
-fn pod_conditions(patterns: &At, errors: &mut FieldErrors) {
+fn validate_pod_conditions(patterns: &At, errors: &mut FieldErrors) {
     const PATTERNS_MAX: usize = 20;
     if patterns.len() > PATTERNS_MAX {
         patterns.too_many(errors, PATTERNS_MAX);
@@ -109,52 +109,53 @@ fn pod_conditions(patterns: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates `successPolicy`, if it is set.
-pub(super) fn success(spec: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_success_policy(spec: &At, errors: &mut FieldErrors) {
     let policy = spec.at("successPolicy");
     if !policy.is_set() {
         return;
     }
     if spec.text_of("completionMode") != "Indexed" {
-        let shown = BadValue::Raw(shown(&policy));
-        return policy.invalid_as(errors, shown, "requires indexed completion mode");
+        let formatted = BadValue::Raw(format_success_policy(&policy));
+        return policy.invalid_as(errors, formatted, "requires indexed completion mode");
     }
     let rules = policy.at("rules");
     match rules.len() {
         0 => {
-            let words = "at least one rules must be specified when the successPolicy is specified";
-            rules.required(errors, words);
+            let message =
+                "at least one rules must be specified when the successPolicy is specified";
+            rules.required(errors, message);
         }
         count if count > RULES_MAX => rules.too_many(errors, RULES_MAX),
         _ => {}
     }
     for rule in rules.items() {
-        success_rule(&rule, spec.at("completions").int(), errors);
+        validate_success_rule(&rule, spec.at("completions").int(), errors);
     }
 }
 
-fn success_rule(rule: &At, completions: i64, errors: &mut FieldErrors) {
+fn validate_success_rule(rule: &At, completions: i64, errors: &mut FieldErrors) {
     const INDEXES_BYTES_MAX: usize = 64 * 1024;
     let (indexes, count) = (rule.at("succeededIndexes"), rule.at("succeededCount"));
     if !indexes.is_set() && !count.is_set() {
-        let words = "at least one of succeededCount or succeededIndexes must be specified";
-        rule.required(errors, words);
+        let message = "at least one of succeededCount or succeededIndexes must be specified";
+        rule.required(errors, message);
     }
     let mut total = 0;
     if indexes.text().len() > INDEXES_BYTES_MAX {
         indexes.too_long(errors, INDEXES_BYTES_MAX);
     }
-    match index_ranges(indexes.text(), completions) {
+    match parse_index_ranges(indexes.text(), completions) {
         Ok(ranges) => total = ranges.iter().map(|(first, last)| last - first + 1).sum(),
-        Err(why) => {
-            let words = format!("error parsing succeededIndexes: {why}");
-            indexes.invalid(errors, words);
+        Err(reason) => {
+            let message = format!("error parsing succeededIndexes: {reason}");
+            indexes.invalid(errors, message);
         }
     }
     checks::non_negative(&count, errors);
     let must = "must be less than or equal to";
     if count.int() > completions {
-        let words = format!("{must} {completions} (the number of specified completions)");
-        count.invalid(errors, words);
+        let message = format!("{must} {completions} (the number of specified completions)");
+        count.invalid(errors, message);
     }
     if indexes.is_set() && count.int() > total {
         let of = "the number of indexes in the specified succeededIndexes field";
@@ -163,7 +164,7 @@ fn success_rule(rule: &At, completions: i64, errors: &mut FieldErrors) {
 }
 
 /// Formats a success policy for an error message. Compat: the output uses Go's field names.
-fn shown(policy: &At) -> String {
+fn format_success_policy(policy: &At) -> String {
     let rules: Vec<String> = policy
         .at("rules")
         .items()

@@ -26,31 +26,31 @@ const PATH_BYTES_MAX: usize = 4095;
 
 /// Converts an AppArmor annotation to the equivalent field value. Returns `None` if the annotation
 /// is invalid.
-fn field_of(annotation: &str) -> Option<Value> {
+fn annotation_to_field(annotation: &str) -> Option<Value> {
     let file = match annotation {
         "unconfined" => return Some(json!({"type": "Unconfined"})),
         "runtime/default" => return Some(json!({"type": "RuntimeDefault"})),
         other => other.strip_prefix("localhost/")?,
     };
-    let can_be = !file.is_empty() && file.trim() == file && file.len() <= PATH_BYTES_MAX;
-    can_be.then(|| json!({"type": "Localhost", "localhostProfile": file}))
+    let is_valid = !file.is_empty() && file.trim() == file && file.len() <= PATH_BYTES_MAX;
+    is_valid.then(|| json!({"type": "Localhost", "localhostProfile": file}))
 }
 
 /// Copies the profiles from a new pod's AppArmor annotations into the container fields that are
 /// unset.
-pub(super) fn follow_annotations(pod: &mut Value) {
+pub(super) fn copy_annotations_to_fields(pod: &mut Value) {
     let annotations = pod["metadata"]["annotations"].clone();
-    let is_one = |key: &String| key.starts_with(PREFIX);
-    if !annotations.as_object().is_some_and(|map| map.keys().any(is_one)) || is_windows(pod) {
+    let is_apparmor = |key: &String| key.starts_with(PREFIX);
+    if !annotations.as_object().is_some_and(|map| map.keys().any(is_apparmor)) || is_windows(pod) {
         return;
     }
-    let of_pod = At::root(pod).at("spec").at(FIELD).value.clone();
+    let pod_profile = At::root(pod).at("spec").at(FIELD).value.clone();
     for list in LISTS {
         edit::each(&mut pod["spec"], list, |container| {
             let key = format!("{PREFIX}{}", edit::text(container, "name"));
-            let field = annotations[&key].as_str().and_then(field_of);
-            if let Some(field) = field.filter(|field| *field != of_pod)
-                && let Some(context) = edit::make(container, "securityContext")
+            let field = annotations[&key].as_str().and_then(annotation_to_field);
+            if let Some(field) = field.filter(|field| *field != pod_profile)
+                && let Some(context) = edit::ensure_object(container, "securityContext")
             {
                 edit::fill(context, "appArmorProfile", field);
             }
@@ -72,11 +72,12 @@ pub(super) fn warnings(pod: &At) -> Vec<String> {
         for container in spec.at(list).items().filter(|container| !container.has(FIELD)) {
             let key = format!("{PREFIX}{}", container.text_of("name"));
             let annotation = annotations.key(&key);
-            let of_pod = Some(spec.at(FIELD).value).filter(|profile| !profile.is_null());
-            let repeats = of_pod.is_some() && field_of(annotation.text()).as_ref() == of_pod;
+            let pod_profile = Some(spec.at(FIELD).value).filter(|profile| !profile.is_null());
+            let repeats = pod_profile.is_some()
+                && annotation_to_field(annotation.text()).as_ref() == pod_profile;
             if annotation.is_set() && !repeats {
-                let words = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
-                warnings.push(format!("{}: {words}", annotation.path()));
+                let message = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
+                warnings.push(format!("{}: {message}", annotation.path()));
             }
         }
     }
@@ -84,7 +85,7 @@ pub(super) fn warnings(pod: &At) -> Vec<String> {
 }
 
 /// Validates an `appArmorProfile` field.
-pub(super) fn profile(profile: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_profile(profile: &At, errors: &mut FieldErrors) {
     if !profile.is_set() {
         return;
     }
@@ -108,7 +109,7 @@ pub(super) fn profile(profile: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates AppArmor annotations: each must name a container of the spec and a valid profile.
-pub(super) fn annotations(annotations: &At, spec: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_annotations(annotations: &At, spec: &At, errors: &mut FieldErrors) {
     let containers = LazyCell::new(|| LISTS.map(|list| spec.at(list).texts_of("name")));
     for (key, value) in annotations.entries() {
         let Some(name) = key.strip_prefix(PREFIX) else { continue };
@@ -124,7 +125,11 @@ pub(super) fn annotations(annotations: &At, spec: &At, errors: &mut FieldErrors)
 }
 
 /// Validates that the AppArmor annotations and fields of a new pod match.
-pub(super) fn agree(annotations: &At, spec: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_annotations_match_fields(
+    annotations: &At,
+    spec: &At,
+    errors: &mut FieldErrors,
+) {
     if spec.text_of("os.name") == "windows" {
         return;
     }
@@ -135,35 +140,35 @@ pub(super) fn agree(annotations: &At, spec: &At, errors: &mut FieldErrors) {
             let profile = if field.is_set() { field.value } else { spec.at(FIELD).value };
             let key = format!("{PREFIX}{}", container.text_of("name"));
             let Some(annotation) = annotations.key(&key).value.as_str() else { continue };
-            let said = field_of(annotation).unwrap_or_default();
-            if profile.is_null() || said == *profile {
+            let annotated = annotation_to_field(annotation).unwrap_or_default();
+            if profile.is_null() || annotated == *profile {
                 continue;
             }
-            let (part, word) = match said["type"] == profile["type"] {
+            let (part, noun) = match annotated["type"] == profile["type"] {
                 true => ("localhostProfile", "profile"),
                 false => ("type", "type"),
             };
-            let words = format!("apparmor {word} in annotation and field must match");
-            field.at(part).forbidden(errors, words);
+            let message = format!("apparmor {noun} in annotation and field must match");
+            field.at(part).forbidden(errors, message);
         }
     }
 }
 
 /// Validates that an update does not add, change or remove the AppArmor or mirror pod annotations,
 /// which are read only when the pod is created.
-pub(super) fn stay(new: &At, old: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_immutable_annotations(new: &At, old: &At, errors: &mut FieldErrors) {
     let fixed = |key: &str| match key {
         "kubernetes.io/config.mirror" => Some("mirror pod annotation"),
         _ => key.starts_with(PREFIX).then_some("AppArmor annotations"),
     };
     for (key, value) in old.entries() {
-        if let Some(what) = fixed(key).filter(|_| new.key(key).value != value.value) {
-            new.key(key).forbidden(errors, format!("may not remove or update {what}"));
+        if let Some(description) = fixed(key).filter(|_| new.key(key).value != value.value) {
+            new.key(key).forbidden(errors, format!("may not remove or update {description}"));
         }
     }
     for (key, value) in new.entries().filter(|(key, _)| !old.key(key).is_set()) {
-        if let Some(what) = fixed(key) {
-            value.forbidden(errors, format!("may not add {what}"));
+        if let Some(description) = fixed(key) {
+            value.forbidden(errors, format!("may not add {description}"));
         }
     }
 }

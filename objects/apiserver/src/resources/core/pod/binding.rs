@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::topology_labels;
 use crate::registry::object::{self, set_condition};
-use crate::registry::request::{Creation, Input, Target, VerbAnswer};
+use crate::registry::request::{Creation, Input, Target, VerbResponse};
 use crate::registry::serving::Registry;
 use crate::registry::state::Current;
 use crate::registry::update::{UpdatePart, UpdateSpec, check_uid};
@@ -15,7 +15,7 @@ use crate::registry::{prepare, strict};
 use crate::status::{FieldErrors, FieldPath, Status, success};
 
 /// Returns the target pod of a Binding that was posted to the `bindings` collection.
-pub(crate) fn bound_pod(
+pub(crate) fn binding_target(
     registry: &Registry,
     target: &Target,
     input: &Input,
@@ -33,10 +33,10 @@ pub(crate) fn bound_pod(
 pub(crate) async fn bind(
     registry: &Registry,
     creation: Creation<'_>,
-) -> Result<VerbAnswer, Status> {
+) -> Result<VerbResponse, Status> {
     let Creation { context, target, input, options } = creation;
     let body = registry.body_type(target)?;
-    let warnings = strict::judge(input.findings, options.field_validation, &body)?;
+    let warnings = strict::report_findings(input.findings, options.field_validation, &body)?;
     let mut binding = input.value;
     prepare::check_namespace(&target.resource, &target.namespace, &mut binding)?;
     if object::text(&binding, "name") != target.name {
@@ -47,19 +47,19 @@ pub(crate) async fn bind(
         let node = binding["target"]["name"].as_str().unwrap_or_default().to_owned();
         topology_labels::add(registry, &mut binding, &node);
     }
-    registry.check_namespace_alive(&target.resource, &target.namespace, &target.name).await?;
-    let (part, dry_run) = (UpdatePart::Made, options.dry_run);
+    registry.check_namespace_active(&target.resource, &target.namespace, &target.name).await?;
+    let (part, dry_run) = (UpdatePart::Prepared, options.dry_run);
     let change = UpdateSpec { target, part, dry_run, may_create: false, empty_parts: None };
     let now = registry.seams().now_text();
     registry
-        .change(context, &change, |current| {
+        .guaranteed_update(context, &change, |current| {
             let current = current.expect("a binding does not create");
-            Ok((bound(target, &binding, current, &now)?, Vec::new()))
+            Ok((apply_binding(target, &binding, current, &now)?, Vec::new()))
         })
         .await?;
-    let mut answer = VerbAnswer::status(201, success(Some(201), None));
-    answer.warnings = warnings;
-    Ok(answer)
+    let mut response = VerbResponse::status(201, success(Some(201), None));
+    response.warnings = warnings;
+    Ok(response)
 }
 
 fn check_binding(binding: &Value) -> Result<(), Status> {
@@ -80,13 +80,18 @@ fn check_binding(binding: &Value) -> Result<(), Status> {
     }
 }
 
-fn bound(target: &Target, binding: &Value, current: &Current, now: &str) -> Result<Value, Status> {
+fn apply_binding(
+    target: &Target,
+    binding: &Value,
+    current: &Current,
+    now: &str,
+) -> Result<Value, Status> {
     check_uid(target, object::text(binding, "uid"), Some(current))?;
     let old = &current.value;
     let name = &target.name;
     let node = old["spec"]["nodeName"].as_str().unwrap_or_default();
     let gates = old["spec"]["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty());
-    let why = if object::is_deleting(old) {
+    let reason = if object::is_deleting(old) {
         format!("pod {name} is being deleted, cannot be assigned to a host")
     } else if !node.is_empty() {
         format!("pod {name} is already assigned to node {}", crate::status::quoted(node))
@@ -96,18 +101,18 @@ fn bound(target: &Target, binding: &Value, current: &Current, now: &str) -> Resu
         let mut pod = old.clone();
         let version = object::text(binding, "resourceVersion");
         object::set(&mut pod, "resourceVersion", Value::from(version));
-        put_on(&mut pod, binding, now);
+        assign_node(&mut pod, binding, now);
         return Ok(pod);
     };
-    Err(Status::conflict("", "pods/binding", name, &why))
+    Err(Status::conflict("", "pods/binding", name, &reason))
 }
 
-fn put_on(pod: &mut Value, binding: &Value, now: &str) {
+fn assign_node(pod: &mut Value, binding: &Value, now: &str) {
     pod["spec"]["nodeName"] = binding["target"]["name"].clone();
     for field in ["annotations", "labels"] {
-        let Some(said) = binding["metadata"][field].as_object() else { continue };
+        let Some(added) = binding["metadata"][field].as_object() else { continue };
         let mut all = pod["metadata"][field].as_object().cloned().unwrap_or_default();
-        all.extend(said.clone());
+        all.extend(added.clone());
         object::set(pod, field, Value::Object(all));
     }
     if let Some(status) = pod["status"].as_object_mut() {

@@ -13,24 +13,26 @@ use serde_json::json;
 use crate::tables::age::{read, since};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{
-    at, boolean_or, condition, holds, integer, is_being_deleted, items, text, text_or,
+    at, boolean_or, condition, integer, is_being_deleted, is_condition_true, items, text, text_or,
 };
 
 pub(crate) const COLUMNS: Printer = Printer {
-    conditions: Some(completed),
+    conditions: Some(completed_condition),
     ..Printer::of(&[
         NAME,
-        Column::string("Ready", "The number of ready containers and of all containers.", |pod, now| {
-            let sum = summary(pod, now);
-            json!(format!("{}/{}", sum.ready, sum.total))
-        }),
         Column::string(
-            "Status",
-            "The aggregate status of the pod's containers.",
-            |pod, now| json!(summary(pod, now).reason),
+            "Ready",
+            "The number of ready containers and of all containers.",
+            |pod, now| {
+                let sum = summarize(pod, now);
+                json!(format!("{}/{}", sum.ready, sum.total))
+            },
         ),
+        Column::string("Status", "The aggregate status of the pod's containers.", |pod, now| {
+            json!(summarize(pod, now).reason)
+        }),
         Column::string("Restarts", "How often containers were restarted.", |pod, now| {
-            json!(summary(pod, now).restarts)
+            json!(summarize(pod, now).restarts)
         }),
         AGE,
         Column::string("IP", "The pod's primary IP address.", |pod, _| {
@@ -42,20 +44,24 @@ pub(crate) const COLUMNS: Printer = Printer {
             json!(text_or(pod, "spec.nodeName", "<none>"))
         })
         .wide(),
-        Column::string("Nominated Node", "The node on which pods are preempted for this pod.", |pod, _| {
-            json!(text_or(pod, "status.nominatedNodeName", "<none>"))
-        })
+        Column::string(
+            "Nominated Node",
+            "The node on which pods are preempted for this pod.",
+            |pod, _| json!(text_or(pod, "status.nominatedNodeName", "<none>")),
+        )
         .wide(),
-        Column::string("Readiness Gates", "The number of satisfied readiness gates and of all gates.", |pod, _| {
-            json!(readiness_gates(pod))
-        })
+        Column::string(
+            "Readiness Gates",
+            "The number of satisfied readiness gates and of all gates.",
+            |pod, _| json!(readiness_gates(pod)),
+        )
         .wide(),
     ])
 };
 
 /// Returns the `Completed` row condition for a pod that has succeeded or failed. kubectl does not
 /// display this condition.
-fn completed(pod: &Value) -> Option<Value> {
+fn completed_condition(pod: &Value) -> Option<Value> {
     let phase = text(pod, "status.phase");
     let message = match phase {
         "Succeeded" => "The pod has completed successfully.",
@@ -70,41 +76,42 @@ fn readiness_gates(pod: &Value) -> String {
     if gates.is_empty() {
         return "<none>".to_owned();
     }
-    let open = gates.iter().filter(|gate| holds(pod, text(gate, "conditionType"))).count();
+    let open =
+        gates.iter().filter(|gate| is_condition_true(pod, text(gate, "conditionType"))).count();
     format!("{open}/{}", gates.len())
 }
 
 /// The values of the Ready, Status and Restarts columns, which are computed together.
-struct Summary {
+struct PodSummary {
     ready: usize,
     total: usize,
     reason: String,
     restarts: String,
 }
 
-fn summary(pod: &Value, now: Timestamp) -> Summary {
-    let mut initializing = InitContainers::of(pod);
+fn summarize(pod: &Value, now: Timestamp) -> PodSummary {
+    let mut initializing = InitContainerSummary::from_pod(pod);
     let mut restarts = std::mem::take(&mut initializing.all);
     let mut reason = reason_before_containers(pod);
     let mut ready = initializing.ready;
-    let held_up = initializing.held_up_by.take();
-    let initialized = holds(pod, "Initialized");
-    if let Some(by) = &held_up {
+    let blocked = initializing.blocking_status.take();
+    let initialized = is_condition_true(pod, "Initialized");
+    if let Some(by) = &blocked {
         reason.clone_from(by);
     }
-    if held_up.is_none() || initialized {
+    if blocked.is_none() || initialized {
         restarts = initializing.restartable;
-        let containers = Containers::of(pod, &mut restarts);
+        let containers = ContainerSummary::from_pod(pod, &mut restarts);
         ready += containers.ready;
         reason = containers.reason(pod, reason);
     }
     let declared = items(pod, "spec.initContainers");
     let sidecars = declared.iter().filter(|c| is_restartable(c)).count();
-    Summary {
+    PodSummary {
         ready,
         total: items(pod, "spec.containers").len() + sidecars,
-        reason: reason_of_deletion(pod).unwrap_or(reason),
-        restarts: restarts.shown(now),
+        reason: deletion_reason(pod).unwrap_or(reason),
+        restarts: restarts.format(now),
     }
 }
 
@@ -118,15 +125,15 @@ fn reason_before_containers(pod: &Value) -> String {
     text_or(pod, "status.reason", text(pod, "status.phase")).to_owned()
 }
 
-fn reason_of_deletion(pod: &Value) -> Option<String> {
+fn deletion_reason(pod: &Value) -> Option<String> {
     if !is_being_deleted(pod) {
         return None;
     }
     if text(pod, "status.reason") == "NodeLost" {
         return Some("Unknown".to_owned());
     }
-    let over = matches!(text(pod, "status.phase"), "Succeeded" | "Failed");
-    (!over).then(|| "Terminating".to_owned())
+    let is_finished = matches!(text(pod, "status.phase"), "Succeeded" | "Failed");
+    (!is_finished).then(|| "Terminating".to_owned())
 }
 
 /// The number of container restarts, and the time of the last restart.
@@ -147,7 +154,7 @@ impl Restarts {
         }
     }
 
-    fn shown(&self, now: Timestamp) -> String {
+    fn format(&self, now: Timestamp) -> String {
         match &self.last {
             Some((_, last)) if self.count != 0 => {
                 format!("{} ({} ago)", self.count, since(last, now))
@@ -163,15 +170,15 @@ fn is_restartable(container: &Value) -> bool {
 
 /// A summary of the init containers, up to the first that has not finished.
 #[derive(Default)]
-struct InitContainers {
+struct InitContainerSummary {
     ready: usize,
     all: Restarts,
     restartable: Restarts,
-    held_up_by: Option<String>,
+    blocking_status: Option<String>,
 }
 
-impl InitContainers {
-    fn of(pod: &Value) -> Self {
+impl InitContainerSummary {
+    fn from_pod(pod: &Value) -> Self {
         let declared = items(pod, "spec.initContainers");
         let sidecars = declared.iter().filter(|it| is_restartable(it));
         let sidecars: HashSet<&str> = sidecars.map(|it| text(it, "name")).collect();
@@ -190,27 +197,27 @@ impl InitContainers {
                 sum.ready += usize::from(boolean_or(status, "ready", false));
                 continue;
             }
-            sum.held_up_by = Some(held_up_by(status, index, declared.len()));
+            sum.blocking_status = Some(init_status(status, index, declared.len()));
             break;
         }
         sum
     }
 }
 
-fn held_up_by(status: &Value, index: usize, of: usize) -> String {
+fn init_status(status: &Value, index: usize, total: usize) -> String {
     let terminated = at(status, "state.terminated");
     let waiting = text(status, "state.waiting.reason");
     if terminated.is_object() {
-        format!("Init:{}", ended(terminated))
+        format!("Init:{}", termination_reason(terminated))
     } else if !waiting.is_empty() && waiting != "PodInitializing" {
         format!("Init:{waiting}")
     } else {
-        format!("Init:{index}/{of}")
+        format!("Init:{index}/{total}")
     }
 }
 
 /// Returns why a container terminated: its reason, or else the signal, or else the exit code.
-fn ended(terminated: &Value) -> String {
+fn termination_reason(terminated: &Value) -> String {
     match (text(terminated, "reason"), integer(terminated, "signal")) {
         ("", 0) => format!("ExitCode:{}", integer(terminated, "exitCode")),
         ("", signal) => format!("Signal:{signal}"),
@@ -221,15 +228,15 @@ fn ended(terminated: &Value) -> String {
 /// A summary of the regular containers. They are visited from last to first, so the first
 /// container's reason wins.
 #[derive(Default)]
-struct Containers {
+struct ContainerSummary {
     ready: usize,
     running: bool,
     reason: Option<String>,
     failed: Option<String>,
 }
 
-impl Containers {
-    fn of(pod: &Value, restarts: &mut Restarts) -> Self {
+impl ContainerSummary {
+    fn from_pod(pod: &Value, restarts: &mut Restarts) -> Self {
         let mut sum = Self::default();
         for status in items(pod, "status.containerStatuses").iter().rev() {
             restarts.add(status);
@@ -238,7 +245,7 @@ impl Containers {
             if !waiting.is_empty() {
                 sum.reason = Some(waiting.to_owned());
             } else if terminated.is_object() {
-                sum.reason = Some(ended(terminated));
+                sum.reason = Some(termination_reason(terminated));
                 if integer(terminated, "exitCode") != 0 {
                     sum.failed.clone_from(&sum.reason);
                 }

@@ -11,42 +11,47 @@ use crate::validation::at::At;
 use crate::validation::checks;
 
 /// Validates the regular containers of a pod. There must be at least one.
-pub(super) fn regular(list: &At, context: &PodContext, errors: &mut FieldErrors) {
+pub(super) fn validate_regular(list: &At, context: &PodContext, errors: &mut FieldErrors) {
     if list.is_empty() {
         return list.required(errors, "");
     }
     let mut names = HashSet::new();
     for container in list.items() {
-        shared(&container, context, errors);
+        validate_common_fields(&container, context, errors);
         let name = container.at("name");
         if !names.insert(name.text()) {
             name.duplicate_as(errors, name.text());
         }
-        probe::lifecycle(&container.at("lifecycle"), context, errors);
-        probe::all_of(&container, context, errors);
-        restart_policy(&container, false, errors);
+        probe::validate_lifecycle(&container.at("lifecycle"), context, errors);
+        probe::validate_probes(&container, context, errors);
+        validate_restart_policy(&container, false, errors);
     }
-    host_port_conflicts(list.items(), errors);
+    validate_host_port_conflicts(list.items(), errors);
 }
 
 /// Validates init containers, which run before the regular containers or alongside them as sidecars
 /// (`restartPolicy: Always`).
-pub(super) fn init(list: &At, regular: &At, context: &PodContext, errors: &mut FieldErrors) {
+pub(super) fn validate_init(
+    list: &At,
+    regular: &At,
+    context: &PodContext,
+    errors: &mut FieldErrors,
+) {
     const SIDECARS_ONLY: &str = "may not be set for init containers without restartPolicy=Always";
     let mut names: HashSet<&str> = regular.items().map(|it| it.text_of("name")).collect();
     for container in list.items() {
-        shared(&container, context, errors);
-        restart_policy(&container, true, errors);
+        validate_common_fields(&container, context, errors);
+        validate_restart_policy(&container, true, errors);
         let name = container.at("name");
         if names.contains(name.text()) {
             name.duplicate_as(errors, name.text());
         } else if !name.is_empty() {
             names.insert(name.text());
         }
-        host_port_conflicts(std::iter::once(container), errors);
+        validate_host_port_conflicts(std::iter::once(container), errors);
         if container.text_of("restartPolicy") == "Always" {
-            probe::lifecycle(&container.at("lifecycle"), context, errors);
-            probe::all_of(&container, context, errors);
+            probe::validate_lifecycle(&container.at("lifecycle"), context, errors);
+            probe::validate_probes(&container, context, errors);
         } else {
             for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
                 if container.has(field) {
@@ -58,8 +63,8 @@ pub(super) fn init(list: &At, regular: &At, context: &PodContext, errors: &mut F
 }
 
 /// Validates ephemeral containers, which are added to a running pod.
-pub(super) fn ephemeral(spec: &At, context: &PodContext, errors: &mut FieldErrors) {
-    const NOT_HERE: &str = "cannot be set for an Ephemeral Container";
+pub(super) fn validate_ephemeral(spec: &At, context: &PodContext, errors: &mut FieldErrors) {
+    const NOT_FOR_EPHEMERAL: &str = "cannot be set for an Ephemeral Container";
     const FORBIDDEN: [&str; 9] = [
         "ports",
         "resources",
@@ -71,14 +76,14 @@ pub(super) fn ephemeral(spec: &At, context: &PodContext, errors: &mut FieldError
         "startupProbe",
         "lifecycle",
     ];
-    let (containers, before) = (spec.at("containers"), spec.at("initContainers"));
+    let (containers, init_containers) = (spec.at("containers"), spec.at("initContainers"));
     let others: HashSet<&str> =
-        containers.items().chain(before.items()).map(|it| it.text_of("name")).collect();
+        containers.items().chain(init_containers.items()).map(|it| it.text_of("name")).collect();
     let mut names = others.clone();
     let list = spec.at("ephemeralContainers");
     for container in list.items() {
-        shared(&container, context, errors);
-        no_space_around_image(&container, errors);
+        validate_common_fields(&container, context, errors);
+        validate_image_whitespace(&container, errors);
         let name = container.at("name");
         if !names.insert(name.text()) {
             name.duplicate_as(errors, name.text());
@@ -89,13 +94,13 @@ pub(super) fn ephemeral(spec: &At, context: &PodContext, errors: &mut FieldError
         }
         for field in FORBIDDEN {
             if !container.at(field).is_empty() {
-                container.at(field).forbidden(errors, NOT_HERE);
+                container.at(field).forbidden(errors, NOT_FOR_EPHEMERAL);
             }
         }
         for mount in container.at("volumeMounts").items() {
             for field in ["subPath", "subPathExpr"] {
                 if !mount.at(field).is_empty() {
-                    mount.at(field).forbidden(errors, NOT_HERE);
+                    mount.at(field).forbidden(errors, NOT_FOR_EPHEMERAL);
                 }
             }
         }
@@ -104,30 +109,34 @@ pub(super) fn ephemeral(spec: &At, context: &PodContext, errors: &mut FieldError
 
 /// Rejects whitespace around an image name. This applies only to pods, because Kubernetes has
 /// always accepted such names in templates.
-pub(super) fn no_space_around_image(container: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_image_whitespace(container: &At, errors: &mut FieldErrors) {
     let image = container.at("image");
     if image.text().trim() != image.text() {
         image.invalid(errors, "must not have leading or trailing whitespace");
     }
 }
 
-fn shared(container: &At, context: &PodContext, errors: &mut FieldErrors) {
+fn validate_common_fields(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     checks::required_format(&container.at("name"), errors, formats::dns_label);
     checks::required(&container.at("image"), errors);
     let policy = container.at("terminationMessagePolicy");
     checks::required_one_of(&policy, errors, &["File", "FallbackToLogsOnError"]);
-    ports(&container.at("ports"), errors);
-    environment::variables(&container.at("env"), errors);
-    environment::sources(&container.at("envFrom"), errors);
-    mounts::of_container(container, context, errors);
+    validate_ports(&container.at("ports"), errors);
+    environment::validate_env(&container.at("env"), errors);
+    environment::validate_env_from(&container.at("envFrom"), errors);
+    mounts::validate_container_volumes(container, context, errors);
     let pull = container.at("imagePullPolicy");
     checks::required_one_of(&pull, errors, &["Always", "IfNotPresent", "Never"]);
-    resources::of_container(&container.at("resources"), &context.claims, errors);
-    resize_policy(&container.at("resizePolicy"), context, errors);
-    security::of_container(&container.at("securityContext"), context.host_users, errors);
+    resources::validate_container_resources(&container.at("resources"), &context.claims, errors);
+    validate_resize_policy(&container.at("resizePolicy"), context, errors);
+    security::validate_container_context(
+        &container.at("securityContext"),
+        context.host_users,
+        errors,
+    );
 }
 
-fn ports(list: &At, errors: &mut FieldErrors) {
+fn validate_ports(list: &At, errors: &mut FieldErrors) {
     let mut names = HashSet::new();
     for port in list.items() {
         let name = port.at("name");
@@ -153,7 +162,7 @@ fn ports(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn host_port_conflicts<'p, 'v: 'p>(
+fn validate_host_port_conflicts<'p, 'v: 'p>(
     containers: impl Iterator<Item = At<'p, 'v>>,
     errors: &mut FieldErrors,
 ) {
@@ -161,18 +170,18 @@ fn host_port_conflicts<'p, 'v: 'p>(
     for container in containers {
         for port in container.at("ports").items().filter(|port| !port.at("hostPort").is_empty()) {
             let host = port.at("hostPort");
-            let place =
+            let key =
                 format!("{}/{}/{}", port.text_of("protocol"), port.text_of("hostIP"), host.int());
-            if taken.contains(&place) {
-                host.duplicate_as(errors, place);
+            if taken.contains(&key) {
+                host.duplicate_as(errors, key);
             } else {
-                taken.insert(place);
+                taken.insert(key);
             }
         }
     }
 }
 
-fn restart_policy(container: &At, before: bool, errors: &mut FieldErrors) {
+fn validate_restart_policy(container: &At, is_init: bool, errors: &mut FieldErrors) {
     let policy = container.at("restartPolicy");
     let rules = container.at("restartPolicyRules");
     if policy.is_set() {
@@ -180,22 +189,22 @@ fn restart_policy(container: &At, before: bool, errors: &mut FieldErrors) {
     } else if !rules.is_empty() {
         policy.required(errors, "must specify restartPolicy when restart rules are used");
     }
-    if before && policy.text() == "Always" && !rules.is_empty() {
-        let words = "restartPolicyRules are not allowed for init containers with restart policy \
+    if is_init && policy.text() == "Always" && !rules.is_empty() {
+        let message = "restartPolicyRules are not allowed for init containers with restart policy \
             Always";
-        rules.forbidden(errors, words);
+        rules.forbidden(errors, message);
     }
     if rules.len() > 20 {
         rules.too_many(errors, 20);
     }
     for rule in rules.items() {
-        restart_rule(&rule, errors);
+        validate_restart_rule(&rule, errors);
     }
 }
 
 /// Validates a restart rule, which sets the action to take when a container exits with certain
 /// codes.
-fn restart_rule(rule: &At, errors: &mut FieldErrors) {
+fn validate_restart_rule(rule: &At, errors: &mut FieldErrors) {
     const CODES_MAX: usize = 255;
     checks::one_of(&rule.at("action"), errors, &["Restart", "RestartAllContainers"]);
     let codes = rule.at("exitCodes");
@@ -209,7 +218,7 @@ fn restart_rule(rule: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn resize_policy(list: &At, context: &PodContext, errors: &mut FieldErrors) {
+fn validate_resize_policy(list: &At, context: &PodContext, errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for policy in list.items() {
         let resource = policy.text_of("resourceName");
@@ -222,8 +231,8 @@ fn resize_policy(list: &At, context: &PodContext, errors: &mut FieldErrors) {
         let restart = list.with(policy.at("restartPolicy").value);
         checks::required_one_of(&restart, errors, &["NotRequired", "RestartContainer"]);
         if context.restart_policy == "Never" && restart.text() == "RestartContainer" {
-            let words = "must be 'NotRequired' when `restartPolicy` is 'Never'";
-            policy.invalid_as(errors, restart.text(), words);
+            let message = "must be 'NotRequired' when `restartPolicy` is 'Never'";
+            policy.invalid_as(errors, restart.text(), message);
         }
     }
 }

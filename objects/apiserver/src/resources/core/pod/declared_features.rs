@@ -13,7 +13,7 @@ const INIT_CONTAINERS: &str = "InPlacePodVerticalScalingInitContainers";
 /// Rejects an update that needs a feature that the pod's node does not declare. *Errors*: 403.
 pub(super) async fn check(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     pod: &Value,
     old: &Value,
 ) -> Result<(), Status> {
@@ -22,13 +22,13 @@ pub(super) async fn check(
     if name.is_empty() || is_same || !registry.runs_plugin("NodeDeclaredFeatureValidator") {
         return Ok(());
     }
-    let needed = needed(&pod["spec"], &old["spec"]);
+    let needed = required_features(&pod["spec"], &old["spec"]);
     if needed.is_empty() {
         return Ok(());
     }
-    let refuse = |why: &str| refusals::of_admission(row, pod, why);
-    let Some(node) = registry.named(("", "v1", "nodes"), "", name).await? else {
-        return Err(refuse(&format!("node {} not found", quoted(name))));
+    let reject = |reason: &str| refusals::admission_forbidden(resource, pod, reason);
+    let Some(node) = registry.get_referenced(("", "v1", "nodes"), "", name).await? else {
+        return Err(reject(&format!("node {} not found", quoted(name))));
     };
     let declared = &node["status"]["declaredFeatures"];
     let is_declared = |feature: &&str| {
@@ -39,13 +39,13 @@ pub(super) async fn check(
         return Ok(());
     }
     let (missing, name) = (missing.join(", "), quoted(name));
-    let why =
+    let reason =
         format!("pod update requires features {missing} which are not available on node {name}");
-    Err(refuse(&why))
+    Err(reject(&reason))
 }
 
 /// Returns the node features that a change of a pod's spec requires, sorted by name.
-fn needed(new: &Value, old: &Value) -> Vec<&'static str> {
+fn required_features(new: &Value, old: &Value) -> Vec<&'static str> {
     let mut needed = Vec::new();
     if new["resources"] != old["resources"] {
         needed.push(POD_LEVEL);
@@ -68,15 +68,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_resize_of_the_whole_pod_or_of_what_runs_first_needs_a_newer_node() {
-        let spec = |pod: &str, first: &str, beside: &str| {
+    fn pod_level_and_init_container_resizes_require_declared_node_features() {
+        let spec = |pod: &str, init: &str, sidecar: &str| {
             json!({"resources": {"limits": {"cpu": pod}}, "initContainers": [
-                {"resources": {"limits": {"cpu": first}}},
-                {"resources": {"limits": {"cpu": beside}}, "restartPolicy": "Always"},
+                {"resources": {"limits": {"cpu": init}}},
+                {"resources": {"limits": {"cpu": sidecar}}, "restartPolicy": "Always"},
             ]})
         };
         let old = spec("1", "1", "1");
-        assert_eq!(needed(&spec("1", "1", "2"), &old), [""; 0]);
-        assert_eq!(needed(&spec("2", "2", "2"), &old), [POD_LEVEL, INIT_CONTAINERS]);
+        assert_eq!(required_features(&spec("1", "1", "2"), &old), [""; 0]);
+        assert_eq!(required_features(&spec("2", "2", "2"), &old), [POD_LEVEL, INIT_CONTAINERS]);
     }
 }

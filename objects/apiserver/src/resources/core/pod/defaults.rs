@@ -1,20 +1,22 @@
 //! Defaults for pods and pod templates.
 //!
 //! *Source*: Kubernetes 1.37 `core/v1`, as observed from kube-apiserver. A template gets fewer
-//! defaults than a pod, because the defaults that only [`pod`] sets would change the hash of every
-//! stored template.
+//! defaults than a pod, because the defaults that only [`default_pod`] sets would change the hash
+//! of every stored template.
 
 use schema::Value;
 use serde_json::json;
 
 use super::image_name;
 use crate::resources::core::amounts;
-use crate::validation::edit::{each, fill, fill_zero, find, is_zero, make, set, text, with};
+use crate::validation::edit::{
+    each, ensure_object, fill, fill_zero, find, is_zero, set, text, with,
+};
 
 /// Sets the defaults of a pod.
-pub(crate) fn pod(object: &mut Value) {
-    with(object, "status", status);
-    let Some(spec) = make(object, "spec") else { return };
+pub(crate) fn default_pod(object: &mut Value) {
+    with(object, "status", default_status);
+    let Some(spec) = ensure_object(object, "spec") else { return };
     if spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64) < Some(0) {
         with(spec, "terminationGracePeriodSeconds", |seconds| *seconds = json!(1));
     }
@@ -22,7 +24,7 @@ pub(crate) fn pod(object: &mut Value) {
     let host_network = spec.get("hostNetwork") == Some(&Value::Bool(true));
     for list in ["containers", "initContainers"] {
         each(spec, list, |container| {
-            requests_from_limits(container);
+            default_requests_from_limits(container);
             if host_network {
                 each(container, "ports", |port| {
                     if let Some(number) = port.get("containerPort").cloned() {
@@ -32,11 +34,11 @@ pub(crate) fn pod(object: &mut Value) {
             }
         });
     }
-    pod_spec(spec);
+    default_pod_spec(spec);
 }
 
 /// Sets the defaults that the specs of pods and pod templates share.
-pub(crate) fn pod_spec(spec: &mut Value) {
+pub(crate) fn default_pod_spec(spec: &mut Value) {
     let account = match text(spec, "serviceAccountName") {
         "" => text(spec, "serviceAccount").to_owned(),
         name => name.to_owned(),
@@ -50,9 +52,9 @@ pub(crate) fn pod_spec(spec: &mut Value) {
     fill(spec, "securityContext", json!({}));
     fill(spec, "terminationGracePeriodSeconds", 30);
     fill_zero(spec, "schedulerName", "default-scheduler");
-    each(spec, "volumes", volume);
+    each(spec, "volumes", default_volume);
     for list in ["initContainers", "containers", "ephemeralContainers"] {
-        each(spec, list, container);
+        each(spec, list, default_container);
     }
     amounts::round_up(spec, "overhead");
     amounts::round_up_requirements(spec);
@@ -61,13 +63,13 @@ pub(crate) fn pod_spec(spec: &mut Value) {
 /// Sets the defaults of the pod template at the dot-separated path `fields`.
 pub(crate) fn template(object: &mut Value, fields: &'static str) {
     if let Some(template) = find(object, fields)
-        && let Some(spec) = make(template, "spec")
+        && let Some(spec) = ensure_object(template, "spec")
     {
-        pod_spec(spec);
+        default_pod_spec(spec);
     }
 }
 
-fn container(container: &mut Value) {
+fn default_container(container: &mut Value) {
     amounts::round_up_requirements(container);
     if is_zero(container.get("imagePullPolicy")) {
         let policy = pull_policy(text(container, "image"));
@@ -77,32 +79,32 @@ fn container(container: &mut Value) {
     fill_zero(container, "terminationMessagePolicy", "File");
     each(container, "ports", |port| fill_zero(port, "protocol", "TCP"));
     each(container, "env", |variable| {
-        with(variable, "valueFrom.fieldRef", field_reference);
+        with(variable, "valueFrom.fieldRef", default_field_reference);
         with(variable, "valueFrom.fileKeyRef", |file| fill(file, "optional", false));
     });
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        with(container, name, probe);
+        with(container, name, default_probe);
     }
     for event in ["lifecycle.postStart.httpGet", "lifecycle.preStop.httpGet"] {
-        with(container, event, http_get);
+        with(container, event, default_http_get);
     }
 }
 
-fn probe(probe: &mut Value) {
+fn default_probe(probe: &mut Value) {
     fill_zero(probe, "timeoutSeconds", 1);
     fill_zero(probe, "periodSeconds", 10);
     fill_zero(probe, "successThreshold", 1);
     fill_zero(probe, "failureThreshold", 3);
-    with(probe, "httpGet", http_get);
+    with(probe, "httpGet", default_http_get);
     with(probe, "grpc", |grpc| fill(grpc, "service", ""));
 }
 
-fn http_get(action: &mut Value) {
+fn default_http_get(action: &mut Value) {
     fill_zero(action, "path", "/");
     fill_zero(action, "scheme", "HTTP");
 }
 
-fn field_reference(reference: &mut Value) {
+fn default_field_reference(reference: &mut Value) {
     fill_zero(reference, "apiVersion", "v1");
 }
 
@@ -115,7 +117,7 @@ fn pull_policy(image: &str) -> &'static str {
     }
 }
 
-fn volume(volume: &mut Value) {
+fn default_volume(volume: &mut Value) {
     let Some(fields) = volume.as_object() else { return };
     if !fields.iter().any(|(name, source)| name != "name" && !source.is_null()) {
         set(volume, "emptyDir", json!({}));
@@ -123,10 +125,10 @@ fn volume(volume: &mut Value) {
     for source in ["secret", "configMap", "projected", "downwardAPI"] {
         with(volume, source, |source| fill(source, "defaultMode", 0o644));
     }
-    each(volume, "downwardAPI.items", |item| with(item, "fieldRef", field_reference));
+    each(volume, "downwardAPI.items", |item| with(item, "fieldRef", default_field_reference));
     each(volume, "projected.sources", |source| {
         with(source, "serviceAccountToken", |token| fill(token, "expirationSeconds", 3600));
-        each(source, "downwardAPI.items", |item| with(item, "fieldRef", field_reference));
+        each(source, "downwardAPI.items", |item| with(item, "fieldRef", default_field_reference));
     });
     with(volume, "hostPath", |path| fill(path, "type", ""));
     with(volume, "image", |image| {
@@ -137,11 +139,11 @@ fn volume(volume: &mut Value) {
         fill(claim, "volumeMode", "Filesystem");
         amounts::round_up_requirements(claim);
     });
-    network_volume(volume);
+    default_network_volume(volume);
 }
 
 /// Sets the defaults of rarely used, vendor-specific network volume sources.
-fn network_volume(volume: &mut Value) {
+fn default_network_volume(volume: &mut Value) {
     with(volume, "iscsi", |iscsi| fill_zero(iscsi, "iscsiInterface", "default"));
     with(volume, "rbd", |rbd| {
         fill_zero(rbd, "pool", "rbd");
@@ -161,17 +163,18 @@ fn network_volume(volume: &mut Value) {
 }
 
 /// Defaults each missing resource request of a container to the corresponding limit.
-fn requests_from_limits(container: &mut Value) {
+fn default_requests_from_limits(container: &mut Value) {
     let Some(limits) = find(container, "resources.limits").cloned() else { return };
     let Some(resources) = find(container, "resources") else { return };
-    if let (Some(requests), Value::Object(limits)) = (make(resources, "requests"), limits) {
+    if let (Some(requests), Value::Object(limits)) = (ensure_object(resources, "requests"), limits)
+    {
         for (name, limit) in limits {
             fill(requests, &name, limit);
         }
     }
 }
 
-fn status(status: &mut Value) {
+fn default_status(status: &mut Value) {
     for list in ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"] {
         each(status, list, |container| {
             amounts::round_up(container, "allocatedResources");
@@ -192,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pull_policy_follows_the_tag() {
+    fn default_pull_policy_depends_on_the_image_tag() {
         for (image, policy) in [
             ("nginx", "Always"),
             ("nginx:latest", "Always"),

@@ -8,7 +8,7 @@ use crate::validation::at::At;
 use crate::validation::checks;
 
 /// The pod fields that the downward API can expose in an environment variable.
-const SHOWN_IN_ENVIRONMENT: [&str; 9] = [
+const ENV_FIELD_PATHS: [&str; 9] = [
     "metadata.name",
     "metadata.namespace",
     "metadata.uid",
@@ -21,7 +21,7 @@ const SHOWN_IN_ENVIRONMENT: [&str; 9] = [
 ];
 
 /// The pod fields that the downward API can expose in a volume file.
-const SHOWN_IN_FILES: [&str; 5] = [
+const VOLUME_FIELD_PATHS: [&str; 5] = [
     "metadata.annotations",
     "metadata.labels",
     "metadata.name",
@@ -30,9 +30,10 @@ const SHOWN_IN_FILES: [&str; 5] = [
 ];
 
 /// The pod fields that are valid field labels but that the downward API does not expose.
-const KNOWN_ONLY: [&str; 3] = ["spec.restartPolicy", "spec.schedulerName", "status.phase"];
+const UNEXPOSED_FIELD_PATHS: [&str; 3] =
+    ["spec.restartPolicy", "spec.schedulerName", "status.phase"];
 
-const SHOWN_RESOURCES: [&str; 6] = [
+const EXPOSED_RESOURCES: [&str; 6] = [
     "limits.cpu",
     "limits.ephemeral-storage",
     "limits.memory",
@@ -42,24 +43,24 @@ const SHOWN_RESOURCES: [&str; 6] = [
 ];
 
 /// Validates a container's `env` list.
-pub(super) fn variables(list: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_env(list: &At, errors: &mut FieldErrors) {
     for variable in list.items() {
         checks::required_format(&variable.at("name"), errors, formats::environment_name);
         let from = variable.at("valueFrom");
         if from.is_set() {
-            value_from(&from, !variable.text_of("value").is_empty(), errors);
+            validate_value_from(&from, !variable.text_of("value").is_empty(), errors);
         }
     }
 }
 
-fn value_from(from: &At, has_value: bool, errors: &mut FieldErrors) {
+fn validate_value_from(from: &At, has_value: bool, errors: &mut FieldErrors) {
     let reference = from.at("fieldRef");
     if reference.is_set() {
-        field_reference(&reference, false, errors);
+        validate_field_ref(&reference, false, errors);
     }
     let resource = from.at("resourceFieldRef");
     if resource.is_set() {
-        resource_reference(&resource, false, errors);
+        validate_resource_field_ref(&resource, false, errors);
     }
     for source in ["configMapKeyRef", "secretKeyRef"] {
         let source = from.at(source);
@@ -73,7 +74,7 @@ fn value_from(from: &At, has_value: bool, errors: &mut FieldErrors) {
         checks::required_format(&file.at("key"), errors, formats::environment_name);
         checks::required_format(&file.at("volumeName"), errors, formats::dns_label);
         if checks::required(&file.at("path"), errors) {
-            volumes::no_steps_back(&file.at("path"), errors);
+            volumes::validate_no_backsteps(&file.at("path"), errors);
         }
     }
     const SOURCES: [&str; 5] =
@@ -95,7 +96,7 @@ fn value_from(from: &At, has_value: bool, errors: &mut FieldErrors) {
 
 /// Validates that each `fileKeyRef` of an environment variable refers to an `emptyDir` volume of
 /// the pod.
-pub(super) fn files_of(spec: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_file_key_volumes(spec: &At, errors: &mut FieldErrors) {
     let volumes = spec.at("volumes");
     let volumes = volumes.by_name();
     for list in ["initContainers", "containers", "ephemeralContainers"] {
@@ -119,7 +120,7 @@ pub(super) fn files_of(spec: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates `envFrom`, which imports all keys of a ConfigMap or Secret as environment variables.
-pub(super) fn sources(list: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_env_from(list: &At, errors: &mut FieldErrors) {
     for source in list.items() {
         checks::optional_format(&source.at("prefix"), errors, formats::environment_name);
         let mut given = 0;
@@ -142,7 +143,7 @@ pub(super) fn sources(list: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates a `fieldRef`, which exposes a pod field in an environment variable or a volume file.
-pub(crate) fn field_reference(at: &At, in_file: bool, errors: &mut FieldErrors) {
+pub(crate) fn validate_field_ref(at: &At, in_file: bool, errors: &mut FieldErrors) {
     let (version, field) = (at.at("apiVersion"), at.at("fieldPath"));
     if !checks::required(&version, errors) || !checks::required(&field, errors) {
         return;
@@ -169,35 +170,35 @@ pub(crate) fn field_reference(at: &At, in_file: bool, errors: &mut FieldErrors) 
         }
         return;
     }
-    let known = SHOWN_IN_ENVIRONMENT.iter().chain(&SHOWN_IN_FILES).chain(&KNOWN_ONLY);
+    let known = ENV_FIELD_PATHS.iter().chain(&VOLUME_FIELD_PATHS).chain(&UNEXPOSED_FIELD_PATHS);
     if version.text() != "v1" || !known.into_iter().any(|name| *name == text) {
-        let why = if version.text() == "v1" {
+        let reason = if version.text() == "v1" {
             format!("field label not supported: {text}")
         } else {
             format!("unsupported pod version: {}", version.text())
         };
-        return field.invalid(errors, format!("error converting fieldPath: {why}"));
+        return field.invalid(errors, format!("error converting fieldPath: {reason}"));
     }
-    let shown: &[&str] = if in_file { &SHOWN_IN_FILES } else { &SHOWN_IN_ENVIRONMENT };
-    checks::one_of(&field, errors, shown);
+    let supported: &[&str] = if in_file { &VOLUME_FIELD_PATHS } else { &ENV_FIELD_PATHS };
+    checks::one_of(&field, errors, supported);
 }
 
 /// Validates a `resourceFieldRef`, which exposes a container's resource request or limit in an
 /// environment variable or a volume file.
-pub(crate) fn resource_reference(at: &At, in_file: bool, errors: &mut FieldErrors) {
+pub(crate) fn validate_resource_field_ref(at: &At, in_file: bool, errors: &mut FieldErrors) {
     let (container, resource) = (at.at("containerName"), at.at("resource"));
     if in_file && container.is_empty() {
         container.required(errors, "");
     } else if checks::required(&resource, errors) {
         let huge = ["limits.hugepages-", "requests.hugepages-"];
         if !huge.iter().any(|prefix| resource.text().starts_with(prefix)) {
-            checks::one_of(&resource, errors, &SHOWN_RESOURCES);
+            checks::one_of(&resource, errors, &EXPOSED_RESOURCES);
         }
     }
-    divisor(at, errors);
+    validate_divisor(at, errors);
 }
 
-fn divisor(at: &At, errors: &mut FieldErrors) {
+fn validate_divisor(at: &At, errors: &mut FieldErrors) {
     let divisor = at.at("divisor");
     let allowed: &[&str] = match at.text_of("resource") {
         "limits.cpu" | "requests.cpu" => &["1m", "1"],
@@ -208,17 +209,17 @@ fn divisor(at: &At, errors: &mut FieldErrors) {
     if matches!(text, "" | "0") || allowed.contains(&text) {
         return;
     }
-    let words = if allowed.len() == 2 {
+    let message = if allowed.len() == 2 {
         "only divisor's values 1m and 1 are supported with the cpu resource"
     } else {
         "only divisor's values 1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei are \
          supported with the local ephemeral storage resource"
     };
-    let words = if at.text_of("resource").ends_with("memory") {
-        words.replace("local ephemeral storage", "memory")
+    let message = if at.text_of("resource").ends_with("memory") {
+        message.replace("local ephemeral storage", "memory")
     } else {
-        words.to_owned()
+        message.to_owned()
     };
     // Compat: the error reports the resource name as the invalid value, not the divisor.
-    divisor.invalid_as(errors, at.text_of("resource"), words);
+    divisor.invalid_as(errors, at.text_of("resource"), message);
 }

@@ -9,7 +9,7 @@ use serde_json::{Map, json};
 use crate::registry::deletion::check_preconditions;
 use crate::registry::object::{self, set_condition};
 use crate::registry::options::DeleteOptions;
-use crate::registry::request::{Creation, RequestContext, Target, VerbAnswer};
+use crate::registry::request::{Creation, RequestContext, Target, VerbResponse};
 use crate::registry::serving::Registry;
 use crate::registry::state::Attempt;
 use crate::registry::strict;
@@ -28,52 +28,51 @@ const ATTEMPTS_MAX: usize = 20;
 enum EvictionPermit {
     /// The pod may be evicted even if it changes, because it has finished, is already being
     /// deleted, has no budget, or has been counted in its budget.
-    Final,
+    Unconditional,
     /// The pod may be evicted only while it is unchanged, because it would count against its budget
     /// if it became ready.
-    AsItIs,
+    IfUnchanged,
 }
 
 /// Deletes a pod if its disruption budget allows the eviction.
 pub(super) async fn evict(
     registry: &Registry,
     creation: Creation<'_>,
-) -> Result<VerbAnswer, Status> {
+) -> Result<VerbResponse, Status> {
     let Creation { context, target, input, options } = creation;
     let body = registry.body_type(target)?;
-    strict::judge(input.findings, options.field_validation, &body)?;
+    strict::report_findings(input.findings, options.field_validation, &body)?;
     let eviction = input.value;
     if object::text(&eviction, "name") != target.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
-    registry.check_namespace_alive(&target.resource, &target.namespace, &target.name).await?;
+    registry.check_namespace_active(&target.resource, &target.namespace, &target.name).await?;
     let mut delete = delete_options(&target.name, &eviction["deleteOptions"])?;
     delete.dry_run |= options.dry_run;
     let request = Eviction { registry, context, target, dry_run: delete.dry_run };
-    let row = &*target.resource;
+    let resource = &*target.resource;
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let pod = registry.newest(row, &target.namespace, &target.name).await?;
+        let pod = registry.get_latest(resource, &target.namespace, &target.name).await?;
         let Some(pod) = pod else {
-            return Err(Status::not_found(row.group(), row.plural(), &target.name));
+            return Err(Status::not_found(resource.group(), resource.plural(), &target.name));
         };
         // Order: check the preconditions first, so that an eviction meant for a different pod does
         // not use up the budget.
-        check_preconditions(row, &delete, &pod)?;
-        let permit = request.permit(&pod.value).await?;
+        check_preconditions(resource, &delete, &pod)?;
+        let permit = request.check_permitted(&pod.value).await?;
         let mut delete = delete.clone();
         let version = &mut delete.preconditions.resource_version;
-        let may_judge_again = permit == EvictionPermit::AsItIs && version.is_none();
-        if may_judge_again {
+        let may_retry = permit == EvictionPermit::IfUnchanged && version.is_none();
+        if may_retry {
             *version = Some(pod.revision.to_string());
         }
         match request.delete(delete).await {
-            Err(refusal)
-                if may_judge_again
-                    && refusal.reason == Reason::Conflict
-                    && attempts < ATTEMPTS_MAX => {}
-            ended => return ended.map(|()| VerbAnswer::status(201, success(Some(201), None))),
+            Err(rejection)
+                if may_retry && rejection.reason == Reason::Conflict && attempts < ATTEMPTS_MAX => {
+            }
+            result => return result.map(|()| VerbResponse::status(201, success(Some(201), None))),
         }
     }
 }
@@ -89,24 +88,24 @@ struct Eviction<'a> {
 
 impl Eviction<'_> {
     /// Decides whether a pod may be evicted, and counts the eviction in its budget if necessary.
-    async fn permit(&self, pod: &Value) -> Result<EvictionPermit, Status> {
+    async fn check_permitted(&self, pod: &Value) -> Result<EvictionPermit, Status> {
         match pod["status"]["phase"].as_str().unwrap_or_default() {
-            _ if object::is_deleting(pod) => Ok(EvictionPermit::Final),
-            "Succeeded" | "Failed" => Ok(EvictionPermit::Final),
-            "Pending" => Ok(EvictionPermit::AsItIs),
+            _ if object::is_deleting(pod) => Ok(EvictionPermit::Unconditional),
+            "Succeeded" | "Failed" => Ok(EvictionPermit::Unconditional),
+            "Pending" => Ok(EvictionPermit::IfUnchanged),
             _ => self.take_from_budget(pod).await,
         }
     }
 
     async fn delete(&self, mut delete: DeleteOptions) -> Result<(), Status> {
-        let whole = Target { subresource: None, ..self.target.clone() };
+        let pod_target = Target { subresource: None, ..self.target.clone() };
         if !self.dry_run {
             self.mark_disrupted(self.target, &mut delete).await?;
         }
         // The eviction has already passed admission, so admission does not run again for the
         // deletion.
         let context = RequestContext { is_admitted: true, ..self.context.clone() };
-        self.registry.delete_object(&context, &whole, &delete).await.map(drop)
+        self.registry.delete_object(&context, &pod_target, &delete).await.map(drop)
     }
 
     /// Sets the `DisruptionTarget` condition on the pod. A resourceVersion precondition of the
@@ -116,15 +115,15 @@ impl Eviction<'_> {
         target: &Target,
         delete: &mut DeleteOptions,
     ) -> Result<(), Status> {
-        let (part, dry_run) = (UpdatePart::Made, false);
+        let (part, dry_run) = (UpdatePart::Prepared, false);
         let change = UpdateSpec { target, part, dry_run, may_create: false, empty_parts: None };
         let now = self.registry.seams().now_text();
-        let asked = delete.clone();
+        let requested = delete.clone();
         let changed = self
             .registry
-            .change(self.context, &change, |current| {
+            .guaranteed_update(self.context, &change, |current| {
                 let current = current.expect("an eviction does not create");
-                check_preconditions(&target.resource, &asked, current)?;
+                check_preconditions(&target.resource, &requested, current)?;
                 let mut pod = current.value.clone();
                 let condition = json!({
                     "type": "DisruptionTarget",
@@ -148,28 +147,28 @@ impl Eviction<'_> {
     /// and the pod counts against it.
     async fn take_from_budget(&self, pod: &Value) -> Result<EvictionPermit, Status> {
         let registry = self.registry;
-        let Some(row) = registry.resource("policy", "v1", "poddisruptionbudgets") else {
-            return Ok(EvictionPermit::Final);
+        let Some(resource) = registry.resource("policy", "v1", "poddisruptionbudgets") else {
+            return Ok(EvictionPermit::Unconditional);
         };
         let budgets = Target {
-            resource: row.clone(),
+            resource: resource.clone(),
             namespace: self.target.namespace.clone(),
             name: String::new(),
             subresource: None,
         };
         let listed = registry.list(self.context, &budgets, &Default::default()).await?;
-        let mut guarding = Vec::new();
+        let mut matching = Vec::new();
         for item in &listed.items {
             let budget: Value = serde_json::from_slice(&item.json()).map_err(Status::internal)?;
             // Compat: a budget without a selector matches no pods, and a budget with an empty
             // selector matches all pods.
             let selector = LabelSelector::from_object(&budget["spec"]["selector"]);
             if selector.is_ok_and(|selector| selector.matches(&pod["metadata"]["labels"])) {
-                guarding.push(item.name().to_owned());
+                matching.push(item.name().to_owned());
             }
         }
-        let name = match guarding.as_slice() {
-            [] => return Ok(EvictionPermit::Final),
+        let name = match matching.as_slice() {
+            [] => return Ok(EvictionPermit::Unconditional),
             [one] => one.clone(),
             _ => {
                 return Err(Status::plain(
@@ -180,40 +179,43 @@ impl Eviction<'_> {
                 ));
             }
         };
-        let mut writing = registry.writing(&row, "update", &self.target.namespace, &name).await?;
+        let mut writing =
+            registry.begin_write(&resource, "update", &self.target.namespace, &name).await?;
         loop {
-            let Some(current) = writing.current.clone() else { return Ok(EvictionPermit::Final) };
+            let Some(current) = writing.current.clone() else {
+                return Ok(EvictionPermit::Unconditional);
+            };
             let counted = match count_eviction(&current.value, pod, &registry.seams().now_text()) {
                 Ok(counted) => counted,
-                Err(refusal) => {
+                Err(rejection) => {
                     if writing.was_stale().await? {
                         continue;
                     }
-                    return Err(refusal);
+                    return Err(rejection);
                 }
             };
-            let Some(counted) = counted else { return Ok(EvictionPermit::AsItIs) };
+            let Some(counted) = counted else { return Ok(EvictionPermit::IfUnchanged) };
             if let Attempt::Done(_) = writing.write(&counted, self.dry_run, None).await? {
-                return Ok(EvictionPermit::Final);
+                return Ok(EvictionPermit::Unconditional);
             }
         }
     }
 }
 
 /// Parses the `deleteOptions` of an Eviction.
-fn delete_options(name: &str, said: &Value) -> Result<DeleteOptions, Status> {
-    if said.is_null() {
+fn delete_options(name: &str, body: &Value) -> Result<DeleteOptions, Status> {
+    if body.is_null() {
         return Ok(DeleteOptions::default());
     }
     let option = "ignoreStoreReadErrorWithClusterBreakingPotential";
-    if said[option].as_bool() == Some(true) {
+    if body[option].as_bool() == Some(true) {
         let mut errors = FieldErrors::new();
         let path = FieldPath::new("deleteOptions").child(option);
-        let why = "can not be set for pod eviction, try after removing the option";
-        errors.invalid(&path, true, why);
+        let message = "can not be set for pod eviction, try after removing the option";
+        errors.invalid(&path, true, message);
         return Err(Status::invalid("policy", "Eviction", name, errors));
     }
-    DeleteOptions::from_body(said)
+    DeleteOptions::from_body(body)
 }
 
 fn is_ready(pod: &Value) -> bool {
@@ -237,14 +239,18 @@ fn count_eviction(budget: &Value, pod: &Value, now: &str) -> Result<Option<Value
     if number("observedGeneration") < object::integer(budget, "generation").unwrap_or(0) {
         let message =
             format!("The disruption budget {name} is still being processed by the server.");
-        return Err(not_now(10).with_cause(BUDGET_CAUSE, message, ""));
+        return Err(budget_violation(10).with_cause(BUDGET_CAUSE, message, ""));
     }
     let disrupted = status["disruptedPods"].as_object().map_or(0, Map::len);
-    if let Some(refusal) = check_counts(name, number("disruptionsAllowed"), disrupted) {
-        return Err(refusal);
+    if let Some(rejection) = check_counts(name, number("disruptionsAllowed"), disrupted) {
+        return Err(rejection);
     }
     if number("disruptionsAllowed") == 0 {
-        return Err(not_now(0).with_cause(BUDGET_CAUSE, why_none(name, status), ""));
+        return Err(budget_violation(0).with_cause(
+            BUDGET_CAUSE,
+            no_disruptions_message(name, status),
+            "",
+        ));
     }
     let mut counted = budget.clone();
     let left = number("disruptionsAllowed") - 1;
@@ -265,33 +271,33 @@ fn count_eviction(budget: &Value, pod: &Value, now: &str) -> Result<Option<Value
 }
 
 /// Returns the message that explains why a budget allows no disruptions.
-fn why_none(name: &str, status: &Value) -> String {
+fn no_disruptions_message(name: &str, status: &Value) -> String {
     let number = |field: &str| status[field].as_i64().unwrap_or(0);
     let (healthy, desired) = (number("currentHealthy"), number("desiredHealthy"));
     let conditions = status["conditions"].as_array().into_iter().flatten();
-    let said = |condition: &&Value| {
+    let denial = |condition: &&Value| {
         condition["type"] == "DisruptionAllowed"
             && condition["status"] == "False"
             && condition["message"].as_str().is_some_and(|message| !message.is_empty())
     };
-    let said = conditions.into_iter().find(said);
-    let said = said.map(|c| (c["reason"].as_str(), c["message"].as_str().unwrap_or_default()));
-    let refuses = format!("The disruption budget {name} does not allow evicting pods currently");
-    match said {
+    let denial = conditions.into_iter().find(denial);
+    let denial = denial.map(|c| (c["reason"].as_str(), c["message"].as_str().unwrap_or_default()));
+    let prefix = format!("The disruption budget {name} does not allow evicting pods currently");
+    match denial {
         // Order: check for a failed sync first, because the budget's counts are stale in that case.
-        Some((Some("SyncFailed"), why)) => format!("{refuses} because it failed sync: {why}"),
+        Some((Some("SyncFailed"), detail)) => format!("{prefix} because it failed sync: {detail}"),
         _ if healthy <= desired => format!(
             "The disruption budget {name} needs {desired} healthy pods and has {healthy} currently"
         ),
-        Some((reason, why)) => format!("{refuses} ({}): {why}", reason.unwrap_or_default()),
-        None => refuses,
+        Some((reason, detail)) => format!("{prefix} ({}): {detail}", reason.unwrap_or_default()),
+        None => prefix,
     }
 }
 
 fn check_counts(name: &str, allowed: i64, disrupted: usize) -> Option<Status> {
-    let (why, cause) = if allowed < 0 {
-        let why = "pdb disruptions allowed is negative";
-        (why, why)
+    let (message, cause) = if allowed < 0 {
+        let message = "pdb disruptions allowed is negative";
+        (message, message)
     } else if disrupted > DISRUPTED_PODS_MAX {
         (
             "DisruptedPods map too big - too many evictions not confirmed by PDB controller",
@@ -302,11 +308,11 @@ fn check_counts(name: &str, allowed: i64, disrupted: usize) -> Option<Status> {
     };
     let cause =
         format!("The disruption budget {name} does not allow evicting pods currently: {cause}");
-    let refusal = Status::forbidden("policy", "poddisruptionbudget", name, why);
-    Some(refusal.with_cause(BUDGET_CAUSE, cause, ""))
+    let rejection = Status::forbidden("policy", "poddisruptionbudget", name, message);
+    Some(rejection.with_cause(BUDGET_CAUSE, cause, ""))
 }
 
-fn not_now(seconds: u32) -> Status {
+fn budget_violation(seconds: u32) -> Status {
     let message = "Cannot evict pod as it would violate the pod's disruption budget.";
     Status::too_many_requests(message, seconds)
 }

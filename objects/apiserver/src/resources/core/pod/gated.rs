@@ -16,7 +16,11 @@ const TERMS: &str =
 /// Rejects a new spec that removes or changes a node selector entry or a node affinity requirement.
 pub(super) fn validate(spec: &At, old: &At, errors: &mut FieldErrors) {
     let selector = spec.at("nodeSelector");
-    if old.at("nodeSelector").entries().any(|(key, was)| selector.key(key).value != was.value) {
+    if old
+        .at("nodeSelector")
+        .entries()
+        .any(|(key, old_entry)| selector.key(key).value != old_entry.value)
+    {
         let message = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
         selector.invalid_as(errors, selector.value, message);
     }
@@ -26,8 +30,8 @@ pub(super) fn validate(spec: &At, old: &At, errors: &mut FieldErrors) {
         let message = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
         return terms.invalid_as(errors, terms.value, message);
     }
-    for (term, was) in terms.items().zip(before.items()) {
-        if !narrows(term.value, was.value) {
+    for (term, old_entry) in terms.items().zip(before.items()) {
+        if !narrows(term.value, old_entry.value) {
             term.invalid(errors, "only additions are allowed (no mutations or deletions)");
         }
     }

@@ -19,10 +19,10 @@ pub(super) fn tag(image: &str) -> Option<&str> {
         Some(colon) => (&named[..path_begins + colon], Some(&named[path_begins + colon + 1..])),
         None => (named, None),
     };
-    let is_good = is_name(name) && tag.is_none_or(is_tag) && digest.is_none_or(is_digest);
+    let is_valid = is_name(name) && tag.is_none_or(is_tag) && digest.is_none_or(is_digest);
     // A bare 64-digit hex string is an image ID, which is not a valid reference here.
     let is_identifier = image.len() == 64 && image.bytes().all(|byte| byte.is_ascii_hexdigit());
-    match (is_good && !is_identifier, tag, digest) {
+    match (is_valid && !is_identifier, tag, digest) {
         (true, None, None) => Some("latest"),
         (true, tag, _) => tag,
         (false, ..) => None,
@@ -31,7 +31,7 @@ pub(super) fn tag(image: &str) -> Option<&str> {
 
 fn is_name(name: &str) -> bool {
     let (domain, path) = match name.split_once('/') {
-        Some((first, path)) if is_meant_as_domain(first) => (Some(first), path),
+        Some((first, path)) if looks_like_domain(first) => (Some(first), path),
         _ => (None, name),
     };
     path.len() <= NAME_MAX && domain.is_none_or(is_domain) && path.split('/').all(is_path_component)
@@ -39,7 +39,7 @@ fn is_name(name: &str) -> bool {
 
 /// Returns whether the first component of an image name is a registry host rather than part of the
 /// path.
-fn is_meant_as_domain(first: &str) -> bool {
+fn looks_like_domain(first: &str) -> bool {
     let is_upper = |byte: u8| byte.is_ascii_uppercase();
     first.contains(['.', ':']) || first == "localhost" || first.bytes().any(is_upper)
 }
@@ -97,9 +97,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tag_is_told_of_names_that_can_be() {
+    fn tag_is_extracted_from_valid_image_references() {
         let hash = "0123456789abcdef".repeat(4);
-        for (image, wanted) in [
+        for (image, expected) in [
             ("nginx", Some("latest")),
             ("nginx:1.27", Some("1.27")),
             ("localhost:5000/a/b", Some("latest")),
@@ -111,12 +111,12 @@ mod tests {
             (&*format!("a:b@sha256:{hash}"), Some("b")),
             (&*format!("a@sha256:{hash}"), None),
         ] {
-            assert_eq!(tag(image), wanted, "{image}");
+            assert_eq!(tag(image), expected, "{image}");
         }
     }
 
     #[test]
-    fn what_is_no_image_has_no_tag() {
+    fn invalid_image_references_have_no_tag() {
         let hash = "0123456789abcdef".repeat(4);
         for image in [
             "",

@@ -37,17 +37,17 @@ use values::quantity::Amount;
 
 use self::columns::COLUMNS;
 use crate::registry::kind::{GENERIC, Hooks, Kind, ObjectPart, OwnAdmission};
-use crate::registry::request::{Creation, RequestContext, Target, VerbAnswer};
+use crate::registry::request::{Creation, RequestContext, Target, VerbResponse};
 use crate::registry::rules::{Generation, Grace, ResourceRule, StatusMetadata};
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalar_or_absent, scalars};
 use crate::registry::{Behaviour, Registry};
 use crate::resources::node::pod_runtime;
 use crate::resources::scheduling::priority;
-use crate::selector::{FieldLabels, UnknownFieldWords};
+use crate::selector::{FieldLabels, UnknownFieldMessage};
 use crate::status::{FieldErrors, Status};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, make, set};
+use crate::validation::edit::{self, ensure_object, set};
 use crate::validation::metadata::{self, NameRule};
 
 pub(crate) use defaults::template as default_template;
@@ -60,9 +60,9 @@ pub(crate) use warnings::{
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
-        default: defaults::pod,
-        admission: OwnAdmission::of_writes("DefaultTolerationSeconds", |pod| {
-            edit::with(pod, "spec", tolerate_lost_nodes);
+        default: defaults::default_pod,
+        admission: OwnAdmission::on_create_and_update("DefaultTolerationSeconds", |pod| {
+            edit::with(pod, "spec", add_default_tolerations);
         }),
         early_warnings: |pod| apparmor::warnings(&At::root(pod)),
         prepare_create,
@@ -77,7 +77,7 @@ pub(crate) const KIND: Kind = Kind {
     rule: ResourceRule {
         generation: Generation::Spec,
         status_metadata: StatusMetadata::KeepOwners,
-        doors: &[
+        field_masks: &[
             ("ephemeralcontainers", Mask::Only(&["spec.ephemeralContainers"])),
             (
                 "resize",
@@ -108,14 +108,14 @@ pub(crate) const KIND: Kind = Kind {
             validate: resize::validate,
         },
     ],
-    behaviour: &Pods,
+    behaviour: &PodBehaviour,
     ..Kind::of("", "Pod")
 };
 
-struct Pods;
+struct PodBehaviour;
 
 #[async_trait]
-impl Behaviour for Pods {
+impl Behaviour for PodBehaviour {
     async fn admit(
         &self,
         registry: &Registry,
@@ -126,17 +126,17 @@ impl Behaviour for Pods {
     ) -> Result<(), Status> {
         match old {
             None => {
-                let row = &target.resource;
-                service_account::fill(registry, row, new).await?;
-                priority::fill(registry, row, new).await?;
-                pod_runtime::fill(registry, row, new).await?;
+                let resource = &target.resource;
+                service_account::fill(registry, resource, new).await?;
+                priority::fill(registry, resource, new).await?;
+                pod_runtime::fill(registry, resource, new).await?;
                 let node = edit::text(new, "spec.nodeName").to_owned();
                 topology_labels::add(registry, new, &node);
                 Ok(())
             }
             Some(old) => {
                 priority::keep(registry, new, old);
-                service_account::keep(new, old);
+                service_account::restore_injected_fields(new, old);
                 Ok(())
             }
         }
@@ -162,9 +162,9 @@ impl Behaviour for Pods {
                 declared_features::check(registry, &target.resource, new, old).await
             }
             (Some(old), Some("resize")) => {
-                let row = &target.resource;
-                declared_features::check(registry, row, new, old).await?;
-                resize_check::check(registry, row, new, old).await
+                let resource = &target.resource;
+                declared_features::check(registry, resource, new, old).await?;
+                resize_check::check(registry, resource, new, old).await
             }
             _ => Ok(()),
         }
@@ -174,7 +174,7 @@ impl Behaviour for Pods {
         &self,
         registry: &Registry,
         creation: Creation<'_>,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         match creation.target.subresource.as_deref() {
             Some("binding") => binding::bind(registry, creation).await,
             Some("eviction") => eviction::evict(registry, creation).await,
@@ -184,9 +184,9 @@ impl Behaviour for Pods {
 }
 
 /// Validates a complete pod, except for its generic object metadata.
-fn whole(pod: &At, errors: &mut FieldErrors) {
+fn validate_pod(pod: &At, errors: &mut FieldErrors) {
     let spec = pod.at("spec");
-    apparmor::annotations(&pod.at("metadata.annotations"), &spec, errors);
+    apparmor::validate_annotations(&pod.at("metadata.annotations"), &spec, errors);
     spec::validate(&spec, Some(pod.text_of("metadata.name")), errors);
     if spec.text_of("serviceAccountName").is_empty() {
         for volume in spec.at("volumes").items() {
@@ -194,36 +194,36 @@ fn whole(pod: &At, errors: &mut FieldErrors) {
             for source in projected.at("sources").items() {
                 let token = source.at("serviceAccountToken");
                 if token.is_set() {
-                    let words = "must not be specified when serviceAccountName is not set";
-                    token.forbidden(errors, words);
+                    let message = "must not be specified when serviceAccountName is not set";
+                    token.forbidden(errors, message);
                 }
             }
         }
     }
     checks::non_negative(&spec.at("terminationGracePeriodSeconds"), errors);
     for list in ["containers", "initContainers"] {
-        for one in spec.at(list).items() {
-            container::no_space_around_image(&one, errors);
+        for entry in spec.at(list).items() {
+            container::validate_image_whitespace(&entry, errors);
         }
     }
 }
 
 fn create(pod: &At, errors: &mut FieldErrors) {
-    whole(pod, errors);
+    validate_pod(pod, errors);
     let spec = pod.at("spec");
     if !spec.at("ephemeralContainers").is_empty() {
         spec.at("ephemeralContainers").forbidden(errors, "cannot be set on create");
     }
     if !spec.text_of("nodeName").is_empty() && !spec.at("schedulingGates").is_empty() {
-        let words = "cannot be set until all schedulingGates have been cleared";
-        spec.at("nodeName").forbidden(errors, words);
+        let message = "cannot be set until all schedulingGates have been cleared";
+        spec.at("nodeName").forbidden(errors, message);
     }
     let annotations = pod.at("metadata.annotations");
-    let mirror = annotations.key(service_account::MIRROR);
+    let mirror = annotations.key(service_account::MIRROR_ANNOTATION);
     if mirror.is_set() && spec.text_of("nodeName").is_empty() {
         mirror.invalid(errors, "must set spec.nodeName if mirror pod annotation is set");
     }
-    apparmor::agree(&annotations, &spec, errors);
+    apparmor::validate_annotations_match_fields(&annotations, &spec, errors);
 }
 
 /// Validates a pod template.
@@ -232,28 +232,28 @@ pub(crate) fn validate_template(template: &At, errors: &mut FieldErrors) {
     // Compat: the field paths in these errors omit `metadata`.
     checks::labels(&template.reported_as("labels").with(metadata.at("labels").value), errors);
     let annotations = metadata.at("annotations").value;
-    let shown = template.reported_as("annotations");
-    let annotations = shown.with(annotations);
+    let reported_path = template.reported_as("annotations");
+    let annotations = reported_path.with(annotations);
     metadata::annotations(&annotations, errors);
-    apparmor::annotations(&annotations, &template.at("spec"), errors);
+    apparmor::validate_annotations(&annotations, &template.at("spec"), errors);
     spec::validate(&template.at("spec"), None, errors);
-    apparmor::agree(&annotations, &template.at("spec"), errors);
+    apparmor::validate_annotations_match_fields(&annotations, &template.at("spec"), errors);
     let added = template.at("spec").at("ephemeralContainers").len();
     if added > 0 {
-        let words = "ephemeral containers not allowed in pod template";
-        template.at("spec.ephemeralContainers").forbidden(errors, words);
+        let message = "ephemeral containers not allowed in pod template";
+        template.at("spec.ephemeralContainers").forbidden(errors, message);
     }
 }
 
 /// Implements the DefaultTolerationSeconds admission plugin: on create and on every update, adds
 /// tolerations that let a pod stay on a not-ready or unreachable node for five minutes.
-fn tolerate_lost_nodes(spec: &mut Value) {
+fn add_default_tolerations(spec: &mut Value) {
     for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
         let covered = |toleration: &Value| {
-            let its_key = edit::text(toleration, "key");
-            let its_effect = edit::text(toleration, "effect");
-            (its_key == key || its_key.is_empty())
-                && (its_effect == "NoExecute" || its_effect.is_empty())
+            let toleration_key = edit::text(toleration, "key");
+            let toleration_effect = edit::text(toleration, "effect");
+            (toleration_key == key || toleration_key.is_empty())
+                && (toleration_effect == "NoExecute" || toleration_effect.is_empty())
         };
         let tolerations = spec.get("tolerations").and_then(Value::as_array);
         if tolerations.is_some_and(|list| list.iter().any(covered)) {
@@ -268,7 +268,7 @@ fn tolerate_lost_nodes(spec: &mut Value) {
 }
 
 fn prepare_create(pod: &mut Value) {
-    apparmor::follow_annotations(pod);
+    apparmor::copy_annotations_to_fields(pod);
     label_keys::merge(pod);
     let mut status = json!({ "phase": "Pending", "qosClass": qos_class(pod) });
     let gates = pod.pointer("/spec/schedulingGates");
@@ -289,20 +289,20 @@ fn prepare_update(new: &mut Value, old: &Value) {
 
 fn prepare_status(new: &mut Value, old: &Value) {
     edit::take_from(new, old, "spec");
-    if let (Some(metadata), Some(was)) = (new.get_mut("metadata"), old.get("metadata")) {
-        edit::take_from(metadata, was, "ownerReferences");
+    if let (Some(metadata), Some(previous)) = (new.get_mut("metadata"), old.get("metadata")) {
+        edit::take_from(metadata, previous, "ownerReferences");
     }
-    if let (Some(status), Some(was)) = (make(new, "status"), old.get("status"))
+    if let (Some(status), Some(previous)) = (ensure_object(new, "status"), old.get("status"))
         && edit::is_zero(status.get("qosClass"))
     {
-        edit::take_from(status, was, "qosClass");
+        edit::take_from(status, previous, "qosClass");
     }
     // Compat: a client that does not know these status fields must not clear them.
     for field in ["resourceClaimStatuses", "extendedResourceClaimStatus"] {
-        if let (Some(status), Some(was)) = (make(new, "status"), old.get("status"))
+        if let (Some(status), Some(previous)) = (ensure_object(new, "status"), old.get("status"))
             && status[field].is_null()
         {
-            edit::take_from(status, was, field);
+            edit::take_from(status, previous, field);
         }
     }
 }
@@ -313,30 +313,30 @@ fn prepare_status(new: &mut Value, old: &Value) {
 fn qos_class(pod: &Value) -> &'static str {
     let lists = ["containers", "initContainers"].map(|list| pod["spec"].get(list));
     let containers = lists.into_iter().flatten().filter_map(Value::as_array).flatten();
-    let whole = pod["spec"].get("resources").filter(|resources| {
+    let pod_level = pod["spec"].get("resources").filter(|resources| {
         ["requests", "limits"].iter().any(|side| {
             resources.get(*side).and_then(Value::as_object).is_some_and(|map| !map.is_empty())
         })
     });
-    let asking: Vec<&Value> = match whole {
+    let requirements: Vec<&Value> = match pod_level {
         Some(resources) => vec![resources],
         None => containers.map(|container| &container["resources"]).collect(),
     };
     let amount = |resources: &Value, side: &str, name: &str| {
-        Amount::of_json(&resources[side][name]).filter(|quantity| *quantity > Amount::ZERO)
+        Amount::from_json(&resources[side][name]).filter(|quantity| *quantity > Amount::ZERO)
     };
     const COUNTED: [&str; 2] = ["cpu", "memory"];
-    let mut nothing = true;
+    let mut best_effort = true;
     let mut guaranteed = true;
-    for resources in asking {
+    for resources in requirements {
         for name in COUNTED {
             let (request, limit) =
                 (amount(resources, "requests", name), amount(resources, "limits", name));
-            nothing &= request.is_none() && limit.is_none();
+            best_effort &= request.is_none() && limit.is_none();
             guaranteed &= limit.is_some() && request == limit;
         }
     }
-    match (nothing, guaranteed) {
+    match (best_effort, guaranteed) {
         (true, _) => "BestEffort",
         (false, true) => "Guaranteed",
         (false, false) => "Burstable",
@@ -358,7 +358,7 @@ const FIELDS: FieldLabels = FieldLabels {
         "status.nominatedNodeName",
     ],
     renamed: &[("spec.host", "spec.nodeName")],
-    words: UnknownFieldWords::NotSupported,
+    message_style: UnknownFieldMessage::NotSupported,
 };
 
 fn selectable_fields(object: &Value) -> Fields {

@@ -9,12 +9,16 @@ use crate::validation::at::At;
 use crate::validation::checks;
 
 /// Validates all volume mounts and volume devices of a container.
-pub(super) fn of_container(container: &At, context: &PodContext, errors: &mut FieldErrors) {
-    folders(container, context, errors);
-    devices(container, context, errors);
+pub(super) fn validate_container_volumes(
+    container: &At,
+    context: &PodContext,
+    errors: &mut FieldErrors,
+) {
+    validate_mounts(container, context, errors);
+    validate_devices(container, context, errors);
 }
 
-fn folders(container: &At, context: &PodContext, errors: &mut FieldErrors) {
+fn validate_mounts(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     let (list, devices) = (container.at("volumeMounts"), container.at("volumeDevices"));
     let (device_names, device_paths) = (devices.texts_of("name"), devices.texts_of("devicePath"));
     let mut points = HashSet::new();
@@ -50,27 +54,27 @@ fn folders(container: &At, context: &PodContext, errors: &mut FieldErrors) {
             }
             volumes::relative_path(&list.reported_as("subPathExpr").with(expression.value), errors);
         }
-        propagation(&list, &mount, container, errors);
-        read_only_below(&list, &mount, errors);
+        validate_propagation(&list, &mount, container, errors);
+        validate_recursive_read_only(&list, &mount, errors);
     }
 }
 
-fn propagation(list: &At, mount: &At, container: &At, errors: &mut FieldErrors) {
-    let place = list.reported_as("mountPropagation");
-    let mode = place.with(mount.at("mountPropagation").value);
+fn validate_propagation(list: &At, mount: &At, container: &At, errors: &mut FieldErrors) {
+    let field_path = list.reported_as("mountPropagation");
+    let mode = field_path.with(mount.at("mountPropagation").value);
     if mode.is_set() {
         checks::one_of(&mode, errors, &["Bidirectional", "HostToContainer", "None"]);
     }
     if mode.text() == "Bidirectional" && !container.at("securityContext.privileged").flag() {
-        let words = "Bidirectional mount propagation is available only to privileged containers";
-        mode.forbidden(errors, words);
+        let message = "Bidirectional mount propagation is available only to privileged containers";
+        mode.forbidden(errors, message);
     }
 }
 
 /// Validates `recursiveReadOnly`, which controls whether mounts below this mount are read-only too.
-fn read_only_below(list: &At, mount: &At, errors: &mut FieldErrors) {
-    let place = list.reported_as("recursiveReadOnly");
-    let mode = place.with(mount.at("recursiveReadOnly").value);
+fn validate_recursive_read_only(list: &At, mount: &At, errors: &mut FieldErrors) {
+    let field_path = list.reported_as("recursiveReadOnly");
+    let mode = field_path.with(mount.at("recursiveReadOnly").value);
     if !mode.is_set() {
         return;
     }
@@ -82,12 +86,12 @@ fn read_only_below(list: &At, mount: &At, errors: &mut FieldErrors) {
         mode.forbidden(errors, "may only be specified when readOnly is true");
     }
     if !matches!(mount.text_of("mountPropagation"), "" | "None") {
-        let words = "may only be specified when mountPropagation is None or not specified";
-        mode.forbidden(errors, words);
+        let message = "may only be specified when mountPropagation is None or not specified";
+        mode.forbidden(errors, message);
     }
 }
 
-fn devices(container: &At, context: &PodContext, errors: &mut FieldErrors) {
+fn validate_devices(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     let (list, mounts) = (container.at("volumeDevices"), container.at("volumeMounts"));
     if list.is_empty() {
         return;

@@ -12,17 +12,17 @@ const PAIRS_MAX: usize = 1 << 16;
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// A file in a volume, and a description of the source of its content.
-struct File {
+struct VolumeFile {
     path: String,
     source: Rc<str>,
 }
 
-impl File {
-    fn of(path: &str, source: impl Into<Rc<str>>) -> Self {
+impl VolumeFile {
+    fn new(path: &str, source: impl Into<Rc<str>>) -> Self {
         Self { path: path.trim_end_matches('/').to_owned(), source: source.into() }
     }
 
-    fn shown(&self) -> String {
+    fn describe(&self) -> String {
         match &*self.source {
             "" => format!("\"{}\"", self.path),
             source => format!("\"{}\" ({source})", self.path),
@@ -39,7 +39,7 @@ impl File {
 
 /// Returns the index pairs of overlapping files in ascending order. In each pair, the later file
 /// comes first.
-fn overlapping_pairs(files: &[File]) -> Vec<(usize, usize)> {
+fn overlapping_pairs(files: &[VolumeFile]) -> Vec<(usize, usize)> {
     let mut order: Vec<usize> = (0..files.len()).filter(|at| !files[*at].path.is_empty()).collect();
     // Sorting by path components puts all files in a directory right after that directory.
     order.sort_by(|one, other| files[*one].path.split('/').cmp(files[*other].path.split('/')));
@@ -62,14 +62,14 @@ pub(super) fn warnings(volumes: &At, warnings: &mut Vec<String>) {
     let mut text_bytes = 0;
     for volume in volumes.items() {
         let name = volume.text_of("name");
-        let mut tell = |files: Vec<File>, source: &str| {
+        let mut warn_overlaps = |files: Vec<VolumeFile>, source: &str| {
             let pairs =
                 if text_bytes < TEXT_BYTES_MAX { overlapping_pairs(&files) } else { Vec::new() };
             for (file, other) in pairs {
                 let warning = format!(
                     "volume \"{name}\" ({source}): overlapping paths: {} with {}",
-                    files[file].shown(),
-                    files[other].shown()
+                    files[file].describe(),
+                    files[other].describe()
                 );
                 text_bytes += warning.len();
                 warnings.push(warning);
@@ -82,44 +82,50 @@ pub(super) fn warnings(volumes: &At, warnings: &mut Vec<String>) {
             [("configMap", "ConfigMap", "name"), ("secret", "Secret", "secretName")]
         {
             let source = volume.at(field);
-            let shown = format!("{kind} \"{}\"", source.text_of(named));
-            tell(items(&source, ""), &shown);
+            let description = format!("{kind} \"{}\"", source.text_of(named));
+            warn_overlaps(item_files(&source, ""), &description);
         }
-        tell(items(&volume.at("downwardAPI"), ""), "DownwardAPI");
+        warn_overlaps(item_files(&volume.at("downwardAPI"), ""), "DownwardAPI");
         let sources = volume.at("projected.sources");
-        tell(sources.items().flat_map(|source| projected(&source)).collect(), "Projected");
+        warn_overlaps(
+            sources.items().flat_map(|source| projected_files(&source)).collect(),
+            "Projected",
+        );
         if sources.items().any(|source| source.entries().next().is_none()) {
             warnings.push(format!("volume \"{name}\" (Projected) has no sources provided"));
         }
     }
 }
 
-fn items(source: &At, shown: &str) -> Vec<File> {
-    let shown = Rc::<str>::from(shown);
+fn item_files(source: &At, description: &str) -> Vec<VolumeFile> {
+    let description = Rc::<str>::from(description);
     let files = source.at("items");
-    files.items().map(|item| File::of(item.text_of("path"), Rc::clone(&shown))).collect()
+    files
+        .items()
+        .map(|item| VolumeFile::new(item.text_of("path"), Rc::clone(&description)))
+        .collect()
 }
 
 /// Returns the files of one source of a projected volume.
-fn projected(source: &At) -> Vec<File> {
+fn projected_files(source: &At) -> Vec<VolumeFile> {
     for (field, kind) in [("configMap", "ConfigMap"), ("secret", "Secret")] {
         let inner = source.at(field);
         if inner.has("items") {
-            return items(&inner, &format!("{kind} \"{}\"", inner.text_of("name")));
+            return item_files(&inner, &format!("{kind} \"{}\"", inner.text_of("name")));
         }
     }
     if source.has("downwardAPI.items") {
-        return items(&source.at("downwardAPI"), "DownwardAPI");
+        return item_files(&source.at("downwardAPI"), "DownwardAPI");
     }
     let token = source.at("serviceAccountToken");
     if token.is_set() {
-        return vec![File::of(token.text_of("path"), "ServiceAccountToken")];
+        return vec![VolumeFile::new(token.text_of("path"), "ServiceAccountToken")];
     }
     let bundle = source.at("clusterTrustBundle");
     if bundle.is_set() {
         let name = if bundle.has("name") { "name" } else { "signerName" };
-        let shown = format!("ClusterTrustBundle \"{}\"", bundle.text_of(name));
-        return vec![File::of(bundle.text_of("path"), shown)];
+        let description = format!("ClusterTrustBundle \"{}\"", bundle.text_of(name));
+        return vec![VolumeFile::new(bundle.text_of("path"), description)];
     }
     let certificate = source.at("podCertificate");
     [
@@ -129,7 +135,7 @@ fn projected(source: &At) -> Vec<File> {
     ]
     .into_iter()
     .filter(|(field, _)| !certificate.at(field).is_empty())
-    .map(|(field, shown)| File::of(certificate.text_of(field), shown))
+    .map(|(field, description)| VolumeFile::new(certificate.text_of(field), description))
     .collect()
 }
 
@@ -140,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_take_each_others_place_are_told() {
+    fn overlapping_file_paths_in_a_volume_cause_warnings() {
         let volumes = json!({"volumes": [
             {"name": "a", "configMap": {"name": "m", "items": [
                 {"key": "x", "path": "etc"},

@@ -8,13 +8,13 @@ use crate::validation::at::At;
 use crate::validation::checks;
 
 /// Validates the liveness, readiness and startup probes of a container.
-pub(super) fn all_of(container: &At, context: &PodContext, errors: &mut FieldErrors) {
+pub(super) fn validate_probes(container: &At, context: &PodContext, errors: &mut FieldErrors) {
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
         let probe = container.at(name);
         if !probe.is_set() {
             continue;
         }
-        self::probe(&probe, context, errors);
+        self::validate_probe(&probe, context, errors);
         let successes = probe.at("successThreshold");
         let grace = probe.at("terminationGracePeriodSeconds");
         if name == "readinessProbe" {
@@ -27,8 +27,8 @@ pub(super) fn all_of(container: &At, context: &PodContext, errors: &mut FieldErr
     }
 }
 
-fn probe(probe: &At, context: &PodContext, errors: &mut FieldErrors) {
-    handler(probe, context, errors);
+fn validate_probe(probe: &At, context: &PodContext, errors: &mut FieldErrors) {
+    validate_handler(probe, context, errors);
     for field in [
         "initialDelaySeconds",
         "timeoutSeconds",
@@ -45,17 +45,17 @@ fn probe(probe: &At, context: &PodContext, errors: &mut FieldErrors) {
 }
 
 /// Validates the `postStart` and `preStop` hooks of a container.
-pub(super) fn lifecycle(lifecycle: &At, context: &PodContext, errors: &mut FieldErrors) {
+pub(super) fn validate_lifecycle(lifecycle: &At, context: &PodContext, errors: &mut FieldErrors) {
     for event in ["postStart", "preStop"] {
         let event = lifecycle.at(event);
         if event.is_set() {
-            handler(&event, context, errors);
+            validate_handler(&event, context, errors);
         }
     }
 }
 
 /// Validates the handler of a probe or lifecycle hook, which must specify exactly one action.
-fn handler(at: &At, context: &PodContext, errors: &mut FieldErrors) {
+fn validate_handler(at: &At, context: &PodContext, errors: &mut FieldErrors) {
     let mut given = false;
     let at = at.of_any_type();
     for (field, check) in HANDLERS {
@@ -81,13 +81,13 @@ const HANDLERS: [(&str, HandlerCheck); 5] = [
     ("exec", |action, _, errors| {
         checks::required(&action.at("command"), errors);
     }),
-    ("httpGet", |action, _, errors| http_get(action, errors)),
+    ("httpGet", |action, _, errors| validate_http_get(action, errors)),
     ("tcpSocket", |action, _, errors| checks::port_number_or_name(&action.at("port"), errors)),
     ("grpc", |action, _, errors| checks::port_number(&action.at("port"), errors)),
-    ("sleep", sleep),
+    ("sleep", validate_sleep),
 ];
 
-fn http_get(action: &At, errors: &mut FieldErrors) {
+fn validate_http_get(action: &At, errors: &mut FieldErrors) {
     checks::required(&action.at("path"), errors);
     checks::port_number_or_name(&action.at("port"), errors);
     checks::one_of(&action.at("scheme"), errors, &["HTTP", "HTTPS"]);
@@ -99,12 +99,12 @@ fn http_get(action: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn sleep(action: &At, context: &PodContext, errors: &mut FieldErrors) {
+fn validate_sleep(action: &At, context: &PodContext, errors: &mut FieldErrors) {
     let Some(grace) = context.grace_seconds else { return };
     let seconds = action.at("seconds").int();
     if !(0..=grace).contains(&seconds) {
-        let words =
+        let message =
             format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})");
-        action.invalid_as(errors, seconds, words);
+        action.invalid_as(errors, seconds, message);
     }
 }

@@ -15,24 +15,24 @@ const SIDES: [&str; 2] = ["requests", "limits"];
 
 /// Restores everything from the old pod except the resources and resize policies of its containers.
 pub(super) fn keep_all_but_resources(new: &mut Value, old: &Value) {
-    let mut made = old.clone();
+    let mut resized = old.clone();
     for field in ["resourceVersion", "managedFields"] {
-        object::keep(&mut made, new, field);
+        object::keep(&mut resized, new, field);
     }
     for list in LISTS {
-        resize(&mut made["spec"][list], &new["spec"][list]);
+        copy_resources(&mut resized["spec"][list], &new["spec"][list]);
     }
-    *new = made;
+    *new = resized;
 }
 
-fn resize(containers: &mut Value, wanted: &Value) {
-    let wanted = wanted.as_array().into_iter().flatten().rev();
-    let wanted: HashMap<_, _> =
-        wanted.map(|container| (container["name"].as_str(), container)).collect();
+fn copy_resources(containers: &mut Value, requested: &Value) {
+    let requested = requested.as_array().into_iter().flatten().rev();
+    let requested: HashMap<_, _> =
+        requested.map(|container| (container["name"].as_str(), container)).collect();
     for container in containers.as_array_mut().into_iter().flatten() {
-        let Some(&wanted) = wanted.get(&container["name"].as_str()) else { continue };
+        let Some(&requested) = requested.get(&container["name"].as_str()) else { continue };
         for field in ["resources", "resizePolicy"] {
-            object::keep_top(container, wanted, field);
+            object::keep_top(container, requested, field);
         }
     }
 }
@@ -45,18 +45,18 @@ pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
     if old.text_of("spec.os.name") == "windows" {
         return new.forbidden(errors, "windows pods cannot be resized");
     }
-    super::whole(new, errors);
-    let (spec, was) = (new.at("spec"), old.at("spec"));
+    super::validate_pod(new, errors);
+    let (spec, old_spec) = (new.at("spec"), old.at("spec"));
     if super::qos_class(new.value) != super::qos_class(old.value) {
         let message = "Pod QOS Class may not change as a result of resizing";
         spec.invalid_as(errors, new.text_of("status.qosClass"), message);
     }
     for list in LISTS {
-        let (containers, before) = (spec.at(list), was.at(list));
+        let (containers, before) = (spec.at(list), old_spec.at(list));
         for (container, before) in containers.items().zip(before.items()) {
-            let (resources, had) = (container.at("resources"), before.at("resources"));
-            reject_removals(&resources, &had, errors);
-            if fixed_resources(&resources) == fixed_resources(&had) {
+            let (resources, old_resources) = (container.at("resources"), before.at("resources"));
+            reject_removals(&resources, &old_resources, errors);
+            if fixed_resources(&resources) == fixed_resources(&old_resources) {
                 continue;
             }
             if list == "containers" {
@@ -85,7 +85,7 @@ fn fixed_resources<'v>(resources: &At<'_, 'v>) -> (&'v Value, [FixedAmounts<'v>;
     let amounts = SIDES.map(|side| {
         let all = resources[side].as_object().into_iter().flatten();
         let fixed = all.filter(|(name, _)| !matches!(name.as_str(), "cpu" | "memory"));
-        fixed.map(|(name, amount)| (name, Amount::of_json(amount))).collect()
+        fixed.map(|(name, amount)| (name, Amount::from_json(amount))).collect()
     });
     (&resources["claims"], amounts)
 }

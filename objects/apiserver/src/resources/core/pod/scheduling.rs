@@ -10,51 +10,51 @@ use crate::validation::at::At;
 use crate::validation::checks;
 
 /// Validates a pod's node affinity, pod affinity and pod anti-affinity.
-pub(super) fn affinity(affinity: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_affinity(affinity: &At, errors: &mut FieldErrors) {
     let nodes = affinity.at("nodeAffinity");
     let required = nodes.at("requiredDuringSchedulingIgnoredDuringExecution");
     if required.is_set() {
-        node_selector(&required, errors);
+        validate_node_selector(&required, errors);
     }
     let preferred = nodes.at("preferredDuringSchedulingIgnoredDuringExecution");
     for term in preferred.items() {
-        weight(&term.at("weight"), errors);
-        node_term(&term.at("preference"), false, errors);
+        validate_weight(&term.at("weight"), errors);
+        validate_node_term(&term.at("preference"), false, errors);
     }
     for name in ["podAffinity", "podAntiAffinity"] {
         let pods = affinity.at(name);
         let required = pods.at("requiredDuringSchedulingIgnoredDuringExecution");
         for term in required.items() {
-            pod_term(&term, errors);
+            validate_pod_term(&term, errors);
         }
         let preferred = pods.at("preferredDuringSchedulingIgnoredDuringExecution");
         for term in preferred.items() {
-            weight(&term.at("weight"), errors);
-            pod_term(&term.at("podAffinityTerm"), errors);
+            validate_weight(&term.at("weight"), errors);
+            validate_pod_term(&term.at("podAffinityTerm"), errors);
         }
     }
 }
 
-fn weight(at: &At, errors: &mut FieldErrors) {
+fn validate_weight(at: &At, errors: &mut FieldErrors) {
     if !(1..=100).contains(&at.int()) {
         at.invalid_as(errors, at.int(), "must be in the range 1-100");
     }
 }
 
 /// Validates a node selector, which matches a node if any of its terms does.
-pub(crate) fn node_selector(selector: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_node_selector(selector: &At, errors: &mut FieldErrors) {
     let terms = selector.at("nodeSelectorTerms");
     if terms.is_empty() {
         return terms.required(errors, "must have at least one node selector term");
     }
     for term in terms.items() {
-        node_term(&term, true, errors);
+        validate_node_term(&term, true, errors);
     }
 }
 
-fn node_term(term: &At, check_values: bool, errors: &mut FieldErrors) {
+fn validate_node_term(term: &At, check_values: bool, errors: &mut FieldErrors) {
     for requirement in term.at("matchExpressions").items() {
-        node_requirement(&requirement, check_values, errors);
+        validate_node_requirement(&requirement, check_values, errors);
     }
     for requirement in term.at("matchFields").items() {
         let (key, operator) = (requirement.at("key"), requirement.at("operator"));
@@ -77,7 +77,7 @@ fn node_term(term: &At, check_values: bool, errors: &mut FieldErrors) {
     }
 }
 
-fn node_requirement(requirement: &At, check_values: bool, errors: &mut FieldErrors) {
+fn validate_node_requirement(requirement: &At, check_values: bool, errors: &mut FieldErrors) {
     let (values, operator) = (requirement.at("values"), requirement.at("operator"));
     match operator.text() {
         "In" | "NotIn" if values.is_empty() => {
@@ -98,7 +98,7 @@ fn node_requirement(requirement: &At, check_values: bool, errors: &mut FieldErro
     }
 }
 
-fn pod_term(term: &At, errors: &mut FieldErrors) {
+fn validate_pod_term(term: &At, errors: &mut FieldErrors) {
     checks::label_selector(&term.at("labelSelector"), errors);
     checks::label_selector(&term.at("namespaceSelector"), errors);
     for namespace in term.at("namespaces").items() {
@@ -106,7 +106,7 @@ fn pod_term(term: &At, errors: &mut FieldErrors) {
             term.reported_as("namespace").invalid_as(errors, namespace.text(), fault);
         }
     }
-    match_label_keys(term, errors);
+    validate_match_label_keys(term, errors);
     let topology = term.at("topologyKey");
     if topology.is_empty() {
         topology.required(errors, "can not be empty");
@@ -114,7 +114,7 @@ fn pod_term(term: &At, errors: &mut FieldErrors) {
     checks::format(&topology, errors, formats::qualified_name);
 }
 
-fn match_label_keys(term: &At, errors: &mut FieldErrors) {
+fn validate_match_label_keys(term: &At, errors: &mut FieldErrors) {
     let selects = term.has("labelSelector");
     let term = term.of_any_type();
     for name in ["matchLabelKeys", "mismatchLabelKeys"] {
@@ -129,7 +129,7 @@ fn match_label_keys(term: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates a list of tolerations.
-pub(crate) fn tolerations(list: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_tolerations(list: &At, errors: &mut FieldErrors) {
     for toleration in list.items() {
         let (key, operator) = (toleration.at("key"), toleration.at("operator"));
         let (effect, value) = (toleration.at("effect"), toleration.text_of("value"));
@@ -143,8 +143,8 @@ pub(crate) fn tolerations(list: &At, errors: &mut FieldErrors) {
             );
         }
         if toleration.has("tolerationSeconds") && effect.text() != "NoExecute" {
-            let words = "effect must be 'NoExecute' when `tolerationSeconds` is set";
-            effect.invalid_as(errors, effect.text(), words);
+            let message = "effect must be 'NoExecute' when `tolerationSeconds` is set";
+            effect.invalid_as(errors, effect.text(), message);
         }
         match operator.text() {
             "Equal" | "" => {
@@ -163,13 +163,13 @@ pub(crate) fn tolerations(list: &At, errors: &mut FieldErrors) {
             _ => operator.not_supported(errors, &["Equal", "Exists"]),
         }
         if !effect.is_empty() {
-            taints::effect(&effect, errors);
+            taints::validate_effect(&effect, errors);
         }
     }
 }
 
 /// Validates a pod's topology spread constraints.
-pub(super) fn topology_spread(list: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_topology_spread(list: &At, errors: &mut FieldErrors) {
     let pairs = list.items().map(|it| (it.text_of("topologyKey"), it.text_of("whenUnsatisfiable")));
     let last_index: HashMap<_, usize> = pairs.zip(0..).collect();
     for (index, constraint) in list.items().enumerate() {
@@ -189,14 +189,14 @@ pub(super) fn topology_spread(list: &At, errors: &mut FieldErrors) {
         if domains.is_set() {
             checks::positive(&domains, errors);
             if action.text() != "DoNotSchedule" {
-                let words = "can only use minDomains if whenUnsatisfiable=DoNotSchedule, not";
-                domains.invalid(errors, format!("{words} {}", action.text()));
+                let message = "can only use minDomains if whenUnsatisfiable=DoNotSchedule, not";
+                domains.invalid(errors, format!("{message} {}", action.text()));
             }
         }
         for policy in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
             checks::optional_one_of(&constraint.at(policy), errors, &["Honor", "Ignore"]);
         }
-        match_label_keys(&constraint, errors);
+        validate_match_label_keys(&constraint, errors);
         checks::label_selector(&constraint.at("labelSelector"), errors);
     }
 }

@@ -10,26 +10,26 @@ use crate::validation::checks;
 
 const ID_MAX: i64 = i32::MAX as i64;
 
-fn id(at: &At, errors: &mut FieldErrors) {
+fn validate_id(at: &At, errors: &mut FieldErrors) {
     if at.is_set() {
         checks::in_range(at, errors, 0, ID_MAX);
     }
 }
 
 /// Validates the security context of a pod.
-pub(super) fn of_pod(context: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_pod_context(context: &At, errors: &mut FieldErrors) {
     for field in ["fsGroup", "runAsUser", "runAsGroup"] {
-        id(&context.at(field), errors);
+        validate_id(&context.at(field), errors);
     }
     for group in context.at("supplementalGroups").items() {
-        id(&group, errors);
+        validate_id(&group, errors);
     }
-    sysctls(&context.at("sysctls"), errors);
+    validate_sysctls(&context.at("sysctls"), errors);
     let change = context.at("fsGroupChangePolicy");
     checks::optional_one_of(&change, errors, &["Always", "OnRootMismatch"]);
-    seccomp(&context.at("seccompProfile"), errors);
-    windows::options(&context.at("windowsOptions"), errors);
-    apparmor::profile(&context.at("appArmorProfile"), errors);
+    validate_seccomp(&context.at("seccompProfile"), errors);
+    windows::validate_options(&context.at("windowsOptions"), errors);
+    apparmor::validate_profile(&context.at("appArmorProfile"), errors);
     let groups = context.at("supplementalGroupsPolicy");
     checks::optional_one_of(&groups, errors, &["Merge", "Strict"]);
     let linux = context.at("seLinuxChangePolicy");
@@ -37,12 +37,12 @@ pub(super) fn of_pod(context: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates the security context of a container.
-pub(super) fn of_container(context: &At, host_users: bool, errors: &mut FieldErrors) {
+pub(super) fn validate_container_context(context: &At, host_users: bool, errors: &mut FieldErrors) {
     if !context.is_set() {
         return;
     }
-    id(&context.at("runAsUser"), errors);
-    id(&context.at("runAsGroup"), errors);
+    validate_id(&context.at("runAsUser"), errors);
+    validate_id(&context.at("runAsGroup"), errors);
     let mount = context.at("procMount");
     if mount.is_set() {
         checks::one_of(&mount, errors, &["Default", "Unmasked"]);
@@ -50,25 +50,25 @@ pub(super) fn of_container(context: &At, host_users: bool, errors: &mut FieldErr
             mount.invalid(errors, "`hostUsers` must be false to use `Unmasked`");
         }
     }
-    seccomp(&context.at("seccompProfile"), errors);
+    validate_seccomp(&context.at("seccompProfile"), errors);
     if context.at("allowPrivilegeEscalation").value.as_bool() == Some(false) {
         if context.at("privileged").flag() {
-            let words = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
-            context.invalid(errors, words);
+            let message = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
+            context.invalid(errors, message);
         }
         for capability in context.at("capabilities.add").items() {
             if capability.text() == "CAP_SYS_ADMIN" {
-                let words = "cannot set `allowPrivilegeEscalation` to false and \
+                let message = "cannot set `allowPrivilegeEscalation` to false and \
                     `capabilities.Add` CAP_SYS_ADMIN";
-                context.invalid(errors, words);
+                context.invalid(errors, message);
             }
         }
     }
-    windows::options(&context.at("windowsOptions"), errors);
-    apparmor::profile(&context.at("appArmorProfile"), errors);
+    windows::validate_options(&context.at("windowsOptions"), errors);
+    apparmor::validate_profile(&context.at("appArmorProfile"), errors);
 }
 
-fn seccomp(profile: &At, errors: &mut FieldErrors) {
+fn validate_seccomp(profile: &At, errors: &mut FieldErrors) {
     if !profile.is_set() {
         return;
     }
@@ -83,15 +83,16 @@ fn seccomp(profile: &At, errors: &mut FieldErrors) {
         (true, false) => file.required(errors, "must be set when seccomp type is Localhost"),
         (false, true) => {
             // Compat: the error shows the whole profile, with Go's field names.
-            let shown = format!("{{\"Type\":{},\"LocalhostProfile\":{}}}", kind.value, file.value);
-            let words = "can only be set when seccomp type is Localhost";
-            file.invalid_as(errors, BadValue::Raw(shown), words);
+            let formatted =
+                format!("{{\"Type\":{},\"LocalhostProfile\":{}}}", kind.value, file.value);
+            let message = "can only be set when seccomp type is Localhost";
+            file.invalid_as(errors, BadValue::Raw(formatted), message);
         }
         (false, false) => {}
     }
 }
 
-fn sysctls(list: &At, errors: &mut FieldErrors) {
+fn validate_sysctls(list: &At, errors: &mut FieldErrors) {
     const SHAPE: &str = "must have at most 253 characters and match regex \
         ^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$";
     let mut seen = HashSet::new();

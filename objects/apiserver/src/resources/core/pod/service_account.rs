@@ -25,13 +25,13 @@ const DEFAULT: &str = "default";
 const ATTEMPTS: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(150);
 /// The name prefix of the token volume.
-const VOLUME: &str = "kube-api-access-";
+const VOLUME_PREFIX: &str = "kube-api-access-";
 /// The path at which clients in a pod expect the service account token.
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// The annotation that marks a mirror pod, which is the API copy of a static pod that a node runs
 /// from a file.
-pub(super) const MIRROR: &str = "kubernetes.io/config.mirror";
-const ONLY_NAMED_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
+pub(super) const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
+const ENFORCE_MOUNTABLE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 /// The container lists in which the token volume is mounted.
 const CONTAINERS: [&str; 2] = ["initContainers", "containers"];
 
@@ -40,46 +40,50 @@ const CONTAINERS: [&str; 2] = ["initContainers", "containers"];
 /// *Errors*: 403 if the account does not exist or does not allow the Secrets that the pod uses.
 pub(super) async fn fill(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     pod: &mut Value,
 ) -> Result<(), Status> {
     if !registry.runs_plugin(PLUGIN) || !pod["spec"].is_object() {
         return Ok(());
     }
-    if !pod["metadata"]["annotations"][MIRROR].is_null() {
-        return check_mirror(pod).map_err(|why| refusals::of_admission(row, pod, why));
+    if !pod["metadata"]["annotations"][MIRROR_ANNOTATION].is_null() {
+        return check_mirror(pod)
+            .map_err(|reason| refusals::admission_forbidden(resource, pod, reason));
     }
     if text(&pod["spec"]["serviceAccountName"]).is_empty() {
         pod["spec"]["serviceAccountName"] = DEFAULT.into();
         pod["spec"]["serviceAccount"] = DEFAULT.into();
     }
-    let account = account_of(registry, row, pod).await?;
+    let account = require_account(registry, resource, pod).await?;
     let automount = "automountServiceAccountToken";
-    let wish = pod["spec"][automount].as_bool().or(account[automount].as_bool());
-    if wish.unwrap_or(true) {
-        mount_token(pod, || registry.seams().name(VOLUME));
+    let should_mount = pod["spec"][automount].as_bool().or(account[automount].as_bool());
+    if should_mount.unwrap_or(true) {
+        mount_token(pod, || registry.seams().generate_name(VOLUME_PREFIX));
     }
-    let pulls = &account["imagePullSecrets"];
-    if is_empty(&pod["spec"]["imagePullSecrets"]) && !is_empty(pulls) {
-        pod["spec"]["imagePullSecrets"] = pulls.clone();
+    let pull_secrets = &account["imagePullSecrets"];
+    if is_empty(&pod["spec"]["imagePullSecrets"]) && !is_empty(pull_secrets) {
+        pod["spec"]["imagePullSecrets"] = pull_secrets.clone();
     }
-    check_secrets(&account, pod).map_err(|why| refusals::of_admission(row, pod, &why))
+    check_secrets(&account, pod)
+        .map_err(|reason| refusals::admission_forbidden(resource, pod, &reason))
 }
 
 /// Repeats the checks of [`fill`] on the final pod, which a webhook may have changed since.
 pub(super) async fn check(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     pod: &Value,
 ) -> Result<(), Status> {
     if !registry.runs_plugin(PLUGIN) {
         return Ok(());
     }
-    if !pod["metadata"]["annotations"][MIRROR].is_null() {
-        return check_mirror(pod).map_err(|why| refusals::of_admission(row, pod, why));
+    if !pod["metadata"]["annotations"][MIRROR_ANNOTATION].is_null() {
+        return check_mirror(pod)
+            .map_err(|reason| refusals::admission_forbidden(resource, pod, reason));
     }
-    let account = account_of(registry, row, pod).await?;
-    check_secrets(&account, pod).map_err(|why| refusals::of_admission(row, pod, &why))
+    let account = require_account(registry, resource, pod).await?;
+    check_secrets(&account, pod)
+        .map_err(|reason| refusals::admission_forbidden(resource, pod, &reason))
 }
 
 /// Rejects ephemeral containers that read a Secret that the pod's service account does not allow.
@@ -87,13 +91,13 @@ pub(super) async fn check(
 /// *Errors*: 403 if the account has been deleted. Compat: 500 for a disallowed Secret.
 pub(super) async fn check_ephemeral(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     pod: &Value,
 ) -> Result<(), Status> {
     if !registry.runs_plugin(PLUGIN) {
         return Ok(());
     }
-    let account = account_of(registry, row, pod).await?;
+    let account = require_account(registry, resource, pod).await?;
     if !limits_secrets(&account) {
         return Ok(());
     }
@@ -101,24 +105,24 @@ pub(super) async fn check_ephemeral(
 }
 
 /// Returns the service account that a pod names. *Errors*: 403 if the account does not exist.
-async fn account_of(
+async fn require_account(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     pod: &Value,
 ) -> Result<Value, Status> {
     let (namespace, name) =
         (object::text(pod, "namespace"), text(&pod["spec"]["serviceAccountName"]));
     if name.is_empty() {
         let pod_name = object::text(pod, "name");
-        let why = format!("no service account specified for pod {namespace}/{pod_name}");
-        return Err(refusals::of_admission(row, pod, &why));
+        let reason = format!("no service account specified for pod {namespace}/{pod_name}");
+        return Err(refusals::admission_forbidden(resource, pod, &reason));
     }
-    account(registry, namespace, name).await?.ok_or_else(|| {
-        let why = format!(
+    find_account(registry, namespace, name).await?.ok_or_else(|| {
+        let reason = format!(
             "error looking up service account {namespace}/{name}: serviceaccount {} not found",
             quoted(name)
         );
-        refusals::of_admission(row, pod, &why)
+        refusals::admission_forbidden(resource, pod, &reason)
     })
 }
 
@@ -127,7 +131,7 @@ async fn account_of(
 ///
 /// Compat: Kubernetes rejects such an update. Accepting it is unambiguous, because no update may
 /// change these fields.
-pub(super) fn keep(pod: &mut Value, old: &Value) {
+pub(super) fn restore_injected_fields(pod: &mut Value, old: &Value) {
     if !pod["spec"].is_object() {
         return;
     }
@@ -137,7 +141,7 @@ pub(super) fn keep(pod: &mut Value, old: &Value) {
         }
     }
     let mut volumes = items(&old["spec"]["volumes"]).map(|volume| text(&volume["name"]));
-    if let Some(name) = volumes.find(|name| name.starts_with(VOLUME)) {
+    if let Some(name) = volumes.find(|name| name.starts_with(VOLUME_PREFIX)) {
         mount_token(pod, || name.to_owned());
     }
 }
@@ -154,13 +158,13 @@ fn is_empty(value: &Value) -> bool {
     items(value).next().is_none()
 }
 
-async fn account(
+async fn find_account(
     registry: &Registry,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Value>, Status> {
-    let Some(row) = registry.resource("", "v1", "serviceaccounts") else { return Ok(None) };
-    if let Some(found) = registry.cache(&row).peek(Some(namespace), name) {
+    let Some(resource) = registry.resource("", "v1", "serviceaccounts") else { return Ok(None) };
+    if let Some(found) = registry.cache(&resource).peek(Some(namespace), name) {
         return serde_json::from_slice(&found.json()).map(Some).map_err(Status::internal);
     }
     let attempts = if name == DEFAULT { ATTEMPTS } else { 1 };
@@ -168,7 +172,7 @@ async fn account(
         if attempt > 0 {
             tokio::time::sleep(PAUSE).await;
         }
-        if let Some(found) = registry.newest(&row, namespace, name).await? {
+        if let Some(found) = registry.get_latest(&resource, namespace, name).await? {
             return Ok(Some(found.value));
         }
     }
@@ -186,7 +190,7 @@ fn check_mirror(pod: &Value) -> Result<(), &'static str> {
         items(&volume["projected"]["sources"])
             .any(|source| !source["serviceAccountToken"].is_null())
     };
-    if references::names_secret(pod) {
+    if references::references_secret(pod) {
         return Err("a mirror pod may not reference secrets");
     }
     if items(&spec["volumes"]).any(needs_token) {
@@ -197,7 +201,7 @@ fn check_mirror(pod: &Value) -> Result<(), &'static str> {
 
 /// Returns whether the pods of a service account may use only the Secrets that the account lists.
 fn limits_secrets(account: &Value) -> bool {
-    let value = text(&account["metadata"]["annotations"][ONLY_NAMED_SECRETS]);
+    let value = text(&account["metadata"]["annotations"][ENFORCE_MOUNTABLE_SECRETS]);
     // Compat: these are the values that Go's `strconv.ParseBool` accepts as true.
     matches!(value, "1" | "t" | "T" | "TRUE" | "true" | "True")
 }
@@ -253,10 +257,11 @@ fn check_environment(account: &Value, spec: &Value, lists: &[&str]) -> Result<()
                 "ephemeralContainers" => "ephemeral container",
                 _ => "container",
             };
-            let place = variable.map_or("envFrom".to_owned(), |it| format!("envVar {}", text(it)));
+            let source_name =
+                variable.map_or("envFrom".to_owned(), |it| format!("envVar {}", text(it)));
             let (name, secret) = (text(&container["name"]), text(&reference["name"]));
             return Err(format!(
-                "{kind} {name} with {place} referencing secret.secretName=\"{secret}\" is not \
+                "{kind} {name} with {source_name} referencing secret.secretName=\"{secret}\" is not \
                  allowed because service account {owner} does not reference that secret"
             ));
         }
@@ -267,14 +272,15 @@ fn check_environment(account: &Value, spec: &Value, lists: &[&str]) -> Result<()
 /// Mounts the token volume in every container that has no other mount at the token path.
 fn mount_token(pod: &mut Value, new_name: impl FnOnce() -> String) {
     let known = items(&pod["spec"]["volumes"]).map(|volume| text(&volume["name"]));
-    let known = known.filter(|name| name.starts_with(VOLUME)).map(str::to_owned).next();
+    let known = known.filter(|name| name.starts_with(VOLUME_PREFIX)).map(str::to_owned).next();
     let (has_volume, name) = (known.is_some(), known.unwrap_or_else(new_name));
     let mount = json!({"name": name, "readOnly": true, "mountPath": MOUNT_PATH});
     let mut is_needed = false;
     for list in CONTAINERS {
         let containers = pod["spec"].get_mut(list).and_then(Value::as_array_mut);
-        for container in containers.into_iter().flatten().filter(|one| one.is_object()) {
-            if items(&container["volumeMounts"]).any(|there| there["mountPath"] == MOUNT_PATH) {
+        for container in containers.into_iter().flatten().filter(|entry| entry.is_object()) {
+            if items(&container["volumeMounts"]).any(|existing| existing["mountPath"] == MOUNT_PATH)
+            {
                 continue;
             }
             push(container, "volumeMounts", mount.clone());
@@ -288,7 +294,7 @@ fn mount_token(pod: &mut Value, new_name: impl FnOnce() -> String) {
 
 fn push(object: &mut Value, list: &str, value: Value) {
     match &mut object[list] {
-        Value::Array(there) => there.push(value),
+        Value::Array(existing) => existing.push(value),
         other => *other = json!([value]),
     }
 }
@@ -314,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_that_mounts_something_there_is_left_alone() {
+    fn container_with_its_own_mount_at_the_token_path_is_unchanged() {
         let other = json!({"name": "own", "mountPath": MOUNT_PATH});
         let mut pod = json!({"spec": {
             "initContainers": [{"name": "a"}],
@@ -326,32 +332,32 @@ mod tests {
         assert_eq!(pod["spec"]["containers"][0]["volumeMounts"], json!([other]));
         assert_eq!(pod["spec"]["volumes"].as_array().map(Vec::len), Some(1));
         // A pod that was read back and is created again already has the volume and the mounts.
-        let whole = pod.clone();
+        let mounted = pod.clone();
         mount_token(&mut pod, || panic!("it has a volume"));
-        assert_eq!(pod, whole);
+        assert_eq!(pod, mounted);
     }
 
     #[test]
-    fn a_pods_own_manifest_gets_back_what_its_creation_added() {
+    fn update_with_the_original_manifest_keeps_injected_service_account_fields() {
         let manifest = json!({"spec": {"containers": [{"name": "a", "image": "b"}]}});
         let mut stored = manifest.clone();
         stored["spec"]["serviceAccountName"] = DEFAULT.into();
         mount_token(&mut stored, || "kube-api-access-x".to_owned());
         let mut new = manifest.clone();
-        keep(&mut new, &stored);
+        restore_injected_fields(&mut new, &stored);
         assert_eq!(new, stored);
         // If the plugin was disabled at creation, there is nothing to restore.
-        keep(&mut new, &manifest);
+        restore_injected_fields(&mut new, &manifest);
         assert_eq!(new, stored);
         let mut new = manifest.clone();
-        keep(&mut new, &manifest);
+        restore_injected_fields(&mut new, &manifest);
         assert_eq!(new, manifest);
     }
 
     #[test]
-    fn secrets_are_limited_to_those_of_the_account() {
+    fn pod_may_use_only_the_secrets_that_its_service_account_lists() {
         let account = json!({
-            "metadata": {"name": "a", "annotations": {ONLY_NAMED_SECRETS: "true"}},
+            "metadata": {"name": "a", "annotations": {ENFORCE_MOUNTABLE_SECRETS: "true"}},
             "secrets": [{"name": "mine"}],
             "imagePullSecrets": [{"name": "pull"}],
         });

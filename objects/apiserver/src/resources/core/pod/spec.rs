@@ -38,50 +38,50 @@ pub(super) fn validate(spec: &At, pod_name: Option<&str>, errors: &mut FieldErro
         claims: claim_list.items().map(|claim| claim.text_of("name")).collect(),
         restart_policy: spec.text_of("restartPolicy"),
     };
-    resource_claims(&claim_list, errors);
-    container::regular(&spec.at("containers"), &context, errors);
-    container::init(&spec.at("initContainers"), &spec.at("containers"), &context, errors);
-    container::ephemeral(spec, &context, errors);
-    resources::of_pod(&spec.at("resources"), &context.claims, errors);
-    host_network_ports(spec, pod_name.is_some(), errors);
-    required_or(&spec.at("restartPolicy"), errors, &["Always", "OnFailure", "Never"]);
+    validate_resource_claims(&claim_list, errors);
+    container::validate_regular(&spec.at("containers"), &context, errors);
+    container::validate_init(&spec.at("initContainers"), &spec.at("containers"), &context, errors);
+    container::validate_ephemeral(spec, &context, errors);
+    resources::validate_pod_resources(&spec.at("resources"), &context.claims, errors);
+    validate_host_network_ports(spec, pod_name.is_some(), errors);
+    require_one_of(&spec.at("restartPolicy"), errors, &["Always", "OnFailure", "Never"]);
     let dns = spec.at("dnsPolicy");
-    required_or(&dns, errors, &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"]);
+    require_one_of(&dns, errors, &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"]);
     checks::labels(&spec.at("nodeSelector"), errors);
-    security::of_pod(&spec.at("securityContext"), errors);
+    security::validate_pod_context(&spec.at("securityContext"), errors);
     if spec.at("hostPID").flag() && spec.at("shareProcessNamespace").flag() {
-        let words = "ShareProcessNamespace and HostPID cannot both be enabled";
-        spec.at("shareProcessNamespace").invalid(errors, words);
+        let message = "ShareProcessNamespace and HostPID cannot both be enabled";
+        spec.at("shareProcessNamespace").invalid(errors, message);
     }
-    scheduling::affinity(&spec.at("affinity"), errors);
-    dns_config(spec, errors);
+    scheduling::validate_affinity(&spec.at("affinity"), errors);
+    validate_dns_config(spec, errors);
     for gate in spec.at("readinessGates").items() {
         checks::format(&gate.at("conditionType"), errors, formats::qualified_name);
     }
-    scheduling_gates(&spec.at("schedulingGates"), errors);
-    scheduling::topology_spread(&spec.at("topologySpreadConstraints"), errors);
-    host_users(spec, errors);
-    windows::host_process(spec, errors);
-    hostname_override(spec, errors);
-    names(spec, errors);
-    scheduling::tolerations(&spec.at("tolerations"), errors);
-    host_aliases(&spec.at("hostAliases"), errors);
+    validate_scheduling_gates(&spec.at("schedulingGates"), errors);
+    scheduling::validate_topology_spread(&spec.at("topologySpreadConstraints"), errors);
+    validate_host_users(spec, errors);
+    windows::validate_host_process(spec, errors);
+    validate_hostname_override(spec, errors);
+    validate_names_and_deadline(spec, errors);
+    scheduling::validate_tolerations(&spec.at("tolerations"), errors);
+    validate_host_aliases(&spec.at("hostAliases"), errors);
     checks::optional_format(&spec.at("priorityClassName"), errors, formats::dns_subdomain);
     if spec.has("runtimeClassName") {
         checks::format(&spec.at("runtimeClassName"), errors, formats::dns_subdomain);
     }
     let preemption = spec.at("preemptionPolicy");
     checks::optional_one_of(&preemption, errors, &["PreemptLowerPriority", "Never"]);
-    resources::overhead(&spec.at("overhead"), errors);
-    operating_system(&spec.at("os"), errors);
-    environment::files_of(spec, errors);
+    resources::validate_overhead(&spec.at("overhead"), errors);
+    validate_os(&spec.at("os"), errors);
+    environment::validate_file_key_volumes(spec, errors);
 }
 
-fn required_or(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
+fn require_one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
     checks::required_one_of(at, errors, allowed);
 }
 
-fn resource_claims(list: &At, errors: &mut FieldErrors) {
+fn validate_resource_claims(list: &At, errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for claim in list.items() {
         let name = claim.at("name");
@@ -93,13 +93,13 @@ fn resource_claims(list: &At, errors: &mut FieldErrors) {
         match sources.iter().filter(|source| claim.has(source)).count() {
             0 => claim.invalid_as(
                 errors,
-                claim_shown(&claim),
+                format_claim(&claim),
                 "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`",
             ),
             1 => {}
             _ => claim.invalid_as(
                 errors,
-                claim_shown(&claim),
+                format_claim(&claim),
                 "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be \
                  specified",
             ),
@@ -111,17 +111,17 @@ fn resource_claims(list: &At, errors: &mut FieldErrors) {
 }
 
 /// Formats a resource claim for an error message. Compat: the output uses Go's field names.
-fn claim_shown(claim: &At) -> BadValue {
-    let of = |field| claim.at(field).value;
+fn format_claim(claim: &At) -> BadValue {
+    let value_of = |field| claim.at(field).value;
     BadValue::Raw(format!(
         "{{\"Name\":{},\"ResourceClaimName\":{},\"ResourceClaimTemplateName\":{}}}",
-        of("name"),
-        of("resourceClaimName"),
-        of("resourceClaimTemplateName"),
+        value_of("name"),
+        value_of("resourceClaimName"),
+        value_of("resourceClaimTemplateName"),
     ))
 }
 
-fn host_network_ports(spec: &At, is_pod: bool, errors: &mut FieldErrors) {
+fn validate_host_network_ports(spec: &At, is_pod: bool, errors: &mut FieldErrors) {
     if !spec.at("hostNetwork").flag() {
         return;
     }
@@ -136,7 +136,7 @@ fn host_network_ports(spec: &At, is_pod: bool, errors: &mut FieldErrors) {
     }
 }
 
-fn dns_config(spec: &At, errors: &mut FieldErrors) {
+fn validate_dns_config(spec: &At, errors: &mut FieldErrors) {
     let config = spec.at("dnsConfig");
     let servers = config.at("nameservers");
     if spec.text_of("dnsPolicy") == "None" {
@@ -144,8 +144,8 @@ fn dns_config(spec: &At, errors: &mut FieldErrors) {
             return config.required(errors, "must provide `dnsConfig` when `dnsPolicy` is None");
         }
         if servers.is_empty() {
-            let words = "must provide at least one DNS nameserver when `dnsPolicy` is None";
-            return servers.required(errors, words);
+            let message = "must provide at least one DNS nameserver when `dnsPolicy` is None";
+            return servers.required(errors, message);
         }
     }
     if servers.len() > 3 {
@@ -158,10 +158,11 @@ fn dns_config(spec: &At, errors: &mut FieldErrors) {
     if searches.len() > 32 {
         searches.invalid(errors, "must not have more than 32 search paths");
     }
-    let written: usize = searches.items().map(|search| search.text().len() + 1).sum();
-    if written > 2049 {
-        let words = "must not have more than 2048 characters (including spaces) in the search list";
-        searches.invalid(errors, words);
+    let total_length: usize = searches.items().map(|search| search.text().len() + 1).sum();
+    if total_length > 2049 {
+        let message =
+            "must not have more than 2048 characters (including spaces) in the search list";
+        searches.invalid(errors, message);
     }
     for search in searches.items().filter(|search| search.text() != ".") {
         let text = search.text().strip_suffix('.').unwrap_or(search.text());
@@ -176,7 +177,7 @@ fn dns_config(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn scheduling_gates(list: &At, errors: &mut FieldErrors) {
+fn validate_scheduling_gates(list: &At, errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for gate in list.items() {
         let name = gate.text_of("name");
@@ -189,22 +190,22 @@ fn scheduling_gates(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn host_users(spec: &At, errors: &mut FieldErrors) {
+fn validate_host_users(spec: &At, errors: &mut FieldErrors) {
     if spec.at("hostUsers").value.as_bool() != Some(false) {
         return;
     }
-    for (field, shown) in
+    for (field, reported_field) in
         [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")]
     {
         if spec.at(field).flag() {
-            spec.reported_as(shown).forbidden(errors, "when `hostUsers` is false");
+            spec.reported_as(reported_field).forbidden(errors, "when `hostUsers` is false");
         }
     }
 }
 
 /// Validates `hostnameOverride`, which sets the hostname that the pod sees regardless of its name
 /// in the cluster.
-fn hostname_override(spec: &At, errors: &mut FieldErrors) {
+fn validate_hostname_override(spec: &At, errors: &mut FieldErrors) {
     const BYTES_MAX: usize = 64;
     let name = spec.at("hostnameOverride");
     if !name.is_set() {
@@ -221,7 +222,7 @@ fn hostname_override(spec: &At, errors: &mut FieldErrors) {
     checks::format(&name, errors, formats::dns_subdomain);
 }
 
-fn names(spec: &At, errors: &mut FieldErrors) {
+fn validate_names_and_deadline(spec: &At, errors: &mut FieldErrors) {
     checks::optional_format(&spec.at("serviceAccountName"), errors, formats::dns_subdomain);
     checks::optional_format(&spec.at("nodeName"), errors, formats::dns_subdomain);
     let deadline = spec.at("activeDeadlineSeconds");
@@ -232,7 +233,7 @@ fn names(spec: &At, errors: &mut FieldErrors) {
     checks::optional_format(&spec.at("subdomain"), errors, formats::dns_label);
 }
 
-fn host_aliases(list: &At, errors: &mut FieldErrors) {
+fn validate_host_aliases(list: &At, errors: &mut FieldErrors) {
     for alias in list.items() {
         ip::legacy(&alias.at("ip"), errors);
         for name in alias.at("hostnames").items() {
@@ -241,7 +242,7 @@ fn host_aliases(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn operating_system(os: &At, errors: &mut FieldErrors) {
+fn validate_os(os: &At, errors: &mut FieldErrors) {
     if !os.is_set() {
         return;
     }

@@ -4,7 +4,7 @@
 use schema::Value;
 
 use crate::registry::Registry;
-use crate::validation::edit::{make, set};
+use crate::validation::edit::{ensure_object, set};
 
 const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
@@ -14,12 +14,12 @@ pub(super) fn add(registry: &Registry, object: &mut Value, node: &str) {
     if node.is_empty() || !registry.runs_plugin("PodTopologyLabels") {
         return;
     }
-    let Some(row) = registry.resource("", "v1", "nodes") else { return };
-    let Some(node) = registry.cache(&row).peek(None, node) else { return };
+    let Some(resource) = registry.resource("", "v1", "nodes") else { return };
+    let Some(node) = registry.cache(&resource).peek(None, node) else { return };
     for label in LABELS {
         if let Some(value) = node.labels().get(label)
-            && let Some(metadata) = make(object, "metadata")
-            && let Some(labels) = make(metadata, "labels")
+            && let Some(metadata) = ensure_object(object, "metadata")
+            && let Some(labels) = ensure_object(metadata, "labels")
         {
             set(labels, label, value.as_str());
         }

@@ -19,7 +19,7 @@ pub(super) fn pod(new: &Value, old: Option<&Value>) -> Vec<String> {
     const NAME: &str = "metadata.name: this is used in the Pod's hostname, which can result in \
         surprising behavior; a DNS label is recommended: ";
     let mut warnings = name_warning(new, NAME);
-    pod_or_template(&At::root(new), false, &mut warnings);
+    add_pod_warnings(&At::root(new), false, &mut warnings);
     warnings
 }
 
@@ -44,46 +44,46 @@ pub(crate) fn template(new: &Value, old: Option<&Value>, path: &'static str) -> 
     let root = At::root(new);
     let now = root.at(path);
     if old.is_none_or(|old| At::root(old).at(path).value != now.value) {
-        pod_or_template(&now, true, &mut warnings);
+        add_pod_warnings(&now, true, &mut warnings);
     }
     warnings
 }
 
-fn name_warning(object: &Value, words: &str) -> Vec<String> {
+fn name_warning(object: &Value, message: &str) -> Vec<String> {
     let faults = formats::dns_label(edit::text(object, "metadata.name"));
-    if faults.is_empty() { Vec::new() } else { vec![format!("{words}[{}]", faults.join(" "))] }
+    if faults.is_empty() { Vec::new() } else { vec![format!("{message}[{}]", faults.join(" "))] }
 }
 
 /// Adds all warnings for a pod or a pod template, in the same order as Kubernetes.
-fn pod_or_template(pod: &At, is_template: bool, warnings: &mut Vec<String>) {
+fn add_pod_warnings(pod: &At, is_template: bool, warnings: &mut Vec<String>) {
     let spec = &pod.at("spec");
-    placement(spec, warnings);
-    old_ways::annotations(&pod.at("metadata.annotations"), warnings);
-    volumes(spec, warnings);
-    given_twice(&spec.at("hostAliases"), "ip", warnings);
-    given_twice(&spec.at("imagePullSecrets"), "name", warnings);
+    warn_scheduling(spec, warnings);
+    old_ways::warn_annotations(&pod.at("metadata.annotations"), warnings);
+    warn_volumes(spec, warnings);
+    warn_duplicates(&spec.at("hostAliases"), "ip", warnings);
+    warn_duplicates(&spec.at("imagePullSecrets"), "name", warnings);
     for secret in spec.at("imagePullSecrets").items().filter(|it| it.at("name").is_empty()) {
         warnings.push(format!("{}: invalid empty name \"\"", secret.at("name").path()));
     }
     for name in ["memory", "ephemeral-storage"] {
-        amounts::part_of_a_byte(&spec.at("overhead").key(name), warnings);
+        amounts::warn_fractional_bytes(&spec.at("overhead").key(name), warnings);
     }
-    old_ways::seccomp_of_pod(pod, warnings);
+    old_ways::warn_pod_seccomp(pod, warnings);
     if is_template {
         warnings.extend(apparmor::warnings(pod));
     }
     each_container(spec, |container| {
-        old_ways::seccomp_of_container(pod, container, warnings);
-        parts_of_bytes(container, warnings);
-        hidden_variables(container, warnings);
+        old_ways::warn_container_seccomp(pod, container, warnings);
+        warn_fractional_resources(container, warnings);
+        warn_hidden_variables(container, warnings);
     });
-    ports(spec, warnings);
+    warn_ports(spec, warnings);
     let grace = spec.at("terminationGracePeriodSeconds");
     if grace.int() < 0 {
-        let words = "must be >= 0; negative values are invalid and will be treated as 1";
-        warnings.push(format!("{}: {words}", grace.path()));
+        let message = "must be >= 0; negative values are invalid and will be treated as 1";
+        warnings.push(format!("{}: {message}", grace.path()));
     }
-    old_ways::pod_affinity(spec, warnings);
+    old_ways::warn_pod_affinity(spec, warnings);
     for server in spec.at("dnsConfig.nameservers").items() {
         warnings.extend(ip::warning(&server));
     }
@@ -92,14 +92,14 @@ fn pod_or_template(pod: &At, is_template: bool, warnings: &mut Vec<String>) {
     }
 }
 
-fn volumes(spec: &At, warnings: &mut Vec<String>) {
+fn warn_volumes(spec: &At, warnings: &mut Vec<String>) {
     for volume in spec.at("volumes").items() {
-        for (source, shown, words) in old_ways::GONE_SOURCES {
+        for (source, reported_field, message) in old_ways::DEPRECATED_SOURCES {
             if volume.has(source) {
-                warnings.push(format!("{}: {words}", volume.reported_as(shown).path()));
+                warnings.push(format!("{}: {message}", volume.reported_as(reported_field).path()));
             }
         }
-        persistent_volume_claim::warnings_of_spec(
+        persistent_volume_claim::add_claim_spec_warnings(
             &volume.at("ephemeral.volumeClaimTemplate.spec"),
             warnings,
         );
@@ -107,24 +107,24 @@ fn volumes(spec: &At, warnings: &mut Vec<String>) {
     overlaps::warnings(&spec.at("volumes"), warnings);
 }
 
-fn placement(spec: &At, warnings: &mut Vec<String>) {
+fn warn_scheduling(spec: &At, warnings: &mut Vec<String>) {
     let selector = spec.at("nodeSelector");
     for (label, _) in selector.entries() {
-        if let Some(words) = node::replaced_label(label) {
-            warnings.push(format!("{}: {words}", selector.key(label).path()));
+        if let Some(message) = node::deprecated_label_warning(label) {
+            warnings.push(format!("{}: {message}", selector.key(label).path()));
         }
     }
-    old_ways::node_affinity(spec, warnings);
+    old_ways::warn_node_affinity(spec, warnings);
     for constraint in spec.at("topologySpreadConstraints").items() {
         let topology = constraint.at("topologyKey");
-        if let Some(words) = node::replaced_label(topology.text()) {
-            warnings.push(format!("{}: {} is {words}", topology.path(), topology.text()));
+        if let Some(message) = node::deprecated_label_warning(topology.text()) {
+            warnings.push(format!("{}: {} is {message}", topology.path(), topology.text()));
         }
-        old_ways::fits_nobody(&constraint, warnings);
+        old_ways::warn_null_selector(&constraint, warnings);
     }
 }
 
-fn given_twice(list: &At, field: &'static str, warnings: &mut Vec<String>) {
+fn warn_duplicates(list: &At, field: &'static str, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for item in list.items() {
         let text = item.text_of(field);
@@ -134,26 +134,26 @@ fn given_twice(list: &At, field: &'static str, warnings: &mut Vec<String>) {
     }
 }
 
-fn each_container(spec: &At, mut look: impl FnMut(&At)) {
+fn each_container(spec: &At, mut visit: impl FnMut(&At)) {
     for kind in ["initContainers", "containers", "ephemeralContainers"] {
         for container in spec.at(kind).items() {
-            look(&container);
+            visit(&container);
         }
     }
 }
 
 /// Adds warnings for memory and ephemeral storage quantities that are not a whole number of bytes.
-fn parts_of_bytes(container: &At, warnings: &mut Vec<String>) {
+fn warn_fractional_resources(container: &At, warnings: &mut Vec<String>) {
     for name in ["memory", "ephemeral-storage"] {
         for side in ["resources.limits", "resources.requests"] {
-            amounts::part_of_a_byte(&container.at(side).key(name), warnings);
+            amounts::warn_fractional_bytes(&container.at(side).key(name), warnings);
         }
     }
 }
 
 /// Adds a warning for each duplicate environment variable. The later definition hides the earlier
 /// one, unless its value is built from that earlier value.
-fn hidden_variables(container: &At, warnings: &mut Vec<String>) {
+fn warn_hidden_variables(container: &At, warnings: &mut Vec<String>) {
     let list = container.at("env");
     let mut seen = HashSet::new();
     for variable in list.items() {
@@ -171,7 +171,7 @@ fn hidden_variables(container: &At, warnings: &mut Vec<String>) {
 }
 
 /// Adds warnings for duplicate, overlapping or ambiguous container ports.
-fn ports(spec: &At, warnings: &mut Vec<String>) {
+fn warn_ports(spec: &At, warnings: &mut Vec<String>) {
     struct Port {
         path: String,
         inside: (i64, String),
@@ -206,7 +206,7 @@ fn ports(spec: &At, warnings: &mut Vec<String>) {
                 }
                 pairs_left -= 1;
                 let one_address = this.host.1.is_empty() != other.host.1.is_empty();
-                let how = if this.host == other.host {
+                let problem = if this.host == other.host {
                     "duplicate"
                 } else if this.host.0 == 0 || other.host.0 == 0 {
                     "overlapping"
@@ -216,7 +216,8 @@ fn ports(spec: &At, warnings: &mut Vec<String>) {
                     continue;
                 };
                 warnings_left -= 1;
-                warnings.push(format!("{}: {how} port definition with {}", this.path, other.path));
+                warnings
+                    .push(format!("{}: {problem} port definition with {}", this.path, other.path));
             }
             if let Some(first) = path_by_name.get(&this.name) {
                 names.push(format!(
@@ -238,7 +239,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_is_out_of_date_is_told_in_kubernetes_order() {
+    fn deprecation_warnings_are_returned_in_the_same_order_as_in_kubernetes() {
         const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
         let old_label = json!({"key": "beta.kubernetes.io/os", "operator": "Exists"});
         let term = json!({"matchExpressions": [old_label]});
@@ -260,7 +261,7 @@ mod tests {
             },
         }});
         let reported = super::template(&template, None, "template");
-        let begins = [
+        let prefix = [
             "template.spec.nodeSelector[node-role.kubernetes.io/master]: use \"node-role.",
             "template.spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.\
              nodeSelectorTerms[0].matchExpressions[0].key: beta.kubernetes.io/os is deprecated",
@@ -275,9 +276,9 @@ mod tests {
             "template.spec.hostAliases[1].ip: IPv6 address \"2001:DB8::1\" should be in RFC 5952 \
              canonical format (\"2001:db8::1\")",
         ];
-        assert_eq!(reported.len(), begins.len(), "{reported:#?}");
-        for (reported, begins) in reported.iter().zip(begins) {
-            assert!(reported.starts_with(begins), "{reported}\n{begins}");
+        assert_eq!(reported.len(), prefix.len(), "{reported:#?}");
+        for (reported, prefix) in reported.iter().zip(prefix) {
+            assert!(reported.starts_with(prefix), "{reported}\n{prefix}");
         }
     }
 }

@@ -12,7 +12,7 @@ const DOMAIN_BYTES_MAX: usize = 256;
 const USER_BYTES_MAX: usize = 104;
 
 /// Validates `windowsOptions`, which sets the account that containers run as.
-pub(super) fn options(options: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_options(options: &At, errors: &mut FieldErrors) {
     let name = options.at("gmsaCredentialSpecName");
     if name.is_set() {
         checks::format(&name, errors, formats::dns_subdomain);
@@ -25,30 +25,30 @@ pub(super) fn options(options: &At, errors: &mut FieldErrors) {
     }
     let user = options.at("runAsUserName");
     if user.is_set() {
-        for fault in user_name(user.text()) {
+        for fault in user_name_errors(user.text()) {
             user.invalid(errors, fault);
         }
     }
 }
 
 /// Returns the errors in a Windows user name of the form `USER` or `DOMAIN\USER`.
-fn user_name(text: &str) -> Vec<String> {
-    let one = |words: &str| vec![format!("runAsUserName {words}")];
+fn user_name_errors(text: &str) -> Vec<String> {
+    let single_error = |message: &str| vec![format!("runAsUserName {message}")];
     if text.is_empty() {
-        return one("cannot be an empty string");
+        return single_error("cannot be an empty string");
     }
     if text.chars().any(char::is_control) {
-        return one("cannot contain control characters");
+        return single_error("cannot contain control characters");
     }
     let (domain, user) = match text.split_once('\\') {
         Some((_, user)) if user.contains('\\') => {
-            return one("cannot contain more than one backslash");
+            return single_error("cannot contain more than one backslash");
         }
         Some((domain, user)) => (Some(domain), user),
         None => (None, text),
     };
     let mut faults = Vec::new();
-    let mut add = |words: &str| faults.push(format!("runAsUserName's {words}"));
+    let mut add = |message: &str| faults.push(format!("runAsUserName's {message}"));
     if let Some(domain) = domain {
         if domain.len() >= DOMAIN_BYTES_MAX {
             add("Domain length must be under 256 characters");
@@ -84,17 +84,18 @@ fn is_host_name(domain: &str) -> bool {
 
 /// Validates HostProcess containers: either all containers of a pod or none must be HostProcess
 /// containers, and such a pod must use the host network.
-pub(super) fn host_process(spec: &At, errors: &mut FieldErrors) {
-    let of = |at: &At| at.at("securityContext.windowsOptions.hostProcess").value.as_bool();
-    let pod = of(spec);
+pub(super) fn validate_host_process(spec: &At, errors: &mut FieldErrors) {
+    let host_process_of =
+        |at: &At| at.at("securityContext.windowsOptions.hostProcess").value.as_bool();
+    let pod = host_process_of(spec);
     let (mut all, mut on_host) = (0, 0);
     for list in ["initContainers", "containers", "ephemeralContainers"] {
         for container in spec.at(list).items() {
-            let own = of(&container);
+            let own = host_process_of(&container);
             if let (Some(pod), Some(_)) = (pod, own.filter(|own| Some(*own) != pod)) {
-                let words = "pod hostProcess value must be identical if both are specified, was";
-                let place = container.at("securityContext.windowsOptions.hostProcess");
-                place.invalid(errors, format!("{words} {pod}"));
+                let message = "pod hostProcess value must be identical if both are specified, was";
+                let field = container.at("securityContext.windowsOptions.hostProcess");
+                field.invalid(errors, format!("{message} {pod}"));
             }
             all += 1;
             on_host += usize::from(own.or(pod).unwrap_or(false));
@@ -104,14 +105,14 @@ pub(super) fn host_process(spec: &At, errors: &mut FieldErrors) {
         return;
     }
     if on_host < all {
-        let words = "If pod contains any hostProcess containers then all containers must be \
+        let message = "If pod contains any hostProcess containers then all containers must be \
             HostProcess containers";
-        spec.invalid_as(errors, "", words);
+        spec.invalid_as(errors, "", message);
     }
     let network = spec.at("hostNetwork");
     if !network.flag() {
-        let words = "hostNetwork must be true if pod contains any hostProcess containers";
-        network.invalid_as(errors, false, words);
+        let message = "hostNetwork must be true if pod contains any hostProcess containers";
+        network.invalid_as(errors, false, message);
     }
 }
 
@@ -120,11 +121,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_account_is_a_user_or_a_domain_with_one() {
+    fn windows_user_name_must_be_a_user_with_an_optional_domain() {
         for good in ["ContainerUser", r"NT AUTHORITY\SYSTEM", r"a..b\c", r"a.example.com\b"] {
-            assert_eq!(user_name(good), [""; 0], "{good}");
+            assert_eq!(user_name_errors(good), [""; 0], "{good}");
         }
-        for (bad, words) in [
+        for (bad, message) in [
             ("", "runAsUserName cannot be an empty string"),
             ("a\u{1}", "runAsUserName cannot contain control characters"),
             (r"a\b\c", "runAsUserName cannot contain more than one backslash"),
@@ -133,7 +134,7 @@ mod tests {
             (r"a\", "runAsUserName's User cannot be empty"),
             ("...", "runAsUserName's User cannot contain only periods or spaces"),
         ] {
-            assert_eq!(user_name(bad), [words], "{bad:?}");
+            assert_eq!(user_name_errors(bad), [message], "{bad:?}");
         }
     }
 }

@@ -21,53 +21,53 @@ pub(super) type QuotaVerdict = Result<Vec<(String, Amounts)>, QuotaDenial>;
 
 /// A namespace whose quotas are being charged.
 #[derive(Clone, Copy)]
-pub(super) struct Payer<'a> {
+pub(super) struct NamespaceQuotas<'a> {
     pub(super) registry: &'a Registry,
     /// The served resource for ResourceQuotas.
-    pub(super) row: &'a ServedResource,
+    pub(super) resource: &'a ServedResource,
     pub(super) namespace: &'a str,
 }
 
 /// The state of one quota while a batch of writes is charged to it.
-struct Account<'a> {
+struct QuotaAccount<'a> {
     name: String,
     writing: PendingWrite<'a>,
     /// The amounts that this batch has charged to the quota so far.
     charged: Amounts,
 }
 
-impl Account<'_> {
+impl QuotaAccount<'_> {
     /// Returns the quota's usage excluding this batch, or `None` if the quota has been deleted.
     fn used(&self) -> Option<Amounts> {
         let quota = self.writing.current.as_ref()?;
-        let mut used = Amounts::of_json(&quota.value["status"]["used"]);
+        let mut used = Amounts::from_json(&quota.value["status"]["used"]);
         used.reduce(&self.charged);
         Some(used)
     }
 
-    /// Sets this batch's charge on the quota to `wanted`. *Shape*: false if another writer changed
+    /// Sets this batch's charge on the quota to `total`. *Shape*: false if another writer changed
     /// the quota first.
-    async fn charge(&mut self, wanted: Amounts, dry_run: bool) -> Result<bool, Status> {
+    async fn charge(&mut self, total: Amounts, dry_run: bool) -> Result<bool, Status> {
         let Some((quota, mut used)) = self.writing.current.clone().zip(self.used()) else {
             return Ok(true);
         };
-        if wanted == self.charged {
+        if total == self.charged {
             return Ok(true);
         }
-        used.add(&wanted);
+        used.add(&total);
         let charged = with_used(&quota.value, &used);
         let Attempt::Done(revision) = self.writing.write(&charged, dry_run, None).await? else {
             return Ok(false);
         };
         if !dry_run {
-            self.writing.go_on_from(charged, revision);
-            self.charged = wanted;
+            self.writing.set_current(charged, revision);
+            self.charged = total;
         }
         Ok(true)
     }
 }
 
-impl<'a> Payer<'a> {
+impl<'a> NamespaceQuotas<'a> {
     /// Charges the bills in order. For a dry run, only checks that enough quota remains.
     ///
     /// *Errors*: the store is unreachable. Any partial charge is then refunded, as far as it is
@@ -77,7 +77,7 @@ impl<'a> Payer<'a> {
         bills: &[Arc<Bill>],
         dry_run: bool,
     ) -> Result<Vec<QuotaVerdict>, Status> {
-        let mut accounts = self.accounts().await?;
+        let mut accounts = self.load_accounts().await?;
         let charged = charge(&mut accounts, bills, dry_run).await;
         if charged.is_err() {
             for account in accounts {
@@ -87,15 +87,17 @@ impl<'a> Payer<'a> {
         charged
     }
 
-    async fn accounts(self) -> Result<Vec<Account<'a>>, Status> {
-        let quotas = self.registry.cache(self.row).all_in_namespace(self.namespace).await;
-        let quotas =
-            quotas.map_err(|error| crate::registry::refusals::of_cache(self.row, "list", error))?;
+    async fn load_accounts(self) -> Result<Vec<QuotaAccount<'a>>, Status> {
+        let quotas = self.registry.cache(self.resource).all_in_namespace(self.namespace).await;
+        let quotas = quotas.map_err(|error| {
+            crate::registry::refusals::from_cache_error(self.resource, "list", error)
+        })?;
         let mut accounts = Vec::with_capacity(quotas.len());
         for quota in quotas {
             let name = quota.name().to_owned();
-            let writing = self.registry.writing(self.row, "update", self.namespace, &name).await?;
-            accounts.push(Account { name, writing, charged: Amounts::default() });
+            let writing =
+                self.registry.begin_write(self.resource, "update", self.namespace, &name).await?;
+            accounts.push(QuotaAccount { name, writing, charged: Amounts::default() });
         }
         Ok(accounts)
     }
@@ -112,9 +114,10 @@ impl<'a> Payer<'a> {
     }
 
     async fn try_refund(self, name: &str, amounts: &Amounts) -> Result<(), Status> {
-        let mut writing = self.registry.writing(self.row, "update", self.namespace, name).await?;
+        let mut writing =
+            self.registry.begin_write(self.resource, "update", self.namespace, name).await?;
         while let Some(quota) = writing.current.clone() {
-            let mut used = Amounts::of_json(&quota.value["status"]["used"]);
+            let mut used = Amounts::from_json(&quota.value["status"]["used"]);
             used.reduce(amounts);
             let refunded = with_used(&quota.value, &used);
             if let Attempt::Done(_) = writing.write(&refunded, false, None).await? {
@@ -126,36 +129,37 @@ impl<'a> Payer<'a> {
 }
 
 async fn charge(
-    accounts: &mut [Account<'_>],
+    accounts: &mut [QuotaAccount<'_>],
     bills: &[Arc<Bill>],
     dry_run: bool,
 ) -> Result<Vec<QuotaVerdict>, Status> {
     'anew: loop {
-        let judged = judge(accounts, bills);
+        let assessments = assess_bills(accounts, bills);
         let mut was_stale = false;
-        for (at, _) in judged.iter().filter_map(|bill| bill.as_ref().err()) {
-            was_stale |= accounts[*at].writing.was_stale().await?;
+        for (index, _) in assessments.iter().filter_map(|bill| bill.as_ref().err()) {
+            was_stale |= accounts[*index].writing.was_stale().await?;
         }
         if was_stale {
             continue;
         }
-        for (at, account) in accounts.iter_mut().enumerate() {
-            let mut wanted = Amounts::default();
-            for (of, asked) in judged.iter().flatten().flatten() {
-                if *of == at {
-                    wanted.add(asked);
+        for (index, account) in accounts.iter_mut().enumerate() {
+            let mut total = Amounts::default();
+            for (account_index, requested) in assessments.iter().flatten().flatten() {
+                if *account_index == index {
+                    total.add(requested);
                 }
             }
-            if !account.charge(wanted, dry_run).await? {
+            if !account.charge(total, dry_run).await? {
                 continue 'anew;
             }
         }
-        let named = |(at, asked): (usize, Amounts)| (accounts[at].name.clone(), asked);
-        let verdict = |judged: BillAssessment| match judged {
-            Ok(asked) => Ok(asked.into_iter().map(named).collect()),
-            Err((_, why)) => Err(why),
+        let named =
+            |(index, requested): (usize, Amounts)| (accounts[index].name.clone(), requested);
+        let verdict = |assessments: BillAssessment| match assessments {
+            Ok(requested) => Ok(requested.into_iter().map(named).collect()),
+            Err((_, reason)) => Err(reason),
         };
-        return Ok(judged.into_iter().map(verdict).collect());
+        return Ok(assessments.into_iter().map(verdict).collect());
     }
 }
 
@@ -165,25 +169,27 @@ type BillAssessment = Result<Vec<(usize, Amounts)>, (usize, QuotaDenial)>;
 
 /// Checks the bills against the quotas in order, counting the usage of the earlier bills that were
 /// allowed.
-fn judge(accounts: &[Account<'_>], bills: &[Arc<Bill>]) -> Vec<BillAssessment> {
-    let mut used: Vec<Option<Amounts>> = accounts.iter().map(Account::used).collect();
-    let mut judge_one = |bill: &Arc<Bill>| {
+fn assess_bills(accounts: &[QuotaAccount<'_>], bills: &[Arc<Bill>]) -> Vec<BillAssessment> {
+    let mut used: Vec<Option<Amounts>> = accounts.iter().map(QuotaAccount::used).collect();
+    let mut assess = |bill: &Arc<Bill>| {
         let mut all = Vec::new();
-        for (at, account) in accounts.iter().enumerate() {
-            let (Some(quota), Some(used)) = (&account.writing.current, &used[at]) else { continue };
-            let asked = bill.charge(&quota.value, used).map_err(|why| (at, why))?;
-            if !asked.is_empty() {
-                all.push((at, asked));
+        for (index, account) in accounts.iter().enumerate() {
+            let (Some(quota), Some(used)) = (&account.writing.current, &used[index]) else {
+                continue;
+            };
+            let requested = bill.charge(&quota.value, used).map_err(|reason| (index, reason))?;
+            if !requested.is_empty() {
+                all.push((index, requested));
             }
         }
-        for (at, asked) in &all {
-            if let Some(used) = &mut used[*at] {
-                used.add(asked);
+        for (index, requested) in &all {
+            if let Some(used) = &mut used[*index] {
+                used.add(requested);
             }
         }
         Ok(all)
     };
-    bills.iter().map(&mut judge_one).collect()
+    bills.iter().map(&mut assess).collect()
 }
 
 fn with_used(quota: &Value, used: &Amounts) -> Value {

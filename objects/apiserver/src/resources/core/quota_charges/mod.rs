@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::registry::{Admission, GiveBack, Plugin, Registry, refusals};
+use crate::registry::{Admission, ChargeRollback, Plugin, Registry, refusals};
 use crate::status::Status;
 
-use batch::{Payer, QuotaVerdict};
+use batch::{NamespaceQuotas, QuotaVerdict};
 use bill::Bill;
 
 /// The number of queues over which namespaces are hashed. Writes in the same queue charge their
@@ -67,25 +67,27 @@ impl Plugin for QuotaCharges {
         registry: &'a Registry,
         admission: Admission<'_>,
         dry_run: bool,
-    ) -> Result<Option<GiveBack<'a>>, Status> {
+    ) -> Result<Option<ChargeRollback<'a>>, Status> {
         let namespace = &admission.target.namespace;
         if namespace.is_empty() {
             return Ok(None);
         }
-        let Some(row) = registry.resource("", "v1", "resourcequotas") else { return Ok(None) };
-        let quotas = registry.cache(&row).all_in_namespace(namespace).await;
-        let quotas = quotas.map_err(|error| refusals::of_cache(&row, "list", error))?;
-        let bill = if quotas.is_empty() { None } else { Bill::of(registry, admission).await? };
+        let Some(resource) = registry.resource("", "v1", "resourcequotas") else { return Ok(None) };
+        let quotas = registry.cache(&resource).all_in_namespace(namespace).await;
+        let quotas =
+            quotas.map_err(|error| refusals::from_cache_error(&resource, "list", error))?;
+        let bill =
+            if quotas.is_empty() { None } else { Bill::for_write(registry, admission).await? };
         let Some(bill) = bill.map(Arc::new) else { return Ok(None) };
-        let payer = Payer { registry, row: &row, namespace };
+        let namespace_quotas = NamespaceQuotas { registry, resource: &resource, namespace };
         let queue = self.queue(namespace);
         let verdict = match dry_run {
-            true => payer.charge(&[bill], true).await?.pop().unwrap_or(Ok(Vec::new())),
-            false => queue.charge(payer, bill).await?,
+            true => namespace_quotas.charge(&[bill], true).await?.pop().unwrap_or(Ok(Vec::new())),
+            false => queue.charge(namespace_quotas, bill).await?,
         };
-        let paid = verdict.map_err(|why| {
+        let paid = verdict.map_err(|reason| {
             let new = admission.new.unwrap_or(&schema::Value::Null);
-            refusals::of_admission(&admission.target.resource, new, &why.to_string())
+            refusals::admission_forbidden(&admission.target.resource, new, &reason.to_string())
         })?;
         if dry_run || paid.is_empty() {
             return Ok(None);
@@ -94,9 +96,10 @@ impl Plugin for QuotaCharges {
         Ok(Some(Box::pin(async move {
             // Acquiring cannot fail, because the semaphore is never closed.
             let _turn = queue.turn.acquire().await;
-            let payer = Payer { registry, row: &row, namespace: &namespace };
+            let namespace_quotas =
+                NamespaceQuotas { registry, resource: &resource, namespace: &namespace };
             for (quota, amounts) in &paid {
-                payer.refund(quota, amounts).await;
+                namespace_quotas.refund(quota, amounts).await;
             }
         })))
     }
@@ -104,14 +107,18 @@ impl Plugin for QuotaCharges {
 
 impl BillQueue {
     /// Charges a bill. The request that holds the turn charges all waiting bills together.
-    async fn charge(&self, payer: Payer<'_>, bill: Arc<Bill>) -> Result<QuotaVerdict, Status> {
+    async fn charge(
+        &self,
+        namespace_quotas: NamespaceQuotas<'_>,
+        bill: Arc<Bill>,
+    ) -> Result<QuotaVerdict, Status> {
         loop {
-            let (verdict, mut judged) = oneshot::channel();
-            let (namespace, bill) = (payer.namespace.to_owned(), Arc::clone(&bill));
+            let (verdict, mut receiver) = oneshot::channel();
+            let (namespace, bill) = (namespace_quotas.namespace.to_owned(), Arc::clone(&bill));
             self.waiting.lock().push(WaitingBill { namespace, bill, verdict });
             let turn = tokio::select! {
                 biased;
-                judged = &mut judged => match judged {
+                receiver = &mut receiver => match receiver {
                     Ok(verdict) => return verdict,
                     // The request that held the turn was canceled before it sent a verdict, so
                     // queue the bill again.
@@ -119,41 +126,41 @@ impl BillQueue {
                 },
                 turn = self.turn.acquire() => turn,
             };
-            match judged.try_recv() {
+            match receiver.try_recv() {
                 Ok(verdict) => return verdict,
                 Err(TryRecvError::Closed) => continue,
-                Err(TryRecvError::Empty) => self.charge_waiting(payer).await,
+                Err(TryRecvError::Empty) => self.charge_waiting(namespace_quotas).await,
             }
             drop(turn);
-            if let Ok(verdict) = judged.await {
+            if let Ok(verdict) = receiver.await {
                 return verdict;
             }
         }
     }
 
     /// Charges all waiting bills of one namespace.
-    async fn charge_waiting(&self, payer: Payer<'_>) {
+    async fn charge_waiting(&self, namespace_quotas: NamespaceQuotas<'_>) {
         let all = std::mem::take(&mut *self.waiting.lock());
         let (mut batch, others): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|one| one.namespace == payer.namespace);
+            all.into_iter().partition(|entry| entry.namespace == namespace_quotas.namespace);
         self.waiting.lock().extend(others);
         // Skip the bills of requests whose clients have disconnected.
-        batch.retain(|one| !one.verdict.is_closed());
-        let bills: Vec<_> = batch.iter().map(|one| Arc::clone(&one.bill)).collect();
-        match payer.charge(&bills, false).await {
+        batch.retain(|entry| !entry.verdict.is_closed());
+        let bills: Vec<_> = batch.iter().map(|entry| Arc::clone(&entry.bill)).collect();
+        match namespace_quotas.charge(&bills, false).await {
             Ok(verdicts) => {
-                for (one, verdict) in batch.into_iter().zip(verdicts) {
-                    if let Err(Ok(Ok(unused))) = one.verdict.send(Ok(verdict)) {
+                for (entry, verdict) in batch.into_iter().zip(verdicts) {
+                    if let Err(Ok(Ok(unused))) = entry.verdict.send(Ok(verdict)) {
                         for (quota, amounts) in &unused {
-                            payer.refund(quota, amounts).await;
+                            namespace_quotas.refund(quota, amounts).await;
                         }
                     }
                 }
             }
             Err(status) => {
-                for one in batch {
+                for entry in batch {
                     // The send fails if the client has disconnected.
-                    drop(one.verdict.send(Err(status.clone())));
+                    drop(entry.verdict.send(Err(status.clone())));
                 }
             }
         }

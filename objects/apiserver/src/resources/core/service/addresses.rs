@@ -64,7 +64,7 @@ impl ServiceAddresses {
 pub(super) struct Allocator<'a> {
     pub(super) registry: &'a Registry,
     /// The `services` resource, used to build error responses.
-    pub(super) row: &'a ServedResource,
+    pub(super) resource: &'a ServedResource,
     pub(super) dry_run: bool,
 }
 
@@ -79,16 +79,16 @@ impl Allocator<'_> {
         old: Option<&Value>,
     ) -> Result<(), Status> {
         match old {
-            Some(old) => service_type::follow(service, old),
-            None => service_type::begin(service),
+            Some(old) => service_type::prepare_for_update(service, old),
+            None => service_type::prepare_for_create(service),
         }
         let Some(addresses) = self.registry.addresses() else { return Ok(()) };
         let had = old.map(ServiceAddresses::of).unwrap_or_default();
-        let asked = ServiceAddresses::of(service).without(&had);
+        let requested = ServiceAddresses::of(service).without(&had);
         let mut taken = ServiceAddresses::default();
-        let outcome = self.take_all(addresses, service, &asked, &mut taken).await;
+        let outcome = self.take_all(addresses, service, &requested, &mut taken).await;
         if outcome.is_err() && !self.dry_run {
-            give_back(self.registry, service, taken).await;
+            release_addresses(self.registry, service, taken).await;
         }
         outcome
     }
@@ -97,7 +97,7 @@ impl Allocator<'_> {
         &self,
         range: Cidr,
         service: &mut Value,
-        asked: &ServiceAddresses,
+        requested: &ServiceAddresses,
         taken: &mut ServiceAddresses,
     ) -> Result<(), Status> {
         // Validation rejects `clusterIPs` without `clusterIP`, so no address is allocated in that
@@ -105,7 +105,7 @@ impl Allocator<'_> {
         let listed = service["spec"]["clusterIPs"].as_array().is_some_and(|list| !list.is_empty());
         let single = service["spec"]["clusterIP"].as_str().unwrap_or_default();
         if wants_address(service) && !(listed && single.is_empty()) {
-            for address in &asked.addresses {
+            for address in &requested.addresses {
                 self.take_named(range, service, address).await?;
                 taken.addresses.push(address.clone());
             }
@@ -119,41 +119,42 @@ impl Allocator<'_> {
                 service["spec"]["clusterIPs"] = json!([service["spec"]["clusterIP"]]);
             }
         }
-        service_type::describe_families(service);
-        self.take_ports(service, asked, taken).await
+        service_type::default_ip_families(service);
+        self.take_ports(service, requested, taken).await
     }
 
     async fn take_named(&self, range: Cidr, service: &Value, address: &str) -> Result<(), Status> {
-        let refuse = |why: &str| {
+        let reject = |reason: &str| {
             let mut errors = FieldErrors::new();
             let path = FieldPath::new("spec").child("clusterIPs");
-            let shown = service["spec"]["clusterIPs"].clone();
-            let shown = if shown.is_null() { json!([address]) } else { shown };
-            errors.invalid(&path, shown, format!("failed to allocate IP {address}: {why}"));
-            self.registry.invalid(self.row, service, errors)
+            let bad_value = service["spec"]["clusterIPs"].clone();
+            let bad_value = if bad_value.is_null() { json!([address]) } else { bad_value };
+            errors.invalid(&path, bad_value, format!("failed to allocate IP {address}: {reason}"));
+            self.registry.invalid(self.resource, service, errors)
         };
         let Ok(parsed) = address.parse::<Ipv4Addr>() else { return Ok(()) };
-        if !open_ranges(self.registry, range).await?.iter().any(|range| range.holds(parsed)) {
-            return Err(refuse("the provided network does not match the current range"));
+        if !open_ranges(self.registry, range).await?.iter().any(|range| range.contains(parsed)) {
+            return Err(reject("the provided network does not match the current range"));
         }
-        if let Some(why) = no_parent(service, address).filter(|_| !self.dry_run) {
-            return Err(refuse(&why));
+        if let Some(reason) = missing_parent_error(service, address).filter(|_| !self.dry_run) {
+            return Err(reject(&reason));
         }
         if self.claim(service, address).await? {
             return Ok(());
         }
-        Err(refuse("provided IP is already allocated"))
+        Err(reject("provided IP is already allocated"))
     }
 
     async fn take_any(&self, range: Cidr, service: &Value) -> Result<String, Status> {
         let ranges = open_ranges(self.registry, range).await?;
         for address in candidates(self.registry, &ranges) {
             let address = address.to_string();
-            if let Some(why) = no_parent(service, &address).filter(|_| !self.dry_run) {
+            if let Some(reason) = missing_parent_error(service, &address).filter(|_| !self.dry_run)
+            {
                 let mut errors = FieldErrors::new();
                 let path = FieldPath::new("spec").child("clusterIPs");
-                errors.invalid(&path, json!([""]), format!("failed to allocate IP: {why}"));
-                return Err(self.registry.invalid(self.row, service, errors));
+                errors.invalid(&path, json!([""]), format!("failed to allocate IP: {reason}"));
+                return Err(self.registry.invalid(self.resource, service, errors));
             }
             if self.claim(service, &address).await? {
                 return Ok(address);
@@ -164,18 +165,19 @@ impl Allocator<'_> {
 
     /// Creates the `IPAddress` object for an address. Returns false if the object already exists.
     async fn claim(&self, service: &Value, address: &str) -> Result<bool, Status> {
-        let Some(row) = self.registry.resource("networking.k8s.io", "v1", "ipaddresses") else {
+        let Some(resource) = self.registry.resource("networking.k8s.io", "v1", "ipaddresses")
+        else {
             return Ok(true);
         };
-        let key = row.key("", address);
-        let failed = |error| refusals::of_storage(&row, "create", &error);
+        let key = resource.key("", address);
+        let failed = |error| refusals::from_storage_error(&resource, "create", &error);
         if self.dry_run {
             let got = self.registry.storage().get(&key).await.map_err(failed)?;
             return Ok(got.stored.is_none());
         }
         let object = json!({
-            "apiVersion": row.stored_api_version(),
-            "kind": row.kind(),
+            "apiVersion": resource.stored_api_version(),
+            "kind": resource.kind(),
             "metadata": {
                 "name": address,
                 "uid": self.registry.seams().uid(),
@@ -200,12 +202,12 @@ impl Allocator<'_> {
     async fn take_ports(
         &self,
         service: &mut Value,
-        asked: &ServiceAddresses,
+        requested: &ServiceAddresses,
         taken: &mut ServiceAddresses,
     ) -> Result<(), Status> {
-        if !asked.ports.is_empty() {
-            self.take_named_ports(service, &asked.ports).await?;
-            taken.ports.extend(&asked.ports);
+        if !requested.ports.is_empty() {
+            self.take_named_ports(service, &requested.ports).await?;
+            taken.ports.extend(&requested.ports);
         }
         if !wants_ports(service) {
             return Ok(());
@@ -240,21 +242,21 @@ impl Allocator<'_> {
                 None => path.child("healthCheckNodePort"),
             }
         };
-        let refuse = |port: u16, why: &str| {
+        let reject = |port: u16, reason: &str| {
             let mut errors = FieldErrors::new();
-            errors.invalid(&place(port), i64::from(port), why);
-            self.registry.invalid(self.row, service, errors)
+            errors.invalid(&place(port), i64::from(port), reason);
+            self.registry.invalid(self.resource, service, errors)
         };
         if let Some(port) = ports.iter().find(|port| !(PORT_MIN..=PORT_MAX).contains(port)) {
-            let why = format!(
+            let reason = format!(
                 "provided port is not in the valid range. The range of valid ports is \
                  {PORT_MIN}-{PORT_MAX}"
             );
-            return Err(refuse(*port, &why));
+            return Err(reject(*port, &reason));
         }
         self.change_ports(|bits| {
             if let Some(port) = ports.iter().find(|port| bits.has(**port)) {
-                return Err(refuse(*port, "provided port is already allocated"));
+                return Err(reject(*port, "provided port is already allocated"));
             }
             ports.iter().for_each(|port| bits.set(*port, true));
             Ok(())
@@ -280,7 +282,7 @@ impl Allocator<'_> {
     where
         F: FnMut(&mut NodePorts) -> Result<(), Status> + Send,
     {
-        change_ports(self.registry, self.row, self.dry_run, f).await
+        change_ports(self.registry, self.resource, self.dry_run, f).await
     }
 }
 
@@ -291,18 +293,18 @@ pub(super) async fn release(registry: &Registry, gone: &Value, stays: Option<&Va
         return;
     }
     let stays = stays.map(ServiceAddresses::of).unwrap_or_default();
-    give_back(registry, gone, ServiceAddresses::of(gone).without(&stays)).await;
+    release_addresses(registry, gone, ServiceAddresses::of(gone).without(&stays)).await;
 }
 
-async fn give_back(registry: &Registry, service: &Value, held: ServiceAddresses) {
+async fn release_addresses(registry: &Registry, service: &Value, held: ServiceAddresses) {
     for address in &held.addresses {
         if let Err(error) = free(registry, service, address).await {
             tracing::warn!(address, error = error.message, "failed to release a cluster address");
         }
     }
-    let row = registry.resource("", "v1", "services").filter(|_| !held.ports.is_empty());
-    let Some(row) = row else { return };
-    let freed = change_ports(registry, &row, false, |bits| {
+    let resource = registry.resource("", "v1", "services").filter(|_| !held.ports.is_empty());
+    let Some(resource) = resource else { return };
+    let freed = change_ports(registry, &resource, false, |bits| {
         held.ports.iter().for_each(|port| bits.set(*port, false));
         Ok(())
     });
@@ -313,16 +315,17 @@ async fn give_back(registry: &Registry, service: &Value, held: ServiceAddresses)
 
 /// Deletes the `IPAddress` object of an address if it belongs to this Service.
 async fn free(registry: &Registry, service: &Value, address: &str) -> Result<(), Status> {
-    let Some(row) = registry.resource("networking.k8s.io", "v1", "ipaddresses") else {
+    let Some(resource) = registry.resource("networking.k8s.io", "v1", "ipaddresses") else {
         return Ok(());
     };
-    let Some(current) = registry.newest(&row, "", address).await? else { return Ok(()) };
+    let Some(current) = registry.get_latest(&resource, "", address).await? else { return Ok(()) };
     let parent = &current.value["spec"]["parentRef"];
-    let ours = parent["name"] == object::text(service, "name")
+    let is_owner = parent["name"] == object::text(service, "name")
         && parent["namespace"] == object::text(service, "namespace");
-    if ours {
-        let deleted = registry.storage().delete_if(&row.key("", address), current.revision).await;
-        deleted.map_err(|error| refusals::of_storage(&row, "delete", &error))?;
+    if is_owner {
+        let deleted =
+            registry.storage().delete_if(&resource.key("", address), current.revision).await;
+        deleted.map_err(|error| refusals::from_storage_error(&resource, "delete", &error))?;
     }
     Ok(())
 }
@@ -331,7 +334,7 @@ async fn free(registry: &Registry, service: &Value, address: &str) -> Result<(),
 /// parent.
 ///
 /// Compat: kube-apiserver allocates addresses before it validates names.
-fn no_parent(service: &Value, address: &str) -> Option<String> {
+fn missing_parent_error(service: &Value, address: &str) -> Option<String> {
     object::text(service, "name").is_empty().then(|| {
         let object = format!("IPAddress.networking.k8s.io {address:?}");
         format!("{object} is invalid: spec.parentRef.name: Required value")

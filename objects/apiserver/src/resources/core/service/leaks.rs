@@ -47,10 +47,10 @@ impl UnusedAddresses {
     /// unused.
     pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
         let before = std::mem::take(&mut self.0);
-        let services = registry.all_cached(SERVICES, None).await?;
+        let services = registry.list_cached(SERVICES, None).await?;
         let used: HashSet<String> =
             services.iter().flat_map(|it| ServiceAddresses::of(it).addresses).collect();
-        for address in registry.all_cached(ADDRESSES, None).await? {
+        for address in registry.list_cached(ADDRESSES, None).await? {
             let manager = &address["metadata"]["labels"]["ipaddress.kubernetes.io/managed-by"];
             if manager != "ipallocator.k8s.io" || used.contains(object::text(&address, "name")) {
                 continue;
@@ -76,16 +76,16 @@ async fn free_if_unused(registry: &Registry, address: &Value) -> Result<(), Stat
         return Ok(());
     };
     let name = object::text(address, "name");
-    let Some(current) = registry.newest(&addresses, "", name).await? else { return Ok(()) };
+    let Some(current) = registry.get_latest(&addresses, "", name).await? else { return Ok(()) };
     let parent = |field: &str| address["spec"]["parentRef"][field].as_str().unwrap_or_default();
-    let service = registry.newest(&services, parent("namespace"), parent("name")).await?;
+    let service = registry.get_latest(&services, parent("namespace"), parent("name")).await?;
     let is_used = service
         .is_some_and(|it| ServiceAddresses::of(&it.value).addresses.iter().any(|it| it == name));
     if is_used || object::text(&current.value, "uid") != object::text(address, "uid") {
         return Ok(());
     }
     let deleted = registry.storage().delete_if(&addresses.key("", name), current.revision).await;
-    deleted.map_err(|error| refusals::of_storage(&addresses, "delete", &error))?;
+    deleted.map_err(|error| refusals::from_storage_error(&addresses, "delete", &error))?;
     tracing::info!(address = name, "freed a cluster address that no Service has");
     Ok(())
 }
@@ -100,10 +100,10 @@ impl UnusedPorts {
     /// Frees the node ports that no Service uses, once the allocation has been unchanged for a
     /// minute.
     pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
-        let Some(row) = registry.resource(SERVICES.0, SERVICES.1, SERVICES.2) else {
+        let Some(resource) = registry.resource(SERVICES.0, SERVICES.1, SERVICES.2) else {
             return Ok(());
         };
-        let (taken, revision) = taken_ports(registry, &row).await?;
+        let (taken, revision) = taken_ports(registry, &resource).await?;
         let passes = self.0.filter(|(known, _)| *known == revision).map_or(1, |it| it.1 + 1);
         self.0 = Some((revision, passes.min(PASSES_UNUSED)));
         let without_service = |services: Vec<Value>| {
@@ -112,12 +112,12 @@ impl UnusedPorts {
             Vec::from_iter(taken.iter().copied().filter(|port| !used.contains(port)))
         };
         if passes < PASSES_UNUSED
-            || without_service(registry.all_cached(SERVICES, None).await?).is_empty()
+            || without_service(registry.list_cached(SERVICES, None).await?).is_empty()
         {
             return Ok(());
         }
-        let unused = without_service(registry.all_newest(SERVICES).await?);
-        if !unused.is_empty() && free_ports_at(registry, &row, &unused, revision).await? {
+        let unused = without_service(registry.list_latest(SERVICES).await?);
+        if !unused.is_empty() && free_ports_at(registry, &resource, &unused, revision).await? {
             tracing::info!(ports = ?unused, "freed node ports that no Service has");
         }
         Ok(())

@@ -22,7 +22,7 @@ use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalars};
 use crate::registry::{Behaviour, Registry, ServedResource};
 use crate::selector::FieldLabels;
 use crate::status::Status;
-use crate::validation::edit::{self, each, fill, fill_zero, is_zero, make, set};
+use crate::validation::edit::{self, each, ensure_object, fill, fill_zero, is_zero, set};
 use crate::validation::metadata::NameRule;
 
 /// The defaults, validation, storage rules and table columns of Service.
@@ -31,13 +31,13 @@ pub(crate) const KIND: Kind = Kind {
         name: NameRule::Label,
         default,
         default_stored: |service| edit::with(service, "spec", default_stored),
-        prepare_create: |service| edit::with(service, "spec", list_address),
+        prepare_create: |service| edit::with(service, "spec", sync_cluster_ips),
         prepare_update,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings,
         create: validation::validate,
         update: |new, old, errors| {
-            validation::addresses_kept(&new.at("spec"), &old.at("spec"), errors);
+            validation::validate_cluster_ips_update(&new.at("spec"), &old.at("spec"), errors);
             validation::validate(new, errors);
         },
         status: |new, _, errors| {
@@ -70,12 +70,12 @@ impl Behaviour for Services {
     async fn reserve(
         &self,
         registry: &Registry,
-        row: &ServedResource,
+        resource: &ServedResource,
         new: &mut Value,
         old: Option<&Value>,
         dry_run: bool,
     ) -> Result<(), Status> {
-        Allocator { registry, row, dry_run }.take(new, old).await
+        Allocator { registry, resource, dry_run }.take(new, old).await
     }
 
     async fn release(&self, registry: &Registry, gone: &Value, stays: Option<&Value>) {
@@ -87,7 +87,7 @@ impl Behaviour for Services {
 const AFFINITY_DEFAULT: i64 = 10_800;
 
 fn default(service: &mut Value) {
-    let Some(spec) = make(service, "spec") else { return };
+    let Some(spec) = ensure_object(service, "spec") else { return };
     fill_zero(spec, "sessionAffinity", "None");
     match edit::text(spec, "sessionAffinity") {
         "None" => edit::remove(spec, "sessionAffinityConfig"),
@@ -121,7 +121,7 @@ fn default(service: &mut Value) {
 
 /// Fills the fields that Services from before Kubernetes 1.20 lack.
 fn default_stored(spec: &mut Value) {
-    list_address(spec);
+    sync_cluster_ips(spec);
     if edit::text(spec, "type") == "ExternalName" {
         return edit::remove(spec, "internalTrafficPolicy");
     }
@@ -142,7 +142,7 @@ fn default_stored(spec: &mut Value) {
 }
 
 /// Copies `clusterIP` into `clusterIPs` if that list is empty.
-fn list_address(spec: &mut Value) {
+fn sync_cluster_ips(spec: &mut Value) {
     let single = edit::text(spec, "clusterIP").to_owned();
     if !single.is_empty() && is_zero(spec.get("clusterIPs")) {
         set(spec, "clusterIPs", json!([single]));
@@ -180,7 +180,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
             }
         }
     }
-    list_address(spec);
+    sync_cluster_ips(spec);
     if edit::text(spec, "type") == "ExternalName" && edit::text(was, "type") != "ExternalName" {
         for field in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
             if spec.get(field) == was.get(field) {
@@ -199,7 +199,7 @@ fn warnings(new: &Value, _: Option<&Value>) -> Vec<String> {
     let named = kind == "ExternalName";
     let close = edit::text(spec, "trafficDistribution") == "PreferClose";
     let sticky = edit::text(spec, "sessionAffinity") != "None";
-    let said = [
+    let candidates = [
         (
             headless && !edit::text(spec, "loadBalancerIP").is_empty(),
             "spec.loadBalancerIP is ignored for headless services",
@@ -217,7 +217,7 @@ fn warnings(new: &Value, _: Option<&Value>) -> Vec<String> {
         ),
         (close, "spec.trafficDistribution: \"PreferClose\" is deprecated; use \"PreferSameZone\""),
     ];
-    said.iter().filter(|(is, _)| *is).map(|(_, words)| (*words).to_owned()).collect()
+    candidates.iter().filter(|(is, _)| *is).map(|(_, message)| (*message).to_owned()).collect()
 }
 
 const FIELDS: FieldLabels =

@@ -21,14 +21,14 @@ const ATTEMPTS_MAX: usize = 1000;
 /// Updates the node port allocation with `f`, and retries after a conflict.
 pub(super) async fn change_ports<F>(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     dry_run: bool,
     mut f: F,
 ) -> Result<(), Status>
 where
     F: FnMut(&mut NodePorts) -> Result<(), Status> + Send,
 {
-    let failed = |error| refusals::of_storage(row, "update", &error);
+    let failed = |error| refusals::from_storage_error(resource, "update", &error);
     let storage = registry.storage();
     let mut stored = storage.get(PORTS_KEY).await.map_err(failed)?.stored;
     for _ in 0..ATTEMPTS_MAX {
@@ -57,10 +57,10 @@ where
 /// Returns the allocated node ports and the revision of their last change.
 pub(super) async fn taken_ports(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
 ) -> Result<(Vec<u16>, Revision), Status> {
     let got = registry.storage().get(PORTS_KEY).await;
-    let got = got.map_err(|error| refusals::of_storage(row, "get", &error))?;
+    let got = got.map_err(|error| refusals::from_storage_error(resource, "get", &error))?;
     let Some(stored) = got.stored else { return Ok((Vec::new(), Revision::NONE)) };
     let ports = NodePorts::read(&stored.value)?;
     Ok(((PORT_MIN..=PORT_MAX).filter(|port| ports.has(*port)).collect(), stored.revision))
@@ -70,11 +70,11 @@ pub(super) async fn taken_ports(
 /// freed.
 pub(super) async fn free_ports_at(
     registry: &Registry,
-    row: &ServedResource,
+    resource: &ServedResource,
     unused: &[u16],
     revision: Revision,
 ) -> Result<bool, Status> {
-    let failed = |error| refusals::of_storage(row, "update", &error);
+    let failed = |error| refusals::from_storage_error(resource, "update", &error);
     let storage = registry.storage();
     let Some(stored) = storage.get(PORTS_KEY).await.map_err(failed)?.stored else {
         return Ok(false);
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_86_ports_are_given_without_being_asked_for_only_when_the_others_are_taken() {
+    fn lowest_86_ports_are_auto_assigned_only_when_all_others_are_taken() {
         let mut ports = NodePorts::empty();
         ports.set(30_080, true);
         for n in 0..2682 {

@@ -16,7 +16,7 @@ pub(super) async fn open_ranges(
     registry: &Registry,
     configured: Cidr,
 ) -> Result<Vec<Cidr>, Status> {
-    let objects = registry.all_cached((GROUP, "v1", "servicecidrs"), None).await?;
+    let objects = registry.list_cached((GROUP, "v1", "servicecidrs"), None).await?;
     let mut ranges: Vec<_> = objects.iter().filter(|it| is_open(it)).filter_map(range_of).collect();
     // The first Services may be created before the ServiceCIDR for the configured range exists.
     if objects.iter().all(|object| range_of(object) != Some(configured)) {
@@ -35,10 +35,11 @@ pub(super) fn candidates<'a>(
 ) -> Box<dyn Iterator<Item = Ipv4Addr> + Send + 'a> {
     let random = registry.seams().entropy.next();
     let all = move || ranges.iter().flat_map(move |range| range.candidates(random));
-    let row = registry.resource(GROUP, "v1", "ipaddresses");
+    let resource = registry.resource(GROUP, "v1", "ipaddresses");
     let looks_free = move |address: &Ipv4Addr| {
-        row.as_ref()
-            .is_none_or(|row| registry.cache(row).peek(None, &address.to_string()).is_none())
+        resource.as_ref().is_none_or(|resource| {
+            registry.cache(resource).peek(None, &address.to_string()).is_none()
+        })
     };
     Box::new(all().filter(looks_free).chain(all()))
 }

@@ -19,7 +19,7 @@ const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 impl FindEndpoint for Registry {
     async fn endpoint(&self, service: &ServicePort) -> Result<(String, u16), CallError> {
         let ServicePort { namespace, name, port } = service;
-        let found = self.named(("", "v1", "services"), namespace, name).await;
+        let found = self.get_referenced(("", "v1", "services"), namespace, name).await;
         let found = found.map_err(|status| CallError::Service(status.message))?;
         let missing = || CallError::Service(format!("service {} not found", quoted(name)));
         let found = found.ok_or_else(missing)?;
@@ -28,7 +28,7 @@ impl FindEndpoint for Registry {
         }
         let port = port_name(&found, (*port).into());
         let port = port.map_err(|error| CallError::Service(error.to_string()))?;
-        let mut why = no_endpoints(name);
+        let mut reason = no_endpoints(name);
         for endpoint in self.ready_endpoints(namespace, name, port).await {
             let is_simulated = match endpoint.pod(self).await {
                 Ok(Some(pod)) => is_simulated_pod(self, &pod).await,
@@ -38,11 +38,11 @@ impl FindEndpoint for Registry {
             };
             match is_simulated {
                 Ok(false) => return Ok((endpoint.host, endpoint.port)),
-                Ok(true) => why = format!("{}: its pods are simulated", no_endpoints(name)),
-                Err(status) => why = status.message,
+                Ok(true) => reason = format!("{}: its pods are simulated", no_endpoints(name)),
+                Err(status) => reason = status.message,
             }
         }
-        Err(CallError::Service(why))
+        Err(CallError::Service(reason))
     }
 }
 
@@ -59,7 +59,7 @@ impl ReadyEndpoint {
     pub(crate) async fn pod(&self, registry: &Registry) -> Result<Option<Value>, Status> {
         match (text(&self.target, "namespace"), text(&self.target, "name")) {
             ("", _) | (_, "") => Ok(None),
-            (namespace, name) => registry.named(("", "v1", "pods"), namespace, name).await,
+            (namespace, name) => registry.get_referenced(("", "v1", "pods"), namespace, name).await,
         }
     }
 }
@@ -73,10 +73,10 @@ impl Registry {
         port: &str,
     ) -> Vec<ReadyEndpoint> {
         let mut ready = Vec::new();
-        let Some(row) = self.resource("discovery.k8s.io", "v1", "endpointslices") else {
+        let Some(resource) = self.resource("discovery.k8s.io", "v1", "endpointslices") else {
             return ready;
         };
-        let slices = self.cache(&row).in_namespace(namespace).await.unwrap_or_default();
+        let slices = self.cache(&resource).in_namespace(namespace).await.unwrap_or_default();
         let own = slices
             .iter()
             .filter(|it| it.labels().get(SERVICE_LABEL).is_some_and(|it| it == service));

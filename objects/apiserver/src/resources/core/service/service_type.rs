@@ -77,8 +77,8 @@ static BY_TYPE: &[(&str, Uses)] = &[
 
 /// Prepares an updated Service: carries over allocated addresses and ports, and drops fields that
 /// the new type does not use.
-pub(crate) fn follow(new: &mut Value, old: &Value) {
-    primary_leads(new, old);
+pub(crate) fn prepare_for_update(new: &mut Value, old: &Value) {
+    sync_cluster_ips(new, old);
     if wants_address(new) && wants_address(old) && is_empty(spec(new, "clusterIP")) {
         for field in ["clusterIP", "clusterIPs"] {
             new["spec"][field] = spec(old, field).clone();
@@ -91,12 +91,12 @@ pub(crate) fn follow(new: &mut Value, old: &Value) {
     {
         new["spec"]["healthCheckNodePort"] = spec(old, "healthCheckNodePort").clone();
     }
-    drop_useless(new, old);
+    drop_unused_fields(new, old);
 }
 
 /// Sets the default `ipFamilies` and `ipFamilyPolicy`. A Service gets IPv4, the family of the
 /// cluster IP range, but a headless Service without a selector gets both families.
-pub(crate) fn describe_families(service: &mut Value) {
+pub(crate) fn default_ip_families(service: &mut Value) {
     if !in_cluster(service) || !spec(service, "ipFamilies").is_null() {
         return;
     }
@@ -119,17 +119,17 @@ pub(crate) fn describe_families(service: &mut Value) {
 }
 
 /// Prepares a new Service: fills `clusterIPs` from `clusterIP` if only that field is set.
-pub(crate) fn begin(new: &mut Value) {
+pub(crate) fn prepare_for_create(new: &mut Value) {
     if !is_empty(spec(new, "clusterIP")) && spec(new, "clusterIPs").is_null() {
         new["spec"]["clusterIPs"] = json!([spec(new, "clusterIP")]);
     }
 }
 
 /// Updates `clusterIPs` to match when an update changes only `clusterIP`.
-fn primary_leads(new: &mut Value, old: &Value) {
+fn sync_cluster_ips(new: &mut Value, old: &Value) {
     let same_list = spec(new, "clusterIPs") == spec(old, "clusterIPs");
     if spec(new, "clusterIP") == spec(old, "clusterIP") || !same_list {
-        return begin(new);
+        return prepare_for_create(new);
     }
     let list = match spec(new, "clusterIP") {
         one if is_empty(one) => Value::Null,
@@ -138,12 +138,12 @@ fn primary_leads(new: &mut Value, old: &Value) {
     set(new, "clusterIPs", list);
 }
 
-fn drop_useless(new: &mut Value, old: &Value) {
+fn drop_unused_fields(new: &mut Value, old: &Value) {
     // Ports may be added, removed or changed together with the type, as long as no new node port is
     // requested.
     let had = node_ports(old);
-    let asks_for_none = node_ports(new).is_subset(&had);
-    if may_have_ports(old) && !may_have_ports(new) && asks_for_none {
+    let no_new_ports = node_ports(new).is_subset(&had);
+    if may_have_ports(old) && !may_have_ports(new) && no_new_ports {
         for port in new["spec"]["ports"].as_array_mut().into_iter().flatten() {
             if let Some(port) = port.as_object_mut() {
                 port.remove("nodePort");

@@ -24,14 +24,14 @@ pub(crate) fn validate(service: &At, errors: &mut FieldErrors) {
     if ports.is_empty() && !is_headless(&spec) && kind != "ExternalName" {
         ports.required(errors, "");
     }
-    by_type(&spec, errors);
+    validate_type_fields(&spec, errors);
     let mut names = HashSet::new();
     for port in ports.items() {
         self::port(&port, ports.len() > 1, &mut names, errors);
     }
     checks::labels(&spec.at("selector"), errors);
-    affinity(&spec, errors);
-    cluster_addresses(&spec, errors);
+    validate_affinity(&spec, errors);
+    validate_cluster_ips(&spec, errors);
     for address in spec.at("externalIPs").items() {
         match ip::parse(address.text()) {
             None => ip::legacy(&address, errors),
@@ -40,23 +40,23 @@ pub(crate) fn validate(service: &At, errors: &mut FieldErrors) {
     }
     let types = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
     checks::required_one_of(&spec.at("type"), errors, &types);
-    port_numbers(&ports, kind, errors);
-    balancer(&spec, kind, errors);
-    traffic(&spec, kind, errors);
+    validate_port_numbers(&ports, kind, errors);
+    validate_load_balancer(&spec, kind, errors);
+    validate_traffic_policies(&spec, kind, errors);
 }
 
-fn by_type(spec: &At, errors: &mut FieldErrors) {
+fn validate_type_fields(spec: &At, errors: &mut FieldErrors) {
     let kind = spec.text_of("type");
     match kind {
         "LoadBalancer" | "NodePort" if is_headless(spec) => {
-            let words = format!("may not be set to 'None' for {kind} services");
-            spec.at("clusterIPs").index(0).invalid(errors, words);
+            let message = format!("may not be set to 'None' for {kind} services");
+            spec.at("clusterIPs").index(0).invalid(errors, message);
         }
         "ExternalName" => {
             for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
                 if !spec.at(field).is_empty() {
-                    let words = "may not be set for ExternalName services";
-                    spec.at(field).forbidden(errors, words);
+                    let message = "may not be set for ExternalName services";
+                    spec.at(field).forbidden(errors, message);
                 }
             }
             let name = spec.at("externalName");
@@ -98,7 +98,7 @@ fn port<'v>(
     }
 }
 
-fn affinity(spec: &At, errors: &mut FieldErrors) {
+fn validate_affinity(spec: &At, errors: &mut FieldErrors) {
     let (kind, config) = (spec.at("sessionAffinity"), spec.at("sessionAffinityConfig"));
     checks::required_one_of(&kind, errors, &["ClientIP", "None"]);
     let seconds = config.at("clientIP.timeoutSeconds");
@@ -107,8 +107,8 @@ fn affinity(spec: &At, errors: &mut FieldErrors) {
             config.required(errors, "when session affinity type is ClientIP");
         }
         "ClientIP" if !(1..=AFFINITY_MAX).contains(&seconds.int()) => {
-            let words = format!("must be greater than 0 and less than {AFFINITY_MAX}");
-            seconds.invalid(errors, words);
+            let message = format!("must be greater than 0 and less than {AFFINITY_MAX}");
+            seconds.invalid(errors, message);
         }
         "None" if config.is_set() => {
             config.forbidden(errors, "must not be set when session affinity is None");
@@ -117,7 +117,7 @@ fn affinity(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn cluster_addresses(spec: &At, errors: &mut FieldErrors) {
+fn validate_cluster_ips(spec: &At, errors: &mut FieldErrors) {
     if spec.text_of("type") == "ExternalName" {
         return;
     }
@@ -159,11 +159,11 @@ fn cluster_addresses(spec: &At, errors: &mut FieldErrors) {
         list.invalid(errors, "may only hold up to 2 values");
     }
     if all_good {
-        families_fit(&list, &families, errors);
+        validate_ip_families(&list, &families, errors);
     }
 }
 
-fn families_fit(list: &At, families: &At, errors: &mut FieldErrors) {
+fn validate_ip_families(list: &At, families: &At, errors: &mut FieldErrors) {
     let v4 = |address: &At| ip::parse(address.text()).is_some_and(|ip| ip.is_ipv4());
     if list.len() == 2 && v4(&list.index(0)) == v4(&list.index(1)) {
         list.invalid(errors, "may specify no more than one IP for each IP family");
@@ -181,18 +181,19 @@ fn families_fit(list: &At, families: &At, errors: &mut FieldErrors) {
         };
         if !fits && address.text() != "None" {
             let family = family.text();
-            let words = format!("expected an {family} value as indicated by `ipFamilies[{index}]`");
-            address.invalid(errors, words);
+            let message =
+                format!("expected an {family} value as indicated by `ipFamilies[{index}]`");
+            address.invalid(errors, message);
         }
     }
 }
 
-fn port_numbers(ports: &At, kind: &str, errors: &mut FieldErrors) {
+fn validate_port_numbers(ports: &At, kind: &str, errors: &mut FieldErrors) {
     let (mut outside, mut inside) = (HashSet::new(), HashSet::new());
     if kind == "ClusterIP" {
         for port in ports.items().filter(|port| !port.at("nodePort").is_empty()) {
-            let words = "may not be used when `type` is 'ClusterIP'";
-            port.at("nodePort").forbidden(errors, words);
+            let message = "may not be used when `type` is 'ClusterIP'";
+            port.at("nodePort").forbidden(errors, message);
         }
     }
     for port in ports.items().filter(|port| !port.at("nodePort").is_empty()) {
@@ -206,24 +207,24 @@ fn port_numbers(ports: &At, kind: &str, errors: &mut FieldErrors) {
         if !inside.insert((protocol, number)) {
             // Compat: the error shows a whole port struct in which only the protocol and port are
             // set.
-            let shown = format!(
+            let bad_value = format!(
                 "{{\"Name\":\"\",\"Protocol\":\"{protocol}\",\"AppProtocol\":null,\
                  \"Port\":{number},\"TargetPort\":0,\"NodePort\":0}}"
             );
-            port.duplicate_as(errors, BadValue::Raw(shown));
+            port.duplicate_as(errors, BadValue::Raw(bad_value));
         }
     }
 }
 
-fn balancer(spec: &At, kind: &str, errors: &mut FieldErrors) {
+fn validate_load_balancer(spec: &At, kind: &str, errors: &mut FieldErrors) {
     const ONLY: &str = "may only be used when `type` is 'LoadBalancer'";
-    let (ranges, shown) =
+    let (ranges, reported) =
         (spec.at("loadBalancerSourceRanges"), spec.reported_as("LoadBalancerSourceRanges"));
-    let shown = shown.with(ranges.value);
-    if !shown.is_empty() && kind != "LoadBalancer" {
-        shown.forbidden(errors, ONLY);
+    let reported = reported.with(ranges.value);
+    if !reported.is_empty() && kind != "LoadBalancer" {
+        reported.forbidden(errors, ONLY);
     }
-    for range in shown.items() {
+    for range in reported.items() {
         let text = range.text().trim();
         if ip::parse_network(text).is_none() {
             ip::network(&range.with(&Value::from(text)), errors);
@@ -242,24 +243,24 @@ fn balancer(spec: &At, kind: &str, errors: &mut FieldErrors) {
     }
 }
 
-fn traffic(spec: &At, kind: &str, errors: &mut FieldErrors) {
+fn validate_traffic_policies(spec: &At, kind: &str, errors: &mut FieldErrors) {
     let outer = spec.at("externalTrafficPolicy");
     let outside = matches!(kind, "NodePort" | "LoadBalancer")
         || (kind == "ClusterIP" && !spec.at("externalIPs").is_empty());
     if outside {
         checks::required_one_of(&outer, errors, &["Cluster", "Local"]);
     } else if !outer.is_empty() {
-        let words = "may only be set for externally-accessible services";
-        outer.invalid(errors, words);
+        let message = "may only be set for externally-accessible services";
+        outer.invalid(errors, message);
     }
     let check_port = spec.at("healthCheckNodePort");
     if !check_port.is_empty() {
         if kind == "LoadBalancer" && outer.text() == "Local" {
             checks::port_number(&check_port, errors);
         } else {
-            let words = "may only be set when `type` is 'LoadBalancer' and \
+            let message = "may only be set when `type` is 'LoadBalancer' and \
                 `externalTrafficPolicy` is 'Local'";
-            check_port.invalid(errors, words);
+            check_port.invalid(errors, message);
         }
     }
     let inner = spec.at("internalTrafficPolicy");
@@ -277,7 +278,7 @@ fn traffic(spec: &At, kind: &str, errors: &mut FieldErrors) {
 }
 
 /// Rejects an update that changes or unsets allocated cluster IPs.
-pub(crate) fn addresses_kept(new: &At, old: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_cluster_ips_update(new: &At, old: &At, errors: &mut FieldErrors) {
     let name = |spec: &At| spec.text_of("type") == "ExternalName";
     if name(new) || name(old) || (is_headless(new) && is_headless(old)) {
         return;

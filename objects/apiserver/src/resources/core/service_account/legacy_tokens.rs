@@ -78,7 +78,7 @@ impl TokenCheck for LegacyTokenCheck {
         let Some(read) = Token::read(token).filter(|read| read.claimed_issuer() == ISSUER) else {
             return Ok(None);
         };
-        let claims = self.issuer.verified(&read)?;
+        let claims = self.issuer.verify(&read)?;
         let audiences = shared_audiences(&self.issuer, claims, audiences)?;
         let claims = LegacyClaims::read(claims)?;
         if self.issuer.options().lookup {
@@ -97,11 +97,11 @@ impl LegacyTokenCheck {
     ) -> Result<(), LegacyTokenError> {
         let LegacyClaims { namespace, secret: name, account, uid } = *claims;
 
-        let row =
+        let resource =
             self.registry.resource("", "v1", "secrets").ok_or(LegacyTokenError::SecretDeleted)?;
         let secret = self
             .registry
-            .newest(&row, namespace, name)
+            .get_latest(&resource, namespace, name)
             .await
             .map_err(|_| LegacyTokenError::SecretDeleted)?;
         let secret = secret.map(|secret| secret.value);
@@ -126,7 +126,7 @@ impl LegacyTokenCheck {
             }
             Some(_) => {}
         }
-        self.note_use(&secret, namespace, name).await;
+        self.record_last_use(&secret, namespace, name).await;
         if !secret["metadata"]["labels"][INVALID_SINCE].as_str().unwrap_or_default().is_empty() {
             return Err(LegacyTokenError::MarkedInvalid {
                 secret: format!("{namespace}/{name}"),
@@ -138,15 +138,15 @@ impl LegacyTokenCheck {
     }
 
     /// Records the date of the token's last use in a label on its Secret, at most once a day.
-    async fn note_use(&self, secret: &Value, namespace: &str, name: &str) {
+    async fn record_last_use(&self, secret: &Value, namespace: &str, name: &str) {
         let today = self.registry.seams().now_text();
         let today = today.split('T').next().unwrap_or_default();
         if secret["metadata"]["labels"][LAST_USED] == today {
             return;
         }
-        let Some(row) = self.registry.resource("", "v1", "secrets") else { return };
+        let Some(resource) = self.registry.resource("", "v1", "secrets") else { return };
         let target = Target {
-            resource: Arc::clone(&row),
+            resource: Arc::clone(&resource),
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             subresource: None,

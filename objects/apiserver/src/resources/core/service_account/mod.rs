@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use schema::Value;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::request::{Creation, VerbAnswer};
+use crate::registry::request::{Creation, VerbResponse};
 use crate::registry::rules::ResourceRule;
 use crate::registry::{Behaviour, Registry};
 use crate::status::Status;
@@ -23,8 +23,8 @@ use crate::validation::metadata::NameRule;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
-        prepare_create: secrets_by_name,
-        prepare_update: |new, _| secrets_by_name(new),
+        prepare_create: strip_secret_references,
+        prepare_update: |new, _| strip_secret_references(new),
         ..GENERIC
     },
     rule: ResourceRule { returns_deleted: true, ..ResourceRule::BASE },
@@ -44,7 +44,7 @@ impl Behaviour for Accounts {
         &self,
         registry: &Registry,
         creation: Creation<'_>,
-    ) -> Result<VerbAnswer, Status> {
+    ) -> Result<VerbResponse, Status> {
         match creation.target.subresource.as_deref() {
             Some("token") => token_request::create(registry, creation).await,
             _ => registry.create_object(creation).await,
@@ -54,7 +54,7 @@ impl Behaviour for Accounts {
 
 /// Strips every field except `name` from the secret references, because a service account refers
 /// only to Secrets in its own namespace.
-fn secrets_by_name(account: &mut Value) {
+fn strip_secret_references(account: &mut Value) {
     let secrets = account.get_mut("secrets").and_then(Value::as_array_mut);
     for secret in secrets.into_iter().flatten() {
         if let Some(members) = secret.as_object_mut() {

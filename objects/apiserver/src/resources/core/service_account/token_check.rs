@@ -35,10 +35,10 @@ impl TokenCheck for AccountTokenCheck {
         audiences: &[String],
     ) -> Result<Option<TokenOwner>, TokenRejection> {
         let Some(token) = Token::read(token) else { return Ok(None) };
-        if !self.issuer.is_called(token.claimed_issuer()) {
+        if !self.issuer.accepts_issuer(token.claimed_issuer()) {
             return Ok(None);
         }
-        let claims = self.issuer.verified(&token)?;
+        let claims = self.issuer.verify(&token)?;
         let audiences = shared_audiences(&self.issuer, claims, audiences)?;
         let now = self.registry.seams().clock.now().as_second();
         check_times(claims, now)?;
@@ -148,7 +148,7 @@ pub(super) fn account_user(namespace: &str, name: &str, uid: &str) -> User {
 pub(super) fn shared_audiences(
     issuer: &Issuer,
     claims: &Value,
-    asked: &[String],
+    requested: &[String],
 ) -> Result<Vec<String>, AccountTokenError> {
     let given: Vec<&str> = match &claims["aud"] {
         Value::String(one) => vec![one],
@@ -160,12 +160,12 @@ pub(super) fn shared_audiences(
         false => given,
     };
     let shared: Vec<String> =
-        asked.iter().filter(|one| given.contains(&one.as_str())).cloned().collect();
+        requested.iter().filter(|one| given.contains(&one.as_str())).cloned().collect();
     if !shared.is_empty() {
         return Ok(shared);
     }
     let given = given.into_iter().map(str::to_owned).collect();
-    Err(AccountTokenError::Audiences { given, wanted: asked.to_vec() })
+    Err(AccountTokenError::Audiences { given, wanted: requested.to_vec() })
 }
 
 fn check_times(claims: &Value, now: i64) -> Result<(), AccountTokenError> {
@@ -213,16 +213,16 @@ pub(super) async fn find(
     struct BoundObject {
         metadata: BoundMetadata,
     }
-    let Some(row) = registry.resource("", "v1", plural) else { return Ok(None) };
-    if name.is_empty() || (row.namespaced() && namespace.is_empty()) {
+    let Some(resource) = registry.resource("", "v1", plural) else { return Ok(None) };
+    if name.is_empty() || (resource.namespaced() && namespace.is_empty()) {
         return Ok(None);
     }
-    let place = row.namespaced().then_some(namespace);
-    if let Some(object) = registry.cache(&row).peek(place, name) {
+    let place = resource.namespaced().then_some(namespace);
+    if let Some(object) = registry.cache(&resource).peek(place, name) {
         let object: BoundObject = serde_json::from_slice(&object.json())?;
         return Ok(Some(object.metadata));
     }
-    let found = registry.newest(&row, namespace, name).await?;
+    let found = registry.get_latest(&resource, namespace, name).await?;
     let metadata = found.map(|found| BoundMetadata::deserialize(&found.value["metadata"]));
     Ok(metadata.transpose()?)
 }
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clocks_may_differ_by_a_minute() {
+    fn token_times_tolerate_one_minute_of_clock_skew() {
         let table = [
             (json!({"exp": 100, "nbf": 10, "iat": 10}), None),
             (json!({"exp": 39}), Some("service account token has expired")),

@@ -10,7 +10,7 @@ use serde_json::{Map, json};
 
 use crate::access::issuer::Issuer;
 use crate::registry::object::{self, set};
-use crate::registry::request::{Body, Creation, Target, VerbAnswer};
+use crate::registry::request::{Body, Creation, Target, VerbResponse};
 use crate::registry::serving::Registry;
 use crate::registry::{names, prepare, strict};
 use crate::status::{FieldErrors, FieldPath, Status, quoted};
@@ -32,14 +32,16 @@ const POD_SECONDS_EXTENDED: i64 = 365 * 24 * 3600;
 pub(super) async fn create(
     registry: &Registry,
     creation: Creation<'_>,
-) -> Result<VerbAnswer, Status> {
+) -> Result<VerbResponse, Status> {
     let Creation { target, input, options, .. } = creation;
-    let Some(issuer) = registry.issuer() else { return Err(registry.later(target, "token")) };
+    let Some(issuer) = registry.issuer() else {
+        return Err(registry.not_implemented(target, "token"));
+    };
     let body = registry.body_type(target)?;
-    let mut warnings = strict::judge(input.findings, options.field_validation, &body)?;
+    let mut warnings = strict::report_findings(input.findings, options.field_validation, &body)?;
     let mut request = input.value;
     prepare::check_namespace(&target.resource, &target.namespace, &mut request)?;
-    registry.check_namespace_alive(&target.resource, &target.namespace, &target.name).await?;
+    registry.check_namespace_active(&target.resource, &target.namespace, &target.name).await?;
     let uid = account_uid(registry, target, &request).await?;
     let now = registry.seams().clock.now();
     for (field, value) in [("name", target.name.as_str()), ("uid", uid.as_str())] {
@@ -49,8 +51,9 @@ pub(super) async fn create(
     let mut wanted = TokenSpec::read(&request, issuer)?;
     let bound = bound_object(registry, target, &request["spec"]["boundObjectRef"]).await?;
     if let Some(most) = issuer.options().seconds_max.filter(|most| wanted.seconds > *most) {
-        let asked = wanted.seconds;
-        let text = format!("requested expiration of {asked} seconds shortened to {most} seconds");
+        let requested = wanted.seconds;
+        let text =
+            format!("requested expiration of {requested} seconds shortened to {most} seconds");
         warnings.push(text);
         wanted.seconds = most;
     }
@@ -63,8 +66,8 @@ pub(super) async fn create(
     let request = schema::typed::normalize(&target.resource.schema, body.type_id, request)
         .map_err(Status::internal)?;
     let api_version = format!("{GROUP}/{}", body.version);
-    let bytes = object::answer(&request, KIND, &api_version, Revision::NONE);
-    Ok(VerbAnswer { code: 201, body: Body::Object(bytes), warnings })
+    let bytes = object::to_response_json(&request, KIND, &api_version, Revision::NONE);
+    Ok(VerbResponse { code: 201, body: Body::Object(bytes), warnings })
 }
 
 /// Returns the UID of the service account. *Errors*: the account does not exist, or the request
@@ -74,7 +77,7 @@ async fn account_uid(
     target: &Target,
     request: &Value,
 ) -> Result<String, Status> {
-    let (row, name) = (&*target.resource, &*target.name);
+    let (resource, name) = (&*target.resource, &*target.name);
     let given = object::text(request, "name");
     if !given.is_empty() && given != name {
         let mut errors = FieldErrors::new();
@@ -82,17 +85,18 @@ async fn account_uid(
         errors.invalid(&path, given, "must match the service account name if specified");
         return Err(Status::invalid(GROUP, KIND, name, errors));
     }
-    let account = registry.newest(row, &target.namespace, name).await?;
-    let account = account.ok_or_else(|| Status::not_found(row.group(), row.plural(), name))?;
+    let account = registry.get_latest(resource, &target.namespace, name).await?;
+    let account =
+        account.ok_or_else(|| Status::not_found(resource.group(), resource.plural(), name))?;
     let uid = object::text(&account.value, "uid");
     match object::text(request, "uid") {
         given if given.is_empty() || given == uid => Ok(uid.to_owned()),
         given => {
-            let why = format!(
+            let reason = format!(
                 "the UID in the token request ({given}) does not match the UID of the service \
                  account ({uid})"
             );
-            Err(Status::conflict(GROUP, KIND, name, &why))
+            Err(Status::conflict(GROUP, KIND, name, &reason))
         }
     }
 }
@@ -126,8 +130,9 @@ impl TokenSpec {
         let attestations = &spec["attestations"];
         if attestations.as_object().is_some_and(|map| !map.is_empty()) {
             errors = FieldErrors::new();
-            let words = "attestations may only be specified with a webhook bound object reference";
-            errors.invalid(&FieldPath::new("spec").child("attestations"), attestations, words);
+            let message =
+                "attestations may only be specified with a webhook bound object reference";
+            errors.invalid(&FieldPath::new("spec").child("attestations"), attestations, message);
         }
         if errors.is_empty() {
             Ok(TokenSpec { audiences, seconds })
@@ -178,8 +183,8 @@ async fn bound_object(
             return Err(Status::bad_request(text));
         }
     };
-    let row = registry.resource("", "v1", plural).ok_or_else(Status::no_such_path)?;
-    let found = registry.newest(&row, &target.namespace, name).await?;
+    let resource = registry.resource("", "v1", plural).ok_or_else(Status::no_such_path)?;
+    let found = registry.get_latest(&resource, &target.namespace, name).await?;
     let found = found.ok_or_else(|| Status::not_found("", plural, name))?.value;
     if kind == "Pod" {
         let account = found["spec"]["serviceAccountName"].as_str().unwrap_or_default();
@@ -193,12 +198,12 @@ async fn bound_object(
     }
     let uid = object::text(&found, "uid");
     if !text("uid").is_empty() && text("uid") != uid {
-        let why = format!(
+        let reason = format!(
             "the UID in the bound object reference ({}) does not match the UID in record. The \
              object might have been deleted and then recreated",
             text("uid")
         );
-        return Err(Status::conflict(group, kind, name, &why));
+        return Err(Status::conflict(group, kind, name, &reason));
     }
     bound.add(claim, name, uid);
     bound.is_pod = kind == "Pod";
@@ -211,11 +216,11 @@ async fn bound_object(
 
 /// Returns the UID of a pod's node, or an empty string if the node no longer exists.
 async fn node_uid(registry: &Registry, name: &str) -> Result<String, Status> {
-    let Some(row) = registry.resource("", "v1", "nodes") else { return Ok(String::new()) };
-    if let Some(node) = registry.cache(&row).peek(None, name) {
+    let Some(resource) = registry.resource("", "v1", "nodes") else { return Ok(String::new()) };
+    if let Some(node) = registry.cache(&resource).peek(None, name) {
         return Ok(node.uid().to_owned());
     }
-    let node = registry.newest(&row, "", name).await?;
+    let node = registry.get_latest(&resource, "", name).await?;
     Ok(node.map(|node| object::text(&node.value, "uid").to_owned()).unwrap_or_default())
 }
 

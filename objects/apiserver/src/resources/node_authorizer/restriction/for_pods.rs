@@ -3,7 +3,7 @@
 
 use schema::Value;
 
-use super::{MIRROR, NodeRefusal, RequestingNode};
+use super::{MIRROR, NodeRejection, RequestingNode};
 use crate::access::action::{ActedOn, Action};
 use crate::registry::object;
 use crate::status::{Status, quoted};
@@ -35,7 +35,7 @@ fn driver(volume: &Value) -> Option<&str> {
 
 impl RequestingNode<'_> {
     /// Checks that a requested token is bound to a pod that runs on the node.
-    pub(super) fn token(&self) -> Result<(), NodeRefusal> {
+    pub(super) fn token(&self) -> Result<(), NodeRejection> {
         let request = self.admission.new.unwrap_or(&Value::Null);
         let bound = &request["spec"]["boundObjectRef"];
         if (text(bound, "apiVersion"), text(bound, "kind")) != ("v1", "Pod")
@@ -50,22 +50,22 @@ impl RequestingNode<'_> {
         let namespace = &self.admission.target.namespace;
         let pod = self.peek("pods", Some(namespace), text(bound, "name"))?;
         if uid != object::text(&pod, "uid") {
-            let why = format!(
+            let reason = format!(
                 "the UID in the bound object reference ({uid}) does not match the UID in record. \
                  The object might have been deleted and then recreated"
             );
-            return Err(why.into());
+            return Err(reason.into());
         }
         if pod["spec"]["nodeName"] != self.name {
-            let why = "node requested token bound to a pod scheduled on a different node";
-            return Err(why.to_owned().into());
+            let reason = "node requested token bound to a pod scheduled on a different node";
+            return Err(reason.to_owned().into());
         }
         self.audience(&pod, &request["spec"]["audiences"])
     }
 
     /// Checks that the token's audience is requested by the pod or by the CSI driver of one of its
     /// volumes, or that the node is authorized for that audience.
-    fn audience(&self, pod: &Value, audiences: &Value) -> Result<(), NodeRefusal> {
+    fn audience(&self, pod: &Value, audiences: &Value) -> Result<(), NodeRejection> {
         let audience = match audiences.as_array().map_or(&[][..], Vec::as_slice) {
             [] => "",
             [one] => one.as_str().unwrap_or_default(),
@@ -79,11 +79,11 @@ impl RequestingNode<'_> {
             if tokens.any(|token| text(token, "audience") == audience) {
                 return Ok(());
             }
-            match self.driver_wants(pod, volume, audience) {
+            match self.driver_requests_audience(pod, volume, audience) {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
-                Err(NodeRefusal::With(status)) => missing.push(status.message),
-                Err(NodeRefusal::Because(why)) => missing.push(why),
+                Err(NodeRejection::With(status)) => missing.push(status.message),
+                Err(NodeRejection::Because(reason)) => missing.push(reason),
             }
         }
         let (user, account) = (&self.admission.context.user.name, &self.admission.target.name);
@@ -94,7 +94,7 @@ impl RequestingNode<'_> {
             };
             return Err(format!("error validating audience {}: {missing}", quoted(audience)).into());
         }
-        if self.may("request-serviceaccounts-token-audience", audience, account) {
+        if self.is_authorized("request-serviceaccounts-token-audience", audience, account) {
             return Ok(());
         }
         let audience = quoted(audience);
@@ -102,12 +102,12 @@ impl RequestingNode<'_> {
     }
 
     /// Returns whether a volume's CSI driver requests tokens for this audience.
-    fn driver_wants(
+    fn driver_requests_audience(
         &self,
         pod: &Value,
         volume: &Value,
         audience: &str,
-    ) -> Result<bool, NodeRefusal> {
+    ) -> Result<bool, NodeRejection> {
         let claim = match &volume["persistentVolumeClaim"]["claimName"] {
             Value::String(name) => Some(name.clone()),
             _ if volume["ephemeral"]["volumeClaimTemplate"].is_object() => {
@@ -131,7 +131,7 @@ impl RequestingNode<'_> {
     }
 
     /// Returns whether the node is authorized to perform this verb on the named resource.
-    fn may(&self, verb: &str, resource: &str, name: &str) -> bool {
+    fn is_authorized(&self, verb: &str, resource: &str, name: &str) -> bool {
         let context = self.admission.context;
         let group = self.admission.target.resource.group();
         let namespace = &self.admission.target.namespace;
@@ -142,7 +142,7 @@ impl RequestingNode<'_> {
 
     /// Checks that a PodCertificateRequest is for a pod that runs on the node, and for a signer
     /// that the pod refers to.
-    pub(super) fn pod_certificate(&self) -> Result<(), NodeRefusal> {
+    pub(super) fn pod_certificate(&self) -> Result<(), NodeRejection> {
         let Some(request) = self.admission.new.filter(|_| self.admission.old.is_none()) else {
             let operation = if self.admission.new.is_some() { "UPDATE" } else { "DELETE" };
             return Err(format!("unexpected operation {operation}").into());
@@ -152,38 +152,38 @@ impl RequestingNode<'_> {
             ["nodeName", "podName", "serviceAccountName"].map(|field| text(spec, field));
         if node_name != self.name {
             let (named, own) = (quoted(node_name), quoted(self.name));
-            let why = format!(
+            let reason = format!(
                 "PodCertificateRequest.Spec.NodeName={named}, which is not the requesting node \
                  {own}"
             );
-            return Err(why.into());
+            return Err(reason.into());
         }
-        let node = self.named_in_request("node", "nodes", None, node_name)?;
+        let node = self.referenced_object("node", "nodes", None, node_name)?;
         let full = quoted(&format!("{namespace}/{pod_name}"));
         let uids = |object: &Value, field: &str| {
             (quoted(text(spec, field)), quoted(object::text(object, "uid")))
         };
         let (given, there) = uids(&node, "nodeUID");
         if given != there {
-            return later(format!(
+            return retryable_rejection(format!(
                 "PodCertificateRequest for pod {full} names node UID {given}, inconsistent with \
                  the running node ({there})"
             ));
         }
-        let pod = self.named_in_request("pod", "pods", Some(namespace), pod_name)?;
+        let pod = self.referenced_object("pod", "pods", Some(namespace), pod_name)?;
         let (given, there) = uids(&pod, "podUID");
         if given != there {
-            return later(format!(
+            return retryable_rejection(format!(
                 "PodCertificateRequest for pod {full} contains pod UID ({given}) which differs \
                  from running pod {there}"
             ));
         }
         if pod["spec"]["nodeName"] != node_name {
             let node = quoted(node_name);
-            let why = format!(
+            let reason = format!(
                 "pod {full} is not running on node {node} named in the PodCertificateRequest"
             );
-            return Err(why.into());
+            return Err(reason.into());
         }
         if !pod["metadata"]["annotations"][MIRROR].is_null() {
             return Err(format!("pod {full} is a mirror pod").into());
@@ -191,17 +191,17 @@ impl RequestingNode<'_> {
         let of_pod = text(&pod["spec"], "serviceAccountName");
         if account != of_pod {
             let (given, there) = (quoted(account), quoted(of_pod));
-            let why = format!(
+            let reason = format!(
                 "PodCertificateRequest for pod {full} contains serviceAccountName ({given}) that \
                  differs from running pod ({there})"
             );
-            return Err(why.into());
+            return Err(reason.into());
         }
         let there =
-            self.named_in_request("service account", "serviceaccounts", Some(namespace), account)?;
+            self.referenced_object("service account", "serviceaccounts", Some(namespace), account)?;
         let (given, there) = uids(&there, "serviceAccountUID");
         if given != there {
-            return later(format!(
+            return retryable_rejection(format!(
                 "PodCertificateRequest for pod {full} names service account UID {given}, which \
                  differs from the running service account ({there})"
             ));
@@ -215,37 +215,41 @@ impl RequestingNode<'_> {
         signer: &str,
         account: &str,
         full: &str,
-    ) -> Result<(), NodeRefusal> {
+    ) -> Result<(), NodeRejection> {
         let volumes = list(&pod["spec"], "volumes");
         let mut sources = volumes.flat_map(|volume| list(&volume["projected"], "sources"));
         // Compat: slashes become colons, because a role cannot name a resource that contains a
         // slash.
         let resource = signer.replace('/', ":");
         if sources.any(|source| source["podCertificate"]["signerName"] == signer)
-            || self.may("request-serviceaccounts-podcertificate-signer", &resource, account)
+            || self.is_authorized(
+                "request-serviceaccounts-podcertificate-signer",
+                &resource,
+                account,
+            )
         {
             return Ok(());
         }
         let signer = quoted(signer);
-        let why = format!(
+        let reason = format!(
             "pod {full} does not mount a podCertificate projected volume for signer {signer}"
         );
-        Err(why.into())
+        Err(reason.into())
     }
 
     /// Looks up an object that the PodCertificateRequest refers to.
-    fn named_in_request(
+    fn referenced_object(
         &self,
         what: &str,
         plural: &str,
         namespace: Option<&str>,
         name: &str,
-    ) -> Result<Value, NodeRefusal> {
-        self.peek(plural, namespace, name).or_else(|refused| {
-            let NodeRefusal::With(status) = refused else { return Err(refused) };
+    ) -> Result<Value, NodeRejection> {
+        self.peek(plural, namespace, name).or_else(|rejection| {
+            let NodeRejection::With(status) = rejection else { return Err(rejection) };
             let full = namespace.map_or(name.to_owned(), |it| format!("{it}/{name}"));
             let full = quoted(&full);
-            later(format!(
+            retryable_rejection(format!(
                 "while retrieving {what} {full} named in the PodCertificateRequest: {}",
                 status.message
             ))
@@ -254,6 +258,6 @@ impl RequestingNode<'_> {
 }
 
 /// Returns a temporary rejection, which the node retries. Compat: the `Status` has no `reason`.
-fn later<T>(why: String) -> Result<T, NodeRefusal> {
-    Err(NodeRefusal::With(Status::unknown(why)))
+fn retryable_rejection<T>(reason: String) -> Result<T, NodeRejection> {
+    Err(NodeRejection::With(Status::unknown(reason)))
 }

@@ -4,14 +4,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use credentials::CertificateRequest;
 
-use super::{NodeRefusal, RequestingNode};
+use super::{NodeRejection, RequestingNode};
 
 const KUBELET_SIGNERS: [&str; 2] =
     ["kubernetes.io/kube-apiserver-client-kubelet", "kubernetes.io/kubelet-serving"];
 
 impl RequestingNode<'_> {
     /// Checks a new CertificateSigningRequest. Its spec cannot be changed afterwards.
-    pub(super) fn signing_request(&self) -> Result<(), NodeRefusal> {
+    pub(super) fn signing_request(&self) -> Result<(), NodeRejection> {
         let (Some(object), None) = (self.admission.new, self.admission.old) else { return Ok(()) };
         let spec = &object["spec"];
         if !KUBELET_SIGNERS.iter().any(|signer| spec["signerName"] == *signer) {

@@ -9,8 +9,8 @@ use serde_json::json;
 use tokio_tungstenite::tungstenite::Message;
 use values::shell::ScriptEnd;
 
-use super::{NOT_RUN, follow, refusal, status_of};
-use crate::rest::answer::Answer;
+use super::{NOT_RUN, not_simulated_error, simulate_command, status_of};
+use crate::rest::answer::HttpResponse;
 use crate::rest::request_info::RequestInfo;
 use crate::rest::websocket;
 use crate::status::{Status, quoted};
@@ -27,20 +27,21 @@ const NOT_FOUND: i32 = 127;
 ///
 /// *Errors*: the container is not running, or the client uses an unsupported protocol.
 pub(crate) fn exec(
-    ask: &RequestInfo,
+    info: &RequestInfo,
     pod: &Value,
     container: &Value,
     options: &Value,
-) -> Result<Answer, Status> {
+) -> Result<HttpResponse, Status> {
     let name = text(container, "name");
     if status_of(pod, name)["state"]["running"].is_null() {
         return Err(Status::bad_request(format!("container not found ({})", quoted(name))));
     }
-    let protocol = websocket::protocols(&ask.headers).find(|it| PROTOCOLS.contains(it));
-    let (Some(upgrade), Some(_)) = (websocket::upgrade_of(ask), protocol) else {
-        return Err(refusal("exec without WebSocket v4 or v5 (kubectl before 1.30)"));
+    let protocol = websocket::protocols(&info.headers).find(|it| PROTOCOLS.contains(it));
+    let (Some(upgrade), Some(_)) = (websocket::upgrade_of(info), protocol) else {
+        return Err(not_simulated_error("exec without WebSocket v4 or v5 (kubectl before 1.30)"));
     };
-    let (run, now) = (follow(pod, container, &texts(options, "command")), Timestamp::now());
+    let (run, now) =
+        (simulate_command(pod, container, &texts(options, "command")), Timestamp::now());
     let mut timed: Vec<(Duration, u8, String)> = Vec::new();
     let mut print = |after: Duration, is_error: bool, text: String| {
         let (switch, channel, text) = match is_error {
@@ -73,7 +74,7 @@ pub(crate) fn exec(
         tokio::time::sleep(after.saturating_sub(began.elapsed())).await;
         Ok(Message::binary([&[channel][..], text.as_bytes()].concat()))
     });
-    Ok(websocket::accept(ask, upgrade, protocol, messages.boxed()))
+    Ok(websocket::accept(info, upgrade, protocol, messages.boxed()))
 }
 
 fn outcome(code: i32) -> Value {

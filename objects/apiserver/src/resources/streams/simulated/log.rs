@@ -12,7 +12,7 @@ use schema::Value;
 use values::shell::ScriptEnd;
 use values::time::parse_saturating;
 
-use super::{NOT_RUN, follow, status_of};
+use super::{NOT_RUN, simulate_command, status_of};
 use crate::registry::Registry;
 use crate::resources::streams::options::LogOptions;
 use crate::rest::forward::ByteChunks;
@@ -20,9 +20,10 @@ use crate::status::{Status, quoted};
 use crate::tables::read::{at, items, text, texts};
 
 /// How often a followed log polls its pod.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Streams a container's output so far, and with `follow` its further output until it exits.
+/// Streams a container's output so far, and with `simulate_command` its further output until it
+/// exits.
 ///
 /// *Errors*: 400 if the container has not run.
 pub(crate) fn log(
@@ -80,13 +81,13 @@ fn wanted_run<'a>(pod: &'a Value, container: &str, previous: bool) -> Result<&'a
 
 /// Returns all lines that a container prints if it is not stopped, each with its time.
 fn lines(pod: &Value, container: &Value, started: Timestamp) -> VecDeque<(Timestamp, String)> {
-    let words = [texts(container, "command"), texts(container, "args")].concat();
-    let mut run = follow(pod, container, &words);
+    let command = [texts(container, "command"), texts(container, "args")].concat();
+    let mut run = simulate_command(pod, container, &command);
     if let Some(script) = pod["metadata"]["annotations"]["engram.dev/script"].as_str()
         && run.end == ScriptEnd::Unknown
         && items(pod, "spec.containers").contains(container)
     {
-        run = follow(pod, container, &["sh", "-c", script]);
+        run = simulate_command(pod, container, &["sh", "-c", script]);
     }
     let time = |after: Duration| started.checked_add(after).unwrap_or(Timestamp::MAX);
     let mut lines: VecDeque<(Timestamp, String)> = VecDeque::new();
@@ -129,9 +130,10 @@ impl SimulatedLog {
             if !self.follows {
                 break;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let [namespace, pod, container] = &self.names;
-            let pod = self.registry.named(("", "v1", "pods"), namespace, pod).await.ok()??;
+            let pod =
+                self.registry.get_referenced(("", "v1", "pods"), namespace, pod).await.ok()??;
             let status = status_of(&pod, container);
             self.follows = status["containerID"] == self.container_id
                 && status["state"]["running"].is_object();

@@ -21,9 +21,9 @@ const NOT_RUN: &str = "engram: this node is simulated: it runs no programs, and 
                        simple commands such as echo, env, hostname, sleep and exit\n";
 
 /// Returns a 501 error for an operation that cannot be simulated.
-pub(super) fn refusal(what: &str) -> Status {
+pub(super) fn not_simulated_error(operation: &str) -> Status {
     let message =
-        format!("{what} needs a real node; simulated nodes answer only logs and simple exec");
+        format!("{operation} needs a real node; simulated nodes answer only logs and simple exec");
     Status::plain(501, Reason::Unknown, message)
 }
 
@@ -44,7 +44,7 @@ fn status_of<'a>(pod: &'a Value, container: &str) -> &'a Value {
 }
 
 /// Simulates a command line in a container's environment.
-fn follow(pod: &Value, container: &Value, words: &[&str]) -> ScriptRun {
+fn simulate_command(pod: &Value, container: &Value, command: &[&str]) -> ScriptRun {
     let mut environment =
         vec![("HOSTNAME", text_or(pod, "spec.hostname", text(pod, "metadata.name")))];
     // The pod's author chooses these paths, so they may name any field.
@@ -58,5 +58,5 @@ fn follow(pod: &Value, container: &Value, words: &[&str]) -> ScriptRun {
         };
         environment.extend(value.map(|value| (text(variable, "name"), value)));
     }
-    shell::follow(words, &environment)
+    shell::simulate(command, &environment)
 }

@@ -27,7 +27,7 @@ struct ClaimName {
     name: String,
     /// The pod's UID if the claim is created for an ephemeral volume of the pod. A claim of that
     /// name does not match if it has no owner or belongs to another pod.
-    made_for: Option<String>,
+    owner_uid: Option<String>,
 }
 
 /// The parts of a pod's lifecycle state that affect its claims.
@@ -56,13 +56,13 @@ fn claims_of(pod: &Pod) -> impl Iterator<Item = ClaimName> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(|volume| {
         if let Some(claim) = &volume.persistent_volume_claim {
-            return Some(ClaimName { name: claim.claim_name.clone(), made_for: None });
+            return Some(ClaimName { name: claim.claim_name.clone(), owner_uid: None });
         }
         volume.ephemeral.as_ref()?;
         let pod_name = pod.metadata.name.as_deref().unwrap_or_default();
         Some(ClaimName {
             name: format!("{pod_name}-{}", volume.name),
-            made_for: Some(pod.metadata.uid.clone().unwrap_or_default()),
+            owner_uid: Some(pod.metadata.uid.clone().unwrap_or_default()),
         })
     })
 }
@@ -74,7 +74,7 @@ impl ClaimUsage {
         for pod in pods {
             let stage = stage(pod);
             for claim in claims_of(pod) {
-                if stage.has_node && !(claim.made_for.is_some() && stage.is_shut_down) {
+                if stage.has_node && !(claim.owner_uid.is_some() && stage.is_shut_down) {
                     self.protected.insert(claim.clone());
                 }
                 if !stage.is_over {
@@ -90,7 +90,7 @@ impl ClaimUsage {
     }
 
     /// Returns whether a pod that may still run has the claim as a volume.
-    pub(super) fn has(&self, claim: &PersistentVolumeClaim) -> bool {
+    pub(super) fn is_in_use(&self, claim: &PersistentVolumeClaim) -> bool {
         names_of(claim).iter().any(|name| self.in_use.contains(name))
     }
 }
@@ -101,7 +101,7 @@ fn names_of(claim: &PersistentVolumeClaim) -> [ClaimName; 2] {
     let name = claim.metadata.name.clone().unwrap_or_default();
     // The owner's kind needs no check: the UID of another kind of owner matches no pod.
     let owner = controller_of(&claim.metadata).map(|owner| owner.uid.clone());
-    [ClaimName { name: name.clone(), made_for: None }, ClaimName { name, made_for: owner }]
+    [ClaimName { name: name.clone(), owner_uid: None }, ClaimName { name, owner_uid: owner }]
 }
 
 #[cfg(test)]
@@ -146,15 +146,15 @@ mod tests {
 
     /// Returns whether the pod protects and whether it uses each of two claims: a claim referenced
     /// by name, and an ephemeral claim.
-    fn judged(pod: &Pod) -> [(bool, bool); 2] {
+    fn usage_of(pod: &Pod) -> [(bool, bool); 2] {
         let mut usage = ClaimUsage::default();
         usage.count([pod]);
         [claim("plain", None), claim("p-scratch", Some("pod-uid"))]
-            .map(|claim| (usage.protects(&claim), usage.has(&claim)))
+            .map(|claim| (usage.protects(&claim), usage.is_in_use(&claim)))
     }
 
     #[test]
-    fn a_pod_uses_its_claims_as_far_as_it_has_come() {
+    fn claim_protection_and_use_depend_on_the_pod_lifecycle_stage() {
         let (both, neither) = ((true, true), (false, false));
         let (protected, in_use) = ((true, false), (false, true));
         let left = |grace: i64| {
@@ -178,18 +178,18 @@ mod tests {
                 [protected, neither],
             ),
         ];
-        for (what, change, expected) in table {
-            assert_eq!(judged(&pod(change)), expected, "{what}");
+        for (case, change, expected) in table {
+            assert_eq!(usage_of(&pod(change)), expected, "{case}");
         }
     }
 
     #[test]
-    fn a_claim_that_was_made_for_another_pod_is_not_this_ones() {
+    fn ephemeral_claim_not_owned_by_the_pod_is_not_protected() {
         let mut usage = ClaimUsage::default();
         usage.count([&pod(json!({}))]);
         for owner in [None, Some("another")] {
             let claim = claim("p-scratch", owner);
-            assert!(!usage.protects(&claim) && !usage.has(&claim), "{owner:?}");
+            assert!(!usage.protects(&claim) && !usage.is_in_use(&claim), "{owner:?}");
         }
         assert!(!usage.protects(&claim("data", None)), "the volume's name is not the claim's");
     }
