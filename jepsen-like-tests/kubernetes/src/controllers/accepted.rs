@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
-use serde_json::Value;
 
 use super::mask::SETS;
 use super::{random, scenario_files};
@@ -42,15 +41,6 @@ pub(super) fn is_lost_race(reason: &str, message: &str) -> bool {
     let message = message.to_lowercase();
     message.contains(CONFLICT)
         || FAILED_WRITES.contains(&reason) && LOST_RACES.iter().any(|part| message.contains(part))
-}
-
-/// Returns the description annotation of a `kube-root-ca.crt` ConfigMap, for which Engram uses its
-/// own wording.
-pub(super) fn root_ca_description(object: &mut Value) -> Option<&mut Value> {
-    if object["kind"] != "ConfigMap" || object["metadata"]["name"] != "kube-root-ca.crt" {
-        return None;
-    }
-    object.pointer_mut("/metadata/annotations/kubernetes.io~1description")
 }
 
 /// Returns the section of the compatibility page.

@@ -21,7 +21,7 @@ mod script;
 mod snapshot;
 mod stage;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -101,21 +101,15 @@ pub async fn run(programs: &Programs, flags: &ScenarioFlags) -> Result<()> {
     let (alone, shared): (Vec<_>, Vec<_>) = scripts.into_iter().rev().partition(|it| it.is_alone);
     let pairs = alone.len().div_ceil(ALONE_PER_PAIR).min(flags.pairs.into());
     let (alone, shared) = (RefCell::new(alone), RefCell::new(shared));
-    let descriptions_differ = Cell::new(false);
     let pairs = (0..=pairs).map(async |number| {
         let folder = folder.path().join(format!("pair-{number}"));
         let waiting = if number == 0 { &shared } else { &alone };
-        pair::play_all(programs, &folder, flags, waiting, &descriptions_differ).await
+        pair::play_all(programs, &folder, flags, waiting).await
     });
     let failed: u64 = try_join_all(pairs).await?.into_iter().sum();
     let again: Vec<_> = std::env::args().collect();
     let suite = if flags.faults { "controllers with faults" } else { "controller scenarios" };
-    let is_whole = flags.file.is_empty() && flags.only.is_empty() && !flags.sample;
-    let is_unused = is_whole && flags.against == "ours" && !descriptions_differ.get();
-    if is_unused {
-        println!("this exception matched nothing: the description of kube-root-ca.crt");
-    }
-    programs::finish(suite, count - failed, failed + u64::from(is_unused), &again.join(" "))
+    programs::finish(suite, count - failed, failed, &again.join(" "))
 }
 
 /// Returns the files of the scripted scenarios, sorted.

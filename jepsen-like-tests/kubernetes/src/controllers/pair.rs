@@ -1,6 +1,6 @@
 //! Runs the same scenarios on two clusters in lockstep and compares the results.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use rand::SeedableRng;
 use rand::seq::IteratorRandom;
 use rand_chacha::ChaCha8Rng;
 
-use super::accepted::{RACES, root_ca_description};
+use super::accepted::RACES;
 use super::faults::{self, FaultClock};
 use super::mirror::ClusterMirror;
 use super::player::{Player, READ_INTERVAL};
@@ -51,8 +51,6 @@ struct ClusterPair<'a> {
     sides: [Side; 2],
     mirrors: [ClusterMirror; 2],
     faults: FaultClock,
-    /// Set when the accepted difference in `kube-root-ca.crt` occurs.
-    descriptions_differ: &'a Cell<bool>,
 }
 
 /// Starts two clusters and runs scenarios from the end of a list until it is empty. Either all of
@@ -62,7 +60,6 @@ pub(super) async fn play_all(
     folder: &Path,
     flags: &ScenarioFlags,
     waiting: &RefCell<Vec<Script>>,
-    descriptions_differ: &Cell<bool>,
 ) -> Result<u64> {
     let Some(are_alone) = waiting.borrow().last().map(|it| it.is_alone) else { return Ok(0) };
     std::fs::create_dir_all(folder)?;
@@ -89,8 +86,7 @@ pub(super) async fn play_all(
     sides.iter_mut().try_for_each(|side| stage::start_nodes(programs, side, 0))?;
     let [upstream, engram] = sides.each_ref().map(|side| ClusterMirror::discover(&side.client));
     let mirrors = tokio::try_join!(upstream, engram)?.into();
-    let pair =
-        ClusterPair { flags, sides, mirrors, faults: FaultClock::default(), descriptions_differ };
+    let pair = ClusterPair { flags, sides, mirrors, faults: FaultClock::default() };
     let faults = async {
         let Some(store) = &mut store else { return std::future::pending().await };
         faults::inject_faults(programs, store, &pair.sides[1], &pair.faults, flags.seed).await
@@ -188,12 +184,6 @@ impl ClusterPair<'_> {
                 let lines: Vec<_> = lines.into_iter().take(LINES_SHOWN_MAX).collect();
                 bail!("step {}, {line}: {error:#}\n    {}", at + 1, lines.join("\n    "));
             }
-        }
-        let [upstream, engram] = players.each_ref().map(|player| {
-            player.objects().iter_mut().find_map(|it| root_ca_description(it).cloned())
-        });
-        if upstream.zip(engram).is_some_and(|(upstream, engram)| upstream != engram) {
-            self.descriptions_differ.set(true);
         }
         if self.flags.show_ignored {
             let [upstream, engram] = players

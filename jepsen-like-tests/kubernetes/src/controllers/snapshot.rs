@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-use super::accepted::{is_lost_race, root_ca_description};
+use super::accepted::is_lost_race;
 use super::mask::Masks;
 use super::mirror::text;
 use super::path::FieldPath;
@@ -45,9 +45,6 @@ impl ClusterState {
             }
             for (_, path) in ignored.iter().filter(|(of, _)| *of == kind) {
                 FieldPath::parse(path).remove(&mut object);
-            }
-            if let Some(description) = root_ca_description(&mut object) {
-                *description = "<description>".into();
             }
             let name = format!("{kind} {}", masks.text(text(&object["metadata"]["name"])));
             let mut flat = FlatObject::new();
