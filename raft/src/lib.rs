@@ -1,10 +1,11 @@
 //! Agrees on the order of commands, makes the log durable, and hands each committed batch to the
 //! store exactly once.
 //!
-//! The way of a command: [`Consensus::propose`] → the batcher joins what waits into one entry → the
-//! core appends and replicates it → a quorum stores it → the apply task gives it to the store, then
-//! to the [`Publisher`], and only then the proposer is answered. A follower hands its commands to
-//! the leader in one hop and answers from its own applying.
+//! A command enters through [`Consensus::propose`]. The batcher joins the waiting commands into one
+//! entry, which the Raft core appends and replicates. Once a quorum has stored the entry, the apply
+//! task passes it to the store, then to the [`Publisher`], and only then responds to the proposer.
+//! A follower forwards its commands directly to the leader, and responds once it has applied them
+//! itself.
 //!
 //! Each module imports only modules that are listed below it:
 //!
@@ -23,7 +24,7 @@
 //! | `runtime`, `types`, `errors`, `limits` | threads and shared definitions |
 //!
 //! Invariants: openraft's types stay behind [`Consensus`]; nothing here blocks the runtime that
-//! beats hearts; every wait has a deadline and every queue a bound (`limits`).
+//! sends heartbeats; every wait has a deadline and every queue a bound (`limits`).
 //! Must not know: clients, watches, what a key is.
 
 mod apply;

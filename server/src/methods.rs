@@ -1,7 +1,7 @@
-//! Every RPC that the client port knows.
+//! The table of all RPCs on the client port.
 //!
-//! Invariant: exactly the methods of etcd's services, of gRPC health and reflection; a test holds
-//! this table against the `.proto` files.
+//! Invariant: the table lists exactly the methods of etcd's services, gRPC health and reflection; a
+//! test compares it with the `.proto` files.
 
 /// The streaming type of a call, as in the metric label `grpc_type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

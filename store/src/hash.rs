@@ -1,18 +1,18 @@
-//! Checksums of the whole: `HashKV`, equal to etcd's for the same history, and `Hash` over all
-//! that is replicated.
+//! Checksums of the whole store: `HashKV`, which equals etcd's for the same history, and `Hash`,
+//! which covers all replicated state.
 //!
-//! Compat: etcd's `HashKV` is the CRC-32C of the ASCII `key`, then name and value of every change
-//! up to the hash revision, in order, without what a compaction removes whether or not this member
-//! has removed it yet:
-//! - a change at or below the compacted revision that is not among those kept at the *hash*
-//!   revision, unless that set is empty, when nothing is left out (so the answer then depends on
-//!   physical progress);
+//! Compat: etcd's `HashKV` is the CRC-32C of the ASCII string `key`, followed by the name and value
+//! of every change up to the hash revision, in order. It skips the following changes, which
+//! compaction removes, whether or not this member has removed them yet:
+//! - a change at or below the compacted revision that is not among the changes kept at the *hash*
+//!   revision. If that set is empty, nothing is skipped, so the result then depends on the progress
+//!   of physical compaction;
 //! - a tombstone exactly at the compacted revision.
 //!
-//! For the revisions of its last compactions a member remembers what it was before: a compaction
-//! takes no row until that is hashed (see `compaction_hashes`).
+//! The changes kept at a revision are each key's newest change up to that revision, if it is a put.
 //!
-//! Kept at a revision: for each key its newest change up to there, if it is a put.
+//! For the revisions of its last compactions, a member remembers the hash from before the
+//! compaction: a compaction removes no row until that hash is computed (see `compaction_hashes`).
 
 use std::ops::ControlFlow;
 

@@ -1,13 +1,13 @@
-//! Runs the command blocks of the documents, so that no page shows what does not work.
+//! Runs the command blocks in the documentation, to check that every example works.
 //!
-//! Each ```` ```sh ```` block runs in bash, all blocks of a page in order, in one new folder per
-//! page, with free ports in place of 2379, 2380 and 6443. A ```` ```text ```` block right after it
-//! is what it must print: `…` stands for any part of a line, and alone on a line for any lines. A
-//! comment before a block may say how it runs:
+//! Each ```` ```sh ```` block runs in bash. The blocks of a page run in order, in one new folder
+//! per page, with free ports in place of 2379, 2380 and 6443. A ```` ```text ```` block right after
+//! a block is its expected output: `…` matches any part of a line, or any lines if it is alone on a
+//! line. A comment before a block can set how the block runs:
 //!
-//! - `<!-- run: until "text" -->` in the background, until it prints that text; stopped at the
-//!   page's end;
-//! - `<!-- run: dry -->` only make targets, asked for with `make -n`;
+//! - `<!-- run: until "text" -->` in the background, waiting until it prints that text; it is
+//!   stopped at the end of the page;
+//! - `<!-- run: dry -->` as a dry run with `make -n`, for make targets only;
 //! - `<!-- run: retry -->` repeatedly, until it succeeds and prints the expected output;
 //! - `<!-- run: on NAME -->` on another machine of the sandbox; this combines with the others.
 //!
@@ -15,8 +15,8 @@
 //!
 //! `<!-- run: unseen COMMAND -->` is a block that readers do not see, and `<!-- run: stop -->`
 //! stops the newest background block. A page that has the line `<!-- run: sandbox -->` starts
-//! containers: [`sandbox`] says how it runs. A page that has [`KUBERNETES_MARK`] runs only
-//! where the real control plane is built.
+//! containers, as [`sandbox`] describes. A page that has [`KUBERNETES_MARK`] runs only where
+//! Kubernetes' own control plane has been built.
 
 mod sandbox;
 

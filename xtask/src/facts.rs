@@ -1,7 +1,7 @@
-//! Writes the fact files of the schema crate again, by their generator.
+//! Regenerates the fact files of the schema crate.
 //!
-//! The generator is a Go program that reads Kubernetes' published modules: this command is the
-//! only one of the workshop's own that needs Go.
+//! The generator is a Go program that reads Kubernetes' published modules, so this is the only
+//! xtask command that itself needs Go.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

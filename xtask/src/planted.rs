@@ -100,7 +100,7 @@ fn first_finding(output: &str) -> Option<(u64, &str)> {
     found.into_iter().min()
 }
 
-/// The unit tests of the crates that the bug is in must not find it.
+/// Checks that the unit tests of the affected crates do not detect a planted bug.
 fn check_with_unit_tests(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
     let mut found = Vec::new();
     for (folder, tests) in UNIT_TESTS {

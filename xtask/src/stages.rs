@@ -196,7 +196,8 @@ pub(crate) fn fix(root: &Path) -> Result<bool> {
     Ok(generate(root)? && wrap(root, &[])? && linted && formatted)
 }
 
-/// Pages that are made of a crate's tables: the page, the package, and its example that prints it.
+/// The pages that are generated from a crate's tables. Each entry has the page, the package, and
+/// the example program that prints the page.
 const GENERATED_PAGES: [(&str, &str, &str); 3] = [
     ("docs/compatibility/etcd.md", "engram-server", "etcd_page"),
     ("docs/compatibility/flags.md", "engram-server", "flags_page"),

@@ -67,7 +67,7 @@ pub(crate) enum Rule {
     Purity,
     /// The store uses a default-hashed collection.
     DefaultHash,
-    /// A crate ends the process.
+    /// A crate exits the process.
     Exit,
     /// bincode is used outside a `codec` module.
     Codec,

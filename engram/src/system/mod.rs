@@ -1,4 +1,4 @@
-//! The operating system's services that several subcommands use.
+//! Operating system facilities that several subcommands use.
 
 pub(crate) mod dns;
 pub(crate) mod file_limit;

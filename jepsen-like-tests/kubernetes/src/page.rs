@@ -1,5 +1,5 @@
-//! Generates two pages: the differences from Kubernetes that users notice, and the exceptions that
-//! the comparison suites make.
+//! Generates two pages: the differences from Kubernetes that users notice, and the differences that
+//! the comparison suites accept.
 
 use anyhow::Result;
 

@@ -66,7 +66,7 @@ pub fn peers_with(wanted: &[&str]) -> PathBuf {
 /// Returns the path of the pinned kubectl, for a test that is marked `#[ignore = "needs kubectl"]`.
 ///
 /// # Panics
-/// As [`peers_with`].
+/// If kubectl is missing, like [`peers_with`].
 #[must_use]
 #[track_caller]
 pub fn kubectl() -> PathBuf {
@@ -77,7 +77,7 @@ pub fn kubectl() -> PathBuf {
 /// marked `#[ignore = "needs cel-tests"]`.
 ///
 /// # Panics
-/// As [`peers_with`].
+/// If the folder is missing, like [`peers_with`].
 #[must_use]
 #[track_caller]
 pub fn go_module(path: &str) -> PathBuf {

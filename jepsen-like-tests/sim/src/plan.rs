@@ -195,7 +195,7 @@ pub(crate) enum Fault {
     CrashAll,
     /// A member is stopped cleanly and started again.
     Restart,
-    /// The leader is told to transfer leadership.
+    /// Asks the leader to transfer leadership.
     Transfer,
     /// A member's disk fails; it must stop by itself, and comes back on what was synced.
     DiskError,
@@ -222,7 +222,7 @@ impl Fault {
     ];
 }
 
-/// See the module's page.
+/// The final test of a run, which the cluster must pass after all faults have been healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trial {
     /// The cluster stays idle.

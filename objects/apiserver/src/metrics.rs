@@ -128,7 +128,7 @@ pub(crate) fn encode(families: &[MetricFamily]) -> String {
     let mut page = String::new();
     for family in families {
         if family.get_metric().is_empty() {
-            // The encoder rejects a family without series, but releases have listed those.
+            // The encoder rejects a family without series, but past releases listed them.
             let (name, help) = (family.name(), family.help());
             let metric_type = format!("{:?}", family.get_field_type()).to_lowercase();
             page += &format!("# HELP {name} {help}\n# TYPE {name} {metric_type}\n");

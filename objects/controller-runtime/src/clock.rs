@@ -1,12 +1,12 @@
-//! The source of the date. `cargo xtask tidy` rejects other calls of `Timestamp::now`.
+//! The wall clock of the controllers. `cargo xtask tidy` rejects other calls of `Timestamp::now`.
 
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-/// Returns the date: that of the machine, or one that a test controls.
+/// A wall clock: either the system clock, or a clock that a test controls.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Clock {
-    /// The date of a test's clock at an instant of tokio's clock.
+    /// For a test clock, its starting time and the corresponding instant of tokio's clock.
     start: Option<(Timestamp, Instant)>,
 }
 

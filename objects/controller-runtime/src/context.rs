@@ -1,4 +1,4 @@
-//! What every controller is handed: the client, the shared informers, the event sink.
+//! The context that every controller receives: the client, the shared informers and the event sink.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::recorder::{EventSink, Recorder};
 /// The settings that apply to all controllers of a process.
 #[derive(Debug, Clone)]
 pub struct ContextOptions {
-    /// The number of keys of one queue and one namespace that are reconciled at the same time.
+    /// The maximum number of keys that are reconciled concurrently, per queue and namespace.
     pub workers: usize,
     /// The name of this process in events.
     pub identity: String,
@@ -26,7 +26,7 @@ pub struct ContextOptions {
     pub accounts_by: Option<AnonymousClient>,
     /// The registry in which controllers report their health.
     pub health: Health,
-    /// The source of the date.
+    /// The source of the current time.
     pub clock: Clock,
 }
 
@@ -49,17 +49,18 @@ pub struct Context {
     pub client: Client,
     /// The shared informers, with one watch per kind.
     pub informers: Informers,
-    /// The number of keys of one queue and one namespace that are reconciled at the same time.
+    /// The maximum number of keys that are reconciled concurrently, per queue and namespace.
     pub workers: usize,
     /// The name of this process in events.
     pub identity: Arc<str>,
     /// The registry in which controllers report their health.
     pub health: Health,
-    /// The source of the date.
+    /// The source of the current time.
     pub clock: Clock,
     /// The token that is cancelled when the controllers must stop.
     pub shutdown: CancellationToken,
-    /// Tasks that are to end before the process exits: spawn on it what must not be cut off.
+    /// The tasks that must finish before the process exits. Spawn work here if shutdown must not
+    /// interrupt it.
     pub tasks: TaskTracker,
     events: EventSink,
     /// The per-controller ServiceAccounts, or `None` if all controllers act as the process's own

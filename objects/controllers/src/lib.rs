@@ -1,12 +1,12 @@
-//! Controllers: what makes declared objects come true, as clients of the Kubernetes REST API and of
-//! nothing else.
+//! The Kubernetes controllers, which reconcile the actual state with the desired state. They use
+//! only the Kubernetes REST API.
 //!
-//! Invariants: no controller reads a store, keeps state that a restart would miss, or polls. Each
-//! listens to shared informers, puts keys on a de-duplicating queue, and
-//! compares what is with what is declared, one key at a time ([`controller_runtime::controller`]).
-//! Any API server will do: ours, or the real kube-apiserver.
+//! Invariants: no controller reads the store, keeps state that a restart would lose, or polls. Each
+//! controller subscribes to shared informers, puts keys on a de-duplicating queue, and reconciles
+//! one key at a time ([`controller_runtime::controller`]). The controllers work with both Engram's
+//! API server and kube-apiserver.
 //!
-//! Must not know: the store, the wire of the API server, or which process it runs in.
+//! Must not know: the store, the API server's wire format, or which process it runs in.
 
 pub mod access;
 pub mod admission;

@@ -1,13 +1,13 @@
-//! The scheduler: gives every pod that has no node the node that suits it best.
+//! The scheduler: assigns each unscheduled pod to the most suitable node.
 //!
-//! One loop owns the `queue` and the `snapshot`. It applies what the `watches` have sent
-//! (`inputs`), pops a pod and decides (`framework`). Tasks write the outcome (`binding`,
-//! `failure`) while the loop goes on, and report back to it.
+//! One loop owns the `queue` and the `snapshot`. It applies the changes that the `watches` have
+//! sent (`inputs`), pops a pod and chooses a node (`framework`). Separate tasks write the outcome
+//! (`binding`, `failure`) while the loop continues, and report back to the loop.
 //!
-//! Invariants: each decision sees all earlier ones, written or not. At most one task works on a
-//! pod's attempt, and the next attempt begins after it has reported.
+//! Invariants: each decision sees all earlier decisions, even those not yet written. At most one
+//! task works on a pod's scheduling attempt, and the next attempt begins after that task reports.
 //!
-//! Must not know: who made the pod, or what its node will do with it.
+//! Must not know: who created the pod, or how its node runs it.
 
 mod binding;
 mod devices;

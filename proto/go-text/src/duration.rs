@@ -20,9 +20,9 @@ pub enum DurationError {
     /// A unit is not one of Go's.
     #[error("time: unknown unit {} in duration {}", quoted_bytes(.unit), quoted_bytes(.text))]
     UnknownUnit {
-        /// The unit.
+        /// The unknown unit.
         unit: String,
-        /// The whole text.
+        /// The whole duration string.
         text: String,
     },
 }
@@ -120,7 +120,7 @@ pub fn print(nanos: i64) -> String {
     }
 }
 
-/// Formats a duration like [`print()`]. One beyond Go's limit of 292 years is shown as that limit.
+/// Formats a duration like [`print()`]. A duration above Go's limit of 292 years is clamped.
 pub fn print_unsigned(duration: Duration) -> String {
     print(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
 }

@@ -1,19 +1,19 @@
-//! The words spoken on sockets, in the log and on disk: messages and the status table.
+//! The protobuf messages for the network, the Raft log and the disk, and etcd's error table.
 //!
-//! What is here:
+//! Contents:
 //! - etcd 3.7's published packages ([`etcdserverpb`], [`mvccpb`], [`authpb`], [`v3lockpb`],
-//!   [`v3electionpb`], [`membershippb`]), generated from our own `.proto` files;
-//! - [`spliced`]: wire-identical forms of the hot answers that carry already encoded key-values;
-//! - [`log`] and [`peer`]: what the Raft log holds and what members say to each other;
+//!   [`v3electionpb`], [`membershippb`]), generated from Engram's own `.proto` files;
+//! - [`spliced`]: wire-identical forms of frequent responses, with pre-encoded key-values;
+//! - [`log`] and [`peer`]: the entries of the Raft log, and the messages between members;
 //! - [`status`]: etcd's error table; [`metadata`]: the names of gRPC metadata.
 //!
-//! Invariants: field numbers and error texts are etcd's and never change; the log's messages only
-//! grow together with the state-machine version (see `engram/log.proto`). Every `bytes` field is a
-//! [`bytes::Bytes`] that shares the buffer it was decoded from: copy what goes into a long-lived
-//! map, or a small key keeps a large buffer alive.
+//! Invariants: field numbers and error messages are etcd's and never change; the log's messages are
+//! extended only together with the state-machine version (see `engram/log.proto`). Every `bytes`
+//! field is a [`bytes::Bytes`] that shares the buffer it was decoded from. Copy such a field before
+//! storing it in a long-lived map, or a small key keeps a large buffer alive.
 //!
-//! Limits: decoding stops at 100 levels of nesting (prost's recursion limit); [`limits`] says what
-//! that leaves for nested transactions.
+//! Limits: decoding stops at 100 levels of nesting (prost's recursion limit); [`limits`] gives the
+//! resulting limit for nested transactions.
 //!
 //! Must not know: sockets, gRPC libraries, the store, behaviour of any kind.
 

@@ -1,4 +1,4 @@
-//! The way of a command into the log: admission control, then batching.
+//! The path of a command into the log: admission control, then batching.
 
 pub(crate) mod admission;
 pub(crate) mod batcher;

@@ -1,13 +1,13 @@
-//! The page `docs/compatibility/etcd.md`: every RPC and field, HTTP page, path of the gateway and
-//! series of etcd 3.7, how far it is here, and what shows it.
+//! Generates `docs/compatibility/etcd.md`, which lists every RPC, field, HTTP endpoint, gateway
+//! path and metric of etcd 3.7, with Engram's level of support and the tests that show it.
 //!
-//! `cargo xtask generate` runs this program. RPCs are listed in `rpcs`, pages in `http_pages`, and
-//! series in `metrics`. Fields come out of the descriptors, and `fields` holds those that
-//! need a word of their own.
+//! `cargo xtask generate` runs this program. RPCs are listed in `rpcs`, endpoints in `http_pages`,
+//! and metrics in `metrics`. Fields come from the protobuf descriptors, and `fields` lists the
+//! fields that need a note.
 //!
-//! Invariants: each field of each message that an RPC takes or gives is on the page. A proof is
-//! `suite NAME`, of the harness, or `folder/file::test`; `cargo xtask tidy` refuses a page that
-//! names one that is not there.
+//! Invariants: the page lists every field of every request and response message. A test is cited as
+//! `suite NAME` (a harness suite) or `folder/file::test`; `cargo xtask tidy` rejects a page that
+//! cites a test that does not exist.
 //!
 //! Must not know: how anything is served.
 #![expect(clippy::print_stdout, reason = "`cargo xtask generate` reads the page from stdout")]

@@ -6,7 +6,7 @@ use engram_server::methods::Service;
 
 use crate::support::{SupportClaim, better, partly, same};
 
-/// The support of one RPC.
+/// Engram's support for one RPC.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RpcSupport {
     pub(crate) service: Service,

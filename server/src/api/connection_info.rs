@@ -1,4 +1,4 @@
-//! The facts about a connection that handlers find in the extensions of its requests.
+//! Information about a connection, which handlers read from the extensions of its requests.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The single mapping from internal errors to etcd's errors.
 //!
-//! Invariants: clients find an error by its text, so texts come from `proto::status` and nowhere
-//! else; an accepted command is never answered with an error that says it was not.
-//! Must not know: which request it was.
+//! Invariants: clients identify an error by its message, so messages come only from
+//! `proto::status`; an accepted command never fails with an error that claims it was not accepted.
+//! Must not know: which request failed.
 
 use proto::status::EtcdError;
 use raft::{ProposeError, ReadIndexError, TransferError};

@@ -1,7 +1,7 @@
 //! The counters and histograms that a member and its API update. `api::metrics` renders them.
 //!
-//! Invariant: numbers belong to a member, never to the process at large.
-//! Must not know: how the numbers come about.
+//! Invariant: metrics belong to a member and are never global to the process.
+//! Must not know: how the values are measured.
 
 pub(crate) mod call_record;
 pub(crate) mod calls;

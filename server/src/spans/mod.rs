@@ -67,8 +67,8 @@ impl Spans {
         Ok(Spans { queue, stop, sending, samples: settings.samples })
     }
 
-    /// Starts the span of a call, if it is sampled. Compat: the caller's sampling decision
-    /// overrides ours. `local` is the address at which the call arrived.
+    /// Starts the span of a call, if it is sampled. `local` is the address at which the call
+    /// arrived. Compat: the caller's sampling decision overrides the member's.
     pub(crate) fn start<B>(
         &self,
         request: &Request<B>,

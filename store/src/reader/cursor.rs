@@ -33,10 +33,10 @@ impl RangeCursor {
 }
 
 impl Reader {
-    /// Begins a range in pages, at the requested revision or the current one.
+    /// Starts a paginated range read at the requested revision, or at the current revision.
     ///
-    /// *Errors*: those of [`Reader::range`]. Orders and filters are the caller's to refuse
-    /// ([`range::can_be_paged`]); here they are left out.
+    /// *Errors*: the same as for [`Reader::range`]. Sort orders and revision filters are ignored,
+    /// so the caller must reject them ([`range::can_be_paged`]).
     pub fn range_cursor(&self, request: &RangeRequest) -> Result<RangeCursor, ReadError> {
         self.read_consistently(|view| {
             let (revision, _) = view.resolve_revision(request.revision)?;

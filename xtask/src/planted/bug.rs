@@ -1,4 +1,4 @@
-//! A planted bug as it is written down: a file whose name is the bug's.
+//! The file format of a planted bug. Each file is named after its bug.
 //!
 //! ```text
 //! What the bug is, in a sentence.
@@ -10,8 +10,8 @@
 //!             what stands there instead; PLANTED is true while the bug is switched on
 //! ```
 //!
-//! There may be several places. Invariant: with all bugs planted and none switched on, the product
-//! does what it does without them.
+//! A file may contain several replacements. Invariant: with all bugs planted and none switched on,
+//! the product behaves as it does without them.
 
 use std::collections::BTreeMap;
 use std::path::Path;

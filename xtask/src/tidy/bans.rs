@@ -1,9 +1,8 @@
-//! Calls that a crate must not make, and the few files that are the seams through which they are
-//! made.
+//! Calls that a crate must not make, and the few files (the seams) that may make them.
 //!
-//! The four seams are clock, randomness, engine and log files, transport: nothing else may read
-//! time, randomness or disk, or a cluster could not run seeded in one process. A file is added here
-//! with its reason, or not at all.
+//! The four seams are the clock, randomness, the disk (engine and log files) and the transport. No
+//! other code may read the time, random numbers or the disk, or a cluster could not run
+//! deterministically in one process. Every file listed here needs a stated reason.
 
 use super::Rule;
 
@@ -12,13 +11,13 @@ use super::Rule;
 pub(crate) struct Ban {
     /// The rule that a violation is reported under.
     pub(crate) rule: Rule,
-    /// The crates it holds in.
+    /// The crates to which the ban applies.
     pub(crate) crates: &'static [&'static str],
     /// The banned paths. Each also bans every item below it.
     pub(crate) paths: &'static [&'static str],
-    /// Files of those crates where it does not hold: the seams.
+    /// The files of those crates that are exempt from the ban: the seams.
     pub(crate) seams: &'static [&'static str],
-    /// Whether tests of those crates are free of it.
+    /// Whether the tests of those crates are exempt from the ban.
     pub(crate) allowed_in_tests: bool,
     /// The reason for the ban, and the alternative to use.
     pub(crate) reason: &'static str,
@@ -35,7 +34,7 @@ pub(crate) const BANS: &[Ban] = &[
         // tokio's time is allowed, because the simulation pauses its runtime and advances virtual
         // time.
         paths: &["std::time::Instant::now", "std::time::SystemTime", "std::time::UNIX_EPOCH"],
-        // The last two measure how long something took, for metrics, and decide nothing by it.
+        // The last two files only measure durations for metrics; no decision depends on them.
         seams: &["server/src/clock.rs", "raft/src/log/drive.rs", "raft/src/apply/task.rs"],
         allowed_in_tests: true,
         reason: "time is read through the Clock seam",

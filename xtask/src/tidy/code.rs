@@ -19,9 +19,10 @@ use super::{Findings, Rule, kinds};
 
 /// The maximum number of lines in a function, from `fn` to its closing brace.
 const FUNCTION_LINES_MAX: usize = 70;
-/// Crates that are tests as a whole.
+/// The crates that consist entirely of test code.
 const TEST_CRATES: &[&str] = &["checkers", "sim", "harness", "kubernetes_harness"];
-/// The files that may wait: each for all the others of its crate, between two looks at a condition.
+/// The files that may sleep. Each provides the pause between two polls of a condition for the rest
+/// of its crate.
 const FILES_ALLOWED_TO_SLEEP: &[&str] = &[
     "jepsen-like-tests/programs/src/pause.rs",
     // These two files sleep in virtual time, which takes no real time.

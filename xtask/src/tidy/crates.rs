@@ -15,13 +15,13 @@ pub(crate) struct Crate {
     pub(crate) folder: &'static str,
     /// A one-line description of the crate.
     pub(crate) is: &'static str,
-    /// The crates it may use.
+    /// The workspace crates that this crate may use.
     pub(crate) uses: &'static [&'static str],
-    /// The crates its tests may use besides.
+    /// The additional workspace crates that its tests may use.
     pub(crate) tests_use: &'static [&'static str],
 }
 
-/// Every crate, from the ground up.
+/// All crates of the workspace, lowest layer first.
 pub(crate) const CRATES: &[Crate] = &[
     Crate {
         name: "proto",

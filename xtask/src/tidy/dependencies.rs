@@ -132,7 +132,7 @@ fn check_lints(manifest: &str, place: &str, findings: &mut Findings) -> Result<(
     Ok(())
 }
 
-/// Renders the crates and their dependencies, as `docs/ARCHITECTURE.md` shows it.
+/// Renders the table of crates and their dependencies for `docs/ARCHITECTURE.md`.
 pub(crate) fn table() -> String {
     let mut table = String::from("| crate | folder | what it is | may use |\n|---|---|---|---|\n");
     for krate in CRATES {
@@ -142,7 +142,7 @@ pub(crate) fn table() -> String {
     table
 }
 
-/// Renders the owners of third-party crates, as `docs/ARCHITECTURE.md` shows it.
+/// Renders the table of third-party crates and their owners for `docs/ARCHITECTURE.md`.
 pub(crate) fn owners() -> String {
     let mut table = String::from("| third-party crate | may be used by |\n|---|---|\n");
     for (name, owner) in THIRD_PARTY {

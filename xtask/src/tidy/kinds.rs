@@ -28,7 +28,7 @@ const MAY_NAME: &[&str] = &[
     "validation/metadata.rs",
 ];
 
-/// Folders that may use the folder of the kinds. The second passes the kinds to the registry.
+/// The folders that may import from `resources`. `serve/` passes the kinds to the registry.
 const MAY_USE: &[&str] = &["resources/", "serve/"];
 
 static KIND_NAMES: LazyLock<HashSet<&str>> = LazyLock::new(|| {

@@ -17,7 +17,7 @@ fn seed(rule: Rule, path: &'static str, text: impl Into<String>) -> Seed {
     Seed { rule, path, text: text.into() }
 }
 
-/// A manifest of a crate, with lines for its dependencies.
+/// Returns the manifest of a crate with the given dependency lines.
 fn manifest(package: &str, dependencies: &str) -> String {
     format!(
         "[package]\nname = \"{package}\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n\
@@ -47,7 +47,7 @@ fn write(root: &Path, path: &str, text: &str) {
 /// A compatibility page that cites tests as evidence.
 const PROVEN: &str = "docs/compatibility/proven.md";
 
-/// A small tree that breaks no rule: the crates proto, store and raft.
+/// Creates a small workspace that violates no rule, with the crates proto, store and raft.
 fn clean_tree() -> TempDir {
     let tree = TempDir::new().expect("a temp folder");
     let root = tree.path();

@@ -3,13 +3,13 @@
 /// The workspace crates that may depend on a third-party crate.
 #[derive(Debug)]
 pub(crate) enum CrateOwner {
-    /// Every crate (the purity bans of [`super::bans`] still hold).
+    /// Any crate may use the dependency (the purity bans of [`super::bans`] still apply).
     Anyone,
-    /// These crates alone.
+    /// Only the listed crates may use the dependency.
     Only(&'static [&'static str]),
-    /// These crates alone, and only in their tests.
+    /// Only the tests of the listed crates may use the dependency.
     Tests(&'static [&'static str]),
-    /// The first crates, and the second ones in their tests.
+    /// The crates in the first list may use the dependency, and those in the second only in tests.
     OnlyAndTests(&'static [&'static str], &'static [&'static str]),
 }
 
@@ -17,7 +17,7 @@ use CrateOwner::{Anyone, Only, OnlyAndTests, Tests};
 
 /// Every direct third-party dependency, with the workspace crates that may use it.
 pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
-    // One owner each: these are what the crates are there to hide.
+    // Each of these has a single owner, whose purpose is to hide it from the other crates.
     ("openraft", Only(&["raft"])),
     ("openraft-rt", Only(&["raft"])),
     ("rocksdb", Only(&["store_rocks"])),
@@ -232,7 +232,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
             "sim",
         ]),
     ),
-    // What one node writes for itself, in one `codec` module per crate.
+    // Encodes data that only the writing member reads, in one `codec` module per crate.
     ("bincode", Only(&["store", "raft"])),
     (
         "serde",

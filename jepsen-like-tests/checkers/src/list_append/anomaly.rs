@@ -20,7 +20,7 @@ pub enum AnomalyKind {
     SplitAppends,
     /// A read disagrees with the appends of its own transaction.
     InternalRead,
-    /// Of two reads of a key, neither is a prefix of the other.
+    /// Two reads of the same key returned lists of which neither is a prefix of the other.
     IncompatibleOrders,
     /// A cycle of write-write dependencies.
     WriteCycle,

@@ -87,7 +87,7 @@ impl ClusterFault {
         size >= 3 || !matches!(self, Self::Cut | Self::MoveLeader | Self::Snapshot | Self::BitFlip)
     }
 
-    /// Returns whether this is a fault of a disk or a clock. These are injected only on request.
+    /// Returns whether this is a disk or clock fault. Such faults are injected only on request.
     pub(super) fn is_of_machine(self) -> bool {
         self.needs_disk() || matches!(self, Self::BitFlip | Self::ClockJump)
     }

@@ -125,7 +125,7 @@ impl OwnCluster {
         Ok(())
     }
 
-    /// Selects a member for a fault of its machine. Call [`Self::refresh_members`] afterwards.
+    /// Selects a member for a machine fault. Call [`Self::refresh_members`] afterwards.
     pub(super) fn target<'a>(
         &'a mut self,
         at: usize,

@@ -1,14 +1,14 @@
-//! The differential runner: one seeded conversation held with the real etcd and with Engram, over
-//! every RPC, with one member or several, with authentication or without, as gRPC or as JSON.
+//! The differential runner: sends one seeded sequence of requests to both etcd and Engram. It
+//! covers every RPC, with one member or several, with or without authentication, over gRPC or JSON.
 //!
-//! Every answer is compared when it arrives, with its error code and text; the watch streams are
-//! compared at each quiet point, and HashKV at quiet points and at the end. What is masked, and
-//! why, is listed in [`mask::MASKS`] and in `docs/testing/etcd.md`.
+//! Each response is compared when it arrives, including its error code and message. Watch streams
+//! are compared at each quiet point, and HashKV at quiet points and at the end. [`mask::MASKS`] and
+//! `docs/testing/etcd.md` list the masked fields and the reasons.
 //!
-//! Invariants: both servers get the same requests in the same order; a request that one of them
-//! never answers ends the run as a difference.
+//! Invariants: both servers get the same requests in the same order; if either server never
+//! responds to a request, the run ends with a difference.
 //!
-//! Must not know: what the right answer is; that is what the real etcd is for.
+//! Must not know: the correct response, which etcd supplies.
 
 pub(crate) mod call;
 pub mod cells;

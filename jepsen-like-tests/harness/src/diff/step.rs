@@ -68,13 +68,13 @@ pub struct WaiterPlace {
 pub enum Move {
     /// The request is sent to a member that is not the leader.
     NotLeading,
-    /// The leader is told to transfer the leadership to itself.
+    /// Asks the leader to transfer leadership to itself.
     ToItself,
-    /// The leader is told to transfer the leadership to a member that does not exist.
+    /// Asks the leader to transfer leadership to a member that does not exist.
     ToNobody,
-    /// The leader is told to transfer the leadership to the learner that was added last.
+    /// Asks the leader to transfer leadership to the learner that was added last.
     ToLearner,
-    /// The leader is told to transfer the leadership to the next member.
+    /// Asks the leader to transfer leadership to the next member.
     ToNext,
 }
 

@@ -107,7 +107,7 @@ impl FaultTarget<'_> {
         Ok(())
     }
 
-    /// Waits until all members serve.
+    /// Waits until all members serve requests again.
     async fn finish(self, description: String) -> Result<String> {
         for member in self.members {
             member.ready().await?;

@@ -23,7 +23,7 @@ pub(crate) enum ItemVariant {
     Valid,
     /// Different items with characters that no name may contain.
     Invalid,
-    /// The same valid item.
+    /// Copies of one valid item.
     Duplicate,
     /// The shortest item of the type, which gives the most items per byte.
     Empty,

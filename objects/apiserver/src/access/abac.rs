@@ -25,7 +25,7 @@ const READ_ONLY_VERBS: [&str; 3] = ["get", "list", "watch"];
 #[derive(Debug, Default)]
 pub struct AbacPolicies(Vec<AbacPolicy>);
 
-/// A policy file cannot be used.
+/// An error in loading an ABAC policy file.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum AbacError {
@@ -35,7 +35,7 @@ pub enum AbacError {
     Line { path: PathBuf, number: usize, line: String, error: InvalidPolicy },
 }
 
-/// A line of a policy file is not a policy.
+/// An error in parsing one line of an ABAC policy file.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum InvalidPolicy {

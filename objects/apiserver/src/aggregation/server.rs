@@ -67,7 +67,7 @@ impl ExtensionServer {
         let checks: Vec<_> = (0..CHECKS).map(|_| self.check_once(services).boxed()).collect();
         // Let all checks run to completion, so that their connections can be reused.
         let results = futures::future::join_all(checks).await;
-        // One success is enough. Of the errors, a fixed order keeps the reported one stable.
+        // One success is enough. Sorting the errors keeps the reported error stable.
         let order =
             |result: &Result<(), CheckError>| result.as_ref().err().map(ToString::to_string);
         results.into_iter().min_by_key(order).unwrap_or(Ok(()))

@@ -72,7 +72,7 @@ pub struct AuditPolicy {
     rules: Vec<(PolicyRule, Scope)>,
 }
 
-/// A policy file cannot be used.
+/// An error in loading an audit policy file.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum AuditPolicyError {

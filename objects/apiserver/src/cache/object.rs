@@ -49,7 +49,7 @@ pub enum InvalidObject {
     MetadataNotAnObject,
     #[error("metadata: {0}")]
     Metadata(serde_json::Error),
-    /// The reader rejects the kind, the version or a field.
+    /// Decoding rejected the kind, the version or a field.
     #[error(transparent)]
     Schema(Box<dyn std::error::Error + Send + Sync>),
 }

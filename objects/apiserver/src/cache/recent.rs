@@ -66,7 +66,7 @@ impl Event {
         object: Arc<Object>,
         previous: Option<Arc<Object>>,
     ) -> Arc<Self> {
-        // Invariant: every change but an addition replaces an object of the same place.
+        // Invariant: every change except an addition replaces an object with the same key.
         assert_eq!(
             previous.as_ref().map(|previous| previous.relative_key()),
             (kind != EventKind::Added).then(|| object.relative_key()),
@@ -139,8 +139,8 @@ impl Recent {
 
     /// Appends a change, and evicts the oldest changes that exceed the age, count and size limits.
     pub(super) fn push(&mut self, event: Arc<Event>, now: Instant) {
-        // Invariant: changes are in the order of their revisions. That is a promise of the store,
-        // which may be another process, so only debug builds check it.
+        // Invariant: changes are ordered by revision. The store guarantees this, but it may be
+        // another process, so only debug builds check it.
         debug_assert!(
             self.events.back().map_or(self.floor, |(_, last)| last.object.revision())
                 <= event.object.revision(),

@@ -31,7 +31,7 @@ pub struct EncryptionConfiguration {
     pub(super) rules: Rules,
 }
 
-/// A configuration file cannot be used.
+/// An error in loading an encryption configuration file.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum EncryptionFileError {
@@ -41,7 +41,7 @@ pub enum EncryptionFileError {
     Parse(InvalidEncryption),
 }
 
-/// A text is not a valid configuration.
+/// The reason why an encryption configuration is invalid.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum InvalidEncryption {

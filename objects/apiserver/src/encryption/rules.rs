@@ -33,7 +33,7 @@ pub(super) enum DecryptError {
     Cipher(#[from] OpenError),
     #[error(transparent)]
     Kms(#[from] KmsError),
-    /// Each key with the name in the prefix failed.
+    /// Decryption failed with every key that has the name given in the value's prefix.
     #[error("{}", aggregated(.0.iter().map(ToString::to_string)).unwrap_or_default())]
     AllKeys(Vec<DecryptError>),
 }

@@ -24,7 +24,8 @@ pub(super) enum RejectReason {
 /// The metric labels of the rejection reasons, in the order of the enum variants.
 const REASONS: [&str; 4] = ["concurrency-limit", "queue-full", "time-out", "cancelled"];
 
-/// The metrics of all schemas. The first two labels of each are the schema and its level.
+/// The metrics of all FlowSchemas. The first two labels of each metric are the FlowSchema and its
+/// priority level.
 #[derive(Debug)]
 pub(super) struct FlowMetrics {
     waiting: Family<IntGauge, 2>,
@@ -73,7 +74,8 @@ impl FlowMetrics {
         }
     }
 
-    /// Returns the counters of a schema. They keep their values while it has the same level.
+    /// Returns the counters of a FlowSchema. They keep their values until its priority level
+    /// changes.
     pub(super) fn counters(&self, schema: &str, level: &str) -> FlowCounters {
         FlowCounters {
             waiting: self.waiting.series([schema, level]),
@@ -85,7 +87,8 @@ impl FlowMetrics {
         }
     }
 
-    /// Removes the series of schemas that are not in the table, or have another level there.
+    /// Removes the series of FlowSchemas that are not in the table, or whose priority level has
+    /// changed.
     pub(super) fn retain(&self, table: &FlowTable) {
         let classes = table.classes.iter().map(|class| (&*class.name, &*class.level.name));
         let classes: HashSet<(&str, &str)> = classes.collect();

@@ -9,7 +9,7 @@ use ipnet::Ipv4Net;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cidr(Ipv4Net);
 
-/// A text that is not a range, or a range without room for a Service.
+/// The error for a string that is not an IPv4 CIDR, or whose range is too small for a Service.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:?} is not an IPv4 range such as 10.0.0.0/24")]
 pub struct InvalidCidr(String);

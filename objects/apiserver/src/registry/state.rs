@@ -233,7 +233,7 @@ impl PendingWrite<'_> {
             let revision = self.current.as_ref().map_or(Revision::NONE, |c| c.revision);
             return Ok(self.done_without_write(revision));
         }
-        // Invariant: only the storage can report that an object does not exist.
+        // Invariant: only the storage, not the cache, can report that an object does not exist.
         assert!(self.current.is_some() || self.fresh, "{} is absent only by a guess", self.key);
         let storage = self.registry.storage_of(self.resource);
         let bytes = super::object::escape_for_storage(self.resource.rule, bytes);
@@ -246,7 +246,7 @@ impl PendingWrite<'_> {
 
     /// Ends an attempt that sends no write, so that no compare-and-swap checks what it has read.
     fn done_without_write(&self, revision: Revision) -> Attempt {
-        // Invariant: a result that rests on the cache counts only after the storage was read.
+        // Invariant: a result based on the cache is final only after a read from the storage.
         assert!(self.fresh, "the {} of {} rests on the cache", self.verb, self.key);
         let current = self.current.as_ref().map_or(Revision::NONE, |current| current.revision);
         assert_eq!(revision, current, "the {} of {} names a stale revision", self.verb, self.key);

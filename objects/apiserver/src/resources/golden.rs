@@ -43,7 +43,7 @@ impl Base {
         Schema::builtin().kind(group, version, &self.kind).expect("a kind of the schema")
     }
 
-    /// Returns the root of an object, so that a path that its type lacks panics.
+    /// Returns the root of an object for validation. Reading a path that its type lacks panics.
     fn root<'v>(&self, object: &'v Value) -> At<'v, 'v> {
         let core_event = Schema::builtin().kind("", "v1", "Event").filter(|_| self.is_new_event());
         At::of_type(object, core_event.unwrap_or_else(|| self.type_id()))

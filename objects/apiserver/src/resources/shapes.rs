@@ -100,7 +100,7 @@ fn generate(shape: &Shape, depth: usize, density: u64, random: &mut impl FnMut()
         Shape::Map(element) => json!({"cpu": generate(element, depth, density, random)}),
         Shape::Object(id) | Shape::SchemaOr(id, _) if depth > 0 => {
             let mut object = json!({});
-            // The schemas of definitions are recursive, so they get one level only.
+            // The schemas in CustomResourceDefinitions are recursive, so generate only one level.
             let owner = Schema::builtin().get(*id);
             let depth = if owner.short_name() == "JSONSchemaProps" { 1 } else { depth };
             for field in &owner.fields {
@@ -120,7 +120,7 @@ fn generate(shape: &Shape, depth: usize, density: u64, random: &mut impl FnMut()
     }
 }
 
-/// Reaches the rules for fields that the golden files do not set.
+/// Exercises the validation rules for fields that the golden files do not set.
 #[test]
 fn validation_reads_only_fields_that_the_kind_has() {
     let catalogue = Catalogue::built_in(Schema::builtin(), KINDS).expect("distinct paths");

@@ -153,7 +153,7 @@ impl ApiMetrics {
         GaugeGuard::new(&self.connections)
     }
 
-    /// Returns the current values.
+    /// Returns the current values of the metrics.
     pub(crate) fn collect(&self) -> Vec<MetricFamily> {
         let uptime = Family::gauge("engram_apiserver_up_seconds", "Time since the start.", []);
         uptime.series([]).set(self.began.elapsed().as_secs().cast_signed());

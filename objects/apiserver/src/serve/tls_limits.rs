@@ -36,7 +36,7 @@ const NEVER_OFFERED: [&str; 16] = [
     "TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA",
 ];
 
-/// A flag names something that TLS does not have.
+/// A TLS flag has an unknown value.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TlsLimitsError {

@@ -220,7 +220,7 @@ async fn values_with_a_ttl_expire(storage: &dyn Storage) {
 
 async fn api_servers_take_turns_compacting(storage: &dyn Storage) {
     let nothing = CompactionRound::default();
-    // Of two servers that know no earlier round, at most one advances the compaction record.
+    // If two servers know of no earlier round, at most one advances the compaction record.
     let first = storage.compaction_round(nothing).await.expect("answered");
     let second = storage.compaction_round(nothing).await.expect("answered");
     assert!(first.number >= 1 && second.number == first.number, "{first:?} {second:?}");

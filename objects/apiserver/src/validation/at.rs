@@ -1,10 +1,10 @@
-//! A place in an object under validation: the value there and how to say where it is.
+//! A position in an object under validation: the value there, and its field path.
 //!
-//! Invariant: walking costs no allocation; the path becomes text only when something is wrong.
-//! Absent fields read as null, empty string, zero, false and empty list, as the typed zero values
-//! of Kubernetes do; `field_check` finds misspelt paths.
+//! Invariant: traversal does not allocate; the path is formatted only when an error is reported.
+//! Absent fields read as null, empty string, zero, false or empty list, like Go's zero values in
+//! Kubernetes. `field_check` finds misspelt paths.
 //!
-//! Must not know: any kind, and what a valid value is.
+//! Must not know: any kind, or which values are valid.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
@@ -58,8 +58,9 @@ impl<'p, 'v> At<'p, 'v> {
         At { value, parent: Some(self), step: FieldStep::Field(fields), check }
     }
 
-    /// Returns a place that exists only in messages, and has no value. Compat: Kubernetes reports
-    /// some errors under Go's spelling (`status.Phase`), or under the path of an internal type.
+    /// Returns a field path that is used only in error messages, and has no value. Compat:
+    /// Kubernetes reports some errors under Go's spelling (`status.Phase`), or under the path of an
+    /// internal type.
     pub(crate) fn reported_as<'b>(&'b self, fields: &'b str) -> At<'b, 'v> {
         let step = FieldStep::Field(fields);
         At { value: &NULL, parent: Some(self), step, check: FieldCheck::BUILT_IN }
@@ -85,7 +86,8 @@ impl<'p, 'v> At<'p, 'v> {
         At { value, parent: self.parent, step: self.step, check: FieldCheck::BUILT_IN }
     }
 
-    /// Returns this place for a rule that several types share, although only some have its fields.
+    /// Returns this position without the check against its own type. Used by rules that several
+    /// types share, although only some of the types have the fields.
     pub(crate) fn of_any_type(&self) -> Self {
         self.with(self.value)
     }

@@ -32,7 +32,7 @@ pub use json::{body, parse};
 /// A client for the objects of one kind, in one namespace or in all.
 #[derive(Clone)]
 pub struct Api<K> {
-    /// The client and the path of these objects.
+    /// The client and the URL path for this resource.
     pub endpoint: ResourceEndpoint,
     kind: PhantomData<fn() -> K>,
 }
@@ -40,9 +40,9 @@ pub struct Api<K> {
 /// The untyped part of an [`Api`]: its client and resource path.
 #[derive(Clone)]
 pub struct ResourceEndpoint {
-    /// Sends the requests.
+    /// The client that sends the requests.
     pub client: Client,
-    /// Builds the requests.
+    /// The URL path from which the requests are built.
     pub path: ResourcePath,
 }
 
@@ -56,7 +56,7 @@ pub struct ApiCall<T> {
 /// One page of a list.
 #[derive(Deserialize)]
 pub struct ListPage<K> {
-    /// Contains the token for the next page.
+    /// The list metadata, which contains the continue token for the next page.
     #[serde(default)]
     pub metadata: ListMeta,
     items: Option<Vec<K>>,
@@ -75,7 +75,7 @@ impl<K: Resource<DynamicType = ()>> Api<K> {
 }
 
 impl<K: Resource> Api<K> {
-    /// Addresses the objects of a dynamic kind in the whole cluster.
+    /// Creates a client for the objects of a dynamic kind in all namespaces.
     pub fn all_with(client: Client, kind: &K::DynamicType) -> Self {
         Self::namespaced_with(client, "", kind)
     }

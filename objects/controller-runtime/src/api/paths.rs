@@ -29,7 +29,7 @@ pub enum SegmentError {
         role: &'static str,
         /// The rejected name.
         name: String,
-        /// The rules that it breaks.
+        /// The rules that the name violates.
         faults: Vec<String>,
     },
 }

@@ -285,7 +285,7 @@ impl Informers {
     }
 }
 
-/// For tests of controllers, which feed an informer themselves.
+/// Methods for controller tests, which feed an informer themselves.
 impl<K: InformerKind> Informer<K> {
     /// Creates an informer without a watch, for tests.
     pub fn detached() -> Self {

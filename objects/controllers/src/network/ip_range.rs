@@ -11,7 +11,7 @@ use ipnet::IpNet;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IpRange(IpNet);
 
-/// A text that is not a range.
+/// The error for a string that is not a valid CIDR.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid CIDR address: {0}")]
 pub struct InvalidRange(String);
@@ -80,7 +80,7 @@ impl From<IpAddr> for IpRange {
 impl FromStr for IpRange {
     type Err = InvalidRange;
 
-    /// Compat: like Go, and unlike `IpNet`'s parser, this rejects an address with leading zeros.
+    /// Parses a CIDR. Compat: like Go, and unlike `IpNet`'s parser, this rejects leading zeros.
     fn from_str(text: &str) -> Result<Self, InvalidRange> {
         let parts = text.trim().split_once('/');
         let range = parts.and_then(|(address, prefix)| {

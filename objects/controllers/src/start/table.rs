@@ -33,8 +33,8 @@ impl Controller {
     }
 }
 
-/// Builds the row of a controller whose account has its name. The names in parentheses are the
-/// fields of [`Options`] that the controller receives after its context.
+/// Builds the table entry of a controller whose ServiceAccount has the controller's name. The names
+/// in parentheses are the fields of [`Options`] that the controller receives after its context.
 macro_rules! row {
     ($name:literal, $($run:ident)::+ $(($($field:ident),+))?) => {
         Controller {

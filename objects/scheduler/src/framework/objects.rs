@@ -1,4 +1,4 @@
-//! The informers that plugins read during a decision.
+//! The informers that plugins read during a scheduling decision.
 
 use controller_runtime::informer::Informer;
 use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};

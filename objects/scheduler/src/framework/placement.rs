@@ -1,4 +1,4 @@
-//! The result of a successful decision.
+//! The result of a successful scheduling decision.
 
 use std::sync::Arc;
 

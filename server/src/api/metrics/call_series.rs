@@ -1,4 +1,4 @@
-//! Writes the series of the gRPC calls.
+//! Renders the metrics of gRPC calls.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -14,7 +14,7 @@ use crate::member::Member;
 use page::MetricsPage;
 pub(crate) use process::{ProcessStats, command_line};
 
-/// Returns the page `/metrics`.
+/// Renders the body of `/metrics`.
 pub(crate) fn render(member: &Member) -> String {
     let metrics = member.metrics();
     metrics.scrapes_in_flight.fetch_add(1, Ordering::Relaxed);

@@ -88,7 +88,7 @@ impl Owners {
         Self::from_stored(object["metadata"]["managedFields"].clone())
     }
 
-    /// As a client wrote them.
+    /// Parses the `managedFields` entries that a client sent.
     ///
     /// Returns `None` if an entry is invalid.
     pub(super) fn read(list: &Value) -> Option<Self> {

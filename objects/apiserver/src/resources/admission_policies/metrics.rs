@@ -27,7 +27,7 @@ impl<const N: usize> PolicyMetrics<N> {
         Self { checks: checks.limit(SERIES_MAX), durations: durations.limit(SERIES_MAX) }
     }
 
-    /// Counts a check under the values of the labels.
+    /// Records one policy check with the given label values.
     pub(super) fn record_check(&self, labels: [&str; N], elapsed: Duration) {
         self.checks.series(labels).inc();
         self.durations.series(labels).observe(elapsed.as_secs_f64());

@@ -39,10 +39,10 @@ pub(crate) fn compile_conditions(
 /// Match conditions cannot be evaluated.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConditionError {
-    /// The conditions together cost too much.
+    /// The conditions together exceed the CEL cost budget.
     #[error(transparent)]
     Budget(#[from] BudgetExceeded),
-    /// No condition is false, and some fail with these messages.
+    /// No condition is false, but some failed to evaluate, with these messages.
     #[error("{}", aggregated(.0.iter().cloned()).unwrap_or_default())]
     Evaluation(Vec<String>),
 }

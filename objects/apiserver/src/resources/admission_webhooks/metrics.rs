@@ -107,7 +107,7 @@ impl WebhookMetrics {
         family.series(["webhook", name, operation, phase]).inc();
     }
 
-    /// Returns the metrics that have counted something.
+    /// Returns the metrics that have at least one series.
     pub(super) fn collect(&self) -> Vec<MetricFamily> {
         let families = [
             self.condition_errors.collect_if_used(),

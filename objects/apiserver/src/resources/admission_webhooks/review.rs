@@ -37,7 +37,7 @@ pub(super) enum ReviewError {
     /// The body is not an `AdmissionReview`.
     #[error("failed to call webhook: {0}")]
     Undecodable(String),
-    /// The review does not fit the request.
+    /// The `AdmissionReview` in the response does not match the request.
     #[error("received invalid webhook response: {0}")]
     Invalid(String),
 }

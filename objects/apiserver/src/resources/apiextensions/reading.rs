@@ -25,7 +25,7 @@ use crate::tables::read::{items, text, texts};
 const VERBS: [&str; 8] =
     ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
 
-/// A stored definition cannot be served.
+/// The reason why a stored CustomResourceDefinition cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UnservableDefinition {
     #[error("the definition has no storage version")]
