@@ -25,7 +25,8 @@ pub(crate) enum Item {
     Created(WatchResponse, Serial),
     /// A cancellation initiated by the hub. There is at most one per watcher.
     Notice(WatchResponse),
-    /// Events for the live watchers of a group.
+    /// A batch of events for the stream's caught-up watchers in one group. A group consists of the
+    /// watchers that have the same key range, event filters and previous-value option.
     Events(GroupId, Arc<EventBatch>),
     /// A progress notification for the whole stream, which the client requested.
     StreamProgress(Revision),

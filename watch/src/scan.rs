@@ -179,7 +179,7 @@ struct Chunk<'a> {
     last: Revision,
     /// The size of each revision, in bytes.
     sizes: Vec<usize>,
-    /// The key of each event with the position of its revision, sorted.
+    /// The key of each event, with the index of the event's revision in this chunk, sorted by key.
     keys: Vec<(&'a [u8], usize)>,
 }
 

@@ -72,8 +72,9 @@ const ADMISSION_OFF: &[&str] = &[
     "PodGroupProtection",
 ];
 
-/// The flag of a run in which webhooks or policies take part. Other runs turn them off, because the
-/// configurations that they write name servers that must not be called.
+/// The API server flag for test runs that use admission webhooks or policies. Other runs disable
+/// those plugins too, because the configurations that they write name servers that must not be
+/// called.
 pub const WITH_WEBHOOKS: &str = "--disable-admission-plugins=PodGroupProtection,ServiceAccount";
 
 /// An API server with its store and related processes.

@@ -27,8 +27,9 @@ use crate::plan::SimPlan;
 use crate::prohibitions::STRANGERS_KEY;
 use crate::requests;
 
-/// The moment since which authentication has definitely been enabled, or 0 if it may be disabled.
-/// It is set from the confirming response until a disable request is sent. Clones share the value.
+/// The logical time since which authentication has definitely been enabled, or 0 if it may be
+/// disabled. The time is set when a member confirms AuthEnable, and cleared before AuthDisable is
+/// sent. Clones share the value.
 #[derive(Clone, Default)]
 struct OnSince(Arc<AtomicU64>);
 

@@ -5,20 +5,20 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A planted bug.
+/// A bug that is injected on purpose, to verify that the simulation's checks detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Canary {
     /// Log files report a successful sync without syncing.
     LostSync,
-    /// One member's link alters a value in an entry on its way.
+    /// The network link to one member alters a value in a replicated log entry.
     AlteredEntry,
-    /// One member's engine loses a row of a batch now and then.
+    /// One member's storage engine occasionally drops a row from a write batch.
     LostRow,
     /// Clients use serializable reads, which can return stale data.
     StaleRead,
     /// One member sometimes withholds the last event of a batch from its watchers.
     LostEvent,
-    /// The clocks of members run too fast: leases end early.
+    /// The members' clocks run too fast, so leases expire early.
     FastClock,
     /// The network serves lease renewals from a cache instead of forwarding them.
     RememberedRenewal,
@@ -28,7 +28,7 @@ pub enum Canary {
     LostAlarm,
     /// The sender stops waiting for a heartbeat's response once the next heartbeat is due.
     HastyHeartbeat,
-    /// A clock that was stopped jumps to the current time: leases end early.
+    /// A paused clock jumps to the current time when it resumes, so leases expire early.
     LeapingClock,
     /// Members treat an unauthenticated client as a known user.
     OpenDoor,

@@ -1,11 +1,11 @@
-//! The load: clients in the members' processes that read, write, swap and delete a few keys and
-//! record the responses.
+//! The simulated workload: clients in the members' processes that read, write, compare-and-swap and
+//! delete a few keys, and record the responses.
 //!
-//! Invariants: a client has one operation at a time; a value is written once; a response counts
-//! only if its process is alive when it arrives. Checked for each response: its revision was
-//! published before.
+//! Invariants: a client runs one operation at a time; each value is written only once; a response
+//! counts only if the member's process is alive when the response arrives. The revision of every
+//! response is checked to have been published to watchers already.
 //!
-//! Must not know: which fault is on.
+//! Must not know: which faults are active.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -43,7 +43,8 @@ impl SimLoad {
         })
     }
 
-    /// Runs the clients until [`SimLoad::stop`]; each then ends with its last operation.
+    /// Runs the clients until [`SimLoad::stop`] is called. Each client then finishes its current
+    /// operation.
     pub(crate) async fn run(self: Arc<Self>, plan: SimPlan) {
         let clients = (0..plan.clients).map(|number| {
             let dice = self.cluster.world.dice(&format!("client {number}"));

@@ -1,7 +1,7 @@
 //! The only place where the simulation lets time pass: virtual time, which advances when all tasks
 //! wait, and the members' clocks, which are derived from it.
 //!
-//! Invariant: nothing is concluded from a wait; it only sets when the next event happens.
+//! Invariant: no check depends on a sleep; a sleep only determines when the next event happens.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use tokio::time::Instant;
 
 use crate::random::Dice;
 
-/// Lets `span` of virtual time pass.
+/// Sleeps for `span` of virtual time.
 pub(crate) async fn pass(span: Duration) {
     tokio::time::sleep(span).await;
 }
 
-/// Waits for a moment of virtual time.
+/// Sleeps until the virtual time reaches `moment`.
 pub(crate) async fn until(moment: Instant) {
     tokio::time::sleep_until(moment).await;
 }
 
-/// The faults of the members' clocks.
+/// The faults that are injected into the members' clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClockFaults {
     /// Whether clocks run 1.5 times too fast, which is a planted bug.
@@ -43,7 +43,7 @@ struct Standstill {
     jump: Duration,
 }
 
-/// The clock of one process, with an arbitrary origin.
+/// The simulated monotonic clock that one member process reads. It starts at an arbitrary value.
 ///
 /// Invariant: it never goes back and, unless a bug is planted, never runs faster than virtual time.
 struct ProcessClock {
@@ -89,7 +89,7 @@ fn standstills(leap: bool, dice: &mut Dice) -> Vec<Standstill> {
     (0..STANDSTILLS).map(|_| standstill()).collect()
 }
 
-/// How often the clock of a process stands still.
+/// The number of times that a process's clock pauses, if clock pauses are enabled.
 const STANDSTILLS: usize = 4;
 
 #[cfg(test)]

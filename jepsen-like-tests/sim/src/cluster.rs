@@ -103,16 +103,17 @@ impl SimProcess {
     }
 }
 
-/// The state of a member slot.
+/// The lifecycle state of a slot, which holds the address and disk for one cluster member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SlotUse {
-    /// No member has been added for it yet.
+    /// No member has been added for the slot yet.
     Spare,
-    /// A member was added for it, and has not started.
+    /// A member was added for the slot, but has not started.
     Added,
-    /// Its member has started, and is not known to be removed.
+    /// The slot's member has started, and is not known to be removed.
     Member,
-    /// Its member was removed, or may have been added without a response: it is never used again.
+    /// The slot is never used again, because its member was removed or the request to add its
+    /// member got no response.
     Closed,
 }
 
@@ -141,7 +142,7 @@ impl Drop for SimCluster {
     }
 }
 
-/// The token in every member's configuration.
+/// The initial cluster token that every member is configured with.
 const TOKEN: &str = "simulation";
 
 impl SimCluster {
@@ -176,22 +177,22 @@ impl SimCluster {
         self.slots.len()
     }
 
-    /// A member's id.
+    /// Returns the ID of the member in the given slot.
     pub(crate) fn id(&self, member: usize) -> MemberId {
         *self.slots[member].id.lock()
     }
 
-    /// The member with an id.
+    /// Returns the slot index of the member with the given ID.
     pub(crate) fn with_id(&self, id: MemberId) -> Option<usize> {
         (0..self.size()).find(|member| self.id(*member) == id)
     }
 
-    /// The member with a peer URL.
+    /// Returns the slot index of the member with the given peer URL.
     pub(crate) fn with_url(&self, url: &str) -> Option<usize> {
         (0..self.size()).find(|member| peer_url(*member) == url)
     }
 
-    /// A slot for which no member has been added yet, and its peer URL.
+    /// Returns the index and peer URL of a slot for which no member has been added yet.
     pub(crate) fn spare(&self) -> Option<(usize, String)> {
         let is_spare = |member: &usize| *self.slots[*member].used.lock() == SlotUse::Spare;
         (0..self.size()).find(is_spare).map(|member| (member, peer_url(member)))
@@ -206,20 +207,20 @@ impl SimCluster {
         }
     }
 
-    /// Whether a member may have been added for a place and has never started there.
+    /// Returns whether a member may have been added for this slot but has never started.
     pub(crate) fn is_unstarted(&self, member: usize) -> bool {
         let slot = &self.slots[member];
         let may_be_added = matches!(*slot.used.lock(), SlotUse::Added | SlotUse::Closed);
         may_be_added && slot.starts.load(Ordering::Relaxed) == 0
     }
 
-    /// Whether a member may have been added for this slot but will never be started.
+    /// Returns whether a member may have been added for this slot but will never be started.
     pub(crate) fn is_abandoned(&self, member: usize) -> bool {
         let slot = &self.slots[member];
         *slot.used.lock() == SlotUse::Closed && slot.starts.load(Ordering::Relaxed) == 0
     }
 
-    /// Starts a member that was added, with the list of all members.
+    /// Starts a newly added member, which joins the existing cluster that consists of `members`.
     pub(crate) async fn join(
         self: &Arc<Self>,
         member: usize,
@@ -232,7 +233,7 @@ impl SimCluster {
         Ok(())
     }
 
-    /// Members that have started and are not known to be removed.
+    /// Returns the slot indexes of the members that have started and are not known to be removed.
     pub(crate) fn members(&self) -> Vec<usize> {
         self.used_as(&[SlotUse::Member])
     }
@@ -248,12 +249,12 @@ impl SimCluster {
         (0..self.size()).filter(is_used).collect()
     }
 
-    /// The process that runs on a member now.
+    /// Returns the member's running process, or `None` if the member is down.
     pub(crate) fn process(&self, member: usize) -> Option<Arc<SimProcess>> {
         self.slots[member].process.lock().clone()
     }
 
-    /// The members with a process.
+    /// Returns the slot indexes of the members that have a running process.
     pub(crate) fn running(&self) -> Vec<usize> {
         (0..self.size()).filter(|member| self.process(*member).is_some()).collect()
     }
@@ -412,13 +413,14 @@ impl SimCluster {
         self.disks.0[member].sync_takes.set(sync_takes);
     }
 
-    /// A member's disk is as fast again as it was when the member started.
+    /// Restores the normal sync duration of a member's disk after a slow-disk fault.
     pub(crate) fn recover_disk(&self, member: usize) {
         self.world.note(format_args!("disk of m{member} is well"));
         self.disks.0[member].recover();
     }
 
-    /// Waits until a member's consensus has stopped; false when it has not by then.
+    /// Waits until a member's Raft instance stops by itself. Returns false if it is still running
+    /// after `within`.
     pub(crate) async fn stopped_by_itself(&self, member: usize, within: Duration) -> bool {
         let Some(process) = self.process(member) else { return true };
         tokio::time::timeout(within, process.consensus().stopped()).await.is_ok()

@@ -1,6 +1,7 @@
-//! A process's view of its log directory: the memory files, or a disk that lies about syncs.
+//! The log directory of a simulated process: in-memory files, optionally wrapped so that syncs
+//! report success without making anything durable.
 //!
-//! Must not know: what is written.
+//! Must not know: the contents of the log files.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ pub(crate) fn log_files(files: MemoryLogFiles, lies: bool) -> Arc<dyn LogFiles> 
     if lies { Arc::new(LyingDisk(files)) } else { Arc::new(files) }
 }
 
-/// Syncs of this disk do nothing and succeed.
+/// A faulty disk whose syncs report success without making any data durable.
 #[derive(Debug)]
 struct LyingDisk(MemoryLogFiles);
 

@@ -16,9 +16,9 @@ use store::engine::MemoryEngines;
 pub(crate) struct DurableDisk {
     /// The log directory. A crash replaces it, so that writes from the dead process have no effect.
     pub(crate) files: Mutex<MemoryLogFiles>,
-    /// The generations of the state.
+    /// The in-memory storage engines that hold the member's state, one for each generation.
     pub(crate) engines: MemoryEngines,
-    /// How long a sync of the log takes now.
+    /// The current duration of a log sync, which a slow-disk fault increases.
     pub(crate) sync_takes: SyncTime,
     /// The duration of a log sync while the disk is healthy.
     pub(crate) sync_usually_takes: Mutex<Duration>,
@@ -37,7 +37,7 @@ impl DurableDisk {
     }
 }
 
-/// The disks, by member.
+/// The simulated disks of all members, indexed by member slot.
 pub(crate) struct Disks(pub(crate) Vec<DurableDisk>);
 
 impl Disks {
@@ -45,8 +45,8 @@ impl Disks {
         Self((0..members).map(|_| DurableDisk::default()).collect())
     }
 
-    /// Checks that the entry would survive on a majority if all members lost power, and all
-    /// unsynced sectors, now.
+    /// Checks that the log entry would survive on a majority of the voters if all members lost
+    /// power now, and with it all unsynced sectors.
     ///
     /// `voters` is the number of voters known to the member that applied the entry. The quorum may
     /// have been based on one fewer, because a voter may have been added since or a removed voter
@@ -66,7 +66,7 @@ impl Disks {
         Ok(())
     }
 
-    /// Whether a member that lost power now would know that it voted in this term.
+    /// Checks that the member's vote in `term` would survive if the member lost power now.
     pub(crate) fn check_vote(&self, member: usize, term: u64) -> Result<(), String> {
         let left = self.0[member].files.lock().fork(|| false);
         let known = voted_term(&left);

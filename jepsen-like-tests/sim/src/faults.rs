@@ -26,7 +26,8 @@ pub(crate) struct Nemesis {
     under_way: Vec<JoinHandle<()>>,
 }
 
-/// How long a failing disk may go unnoticed: there may be nothing to write.
+/// The time to wait for a member to stop after a disk failure is injected. The member may not
+/// notice the failure at all, because it may have nothing to write.
 const NOTICED_WITHIN: Duration = Duration::from_secs(4);
 
 impl Nemesis {
@@ -198,7 +199,7 @@ impl Nemesis {
         self.bring_back(member);
     }
 
-    /// Starts a member again, after a while.
+    /// Restarts a member in the background after a random delay.
     fn bring_back(&mut self, member: usize) {
         let longest = *self.dice.pick(&[100, 3_000, 8_000]);
         let span = self.dice.millis(1, longest);

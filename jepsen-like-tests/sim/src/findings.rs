@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 /// The maximum number of findings to keep. Later findings are mostly consequences of the first.
 const KEPT_MAX: usize = 20;
 
-/// The findings of a run. Clones share them.
+/// The messages that describe the invariant violations found in a run. Clones share the list.
 #[derive(Clone, Default)]
 pub(crate) struct Findings {
     found: Arc<Mutex<Vec<String>>>,

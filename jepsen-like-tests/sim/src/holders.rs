@@ -1,10 +1,11 @@
-//! Clients that use leases: each takes one, attaches keys to it, renews it over keep-alive streams,
-//! and gives it up or lets it expire.
+//! Simulated clients that use leases. Each client obtains a lease, attaches keys to it, renews it
+//! over keep-alive streams, and finally revokes it or lets it expire.
 //!
-//! Invariants: lease ids are never reused; a holder's keys are written under its lease and are
-//! deleted only with it. The members' promises and responses are recorded in the lease book.
+//! Invariants: lease IDs are never reused; a client's keys are written under its lease and are
+//! deleted only with the lease. The granted TTLs and the members' responses are recorded in the
+//! lease book, which checks them.
 //!
-//! Must not know: which fault is on.
+//! Must not know: which faults are active.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use crate::random::Dice;
 use crate::requests;
 use crate::world::SimWorld;
 
-/// The holders of a run.
+/// The background tasks of the simulated clients that obtain, renew and revoke leases.
 pub(crate) struct Holders {
     stopped: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<()>>,
@@ -66,14 +67,14 @@ struct Holder {
     dice: Dice,
 }
 
-/// A lease that was granted.
+/// A lease that was granted to a simulated client.
 #[derive(Clone, Copy)]
 struct HeldLease {
     id: i64,
     ttl: Duration,
 }
 
-/// Whether a holder goes on with its lease.
+/// A client's decision whether to keep renewing its lease.
 #[derive(PartialEq, Eq)]
 enum After {
     Renew,

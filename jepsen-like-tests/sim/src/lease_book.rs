@@ -24,7 +24,7 @@ pub(crate) struct LeaseBook {
     /// The highest revision that was processed.
     revision: i64,
     leases: BTreeMap<i64, LeaseNote>,
-    /// Which lease holds a key now.
+    /// The ID of the lease that each key is currently attached to.
     attached: BTreeMap<Bytes, i64>,
 }
 
@@ -49,7 +49,7 @@ impl LeaseBook {
         self.leases.insert(id, LeaseNote { ttl, promised, seen, ended, revoke_requested, freed });
     }
 
-    /// Records that a client asked to end a lease.
+    /// Records that a client requested to revoke a lease.
     pub(crate) fn record_revoke_request(&mut self, id: i64) {
         if let Some(noted) = self.leases.get_mut(&id) {
             noted.revoke_requested = true;
@@ -77,7 +77,7 @@ impl LeaseBook {
         Ok(())
     }
 
-    /// Checks a response which reported to a client that the lease granted to it is gone.
+    /// Checks that a lease has really ended, after a member reported to a client that it is gone.
     pub(crate) fn reported_gone(&self, id: i64) -> Result<(), String> {
         match self.leases.get(&id) {
             Some(noted) if noted.seen && noted.ended.is_none() => {
@@ -155,7 +155,8 @@ impl LeaseBook {
         Ok(())
     }
 
-    /// How many leases there were, and how many of them expired without a request to end them.
+    /// Returns the number of leases that existed, and the number of them that expired without a
+    /// revoke request.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let seen = self.leases.values().filter(|noted| noted.seen);
         let expired = seen.clone().filter(|noted| noted.ended.is_some() && !noted.revoke_requested);
@@ -169,7 +170,7 @@ impl LeaseBook {
     }
 }
 
-/// The ids of these leases.
+/// Returns the set of the IDs of `leases`.
 pub(crate) fn ids(leases: Vec<store::LeaseInfo>) -> BTreeSet<i64> {
     leases.into_iter().map(|store::LeaseInfo { id: LeaseId(id), .. }| id).collect()
 }

@@ -30,7 +30,7 @@ pub(crate) struct Ledger {
     leaders: BTreeMap<u64, u64>,
 }
 
-/// The first revision that changes anything; a fresh store is at the one before.
+/// The revision of the first write. A new store starts at revision 1.
 const FIRST_REVISION: i64 = 2;
 
 impl Ledger {
@@ -75,17 +75,17 @@ impl Ledger {
         }
     }
 
-    /// The newest revision.
+    /// Returns the newest revision that any member has published.
     pub(crate) fn newest(&self) -> i64 {
         self.revisions.last_key_value().map_or(FIRST_REVISION - 1, |(revision, _)| *revision)
     }
 
-    /// How many entries were applied.
+    /// Returns the number of log entries that were applied.
     pub(crate) fn entries(&self) -> usize {
         self.entries.len()
     }
 
-    /// How many terms had a leader.
+    /// Returns the number of terms that had a leader.
     pub(crate) fn terms(&self) -> usize {
         self.leaders.len()
     }
@@ -95,7 +95,8 @@ impl Ledger {
         self.revisions.get(&revision)
     }
 
-    /// The value of a key after a revision, and the revision that wrote it.
+    /// Returns the value that `key` had at `revision`, with the revision that wrote the value.
+    /// Returns `None` if the key did not exist then.
     pub(crate) fn value(&self, key: &str, revision: i64) -> Option<(i64, &str)> {
         let earlier = self.revisions.range(..=revision).rev();
         let mut changes = earlier.flat_map(|(at, written)| {
@@ -105,7 +106,7 @@ impl Ledger {
         change.value.as_deref().map(|value| (at, value))
     }
 
-    /// All changes, in order.
+    /// Returns all recorded puts and deletions, in revision order.
     pub(crate) fn changes(&self) -> Vec<StoreChange> {
         self.revisions.values().flat_map(|written| written.changes.clone()).collect()
     }
@@ -122,7 +123,7 @@ fn written(events: &RevisionEvents) -> Result<RevisionChanges, String> {
     Ok(RevisionChanges { changes, encoded })
 }
 
-/// The change that an event's key-value describes.
+/// Converts the key-value pair of a watch event into a record of a put or a deletion.
 pub(crate) fn change(kv: &KeyValue, is_delete: bool) -> StoreChange {
     StoreChange {
         revision: kv.mod_revision,

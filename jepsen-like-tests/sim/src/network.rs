@@ -31,30 +31,30 @@ use crate::random::Dice;
 use crate::trace::fnv;
 use crate::world::SimWorld;
 
-/// How long the real transport tries to connect.
+/// The connection timeout of the production peer transport, which the simulation imitates.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The behaviour of links. *Units*: times in milliseconds, the resolution of virtual time, and
 /// probabilities per thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LinkConditions {
-    /// Shortest and longest time a message takes.
+    /// The minimum and maximum latency of a message.
     pub(crate) latency_ms: (u64, u64),
     /// The probability that a message or its response is lost.
     pub(crate) lost: u32,
-    /// The probability that a repeatable message is delivered twice.
+    /// The probability that a message is delivered twice, if its type is safe to duplicate.
     pub(crate) repeated: u32,
     /// The probability that a stream's connection is reset at a message.
     pub(crate) reset: u32,
 }
 
 impl LinkConditions {
-    /// A quiet local network.
+    /// The conditions of a healthy local network.
     pub(crate) const CALM: LinkConditions =
         LinkConditions { latency_ms: (0, 1), lost: 0, repeated: 0, reset: 0 };
 }
 
-/// The network. Clones share it.
+/// The simulated network that connects the members. Clones refer to the same network.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) shared: Arc<SharedNetwork>,
@@ -83,7 +83,7 @@ struct NetworkState {
     dice: Dice,
     /// The latest renewal response for each lease, kept only for the `RememberedRenewal` canary.
     renewals: BTreeMap<i64, peer::AskLeaderResponse>,
-    /// The member whose next put is altered on its way.
+    /// The member whose next replicated put is corrupted in transit.
     corrupted_next: Option<usize>,
 }
 
@@ -126,7 +126,7 @@ impl Network {
         Self { shared: Arc::new(shared) }
     }
 
-    /// The network as one process sees it.
+    /// Returns the peer transport through which the observer's process calls other members.
     pub(crate) fn transport(&self, observer: &Arc<Observer>) -> Arc<dyn Transport> {
         Arc::new(SimTransport { network: self.clone(), observer: Arc::clone(observer) })
     }
@@ -184,7 +184,8 @@ impl Network {
         self.change(|state| state.distances = distances);
     }
 
-    /// Alters the next put that a member is sent: its state will contradict the others'.
+    /// Corrupts the next put that is replicated to a member, so that the member's state diverges
+    /// from the other members' states.
     pub(crate) fn corrupt(&self, member: usize) {
         self.shared.world.note(format_args!("the next put for m{member} will be altered"));
         self.change(|state| state.corrupted_next = Some(member));
@@ -222,12 +223,12 @@ impl SharedNetwork {
         self.state.lock().cut.contains(&(from, to))
     }
 
-    /// Whether `from` cannot call `to`.
+    /// Returns whether a simulated firewall blocks calls from the member `from` to the member `to`.
     pub(crate) fn is_blocked(&self, from: usize, to: usize) -> bool {
         self.state.lock().blocked.contains(&(from, to))
     }
 
-    /// The process that runs on a member now.
+    /// Returns the member's running process, or `None` if the member is down.
     pub(crate) fn process(&self, member: usize) -> Option<ListeningProcess> {
         self.state.lock().processes[member].clone()
     }
@@ -252,12 +253,12 @@ impl SharedNetwork {
         }
     }
 
-    /// The number of a new message or stream, for the trace.
+    /// Allocates the sequence number that identifies a new message or stream in the trace.
     pub(crate) fn number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Adds a message to the trace, by its name and a hash of its bytes.
+    /// Adds a line with a message's name and the hash of its bytes to the trace.
     pub(crate) fn note(&self, number: u64, from: usize, to: usize, name: &str, message: &[u8]) {
         let hash = fnv(0, message);
         self.world.note(format_args!("n{number} m{from}>m{to} {name} {hash:016x}"));

@@ -1,10 +1,16 @@
-//! Observes a member as it applies entries: every write of its engine and every published batch.
+//! Checks invariants while a member applies log entries: at every write to its storage engine, and
+//! at every batch of events that it publishes to watchers.
 //!
-//! Invariants checked at each of them: the applied index rises by one (or jumps by an install), the
-//! revision never falls and skips none, positions and revisions are those of the ledger, compacted
-//! ≤ current, the state shows a batch before it is published, leases are those of the lease book; a
-//! member's vote survives a power cut; no client gets an internal error. A dead process is ignored,
-//! even if its tasks still run, and so is a process whose state was altered on purpose.
+//! Invariants checked:
+//! - The applied index rises by one, unless a snapshot is installed.
+//! - The revision never decreases or skips a number, and is never below the compacted revision.
+//! - Entries and revisions match the ledger, and leases match the lease book.
+//! - A batch is visible in the member's state before it is published.
+//! - A member's vote survives a power loss.
+//! - No client gets an internal error.
+//!
+//! A process is not checked if it is dead (even if its tasks still run) or if its state was
+//! corrupted on purpose.
 //!
 //! Must not know: links, clients.
 
@@ -30,11 +36,12 @@ use crate::world::SimWorld;
 /// The share of entries, per thousand, that are checked for durability on a quorum of disks.
 const DURABILITY_SAMPLE_PER_MILLE: u32 = 60;
 
-/// The observer of one process of one member.
+/// Checks the applied state, published events, votes and errors of one member process against the
+/// simulation's invariants. A restarted member gets a new observer.
 pub(crate) struct Observer {
     world: Arc<SimWorld>,
     disks: Arc<Disks>,
-    /// The member, and which of its processes this is.
+    /// The identity of the observed process: the member's slot index and its start count.
     pub(crate) process: ProcessName,
     died: channel::Sender<bool>,
     reader: OnceLock<Reader>,
@@ -49,7 +56,7 @@ pub(crate) struct Observer {
     dice: Mutex<Dice>,
 }
 
-/// A member's number and how often it was started.
+/// Identifies a process by its member's slot index and the number of times the member was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProcessName {
     pub(crate) member: usize,
@@ -133,8 +140,8 @@ impl Observer {
         self.is_dead() || self.is_corrupt.load(Ordering::Relaxed)
     }
 
-    /// Checks an error that the member returned: after an internal failure a member must stop, and
-    /// report only that to its clients.
+    /// Reports a finding if the member returned an `Internal` error. After an internal failure a
+    /// member must stop, and its clients must only be told that it has stopped.
     pub(crate) fn check_error(&self, error: &Status) {
         if error.code() == Code::Internal && !self.is_disregarded() {
             self.found(format_args!("answered with a failure within: {}", error.message()));
@@ -149,7 +156,7 @@ impl Observer {
         }
     }
 
-    /// The revision up to which events were published.
+    /// Returns the revision up to which this process has published events to its watchers.
     pub(crate) fn published(&self) -> i64 {
         self.published.load(Ordering::Relaxed)
     }
@@ -193,7 +200,7 @@ impl Observer {
         }
     }
 
-    /// How many voters the member knows.
+    /// Returns the number of voters in the membership that this member knows.
     fn voters(&self) -> usize {
         let member = self.member.get().and_then(Weak::upgrade);
         let members = member.map(|member| member.consensus().members()).unwrap_or_default();

@@ -187,7 +187,7 @@ pub(crate) enum Fault {
     TwoWay,
     /// A member is cut off from all others.
     Isolated,
-    /// Messages are delayed, lost and duplicated.
+    /// All links temporarily delay, lose and duplicate more messages than usual.
     Storm,
     /// A member loses power.
     Crash,
@@ -195,15 +195,16 @@ pub(crate) enum Fault {
     CrashAll,
     /// A member is stopped cleanly and started again.
     Restart,
-    /// Asks the leader to transfer leadership.
+    /// The leader is requested to transfer its leadership.
     Transfer,
-    /// A member's disk fails; it must stop by itself, and comes back on what was synced.
+    /// A member's disk fails. The member must stop by itself, and restarts from its synced data.
     DiskError,
     /// A member's log disk becomes slow, and may fail before it recovers.
     SlowDisk,
-    /// Some or all members cannot call a member, or it cannot call them. Calls the other way work.
+    /// A firewall blocks calls in one direction between a member and some or all other members.
+    /// Calls in the opposite direction still work.
     Firewall,
-    /// A member is unfit to lead for a while.
+    /// A member is temporarily marked as unfit to lead, so it hands over or avoids the leadership.
     Unfit,
 }
 

@@ -1,6 +1,6 @@
 //! The writes that a member's state forbids, and the check that no applied entry performed them.
 //!
-//! Must not know: members, who imposed a prohibition.
+//! Must not know: members, or which client caused a prohibition.
 
 use proto::etcdserverpb::AlarmType;
 use store::{EventKind, Reader, RevisionEvents};

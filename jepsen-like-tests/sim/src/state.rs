@@ -118,7 +118,8 @@ impl CheckpointSink for ObservedSink {
 
 /// Engine hooks that notify the observer before every write.
 struct WriteObserver {
-    /// The reference is weak to avoid a cycle: the observer's reader holds the engine.
+    /// The observer to notify. The reference is weak to avoid a cycle, because the observer's
+    /// reader holds the engine.
     observer: Weak<Observer>,
     engine: Arc<dyn Engine>,
     flushes: Arc<SpontaneousFlushes>,

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The trace of a run. Clones share the same trace.
+/// The ordered log of a simulation run's events, used to check that a seed always produces the same
+/// run. Clones share the same log.
 #[derive(Clone)]
 pub struct Trace {
     inner: Arc<Mutex<TraceState>>,

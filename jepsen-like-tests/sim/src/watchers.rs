@@ -159,7 +159,7 @@ impl SimWatcher {
         }
     }
 
-    /// Handles a stream that ended with an error. The error is expected only if the member is
+    /// Checks the error that ended a watch stream. An error is acceptable only if the member is
     /// stopping or is still a learner.
     async fn handle_stream_error(&mut self, status: &tonic::Status) -> Result<(), String> {
         let transient = [EtcdError::Stopped, EtcdError::NotSupportedForLearner];

@@ -71,15 +71,17 @@ fn normalize_by(walk: &Walk<'_>, id: TypeId, mut value: Value) -> Result<Value, 
 /// A decoding error that is propagating up; each enclosing struct adds its segment of the path.
 #[derive(Debug)]
 pub(crate) enum Mismatch {
-    /// A complete message from the parser of a leaf value, which needs no path.
+    /// A complete error message from the parser of a value such as a time or a quantity. The
+    /// message is reported without a field path.
     Whole(String),
     /// A JSON value whose type does not match the Go type.
     Type {
         /// A description of the JSON value that was found, such as `string` or `number 1.5`.
         found: String,
-        /// The expected Go type, if the leaf value determines it.
+        /// The name of the expected Go type, if the decoder of the value supplies it, such as
+        /// `int32` for an IntOrString. If `None`, the name comes from the struct field's schema.
         expected: Option<&'static str>,
-        /// The number of lists and maps between the leaf value and its struct field.
+        /// The number of lists and maps that enclose the mismatched value within its struct field.
         levels: usize,
         /// The name of the expected Go type, set when the error reaches a struct field.
         expected_text: String,
@@ -109,8 +111,8 @@ impl Mismatch {
     }
 
     /// Chooses which of two errors to report. Compat: Go continues after a type mismatch and
-    /// reports the first one at the end; if a leaf's parser fails, Go stops and reports that error
-    /// instead.
+    /// reports the first one at the end; if the parser of a value such as a time fails, Go stops
+    /// and reports that error instead.
     fn after(self, earlier: Option<Self>) -> Self {
         match (earlier, &self) {
             (Some(whole @ Self::Whole(_)), _) => whole,

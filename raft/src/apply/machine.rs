@@ -5,7 +5,8 @@
 //! when a follower needs them, so their position and membership are read from the finished
 //! checkpoint.
 //!
-//! Invariants: the position reported for a snapshot is durable; a storage error stops the member.
+//! Invariants: the state is durable up to the log ID that is reported for a snapshot; a storage
+//! error stops the member.
 //! Must not know: the contents of entries, or how snapshots are transferred.
 
 use std::io;
@@ -170,8 +171,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<openraft::alias::SmSnapshotOf<TypeConfig, Self>>> {
-        // Order: openraft assumes that the receiver reaches the position announced here, so it must
-        // not be ahead of the data sent.
+        // Order: openraft assumes that the receiver reaches the log ID announced here, so that ID
+        // must not be ahead of the data sent.
         let meta = match self.copies.cached_meta() {
             Some(kept) => kept,
             None => self.flusher.durable().await?,

@@ -86,7 +86,7 @@ impl Applier {
         self.applied.subscribe()
     }
 
-    /// Returns the position, membership and digest of the applied state.
+    /// Returns the ID of the last applied log entry, and the membership and digest at that entry.
     pub(crate) fn state(&self) -> AppliedState {
         self.store.applied()
     }

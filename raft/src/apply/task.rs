@@ -72,7 +72,7 @@ impl ApplyTask {
         .map_err(fatal)
     }
 
-    /// Returns the position, membership and digest of the applied state.
+    /// Returns the ID of the last applied log entry, and the membership and digest at that entry.
     pub(crate) async fn state(&self) -> io::Result<AppliedState> {
         match self {
             Self::Thread(jobs, _) => submit_job(jobs, Job::State).await,

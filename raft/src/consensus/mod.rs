@@ -149,7 +149,7 @@ impl Core {
         at.is_some() && *at <= metrics.local_committed
     }
 
-    /// Returns the position of the last applied entry.
+    /// Returns the ID of the last log entry that was applied to the state machine.
     pub(crate) fn applied_log_id(&self) -> Option<LogId> {
         *self.applied.borrow()
     }

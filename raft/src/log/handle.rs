@@ -433,21 +433,23 @@ impl<E: LogEntry> Driver<E> {
         self.step(|sync| sync());
     }
 
-    /// Runs the driver's idle work if nothing is queued, for driving a log manually.
+    /// If no write is queued, records the last sync and commit in the log and creates the next
+    /// segment's file. For callers that drive the log manually.
     pub fn run_idle_work(&mut self) {
         if !self.has_work() {
             self.idle();
         }
     }
 
-    /// Does the idle work: records the last sync and commit, and creates the next segment's file.
+    /// Records the last sync and commit in the log, and creates the next segment's file. Called
+    /// when no write is queued.
     pub(crate) fn idle(&mut self) {
         let outcome = self.mark().and_then(|()| self.writer.prepare_spare());
         self.check(outcome);
     }
 
-    /// Does the idle work like [`Self::idle`], but leaves creating the next segment's file to a
-    /// background thread.
+    /// Records the last sync and commit like [`Self::idle`], but leaves creating the next segment's
+    /// file to a background thread.
     pub(crate) fn idle_without_spare(&mut self) {
         let outcome = self.mark();
         self.check(outcome);

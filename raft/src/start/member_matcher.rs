@@ -32,7 +32,8 @@ pub(crate) struct MemberMatcher<'a> {
 }
 
 impl<'a> MemberMatcher<'a> {
-    /// Prepares to match the member lists in `responses`.
+    /// Creates a matcher for the member lists in `responses`. Resolves the host names of all peer
+    /// URLs, but only if a listed member's URLs do not literally match a configured member's.
     pub(crate) async fn new(
         config: &'a MemberConfig,
         responses: &[HelloResponse],
@@ -77,7 +78,8 @@ impl<'a> MemberMatcher<'a> {
         own.ok_or_else(|| MemberMismatch::OwnName(self.config.name.clone()))
     }
 
-    /// Returns the position of the entry for `known`. Equal URLs win over equal addresses.
+    /// Returns the index of the entry in `entries` that describes the member `known`. An entry with
+    /// the same peer URLs is preferred to an entry whose URLs only resolve to the same addresses.
     fn find(&self, known: &PeerMember, entries: &[&InitialMember]) -> Option<usize> {
         let read = |urls: &[String]| PeerUrl::parse_all(urls.iter().map(String::as_str));
         let forms = |urls: &[String]| -> Vec<_> {

@@ -147,7 +147,7 @@ async fn forward_to_leader(
     }
 }
 
-/// Handles a request forwarded by a follower.
+/// Applies a membership change that a follower forwarded to the leader, and builds the response.
 pub(crate) async fn handle_forwarded(
     member: &Member,
     change_request: &Question,

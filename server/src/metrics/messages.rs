@@ -14,7 +14,7 @@ pub(crate) struct MessageTotals {
     pub(crate) bytes: AtomicU64,
 }
 
-/// Tracks the position in the message stream of one call.
+/// Finds the message boundaries in the byte stream of one gRPC call, to count messages and bytes.
 #[derive(Debug, Default)]
 pub(crate) struct MessageReader {
     prefix: [u8; PREFIX_BYTES],

@@ -19,7 +19,8 @@ pub(crate) fn pages(root: &Path) -> Result<Vec<(String, String)>> {
     Ok(all.into_iter().filter(|(path, _)| path.ends_with(".md")).collect())
 }
 
-/// Checks every page.
+/// Checks the Markdown pages for citations of missing tests, outdated generated sections, broken
+/// links and omissions from the index.
 pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
     proofs::check(&sources(root)?, findings);
     let pages = pages(root)?;

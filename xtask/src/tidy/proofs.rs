@@ -9,7 +9,8 @@ use crate::tidy::{Findings, Rule};
 const PAGES: &str = "docs/compatibility/";
 const STAGES: &str = "xtask/src/stages/suites.rs";
 
-/// Checks every compatibility page. `sources` holds the path and text of every file.
+/// Reports every suite or test that a compatibility page cites but that does not exist. `sources`
+/// holds the path and text of every file in the repository.
 pub(crate) fn check(sources: &[(String, String)], findings: &mut Findings) {
     for (path, text) in sources.iter().filter(|(path, _)| path.starts_with(PAGES)) {
         for (number, line) in text.lines().enumerate() {

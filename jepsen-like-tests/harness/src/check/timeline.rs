@@ -15,7 +15,7 @@ const LATENCY_BITS: u32 = 6;
 const MESSAGES_MAX: usize = 20;
 const OTHER_MESSAGES: &str = "(other messages)";
 
-/// The requests of a run, in slices of equal length.
+/// The latencies and errors of a test run's requests, grouped into time intervals of equal length.
 #[derive(Debug)]
 pub(super) struct Timeline {
     pub(super) slice_ns: u64,

@@ -124,7 +124,8 @@ fn needs_quiet_watches(step: &DiffStep) -> bool {
     }
 }
 
-/// Sends one turn to both servers, compares the responses and updates the position.
+/// Sends one request to both etcd and Engram, and returns the difference between the responses, if
+/// any. If the responses agree, updates the latest and the compacted revision in `at`.
 async fn take_turn(
     peers: &mut [DiffPeer; 2],
     turn: &Turn,

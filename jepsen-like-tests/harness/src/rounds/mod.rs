@@ -41,7 +41,7 @@ const WRITES_AROUND_FAULT: u64 = 150;
 /// How long the cluster may take to accept writes again, and for its members to converge.
 pub(crate) const RECOVERY_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The totals of a run of rounds or drills.
+/// The pass, failure and operation counts, accumulated over all rounds or drills of a test run.
 #[derive(Debug, Default)]
 pub struct Summary {
     /// The number of rounds without findings.

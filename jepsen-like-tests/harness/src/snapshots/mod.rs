@@ -21,7 +21,7 @@ use self::history::{create_users, fetch_contents, users, write_history};
 use self::tools::{Tools, start_on, start_on_with_auth};
 use crate::process::{Member, Programs, ServerKind, cluster};
 
-/// The settings of a run.
+/// The size and the seed of the data that the snapshots suite generates.
 #[derive(Debug, Clone, Copy)]
 pub struct SnapshotsPlan {
     /// The number of regular keys in the history, in addition to a few special keys. Their values

@@ -196,7 +196,7 @@ impl BatchRunner<'_> {
     }
 }
 
-/// The counts of a run.
+/// The statistics of the extreme-values suite: requests sent and accepted, fields tried, failures.
 #[derive(Default)]
 struct ExtremesTally {
     sent: usize,

@@ -40,8 +40,8 @@ pub(super) struct SampleServer {
 }
 
 impl SampleServer {
-    /// Starts the server. It serves aggregated discovery and OpenAPI only if `insert_if_new` is
-    /// set.
+    /// Starts the stub server on a free local port. The server offers aggregated discovery and
+    /// OpenAPI documents only if `is_new` is true.
     pub(super) async fn start(certificates: &Certificates, is_new: bool) -> Result<Self> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut roots = RootCertStore::empty();

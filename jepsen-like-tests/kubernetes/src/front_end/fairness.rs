@@ -1,4 +1,4 @@
-//! Probes of API Priority and Fairness.
+//! Tests that compare API Priority and Fairness on Engram and kube-apiserver.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;

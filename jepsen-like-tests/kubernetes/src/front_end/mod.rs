@@ -1,6 +1,6 @@
-//! Compares the request handling in front of the registry on both servers: extension servers, users
-//! in request headers, protobuf, WebSocket, priority and fairness, and the [`guards`] against
-//! restricted users.
+//! Compares how Engram and kube-apiserver handle a request before it reaches the registry:
+//! extension servers, authentication by request headers, protobuf, WebSocket, priority and
+//! fairness, and the [`guards`] against restricted users.
 //!
 //! `door.txt` has the cases that plain requests can express. Probes cover the rest: each runs
 //! against one server, checks the behavior there and returns its observations, which must be equal
@@ -42,7 +42,8 @@ const PROBES: [&str; 8] = [
     "classes",
 ];
 
-/// Runs all scenarios and probes, and prints the differences. *Errors*: there is a difference.
+/// Runs all scenarios and probes against both servers, and prints the differences. *Errors*: the
+/// servers behave differently.
 pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let certificates = Certificates::new()?;

@@ -85,8 +85,8 @@ pub(super) async fn headers_and_upgrades(client: &Client) -> Result<Value> {
     Ok(json!({"echo": echo, "ignored": ignored, "refused": rejected}))
 }
 
-/// Returns the groups of the extension servers in aggregated discovery, once the three working
-/// versions are current.
+/// Returns the extension servers' API groups from aggregated discovery, after waiting until three
+/// versions are marked `Current` and three are marked `Stale`.
 pub(super) async fn discovery(client: &Client) -> Result<Value> {
     let poll = async || {
         let response = client.send("GET", "/apis", &[("Accept", AGGREGATED)], Bytes::new()).await;

@@ -30,7 +30,7 @@ use crate::sides::TOKEN;
 pub(super) type TlsSocket = TlsStream<TcpStream>;
 pub(super) type KeyedChain = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// A CA for one run.
+/// A certificate authority that is generated for one test run and issues its TLS certificates.
 pub(super) struct Certificates {
     pub(super) ca: Certificate,
     issuer: Issuer<'static, KeyPair>,
@@ -113,7 +113,8 @@ pub(super) async fn begin_review(
     Ok(socket)
 }
 
-/// Sends the body, and returns the status code and the user.
+/// Completes a pending SelfSubjectReview request by sending its body. Returns the status code and
+/// the authenticated user.
 pub(super) async fn end_review(mut socket: TlsSocket) -> Result<Value> {
     let mut response = Vec::new();
     // A server that rejects the request may close early without a TLS close_notify. Ignore I/O

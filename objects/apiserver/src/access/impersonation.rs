@@ -157,8 +157,8 @@ struct ImpersonationRights<'a> {
 }
 
 impl ImpersonationRights<'_> {
-    /// Checks every attribute and returns the impersonated user, with the groups that all users of
-    /// that type belong to.
+    /// Checks that the caller may impersonate the name, UID, groups and extra fields of `wanted`.
+    /// Returns that user, added to the group of all authenticated or all unauthenticated users.
     fn check(&self, wanted: &User) -> Result<User, Status> {
         let mut user = wanted.clone();
         self.check_name(&mut user)?;

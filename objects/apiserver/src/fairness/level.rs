@@ -21,7 +21,8 @@ pub(super) struct PriorityLevel {
     state: Mutex<LevelState>,
 }
 
-/// The mutable state of a priority level. All numbers count seats.
+/// The mutable state of a priority level. `limit`, `taken` and `demand` are measured in seats, the
+/// unit of request concurrency.
 #[derive(Debug, Default)]
 struct LevelState {
     settings: LevelSettings,

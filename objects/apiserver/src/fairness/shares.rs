@@ -10,8 +10,8 @@ use super::queues::QueueShape;
 /// The maximum number of seats that one request can occupy.
 const WIDTH_MAX: u64 = 10;
 
-/// The settings of a priority level, computed from its spec for this server. All numbers count
-/// seats.
+/// The settings of a priority level, computed from its spec for this server. The concurrency limits
+/// `nominal`, `lower` and `upper` are measured in seats.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct LevelSettings {
     pub(super) is_exempt: bool,

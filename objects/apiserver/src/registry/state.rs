@@ -303,7 +303,8 @@ impl PendingWrite<'_> {
         self.handle_outcome(written, None).await
     }
 
-    /// Handles the result of a write. `object` is the written object, or `None` for a deletion.
+    /// Decides from the result of a storage write whether the request is done, must be retried or
+    /// has failed. `object` is the written object, or `None` for a deletion.
     async fn handle_outcome(
         &mut self,
         written: Result<WriteOutcome, StorageError>,

@@ -29,7 +29,7 @@ pub struct JsonMap<'a> {
 /// How the values of a JSON object are read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FieldShapes<'a> {
-    /// All values have the same shape, as in a map.
+    /// The object is a map, so all of its values are read with the same shape.
     Same(&'a Shape),
     /// Each field has its own shape. Expressions cannot select fields that have none.
     Named(&'a ObjectShape),

@@ -13,7 +13,8 @@ use super::{Mismatch, WalkResult};
 use crate::Value;
 use crate::types::{RawForm, Shape};
 
-/// Converts a non-null leaf value to the form in which Go encodes it.
+/// Converts a non-null number, string or other value that has no fields in the schema (such as a
+/// time or a quantity) to the form in which Go encodes it.
 pub(super) fn normalize(shape: &Shape, value: &mut Value) -> WalkResult {
     match shape {
         Shape::Bool if value.is_boolean() => Ok(()),

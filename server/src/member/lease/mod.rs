@@ -57,8 +57,8 @@ impl LeaseExpiry {
         self.expired.load(Ordering::Relaxed)
     }
 
-    /// Handles a batch of applied commands. It is called in log order, before the proposers get
-    /// their responses.
+    /// Sets the deadlines of the leases that an applied batch granted, and wakes waiting tasks if
+    /// the batch revoked a lease. Called in log order, before the proposers get their responses.
     pub(crate) fn on_applied(&self, batch: &AppliedBatch) {
         let mut revoked = false;
         for outcome in &batch.outcomes {

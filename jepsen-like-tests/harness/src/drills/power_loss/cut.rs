@@ -1,6 +1,7 @@
 //! One power cut: it starts an activity, cuts the power during or after it, and restarts members.
 //!
-//! Invariant: a cut counts as a hit only on evidence that is taken after the members have stopped.
+//! Invariant: a power cut counts as having interrupted the activity only if evidence collected
+//! after the members have stopped shows that it did.
 //!
 //! Must not know: how a history is checked.
 

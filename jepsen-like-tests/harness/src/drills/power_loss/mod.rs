@@ -175,7 +175,7 @@ impl ClusterSource<'_> {
     }
 }
 
-/// The state of a run of the power-loss suite.
+/// The state that the power-loss suite keeps from one power cut to the next.
 struct PowerLossRun<'a> {
     clusters: ClusterSource<'a>,
     drills: DrillRun,

@@ -23,7 +23,8 @@ pub(super) fn read(object: &Value) -> Option<Value> {
     serde_json::from_str(annotation(object)?).ok()
 }
 
-/// Updates the last-applied annotation, if the object has one.
+/// Sets the last-applied annotation to `applied`, if the object already has that annotation.
+/// Removes the annotation instead if the new value would exceed the size limit for annotations.
 pub(super) fn renew(object: &mut Value, applied: &Value) {
     if annotation(object).is_none() {
         return;
