@@ -2,7 +2,7 @@
 //! rolls out from one to the next.
 //!
 //! Invariants: only [`arithmetic`] decides how many replicas a set gets, and only on a state that
-//! includes all of the controller's own writes ([`OwnWrites`]); every write carries the
+//! includes all of the controller's own writes (`OwnWrites`); every write carries the
 //! resourceVersion it was based on. The controller keeps no state that cannot be read from the
 //! objects.
 
