@@ -53,7 +53,7 @@ pub(crate) fn run(root: &Path, target: &Path, arguments: &[String]) -> Result<bo
     if !by_unit_tests {
         copy.build_simulation()?;
     }
-    println!("{:<26} {:<26} {:<10} what was said", "planted bug", "of etcd", "found");
+    println!("{:<26} {:<26} {:<10} finding", "planted bug", "of etcd", "found");
     for bug in selected {
         let (is_right, found, message) = match by_unit_tests {
             true => check_with_unit_tests(&copy, bug)?,

@@ -302,7 +302,7 @@ async fn a_condition_without_a_time_does_not_stop_the_controllers() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn controllers_finish_the_deletions_that_a_failure_interrupted() {
+async fn controllers_remove_a_half_deleted_pod_and_orphaned_endpoints() {
     let it = BareControlPlane::start().await;
     let lock = "annotations: {control-plane.alpha.kubernetes.io/leader: x}";
     let endpoints = |metadata: &str| format!("Endpoints, metadata: {{name: {metadata}}}");

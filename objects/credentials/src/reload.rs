@@ -45,7 +45,7 @@ pub enum FileError {
 pub struct PairFiles {
     /// The chain, leaf first.
     pub certificate: PathBuf,
-    /// The private key.
+    /// The path of the private key file.
     pub key: PathBuf,
 }
 

@@ -147,7 +147,7 @@ proptest! {
     }
 
     #[test]
-    fn text_that_serde_accepts_decodes_to_the_same_value(
+    fn json_decodes_as_in_serde_except_for_duplicate_keys_and_negative_zero(
         text in r#"[\[\]{}:,"a0-9.e\-tnu \\]{0,24}"#,
     ) {
         // Duplicate keys and numbers that floats cannot represent are intended differences from

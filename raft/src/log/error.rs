@@ -1,6 +1,4 @@
-//! The errors that prevent a Raft log from opening.
-//!
-//! Must not know: how the error is displayed.
+//! The errors that prevent a Raft log from opening, and their messages.
 
 use std::io;
 

@@ -257,7 +257,7 @@ pub enum RecordKind {
     Vote = 2,
     /// The committed log id: term u64, index u64.
     Committed = 3,
-    /// Drops the entries after an index: the last index kept, u64; 0 drops all.
+    /// Drops the entries from an index on: the first index to drop, u64.
     Truncate = 4,
     /// Purges the entries up to a log ID: term u64, index u64.
     Purge = 5,

@@ -79,7 +79,8 @@ fn source(proof: &str) -> String {
     let mut text = String::new();
     match proof.strip_prefix("suite ") {
         Some(suite) => {
-            let at = root().join("jepsen-like-tests/harness/src").join(suite.replace('-', "_"));
+            let module = suite.replace('-', "_").replace("gateway", "diff/gateway");
+            let at = root().join("jepsen-like-tests/harness/src").join(module);
             read(&at, &mut text);
             read(&at.with_extension("rs"), &mut text);
         }

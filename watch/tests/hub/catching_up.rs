@@ -256,7 +256,7 @@ fn a_thousand_stalled_streams_do_not_grow_the_queues() {
 }
 
 #[test]
-fn many_watchers_of_one_stream_are_all_served() {
+fn one_batch_delivers_an_event_to_all_watchers_of_a_stream() {
     let world = TestHub::default();
     let mut client = world.client();
     for _ in 0..1000 {

@@ -70,7 +70,8 @@ async fn poll_leader(sites: Vec<Site>, clock: Instant, changes: Changes) {
     }
 }
 
-/// Returns the leader that most of the responding members report. 0 means no leader.
+/// Returns the leader ID that members report most often; the higher ID wins a tie. ID 0 means no
+/// leader, and `None` means that no member responded.
 fn majority_leader(leaders: &[u64]) -> Option<u64> {
     let votes = |leader: &u64| leaders.iter().filter(|named| *named == leader).count();
     leaders.iter().copied().max_by_key(|leader| (votes(leader), *leader))

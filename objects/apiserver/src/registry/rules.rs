@@ -49,7 +49,7 @@ pub enum Generation {
 /// The metadata that a write to the status subresource keeps from the old object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StatusMetadata {
-    /// Nothing is kept, so a status write may change the metadata.
+    /// A status write may change the metadata: none of it is restored from the old object.
     Free,
     /// The old labels are kept.
     KeepLabels,

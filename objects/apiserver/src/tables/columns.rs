@@ -12,7 +12,8 @@ use super::read::{age, created_at, name};
 /// Reads one cell from an object.
 pub type Cell = fn(&Value, Timestamp) -> Value;
 
-/// Finds the object of a list that is the default one.
+/// A function that returns the index of the object to mark with `(default)` in a table, such as the
+/// default StorageClass.
 pub type DefaultOf = fn(&[&Value]) -> Option<usize>;
 
 /// One column of the table that `kubectl get` prints.

@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "core/v1.Container has no field \"replicas\"")]
-    fn a_field_of_another_type_panics_if_the_type_is_given() {
+    fn accessing_a_field_that_the_given_type_lacks_panics() {
         let pod = Schema::builtin().kind("", "v1", "Pod").expect("a built-in kind");
         At::of_type(&json!({}), pod).at("spec.containers").index(0).at("replicas");
     }

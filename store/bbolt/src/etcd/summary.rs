@@ -27,7 +27,7 @@ pub struct Summary {
 
 /// Checks the file's consistency, then reads every entry to compute the summary.
 ///
-/// *Errors*: the file is damaged. *Units*: keeps every key in memory.
+/// Keeps every key in memory. *Errors*: the file is damaged.
 pub fn summary<S: ByteSource>(database: &Database<S>) -> Result<Summary, BboltError> {
     database.check()?;
     let mut sum = Summary { total_bytes: database.bytes(), ..Summary::default() };

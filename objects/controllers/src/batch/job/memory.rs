@@ -49,7 +49,8 @@ impl JobMemory {
         action(known)
     }
 
-    /// Records the Job that the server returned from a status write.
+    /// Records the resource version that a status write returned, so that older copies of the Job
+    /// can be recognized.
     pub(super) fn wrote(&self, job: &Job) {
         self.with(job, |known| known.written = version(job).max(known.written));
     }
