@@ -10,8 +10,8 @@
 
 mod connection;
 mod cpu;
+mod large_response;
 mod load;
-mod long_answer;
 mod renewals;
 mod report;
 mod watchers;

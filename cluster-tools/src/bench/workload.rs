@@ -11,7 +11,7 @@ use services::etcdserverpb::kv_client::KvClient;
 
 use super::connection::Connection;
 use super::renewals::Renewals;
-use super::{LoadOptions, Workload, long_answer};
+use super::{LoadOptions, Workload, large_response};
 
 /// The maximum number of puts in one transaction of `fill`. etcd allows 128.
 const FILL_BATCH_KEYS: u64 = 100;
@@ -150,7 +150,7 @@ impl Worker {
             limit: PAGE_KEYS,
             ..RangeRequest::default()
         };
-        long_answer::response_length(&self.connection, RANGE, &request).await?;
+        large_response::response_length(&self.connection, RANGE, &request).await?;
         Ok(1)
     }
 
@@ -160,7 +160,7 @@ impl Worker {
             range_end: prefix_end(self.prefix.as_bytes()).into(),
             ..RangeRequest::default()
         };
-        long_answer::response_length(&self.connection, RANGE, &request).await?;
+        large_response::response_length(&self.connection, RANGE, &request).await?;
         Ok(1)
     }
 

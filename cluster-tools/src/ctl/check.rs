@@ -49,7 +49,7 @@ pub(crate) struct CheckOptions {
     #[arg(long)]
     auto_defrag: bool,
     /// Duration of `check perf`. A shorter run gives a less reliable result.
-    #[arg(long, default_value = "60s", value_parser = show::figures::parse_duration)]
+    #[arg(long, default_value = "60s", value_parser = show::units::parse_duration)]
     duration: Duration,
 }
 

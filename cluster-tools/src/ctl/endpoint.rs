@@ -14,9 +14,9 @@ use tonic::Code;
 use super::global::Global;
 use super::member::names::MemberNames;
 use super::show::fields::Fields;
-use super::show::figures::bytes;
 use super::show::table::or_dash;
-use super::show::{Doc, MapBuilder, PrintableResponse, Table, answers, notice};
+use super::show::units::bytes;
+use super::show::{Doc, MapBuilder, PrintableResponse, Table, json, notice};
 use crate::ToolError;
 
 /// Options of `endpoint`.
@@ -159,7 +159,7 @@ impl PrintableResponse for Statuses<'_> {
     fn document(self, _: bool) -> Doc {
         Doc::list(self.0, |(endpoint, response)| {
             let object = MapBuilder::new().with("Endpoint", *endpoint);
-            object.with("Status", answers::status(response)).into()
+            object.with("Status", json::status(response)).into()
         })
     }
 
@@ -194,7 +194,7 @@ impl PrintableResponse for Hashes<'_> {
     fn document(self, _: bool) -> Doc {
         Doc::list(self.0, |(endpoint, response)| {
             let object = MapBuilder::new().with("Endpoint", *endpoint);
-            object.with("HashKV", answers::hash_kv(response)).into()
+            object.with("HashKV", json::hash_kv(response)).into()
         })
     }
 

@@ -13,7 +13,7 @@ use clap::{ArgAction, Args};
 use super::context;
 use super::domain::Domain;
 use super::global::Global;
-use super::show::figures::parse_duration;
+use super::show::units::parse_duration;
 use super::show::{Format, Output, notice};
 use crate::wire::{DialOptions, Login, tls};
 use crate::{CalledAs, ToolError};

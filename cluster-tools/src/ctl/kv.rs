@@ -15,7 +15,7 @@ use proto::mvccpb::KeyValue;
 
 use super::global::Global;
 use super::range::{Range, parse_lease_id};
-use super::show::{self, Format, Output, Table, answers, text};
+use super::show::{self, Format, Output, Table, json, text};
 use crate::ToolError;
 
 /// Options of `get`.
@@ -364,11 +364,7 @@ pub(crate) async fn compaction(global: &Global, options: Compaction) -> Result<(
     global.output.show_line(
         // etcdctl prints a plain line in every format. Engram prints a document if the user
         // requested one.
-        || {
-            answers::with_header(response.header.as_ref())
-                .with("compacted", options.revision)
-                .into()
-        },
+        || json::with_header(response.header.as_ref()).with("compacted", options.revision).into(),
         || format!("compacted revision {}", options.revision),
     )
 }

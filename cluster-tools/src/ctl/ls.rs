@@ -12,7 +12,7 @@ use proto::key_range::prefix_end;
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::global::Global;
-use super::show::{Doc, MapBuilder, Output, Table, answers};
+use super::show::{Doc, MapBuilder, Output, Table, json};
 use crate::ToolError;
 use crate::wire::Wire;
 
@@ -80,7 +80,7 @@ fn document(reader: &RevisionReader, total: i64, entries: &[ListingEntry]) -> Do
             .with_nonempty("keys", entry.key_count)
             .into()
     };
-    answers::with_header(reader.header.as_ref())
+    json::with_header(reader.header.as_ref())
         .with("keys", total)
         .with("more", reader.remaining_lines == 0)
         .with("entries", Doc::list(entries, to_document))

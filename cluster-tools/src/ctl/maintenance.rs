@@ -18,7 +18,7 @@ use tokio::io::AsyncWriteExt as _;
 use super::endpoint::{alarm_name, fetch_status};
 use super::global::Global;
 use super::member::names::{self, MemberNames};
-use super::show::figures::bytes;
+use super::show::units::bytes;
 use super::show::{self, Format, MapBuilder, Output, notice};
 use crate::ToolError;
 

@@ -25,6 +25,7 @@ mod mirror;
 mod observe;
 mod process;
 mod prompt;
+mod quoting;
 mod range;
 mod reference;
 mod session;
@@ -33,7 +34,6 @@ mod top;
 mod txn;
 mod watch;
 mod watch_stream;
-mod words;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

@@ -16,8 +16,8 @@ use proto::etcdserverpb::{Compare, RequestOp, TxnRequest, TxnResponse};
 
 use super::global::Global;
 use super::kv;
+use super::quoting::split_words;
 use super::show::{self, Output};
-use super::words::split_words;
 use crate::ToolError;
 use crate::catalogue::Id;
 

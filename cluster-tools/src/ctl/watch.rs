@@ -15,10 +15,10 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::global::Global;
+use super::quoting::{quote, split_words};
 use super::range::key_range;
 use super::show::{self, Output, notice};
 use super::watch_stream::{ResumingWatch, connect, open, send_request, stream_ended_error};
-use super::words::{quote, split_words};
 use super::{kv, process};
 use crate::ToolError;
 use crate::catalogue::Id;

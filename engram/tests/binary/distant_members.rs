@@ -11,8 +11,8 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use crate::line::{LineSpeed, MemberProxy};
 use crate::quorum::leader;
+use crate::slow_link::{LineSpeed, MemberProxy};
 use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 
 const fn ms(milliseconds: u64) -> Duration {

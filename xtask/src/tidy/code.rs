@@ -29,7 +29,7 @@ const FILES_ALLOWED_TO_SLEEP: &[&str] = &[
     "jepsen-like-tests/sim/src/clock.rs",
     "raft/tests/consensus/cluster.rs",
     // These files simulate network links with latency between members.
-    "engram/tests/binary/line.rs",
+    "engram/tests/binary/slow_link.rs",
     "raft/tests/consensus/wire.rs",
     "raft/transport/tests/sockets/line.rs",
     // These files poll a condition until it holds.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use proto::status::EtcdError;
 
 use super::super::observe::{self, Sample, Series};
-use super::super::show::figures::bytes;
+use super::super::show::units::bytes;
 use super::examination::Examination;
 use super::finding::Finding;
 use crate::catalogue::Id;

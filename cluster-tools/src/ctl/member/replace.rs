@@ -22,8 +22,8 @@ use tonic::Code;
 use super::super::endpoint::fetch_status;
 use super::super::global::Global;
 use super::super::observe;
-use super::super::show::figures::parse_duration;
-use super::super::show::{answers, notice};
+use super::super::show::units::parse_duration;
+use super::super::show::{json, notice};
 use super::names::find;
 use super::start_command::StartCommand;
 use super::table;
@@ -447,7 +447,7 @@ impl MemberReplacement<'_> {
         let members = self.global.members().await?;
         let output = &self.global.output;
         output.show(
-            || answers::members(None, None, &members, output.hex),
+            || json::members(None, None, &members, output.hex),
             || members.iter().map(|member| super::line(member) + "\n").collect::<String>().into(),
             || table(&members),
         )

@@ -21,9 +21,9 @@
 mod copy;
 mod feed;
 mod leases;
-mod proof;
 mod replay;
 mod side;
+mod verify;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -138,9 +138,10 @@ async fn target_is_earlier_state_of_source(
     let revision = to.header().await?.revision;
     let everything = side::Prefix::new("");
     // HashKV cannot be used here, because the source may have been compacted since the snapshot.
-    match proof::checksum_contents(from, &everything, revision, true).await {
+    match verify::checksum_contents(from, &everything, revision, true).await {
         Ok(source_contents) => {
-            Ok(source_contents == proof::checksum_contents(to, &everything, revision, true).await?)
+            Ok(source_contents
+                == verify::checksum_contents(to, &everything, revision, true).await?)
         }
         // The source has not reached that revision, or has compacted it.
         Err(status) if status.code() == tonic::Code::OutOfRange => Ok(false),

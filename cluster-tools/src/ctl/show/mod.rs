@@ -6,13 +6,13 @@
 //!
 //! Must not know: where the values come from.
 
-pub(crate) mod answers;
 pub(crate) mod doc;
 pub(crate) mod fields;
-pub(crate) mod figures;
-mod forms;
+mod formats;
+pub(crate) mod json;
 pub(crate) mod table;
 pub(crate) mod text;
+pub(crate) mod units;
 
 use std::io::{IsTerminal as _, Write as _};
 
@@ -20,7 +20,7 @@ use clap::ValueEnum;
 
 pub(crate) use doc::{Doc, MapBuilder};
 use fields::Fields;
-pub(crate) use forms::PrintableResponse;
+pub(crate) use formats::PrintableResponse;
 pub(crate) use table::Table;
 
 use crate::ToolError;

@@ -7,7 +7,7 @@
 
 use super::super::show::Table;
 use super::super::show::text::printable;
-use super::figures::{HEADERS, MemberRow, TopStats};
+use super::statistics::{HEADERS, MemberRow, TopStats};
 
 /// The columns that are hidden when the table is too wide, in that order.
 const HIDEABLE_COLUMNS: [&str; 11] = [

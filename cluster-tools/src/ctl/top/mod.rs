@@ -5,9 +5,9 @@
 //!
 //! Must not know: how a member is queried.
 
-mod figures;
 mod layout;
 mod screen;
+mod statistics;
 
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ use tokio::sync::mpsc;
 
 use super::global::Global;
 use super::observe::{self, Sample};
-use super::show::figures::parse_duration;
+use super::show::units::parse_duration;
 use crate::ToolError;
-use figures::TopStats;
+use statistics::TopStats;
 
 /// Options of `top`.
 #[derive(Debug, Args)]

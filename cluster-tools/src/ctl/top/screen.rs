@@ -7,8 +7,8 @@ use ratatui::style::{Color, Style};
 use ratatui::text::Line;
 use ratatui::widgets::{Paragraph, Wrap};
 
-use super::figures::TopStats;
 use super::layout::{self, LineStyle};
+use super::statistics::TopStats;
 
 const KEYS: &str = "q quits";
 

@@ -7,10 +7,10 @@
 //! Must not know: which server it talks to.
 
 mod concurrency;
-mod cut;
 mod keys;
 mod leases;
 mod members;
+mod proxy;
 mod step_log;
 mod users;
 mod watches;

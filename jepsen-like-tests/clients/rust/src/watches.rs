@@ -7,8 +7,8 @@ use etcd_client::{
     Client, EventType, Txn, TxnOp, WatchFilterType, WatchOptions, WatchResponse, WatchStream,
 };
 
-use crate::cut::Cut;
 use crate::keys::put;
+use crate::proxy::Cut;
 use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, text};
 
 /// Runs the watch steps.

@@ -18,9 +18,9 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::{AuthCall, AuthStep, CallerKind};
+use crate::diff::caller::FORGED_TOKEN;
 use crate::diff::mask::{self, text};
 use crate::diff::masked::form;
-use crate::diff::who::FORGED_TOKEN;
 use crate::process::{self, Member};
 
 /// One side of the comparison: a connection to each member, and the tokens that its users received.

@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use tonic::Request;
 use tonic::transport::Channel;
 
-use super::ask::password;
+use super::step::password;
 use crate::diff::mask::{header, text};
 use crate::process::{self, Member, Programs, ServerKind};
 

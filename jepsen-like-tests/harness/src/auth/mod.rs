@@ -8,12 +8,12 @@
 //! members, each call goes to the corresponding member of both clusters, after that member has
 //! caught up. Must not know: what the correct response is.
 
-mod ask;
 mod calls;
 pub mod jwt;
 mod random;
 mod script;
 mod secrets;
+mod step;
 
 use std::path::Path;
 
@@ -22,9 +22,9 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
 use crate::process::{self, Member, Programs, ServerKind};
-use ask::{AuthCall, AuthStep, CallerKind};
 use calls::AuthPeer;
 use random::StepGenerator;
+use step::{AuthCall, AuthStep, CallerKind};
 
 /// The type of auth token that a run uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

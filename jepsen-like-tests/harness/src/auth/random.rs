@@ -6,8 +6,8 @@ use proto::etcdserverpb::request_op::Request as Op;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::ask::{USERS, password};
 use super::script::{add, add_without_password, delete, grant, put, range, revoke};
+use super::step::{USERS, password};
 use super::{AuthCall, AuthStep, CallerKind};
 
 const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];

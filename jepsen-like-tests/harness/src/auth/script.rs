@@ -6,7 +6,7 @@ use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 
-use super::ask::password;
+use super::step::password;
 use super::{AuthCall, AuthStep, CallerKind};
 
 use CallerKind::{Forged, Nobody, User};

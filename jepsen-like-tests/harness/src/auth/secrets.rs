@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::ask::PASSWORD_MARK;
+use super::step::PASSWORD_MARK;
 
 /// Searches all logs and data files under a folder, and returns the findings without quoting the
 /// secrets.

@@ -17,7 +17,7 @@ const ENGINES: &str = "store/rocks/tests/engine_rocks.rs";
 const PAGES: &str = "store/bbolt/tests/damaged.rs";
 const CONFIG: &str = "engram/tests/binary/config.rs";
 const TLS: &str = "engram/tests/binary/tls.rs";
-const MISFITS: &str = "engram/tests/binary/tls_misfits.rs";
+const UNSUITABLE: &str = "engram/tests/binary/unsuitable_certificates.rs";
 const SAME_OBJECT: &str = "the object and its resourceVersion";
 const NO_DATA: &str = "no data directory is made or changed";
 
@@ -206,11 +206,11 @@ pub(super) const ROWS: &[BadInputRow] = &[
             Test(TLS, "client_certificates_are_accepted_and_rejected_like_etcd"),
             Test(TLS, "an_untrusted_peer_is_rejected_with_the_same_log_line_as_in_etcd"),
             Test(
-                MISFITS,
+                UNSUITABLE,
                 "members_with_unsuitable_certificates_start_but_clients_reject_them_like_etcd",
             ),
-            Test(MISFITS, "unsuitable_client_certificates_are_handled_like_etcd"),
-            Test(MISFITS, "world_readable_keys_are_accepted_like_etcd_with_a_warning"),
+            Test(UNSUITABLE, "unsuitable_client_certificates_are_handled_like_etcd"),
+            Test(UNSUITABLE, "world_readable_keys_are_accepted_like_etcd_with_a_warning"),
         ],
     ),
     row(

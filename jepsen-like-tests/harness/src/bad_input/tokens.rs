@@ -19,7 +19,7 @@ use tonic::Request;
 use tonic::transport::Channel;
 
 use super::{BadInputOutcome, start_pair};
-use crate::diff::gateway::spell::base64;
+use crate::diff::gateway::encode::base64;
 use crate::process::{Member, Programs, dial};
 
 const SECRET: &str = "a secret that both servers share";

@@ -10,14 +10,14 @@
 //! Must not know: how either server works.
 
 mod calls;
+mod disk_writes;
 pub mod floor;
-mod large_answers;
+mod large_responses;
 mod load;
 mod many_keys;
 mod pair;
 mod table;
 mod watchers;
-mod written;
 
 use std::path::Path;
 
@@ -104,11 +104,11 @@ pub async fn run(programs: &Programs, folder: &Path, plan: &BenchPlan) -> Result
     let mut bench = Bench { programs, folder, plan, table: Vec::new() };
     calls::single_member(&mut bench).await?;
     calls::three_members(&mut bench).await?;
-    written::measure(&mut bench).await?;
+    disk_writes::measure(&mut bench).await?;
     many_keys::measure_overwrites(&mut bench).await?;
     many_keys::measure_large_store(&mut bench).await?;
     watchers::measure(&mut bench).await?;
-    large_answers::measure(&mut bench).await?;
+    large_responses::measure(&mut bench).await?;
     ensure!(!bench.table.is_empty(), "no row has {:?} in its name", plan.rows.as_deref());
     Ok(bench.table)
 }

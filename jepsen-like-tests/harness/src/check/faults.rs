@@ -17,7 +17,7 @@ use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::own_cluster::OwnCluster;
-use super::peer_lines::Cut;
+use super::peer_proxies::Cut;
 use super::site::Site;
 use crate::pause;
 use crate::process::{Member, POLL};

@@ -17,7 +17,7 @@ use checkers::revision;
 use super::broken_cluster::{self, FaultInjectionPlan};
 use super::faults::ClusterFault;
 use super::own_cluster::{ClusterPlan, OwnCluster};
-use super::peer_lines::Cut;
+use super::peer_proxies::Cut;
 use super::porcupine;
 use super::report::CheckReport;
 use super::traffic::Evidence;

@@ -1,7 +1,7 @@
 //! Checks any etcd v3 cluster while clients use it: either a cluster that the harness starts and
 //! injects faults into, or a running cluster, without faults.
 //!
-//! The modules, in the order of a round: `own_cluster` starts the members, `peer_lines` the
+//! The modules, in the order of a round: `own_cluster` starts the members, `peer_proxies` the
 //! connections between them, and `traffic` the clients (`watches`, `lease_clients`); `faults`
 //! injects a fault; `judge` runs the checkers; `report`, `timeline`, `chart` and `html` show the
 //! results. `scenarios` reproduces known etcd bugs. Two suites test the checkers: `known_faults`
@@ -23,7 +23,7 @@ pub mod known_faults;
 mod leader_track;
 mod lease_clients;
 mod own_cluster;
-pub(crate) mod peer_lines;
+pub(crate) mod peer_proxies;
 mod porcupine;
 mod report;
 mod running_cluster;

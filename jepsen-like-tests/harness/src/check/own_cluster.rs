@@ -16,7 +16,7 @@ use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::faults::ClusterFault;
-use super::peer_lines::{Cut, PeerLines};
+use super::peer_proxies::{Cut, PeerLines};
 use super::site::Site;
 use crate::access::ClientAccess;
 use crate::faults::{FaultTarget, can_shift_clock};

@@ -11,12 +11,12 @@ use prost::Message as _;
 use proto::etcdserverpb::{PutRequest, StatusResponse};
 use tokio::time::timeout;
 
+use super::caller::CallerKind;
 use super::generate::{ConversationPosition, DiffStep, STREAMS};
 use super::peer::{DiffPeer, DiffResponse};
 use super::queue;
 use super::streams::DeliveredLines;
-use super::talk::{ConversationPlan, Turn, TurnGenerator};
-use super::who::CallerKind;
+use super::turn::{ConversationPlan, Turn, TurnGenerator};
 use crate::process;
 
 /// The timeout for a response. Exceeding it counts as a difference.

@@ -11,6 +11,7 @@
 //! Must not know: the correct response, which etcd supplies.
 
 pub(crate) mod call;
+pub mod caller;
 pub mod cells;
 mod conversation;
 pub mod gateway;
@@ -19,18 +20,17 @@ pub mod mask;
 pub(crate) mod masked;
 mod names;
 mod peer;
-mod people;
 mod queue;
 mod raw;
 mod send;
 pub mod step;
 mod streams;
-pub mod talk;
-pub mod who;
+pub mod turn;
+mod users;
 
 pub use conversation::{ConversationOutcome, Difference, run};
 pub(crate) use peer::{DiffPeer, DiffResponse};
-pub use talk::ConversationPlan;
+pub use turn::ConversationPlan;
 
 /// The default seed of a differential run.
 pub const STANDARD_SEED: u64 = 1;

@@ -19,13 +19,13 @@ use tonic::Request;
 use tonic::transport::Channel;
 
 use super::call::{self, ADDED, DiffCall};
+use super::caller::{CallerKind, FORGED_TOKEN, KEEPER, password};
 use super::generate::{DiffStep, Move, STREAMS};
 use super::names::Names;
 use super::send::{CallDestination, DecodedResponse, PreparedCall, Reply};
 use super::streams::{DiffStream, StreamSource};
-use super::talk::Turn;
-use super::who::{CallerKind, FORGED_TOKEN, KEEPER, password};
-use crate::diff::gateway::spell::Speller;
+use super::turn::Turn;
+use crate::diff::gateway::encode::Speller;
 use crate::process;
 
 /// How long the members may take to agree on the leader after a transfer.

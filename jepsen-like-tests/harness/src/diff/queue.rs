@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 use super::call::DiffCall;
 use super::generate::WaiterPlace;
 use super::peer::{DiffPeer, DiffResponse};
-use super::talk::Turn;
+use super::turn::Turn;
 
 /// How long a call may take to join the queue or to return.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -14,7 +14,7 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::check::peer_lines::PeerLines;
+use crate::check::peer_proxies::PeerLines;
 use crate::process::{self, Member, POLL, ServerKind};
 use crate::rounds::RECOVERY_DEADLINE;
 use crate::{http_client, pause};

@@ -13,7 +13,7 @@ use services::etcdserverpb::kv_client::KvClient;
 
 use super::DrillRun;
 use super::cluster::DrillCluster;
-use crate::check::peer_lines::{Cut, PeerLines};
+use crate::check::peer_proxies::{Cut, PeerLines};
 use crate::pause::pause;
 use crate::process::{self, POLL, Programs};
 use crate::rounds::Summary;

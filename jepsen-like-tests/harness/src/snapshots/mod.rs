@@ -8,9 +8,9 @@
 
 mod history;
 mod killed;
-mod left;
 mod live;
 mod load;
+mod removed_member;
 mod tools;
 
 use std::path::Path;
@@ -65,7 +65,7 @@ pub async fn run(
     check_three_member_restore(&tools, programs, &saved, &mut outcome).await?;
     check_bumped_revision(&tools, programs, &saved, &mut outcome).await?;
     check_damaged_files(&tools, &saved, &mut outcome)?;
-    left::check_removed_member(&tools, programs, folder, &mut outcome).await?;
+    removed_member::check_removed_member(&tools, programs, folder, &mut outcome).await?;
     killed::check_killed_etcd(&tools, programs, folder, plan, &mut outcome).await?;
     live::check_live_copy(&tools, programs, folder, plan, &mut outcome).await?;
     live::check_stalled_copy(programs, folder, plan, &mut outcome).await?;

@@ -39,8 +39,8 @@ const PATHS: &[&str] = &[
     "/apis/coordination.k8s.io/v1/namespaces/default/leases/a",
 ];
 
-/// Checks queuing and rejection at the priority level `narrow` of `door.txt`, which has three seats
-/// and a queue for one request.
+/// Checks queuing and rejection at the priority level `narrow` of `requests.txt`, which has
+/// three seats and a queue for one request.
 pub(super) async fn queues(client: &Client) -> Result<Value> {
     let worker = format!("Authorization: Bearer {WORKER_TOKEN}");
     let metric = async |name: &str, value: u32| {

@@ -2,7 +2,7 @@
 //! extension servers, authentication by request headers, protobuf, WebSocket, priority and
 //! fairness, and the [`guards`] against restricted users.
 //!
-//! `door.txt` has the cases that plain requests can express. Probes cover the rest: each runs
+//! `requests.txt` has the cases that plain requests can express. Probes cover the rest: each runs
 //! against one server, checks the behavior there and returns its observations, which must be equal
 //! on both.
 //!
@@ -56,7 +56,7 @@ pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
     conversation.set_placeholder("old", &format!("\"port\":{}", old.port));
     conversation.begin().await?;
     let mut results = Vec::new();
-    for mut scenario in topics::parse(include_str!("door.txt"))? {
+    for mut scenario in topics::parse(include_str!("requests.txt"))? {
         if scenario.name.contains("protobuf") {
             protobuf::request_protobuf(&mut scenario);
         }

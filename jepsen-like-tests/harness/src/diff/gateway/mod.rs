@@ -5,11 +5,11 @@
 //! headers and bodies must be equal, except for [`LEFT_OUT`]. Must not know: the correct response.
 
 pub(crate) mod compare;
+pub(crate) mod encode;
 pub(crate) mod frames;
 mod listed;
 pub(crate) mod paths;
 mod rows;
-pub(crate) mod spell;
 pub(crate) mod streams;
 
 use anyhow::Result;
@@ -19,8 +19,8 @@ use crate::diff::generate::{ConversationPosition, DiffStep, Generator};
 use crate::http_client;
 pub use compare::LEFT_OUT;
 use compare::{ALWAYS_DIFFERENT, describe_difference, hidden_by, revision};
+use encode::Speller;
 pub use rows::GUARDED;
-use spell::Speller;
 
 /// The result of the gateway comparison.
 #[derive(Debug, Default)]

@@ -13,9 +13,9 @@ use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb as pb;
 
 use super::call::DiffCall;
+use super::caller::{CallerKind, KEEPER, USERS, password};
 use super::generate::DiffStep;
-use super::talk::TurnGenerator;
-use super::who::{CallerKind, KEEPER, USERS, password};
+use super::turn::TurnGenerator;
 
 const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
 

@@ -4,7 +4,7 @@
 
 use super::super::endpoint::role;
 use super::super::observe::{self, Sample, ScrapedMetrics, count_voters};
-use super::super::show::figures::bytes;
+use super::super::show::units::bytes;
 use super::super::show::{Doc, MapBuilder, Table};
 
 /// The statistics of one member, shown as one row of `top`.

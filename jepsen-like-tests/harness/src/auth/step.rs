@@ -2,7 +2,7 @@
 
 use proto::etcdserverpb as pb;
 
-pub(super) use crate::diff::who::{CallerKind, PASSWORD_MARK, USERS, password};
+pub(super) use crate::diff::caller::{CallerKind, PASSWORD_MARK, USERS, password};
 
 /// One API call in the authentication comparison.
 #[derive(Debug, Clone)]

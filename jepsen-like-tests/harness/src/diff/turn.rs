@@ -1,7 +1,7 @@
 //! Generates complete turns (caller, target member and request) covering every RPC.
 //!
 //! Requests on keys, leases and watches come from the [`Generator`]; the rest are generated here
-//! and in `people`.
+//! and in `users`.
 //!
 //! Invariants: the same seed, plan and responses give the same turns. Members are identified by
 //! number; see `super::names`. A conversation with authentication off never creates a user `root`,
@@ -22,9 +22,9 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::call::{ADDED, DiffCall, MEMBER};
+use super::caller::{CallerKind, USERS, password};
 use super::generate::{ConversationPosition, DiffStep, Generator, Move, WaiterPlace};
-use super::people;
-use super::who::{CallerKind, USERS, password};
+use super::users;
 
 /// The settings of a conversation: cluster size, authentication and protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +76,7 @@ impl TurnGenerator {
     /// Creates a turn generator with this seed.
     #[must_use]
     pub fn new(seed: u64, plan: ConversationPlan) -> Self {
-        let next = if plan.auth { people::prelude() } else { VecDeque::new() };
+        let next = if plan.auth { users::prelude() } else { VecDeque::new() };
         Self {
             plan,
             generator: Generator::new(seed),
@@ -117,7 +117,7 @@ impl TurnGenerator {
             return (CallerKind::User("root"), self.disarm());
         }
         if self.plan.auth && !self.auth_enabled && self.one_in(10) {
-            return (CallerKind::Nobody, people::enable());
+            return (CallerKind::Nobody, users::enable());
         }
         match self.below(100) {
             0..60 => {
@@ -135,7 +135,7 @@ impl TurnGenerator {
             88..92 => (CallerKind::Nobody, self.login()),
             _ => {
                 let with_root = self.plan.auth;
-                (self.administrator(), people::administration(self, with_root))
+                (self.administrator(), users::administration(self, with_root))
             }
         }
     }

@@ -7,7 +7,7 @@ use prost::Message as _;
 use proto::etcdserverpb as pb;
 
 use super::fields::Fields;
-use super::{Doc, MapBuilder, answers};
+use super::{Doc, MapBuilder, json};
 
 /// A response that can be printed in the machine-readable output formats.
 pub(crate) trait PrintableResponse: Sized {
@@ -56,7 +56,7 @@ macro_rules! answer {
 /// Makes responses printable that consist only of a header.
 macro_rules! header_alone {
     ($($message:ident),*) => {
-        answer!($($message, self, _hex => answers::with_header(self.header.as_ref()).into(),
+        answer!($($message, self, _hex => json::with_header(self.header.as_ref()).into(),
             fields => fields.header(self.header.as_ref());)*);
     };
 }
@@ -65,7 +65,7 @@ macro_rules! header_alone {
 macro_rules! members {
     ($($message:ident, $self:ident => $added:expr;)*) => {
         answer!($($message, $self, hex =>
-            answers::members($self.header.as_ref(), $added, &$self.members, hex),
+            json::members($self.header.as_ref(), $added, &$self.members, hex),
             fields => put_members(fields, $self.header.as_ref(), &$self.members);)*);
     };
 }
@@ -101,20 +101,20 @@ members! {
 }
 
 answer! {
-    RangeResponse, self, _hex => answers::range(self), fields => fields.range(self);
-    PutResponse, self, _hex => answers::put(self), fields => fields.put(self);
-    DeleteRangeResponse, self, _hex => answers::delete(self), fields => fields.delete(self);
-    TxnResponse, self, _hex => answers::txn(self), fields => fields.txn(self);
-    WatchResponse, self, _hex => answers::watch(self), fields => fields.watch(self);
-    AlarmResponse, self, _hex => answers::alarms(self.header.as_ref(), &self.alarms),
+    RangeResponse, self, _hex => json::range(self), fields => fields.range(self);
+    PutResponse, self, _hex => json::put(self), fields => fields.put(self);
+    DeleteRangeResponse, self, _hex => json::delete(self), fields => fields.delete(self);
+    TxnResponse, self, _hex => json::txn(self), fields => fields.txn(self);
+    WatchResponse, self, _hex => json::watch(self), fields => fields.watch(self);
+    AlarmResponse, self, _hex => json::alarms(self.header.as_ref(), &self.alarms),
         fields => alarms(fields, self);
-    DowngradeResponse, self, _hex => answers::with_header(self.header.as_ref())
+    DowngradeResponse, self, _hex => json::with_header(self.header.as_ref())
         .with_nonempty("version", self.version.as_str()).into(),
         fields => {
             fields.header(self.header.as_ref());
             fields.quoted("Version", &self.version);
         };
-    AuthStatusResponse, self, _hex => answers::with_header(self.header.as_ref())
+    AuthStatusResponse, self, _hex => json::with_header(self.header.as_ref())
         .with_nonempty("enabled", self.enabled)
         .with_nonempty("authRevision", self.auth_revision).into(),
         fields => {
@@ -122,26 +122,26 @@ answer! {
             fields.value("Enabled", self.enabled);
             fields.value("AuthRevision", self.auth_revision);
         };
-    AuthUserGetResponse, self, _hex => answers::with_header(self.header.as_ref())
+    AuthUserGetResponse, self, _hex => json::with_header(self.header.as_ref())
         .with_nonempty("roles", self.roles.as_slice()).into(),
         fields => put_names(fields, self.header.as_ref(), "Roles", &self.roles);
-    AuthUserListResponse, self, _hex => answers::with_header(self.header.as_ref())
+    AuthUserListResponse, self, _hex => json::with_header(self.header.as_ref())
         .with_nonempty("users", self.users.as_slice()).into(),
         fields => put_names(fields, self.header.as_ref(), "Users", &self.users);
-    AuthRoleListResponse, self, _hex => answers::with_header(self.header.as_ref())
+    AuthRoleListResponse, self, _hex => json::with_header(self.header.as_ref())
         .with_nonempty("roles", self.roles.as_slice()).into(),
         fields => put_names(fields, self.header.as_ref(), "Roles", &self.roles);
-    AuthRoleGetResponse, self, _hex => answers::permissions(self.header.as_ref(), &self.perm),
+    AuthRoleGetResponse, self, _hex => json::permissions(self.header.as_ref(), &self.perm),
         fields => permissions(fields, self);
-    LeaseGrantResponse, self, _hex => answers::header_fields(self.header.as_ref())
+    LeaseGrantResponse, self, _hex => json::header_fields(self.header.as_ref())
         .with("ID", self.id).with("TTL", self.ttl).with("Error", self.error.as_str()).into(),
         fields => lease(fields, self.header.as_ref(), self.id, self.ttl);
-    LeaseKeepAliveResponse, self, _hex => answers::header_fields(self.header.as_ref())
+    LeaseKeepAliveResponse, self, _hex => json::header_fields(self.header.as_ref())
         .with("ID", self.id).with("TTL", self.ttl).into(),
         fields => lease(fields, self.header.as_ref(), self.id, self.ttl);
-    LeaseTimeToLiveResponse, self, _hex => answers::time_to_live(self),
+    LeaseTimeToLiveResponse, self, _hex => json::time_to_live(self),
         fields => time_to_live(fields, self);
-    LeaseLeasesResponse, self, _hex => answers::header_fields(self.header.as_ref())
+    LeaseLeasesResponse, self, _hex => json::header_fields(self.header.as_ref())
         .with("leases", Doc::list(&self.leases, |one| MapBuilder::new().with("id", one.id).into()))
         .into(),
         fields => {
