@@ -65,13 +65,13 @@ struct Block {
     expected_output: Option<String>,
 }
 
-/// Runs the blocks of all pages, or only of pages whose path contains one of `words`. Prints the
+/// Runs the blocks of all pages, or only of pages whose path contains one of `filters`. Prints the
 /// suite summary last.
-pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
-    let (flags, words): (Vec<&str>, Vec<&str>) =
-        words.iter().map(String::as_str).partition(|word| word.starts_with("--"));
+pub(crate) fn run(root: &Path, filters: &[String]) -> Result<bool> {
+    let (flags, filters): (Vec<&str>, Vec<&str>) =
+        filters.iter().map(String::as_str).partition(|word| word.starts_with("--"));
     let mut pages = crate::tidy::documents::pages(root)?;
-    pages.retain(|(path, _)| words.is_empty() || words.iter().any(|word| path.contains(word)));
+    pages.retain(|(path, _)| filters.is_empty() || filters.iter().any(|word| path.contains(word)));
     let (with_containers, mut plain): (Vec<_>, Vec<_>) =
         pages.into_iter().partition(|(_, text)| text.lines().any(|line| line == sandbox::MARK));
     match flags[..] {
@@ -88,7 +88,7 @@ pub(crate) fn run(root: &Path, words: &[String]) -> Result<bool> {
     }
     // When all pages run, the suite "pages with containers" covers these pages, so they are not
     // reported here.
-    for (path, _) in with_containers.iter().filter(|_| !words.is_empty()) {
+    for (path, _) in with_containers.iter().filter(|_| !filters.is_empty()) {
         programs::not_run(path, "the page starts containers; `make long PART=pages` runs it");
     }
     let (passed, failed) = run_in_parallel(root, plain)?;

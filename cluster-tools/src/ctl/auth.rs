@@ -98,7 +98,7 @@ pub(crate) struct UserAdd {
     /// The user's name. `name:password` is accepted, but other users of this machine can see it.
     user: String,
     #[command(flatten)]
-    asked: PasswordSource,
+    password_source: PasswordSource,
     /// The password. Other users of this machine can see it.
     #[arg(long, hide = true, conflicts_with = "no_password")]
     new_user_password: Option<String>,
@@ -124,7 +124,7 @@ pub(crate) struct Passwd {
     /// The user's name.
     user: String,
     #[command(flatten)]
-    asked: PasswordSource,
+    password_source: PasswordSource,
 }
 
 /// The arguments of commands that take a user and a role.
@@ -261,7 +261,7 @@ pub(crate) async fn user(global: &Global, verb: User) -> Result<(), ToolError> {
             let response = response.into_inner();
             print_names(output, &response, "users", "USER", &response.users)
         }
-        User::Passwd(Passwd { user, asked: password_source }) => {
+        User::Passwd(Passwd { user, password_source }) => {
             let password = password_source.password(&user)?;
             let request = pb::AuthUserChangePasswordRequest {
                 name: user,
@@ -295,7 +295,7 @@ impl UserAdd {
                 }
                 Some((name, password)) => (name.to_owned(), password.to_owned()),
                 None => {
-                    let password = self.asked.password(&self.user)?;
+                    let password = self.password_source.password(&self.user)?;
                     (self.user, password)
                 }
             },

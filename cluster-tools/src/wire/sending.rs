@@ -25,7 +25,7 @@ use super::probe::{Readiness, probe};
 use crate::ToolError;
 use crate::catalogue::{self, Id};
 
-/// The timeout for asking a member whether it has a leader.
+/// The timeout of the request that checks whether a member has a leader.
 const LEADER_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type SendResult = Result<http::Response<Body>, tonic::transport::Error>;

@@ -197,9 +197,9 @@ async fn node_gets_tokens_only_for_audiences_that_its_pods_reference() {
 #[ignore = "needs kubectl"]
 async fn anonymous_user_can_read_healthz_but_not_metrics() {
     let api = AuthorizingServer::start("RBAC").await;
-    let nobody = api.user("");
-    nobody.until("get --raw /healthz", "ok").await;
-    let (_, text) = nobody.run("get --raw /metrics").await;
+    let anonymous = api.user("");
+    anonymous.until("get --raw /healthz", "ok").await;
+    let (_, text) = anonymous.run("get --raw /metrics").await;
     let denial = "forbidden: User \"system:anonymous\" cannot get path \"/metrics\"";
     assert!(text.contains(denial), "{text}");
 }

@@ -222,10 +222,10 @@ async fn probes_need_no_token_and_metrics_need_an_authorized_one() {
         ["controllers", &kubeconfig, "--controllers=ttl", &format!("--secure-port={}", port + 200)];
     let child = command(engram(), &args).spawn().expect("it starts");
     let _controllers = Process::once_logged(child, port, "leading").await;
-    let nobody = kubectl.as_user(port + 200, "nobody", "{username: nobody, password: x}");
-    nobody.until("get --raw /healthz?verbose", "[+]ttl-controller ok\n[+]watches ok").await;
-    assert_eq!(nobody.ok("get --raw /livez").await, "ok");
-    assert!(nobody.run("get --raw /metrics").await.1.contains("Forbidden"));
+    let anonymous = kubectl.as_user(port + 200, "nobody", "{username: nobody, password: x}");
+    anonymous.until("get --raw /healthz?verbose", "[+]ttl-controller ok\n[+]watches ok").await;
+    assert_eq!(anonymous.ok("get --raw /livez").await, "ok");
+    assert!(anonymous.run("get --raw /metrics").await.1.contains("Forbidden"));
     let forged = kubectl.as_user(port + 200, "forged", "{token: wrong}");
     assert!(forged.run("get --raw /metrics").await.1.contains("logged in"));
     let token = kubectl.ok("create token default").await;

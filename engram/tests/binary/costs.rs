@@ -60,7 +60,7 @@ async fn response_and_its_trailers_are_sent_in_one_system_call() {
     let before = writes(&server);
     for _ in 0..GETS {
         let request = pb::RangeRequest { key: "k".into(), ..Default::default() };
-        kv.range(request).await.expect("answered");
+        kv.range(request).await.expect("a response");
     }
     let each = (writes(&server) - before) as f64 / GETS as f64;
     // Allow some slack, because logging, the metrics thread and others also write occasionally.

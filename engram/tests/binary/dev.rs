@@ -10,7 +10,7 @@ const END_WITHIN: Duration = Duration::from_millis(1500);
 /// Asserts the properties that the startup message of `engram dev` must always have.
 fn assert_ready_text(text: &str, data_dir: &str) {
     assert!(text.lines().count() <= 22, "{text}");
-    assert!(text.contains(data_dir), "it says where the data is:\n{text}");
+    assert!(text.contains(data_dir), "the output names the data directory:\n{text}");
     assert!(text.contains("not for production"), "{text}");
     assert!(text.contains("kubectl create token"), "how to make another user:\n{text}");
     assert!(!text.contains("{\""), "no log line:\n{text}");

@@ -133,16 +133,16 @@ async fn engram_and_etcd_members_discover_the_same_cluster_through_either_store(
         let registry = store(&peers, registry, folder.path(), &sizes).await;
         let mut running = Vec::new();
         for (name, program, first) in
-            [("own", engram(), Some("server")), ("theirs", etcd.as_path(), None)]
+            [("own", engram(), Some("server")), ("upstream", etcd.as_path(), None)]
         {
             let more = discovery_flags(&registry, "two");
             let args = member_args(first, folder.path(), name, free_ports(), &more);
             let args: Vec<&str> = args.iter().map(String::as_str).collect();
             running.push(command(program, &args).spawn().expect("it starts"));
         }
-        let (own, theirs) = (log_of(folder.path(), "own"), log_of(folder.path(), "theirs"));
-        let (own, theirs) = (discovered_cluster(&own).await, discovered_cluster(&theirs).await);
-        assert_eq!(own, theirs);
+        let (own, upstream) = (log_of(folder.path(), "own"), log_of(folder.path(), "upstream"));
+        let (own, upstream) = (discovered_cluster(&own).await, discovered_cluster(&upstream).await);
+        assert_eq!(own, upstream);
         assert_eq!(own.matches("=http://127.0.0.1:").count(), 2, "{own}");
 
         // Both programs use the same registry keys, so Engram recognizes a registration that etcd

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use tonic::transport::Channel;
 
 use crate::quorum::leader;
-use crate::slow_link::{LineSpeed, MemberProxy};
+use crate::slow_link::{LinkSpeed, MemberProxy};
 use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 
 const fn ms(milliseconds: u64) -> Duration {
@@ -28,7 +28,7 @@ struct Distant {
 }
 
 impl Distant {
-    async fn new(speed: LineSpeed, flags: &[&str]) -> Self {
+    async fn new(speed: LinkSpeed, flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let ports: Vec<u16> = (0..3).map(|_| free_ports()).collect();
         let mut lines = Vec::new();
@@ -95,7 +95,7 @@ async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 async fn reports(clients: &mut [MaintenanceClient<Channel>]) -> Vec<(u64, u64)> {
     let mut reports = Vec::new();
     for client in clients {
-        let status = client.status(pb::StatusRequest {}).await.expect("answered").into_inner();
+        let status = client.status(pb::StatusRequest {}).await.expect("a response").into_inner();
         reports.push((status.leader, status.raft_term));
     }
     reports
@@ -103,7 +103,7 @@ async fn reports(clients: &mut [MaintenanceClient<Channel>]) -> Vec<(u64, u64)> 
 
 /// Asserts that all members report the same leader and term throughout four idle seconds and ten
 /// writes.
-async fn keep_one_leader(speed: LineSpeed, flags: &[&str]) {
+async fn keep_one_leader(speed: LinkSpeed, flags: &[&str]) {
     let distant = Distant::new(speed, flags).await;
     let members = distant.start_all().await;
     let mut clients = Vec::new();
@@ -131,19 +131,19 @@ async fn keep_one_leader(speed: LineSpeed, flags: &[&str]) {
 
 #[tokio::test]
 async fn members_60_ms_apart_keep_one_leader_with_the_default_timers() {
-    keep_one_leader(LineSpeed { delay: ms(60), ..LineSpeed::LOCAL }, &[]).await;
+    keep_one_leader(LinkSpeed { delay: ms(60), ..LinkSpeed::LOCAL }, &[]).await;
 }
 
 #[tokio::test]
 async fn members_keep_one_leader_with_timers_tuned_for_a_jittery_round_trip() {
-    let speed = LineSpeed { delay: ms(55), jitter: ms(40), ..LineSpeed::LOCAL };
+    let speed = LinkSpeed { delay: ms(55), jitter: ms(40), ..LinkSpeed::LOCAL };
     keep_one_leader(speed, &["--heartbeat-interval=150", "--election-timeout=1500"]).await;
 }
 
 #[tokio::test]
 async fn all_leases_of_a_client_are_renewed_within_a_few_round_trips() {
     const LEASES: i64 = 50;
-    let speed = LineSpeed { delay: ms(60), ..LineSpeed::LOCAL };
+    let speed = LinkSpeed { delay: ms(60), ..LinkSpeed::LOCAL };
     let distant = Distant::new(speed, &[]).await;
     let members = distant.start_all().await;
     for member in &members {
@@ -178,7 +178,7 @@ async fn put_noise(member: &Process, key: &str, bytes: usize) {
 #[tokio::test]
 async fn dead_member_triggers_no_snapshot_and_recovers_over_a_slow_flaky_link() {
     const LARGE: u64 = 500_000;
-    let distant = Distant::new(LineSpeed::LOCAL, &["--snapshot-count=2"]).await;
+    let distant = Distant::new(LinkSpeed::LOCAL, &["--snapshot-count=2"]).await;
     let mut members = distant.start_all().await;
     members[2].kill().await;
     for number in 0..6 {
@@ -210,7 +210,7 @@ async fn dead_member_triggers_no_snapshot_and_recovers_over_a_slow_flaky_link() 
     let warnings = distant.count(leads, "peer does not respond");
     assert!(warnings <= 2, "{warnings} lines, one for each start at most");
 
-    distant.lines[2].set_speed(LineSpeed { bytes_per_s: 2 * LARGE, ..LineSpeed::LOCAL });
+    distant.lines[2].set_speed(LinkSpeed { bytes_per_s: 2 * LARGE, ..LinkSpeed::LOCAL });
     let before = distant.lines[2].delivered_bytes();
     let brought = || distant.lines[2].delivered_bytes() - before;
     let breaks = async {
@@ -239,7 +239,7 @@ fn copy_folder(from: &Path, to: &Path) {
 
 #[tokio::test]
 async fn rolled_back_data_directory_is_reported_with_advice_by_member_and_leader() {
-    let distant = Distant::new(LineSpeed::LOCAL, &[]).await;
+    let distant = Distant::new(LinkSpeed::LOCAL, &[]).await;
     let mut members = distant.start_all().await;
     let leads = leader(&members).await;
     let set_back = (leads + 1) % 3;

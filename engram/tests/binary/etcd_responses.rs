@@ -55,7 +55,7 @@ async fn compact(process: &Process, revision: i64, physical: bool) {
 async fn hash(process: &Process, revision: i64) -> (u32, i64, i64) {
     let mut client = MaintenanceClient::new(process.channel().await);
     let response = client.hash_kv(pb::HashKvRequest { revision }).await;
-    let response = response.expect("answered").into_inner();
+    let response = response.expect("a response").into_inner();
     (response.hash, response.compact_revision, response.hash_revision)
 }
 

@@ -230,8 +230,8 @@ async fn anonymous_user_can_read_only_health_and_version() {
     let port = dev.port + 300;
     // kubectl prompts for a user name if it has no credential, so give it a password, which the
     // server ignores.
-    let nobody = kubectl.as_user(port, "nobody", "{username: nobody, password: x}");
-    let get_raw = async |path: &str| nobody.run_args(&["get", "--raw", path]).await;
+    let anonymous = kubectl.as_user(port, "nobody", "{username: nobody, password: x}");
+    let get_raw = async |path: &str| anonymous.run_args(&["get", "--raw", path]).await;
     assert_eq!(get_raw("/healthz").await, (0, "ok".to_owned()));
     assert_eq!(get_raw("/version").await.0, 0);
     for path in ["/api", "/api/v1/pods", "/metrics", "/openapi/v3", "/nope"] {

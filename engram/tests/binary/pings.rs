@@ -142,14 +142,14 @@ async fn start_engram_and_etcd(
     more: &str,
 ) -> ([u16; 2], [Process; 2]) {
     let peers = programs::peers_with(&["etcd"]);
-    let (own, theirs) = (free_ports(), free_ports());
+    let (own, upstream) = (free_ports(), free_ports());
     let mut own_flags = flags(&folder.join("own"), scheme, own, more);
     own_flags.insert(0, "server".to_owned());
-    let their_flags = flags(&folder.join("theirs"), scheme, theirs, more);
+    let upstream_flags = flags(&folder.join("upstream"), scheme, upstream, more);
     let etcd = peers.join("etcd");
     let (a, b) =
-        tokio::join!(started(engram(), own_flags, own), started(&etcd, their_flags, theirs));
-    ([own, theirs], [a, b])
+        tokio::join!(started(engram(), own_flags, own), started(&etcd, upstream_flags, upstream));
+    ([own, upstream], [a, b])
 }
 
 /// Builds the expected GOAWAY payload: the last stream ID, ENHANCE_YOUR_CALM, and the debug text
@@ -183,7 +183,7 @@ async fn client_that_pings_too_often_gets_goaway_as_in_etcd() {
         for stream in (1..40).step_by(2) {
             requesting.call(stream, "/etcdserverpb.KV/Range", RANGE_K, true).await;
             let ended = |frame: &Frame| frame.kind == HEADERS && frame.flags & END_STREAM != 0;
-            requesting.until(ended).await.expect("answered");
+            requesting.until(ended).await.expect("a response");
             assert_eq!(
                 requesting.ping(2, NO_PAUSE).await,
                 (2, None),
@@ -241,7 +241,7 @@ async fn client_that_ignores_keepalive_pings_is_disconnected() {
         let mut alive = BareClient::open(port).await;
         for _ in 0..3 {
             let ping = alive.until(|f| f.kind == PING && f.flags & ACK == 0).await;
-            alive.send(PING, ACK, 0, &ping.expect("asked").payload).await;
+            alive.send(PING, ACK, 0, &ping.expect("a ping").payload).await;
         }
     }
 }

@@ -64,7 +64,7 @@ pub(crate) async fn leader(members: &[Process]) -> usize {
     while began.elapsed() < TIMEOUT {
         for (at, member) in members.iter().enumerate() {
             let mut client = MaintenanceClient::new(member.channel().await);
-            let status = client.status(pb::StatusRequest {}).await.expect("told").into_inner();
+            let status = client.status(pb::StatusRequest {}).await.expect("a status").into_inner();
             let own = status.header.expect("a header").member_id;
             if status.leader == own {
                 return at;
@@ -120,7 +120,7 @@ async fn three_healthy_members_log_no_error() {
 
 /// Returns the leader and term that a member reports, over an existing connection.
 async fn status(client: &mut MaintenanceClient<Channel>) -> (u64, u64) {
-    let status = client.status(pb::StatusRequest {}).await.expect("told").into_inner();
+    let status = client.status(pb::StatusRequest {}).await.expect("a status").into_inner();
     (status.leader, status.raft_term)
 }
 

@@ -61,13 +61,13 @@ async fn pair(folder: &Path, scheme: &str, split: bool, more: &str) -> [Process;
         let more = format!("{more} {}", if split { pages.as_str() } else { "" });
         flags(&folder.join(name), scheme, port, &more)
     };
-    let (own, theirs) = (free_ports(), free_ports());
+    let (own, upstream) = (free_ports(), free_ports());
     let mut own_args = args("own", own);
     own_args.insert(0, "server".to_owned());
     let etcd = peers.join("etcd");
     let (a, b) = tokio::join!(
         started(engram(), own_args, own),
-        started(&etcd, args("theirs", theirs), theirs)
+        started(&etcd, args("upstream", upstream), upstream)
     );
     [a, b]
 }
@@ -144,9 +144,9 @@ async fn assert_same_responses(
     ca: Option<&Ca>,
     requests: &[ProbeRequest],
 ) -> String {
-    let (own, theirs) =
+    let (own, upstream) =
         tokio::join!(probe_all(ports[0], ca, requests), probe_all(ports[1], ca, requests));
-    assert_eq!(own, theirs);
+    assert_eq!(own, upstream);
     own.join("\n")
 }
 

@@ -37,8 +37,8 @@ async fn acknowledged_writes_survive_a_kill() {
     };
     let requests = stream::once(ready(watched)).chain(stream::pending());
     let mut responses = server.watch().await.watch(requests).await.expect("opened").into_inner();
-    assert!(responses.message().await.expect("no error").expect("an answer").created);
-    let events = responses.message().await.expect("no error").expect("an answer").events;
+    assert!(responses.message().await.expect("no error").expect("a response").created);
+    let events = responses.message().await.expect("no error").expect("a response").events;
     assert_eq!(events[0].kv.as_ref().expect("a value").mod_revision, 2, "the history is kept");
 }
 

@@ -87,7 +87,7 @@ async fn member_keeps_serving_when_its_log_cannot_be_written() {
 async fn time_left(process: &Process, id: i64) -> i64 {
     let request = pb::LeaseTimeToLiveRequest { id, keys: false };
     let response = process.lease().await.lease_time_to_live(request).await;
-    response.expect("answered").into_inner().ttl
+    response.expect("a response").into_inner().ttl
 }
 
 #[tokio::test]

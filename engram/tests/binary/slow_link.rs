@@ -18,7 +18,7 @@ const PIECE_BYTES: usize = 16 << 10;
 
 /// The delay, jitter and bandwidth of a link, in both directions.
 #[derive(Clone, Copy)]
-pub(crate) struct LineSpeed {
+pub(crate) struct LinkSpeed {
     /// The one-way delay of the link.
     pub(crate) delay: Duration,
     /// The maximum extra delay of a chunk.
@@ -26,7 +26,7 @@ pub(crate) struct LineSpeed {
     pub(crate) bytes_per_s: u64,
 }
 
-impl LineSpeed {
+impl LinkSpeed {
     pub(crate) const LOCAL: Self =
         Self { delay: Duration::ZERO, jitter: Duration::ZERO, bytes_per_s: 1 << 30 };
 }
@@ -34,7 +34,7 @@ impl LineSpeed {
 /// A proxied link to one member. New connections are refused once it is dropped.
 pub(crate) struct MemberProxy {
     pub(crate) port: u16,
-    speed: watch::Sender<LineSpeed>,
+    speed: watch::Sender<LinkSpeed>,
     cuts: watch::Sender<u64>,
     delivered: Arc<AtomicU64>,
     accepts: tokio::task::JoinHandle<()>,
@@ -42,7 +42,7 @@ pub(crate) struct MemberProxy {
 
 impl MemberProxy {
     /// Listens on a free port and forwards its connections to the local port `to`.
-    pub(crate) async fn open(to: u16, speed: LineSpeed) -> Self {
+    pub(crate) async fn open(to: u16, speed: LinkSpeed) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         let (speed, cuts) = (watch::Sender::new(speed), watch::Sender::new(0));
@@ -70,7 +70,7 @@ impl MemberProxy {
     }
 
     /// Sets the speed of the link for all further data.
-    pub(crate) fn set_speed(&self, speed: LineSpeed) {
+    pub(crate) fn set_speed(&self, speed: LinkSpeed) {
         self.speed.send_replace(speed);
     }
 
@@ -94,7 +94,7 @@ impl Drop for MemberProxy {
 async fn relay(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    speed: watch::Receiver<LineSpeed>,
+    speed: watch::Receiver<LinkSpeed>,
     delivered: &AtomicU64,
 ) {
     let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES_MAX);
@@ -103,7 +103,7 @@ async fn relay(
         let mut count = 0_u32;
         while let Ok(bytes @ 1..) = from.read(&mut piece).await {
             count = count.wrapping_add(1);
-            let LineSpeed { delay, jitter, .. } = *speed.borrow();
+            let LinkSpeed { delay, jitter, .. } = *speed.borrow();
             let arrives = Instant::now() + delay + jitter * (count.wrapping_mul(7) % 11) / 10;
             if sender.send((arrives, piece[..bytes].to_vec())).await.is_err() {
                 return;

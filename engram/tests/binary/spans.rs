@@ -188,7 +188,7 @@ async fn a_collector_receives_the_same_call_spans_as_from_etcd() {
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (port, mut received) = collector().await;
-    let (own, theirs) = (free_ports(), free_ports());
+    let (own, upstream) = (free_ports(), free_ports());
     let more = |instance: &str| {
         format!(
             "--distributed-tracing-address 127.0.0.1:{port} --distributed-tracing-service-name \
@@ -196,12 +196,12 @@ async fn a_collector_receives_the_same_call_spans_as_from_etcd() {
              --distributed-tracing-sampling-rate 1000000"
         )
     };
-    let (own_more, their_more) = (more("own"), more("theirs"));
-    let (own_folder, their_folder) = (folder.path().join("own"), folder.path().join("theirs"));
+    let (own_more, upstream_more) = (more("own"), more("upstream"));
+    let (own_folder, upstream_folder) = (folder.path().join("own"), folder.path().join("upstream"));
     let etcd = peers.join("etcd");
     let members = tokio::join!(
         traced(engram(), Some("server"), &own_folder, own, &own_more),
-        traced(&etcd, None, &their_folder, theirs, &their_more)
+        traced(&etcd, None, &upstream_folder, upstream, &upstream_more)
     );
     for process in [&members.0, &members.1] {
         for (line, code) in [
@@ -219,7 +219,7 @@ async fn a_collector_receives_the_same_call_spans_as_from_etcd() {
         put_within(process, "b", UNWANTED).await;
         put_within(process, "c", CALLER).await;
     }
-    let instances = [("own", own), ("theirs", theirs)];
+    let instances = [("own", own), ("upstream", upstream)];
     let [engram_spans, etcd_spans] = spans_from_both(&mut received, instances, 8).await;
     assert_eq!(engram_spans, etcd_spans);
     let names: BTreeSet<_> = engram_spans.iter().map(|span| span.name.as_str()).collect();
@@ -244,8 +244,10 @@ async fn without_a_sampling_rate_only_calls_sampled_by_the_caller_are_exported()
     }
     put_within(&process, "b", UNWANTED).await;
     put_within(&process, "c", CALLER).await;
-    let (resource, _, span) =
-        tokio::time::timeout(TIMEOUT, received.recv()).await.expect("in time").expect("told");
+    let (resource, _, span) = tokio::time::timeout(TIMEOUT, received.recv())
+        .await
+        .expect("in time")
+        .expect("exported spans");
     assert_eq!(resource, BTreeMap::from([("service.name".to_owned(), "etcd".to_owned())]));
     assert_eq!(span.trace_id, CALLERS_TRACE);
     assert!(received.try_recv().is_err(), "no other span is sent");
@@ -268,7 +270,7 @@ async fn assert_unaffected_by_collector(folder: &Path, collector: &str) {
         let began = Instant::now();
         let request =
             pb::RangeRequest { key: "a".into(), serializable: true, ..Default::default() };
-        kv.range(request).await.expect("answered");
+        kv.range(request).await.expect("a response");
         slowest = slowest.max(began.elapsed());
     }
     assert!(slowest < Duration::from_secs(5), "{slowest:?}: a collector's deadline is 10 s");

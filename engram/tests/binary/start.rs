@@ -63,7 +63,7 @@ async fn the_etcd_sample_config_works_in_utf8_and_utf16() {
 async fn quota(process: &Process) -> i64 {
     let mut client =
         services::etcdserverpb::maintenance_client::MaintenanceClient::new(process.channel().await);
-    client.status(pb::StatusRequest {}).await.expect("answered").into_inner().db_size_quota
+    client.status(pb::StatusRequest {}).await.expect("a response").into_inner().db_size_quota
 }
 
 #[tokio::test]
@@ -149,12 +149,12 @@ async fn a_member_on_all_addresses_advertises_one_that_can_be_dialled() {
     let mut members = ClusterClient::new(process.channel().await);
     let list = members.member_list(pb::MemberListRequest { linearizable: true }).await;
     let urls = &list.expect("listed").into_inner().members[0].peer_urls;
-    assert!(!urls[0].contains("0.0.0.0"), "nobody could dial {urls:?}");
+    assert!(!urls[0].contains("0.0.0.0"), "no client can dial {urls:?}");
 }
 
 /// Returns whether TCP keepalive is active on a connection of this local port.
 fn has_keepalive(port: u16) -> bool {
-    let sockets = std::fs::read_to_string("/proc/net/tcp").expect("Linux tells");
+    let sockets = std::fs::read_to_string("/proc/net/tcp").expect("the list of sockets");
     let local = format!(":{port:04X}");
     let mut sockets = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     // Look for an established socket (01) with a keepalive timer (02).
@@ -193,7 +193,7 @@ async fn systemd_is_notified_when_the_member_is_ready() {
     let child = command.env("NOTIFY_SOCKET", &path).spawn().expect("it starts");
     let process = Process::once_logged(child, port, "successfully notified init daemon").await;
     let mut word = [0; 64];
-    let length = socket.recv(&mut word).expect("told");
+    let length = socket.recv(&mut word).expect("a notification");
     assert_eq!(&word[..length], b"READY=1");
     process.put("a", "1").await;
 }

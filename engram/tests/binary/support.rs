@@ -150,7 +150,7 @@ impl Process {
 
     pub(crate) async fn get(&self, key: &str) -> Option<String> {
         let request = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
-        let response = self.kv().await.range(request).await.expect("answered").into_inner();
+        let response = self.kv().await.range(request).await.expect("a response").into_inner();
         let kv = response.kvs.into_iter().next()?;
         Some(String::from_utf8_lossy(&kv.value).into_owned())
     }
@@ -158,7 +158,7 @@ impl Process {
     /// Returns the cluster ID and the member ID.
     pub(crate) async fn ids(&self) -> (u64, u64) {
         let request = pb::RangeRequest { key: "a".into(), ..Default::default() };
-        let response = self.kv().await.range(request).await.expect("answered").into_inner();
+        let response = self.kv().await.range(request).await.expect("a response").into_inner();
         let header = response.header.expect("a header");
         (header.cluster_id, header.member_id)
     }

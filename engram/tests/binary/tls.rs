@@ -99,12 +99,12 @@ async fn client_certificates_are_accepted_and_rejected_like_etcd() {
         ca.file().display(),
         revoked.display()
     );
-    let (own, theirs) = (free_ports(), free_ports());
+    let (own, upstream) = (free_ports(), free_ports());
     let own_flags = flags(&folder.path().join("own"), "https", own, &more);
-    let their_flags = flags(&folder.path().join("theirs"), "https", theirs, &more);
+    let upstream_flags = flags(&folder.path().join("upstream"), "https", upstream, &more);
     let etcd = peers.join("etcd");
-    let (_own, _theirs) =
-        tokio::join!(engram_server(own_flags, own), started(&etcd, their_flags, theirs));
+    let (_own, _upstream) =
+        tokio::join!(engram_server(own_flags, own), started(&etcd, upstream_flags, upstream));
 
     let good = ca.sign("good", &CertificateSpec::local("alice", 2));
     let expired =
@@ -127,8 +127,8 @@ async fn client_certificates_are_accepted_and_rejected_like_etcd() {
             };
             let of_etcd = async {
                 match what {
-                    "revoked" => etcdctl(peers, &put_line(theirs)).await,
-                    _ => etcdctl_with_reason(peers, put_line(theirs)).await,
+                    "revoked" => etcdctl(peers, &put_line(upstream)).await,
+                    _ => etcdctl_with_reason(peers, put_line(upstream)).await,
                 }
             };
             let (engram_output, etcd_output) =
@@ -186,7 +186,7 @@ pub(crate) async fn dial(
 /// Sends one HTTPS request, and returns the whole response and the server's certificate.
 async fn https(port: u16, ca: &Ca, client: Option<&Files>, path: &str) -> (String, Vec<u8>) {
     let mut stream = dial(port, ca, client, b"http/1.1").await.expect("a handshake");
-    let presented = stream.get_ref().1.peer_certificates().expect("shown")[0].to_vec();
+    let presented = stream.get_ref().1.peer_certificates().expect("a certificate")[0].to_vec();
     let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut response = Vec::new();
@@ -215,7 +215,7 @@ async fn a_rejected_client_that_writes_first_can_still_read_the_tls_alert() {
             let sent = sent.and(stream.flush().await);
             sent.expect("the socket is not reset while the alert is unread");
         }
-        let rejection = stream.read(&mut [0]).await.expect_err("refused");
+        let rejection = stream.read(&mut [0]).await.expect_err("rejected");
         assert!(rejection.to_string().contains("CertificateRequired"), "{rejection}");
     }
 }
@@ -246,7 +246,7 @@ async fn http_is_served_over_tls_and_certificates_reload_without_a_restart() {
     std::fs::write(&server.key, fitting).expect("written");
     let (response, second) = https(port, &ca, None, "/health").await;
     assert!(response.contains("true"), "{response}");
-    assert_ne!(first, second, "the new certificate is shown");
+    assert_ne!(first, second, "the new certificate is presented");
 }
 
 #[tokio::test]
@@ -561,14 +561,14 @@ async fn only_the_configured_tls_versions_and_cipher_suites_are_accepted() {
     ];
     for (index, (more, expected)) in cases.into_iter().enumerate() {
         let more = format!("{} {more}", server_flags(&server));
-        let (own, theirs) = (free_ports(), free_ports());
+        let (own, upstream) = (free_ports(), free_ports());
         let folder_of = |name: &str| folder.path().join(format!("{name}{index}"));
         let own_flags = flags(&folder_of("own"), "https", own, &more);
-        let their_flags = flags(&folder_of("theirs"), "https", theirs, &more);
+        let upstream_flags = flags(&folder_of("upstream"), "https", upstream, &more);
         let etcd = peers.join("etcd");
         let _both =
-            tokio::join!(engram_server(own_flags, own), started(&etcd, their_flags, theirs));
-        for port in [own, theirs] {
+            tokio::join!(engram_server(own_flags, own), started(&etcd, upstream_flags, upstream));
+        for port in [own, upstream] {
             let dials = [(&TLS12, aes128), (&TLS12, aes256), (&TLS13, of_13)];
             let mut spoken = Vec::new();
             for (version, suite) in dials {

@@ -21,7 +21,7 @@ impl TlsServers {
     async fn start(folder: &Path, more: &str) -> Self {
         let peers = programs::peers_with(&["etcd", "etcdctl"]);
         let ports = [free_ports(), free_ports()];
-        let logs = ["own.log", "theirs.log"].map(|name| folder.join(name));
+        let logs = ["own.log", "upstream.log"].map(|name| folder.join(name));
         let args = |at: usize, name: &str| {
             let more = format!("{more} --log-outputs stderr,{}", logs[at].display());
             flags(&folder.join(name), "https", ports[at], &more)
@@ -31,7 +31,7 @@ impl TlsServers {
         let etcd = peers.join("etcd");
         let (a, b) = tokio::join!(
             started(engram(), own, ports[0]),
-            started(&etcd, args(1, "theirs"), ports[1])
+            started(&etcd, args(1, "upstream"), ports[1])
         );
         TlsServers { peers, ports, logs, _processes: [a, b] }
     }
@@ -49,15 +49,15 @@ impl TlsServers {
                 (code, text.lines().last().unwrap_or_default().to_owned())
             }
         };
-        let [own, theirs] = self.ports;
-        tokio::join!(run_on(own), run_on(theirs)).into()
+        let [own, upstream] = self.ports;
+        tokio::join!(run_on(own), run_on(upstream)).into()
     }
 
     /// Runs one etcdctl command against both servers, asserts that the results are equal, and
     /// returns the result.
     async fn run_expecting_same(&self, who: &str, line: &str) -> (i32, String) {
-        let [own, theirs] = self.run_on_both(who, line).await;
-        assert_eq!(own, theirs, "{line}");
+        let [own, upstream] = self.run_on_both(who, line).await;
+        assert_eq!(own, upstream, "{line}");
         own
     }
 }
@@ -79,7 +79,7 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
     };
     let nameless = ca.sign("nameless", &CertificateSpec::local("", 5));
     let files = [sign("root", 2), sign("alice", 3), sign("nobody", 4), nameless];
-    let [root, alice, nobody, nameless] =
+    let [root, alice, unknown_user, nameless] =
         files.clone().map(|files| client_flags(&ca.file(), Some(&files)));
     for line in [
         "role add reader",
@@ -106,7 +106,7 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
         (&alice, "watch other", 5, "watch is canceled by the server"),
         (&alice, "--user root:secret get other --print-value-only", 0, "1"),
         (&root, "get other --print-value-only", 0, "1"),
-        (&nobody, "get allowed/a", 1, "permission denied"),
+        (&unknown_user, "get allowed/a", 1, "permission denied"),
         (&nameless, "get allowed/a", 1, "permission denied"),
         (&nameless, "put allowed/a 1", 1, "permission denied"),
         (&nameless, "user list", 1, "user name is empty"),
@@ -182,8 +182,8 @@ async fn a_missing_revocation_list_rejects_all_clients_like_etcd() {
     let put = |code: i32, what: &'static str| {
         let (both, good) = (&both, &good);
         async move {
-            let [own, theirs] = both.run_on_both(good, "put a b").await;
-            assert_eq!((own.0, theirs.0), (code, code), "{what}: {own:?} {theirs:?}");
+            let [own, upstream] = both.run_on_both(good, "put a b").await;
+            assert_eq!((own.0, upstream.0), (code, code), "{what}: {own:?} {upstream:?}");
         }
     };
     put(0, "the list names another").await;
@@ -212,5 +212,5 @@ async fn a_missing_revocation_list_rejects_all_clients_like_etcd() {
     assert_eq!(own.0, 1, "revoked while a certificate is being exchanged: {own:?}");
     ca.sign("server", &CertificateSpec::local("server", 8));
     ca.revoke(&[]);
-    put(0, "the list names nobody").await;
+    put(0, "the list revokes no certificate").await;
 }

@@ -31,7 +31,7 @@ impl MisfitServers {
         let etcd = peers.join("etcd");
         let (a, b) = tokio::join!(
             started(engram(), own, ports[0]),
-            started(&etcd, args(1, "theirs", more), ports[1])
+            started(&etcd, args(1, "upstream", more), ports[1])
         );
         MisfitServers { peers: peers.to_owned(), ports, log, _processes: [a, b] }
     }
@@ -47,17 +47,17 @@ impl MisfitServers {
     /// Runs a put against both servers, asserts the same exit code and reason, and returns the
     /// output for Engram.
     async fn put(&self, what: &str, ca: &Path, client: Option<&Files>, code: i32) -> String {
-        let [engram_output, theirs] = self.ports.map(|port| self.put_to(port, ca, client));
-        let (engram_output, theirs) = tokio::join!(engram_output, theirs);
+        let [engram_output, upstream] = self.ports.map(|port| self.put_to(port, ca, client));
+        let (engram_output, upstream) = tokio::join!(engram_output, upstream);
         assert_eq!(
-            (engram_output.0, theirs.0),
+            (engram_output.0, upstream.0),
             (code, code),
-            "{what}: {engram_output:?} {theirs:?}"
+            "{what}: {engram_output:?} {upstream:?}"
         );
         assert_eq!(
             reason(&engram_output.1),
-            reason(&theirs.1),
-            "{what}: {engram_output:?} {theirs:?}"
+            reason(&upstream.1),
+            "{what}: {engram_output:?} {upstream:?}"
         );
         engram_output.1
     }

@@ -95,7 +95,7 @@ async fn switching_to_or_from_kube_controller_manager_restarts_no_pod() {
     let these = "--controllers=statefulset-controller,daemonset-controller";
     let others = "--controllers=*,-statefulset-controller,-daemonset-controller";
     let _others = start("others", engram(), ["controllers", others]);
-    let engram_controllers = start("ours", engram(), ["controllers", these]);
+    let engram_controllers = start("engram-controllers", engram(), ["controllers", these]);
     create_sets(&kubectl).await;
     let identities = "get pods,controllerrevisions -o jsonpath={.items[*].metadata.uid}";
     // Patch the spec to create a new generation, which shows when the new controller has observed
@@ -105,8 +105,11 @@ async fn switching_to_or_from_kube_controller_manager_restarts_no_pod() {
 
     drop(engram_controllers);
     let before = kubectl.ok(identities).await;
-    let kube_controllers =
-        start("real", &peers.join("kube-controller-manager"), ["--secure-port=0", these]);
+    let kube_controllers = start(
+        "upstream-controllers",
+        &peers.join("kube-controller-manager"),
+        ["--secure-port=0", these],
+    );
     change_sets(&kubectl, &touch(8)).await;
     assert_eq!(kubectl.ok(identities).await, before);
     change_sets(&kubectl, "set image SET c=a:2").await;
@@ -116,7 +119,7 @@ async fn switching_to_or_from_kube_controller_manager_restarts_no_pod() {
 
     drop(kube_controllers);
     let before = kubectl.ok(identities).await;
-    let _engram_controllers = start("ours", engram(), ["controllers", these]);
+    let _engram_controllers = start("engram-controllers", engram(), ["controllers", these]);
     change_sets(&kubectl, &touch(9)).await;
     assert_eq!(kubectl.ok(identities).await, before);
 }

@@ -78,7 +78,7 @@ pub fn check(lease: &LeaseRecord, gone: Option<(u64, i64)>) -> Option<Finding> {
         promise: Promise::LeaseLives,
         text: format!(
             "Lease {id:x} was renewed and had to live until {} at least. Its key was deleted at \
-             {}, and nobody had revoked it.",
+             {}, although no client had revoked it.",
             Seconds(until_ns),
             Seconds(gone_ns)
         ),

@@ -22,7 +22,9 @@ pub fn check(
         match expected.get(number) {
             Some(right) if *right == change => {}
             Some(right) => {
-                return Some(format!("event {number} is {change:?}, but the order says {right:?}"));
+                return Some(format!(
+                    "event {number} is {change:?}, but the store's order has {right:?}"
+                ));
             }
             None => return Some(format!("event {number} is beyond the order's end: {change:?}")),
         }

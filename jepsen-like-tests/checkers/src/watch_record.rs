@@ -17,9 +17,9 @@ use super::finding::{Finding, Promise, Seconds};
 use super::history::StoreChange;
 
 /// The number of preceding responses that are displayed along with a faulty one.
-const SHOWN_BEFORE: usize = 2;
+const PRINTED_EARLIER_RESPONSES_MAX: usize = 2;
 /// The maximum number of changes displayed per response.
-const SHOWN_CHANGES: usize = 3;
+const PRINTED_CHANGES_MAX: usize = 3;
 
 /// A half-open range of keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -230,7 +230,8 @@ impl<'a> WatchCursor<'a> {
 
     fn finding(&self, (promise, text): WatchViolation, at: usize) -> Finding {
         let WatchRecord { member, start_revision, responses, .. } = self.watch;
-        let displayed = responses.iter().take(at + 1).skip(at.saturating_sub(SHOWN_BEFORE));
+        let displayed =
+            responses.iter().take(at + 1).skip(at.saturating_sub(PRINTED_EARLIER_RESPONSES_MAX));
         let opened = format!("watch on {member} from revision {start_revision}");
         Finding {
             promise,
@@ -249,9 +250,9 @@ impl fmt::Display for ResponseRecord {
             ResponseKind::Compacted(at) => write!(out, "cancelled, compacted at revision {at}"),
             ResponseKind::Changes(changes) => {
                 let displayed: Vec<_> =
-                    changes.iter().take(SHOWN_CHANGES).map(StoreChange::to_string).collect();
+                    changes.iter().take(PRINTED_CHANGES_MAX).map(StoreChange::to_string).collect();
                 out.write_str(&displayed.join("; "))?;
-                match changes.len().saturating_sub(SHOWN_CHANGES) {
+                match changes.len().saturating_sub(PRINTED_CHANGES_MAX) {
                     0 => Ok(()),
                     more => write!(out, "; and {more} more"),
                 }

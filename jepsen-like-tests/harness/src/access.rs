@@ -118,7 +118,7 @@ impl ClientAccess {
             }
         };
         let channel = tokio::time::timeout(CONNECT_DEADLINE * 2, connecting).await;
-        Ok(self.with_token(channel.context("no gRPC is spoken there")??))
+        Ok(self.with_token(channel.context("the endpoint does not serve gRPC")??))
     }
 
     fn with_token(&self, channel: Channel) -> ClientChannel {

@@ -361,8 +361,8 @@ fn report_summary(
     }
     let summary = summary?;
     println!(
-        "{suite} seed {seed}: {} operations answered, {} unknown, {} events checked, longest time \
-         without an acknowledged write {} ms",
+        "{suite} seed {seed}: {} operations completed, {} unknown, {} events checked, longest \
+         time without an acknowledged write {} ms",
         summary.completed, summary.unknown, summary.events, summary.longest_gap_ms
     );
     if summary.transactions > 0 {
@@ -425,7 +425,7 @@ async fn run_auth(programs: &Programs, seed: u64, requests: u64) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let short = requests < AUTH_REQUESTS;
     let (compared, findings) = auth::jwt::run(programs, folder.path(), short).await?;
-    println!("auth: {compared} tokens shown to both");
+    println!("auth: {compared} tokens presented to both servers");
     findings.iter().for_each(|finding| println!("  {finding}"));
     let wrong = findings.len() as u64;
     let repeat_command = format!("engram-harness auth --seed {seed} --requests {requests}");
@@ -503,7 +503,7 @@ async fn compare_ctl(programs: &Programs) -> Result<()> {
     for format in ["simple", "json", "fields", "protobuf"] {
         let folder = tempfile::tempdir()?;
         let mut members = Vec::new();
-        for side in ["theirs", "ours"] {
+        for side in ["etcdctl", "engram-ctl"] {
             let folder = folder.path().join(side);
             std::fs::create_dir_all(&folder)?;
             let unsynced = ["--unsafe-no-fsync"];

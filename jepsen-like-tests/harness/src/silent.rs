@@ -95,14 +95,14 @@ pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Resu
     );
     let served_after = put(member.client_url()).await.is_ok();
     let checks = [
-        (held.refused == 0, format!("{} connections were not taken", held.refused)),
+        (held.refused == 0, format!("{} connections were not accepted", held.refused)),
         (held.left == 0, format!("{} connections were not cut off in time", held.left)),
         (slowest <= PUT_WITHIN, format!("a put took {slowest:?}")),
         (
             grown <= number * BYTES_PER_CONNECTION_MAX + BYTES_SLACK,
             format!("memory grew by {grown} bytes"),
         ),
-        (served_after, "no put is answered afterwards".to_owned()),
+        (served_after, "no put succeeds afterwards".to_owned()),
     ];
     let passed = checks.iter().filter(|(held, _)| *held).count() as u64;
     let findings = checks.into_iter().filter(|(held, _)| !held).map(|(_, text)| text).collect();

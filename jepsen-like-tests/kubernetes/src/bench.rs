@@ -86,7 +86,7 @@ pub async fn run(
         }
     }
     let [upstream, engram] = figures;
-    println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "real", "engram", "ratio");
+    println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "upstream", "engram", "ratio");
     let rows = upstream.iter().zip(&engram).map(|(upstream, engram)| {
         let ratio = engram.value / upstream.value;
         let cell = |figure: &Figure| format!("{:.1} {}", figure.value, figure.unit);
@@ -105,7 +105,7 @@ pub async fn run(
 const FLAGS: [&str; 2] = ["--authorization-mode=Node,RBAC", "--disable-admission-plugins="];
 
 const SIDES: [(&str, Api, Store); 2] =
-    [("real", Api::Real, Store::Etcd), ("engram", Api::Ours, Store::Engram)];
+    [("upstream", Api::Upstream, Store::Etcd), ("engram", Api::Engram, Store::Engram)];
 
 /// Returns the median of each measurement over all rounds.
 fn medians(rounds: &[Vec<Figure>]) -> Vec<Figure> {
@@ -159,8 +159,11 @@ async fn measure(
     add("RSS then, API server and store".to_owned(), resident_mib(&side), "MiB");
 
     if plan.replicas > 0 {
-        let controllers =
-            if api == Api::Real { ControllerChoice::Real } else { ControllerChoice::Ours };
+        let controllers = if api == Api::Upstream {
+            ControllerChoice::Upstream
+        } else {
+            ControllerChoice::Engram
+        };
         let took = deployment(programs, &mut side, controllers, plan.replicas).await?;
         add(format!("Deployment of {} replicas to Ready", plan.replicas), millis(took), "ms");
         add("RSS then, API server and store".to_owned(), resident_mib(&side), "MiB");
@@ -182,7 +185,7 @@ async fn worker_client(admin: &Client) -> Result<Client> {
     let path = format!("/apis/{group}/v1/clusterrolebindings");
     post(admin, &path, &binding).await?;
     let worker = Client::new(admin.port(), WORKER_TOKEN)?;
-    pause::until("the worker has its rights", Duration::from_secs(10), async || {
+    pause::until("the worker has its permissions", Duration::from_secs(10), async || {
         count(&worker, &format!("{MAPS}?limit=1")).await.map_err(|error| error.to_string())
     })
     .await?;
@@ -212,7 +215,7 @@ async fn register_webhook(client: &Client) -> Result<WebhookServer> {
     let path = format!("/apis/{group}/v1/validatingwebhookconfigurations");
     post(client, &path, &body).await?;
     let mut probe = 0;
-    pause::until("the webhook is asked", Duration::from_secs(10), async || {
+    pause::until("the webhook is called", Duration::from_secs(10), async || {
         probe += 1;
         let created = create(client, GUARDED, 900_000 + probe).await;
         created.map_err(|error| error.to_string())?;

@@ -80,9 +80,9 @@ fn check_error_lines(
     let new: Vec<_> =
         seen.lines.iter().filter(|(line, _)| !known.lines.contains_key(*line)).collect();
     for (line, example) in &new {
-        println!("not on the real etcd: {line}\n    {example}");
+        println!("only with Engram: {line}\n    {example}");
     }
-    let text = format!("{} kinds of error lines that the real etcd does not cause", new.len());
+    let text = format!("{} kinds of error lines that etcd does not cause", new.len());
     note(outcome, new.is_empty(), &text);
 }
 
@@ -95,9 +95,9 @@ async fn run_on_store(
     // With RBAC enabled, the bootstrap also writes the default roles.
     let mut flags = vec!["--authorization-mode=RBAC"];
     flags.extend(plan.flags.iter().map(String::as_str));
-    let mut cluster = ApiCluster::start(programs, folder, Api::Real, store, 1, &flags).await?;
+    let mut cluster = ApiCluster::start(programs, folder, Api::Upstream, store, 1, &flags).await?;
     let nodes = plan.replicas / PODS_PER_NODE + 2;
-    start_controllers(&mut cluster.sides[0], programs, ControllerChoice::Real, nodes)?;
+    start_controllers(&mut cluster.sides[0], programs, ControllerChoice::Upstream, nodes)?;
     let outcome = walk(&mut cluster, programs, plan).await;
     outcome.with_context(|| cluster.sides.iter().map(Side::logs).collect::<Vec<_>>().join("\n"))
 }

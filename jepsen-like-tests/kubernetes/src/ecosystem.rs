@@ -53,7 +53,7 @@ pub async fn run(programs: &Programs, api: Api, only: &str) -> Result<()> {
 async fn run_script(programs: &Programs, api: Api, script: &Path) -> Result<String> {
     let folder = tempfile::tempdir()?;
     let mut side = Side::start(programs, folder.path(), "side", api, Store::Engram, FLAGS).await?;
-    side.start_our_controllers(programs, &["--sim-nodes=2"])?;
+    side.start_engram_controllers(programs, &["--sim-nodes=2"])?;
     let mut command = programs::with_this_thread(Path::new("bash"));
     command
         .arg(script)

@@ -40,7 +40,7 @@ pub async fn run(programs: &Programs, folder: &Path, provider: &str) -> Result<S
     let start = async |name, api| {
         Side::join(programs, folder, name, api, Vec::new(), &endpoint, &[&flag]).await
     };
-    let sides = [start("ours", Api::Ours).await?, start("real", Api::Real).await?];
+    let sides = [start("engram", Api::Engram).await?, start("upstream", Api::Upstream).await?];
     for side in &sides {
         let secret = json!({"metadata": {"name": side.name}, "stringData": {"password": "open"}});
         let headers = [("Content-Type", "application/json")];
@@ -59,5 +59,5 @@ pub async fn run(programs: &Programs, folder: &Path, provider: &str) -> Result<S
         let secret: Value = serde_json::from_slice(&response.body).context("a Secret")?;
         ensure!(secret["data"]["password"] == "b3Blbg==", "{}: {secret}", side.name);
     }
-    Ok("each reads what the other sealed".to_owned())
+    Ok("each server decrypts the other's Secret".to_owned())
 }

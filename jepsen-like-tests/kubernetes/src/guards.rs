@@ -1,7 +1,7 @@
 //! Requests from restricted users that admission and authorization must allow or reject.
 //!
 //! `guards.txt` states the expected status and message of each request. `make test` checks Engram
-//! against that table, and `engram-kubernetes door` also checks kube-apiserver against it.
+//! against that table, and `engram-kubernetes front-end` also checks kube-apiserver against it.
 
 use std::time::Duration;
 

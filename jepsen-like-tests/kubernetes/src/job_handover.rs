@@ -37,20 +37,21 @@ pub struct JobHandover {
 /// The handovers in both directions.
 pub const HANDOVERS: &[JobHandover] = &[
     JobHandover {
-        name: "Jobs begun by kube-controller-manager, ended by ours",
-        first: ControllerChoice::Real,
-        second: ControllerChoice::Ours,
+        name: "Jobs begun by kube-controller-manager, finished by Engram",
+        first: ControllerChoice::Upstream,
+        second: ControllerChoice::Engram,
     },
     JobHandover {
-        name: "Jobs begun by ours, ended by kube-controller-manager",
-        first: ControllerChoice::Ours,
-        second: ControllerChoice::Real,
+        name: "Jobs begun by Engram, finished by kube-controller-manager",
+        first: ControllerChoice::Engram,
+        second: ControllerChoice::Upstream,
     },
 ];
 
 /// Runs one handover and returns a summary of the final state.
 pub async fn run(programs: &Programs, folder: &Path, handover: &JobHandover) -> Result<String> {
-    let mut side = Side::start(programs, folder, "handover", Api::Ours, Store::Engram, &[]).await?;
+    let mut side =
+        Side::start(programs, folder, "handover", Api::Engram, Store::Engram, &[]).await?;
     let servers = side.processes.len();
     start_controllers(&mut side, programs, handover.first, NODES)?;
     begin(&side).await.with_context(|| side.logs())?;

@@ -54,7 +54,7 @@ enum Suite {
     },
     /// Compare extension servers, protobuf, WebSocket, and priority and fairness on both API
     /// servers.
-    Door {
+    FrontEnd {
         /// The seed for the random schemas and requests.
         #[arg(long, default_value_t = 1)]
         seed: u64,
@@ -65,7 +65,7 @@ enum Suite {
         #[arg(long)]
         only: Option<String>,
         /// The controllers to run on both sides, for the sections that need them.
-        #[arg(long, value_enum, default_value = "ours")]
+        #[arg(long, value_enum, default_value = "engram")]
         controllers: Controllers,
         #[command(flatten)]
         against: Against,
@@ -77,7 +77,7 @@ enum Suite {
     /// Run Helm, operators and other projects; `build/fetch.sh ecosystem` builds them.
     Ecosystem {
         /// The API server to test.
-        #[arg(long, value_enum, default_value = "ours")]
+        #[arg(long, value_enum, default_value = "engram")]
         against: ServerChoice,
         /// Only the scripts whose name contains this.
         #[arg(long, default_value = "")]
@@ -92,13 +92,13 @@ enum Suite {
     /// Take over a cluster that Kubernetes has filled, change every object, and hand it back.
     TakeOver {
         /// Which control plane takes over.
-        #[arg(long, value_enum, default_value = "ours")]
+        #[arg(long, value_enum, default_value = "engram")]
         against: ServerChoice,
     },
     /// Run a Deployment's lifecycle on three members, and kill the leader midway.
     Walk {
         /// The API server implementation to test.
-        #[arg(long, value_enum, default_value = "ours")]
+        #[arg(long, value_enum, default_value = "engram")]
         against: ServerChoice,
         /// The store that the API servers use.
         #[arg(long, value_enum, default_value = "engram")]
@@ -187,9 +187,9 @@ enum Suite {
 /// Options that select the server to compare with kube-apiserver, and how differences are reported.
 #[derive(Debug, Args)]
 struct Against {
-    /// The API server to compare: `ours` for Engram, or `real` for a second kube-apiserver, which
+    /// The API server to compare: `engram`, or `upstream` for a second kube-apiserver, which
     /// must show no differences.
-    #[arg(long, value_enum, default_value = "ours")]
+    #[arg(long, value_enum, default_value = "engram")]
     against: ServerChoice,
     /// The store that the compared API server uses.
     #[arg(long, value_enum, default_value = "etcd")]
@@ -207,8 +207,8 @@ struct Against {
 
 #[derive(Debug, Clone, Copy, ValueEnum, PartialEq, Eq)]
 enum ServerChoice {
-    Real,
-    Ours,
+    Upstream,
+    Engram,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -221,12 +221,12 @@ enum StoreChoice {
 enum Controllers {
     /// Run no controllers, and skip the sections that need them.
     None,
-    Ours,
+    Engram,
 }
 
 impl ServerChoice {
     fn api(self) -> Api {
-        if self == ServerChoice::Ours { Api::Ours } else { Api::Real }
+        if self == ServerChoice::Engram { Api::Engram } else { Api::Upstream }
     }
 }
 
@@ -288,7 +288,7 @@ async fn run(suite: Suite) -> Result<()> {
             let held = Conversation::with_webhooks(&upstream.client, &engram.client).await?;
             converse(held, &engram, &scenarios, &format!("diff {again}"), is_whole, &against).await
         }
-        Suite::Door { seed } => front_end::run(&programs, seed).await,
+        Suite::FrontEnd { seed } => front_end::run(&programs, seed).await,
         Suite::Kubectl { only, controllers, against } => {
             transcribe(&programs, only.as_deref(), controllers, &against).await
         }
@@ -344,7 +344,7 @@ async fn start_both_sides(
     let api = against.against.api();
     let store = against.store.store();
     tokio::try_join!(
-        Side::start(programs, folder, "real", Api::Real, Store::Etcd, flags),
+        Side::start(programs, folder, "upstream", Api::Upstream, Store::Etcd, flags),
         Side::start(programs, folder, "other", api, store, flags),
     )
 }
@@ -403,7 +403,8 @@ async fn run_bad_input(programs: &Programs, only: Option<&str>, against: &Agains
 
 async fn record_responses(programs: &Programs, golden: &Path, check: bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let side = Side::start(programs, folder.path(), "real", Api::Real, Store::Etcd, &[]).await?;
+    let side =
+        Side::start(programs, folder.path(), "upstream", Api::Upstream, Store::Etcd, &[]).await?;
     let mut files: Vec<PathBuf> = std::fs::read_dir(golden)
         .with_context(|| golden.display().to_string())?
         .map(|entry| Ok(entry?.path()))
@@ -426,9 +427,9 @@ async fn record_responses(programs: &Programs, golden: &Path, check: bool) -> Re
         changed += recorded.changed.len() as u64;
     }
     if check {
-        return finish("recorded answers", cases - changed, changed, "engram-kubernetes record");
+        return finish("recorded responses", cases - changed, changed, "engram-kubernetes record");
     }
-    println!("{cases} answers recorded, {changed} of them not those that were there");
+    println!("{cases} responses recorded, {changed} of them changed");
     Ok(())
 }
 
@@ -453,9 +454,9 @@ async fn transcribe(
     for section in without {
         transcript.run(section).await?;
     }
-    if controllers == Controllers::Ours && !with.is_empty() {
+    if controllers == Controllers::Engram && !with.is_empty() {
         for side in [&mut upstream, &mut engram] {
-            side.start_our_controllers(programs, &[])?;
+            side.start_engram_controllers(programs, &[])?;
         }
         for section in with {
             transcript.run(section).await?;
@@ -492,7 +493,7 @@ async fn swap_cells(programs: &Programs, only: Option<&str>) -> Result<()> {
         judge(handover.name, job_handover::run(programs, folder.path(), handover).await);
     }
     for provider in encrypted::PROVIDERS {
-        let name = format!("Secrets under {provider}, ours and the real kube-apiserver");
+        let name = format!("Secrets under {provider}, Engram and kube-apiserver");
         if is_selected(&name) {
             let folder = tempfile::tempdir()?;
             judge(&name, encrypted::run(programs, folder.path(), provider).await);
@@ -542,7 +543,7 @@ fn show(report: &DiffReport, against: &Against) -> Result<()> {
 /// Prints the exceptions that matched nothing, and returns them as a number of failures. Only an
 /// unfiltered run against Engram must meet every exception.
 fn count_unused(unused: &[String], is_whole: bool, against: &Against) -> u64 {
-    if !is_whole || against.against != ServerChoice::Ours {
+    if !is_whole || against.against != ServerChoice::Engram {
         return 0;
     }
     unused.iter().for_each(|row| println!("this exception matched nothing: {row}"));

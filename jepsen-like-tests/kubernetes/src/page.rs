@@ -18,7 +18,7 @@ text. The differences that users can notice are on [their own page](../compatibi
 
 ## API requests
 
-`engram-kubernetes diff`, `bad-input`, `webhooks` and `door` send the same requests to
+`engram-kubernetes diff`, `bad-input`, `webhooks` and `front-end` send the same requests to
 kube-apiserver and Engram. Status codes, bodies, watch streams and these headers must be equal:
 {equal}.
 Only the presence of {present} is compared.

@@ -126,7 +126,7 @@ impl Base {
         object: &str,
     ) -> Result<Self> {
         let [version, kind, scope] = line.split(' ').collect::<Vec<_>>()[..] else {
-            bail!("{line:?} is no version, kind and scope");
+            bail!("{line:?} is not a version, kind and scope");
         };
         let object: Value = serde_json::from_str(object).context("the object of a base")?;
         if !paths.contains_key(line) {
@@ -140,12 +140,12 @@ impl Base {
 
     async fn stored(&mut self, client: &Client) -> Result<&Value> {
         if self.stored.is_none() {
-            let made = ask(client, "POST", &self.folder, Some(&self.object)).await?;
+            let made = send_json(client, "POST", &self.folder, Some(&self.object)).await?;
             let reply = String::from_utf8_lossy(&made.body);
-            ensure!(made.status.is_success(), "{} is not made: {reply}", self.kind);
+            ensure!(made.status.is_success(), "{} was not created: {reply}", self.kind);
             self.stored = Some(body(&made)?);
         }
-        self.stored.as_ref().context("it was made just now")
+        self.stored.as_ref().context("it was just created")
     }
 
     /// Applies changes to the stored object, including its status.
@@ -153,7 +153,7 @@ impl Base {
         for part in ["", "/status"] {
             let path = format!("{}/{}{part}", self.folder, self.name);
             let wanted = changed(self.stored(client).await?, changes)?;
-            let response = ask(client, "PUT", &path, Some(&wanted)).await?;
+            let response = send_json(client, "PUT", &path, Some(&wanted)).await?;
             let reply = String::from_utf8_lossy(&response.body);
             ensure!(response.status.is_success(), "given {changes}: {reply}");
             self.stored = Some(body(&response)?);
@@ -173,10 +173,11 @@ impl Base {
             "create" | "show" => ("POST", folder, &self.object),
             "update" => ("PUT", own, self.stored(client).await?),
             "status" => ("PUT", format!("{own}/status"), self.stored(client).await?),
-            other => bail!("{other:?} is no verb"),
+            other => bail!("{other:?} is not a verb"),
         };
         let object = changed(object, changes)?;
-        let response = ask(client, method, &format!("{path}?dryRun=All"), Some(&object)).await?;
+        let response =
+            send_json(client, method, &format!("{path}?dryRun=All"), Some(&object)).await?;
         let reply = body(&response)?;
         if !response.status.is_success() {
             let causes = reply["details"]["causes"].as_array();
@@ -197,14 +198,14 @@ impl Base {
     async fn remove(self, client: &Client) -> Result<()> {
         let path = format!("{}/{}?gracePeriodSeconds=0", self.folder, self.name);
         // A namespace or an object with a finalizer stays: no controller runs to finish deletion.
-        ask(client, "DELETE", &path, None).await.map(drop)
+        send_json(client, "DELETE", &path, None).await.map(drop)
     }
 }
 
 /// Returns the collection path of a kind, using discovery.
 async fn path(client: &Client, version: &str, kind: &str, scope: &str) -> Result<String> {
     let root = if version.contains('/') { "/apis" } else { "/api" };
-    let list = body(&ask(client, "GET", &format!("{root}/{version}"), None).await?)?;
+    let list = body(&send_json(client, "GET", &format!("{root}/{version}"), None).await?)?;
     let resources = list["resources"].as_array().into_iter().flatten();
     let plural = resources
         .filter(|resource| resource["kind"] == kind)
@@ -215,7 +216,7 @@ async fn path(client: &Client, version: &str, kind: &str, scope: &str) -> Result
     Ok(format!("{root}/{version}{namespace}/{plural}"))
 }
 
-async fn ask(
+async fn send_json(
     client: &Client,
     method: &str,
     path: &str,

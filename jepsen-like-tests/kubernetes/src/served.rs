@@ -85,7 +85,7 @@ struct Suites {
     /// The paths of all requests, by suite.
     conversations: [(&'static str, Vec<String>); 4],
     /// The resource names and kinds used in the kubectl script.
-    words: Vec<String>,
+    mentions: Vec<String>,
 }
 
 impl Suites {
@@ -96,9 +96,9 @@ impl Suites {
             kinds::all()?.iter().map(crate::diff::lifecycle::scenario_for).collect();
         let sections = kubectl::script()?;
         let lines = sections.iter().flat_map(|section| section.lines());
-        let mut words: Vec<String> = lines.flat_map(|line| named(&line.words)).collect();
+        let mut mentions: Vec<String> = lines.flat_map(|line| named(&line.words)).collect();
         let files = sections.iter().flat_map(|section| &section.files);
-        words.extend(files.flat_map(|(_, text)| kinds_in(text)));
+        mentions.extend(files.flat_map(|(_, text)| kinds_in(text)));
         Ok(Self {
             conversations: [
                 ("life and random", requested_paths(&lives)),
@@ -111,7 +111,7 @@ impl Suites {
                     ),
                 ),
             ],
-            words,
+            mentions,
         })
     }
 
@@ -127,7 +127,7 @@ impl Suites {
         let mut names = facts.short_names.iter().chain(others);
         let preferred = Schema::builtin().resources().iter().find(|it| it.plural == facts.plural);
         let is_preferred = preferred.is_some_and(|first| first.group == facts.group);
-        if is_preferred && names.any(|name| self.words.iter().any(|word| word == name)) {
+        if is_preferred && names.any(|name| self.mentions.iter().any(|word| word == name)) {
             found.push("kubectl");
         }
         found
@@ -163,10 +163,10 @@ fn is_at(path: &str, facts: &ResourceFacts) -> bool {
 /// Returns the resource names in a command line such as `get cm,secret` or `set image
 /// deployment/web`.
 fn named(line: &[String]) -> Vec<String> {
-    let words = line.iter().filter(|word| !word.starts_with('-')).enumerate();
-    let words = words.filter(|(at, word)| *at == 1 || word.contains('/'));
-    let words = words.flat_map(|(_, word)| word.split(','));
-    words.map(|word| word.split(['/', '.']).next().unwrap_or_default().to_owned()).collect()
+    let mentions = line.iter().filter(|word| !word.starts_with('-')).enumerate();
+    let mentions = mentions.filter(|(at, word)| *at == 1 || word.contains('/'));
+    let mentions = mentions.flat_map(|(_, word)| word.split(','));
+    mentions.map(|word| word.split(['/', '.']).next().unwrap_or_default().to_owned()).collect()
 }
 
 /// The kinds of the objects in a file.

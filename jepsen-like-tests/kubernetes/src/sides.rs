@@ -37,9 +37,9 @@ const MADE_LAST: [&str; 2] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Api {
     /// The upstream kube-apiserver.
-    Real,
+    Upstream,
     /// Engram's API server.
-    Ours,
+    Engram,
 }
 
 /// The store implementation behind an API server.
@@ -173,7 +173,7 @@ impl Side {
     }
 
     /// Starts kube-controller-manager and kube-scheduler as clients of this side.
-    pub fn start_real_controllers(
+    pub fn start_upstream_controllers(
         &mut self,
         programs: &Programs,
         accounts: Accounts,
@@ -214,7 +214,7 @@ impl Side {
 
     /// Starts Engram's controllers, including the scheduler and simulated nodes, as clients of this
     /// side.
-    pub fn start_our_controllers(&mut self, programs: &Programs, flags: &[&str]) -> Result<()> {
+    pub fn start_engram_controllers(&mut self, programs: &Programs, flags: &[&str]) -> Result<()> {
         let mut arguments =
             vec!["controllers".to_owned(), format!("--kubeconfig={}", self.kubeconfig.display())];
         arguments.extend(flags.iter().map(|&flag| flag.to_owned()));
@@ -295,8 +295,8 @@ pub fn start_api(
     arguments.retain(|own| flags.iter().all(|flag| name(flag) != name(own)));
     arguments.extend(flags.iter().map(|&flag| flag.to_owned()));
     let program = match api {
-        Api::Real => programs.peer("kube-apiserver"),
-        Api::Ours => {
+        Api::Upstream => programs.peer("kube-apiserver"),
+        Api::Engram => {
             arguments.insert(0, "apiserver".to_owned());
             programs.engram.clone()
         }

@@ -22,11 +22,11 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ControllerChoice {
     /// kube-controller-manager and kube-scheduler, with Engram's simulated nodes.
-    Real,
+    Upstream,
     /// The upstream components, limited to their own RBAC permissions.
     Restricted,
     /// Engram's controllers and scheduler.
-    Ours,
+    Engram,
 }
 
 /// One combination of API server, store and controllers.
@@ -45,40 +45,40 @@ pub struct Cell {
 /// All combinations to test.
 pub const CELLS: &[Cell] = &[
     Cell {
-        name: "ours on our store, our controllers",
-        api: Api::Ours,
+        name: "Engram's API server, store and controllers",
+        api: Api::Engram,
         store: Store::Engram,
-        controllers: ControllerChoice::Ours,
+        controllers: ControllerChoice::Engram,
     },
     Cell {
-        name: "ours on the real etcd, our controllers",
-        api: Api::Ours,
+        name: "Engram's API server and controllers on etcd",
+        api: Api::Engram,
         store: Store::Etcd,
-        controllers: ControllerChoice::Ours,
+        controllers: ControllerChoice::Engram,
     },
     Cell {
-        name: "the real kube-apiserver on the real etcd, our controllers",
-        api: Api::Real,
+        name: "kube-apiserver on etcd, Engram's controllers",
+        api: Api::Upstream,
         store: Store::Etcd,
-        controllers: ControllerChoice::Ours,
+        controllers: ControllerChoice::Engram,
     },
     Cell {
-        name: "ours on our store, the real kube-controller-manager and kube-scheduler",
-        api: Api::Ours,
+        name: "Engram's API server and store, kube-controller-manager and kube-scheduler",
+        api: Api::Engram,
         store: Store::Engram,
-        controllers: ControllerChoice::Real,
+        controllers: ControllerChoice::Upstream,
     },
     Cell {
-        name: "ours with Node,RBAC, the real ones with accounts of their own",
-        api: Api::Ours,
+        name: "Engram with Node,RBAC, upstream controllers with their own accounts",
+        api: Api::Engram,
         store: Store::Engram,
         controllers: ControllerChoice::Restricted,
     },
     Cell {
-        name: "the real kube-apiserver on our store, our controllers",
-        api: Api::Real,
+        name: "kube-apiserver on Engram's store, Engram's controllers",
+        api: Api::Upstream,
         store: Store::Engram,
-        controllers: ControllerChoice::Ours,
+        controllers: ControllerChoice::Engram,
     },
 ];
 
@@ -91,14 +91,14 @@ pub fn start_controllers(
 ) -> Result<()> {
     let nodes = format!("--sim-nodes={nodes}");
     match controllers {
-        ControllerChoice::Ours => side.start_our_controllers(programs, &[&nodes]),
-        ControllerChoice::Real | ControllerChoice::Restricted => {
+        ControllerChoice::Engram => side.start_engram_controllers(programs, &[&nodes]),
+        ControllerChoice::Upstream | ControllerChoice::Restricted => {
             let accounts = match controllers {
                 ControllerChoice::Restricted => Accounts::Own,
                 _ => Accounts::Admin,
             };
-            side.start_real_controllers(programs, accounts)?;
-            side.start_our_controllers(programs, &["--controllers=simulated-nodes", &nodes])
+            side.start_upstream_controllers(programs, accounts)?;
+            side.start_engram_controllers(programs, &["--controllers=simulated-nodes", &nodes])
         }
     }
 }

@@ -46,7 +46,7 @@ pub async fn run(
 ) -> Result<WalkOutcome> {
     let mut cluster = ApiCluster::start(programs, folder, api, store, SERVERS, &[]).await?;
     for side in &mut cluster.sides[..2] {
-        side.start_our_controllers(programs, &["--leader-elect"])?;
+        side.start_engram_controllers(programs, &["--leader-elect"])?;
     }
     let walked = walk(&mut cluster, programs).await;
     walked.with_context(|| {
@@ -110,7 +110,7 @@ async fn without_the_first(second: &Client, third: &Client) -> Result<String> {
     let settled = Deployment::new(third, "web", TIMEOUT).settled(REPLICAS + 1).await;
     settled.context("a write after an API server was killed")?;
     let took_ms = killed.elapsed().as_millis();
-    Ok(format!("an API server was killed; a write on another came true {took_ms} ms later"))
+    Ok(format!("an API server was killed; a write on another took effect {took_ms} ms later"))
 }
 
 /// Waits until the rollout is in its middle: some pods are new, some are not.

@@ -135,7 +135,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, state: Arc<Mutex<We
         let (acceptor, state) = (acceptor.clone(), Arc::clone(&state));
         lines.spawn(async move {
             let Ok(tls) = acceptor.accept(tcp).await else { return };
-            let service = service_fn(|request| answer(Arc::clone(&state), request));
+            let service = service_fn(|request| handle(Arc::clone(&state), request));
             let serving = hyper::server::conn::http1::Builder::new();
             // Some tests disconnect in the middle of a call.
             drop(serving.serve_connection(TokioIo::new(tls), service).await);
@@ -143,7 +143,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, state: Arc<Mutex<We
     }
 }
 
-async fn answer(
+async fn handle(
     state: Arc<Mutex<WebhookState>>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
@@ -178,9 +178,9 @@ async fn answer(
         }
         Some(Reply::Hang) => std::future::pending().await,
     };
-    let answer = Response::builder().status(code).header("Content-Type", media);
-    let answer = answer.body(Full::new(Bytes::from(body)));
-    Ok(answer.unwrap_or_else(|_| Response::new(Full::default())))
+    let response = Response::builder().status(code).header("Content-Type", media);
+    let response = response.body(Full::new(Bytes::from(body)));
+    Ok(response.unwrap_or_else(|_| Response::new(Full::default())))
 }
 
 fn reviewed(review: &Value, mut response: Value) -> String {

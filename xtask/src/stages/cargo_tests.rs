@@ -109,7 +109,7 @@ fn list_conditional_tests(root: &Path, cargo: &[&str]) -> Result<Vec<(String, St
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    // libtest prints the reason only when it is asked to run an ignored test.
+    // libtest prints the reason only when an ignored test is selected.
     let results = libtest(&[&["--format=pretty", "--exact"], &names[..]].concat())?;
     let tests: Vec<_> = results.lines().filter_map(parse_conditional_test).collect();
     ensure!(tests.len() == names.len(), "an ignored test lacks a reason of the form \"needs …\"");

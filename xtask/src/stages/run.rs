@@ -147,14 +147,14 @@ pub(crate) fn run_counted_in_lane(
     let (mut outcome, mut displayed) = (StageOutcome::default(), Vec::new());
     let status = read_lines(spawn(root, stage, lane)?, |line| {
         writeln!(log, "{line}").context("writing the stage's log")?;
-        if is_shown(&line) {
+        if should_print(&line) {
             writeln!(terminal, "{line}")?;
         }
         if let Some(count) = parse_count(&line) {
             outcome.count += count;
         } else if let Some(reason) = not_run_reason(&line) {
             outcome.not_run.push(reason.to_owned());
-        } else if is_shown(&line) {
+        } else if should_print(&line) {
             displayed.push(line);
         }
         Ok(())
@@ -220,7 +220,7 @@ fn read_lines(
 }
 
 /// Returns whether a line should appear on the terminal. Passed tests and empty suites are hidden.
-fn is_shown(line: &str) -> bool {
+fn should_print(line: &str) -> bool {
     let passed = line.starts_with("test ") && line.ends_with(" ... ok");
     let frame = line.is_empty() || line.starts_with("running ");
     let nothing = line.starts_with("test result: ok. 0 passed");

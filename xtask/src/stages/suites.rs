@@ -119,10 +119,10 @@ pub(crate) const SUITES: &[Suite] = &[
     kubernetes("Kubernetes conversations", 10, "diff --random 8000").in_release_with("diff"),
     kubernetes("Kubernetes conversations in protobuf", 6, "diff --protobuf --random 2000")
         .in_release_with("diff --protobuf"),
-    kubernetes("Kubernetes door", 3, "door").in_release(),
+    kubernetes("Kubernetes front end", 3, "front-end").in_release(),
     kubernetes("Kubernetes bad input", 1, "bad-input").whole_in_test().in_release(),
     kubernetes("Kubernetes webhooks", 2, "webhooks --random 300").sample("webhooks").in_release(),
-    kubernetes("Kubernetes recorded answers", 1, "record --check").whole_in_test(),
+    kubernetes("Kubernetes recorded responses", 1, "record --check").whole_in_test(),
     kubernetes("kubectl transcripts", 4, "kubectl").in_release(),
     kubernetes("ecosystem", 5, "ecosystem").needs("etcd, ecosystem"),
     script("envtest", 4, "jepsen-like-tests/ecosystem/envtest/run.sh").needs("kubectl"),
@@ -133,7 +133,7 @@ pub(crate) const SUITES: &[Suite] = &[
         .in_release_with("controllers"),
     // The timeout is long because an IP address that a fault leaves without its Service is freed
     // only after 90 s.
-    kubernetes("controllers with faults", 30, "controllers --faults --random 40 --patience 150"),
+    kubernetes("controllers with faults", 30, "controllers --faults --random 40 --timeout 150"),
     on_nodes("one node", 6, "jepsen-like-tests/cluster/node/one-machine.sh"),
     on_nodes("two nodes", 6, "jepsen-like-tests/cluster/node/two-machines.sh"),
     on_nodes("node faults", 10, "jepsen-like-tests/cluster/node/faults.sh"),

@@ -215,7 +215,7 @@ fn every_rule_has_a_seeded_violation() {
 fn allowed_code_that_resembles_a_violation_passes() {
     let tree = clean_tree();
     let innocent = "\
-/// The clock's `Instant::now` is named in words alone, and so is `unwrap()`.
+/// The clock's `Instant::now` appears only in a comment, and so does `unwrap()`.
 fn a(b: Option<u8>) -> u8 { b.unwrap_or_default() }
 impl C for D { type Thrice = u8; }
 #[cfg(test)]

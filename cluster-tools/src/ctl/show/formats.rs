@@ -34,7 +34,7 @@ impl<F: FnOnce() -> Doc> PrintableResponse for F {
 
 /// Makes an etcd message printable, given an expression for its document and one that appends its
 /// fields.
-macro_rules! answer {
+macro_rules! printable {
     ($($message:ident, $self:ident, $hex:ident => $document:expr,
         $fields:ident => $put:expr;)*) => {
         $(impl PrintableResponse for &pb::$message {
@@ -54,9 +54,9 @@ macro_rules! answer {
 }
 
 /// Makes responses printable that consist only of a header.
-macro_rules! header_alone {
+macro_rules! header_only {
     ($($message:ident),*) => {
-        answer!($($message, self, _hex => json::with_header(self.header.as_ref()).into(),
+        printable!($($message, self, _hex => json::with_header(self.header.as_ref()).into(),
             fields => fields.header(self.header.as_ref());)*);
     };
 }
@@ -64,7 +64,7 @@ macro_rules! header_alone {
 /// Makes responses printable that contain a list of members.
 macro_rules! members {
     ($($message:ident, $self:ident => $added:expr;)*) => {
-        answer!($($message, $self, hex =>
+        printable!($($message, $self, hex =>
             json::members($self.header.as_ref(), $added, &$self.members, hex),
             fields => put_members(fields, $self.header.as_ref(), &$self.members);)*);
     };
@@ -75,7 +75,7 @@ fn put_members(fields: &mut Fields, header: Option<&pb::ResponseHeader>, members
     members.iter().for_each(|member| fields.member(member));
 }
 
-header_alone!(
+header_only!(
     LeaseRevokeResponse,
     CompactionResponse,
     MoveLeaderResponse,
@@ -100,7 +100,7 @@ members! {
     MemberPromoteResponse, self => None;
 }
 
-answer! {
+printable! {
     RangeResponse, self, _hex => json::range(self), fields => fields.range(self);
     PutResponse, self, _hex => json::put(self), fields => fields.put(self);
     DeleteRangeResponse, self, _hex => json::delete(self), fields => fields.delete(self);

@@ -30,7 +30,7 @@ use crate::finding::Seconds;
 /// The maximum number of anomalies reported for one history.
 const ANOMALIES_MAX: usize = 20;
 /// The maximum number of elements of a list that are displayed.
-const SHOWN_ELEMENTS_MAX: usize = 6;
+const PRINTED_ELEMENTS_MAX: usize = 6;
 
 /// One transaction of one client. All lists start out empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,7 +135,7 @@ struct ListTail<'a>(&'a [u64]);
 
 impl fmt::Display for ListTail<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hidden = self.0.len().saturating_sub(SHOWN_ELEMENTS_MAX);
+        let hidden = self.0.len().saturating_sub(PRINTED_ELEMENTS_MAX);
         let elements: Vec<String> = self.0[hidden..].iter().map(u64::to_string).collect();
         write!(out, "[{}{}]", if hidden > 0 { "…, " } else { "" }, elements.join(", "))
     }

@@ -10,15 +10,15 @@ use etcd_client::{
 };
 use tokio::task::JoinHandle;
 
-use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused, text};
+use crate::step_log::{Failure, PREFIX, StepLog, StepText, ensure, expect_error, text};
 
 /// Runs the lock and election steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
     steps.step("lock", handed_on(client.clone())).await;
     steps.step("lock_of_a_lease_that_ends", freed(client.clone())).await;
-    steps.step("lock_refusals", lock_refusals(client.clone())).await;
+    steps.step("lock_errors", lock_errors(client.clone())).await;
     steps.step("election", election(client.clone())).await;
-    steps.step("election_refusals", election_refusals(client.clone())).await;
+    steps.step("election_errors", election_errors(client.clone())).await;
 }
 
 fn lock_name() -> String {
@@ -50,7 +50,7 @@ async fn handed_on(mut client: Client) -> StepText {
     let (one, two) = (lease(&mut client).await?, lease(&mut client).await?);
     let own = || Some(LockOptions::new().with_lease(one));
     let first = client.lock(lock_name(), own()).await?;
-    holds(text(first.key()) == format!("{}/{one:x}", lock_name()), "the key names the lease")?;
+    ensure(text(first.key()) == format!("{}/{one:x}", lock_name()), "the key names the lease")?;
     let again = client.lock(lock_name(), own()).await?;
     let next = waiting(&mut client, two).await?;
     let early = next.is_finished();
@@ -74,18 +74,21 @@ async fn freed(mut client: Client) -> StepText {
     let gone = waiting(&mut client, three).await?;
     client.lease_revoke(three).await?;
     client.lease_revoke(one).await?;
-    holds(text(next.await??.key()).ends_with(&format!("{two:x}")), "the next one has it")?;
+    ensure(text(next.await??.key()).ends_with(&format!("{two:x}")), "the next one has it")?;
     client.lease_revoke(two).await?;
-    refused(gone.await?)
+    expect_error(gone.await?)
 }
 
-async fn lock_refusals(mut client: Client) -> StepText {
+async fn lock_errors(mut client: Client) -> StepText {
     let unknown = Some(LockOptions::new().with_lease(99));
     // If the request has no lease, the server grants one.
     let own = client.lock(lock_name(), None).await?;
     client.unlock(own.key()).await?;
-    Ok([refused(client.lock(lock_name(), unknown).await)?, refused(client.unlock("").await)?]
-        .join(" | "))
+    Ok([
+        expect_error(client.lock(lock_name(), unknown).await)?,
+        expect_error(client.unlock("").await)?,
+    ]
+    .join(" | "))
 }
 
 async fn heard(stream: &mut ObserveStream) -> StepText {
@@ -98,7 +101,7 @@ async fn election(mut client: Client) -> StepText {
     let (one, two) = (lease(&mut client).await?, lease(&mut client).await?);
     let response = client.campaign(name.as_str(), "one", one).await?;
     let leader = response.leader().ok_or("no leader")?.clone();
-    holds(leader.key_str()? == format!("{name}/{one:x}"), "the key names the lease")?;
+    ensure(leader.key_str()? == format!("{name}/{one:x}"), "the key names the lease")?;
     let mut observer = client.observe(name.as_str()).await?;
     let mut seen = vec![heard(&mut observer).await?];
     let proclaim = || Some(ProclaimOptions::new().with_leader(leader.clone()));
@@ -111,7 +114,7 @@ async fn election(mut client: Client) -> StepText {
     seen.push(heard(&mut observer).await?);
     let now = client.leader(name.as_str()).await?;
     seen.push(text(now.kv().ok_or("no key")?.value()));
-    seen.push(refused(client.proclaim("late", proclaim()).await)?);
+    seen.push(expect_error(client.proclaim("late", proclaim()).await)?);
     client.resign(Some(ResignOptions::new().with_leader(second))).await?;
     for lease in [one, two] {
         client.lease_revoke(lease).await?;
@@ -119,7 +122,7 @@ async fn election(mut client: Client) -> StepText {
     Ok(seen.join(" | "))
 }
 
-async fn election_refusals(mut client: Client) -> StepText {
+async fn election_errors(mut client: Client) -> StepText {
     let name = format!("{PREFIX}nobody");
     let never = LeaderKey::new()
         .with_name(name.as_str())
@@ -129,10 +132,10 @@ async fn election_refusals(mut client: Client) -> StepText {
     let proclaim = ProclaimOptions::new().with_leader(never.clone());
     let resign = ResignOptions::new().with_leader(never);
     Ok([
-        refused(client.leader(name.as_str()).await)?,
-        refused(client.campaign(name.as_str(), "x", 99).await)?,
-        refused(client.proclaim("x", Some(proclaim)).await)?,
-        refused(client.proclaim("x", None).await)?,
+        expect_error(client.leader(name.as_str()).await)?,
+        expect_error(client.campaign(name.as_str(), "x", 99).await)?,
+        expect_error(client.proclaim("x", Some(proclaim)).await)?,
+        expect_error(client.proclaim("x", None).await)?,
         client.resign(Some(resign)).await.map(|_| "resigned".to_owned())?,
     ]
     .join(" | "))

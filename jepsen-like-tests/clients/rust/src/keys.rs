@@ -8,7 +8,7 @@ use etcd_client::{
     PutOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse,
 };
 
-use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused};
+use crate::step_log::{Failure, PREFIX, StepLog, StepText, ensure, expect_error};
 
 /// Runs the key-value steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
@@ -18,7 +18,7 @@ pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
     steps.step("transaction", transaction(client.clone())).await;
     steps.step("namespace", namespace(client.clone())).await;
     steps.step("compaction", compaction(client.clone())).await;
-    steps.step("refusals", refusals(client.clone())).await;
+    steps.step("errors", errors(client.clone())).await;
 }
 
 /// Puts a key and returns the new revision.
@@ -35,7 +35,7 @@ async fn put_and_get(mut client: Client) -> StepText {
     let before = response.prev_key().ok_or("no previous value")?.value_str()?.to_owned();
     let now = client.get(key.as_str(), None).await?;
     let now = now.kvs().first().ok_or("no key")?;
-    holds(now.create_revision() == first && now.mod_revision() == first + 1, "revisions")?;
+    ensure(now.create_revision() == first && now.mod_revision() == first + 1, "revisions")?;
     let past = GetOptions::new().with_revision(first).with_serializable();
     let past = client.get(key.as_str(), Some(past)).await?;
     let past = past.kvs().first().ok_or("no past")?.value_str()?.to_owned();
@@ -138,15 +138,15 @@ async fn compaction(mut client: Client) -> StepText {
     client.compact(second, Some(CompactionOptions::new().with_physical())).await?;
     let past = GetOptions::new().with_revision(first);
     Ok([
-        refused(client.get(format!("{PREFIX}compacted"), Some(past)).await)?,
-        refused(client.compact(first, None).await)?,
-        refused(client.compact(second + 1_000_000, None).await)?,
+        expect_error(client.get(format!("{PREFIX}compacted"), Some(past)).await)?,
+        expect_error(client.compact(first, None).await)?,
+        expect_error(client.compact(second + 1_000_000, None).await)?,
     ]
     .join(" | "))
 }
 
-async fn refusals(mut client: Client) -> StepText {
-    let key = format!("{PREFIX}refused");
+async fn errors(mut client: Client) -> StepText {
+    let key = format!("{PREFIX}rejected");
     let put = || TxnOp::put(key.as_str(), "x", None);
     let get = || TxnOp::get(key.as_str(), None);
     let future = GetOptions::new().with_revision(1 << 40);
@@ -155,13 +155,13 @@ async fn refusals(mut client: Client) -> StepText {
     let many: Vec<_> = (0..129).map(|_| get()).collect();
     let large = "x".repeat(1_700 * 1_024);
     Ok([
-        refused(client.put("", "x", None).await)?,
-        refused(client.get(key.as_str(), Some(future)).await)?,
-        refused(client.put(key.as_str(), "x", Some(lease)).await)?,
-        refused(client.put(key.as_str(), "", Some(ignore)).await)?,
-        refused(client.txn(Txn::new().and_then([put(), put()])).await)?,
-        refused(client.txn(Txn::new().and_then(many)).await)?,
-        refused(client.put(key.as_str(), large, None).await)?,
+        expect_error(client.put("", "x", None).await)?,
+        expect_error(client.get(key.as_str(), Some(future)).await)?,
+        expect_error(client.put(key.as_str(), "x", Some(lease)).await)?,
+        expect_error(client.put(key.as_str(), "", Some(ignore)).await)?,
+        expect_error(client.txn(Txn::new().and_then([put(), put()])).await)?,
+        expect_error(client.txn(Txn::new().and_then(many)).await)?,
+        expect_error(client.put(key.as_str(), large, None).await)?,
     ]
     .join(" | "))
 }

@@ -6,14 +6,14 @@ use etcd_client::{
     Client, EventType, LeaseGrantOptions, LeaseTimeToLiveOptions, PutOptions, WatchOptions,
 };
 
-use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, refused, text};
+use crate::step_log::{Failure, PREFIX, StepLog, StepText, ensure, expect_error, text};
 
 /// Runs the lease steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
     steps.step("lease", granted(client.clone())).await;
     steps.step("lease_kept", kept(client.clone())).await;
     steps.step("lease_runs_out", runs_out(client.clone())).await;
-    steps.step("lease_refusals", refusals(client.clone())).await;
+    steps.step("lease_errors", errors(client.clone())).await;
 }
 
 /// Puts a key with a new lease and returns the lease ID.
@@ -29,7 +29,7 @@ async fn granted(mut client: Client) -> StepText {
     let options = LeaseTimeToLiveOptions::new().with_keys();
     let seen = client.lease_time_to_live(id, Some(options)).await?;
     let keys: Vec<_> = seen.keys().iter().map(|key| text(key)).collect();
-    holds(seen.id() == id && (1..=30).contains(&seen.ttl()), "the time that is left")?;
+    ensure(seen.id() == id && (1..=30).contains(&seen.ttl()), "the time that is left")?;
     let listed = client.leases().await?.leases().iter().any(|it| it.id() == id);
     client.lease_revoke(id).await?;
     let left = client.get(format!("{PREFIX}leased"), None).await?.count();
@@ -50,7 +50,7 @@ async fn kept(mut client: Client) -> StepText {
     client.lease_revoke(id).await?;
     keeper.keep_alive().await?;
     seen.push(beats.message().await?.ok_or("the stream ended")?.ttl());
-    Ok(format!("{seen:?} | {}", refused(client.lease_keep_alive(id).await)?))
+    Ok(format!("{seen:?} | {}", expect_error(client.lease_keep_alive(id).await)?))
 }
 
 async fn runs_out(mut client: Client) -> StepText {
@@ -64,16 +64,16 @@ async fn runs_out(mut client: Client) -> StepText {
     Ok(format!("{kinds:?}"))
 }
 
-async fn refusals(mut client: Client) -> StepText {
+async fn errors(mut client: Client) -> StepText {
     let own = || Some(LeaseGrantOptions::new().with_id(777));
     client.lease_grant(30, own()).await?;
-    let twice = refused(client.lease_grant(30, own()).await)?;
+    let twice = expect_error(client.lease_grant(30, own()).await)?;
     client.lease_revoke(777).await?;
     Ok([
         twice,
-        refused(client.lease_grant(1 << 40, None).await)?,
-        refused(client.lease_revoke(99).await)?,
-        refused(client.lease_keep_alive(99).await)?,
+        expect_error(client.lease_grant(1 << 40, None).await)?,
+        expect_error(client.lease_revoke(99).await)?,
+        expect_error(client.lease_keep_alive(99).await)?,
         client.lease_time_to_live(99, None).await?.ttl().to_string(),
     ]
     .join(" | "))

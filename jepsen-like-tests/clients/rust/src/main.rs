@@ -25,7 +25,7 @@ use step_log::StepLog;
 async fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
     let (Some(host), Some(port)) = (arguments.next(), arguments.next()) else {
-        println!("FAIL arguments: host and port are wanted");
+        println!("FAIL arguments: a host and a port are required");
         return ExitCode::FAILURE;
     };
     let endpoint = format!("{host}:{port}");

@@ -5,7 +5,7 @@
 use etcd_client::{AlarmAction, AlarmType, Client, MemberAddOptions};
 
 use crate::keys::put;
-use crate::step_log::{StepLog, StepText, holds, refused};
+use crate::step_log::{StepLog, StepText, ensure, expect_error};
 
 /// Runs the cluster and maintenance steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client) {
@@ -19,9 +19,9 @@ async fn status(mut client: Client) -> StepText {
     let status = client.status().await?;
     let members = client.member_list().await?;
     let only = members.members().first().ok_or("no member")?;
-    holds(status.leader() == only.id(), "the only member leads")?;
-    holds(status.raft_index() > 0 && status.raft_term() > 0, "the log's position")?;
-    holds(status.db_size() >= status.raft_used_db_size(), "sizes")?;
+    ensure(status.leader() == only.id(), "the only member leads")?;
+    ensure(status.raft_index() > 0 && status.raft_term() > 0, "the log's position")?;
+    ensure(status.db_size() >= status.raft_used_db_size(), "sizes")?;
     Ok(format!(
         "{} {} {} {} {} {} {:?}",
         status.version(),
@@ -38,7 +38,7 @@ async fn upkeep(mut client: Client) -> StepText {
     let revision = put(&mut client, "hashed", "1").await?;
     client.defragment().await?;
     let hash = client.hash_kv(0).await?;
-    holds(hash.hash() == client.hash_kv(revision).await?.hash(), "the same hash again")?;
+    ensure(hash.hash() == client.hash_kv(revision).await?.hash(), "the same hash again")?;
     let mut snapshot = client.snapshot().await?;
     let (mut size, mut version) = (0, String::new());
     while let Some(part) = snapshot.message().await? {
@@ -49,7 +49,7 @@ async fn upkeep(mut client: Client) -> StepText {
         "{} {} {version} {}",
         hash.hash_revision() == revision,
         size % 512,
-        refused(client.move_leader(12_345).await)?
+        expect_error(client.move_leader(12_345).await)?
     ))
 }
 
@@ -63,7 +63,7 @@ async fn alarms(mut client: Client) -> StepText {
         .iter()
         .map(|it| it.alarm())
         .collect();
-    let full = refused(client.put("clients/rust/full", "1", None).await)?;
+    let full = expect_error(client.put("clients/rust/full", "1", None).await)?;
     client.alarm(AlarmAction::Deactivate, nospace, None).await?;
     let left = client.alarm(get, AlarmType::None, None).await?.alarms().len();
     client.put("clients/rust/full", "1", None).await?;
@@ -76,15 +76,15 @@ async fn learner(mut client: Client) -> StepText {
     let added = client.member_add(["http://127.0.0.1:1"], learner()).await?;
     let id = added.member().ok_or("no member")?.id();
     let count = client.member_list().await?.members().len();
-    let early = refused(client.member_promote(id).await)?;
-    let taken = refused(client.member_add(own, learner()).await)?;
+    let early = expect_error(client.member_promote(id).await)?;
+    let taken = expect_error(client.member_add(own, learner()).await)?;
     client.member_remove(id).await?;
     Ok([
         count.to_string(),
         early,
         taken,
-        refused(client.member_remove(id).await)?,
-        refused(client.member_update(12_345, ["http://127.0.0.1:1".to_owned()]).await)?,
+        expect_error(client.member_remove(id).await)?,
+        expect_error(client.member_update(12_345, ["http://127.0.0.1:1".to_owned()]).await)?,
     ]
     .join(" | "))
 }

@@ -11,13 +11,13 @@ use tokio::task::JoinHandle;
 
 /// A TCP proxy whose open connections can be cut.
 #[derive(Debug)]
-pub(crate) struct Cut {
+pub(crate) struct Proxy {
     endpoint: String,
     open: Arc<Mutex<Vec<JoinHandle<()>>>>,
-    door: JoinHandle<()>,
+    listener: JoinHandle<()>,
 }
 
-impl Cut {
+impl Proxy {
     /// Starts a proxy that forwards to `to`, which is given as `host:port`.
     pub(crate) async fn new(to: &str) -> std::io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -27,16 +27,16 @@ impl Cut {
         let listener = tokio::spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
                 let to = to.clone();
-                let one = tokio::spawn(async move {
+                let connection = tokio::spawn(async move {
                     if let Ok(mut server) = TcpStream::connect(to).await {
                         // Forwarding ends when either side closes or the connection is cut.
                         let _ended = copy_bidirectional(&mut client, &mut server).await;
                     }
                 });
-                all.lock().expect("nothing panics under it").push(one);
+                all.lock().expect("not poisoned").push(connection);
             }
         });
-        Ok(Self { endpoint, open, door: listener })
+        Ok(Self { endpoint, open, listener })
     }
 
     /// Returns the address that clients connect to.
@@ -46,15 +46,15 @@ impl Cut {
 
     /// Drops every open connection.
     pub(crate) fn cut(&self) {
-        for one in self.open.lock().expect("nothing panics under it").drain(..) {
-            one.abort();
+        for connection in self.open.lock().expect("not poisoned").drain(..) {
+            connection.abort();
         }
     }
 }
 
-impl Drop for Cut {
+impl Drop for Proxy {
     fn drop(&mut self) {
-        self.door.abort();
+        self.listener.abort();
         self.cut();
     }
 }

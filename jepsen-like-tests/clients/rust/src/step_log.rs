@@ -1,6 +1,6 @@
 //! Runs the test steps and prints the result of each.
 //!
-//! Invariants: a step ends within [`PATIENCE`], and its output is a single line.
+//! Invariants: a step ends within [`STEP_TIMEOUT`], and its output is a single line.
 //!
 //! Must not know: what a step does.
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 use etcd_client::Error;
 
 /// The timeout of one step.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The prefix of all keys that this program uses.
 pub(crate) const PREFIX: &str = "clients/rust/";
@@ -38,9 +38,9 @@ pub(crate) struct StepLog {
 impl StepLog {
     /// Runs a step and prints its result line.
     pub(crate) async fn step(&mut self, name: &str, step: impl Future<Output = StepText>) {
-        let seen = match tokio::time::timeout(PATIENCE, step).await {
+        let seen = match tokio::time::timeout(STEP_TIMEOUT, step).await {
             Ok(seen) => seen,
-            Err(_) => Err(Failure("no end".into())),
+            Err(_) => Err(Failure("the step timed out".into())),
         };
         match seen {
             Ok(seen) => println!("ok {name} {}", seen.replace('\n', " ")),
@@ -59,17 +59,17 @@ impl StepLog {
 
 /// Expects a call to fail, and returns its gRPC code and message, or the client crate's own error
 /// text.
-pub(crate) fn refused<T>(result: Result<T, Error>) -> StepText {
+pub(crate) fn expect_error<T>(result: Result<T, Error>) -> StepText {
     match result {
-        Ok(_) => Err("not refused".into()),
+        Ok(_) => Err("the call was not rejected".into()),
         Err(Error::GRpcStatus(status)) => Ok(format!("{:?}: {}", status.code(), status.message())),
         Err(error) => Ok(error.to_string()),
     }
 }
 
 /// Fails the step unless the condition is true.
-pub(crate) fn holds(condition: bool, what: &str) -> Result<(), Failure> {
-    if condition { Ok(()) } else { Err(format!("it does not hold: {what}").into()) }
+pub(crate) fn ensure(condition: bool, what: &str) -> Result<(), Failure> {
+    if condition { Ok(()) } else { Err(format!("check failed: {what}").into()) }
 }
 
 /// Converts bytes to a string, replacing invalid UTF-8.

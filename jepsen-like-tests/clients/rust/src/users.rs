@@ -5,15 +5,15 @@
 
 use etcd_client::{Client, ConnectOptions, Error, GetOptions, Permission};
 
-use crate::step_log::{PREFIX, StepLog, StepText, holds, refused, text};
+use crate::step_log::{PREFIX, StepLog, StepText, ensure, expect_error, text};
 
 /// Runs the authentication steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client, endpoint: &str) {
     steps.step("users", users(client.clone())).await;
-    steps.step("auth_refusals", refusals(client.clone())).await;
+    steps.step("auth_errors", errors(client.clone())).await;
     steps.step("auth_enable", enable(client.clone())).await;
     steps.step("login", login(endpoint)).await;
-    steps.step("login_refused", login_refused(client.clone(), endpoint)).await;
+    steps.step("login_rejected", login_rejected(client.clone(), endpoint)).await;
     steps.step("permission_denied", denied(endpoint)).await;
     steps.step("token_invalid", invalid(endpoint)).await;
     steps.step("token_renewed", renewed(endpoint)).await;
@@ -49,24 +49,24 @@ async fn users(mut client: Client) -> StepText {
     ))
 }
 
-async fn refusals(mut client: Client) -> StepText {
+async fn errors(mut client: Client) -> StepText {
     Ok([
-        refused(client.user_add("anna", "word", None).await)?,
-        refused(client.role_add("some").await)?,
-        refused(client.user_get("nobody").await)?,
-        refused(client.role_get("nobody").await)?,
-        refused(client.user_grant_role("anna", "nobody").await)?,
-        refused(client.user_revoke_role("anna", "root").await)?,
-        refused(client.role_revoke_permission("some", "z", None).await)?,
-        refused(client.auth_client().authenticate("anna".into(), "word".into()).await)?,
+        expect_error(client.user_add("anna", "word", None).await)?,
+        expect_error(client.role_add("some").await)?,
+        expect_error(client.user_get("nobody").await)?,
+        expect_error(client.role_get("nobody").await)?,
+        expect_error(client.user_grant_role("anna", "nobody").await)?,
+        expect_error(client.user_revoke_role("anna", "root").await)?,
+        expect_error(client.role_revoke_permission("some", "z", None).await)?,
+        expect_error(client.auth_client().authenticate("anna".into(), "word".into()).await)?,
     ]
     .join(" | "))
 }
 
 async fn enable(mut client: Client) -> StepText {
     client.auth_enable().await?;
-    let nobody = refused(client.get(key(), None).await)?;
-    Ok(format!("{nobody} | {}", refused(client.auth_enable().await)?))
+    let anonymous = expect_error(client.get(key(), None).await)?;
+    Ok(format!("{anonymous} | {}", expect_error(client.auth_enable().await)?))
 }
 
 async fn login(endpoint: &str) -> StepText {
@@ -79,11 +79,11 @@ async fn login(endpoint: &str) -> StepText {
     Ok(text(kv.value()))
 }
 
-async fn login_refused(mut client: Client, endpoint: &str) -> StepText {
+async fn login_rejected(mut client: Client, endpoint: &str) -> StepText {
     Ok([
-        refused(client_of(endpoint, "anna", "not it").await.map(|_| ()))?,
-        refused(client_of(endpoint, "nobody", "word").await.map(|_| ()))?,
-        refused(client.put(key(), "x", None).await)?,
+        expect_error(client_of(endpoint, "anna", "not it").await.map(|_| ()))?,
+        expect_error(client_of(endpoint, "nobody", "word").await.map(|_| ()))?,
+        expect_error(client.put(key(), "x", None).await)?,
     ]
     .join(" | "))
 }
@@ -92,11 +92,11 @@ async fn denied(endpoint: &str) -> StepText {
     let mut anna = client_of(endpoint, "anna", "word").await?;
     let mut stream = anna.watch("zzz", None).await?;
     let response = stream.message().await?.ok_or("the stream ended")?;
-    holds(response.created() && response.canceled(), "made and ended at once")?;
+    ensure(response.created() && response.canceled(), "made and ended at once")?;
     Ok([
-        refused(anna.put(format!("{PREFIX}other"), "x", None).await)?,
-        refused(anna.get(PREFIX, Some(GetOptions::new().with_prefix())).await)?,
-        refused(anna.user_list().await)?,
+        expect_error(anna.put(format!("{PREFIX}other"), "x", None).await)?,
+        expect_error(anna.get(PREFIX, Some(GetOptions::new().with_prefix())).await)?,
+        expect_error(anna.user_list().await)?,
         response.cancel_reason().to_owned(),
     ]
     .join(" | "))
@@ -109,7 +109,7 @@ async fn invalid(endpoint: &str) -> StepText {
     let mut anna = client_of(endpoint, "anna", "word").await?;
     anna.put(key(), "before", None).await?;
     root.user_change_password("anna", "word").await?;
-    let response = refused(anna.put(key(), "refused", None).await)?;
+    let response = expect_error(anna.put(key(), "rejected", None).await)?;
     anna.refresh_token().await?;
     anna.put(key(), "after", None).await?;
     Ok(format!("{response} | {}", text(anna.get(key(), None).await?.kvs()[0].value())))
@@ -123,18 +123,18 @@ async fn renewed(endpoint: &str) -> StepText {
     anna.put(key(), "renewed", None).await?;
     let seen = text(anna.get(key(), None).await?.kvs()[0].value());
     root.user_change_password("anna", "other word").await?;
-    Ok(format!("{seen} | {}", refused(anna.put(key(), "refused", None).await)?))
+    Ok(format!("{seen} | {}", expect_error(anna.put(key(), "rejected", None).await)?))
 }
 
 /// Tests that a client can switch to another user's credentials, or to none.
 async fn changed(endpoint: &str) -> StepText {
     let mut own = client_of(endpoint, "anna", "other word").await?;
-    let before = refused(own.user_list().await)?;
+    let before = expect_error(own.user_list().await)?;
     own.update_user(Some(("root".into(), "secret".into()))).await?;
     let count = own.user_list().await?.users().len();
-    let wrong = refused(own.update_user(Some(("root".into(), "not it".into()))).await)?;
+    let wrong = expect_error(own.update_user(Some(("root".into(), "not it".into()))).await)?;
     own.update_user(None).await?;
-    Ok(format!("{before} | {count} | {wrong} | {}", refused(own.user_list().await)?))
+    Ok(format!("{before} | {count} | {wrong} | {}", expect_error(own.user_list().await)?))
 }
 
 async fn disable(mut client: Client, endpoint: &str) -> StepText {

@@ -8,8 +8,8 @@ use etcd_client::{
 };
 
 use crate::keys::put;
-use crate::proxy::Cut;
-use crate::step_log::{Failure, PREFIX, StepLog, StepText, holds, text};
+use crate::proxy::Proxy;
+use crate::step_log::{Failure, PREFIX, StepLog, StepText, ensure, text};
 
 /// Runs the watch steps.
 pub(crate) async fn run(steps: &mut StepLog, client: &Client, endpoint: &str) {
@@ -42,7 +42,7 @@ async fn events(stream: &mut WatchStream, wanted: usize) -> Result<Vec<String>, 
 async fn watch(mut client: Client) -> StepText {
     let options = WatchOptions::new().with_prefix().with_prev_key().with_fragment();
     let mut stream = client.watch(format!("{PREFIX}watch/"), Some(options)).await?;
-    holds(message(&mut stream).await?.created(), "created comes first")?;
+    ensure(message(&mut stream).await?.created(), "created comes first")?;
     put(&mut client, "watch/a", "1").await?;
     put(&mut client, "watch/a", "2").await?;
     let both = [
@@ -93,7 +93,7 @@ async fn progress(mut client: Client) -> StepText {
     stream.request_progress().await?;
     let response = message(&mut stream).await?;
     let header = response.header().ok_or("no header")?;
-    holds(header.revision() >= revision, "the revision is not older")?;
+    ensure(header.revision() >= revision, "the revision is not older")?;
     Ok(format!("{} {}", response.watch_id(), response.events().len()))
 }
 
@@ -105,7 +105,7 @@ async fn compacted(mut client: Client) -> StepText {
     let mut stream = client.watch(format!("{PREFIX}watch-compacted"), Some(options)).await?;
     let mut seen = vec![state(&message(&mut stream).await?)];
     let response = message(&mut stream).await?;
-    holds(response.compact_revision() == second, "the revision to go on from")?;
+    ensure(response.compact_revision() == second, "the revision to go on from")?;
     seen.push(state(&response));
     Ok(seen.join(" | "))
 }
@@ -113,7 +113,7 @@ async fn compacted(mut client: Client) -> StepText {
 /// Tests resuming a watch after a dropped connection. The crate does not resume it, so the caller
 /// does, from the revision after the last one seen.
 async fn after_a_cut(mut client: Client, endpoint: &str) -> StepText {
-    let proxy = Cut::new(endpoint).await?;
+    let proxy = Proxy::new(endpoint).await?;
     let mut proxied = Client::connect([proxy.endpoint()], None).await?;
     let key = format!("{PREFIX}cut");
     let mut stream = proxied.watch(key.as_str(), None).await?;
@@ -121,7 +121,7 @@ async fn after_a_cut(mut client: Client, endpoint: &str) -> StepText {
     let seen = put(&mut client, "cut", "before").await?;
     let mut all = events(&mut stream, 1).await?;
     proxy.cut();
-    holds(stream.message().await.is_err(), "a cut is an error")?;
+    ensure(stream.message().await.is_err(), "a cut is an error")?;
     put(&mut client, "cut", "while").await?;
     let options = WatchOptions::new().with_start_revision(seen + 1);
     let mut stream = proxied.watch(key.as_str(), Some(options)).await?;

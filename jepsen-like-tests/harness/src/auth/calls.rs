@@ -31,9 +31,9 @@ pub(super) struct AuthPeer {
     issued: Vec<String>,
 }
 
-macro_rules! answered {
+macro_rules! masked_text {
     ($call:expr) => {
-        text($call, |answer| mask::header(&mut answer.header))
+        text($call, |response| mask::header(&mut response.header))
     };
     ($call:expr, $mask:expr) => {
         text($call, $mask)
@@ -70,7 +70,7 @@ impl AuthPeer {
     fn request<T>(&self, caller: CallerKind, message: T) -> Request<T> {
         let mut request = Request::new(message);
         let token = match caller {
-            CallerKind::Nobody => None,
+            CallerKind::Anonymous => None,
             CallerKind::Forged => Some(FORGED_TOKEN),
             // This suite keeps no older tokens, and the runner has no token of its own.
             CallerKind::Stale(_) | CallerKind::Keeper => None,
@@ -136,7 +136,7 @@ impl AuthPeer {
             self.tokens.insert(name, token.clone());
             self.issued.push(token);
         }
-        answered!(response, |response| {
+        masked_text!(response, |response| {
             mask::header(&mut response.header);
             response.token = form(&response.token);
         })
@@ -146,39 +146,43 @@ impl AuthPeer {
         let caller = step.caller;
         match &step.call {
             AuthCall::AuthEnable => {
-                answered!(auth.auth_enable(self.request(caller, pb::AuthEnableRequest {})).await)
+                masked_text!(auth.auth_enable(self.request(caller, pb::AuthEnableRequest {})).await)
             }
             AuthCall::AuthDisable => {
-                answered!(auth.auth_disable(self.request(caller, pb::AuthDisableRequest {})).await)
+                masked_text!(
+                    auth.auth_disable(self.request(caller, pb::AuthDisableRequest {})).await
+                )
             }
             AuthCall::UserAdd(request) => {
-                answered!(auth.user_add(self.request(caller, request.clone())).await)
+                masked_text!(auth.user_add(self.request(caller, request.clone())).await)
             }
             AuthCall::UserGet(name) => {
                 let request = pb::AuthUserGetRequest { name: (*name).to_owned() };
-                answered!(auth.user_get(self.request(caller, request)).await)
+                masked_text!(auth.user_get(self.request(caller, request)).await)
             }
             AuthCall::UserList => {
-                answered!(auth.user_list(self.request(caller, pb::AuthUserListRequest {})).await)
+                masked_text!(auth.user_list(self.request(caller, pb::AuthUserListRequest {})).await)
             }
             AuthCall::UserDelete(name) => {
                 let request = pb::AuthUserDeleteRequest { name: (*name).to_owned() };
-                answered!(auth.user_delete(self.request(caller, request)).await)
+                masked_text!(auth.user_delete(self.request(caller, request)).await)
             }
             AuthCall::UserChangePassword(request) => {
-                answered!(auth.user_change_password(self.request(caller, request.clone())).await)
+                masked_text!(auth.user_change_password(self.request(caller, request.clone())).await)
             }
             AuthCall::UserGrantRole(user, role) => {
                 let (user, role) = ((*user).to_owned(), (*role).to_owned());
                 let request = pb::AuthUserGrantRoleRequest { user, role };
-                answered!(auth.user_grant_role(self.request(caller, request)).await)
+                masked_text!(auth.user_grant_role(self.request(caller, request)).await)
             }
             AuthCall::UserRevokeRole(name, role) => {
                 let (name, role) = ((*name).to_owned(), (*role).to_owned());
                 let request = pb::AuthUserRevokeRoleRequest { name, role };
-                answered!(auth.user_revoke_role(self.request(caller, request)).await)
+                masked_text!(auth.user_revoke_role(self.request(caller, request)).await)
             }
-            _ => answered!(auth.auth_status(self.request(caller, pb::AuthStatusRequest {})).await),
+            _ => {
+                masked_text!(auth.auth_status(self.request(caller, pb::AuthStatusRequest {})).await)
+            }
         }
     }
 
@@ -187,23 +191,29 @@ impl AuthPeer {
         match &step.call {
             AuthCall::RoleAdd(name) => {
                 let request = pb::AuthRoleAddRequest { name: (*name).to_owned() };
-                answered!(auth.role_add(self.request(caller, request)).await)
+                masked_text!(auth.role_add(self.request(caller, request)).await)
             }
             AuthCall::RoleGet(role) => {
                 let request = pb::AuthRoleGetRequest { role: (*role).to_owned() };
-                answered!(auth.role_get(self.request(caller, request)).await)
+                masked_text!(auth.role_get(self.request(caller, request)).await)
             }
             AuthCall::RoleDelete(role) => {
                 let request = pb::AuthRoleDeleteRequest { role: (*role).to_owned() };
-                answered!(auth.role_delete(self.request(caller, request)).await)
+                masked_text!(auth.role_delete(self.request(caller, request)).await)
             }
             AuthCall::RoleGrantPermission(request) => {
-                answered!(auth.role_grant_permission(self.request(caller, request.clone())).await)
+                masked_text!(
+                    auth.role_grant_permission(self.request(caller, request.clone())).await
+                )
             }
             AuthCall::RoleRevokePermission(request) => {
-                answered!(auth.role_revoke_permission(self.request(caller, request.clone())).await)
+                masked_text!(
+                    auth.role_revoke_permission(self.request(caller, request.clone())).await
+                )
             }
-            _ => answered!(auth.role_list(self.request(caller, pb::AuthRoleListRequest {})).await),
+            _ => {
+                masked_text!(auth.role_list(self.request(caller, pb::AuthRoleListRequest {})).await)
+            }
         }
     }
 
@@ -211,17 +221,17 @@ impl AuthPeer {
         let caller = step.caller;
         match &step.call {
             AuthCall::Put(request) => {
-                answered!(kv.put(self.request(caller, request.clone())).await)
+                masked_text!(kv.put(self.request(caller, request.clone())).await)
             }
             AuthCall::Delete(request) => {
-                answered!(kv.delete_range(self.request(caller, request.clone())).await)
+                masked_text!(kv.delete_range(self.request(caller, request.clone())).await)
             }
             AuthCall::Txn(request) => {
-                answered!(kv.txn(self.request(caller, request.clone())).await, mask::txn)
+                masked_text!(kv.txn(self.request(caller, request.clone())).await, mask::txn)
             }
             AuthCall::Compact(revision) => {
                 let request = pb::CompactionRequest { revision: *revision, physical: false };
-                answered!(kv.compact(self.request(caller, request)).await)
+                masked_text!(kv.compact(self.request(caller, request)).await)
             }
             AuthCall::RangeStream(request) => {
                 let pieces = kv.range_stream(self.request(caller, request.clone())).await;
@@ -230,12 +240,12 @@ impl AuthPeer {
                     Err(status) => Err(status),
                 };
                 let first = first.map(|piece| piece.and_then(|piece| piece.range_response));
-                answered!(first.map(|piece| Response::new(piece.unwrap_or_default())))
+                masked_text!(first.map(|piece| Response::new(piece.unwrap_or_default())))
             }
             AuthCall::Range(request) => {
-                answered!(kv.range(self.request(caller, request.clone())).await)
+                masked_text!(kv.range(self.request(caller, request.clone())).await)
             }
-            other => format!("{other:?} is no call on keys"),
+            other => format!("{other:?} is not a KV call"),
         }
     }
 
@@ -244,26 +254,26 @@ impl AuthPeer {
         match step.call {
             AuthCall::LeaseGrant(id) => {
                 let request = pb::LeaseGrantRequest { id, ttl: 6000 };
-                answered!(lease.lease_grant(self.request(caller, request)).await)
+                masked_text!(lease.lease_grant(self.request(caller, request)).await)
             }
             AuthCall::LeaseRevoke(id) => {
                 let request = pb::LeaseRevokeRequest { id };
-                answered!(lease.lease_revoke(self.request(caller, request)).await)
+                masked_text!(lease.lease_revoke(self.request(caller, request)).await)
             }
             AuthCall::LeaseKeepAlive(id) => {
                 let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
                 let stream = lease.lease_keep_alive(self.request(caller, requests)).await;
                 let first = first_of(stream).await;
-                answered!(first)
+                masked_text!(first)
             }
             AuthCall::LeaseTimeToLive(id, keys) => {
                 let request = pb::LeaseTimeToLiveRequest { id, keys };
                 let response = lease.lease_time_to_live(self.request(caller, request)).await;
-                answered!(response, mask::time_to_live)
+                masked_text!(response, mask::time_to_live)
             }
             _ => {
                 let request = self.request(caller, pb::LeaseLeasesRequest {});
-                answered!(lease.lease_leases(request).await, mask::leases)
+                masked_text!(lease.lease_leases(request).await, mask::leases)
             }
         }
     }
@@ -285,11 +295,11 @@ impl AuthPeer {
                 auth_outcome(cluster.member_remove(request).await)
             }
             AuthCall::Alarm(request) => {
-                answered!(maintenance.alarm(self.request(caller, *request)).await)
+                masked_text!(maintenance.alarm(self.request(caller, *request)).await)
             }
             AuthCall::HashKv => {
                 let request = self.request(caller, pb::HashKvRequest { revision: 0 });
-                answered!(maintenance.hash_kv(request).await)
+                masked_text!(maintenance.hash_kv(request).await)
             }
             AuthCall::Defragment => summary(
                 maintenance.defragment(self.request(caller, pb::DefragmentRequest {})).await,
@@ -315,7 +325,7 @@ impl AuthPeer {
             tokio_stream::StreamExt::chain(tokio_stream::once(request), tokio_stream::pending());
         let stream = WatchClient::new(channel).watch(self.request(caller, requests)).await;
         let first = first_of(stream).await;
-        answered!(first)
+        masked_text!(first)
     }
 }
 
@@ -324,14 +334,14 @@ async fn first_of<T>(
 ) -> Result<Response<T>, Status> {
     match stream?.into_inner().message().await? {
         Some(response) => Ok(Response::new(response)),
-        None => Err(Status::unknown("the stream ended without an answer")),
+        None => Err(Status::unknown("the stream ended without a response")),
     }
 }
 
 /// Reports only whether a call succeeded, because the content of the response is server-specific.
 fn summary<T>(response: Result<Response<T>, Status>) -> String {
     match response {
-        Ok(_) => "answered".to_owned(),
+        Ok(_) => "succeeded".to_owned(),
         Err(status) => mask::error_text(&status),
     }
 }
@@ -344,6 +354,6 @@ fn auth_outcome<T>(response: Result<Response<T>, Status>) -> String {
         ["user name", "auth token", "permission denied", "auth store", mask::NO_RESPONSE];
     match auth_errors.iter().any(|auth_error| message.contains(auth_error)) {
         true => message,
-        false => "let in".to_owned(),
+        false => "authorized".to_owned(),
     }
 }

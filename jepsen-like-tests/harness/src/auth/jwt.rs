@@ -159,8 +159,8 @@ impl JwtSide {
         let put = KvClient::new(self.channel.clone()).put(with_token(token, put)?).await;
         let mut auth = AuthClient::new(self.channel.clone());
         let users = auth.user_list(with_token(token, pb::AuthUserListRequest {})?).await;
-        let put = text(put, |answer| header(&mut answer.header));
-        Ok(format!("{put}; {}", text(users, |answer| header(&mut answer.header))))
+        let put = text(put, |response| header(&mut response.header));
+        Ok(format!("{put}; {}", text(users, |response| header(&mut response.header))))
     }
 }
 

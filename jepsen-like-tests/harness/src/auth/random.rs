@@ -37,12 +37,12 @@ impl StepGenerator {
         if self.since_login > 12 {
             self.since_login = 0;
             let call = AuthCall::Authenticate("root", password("root"));
-            return AuthStep { caller: CallerKind::Nobody, member, call };
+            return AuthStep { caller: CallerKind::Anonymous, member, call };
         }
         let (caller, call) = match self.below(10) {
             0..=2 => (self.administrator(), self.administration()),
             3 => (self.anybody(), self.maintenance()),
-            4 => (CallerKind::Nobody, self.login()),
+            4 => (CallerKind::Anonymous, self.login()),
             5 => (self.anybody(), self.lease()),
             _ => (self.anybody(), self.data()),
         };
@@ -59,7 +59,7 @@ impl StepGenerator {
 
     fn anybody(&mut self) -> CallerKind {
         match self.below(12) {
-            0 => CallerKind::Nobody,
+            0 => CallerKind::Anonymous,
             1 => CallerKind::Forged,
             2 => CallerKind::User("root"),
             _ => CallerKind::User(self.one(&USERS)),

@@ -9,7 +9,7 @@ use proto::etcdserverpb::request_op::Request as Op;
 use super::step::password;
 use super::{AuthCall, AuthStep, CallerKind};
 
-use CallerKind::{Forged, Nobody, User};
+use CallerKind::{Anonymous, Forged, User};
 
 const ROOT: CallerKind = User("root");
 const ANN: CallerKind = User("ann");
@@ -147,7 +147,7 @@ fn while_disabled() -> Script {
         AuthCall::Put(put("before")),
         AuthCall::AuthStatus,
     ];
-    let mut script: Script = calls.into_iter().map(|call| (Nobody, call)).collect();
+    let mut script: Script = calls.into_iter().map(|call| (Anonymous, call)).collect();
     // Tokens are not checked while authentication is disabled.
     script.extend([(Forged, AuthCall::Put(put("before"))), (Forged, AuthCall::UserList)]);
     script
@@ -155,31 +155,31 @@ fn while_disabled() -> Script {
 
 fn switched_on() -> Script {
     vec![
-        (Nobody, AuthCall::AuthEnable),
-        (Nobody, AuthCall::AuthEnable),
-        (Nobody, AuthCall::AuthStatus),
+        (Anonymous, AuthCall::AuthEnable),
+        (Anonymous, AuthCall::AuthEnable),
+        (Anonymous, AuthCall::AuthStatus),
         (Forged, AuthCall::AuthStatus),
-        (Nobody, login("root")),
-        (Nobody, AuthCall::Authenticate("root", "wrong".into())),
-        (Nobody, AuthCall::Authenticate("nobody", "wrong".into())),
-        (Nobody, AuthCall::Authenticate("", String::new())),
+        (Anonymous, login("root")),
+        (Anonymous, AuthCall::Authenticate("root", "wrong".into())),
+        (Anonymous, AuthCall::Authenticate("nobody", "wrong".into())),
+        (Anonymous, AuthCall::Authenticate("", String::new())),
         (ROOT, AuthCall::AuthEnable),
         (ROOT, AuthCall::AuthStatus),
-        (Nobody, AuthCall::UserList),
+        (Anonymous, AuthCall::UserList),
         (Forged, AuthCall::UserList),
         (ROOT, AuthCall::UserList),
         (ROOT, AuthCall::RoleList),
         (ROOT, AuthCall::UserDelete("root")),
         (ROOT, AuthCall::RoleDelete("root")),
         (ROOT, AuthCall::UserRevokeRole("root", "root")),
-        (Nobody, AuthCall::AuthDisable),
+        (Anonymous, AuthCall::AuthDisable),
         (Forged, AuthCall::AuthDisable),
         (ROOT, AuthCall::Put(put("a"))),
-        (Nobody, AuthCall::Put(put("a"))),
+        (Anonymous, AuthCall::Put(put("a"))),
         (Forged, AuthCall::Put(put("a"))),
-        (Nobody, AuthCall::Range(range("a", ""))),
+        (Anonymous, AuthCall::Range(range("a", ""))),
         (Forged, AuthCall::Range(range("a", ""))),
-        (Nobody, AuthCall::RangeStream(range("a", ""))),
+        (Anonymous, AuthCall::RangeStream(range("a", ""))),
     ]
 }
 
@@ -209,13 +209,13 @@ fn users_and_roles() -> Script {
     .map(|call| (ROOT, call))
     .collect();
     script.extend([
-        (Nobody, login("ann")),
-        (Nobody, login("bob")),
-        (Nobody, login("eve")),
+        (Anonymous, login("ann")),
+        (Anonymous, login("bob")),
+        (Anonymous, login("eve")),
         (ANN, AuthCall::UserGet("ann")),
         (ANN, AuthCall::UserGet("root")),
         (ANN, AuthCall::UserGet("none")),
-        (Nobody, AuthCall::UserGet("")),
+        (Anonymous, AuthCall::UserGet("")),
         (ANN, AuthCall::RoleGet("r1")),
         (ANN, AuthCall::RoleGet("root")),
         (ANN, AuthCall::RoleGet("none")),
@@ -225,7 +225,7 @@ fn users_and_roles() -> Script {
         (ANN, AuthCall::UserGrantRole("ann", "root")),
         (ANN, AuthCall::AuthDisable),
         (ANN, change("ann", "new".into(), "")),
-        (Nobody, AuthCall::UserGet("ann")),
+        (Anonymous, AuthCall::UserGet("ann")),
         (Forged, AuthCall::UserGet("ann")),
     ]);
     script
@@ -289,7 +289,7 @@ fn permissions() -> Script {
     .into_iter()
     .map(|call| (ROOT, call))
     .collect();
-    script.push((Nobody, login("ann")));
+    script.push((Anonymous, login("ann")));
     for (key, range_end) in SPANS {
         script.push((ANN, AuthCall::Range(range(key, range_end))));
         script.push((ANN, AuthCall::Delete(delete(key, range_end))));
@@ -339,7 +339,7 @@ fn transactions() -> Script {
         let compare = vec![pb::Compare { key: key.into(), ..Default::default() }];
         script.push((ANN, AuthCall::Txn(pb::TxnRequest { compare, ..Default::default() })));
     }
-    script.push((Nobody, AuthCall::Txn(pb::TxnRequest::default())));
+    script.push((Anonymous, AuthCall::Txn(pb::TxnRequest::default())));
     script.push((Forged, AuthCall::Txn(pb::TxnRequest::default())));
     script
 }
@@ -347,7 +347,7 @@ fn transactions() -> Script {
 fn leases() -> Script {
     let leased = |key, lease| AuthCall::Put(pb::PutRequest { lease, ..put(key) });
     vec![
-        (Nobody, AuthCall::LeaseGrant(70)),
+        (Anonymous, AuthCall::LeaseGrant(70)),
         (Forged, AuthCall::LeaseGrant(70)),
         (ANN, AuthCall::LeaseGrant(70)),
         (ROOT, AuthCall::LeaseGrant(71)),
@@ -360,19 +360,19 @@ fn leases() -> Script {
         (ANN, AuthCall::LeaseTimeToLive(71, true)),
         (ANN, AuthCall::LeaseTimeToLive(71, false)),
         (ANN, AuthCall::LeaseTimeToLive(99, true)),
-        (Nobody, AuthCall::LeaseTimeToLive(70, false)),
+        (Anonymous, AuthCall::LeaseTimeToLive(70, false)),
         (Forged, AuthCall::LeaseTimeToLive(70, false)),
         (ANN, AuthCall::LeaseKeepAlive(70)),
         (ANN, AuthCall::LeaseKeepAlive(71)),
         (ANN, AuthCall::LeaseKeepAlive(99)),
-        (Nobody, AuthCall::LeaseKeepAlive(70)),
+        (Anonymous, AuthCall::LeaseKeepAlive(70)),
         (Forged, AuthCall::LeaseKeepAlive(70)),
         (ROOT, AuthCall::LeaseKeepAlive(71)),
         (ANN, AuthCall::LeaseLeases),
-        (Nobody, AuthCall::LeaseLeases),
+        (Anonymous, AuthCall::LeaseLeases),
         (ROOT, AuthCall::LeaseLeases),
         (ANN, AuthCall::LeaseRevoke(71)),
-        (Nobody, AuthCall::LeaseRevoke(71)),
+        (Anonymous, AuthCall::LeaseRevoke(71)),
         (ANN, AuthCall::LeaseRevoke(99)),
         (ANN, AuthCall::LeaseRevoke(70)),
         (ROOT, AuthCall::LeaseRevoke(71)),
@@ -394,7 +394,7 @@ fn watches() -> Script {
         script.push((ANN, watch(key, range_end, 0)));
     }
     script.extend([
-        (Nobody, watch("d", "", 0)),
+        (Anonymous, watch("d", "", 0)),
         (Forged, watch("d", "", 0)),
         (ANN, watch("q", "", -1)),
         (ROOT, watch("", "\0", 0)),
@@ -404,7 +404,7 @@ fn watches() -> Script {
 
 fn administration() -> Script {
     let mut script = Script::new();
-    for caller in [Nobody, Forged, ANN, ROOT] {
+    for caller in [Anonymous, Forged, ANN, ROOT] {
         let disarm = pb::AlarmRequest { action: 2, member_id: 0, alarm: 1 };
         for call in [
             AuthCall::Status,
@@ -427,35 +427,35 @@ fn tokens() -> Script {
     vec![
         (ROOT, change("none", "x".into(), "")),
         (ROOT, change("bob", "x".into(), "")),
-        (Nobody, AuthCall::Authenticate("bob", "x".into())),
+        (Anonymous, AuthCall::Authenticate("bob", "x".into())),
         (ROOT, change("ann", String::new(), "")),
         (ANN, AuthCall::Range(range("d", ""))),
-        (Nobody, login("ann")),
-        (Nobody, AuthCall::Authenticate("ann", String::new())),
+        (Anonymous, login("ann")),
+        (Anonymous, AuthCall::Authenticate("ann", String::new())),
         (ROOT, change("ann", "x".repeat(73), "")),
         (ROOT, change("ann", password("ann"), "")),
-        (Nobody, login("ann")),
+        (Anonymous, login("ann")),
         (ANN, AuthCall::Range(range("d", ""))),
         (ROOT, AuthCall::RoleDelete("r2")),
         (ANN, AuthCall::Range(range("d", ""))),
         (ROOT, AuthCall::UserGet("ann")),
-        (Nobody, login("ann")),
+        (Anonymous, login("ann")),
         (ANN, AuthCall::Range(range("d", ""))),
-        (Nobody, login("root")),
+        (Anonymous, login("root")),
         (ROOT, AuthCall::UserDelete("ann")),
         (ANN, AuthCall::Range(range("d", ""))),
         (ANN, AuthCall::Put(put("d"))),
         (ANN, AuthCall::Status),
         (ANN, AuthCall::LeaseGrant(72)),
-        (Nobody, login("ann")),
+        (Anonymous, login("ann")),
         (ROOT, AuthCall::AuthDisable),
-        (Nobody, AuthCall::AuthStatus),
+        (Anonymous, AuthCall::AuthStatus),
         (ROOT, AuthCall::Put(put("off"))),
-        (Nobody, AuthCall::Put(put("off"))),
-        (Nobody, login("root")),
-        (Nobody, AuthCall::AuthEnable),
+        (Anonymous, AuthCall::Put(put("off"))),
+        (Anonymous, login("root")),
+        (Anonymous, AuthCall::AuthEnable),
         (ROOT, AuthCall::Put(put("off"))),
-        (Nobody, login("root")),
+        (Anonymous, login("root")),
         (ROOT, AuthCall::Put(put("on"))),
         (ROOT, AuthCall::HashKv),
     ]

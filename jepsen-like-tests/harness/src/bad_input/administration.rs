@@ -62,7 +62,7 @@ enum AdminRequest {
 enum MemberChoice {
     Own,
     Learner,
-    Nobody,
+    Unknown,
 }
 
 /// The ID of a member that has never existed.
@@ -83,20 +83,20 @@ const FUTURE: &str = "OutOfRange: etcdserver: mvcc: required revision is a futur
 const CASES: &[AdminCase] = &[
     (
         27,
-        "authentication switched on without root",
+        "enabling authentication without the root user",
         AdminRequest::Enable,
         "FailedPrecondition: etcdserver: root user does not exist",
     ),
-    (27, "root is made", AdminRequest::AddUser("root"), OK),
+    (27, "adding the root user", AdminRequest::AddUser("root"), OK),
     (
         27,
-        "authentication switched on while root has no root role",
+        "enabling authentication while root lacks the root role",
         AdminRequest::Enable,
         "FailedPrecondition: etcdserver: root user does not have root role",
     ),
     (
         27,
-        "a user made twice",
+        "adding an existing user",
         AdminRequest::AddUser("root"),
         "FailedPrecondition: etcdserver: user name already exists",
     ),
@@ -106,10 +106,10 @@ const CASES: &[AdminCase] = &[
         AdminRequest::AddUser(""),
         "InvalidArgument: etcdserver: user name is empty",
     ),
-    (27, "a role made", AdminRequest::AddRole("r"), OK),
+    (27, "adding a role", AdminRequest::AddRole("r"), OK),
     (
         27,
-        "a role made twice",
+        "adding an existing role",
         AdminRequest::AddRole("r"),
         "FailedPrecondition: etcdserver: role name already exists",
     ),
@@ -121,43 +121,43 @@ const CASES: &[AdminCase] = &[
     ),
     (
         27,
-        "an empty range granted",
+        "granting a range that ends before its key",
         AdminRequest::Grant("r", "b", "a"),
         "InvalidArgument: etcdserver: invalid auth management",
     ),
     (
         27,
-        "a range of nothing granted",
+        "granting a range that ends at its key",
         AdminRequest::Grant("r", "b", "b"),
         "InvalidArgument: etcdserver: invalid auth management",
     ),
     (
         27,
-        "a permission for nobody",
+        "granting a permission to an unknown role",
         AdminRequest::Grant("none", "a", ""),
         "FailedPrecondition: etcdserver: role name not found",
     ),
     (
         27,
-        "a role that is no role given to a user",
+        "granting an unknown role to a user",
         AdminRequest::GrantRole("root", "none"),
         "FailedPrecondition: etcdserver: role name not found",
     ),
     (
         27,
-        "a role given to nobody",
+        "granting a role to an unknown user",
         AdminRequest::GrantRole("none", "r"),
         "FailedPrecondition: etcdserver: user name not found",
     ),
     (
         27,
-        "nobody deleted",
+        "deleting an unknown user",
         AdminRequest::DeleteUser("none"),
         "FailedPrecondition: etcdserver: user name not found",
     ),
     (
         27,
-        "a role that is no role deleted",
+        "deleting an unknown role",
         AdminRequest::DeleteRole("none"),
         "FailedPrecondition: etcdserver: role name not found",
     ),
@@ -181,29 +181,34 @@ const CASES: &[AdminCase] = &[
     ),
     (
         28,
-        "a member at the URL of another",
+        "adding a member with another member's URL",
         AdminRequest::AddOwnUrl,
         "FailedPrecondition: etcdserver: Peer URLs already exists",
     ),
     (
         28,
-        "a voter promoted",
+        "promoting a voter",
         AdminRequest::Promote(MemberChoice::Own),
         "FailedPrecondition: etcdserver: can only promote a learner member",
     ),
-    (28, "nobody promoted", AdminRequest::Promote(MemberChoice::Nobody), NOT_FOUND),
-    (28, "nobody removed", AdminRequest::Remove(MemberChoice::Nobody), NOT_FOUND),
-    (28, "nobody updated", AdminRequest::Update(MemberChoice::Nobody, LEARNER_URL), NOT_FOUND),
-    (28, "a learner added", AdminRequest::AddMember(LEARNER_URL, true), OK),
+    (28, "promoting an unknown member", AdminRequest::Promote(MemberChoice::Unknown), NOT_FOUND),
+    (28, "removing an unknown member", AdminRequest::Remove(MemberChoice::Unknown), NOT_FOUND),
     (
         28,
-        "a learner that does not run promoted",
+        "updating an unknown member",
+        AdminRequest::Update(MemberChoice::Unknown, LEARNER_URL),
+        NOT_FOUND,
+    ),
+    (28, "adding a learner", AdminRequest::AddMember(LEARNER_URL, true), OK),
+    (
+        28,
+        "promoting a learner that is not running",
         AdminRequest::Promote(MemberChoice::Learner),
         "FailedPrecondition: etcdserver: can only promote a learner member which is in sync with leader",
     ),
     (
         28,
-        "a learner moved to the URL of another",
+        "updating a learner to another member's URL",
         AdminRequest::UpdateToOwnUrl(MemberChoice::Learner),
         "FailedPrecondition: etcdserver: Peer URLs already exists",
     ),
@@ -215,44 +220,49 @@ const CASES: &[AdminCase] = &[
     ),
     (
         33,
-        "leadership moved to a learner",
+        "moving the leadership to a learner",
         AdminRequest::MoveLeader(MemberChoice::Learner),
         BAD_TRANSFEREE,
     ),
     (
         33,
-        "leadership moved to nobody",
-        AdminRequest::MoveLeader(MemberChoice::Nobody),
+        "moving the leadership to an unknown member",
+        AdminRequest::MoveLeader(MemberChoice::Unknown),
         BAD_TRANSFEREE,
     ),
-    (28, "the learner removed", AdminRequest::Remove(MemberChoice::Learner), OK),
-    (28, "a removed member removed again", AdminRequest::Remove(MemberChoice::Learner), NOT_FOUND),
+    (28, "removing the learner", AdminRequest::Remove(MemberChoice::Learner), OK),
+    (28, "removing a member twice", AdminRequest::Remove(MemberChoice::Learner), NOT_FOUND),
     (29, "compaction beyond the newest revision", AdminRequest::Compact(1), FUTURE),
     (29, "compaction at the newest revision", AdminRequest::Compact(0), OK),
     (29, "compaction twice", AdminRequest::Compact(0), COMPACTED),
     (29, "compaction at revision 0", AdminRequest::CompactAt(0), COMPACTED),
     (30, "a hash of a compacted revision", AdminRequest::HashKvAt(3), COMPACTED),
-    (30, "a hash of the future", AdminRequest::HashKvAhead(1000), FUTURE),
+    (30, "a hash of a future revision", AdminRequest::HashKvAhead(1000), FUTURE),
     (32, "two defragmentations at once", AdminRequest::DefragmentTwice, OK),
-    (34, "a lock under a lease that is gone", AdminRequest::Lock("l", 4711), NO_LEASE),
-    (34, "an unlock of nothing", AdminRequest::Unlock("nothing"), OK),
-    (34, "a campaign under a lease that is gone", AdminRequest::Campaign("e", 4711), NO_LEASE),
-    (34, "an election won", AdminRequest::Campaign("e", 78), OK),
+    (34, "a lock with an unknown lease", AdminRequest::Lock("l", 4711), NO_LEASE),
+    (34, "unlocking an unknown key", AdminRequest::Unlock("nothing"), OK),
+    (34, "a campaign with an unknown lease", AdminRequest::Campaign("e", 4711), NO_LEASE),
+    (34, "winning an election", AdminRequest::Campaign("e", 78), OK),
     (34, "a resignation", AdminRequest::Resign, OK),
-    (34, "a resignation twice", AdminRequest::Resign, OK),
+    (34, "resigning twice", AdminRequest::Resign, OK),
     (
         34,
-        "a word of one who leads no more",
+        "a proclamation by a former leader",
         AdminRequest::Proclaim,
         "Unknown: election: not leader",
     ),
     (
         34,
-        "a resignation from nothing",
+        "resigning without a leader key",
         AdminRequest::ResignNothing,
         "Unknown: \"leader\" field must be provided",
     ),
-    (34, "the leader of nothing", AdminRequest::Leader("nobody"), "Unknown: election: no leader"),
+    (
+        34,
+        "the leader of an unknown election",
+        AdminRequest::Leader("nobody"),
+        "Unknown: election: no leader",
+    ),
 ];
 
 /// The clients and state for sending the requests to one server.
@@ -292,7 +302,7 @@ pub(super) async fn run(etcd: &str, engram: &str, outcome: &mut BadInputOutcome)
             } else if unchanged {
                 Ok(())
             } else {
-                Err(format!("{}: it was refused and changed something", side.name))
+                Err(format!("{}: the rejected request changed the state", side.name))
             };
             outcome.check(*row, name, result);
         }
@@ -300,7 +310,7 @@ pub(super) async fn run(etcd: &str, engram: &str, outcome: &mut BadInputOutcome)
     for side in &mut sides {
         let result = side.cancelled_snapshots().await;
         let result = result.map_err(|error| format!("{}: {error:#}", side.name));
-        outcome.check(31, "a snapshot given up in its midst, twenty times", result);
+        outcome.check(31, "twenty aborted snapshot downloads", result);
     }
     Ok(())
 }
@@ -353,7 +363,7 @@ impl AdminSide {
         match choice {
             MemberChoice::Own => self.own.id,
             MemberChoice::Learner => self.learner,
-            MemberChoice::Nobody => UNKNOWN_MEMBER_ID,
+            MemberChoice::Unknown => UNKNOWN_MEMBER_ID,
         }
     }
 
@@ -419,7 +429,7 @@ impl AdminSide {
                 let grant = pb::AuthUserGrantRoleRequest { user: text(user), role: text(role) };
                 self.auth.user_grant_role(grant).await.map(drop)
             }
-            other => Err(Status::unknown(format!("{other:?} is asked elsewhere"))),
+            other => Err(Status::unknown(format!("{other:?} belongs to another service"))),
         }
     }
 
@@ -456,7 +466,7 @@ impl AdminSide {
                 let update = pb::MemberUpdateRequest { id: self.id(choice), peer_urls: own_urls };
                 self.cluster.member_update(update).await.map(drop)
             }
-            other => Err(Status::unknown(format!("{other:?} is asked elsewhere"))),
+            other => Err(Status::unknown(format!("{other:?} belongs to another service"))),
         }
     }
 
@@ -490,7 +500,7 @@ impl AdminSide {
                 );
                 one.and(two).map(drop)
             }
-            other => Err(Status::unknown(format!("{other:?} is asked elsewhere"))),
+            other => Err(Status::unknown(format!("{other:?} belongs to another service"))),
         }
     }
 
@@ -529,7 +539,7 @@ impl AdminSide {
                 let request = v3electionpb::LeaderRequest { name: name.into() };
                 self.election.leader(request).await.map(drop)
             }
-            other => Err(Status::unknown(format!("{other:?} is asked elsewhere"))),
+            other => Err(Status::unknown(format!("{other:?} belongs to another service"))),
         }
     }
 
@@ -538,7 +548,7 @@ impl AdminSide {
     async fn cancelled_snapshots(&mut self) -> Result<()> {
         for _ in 0..20 {
             let mut pieces = self.maintenance.snapshot(pb::SnapshotRequest {}).await?.into_inner();
-            pieces.message().await?.context("the first piece")?;
+            pieces.message().await?.context("the first chunk")?;
         }
         let mut pieces = self.maintenance.snapshot(pb::SnapshotRequest {}).await?.into_inner();
         let (mut bytes, mut remaining) = (0, 0);

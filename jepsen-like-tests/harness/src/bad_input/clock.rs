@@ -67,7 +67,7 @@ async fn check_with_clock(programs: &Programs, folder: &Path, second: u64) -> Re
     member.ready().await?;
     let log = std::fs::read_to_string(member.log())?;
     let year = ["1970-01-01T", "2038-01-19T", "2262-04-11T"];
-    ensure!(year.iter().any(|year| log.contains(year)), "the clock is not wrong: {log}");
+    ensure!(year.iter().any(|year| log.contains(year)), "the clock was not shifted: {log}");
     let before = guard::before(&member).await?;
     exercise(&member).await?;
     guard::after(&member, before.with_pairs_of(&member).await?, 64 << 20).await?;
@@ -105,10 +105,10 @@ async fn exercise(member: &Member) -> Result<()> {
         if kv.range(range).await?.into_inner().count == 0 {
             break;
         }
-        ensure!(granted.elapsed() < GONE_WITHIN, "the lease does not end");
+        ensure!(granted.elapsed() < GONE_WITHIN, "the lease does not expire");
         crate::pause::pause(POLL).await;
     }
     let time = Duration::from_secs(u64::try_from(LEASE_SECONDS)?);
-    ensure!(granted.elapsed() >= time, "the lease ended after {:?}", granted.elapsed());
+    ensure!(granted.elapsed() >= time, "the lease expired after {:?}", granted.elapsed());
     Ok(())
 }

@@ -86,10 +86,10 @@ pub(super) async fn run(
     stranger.terminate().await?;
     let mut intact = IntactMember { member, data, kept, expected: held, outcome };
     let flips = FLIPS * plan.scale as usize;
-    intact.check_bit_flips(53, "bits turned in the log", "member/raft", ".log", flips).await?;
-    intact.check_bit_flips(56, "bits turned in the tables", "member/state", ".sst", flips).await?;
+    intact.check_bit_flips(53, "flipped bits in the log", "member/raft", ".log", flips).await?;
+    intact.check_bit_flips(56, "flipped bits in the tables", "member/state", ".sst", flips).await?;
     intact
-        .check_bit_flips(54, "bits turned in the manifest", "member/state", "MANIFEST", flips)
+        .check_bit_flips(54, "flipped bits in the manifest", "member/state", "MANIFEST", flips)
         .await?;
     for (row, name, what) in [
         (53, "the log's file lost", "member/raft/0000000000000001.log"),
@@ -172,7 +172,7 @@ impl IntactMember<'_> {
                 Err("it serves as if nothing were lost".to_owned())
             }
             Ok(DamageOutcome::Exited(message)) if !message.starts_with("engram: ") => {
-                Err(format!("it ended without a clear line: {message}"))
+                Err(format!("the member exited without a clear error: {message}"))
             }
             Ok(_) => Ok(()),
             Err(error) => Err(format!("{error:#}")),
@@ -230,7 +230,7 @@ impl IntactMember<'_> {
 
 fn describe_difference(found: &IntactData, wanted: &IntactData) -> String {
     let (found, wanted) = (found.pairs.len(), wanted.pairs.len());
-    format!("{found} pairs instead of {wanted}, or others")
+    format!("wrong data: found {found} pairs, expected {wanted}")
 }
 
 /// Writes test keys, deletes one, and compacts some of the history.

@@ -40,8 +40,8 @@ const NO_SPACE: &str = "No space left on device";
 
 /// The name of a check, the fault for the preloaded library, and the cause the member must report.
 const CASES: &[(&str, &str, &str)] = &[
-    ("a disk that gets full", "grow", NO_SPACE),
-    ("a disk without room for the log", "log", NO_SPACE),
+    ("a disk that fills up", "grow", NO_SPACE),
+    ("a disk without space for the log", "log", NO_SPACE),
     ("a disk that fails a sync", "sync", "Input/output error"),
 ];
 
@@ -97,7 +97,7 @@ fn preloaded(
 ) -> Result<FaultyDisk> {
     std::fs::create_dir_all(folder)?;
     let healed = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
-    let control = folder.join("told");
+    let control = folder.join("control");
     let before = vec![
         format!("LD_PRELOAD={}", shim.display()),
         format!("ROOM_TOLD={}", control.display()),
@@ -225,7 +225,7 @@ async fn check_failure(mut disk: FaultyDisk, cause: &str) -> Result<()> {
     disk.fails.end()?;
     let member = &mut disk.healed;
     member.start()?;
-    member.ready().await.context("with room again")?;
+    member.ready().await.context("restarting with free space")?;
     let mut kv =
         KvClient::new(dial(member.client_url()).await?).max_decoding_message_size(2 * VALUE_BYTES);
     for number in 0..acknowledged {
@@ -247,7 +247,7 @@ async fn check_start_on_full_disk(programs: &Programs, folder: &Path, shim: &Pat
     expect_error_exit(&mut disk.failing, NO_SPACE).await?;
     disk.fails.end()?;
     disk.healed.start()?;
-    disk.healed.ready().await.context("with room again")?;
+    disk.healed.ready().await.context("restarting with free space")?;
     disk.healed.kill()
 }
 
@@ -259,7 +259,7 @@ async fn expect_error_exit(member: &mut Member, cause: &str) -> Result<()> {
         if let Some(status) = member.status()? {
             break status;
         }
-        ensure!(Instant::now() < deadline, "the member does not end: {}", member.tail());
+        ensure!(Instant::now() < deadline, "the member does not exit: {}", member.tail());
         crate::pause::pause(POLL).await;
     };
     guard::check_no_panic(member)?;

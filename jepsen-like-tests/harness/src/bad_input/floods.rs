@@ -50,7 +50,7 @@ pub(super) async fn run(
         outcome.check(22, flood.name, result);
     }
     let result = zero_windows(member, &url).await;
-    outcome.check(22, "a hundred answers that no window lets through", result);
+    outcome.check(22, "a hundred responses blocked by flow control", result);
     let result = unread_watches(member, &url).await;
     outcome.check(21, "twenty watches whose client never reads", result);
     Ok(())
@@ -73,12 +73,10 @@ fn floods(url: &str, scale: u32) -> Vec<Flood> {
                 [frame(kind::HEADERS, flag::END_HEADERS, stream, &call), reset].concat()
             })
         }),
-        flood("headers that go on without end", 4_000, unfinished, {
+        flood("endless headers", 4_000, unfinished, {
             Box::new(move |_| frame(kind::CONTINUATION, 0, 1, &block))
         }),
-        flood("empty frames of data", 200_000, open, {
-            Box::new(|_| frame(kind::DATA, 0, 1, &[]))
-        }),
+        flood("empty DATA frames", 200_000, open, { Box::new(|_| frame(kind::DATA, 0, 1, &[])) }),
         flood("pings", 200_000, Vec::new(), Box::new(|_| frame(kind::PING, 0, 0, &[7; 8]))),
         flood("settings", 100_000, Vec::new(), Box::new(|_| frame(kind::SETTINGS, 0, 0, &[]))),
         Flood {

@@ -32,7 +32,7 @@ const DEADLINE_EXCEEDED: &str = "200 4 context deadline exceeded";
 const ENDED: &str = "200 1 Stream has ended.";
 /// hyper's error text for RST_STREAM with CANCEL.
 const STREAM_CANCELLED: &str = "stream error received: stream no longer needed";
-const NO_RESPONSE: &str = "no answer";
+const NO_RESPONSE: &str = "timed out without a response";
 
 /// One test call, with its request headers, its body and the expected reply.
 struct FrameCall {
@@ -100,7 +100,7 @@ async fn check_call(etcd: &str, engram: &Member, call: &FrameCall) -> Result<()>
     let (from_etcd, from_engram) = tokio::join!(send(etcd), send(engram.client_url()));
     let from_engram = from_engram.context("engram")?;
     let from_etcd = from_etcd.unwrap_or_else(|error| format!("{error:#}"));
-    let both = || format!("etcd says {from_etcd:?}, engram {from_engram:?}");
+    let both = || format!("etcd returns {from_etcd:?}, engram {from_engram:?}");
     match call.expected {
         ExpectedReply::Both(expected) => {
             ensure!(
@@ -196,12 +196,12 @@ fn compressed() -> Vec<FrameCall> {
         add_headers(call(23, "invalid gzip", whole(1, b"nonsense"), Code("200 13")), &GZIP),
         add_headers(call(23, "gzip that is cut off", whole(1, &bomb[..40]), Code("200 13")), &GZIP),
         add_headers(
-            call(23, "an encoding that nobody knows", whole(1, RANGE), Code("200 12 ")),
+            call(23, "an unknown encoding", whole(1, RANGE), Code("200 12 ")),
             &[("grpc-encoding", "snappy")],
         ),
         call(
             23,
-            "compressed, and not said so",
+            "a compressed message without grpc-encoding",
             whole(1, RANGE),
             Both("200 13 grpc: compressed flag set with identity or empty encoding"),
         ),
@@ -264,12 +264,12 @@ fn invalid_http_requests() -> Vec<FrameCall> {
         ),
         typed("no te", &[("content-type", "application/grpc")], Both("200 0 ")),
         typed(
-            "a content type that only begins so",
+            "the content type application/grpcx",
             &[("content-type", "application/grpcx"), ("te", "trailers")],
             Both("415 3 invalid gRPC request content-type \"application/grpcx\""),
         ),
         typed(
-            "a content type with a part behind it",
+            "a content type with a parameter",
             &[("content-type", "application/grpc;x=y"), ("te", "trailers")],
             Both("200 0 "),
         ),
@@ -319,14 +319,14 @@ fn deadlines() -> Vec<FrameCall> {
             ),
         ),
         until(
-            "a deadline of another unit",
+            "a deadline with an unknown unit",
             "1s",
             Both(
                 "400 13 malformed grpc-timeout: transport: timeout unit is not recognized: \"1s\"",
             ),
         ),
         until("a deadline in 11,000 years", "99999999H", Both("200 0 ")),
-        until("a deadline that is over", "0n", Both(DEADLINE_EXCEEDED)),
+        until("an expired deadline", "0n", Both(DEADLINE_EXCEEDED)),
         FrameCall {
             path: WATCH_PATH,
             body: whole(0, WATCH),
@@ -342,10 +342,10 @@ fn unknown_health() -> Vec<FrameCall> {
     let health_call =
         |name, path, expected| FrameCall { path, ..call(24, name, whole(0, NAME), expected) };
     vec![
-        health_call("the health of nobody", HEALTH_PATH, Both("200 5 unknown service")),
+        health_call("the health of an unknown service", HEALTH_PATH, Both("200 5 unknown service")),
         add_headers(
             health_call(
-                "a watch of the health of nobody",
+                "watching the health of an unknown service",
                 "/grpc.health.v1.Health/Watch",
                 Deadline,
             ),
@@ -363,20 +363,16 @@ fn undecodable() -> Vec<FrameCall> {
         ..call(25, name, whole(0, message), expected)
     };
     vec![
-        user("a name that is no UTF-8", b"\x0a\x02\xff\xfe\x12\x01x", Code("200 13")),
-        proto("a field that nobody knows", b"\x0a\x03foo\xc0\x3e\x07", Both("200 0 ")),
+        user("a name that is not UTF-8", b"\x0a\x02\xff\xfe\x12\x01x", Code("200 13")),
+        proto("an unknown field", b"\x0a\x03foo\xc0\x3e\x07", Both("200 0 ")),
         proto(
             "a field of another type",
             b"\x08\x07",
             Each("200 3 etcdserver: key is not provided", OTHER_TYPE),
         ),
-        proto(
-            "a group that nobody knows",
-            b"\x0a\x03foo\xc3\x3e\xc0\x3e\x07\xc4\x3e",
-            Both("200 0 "),
-        ),
+        proto("an unknown group", b"\x0a\x03foo\xc3\x3e\xc0\x3e\x07\xc4\x3e", Both("200 0 ")),
         proto("a group that does not end", b"\x0a\x03foo\xc3\x3e", Code("200 13")),
-        proto("an end of no group", b"\x0a\x03foo\xc4\x3e", Code("200 13")),
+        proto("an unmatched end of a group", b"\x0a\x03foo\xc4\x3e", Code("200 13")),
         proto("the field 0", b"\x00\x07", Code("200 13")),
         proto("a number of eleven bytes", &[&b"\x18"[..], &[0xff; 11]].concat(), Code("200 13")),
         proto("a length beyond the end", b"\x0a\x7ffoo", Code("200 13")),

@@ -43,7 +43,7 @@ impl Before {
 pub(super) async fn after(member: &Member, before: Before, growth_bytes_max: u64) -> Result<()> {
     let resident = member.resident_bytes();
     check_no_panic(member)?;
-    ensure!(resident > 0, "the member has ended; its output: {}", member.tail());
+    ensure!(resident > 0, "the member has exited; its output: {}", member.tail());
     let grown = resident.saturating_sub(before.resident_bytes);
     ensure!(
         grown <= growth_bytes_max,

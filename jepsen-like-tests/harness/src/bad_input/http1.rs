@@ -44,7 +44,7 @@ async fn check_case(member: &Member, headers: &str, body: &str) -> Result<()> {
     stream.write_all(request.as_bytes()).await?;
     let mut response = Vec::new();
     let read = tokio::time::timeout(RESPONSE_TIMEOUT, stream.read_to_end(&mut response)).await;
-    read.context("the connection stays open")?.context("the answer")?;
+    read.context("the connection stays open")?.context("reading the response")?;
     let response = String::from_utf8_lossy(&response);
     ensure!(response.matches("HTTP/1.1 200").count() <= 1, "two responses: {response}");
     guard::after(member, before, CASE_BYTES_MAX).await

@@ -56,7 +56,7 @@ impl RawConnection {
     /// Sends bytes. *Errors*: the server closed the connection or has stopped reading.
     pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<()> {
         let sent = tokio::time::timeout(WRITE_WITHIN, self.stream.write_all(bytes)).await;
-        Ok(sent.map_err(|_| anyhow!("the server reads no more"))??)
+        Ok(sent.map_err(|_| anyhow!("the server has stopped reading"))??)
     }
 
     /// Reads frames until one has the wanted type, and returns its payload.

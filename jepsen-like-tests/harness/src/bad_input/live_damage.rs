@@ -45,9 +45,9 @@ type Pairs = BTreeMap<Bytes, Bytes>;
 /// accident.
 #[derive(Debug, Default)]
 struct DamageCounts {
-    refusals: u64,
+    failed_requests: u64,
     ended: u64,
-    snapshots_refused: u64,
+    failed_snapshots: u64,
 }
 
 pub(super) async fn run(
@@ -65,16 +65,16 @@ pub(super) async fn run(
     for number in 0..MEMBERS * u64::from(plan.scale) {
         drop(std::fs::remove_file(member.log()));
         let result = corrupt_and_check(&mut member, &data, &pairs, number, &mut detected).await;
-        outcome.check(56, "bits turned in the tables of a member that runs", result);
+        outcome.check(56, "flipped bits in the tables of a running member", result);
         drop(member.kill());
         std::fs::remove_dir_all(&data)?;
         copy(&kept, &data)?;
     }
     println!("  damage: {detected:?}");
-    let reported = (detected.refusals > 0 && detected.snapshots_refused > 0).then_some(());
+    let reported = (detected.failed_requests > 0 && detected.failed_snapshots > 0).then_some(());
     outcome.check(
         56,
-        "damage that is met is told",
+        "detected corruption is reported",
         reported.ok_or("the corruption was never detected"),
     );
     Ok(())
@@ -122,8 +122,8 @@ async fn corrupt_and_check(
         anyhow::Ok((read?, compacted, defragmented, snapshot?))
     };
     let (failed_reads, compacted, defragmented, snapshot) = work.await?;
-    detected.refusals += failed_reads + u64::from(!compacted) + u64::from(!defragmented);
-    detected.snapshots_refused += u64::from(!snapshot);
+    detected.failed_requests += failed_reads + u64::from(!compacted) + u64::from(!defragmented);
+    detected.failed_snapshots += u64::from(!snapshot);
     guard::check_no_panic(member)?;
     // If the log announces that the member stops, the member must exit.
     if std::fs::read_to_string(member.log())?.contains("the member stops") {

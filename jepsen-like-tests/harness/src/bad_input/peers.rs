@@ -74,27 +74,27 @@ const CASES: &[(&str, InvalidPeerRequest, &str)] = &[
         "FailedPrecondition: *names no data directory",
     ),
     (
-        "a vote in the last term there is",
+        "a vote in the maximum term",
         InvalidPeerRequest::VoteOfLastTerm,
         "Aborted: *malformed message: the term 18446744073709551615 is out of range",
     ),
     (
-        "a leader of the last term there is",
+        "a leader of the maximum term",
         InvalidPeerRequest::LeaderOfLastTerm,
         "Aborted: *malformed message: the term 18446744073709551615 is out of range",
     ),
     (
-        "entries behind the last index there is",
+        "entries after the maximum index",
         InvalidPeerRequest::AfterLastIndex,
         "Aborted: *malformed message: the index 18446744073709551615 is out of range",
     ),
     (
-        "a commit of the last index there is",
+        "a commit of the maximum index",
         InvalidPeerRequest::CommitOfLastIndex,
         "Aborted: *malformed message: the index 18446744073709551615 is out of range",
     ),
     (
-        "an entry at the last index there is",
+        "an entry at the maximum index",
         InvalidPeerRequest::EntryOfLastIndex,
         "Aborted: *malformed message: entries that do not follow one another",
     ),
@@ -104,7 +104,7 @@ const CASES: &[(&str, InvalidPeerRequest, &str)] = &[
         "Aborted: *malformed message: entries that do not follow one another",
     ),
     (
-        "an entry of no kind",
+        "an entry of an unknown kind",
         InvalidPeerRequest::EntryWithoutKind,
         "Aborted: *malformed message: an entry of an unknown kind",
     ),
@@ -120,22 +120,22 @@ const CASES: &[(&str, InvalidPeerRequest, &str)] = &[
         "Aborted: *",
     ),
     (
-        "a snapshot with a piece of no file",
+        "a snapshot chunk that belongs to no file",
         InvalidPeerRequest::SnapshotOfNoFile,
         "Aborted: *malformed message: a piece of no file",
     ),
     (
-        "a snapshot with an altered piece",
+        "a snapshot with an altered chunk",
         InvalidPeerRequest::SnapshotAltered,
         "Aborted: *a piece was altered on its way",
     ),
     (
-        "a snapshot that breaks off",
+        "a truncated snapshot stream",
         InvalidPeerRequest::SnapshotBrokenOff,
         "Aborted: *snapshot broken off",
     ),
     (
-        "a proposal of nothing",
+        "a proposal without a command",
         InvalidPeerRequest::ProposeNothing,
         "Aborted: *malformed message: no command",
     ),

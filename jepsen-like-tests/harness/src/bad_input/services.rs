@@ -268,11 +268,11 @@ fn numbers_and_leases(case: Add<'_>) {
     case(16, "a put with an unknown lease", DiffStep::Put(leased(4711)), Error(NO_LEASE));
     let future = "OutOfRange: etcdserver: mvcc: required revision is a future revision";
     let compacted = "OutOfRange: etcdserver: mvcc: required revision has been compacted";
-    case(6, "a revision of the future", DiffStep::Range(at(1 << 40)), Error(future));
+    case(6, "a future revision", DiffStep::Range(at(1 << 40)), Error(future));
     case(6, "a compacted revision", DiffStep::Range(at(1)), Error(compacted));
     let compact = |revision| DiffStep::Compact(CompactionRequest { revision, physical: false });
-    case(6, "compaction at the future", compact(1 << 40), Error(future));
-    case(6, "compaction at the compacted", compact(2), Error(compacted));
+    case(6, "compaction at a future revision", compact(1 << 40), Error(future));
+    case(6, "compaction at a compacted revision", compact(2), Error(compacted));
     case(6, "compaction at a negative revision", compact(-1), Error(compacted));
 }
 
@@ -392,9 +392,9 @@ fn watch_cases() -> Vec<WatchCase> {
         ),
         (17, "a watch id of -1", vec![create(-1, 0, b"w", b"")], "created"),
         (17, "a range that is empty", vec![create(0, 0, b"z", b"y")], "watcher range is empty"),
-        (18, "a negative start", vec![create(0, -1, b"w", b"")], "has been compacted"),
-        (18, "a compacted start", vec![create(0, 1, b"w", b"")], "compact_revision 2"),
-        (18, "a start of the future", vec![create(0, i64::MAX, b"w", b"")], "created"),
+        (18, "a negative start revision", vec![create(0, -1, b"w", b"")], "has been compacted"),
+        (18, "a compacted start revision", vec![create(0, 1, b"w", b"")], "compact_revision 2"),
+        (18, "a future start revision", vec![create(0, i64::MAX, b"w", b"")], "created"),
     ]
 }
 
@@ -459,7 +459,7 @@ async fn progress_before_any_watch(etcd: &DiffPeer, engram: &DiffPeer) -> Result
         stream.create(create).await?;
         let before = stream.progress_responses();
         stream.wait_until_quiet(1).await?;
-        outputs.push(format!("{before} answers before the watch, then {:?}", stream.take()));
+        outputs.push(format!("{before} responses before the watch, then {:?}", stream.take()));
     }
     let is_correct = outputs[0] == outputs[1] && outputs[1].contains("created");
     let finding = || format!("etcd {}, engram {}", outputs[0], outputs[1]);
@@ -505,6 +505,6 @@ async fn largest_request(etcd: &mut DiffPeer, engram: &mut DiffPeer) -> Result<O
         edges.push(fits);
     }
     let apart = edges[0].abs_diff(edges[1]);
-    let finding = || format!("etcd takes up to {} bytes, engram {}", edges[0], edges[1]);
+    let finding = || format!("etcd accepts up to {} bytes, engram {}", edges[0], edges[1]);
     Ok((apart > ID_LENGTH_VARIES_BYTES).then(finding))
 }

@@ -51,18 +51,18 @@ pub(super) async fn run(
             file[at + 20] ^= 0x10;
             tool.check_rejected(&file, &[]).with_context(|| format!("altered at {at}"))
         });
-        outcome.check(52, "a snapshot with a bit turned", result);
+        outcome.check(52, "a snapshot with a flipped bit", result);
         let pages = &file[..file.len() - TRAILER];
         let result = tool.check_rejected(pages, &[]);
         outcome.check(52, "a snapshot without its checksum", result);
         let result = with_page_cycle(pages)
             .and_then(|file| tool.check_rejected(&file, &["--skip-hash-check"]));
-        outcome.check(52, "a snapshot whose pages go in a circle", result);
+        outcome.check(52, "a snapshot whose pages form a cycle", result);
         let result = tool.restore(&file, &[]).and_then(|(code, printed)| {
             ensure!(code == Some(0), "code {code:?}: {printed}");
             Ok(())
         });
-        outcome.check(52, "a sound snapshot", result);
+        outcome.check(52, "a valid snapshot", result);
         let result = tool.restore_onto_files(&file);
         outcome.check(51, "a restore into a directory with files", result);
     }

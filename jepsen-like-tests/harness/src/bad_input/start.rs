@@ -40,8 +40,8 @@ pub(super) async fn run(
 ) -> Result<()> {
     let ports = free_ports(4)?;
     for case in CASES {
-        if let Some(why) = skip_reason(case.prepared) {
-            outcome.skip(case.row, case.name, &why);
+        if let Some(reason) = skip_reason(case.prepared) {
+            outcome.skip(case.row, case.name, &reason);
             continue;
         }
         let result = compare(programs, folder, &ports, case).await;

@@ -112,7 +112,7 @@ const SHORT: &str = "should be at least as 5 times as --heartbeat-interval";
 
 pub(super) const CASES: &[StartCase] = &[
     case(46, "an unknown flag", &["--nope=1"], Both(2, "flag provided but not defined: -nope")),
-    case(46, "a word that is no flag", &["extra"], Both(1, "\"extra\" is not a valid flag")),
+    case(46, "a positional argument", &["extra"], Both(1, "\"extra\" is not a valid flag")),
     StartCase {
         environment: &[("ETCD_NAME", "b")],
         ..case(46, "a flag and its variable", &["--name=a"], Served)
@@ -121,7 +121,7 @@ pub(super) const CASES: &[StartCase] = &[
         environment: &[("ETCD_HEARTBEAT_INTERVAL", "soon")],
         ..case(
             46,
-            "a variable that is no number",
+            "a variable that is not a number",
             &[],
             Both(1, "invalid value \"soon\" for ETCD_HEARTBEAT_INTERVAL"),
         )
@@ -167,7 +167,7 @@ pub(super) const CASES: &[StartCase] = &[
     ),
     case(
         46,
-        "a word for a boolean",
+        "an invalid boolean",
         &["--strict-reconfig-check=perhaps"],
         Both(2, "invalid boolean value \"perhaps\" for -strict-reconfig-check: parse error"),
     ),
@@ -279,7 +279,7 @@ pub(super) const CASES: &[StartCase] = &[
     ),
     case(
         46,
-        "a name to listen on",
+        "a host name in a listen URL",
         &["--listen-client-urls=http://host.invalid:1"],
         Both(1, "expected IP in URL for binding (http://host.invalid:1)"),
     ),
@@ -297,7 +297,7 @@ pub(super) const CASES: &[StartCase] = &[
     ),
     with(
         StartSetup::Yaml(b"name: \xff\n"),
-        case(47, "bytes that are no UTF-8", YAML, EngramOnly(1, "it is not UTF-8")),
+        case(47, "bytes that are not UTF-8", YAML, EngramOnly(1, "it is not UTF-8")),
     ),
     with(
         StartSetup::Yaml(b"- a\n"),
@@ -315,7 +315,7 @@ pub(super) const CASES: &[StartCase] = &[
     ),
     with(
         StartSetup::Yaml(b"heartbeat-interval: fast\n"),
-        case(47, "a word for a number", YAML, EngramOnly(1, "heartbeat-interval must be a number")),
+        case(47, "an invalid number", YAML, EngramOnly(1, "heartbeat-interval must be a number")),
     ),
     with(
         StartSetup::LargeYaml,
@@ -377,7 +377,7 @@ pub(super) const CASES: &[StartCase] = &[
     ),
     case(
         48,
-        "a cluster to join where nobody is",
+        "joining an unreachable cluster",
         &["--initial-cluster=a={peer},b=http://127.0.0.1:1", "--initial-cluster-state=existing"],
         Both(
             1,
@@ -444,11 +444,11 @@ pub(super) const CASES: &[StartCase] = &[
     ),
     with(
         StartSetup::DanglingLink,
-        case(50, "a link that leads nowhere", &[], Both(1, "cannot access data directory")),
+        case(50, "a dangling link", &[], Both(1, "cannot access data directory")),
     ),
     case(
         50,
-        "a data directory that cannot be made",
+        "a data directory that cannot be created",
         &["--data-dir=/proc/none/x"],
         Both(1, "cannot access data directory"),
     ),
@@ -457,7 +457,7 @@ pub(super) const CASES: &[StartCase] = &[
         StartSetup::Unwritable,
         case(
             50,
-            "a data directory that nobody may write in",
+            "a data directory without write permission",
             &[],
             Both(1, "cannot access data directory"),
         ),
@@ -466,7 +466,7 @@ pub(super) const CASES: &[StartCase] = &[
         StartSetup::ReadOnly,
         case(
             50,
-            "a data directory that is there for reading alone",
+            "a data directory on a read-only mount",
             &[],
             Both(1, "cannot access data directory"),
         ),
@@ -491,7 +491,7 @@ pub(super) const TOOLS: &[Tool] = &[
     ),
     (
         51,
-        "a restore of what is no snapshot",
+        "a restore of a file that is not a snapshot",
         &["snapshot", "restore", "a file.db", "--data-dir", "new"],
         1,
         "",
@@ -503,15 +503,21 @@ pub(super) const TOOLS: &[Tool] = &[
         128,
         "",
     ),
-    (51, "a restore of nothing", &["snapshot", "restore"], 128, ""),
+    (51, "a restore without a file", &["snapshot", "restore"], 128, ""),
     (
         51,
-        "a revision raised by less than nothing",
+        "a negative revision bump",
         &["snapshot", "restore", "a file.db", "--data-dir", "new", "--bump-revision", "-5"],
         1,
         "",
     ),
-    (51, "a status of what is no snapshot", &["snapshot", "status", "a file.db"], 1, ""),
+    (
+        51,
+        "the status of a file that is not a snapshot",
+        &["snapshot", "status", "a file.db"],
+        1,
+        "",
+    ),
 ];
 
 /// Creates the files that a case needs.

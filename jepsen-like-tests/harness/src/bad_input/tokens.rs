@@ -44,10 +44,10 @@ enum TokenVariant {
 }
 
 const JWTS: &[(&str, TokenVariant, &str)] = &[
-    ("a JWT that is an empty text", TokenVariant::Text(""), INVALID),
-    ("a JWT that is no JWT", TokenVariant::Text("nonsense"), INVALID),
+    ("an empty JWT", TokenVariant::Text(""), INVALID),
+    ("a malformed JWT", TokenVariant::Text("nonsense"), INVALID),
     ("a JWT of three dots", TokenVariant::Text("..."), INVALID),
-    ("a sound JWT behind `Bearer `", TokenVariant::Prefixed("Bearer "), "ok"),
+    ("a valid JWT after `Bearer `", TokenVariant::Prefixed("Bearer "), "ok"),
     ("a JWT with alg none", TokenVariant::Unsigned("{\"alg\":\"none\",\"typ\":\"JWT\"}"), INVALID),
     (
         "a JWT without its signature",
@@ -61,7 +61,7 @@ const JWTS: &[(&str, TokenVariant, &str)] = &[
     ),
     ("a JWT signed with another key", TokenVariant::OtherKey, INVALID),
     (
-        "a JWT past its end",
+        "an expired JWT",
         TokenVariant::Claims("{\"username\":\"root\",\"revision\":5,\"exp\":1000}"),
         INVALID,
     ),
@@ -82,7 +82,7 @@ const JWTS: &[(&str, TokenVariant, &str)] = &[
         "InvalidArgument: etcdserver: revision of auth store is old",
     ),
     (
-        "a JWT for nobody",
+        "a JWT for an unknown user",
         TokenVariant::Claims("{\"username\":\"nobody\",\"revision\":{revision},\"exp\":{exp}}"),
         "PermissionDenied: etcdserver: permission denied",
     ),
@@ -93,10 +93,10 @@ const SIMPLE: &[(&str, TokenVariant, &str)] = &[
     ("an empty token", TokenVariant::Text(""), INVALID),
     ("an invalid token", TokenVariant::Text("nonsense"), INVALID),
     ("a token without its index", TokenVariant::Text("abcdefghijklmnop."), INVALID),
-    ("a token with an index that is no number", TokenVariant::Text("abcdefghijklmnop.x"), INVALID),
-    ("a token that nobody gave", TokenVariant::Text("abcdefghijklmnop.1"), INVALID),
-    ("a sound token behind `Bearer `", TokenVariant::Prefixed("Bearer "), "ok"),
-    ("a sound token behind other words", TokenVariant::Prefixed("Basic "), INVALID),
+    ("a token whose index is not a number", TokenVariant::Text("abcdefghijklmnop.x"), INVALID),
+    ("a token that was never issued", TokenVariant::Text("abcdefghijklmnop.1"), INVALID),
+    ("a valid token after `Bearer `", TokenVariant::Prefixed("Bearer "), "ok"),
+    ("a valid token after `Basic `", TokenVariant::Prefixed("Basic "), INVALID),
 ];
 
 /// Runs all token cases on two pairs of members: one pair with JWTs and one with simple tokens.
@@ -144,7 +144,7 @@ pub(super) async fn run(
         let with_valid_token = engram.read(Some(&own)).await;
         outcome.check(
             26,
-            "a sound token afterwards",
+            "a valid token afterwards",
             (with_valid_token == "ok").then_some(()).ok_or(with_valid_token),
         );
     }
@@ -222,7 +222,9 @@ impl RootTokenClient {
         let range = pb::RangeRequest { key: "a".into(), ..Default::default() };
         let mut request = Request::new(range);
         if let Some(token) = token {
-            let Ok(value) = token.parse() else { return format!("{token:?} is no header") };
+            let Ok(value) = token.parse() else {
+                return format!("{token:?} is not a valid header value");
+            };
             request.metadata_mut().insert("token", value);
         }
         match self.kv.range(request).await {

@@ -28,7 +28,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
         return Ok(());
     }
     let programs = bench.programs;
-    let folder = bench.folder.join("large-answers");
+    let folder = bench.folder.join("large-responses");
     let mut pair = ClusterPair::start(programs, &folder, 1).await?;
     pair.fill(bench.plan.few_keys()).await?;
     pair.load(1, LARGE).await?;

@@ -11,11 +11,11 @@ use super::scenarios::Scenario;
 
 /// The text that follows the options in the help of `check`.
 pub const CHECK_HELP: &str = "\
-Exit status: 0 when nothing is wrong, 1 when a promise was broken, 2 when the check could not run.
+Exit status: 0 if all guarantees hold, 1 if a guarantee was violated, 2 if the check could not run.
 
-With --binary, all members run on this machine, in a folder of their own. With --endpoints, \
-nothing is broken or compacted: the check writes only below an empty prefix of its own and removes \
-it.";
+With --binary, the check starts all members on this machine, in a temporary directory. With \
+--endpoints, it injects no faults and does not compact. It writes only under a prefix that must be \
+empty, and deletes those keys at the end.";
 
 /// The options of `check`.
 #[derive(Debug, Clone, Default, Args)]

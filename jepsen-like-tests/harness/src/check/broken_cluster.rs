@@ -116,7 +116,7 @@ pub(super) async fn run(
         let (findings, goes_on) = match outcome {
             Ok(findings) => (findings, true),
             Err(error) => {
-                round.action = format!("{} did not end well", fault.name());
+                round.action = format!("{} failed", fault.name());
                 round.fault_ns = (round.fault_ns.0.max(began_ns), round.span_ns.1);
                 (vec![unavailability_finding(fault, &error)], false)
             }

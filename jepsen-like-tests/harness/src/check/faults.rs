@@ -207,7 +207,7 @@ async fn run_degraded(cluster: &OwnCluster, load: &RoundLoad) -> Result<()> {
         return Ok(());
     }
     wait_for_new_write(load).await?;
-    wait_for_acknowledged(load, load.acknowledged() + WRITES_MEANWHILE, "with one member less")
+    wait_for_acknowledged(load, load.acknowledged() + WRITES_MEANWHILE, "with one member down")
         .await
 }
 

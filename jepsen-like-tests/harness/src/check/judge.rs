@@ -37,7 +37,7 @@ pub(super) fn findings(evidence: Evidence) -> Vec<Finding> {
         let lost = order.complete_to() + 1;
         findings.push(Finding {
             promise: Promise::WatchComplete,
-            text: format!("No watch on any member was told of revision {lost}."),
+            text: format!("No watch on any member received revision {lost}."),
             evidence: Vec::new(),
         });
     }
@@ -75,7 +75,7 @@ pub(super) async fn check_agreement(sites: &[Site], revision: i64) -> Result<Opt
                 Ok((hash, compacted)) => {
                     format!("{}: hash {hash:08x}, compacted at revision {compacted}", site.name)
                 }
-                Err(why) => format!("{}: {why}", site.name),
+                Err(reason) => format!("{}: {reason}", site.name),
             });
             return Ok(Some(Finding {
                 promise: Promise::MembersAgree,

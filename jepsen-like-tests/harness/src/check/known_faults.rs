@@ -108,7 +108,7 @@ async fn run_scenario(
     let plan = ClusterPlan { program: program.to_owned(), flags: Vec::new(), size: 1 };
     let played = scenario.play(&plan, &folder.join(on)).await;
     let (version, findings) = played.with_context(|| format!("{} on {on}", scenario.name()))?;
-    let verdict = if findings.is_empty() { "nothing wrong" } else { "a broken promise" };
+    let verdict = if findings.is_empty() { "nothing wrong" } else { "a guarantee was violated" };
     println!("{} on {on} {version}: {verdict}", scenario.name());
     let is_found = findings.iter().any(|finding| finding.promise == scenario.violated_promise());
     let is_right = if has_fault { is_found } else { findings.is_empty() };
@@ -135,7 +135,7 @@ async fn check_prefix_isolation(program: &Path, folder: &Path) -> Result<()> {
     let cluster = OwnCluster::start(&plan, folder).await?;
     let site = &cluster.sites()[0];
     let mut kv = KvClient::new(site.access.dial().await?);
-    client::write(&mut kv, "checked", "theirs".to_owned()).await?;
+    client::write(&mut kv, "checked", "unrelated".to_owned()).await?;
     let arguments = CheckArguments::for_endpoint(site.access.url(), PREFIX);
     let (sites, prefix) = running_cluster::prepare(&arguments).await?;
     let (_never, interrupted) = watch::channel(false);
@@ -145,7 +145,7 @@ async fn check_prefix_isolation(program: &Path, folder: &Path) -> Result<()> {
     ensure!(report.findings.is_empty(), "{}", report.summary());
     ensure!(running_cluster::count(site, PREFIX).await? == 0, "the prefix was not removed");
     ensure!(running_cluster::count(site, "checked").await? == 1, "an unrelated key was deleted");
-    client::write(&mut kv, "checked/theirs", "theirs".to_owned()).await?;
+    client::write(&mut kv, "checked/unrelated", "unrelated".to_owned()).await?;
     ensure!(running_cluster::prepare(&arguments).await.is_err(), "a prefix in use was accepted");
     Ok(())
 }

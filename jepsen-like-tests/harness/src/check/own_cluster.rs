@@ -16,7 +16,7 @@ use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::faults::ClusterFault;
-use super::peer_proxies::{Cut, PeerLines};
+use super::peer_proxies::{Cut, PeerProxies};
 use super::site::Site;
 use crate::access::ClientAccess;
 use crate::faults::{FaultTarget, can_shift_clock};
@@ -48,7 +48,7 @@ pub(super) struct OwnCluster {
     members: Vec<Member>,
     sites: Vec<Site>,
     ids: Vec<u64>,
-    lines: PeerLines,
+    proxies: PeerProxies,
     /// The server version that the members report.
     pub(super) version: String,
 }
@@ -81,7 +81,7 @@ impl OwnCluster {
             members: Vec::new(),
             sites: Vec::new(),
             ids: Vec::new(),
-            lines: PeerLines::open(&pairs).await?,
+            proxies: PeerProxies::open(&pairs).await?,
             version: String::new(),
         };
         for (number, (called, listens)) in pairs.into_iter().enumerate() {
@@ -139,7 +139,7 @@ impl OwnCluster {
     /// Reads the process ids and member ids again, because a fault may have replaced members.
     pub(super) async fn refresh_members(&mut self) -> Result<()> {
         for (at, member) in self.members.iter().enumerate() {
-            self.lines.set_pid(at, member.pid());
+            self.proxies.set_pid(at, member.pid());
         }
         self.read_statuses().await
     }
@@ -173,7 +173,7 @@ impl OwnCluster {
 
     pub(super) fn start_member(&mut self, at: usize) -> Result<()> {
         self.members[at].start()?;
-        self.lines.set_pid(at, self.members[at].pid());
+        self.proxies.set_pid(at, self.members[at].pid());
         Ok(())
     }
 
@@ -196,14 +196,14 @@ impl OwnCluster {
 
     /// Applies a network partition, or heals it if `cut` is `None`.
     pub(super) fn cut_off(&self, cut: Option<Cut>) {
-        self.lines.cut_off(cut);
+        self.proxies.cut_off(cut);
     }
 
     /// Reconnects a partitioned member. Its connections are refused for a while first: a leader may
     /// retain log entries for a silent connection, and releases them once its calls are refused.
     pub(super) async fn reconnect(&self, at: usize) {
-        self.lines.refuse(at, REFUSED_CALLS).await;
-        self.lines.cut_off(None);
+        self.proxies.refuse(at, REFUSED_CALLS).await;
+        self.proxies.cut_off(None);
     }
 
     pub(super) async fn move_leader(&self, from: usize, to: usize) -> Result<()> {

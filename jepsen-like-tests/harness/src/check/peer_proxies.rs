@@ -63,26 +63,26 @@ impl Cut {
 }
 
 /// The proxies for the peer connections of a cluster.
-pub(crate) struct PeerLines {
-    ends: Arc<LineEnds>,
+pub(crate) struct PeerProxies {
+    ends: Arc<ProxyState>,
     /// One listener task for each member. Dropping this value stops them.
     _listeners: JoinSet<()>,
 }
 
-struct LineEnds {
+struct ProxyState {
     cut_off: watch::Sender<Option<Cut>>,
     /// The number of connections that were refused.
     refused: watch::Sender<u64>,
     pids: watch::Sender<Vec<Option<u32>>>,
 }
 
-impl PeerLines {
+impl PeerProxies {
     /// Starts a proxy for each pair of ports: the port that other members dial, and the port on
     /// which the member listens.
     pub(crate) async fn open(ports: &[(u16, u16)]) -> io::Result<Self> {
         let pids = watch::Sender::new(vec![None; ports.len()]);
         let (cut_off, refused) = (watch::Sender::new(None), watch::Sender::new(0));
-        let ends = Arc::new(LineEnds { cut_off, refused, pids });
+        let ends = Arc::new(ProxyState { cut_off, refused, pids });
         let mut listeners = JoinSet::new();
         for (member, (called, listens)) in ports.iter().enumerate() {
             let listener = TcpListener::bind(("127.0.0.1", *called)).await?;
@@ -112,7 +112,7 @@ impl PeerLines {
     }
 }
 
-async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<LineEnds>) {
+async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<ProxyState>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, caller)) = listener.accept().await {
         if *ends.cut_off.borrow() == Some(Cut::Refused(to)) {
@@ -240,24 +240,24 @@ mod tests {
         let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let listens = server.local_addr().expect("bound").port();
         let called = programs::free_ports(1).expect("a port")[0];
-        let lines = PeerLines::open(&[(called, listens), (0, 1)]).await.expect("open");
+        let proxies = PeerProxies::open(&[(called, listens), (0, 1)]).await.expect("open");
         // The test process acts as the second member.
-        lines.set_pid(1, Some(std::process::id()));
-        lines.cut_off(Some(Cut::Silent(1)));
+        proxies.set_pid(1, Some(std::process::id()));
+        proxies.cut_off(Some(Cut::Silent(1)));
         let mut client =
             TcpStream::connect(("127.0.0.1", called)).await.expect("the proxy accepts");
         client.write_all(b"a").await.expect("written");
         let mut accept = std::pin::pin!(server.accept());
         assert!(futures::poll!(&mut accept).is_pending());
-        lines.cut_off(None);
+        proxies.cut_off(None);
         let (mut stream, _) = accept.await.expect("connected");
         assert_eq!(stream.read_u8().await.expect("read"), b'a');
-        lines.cut_off(Some(Cut::Silent(1)));
+        proxies.cut_off(Some(Cut::Silent(1)));
         client.write_all(b"b").await.expect("written");
-        lines.cut_off(Some(Cut::Silent(0)));
-        lines.cut_off(None);
+        proxies.cut_off(Some(Cut::Silent(0)));
+        proxies.cut_off(None);
         assert_eq!(stream.read_u8().await.expect("read"), b'b');
-        lines.cut_off(Some(Cut::Refused(1)));
+        proxies.cut_off(Some(Cut::Refused(1)));
         assert_eq!(stream.read(&mut [0]).await.expect("its other end closes it"), 0);
         let mut refused =
             TcpStream::connect(("127.0.0.1", called)).await.expect("the proxy accepts");

@@ -18,7 +18,7 @@ use super::traffic::Evidence;
 use crate::rounds::client::RoundLoad;
 
 /// The maximum number of counterexample lines printed for a finding on a terminal.
-const SHOWN_LINES_MAX: usize = 8;
+const EVIDENCE_LINES_MAX: usize = 8;
 
 /// The complete results of a check.
 #[derive(Debug, Default)]
@@ -164,7 +164,7 @@ impl CheckReport {
                 _ => writeln!(text, " ({count} times; the first: {round}).\n"),
             };
             text += &wrapped(&first.text, "   ");
-            for line in first.evidence.iter().take(SHOWN_LINES_MAX) {
+            for line in first.evidence.iter().take(EVIDENCE_LINES_MAX) {
                 let _ = writeln!(text, "     {line}");
             }
         }
@@ -179,7 +179,7 @@ impl CheckCounts {
         let Self { completed, incomplete, watches, events, progress, compactions, leases, .. } =
             self;
         format!(
-            "{completed} answers ({incomplete} requests without one), {events} events and \
+            "{completed} responses ({incomplete} requests without one), {events} events and \
              {progress} progress notifications on {watches} watches, {leases} leases, \
              {compactions} compactions"
         )
@@ -229,8 +229,8 @@ mod tests {
     use checkers::history::ClientAction;
 
     fn finding(promise: Promise) -> Finding {
-        let shown_by = vec!["what was told".to_owned()];
-        Finding { promise, text: "Something happened.".into(), evidence: shown_by }
+        let evidence = vec!["the evidence".to_owned()];
+        Finding { promise, text: "Something happened.".into(), evidence }
     }
 
     #[test]
@@ -243,7 +243,7 @@ mod tests {
         report.add(round("round 2"), vec![lost.clone(), early, lost]);
         let summary = report.summary();
         let text = "1. Broken: A watch delivers every change, or reports a compaction \
-                    (2 times; the first: round 2).\n\n   Something happened.\n     what was told\n";
+                    (2 times; the first: round 2).\n\n   Something happened.\n     the evidence\n";
         assert!(summary.contains(text), "{summary}");
         assert!(summary.contains("2. Broken: A progress notification"), "{summary}");
         assert!(summary.ends_with("\nAgain: do it\n"), "{summary}");

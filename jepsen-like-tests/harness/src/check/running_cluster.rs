@@ -49,8 +49,8 @@ pub(super) async fn run(arguments: &CheckArguments, report: &mut CheckReport) ->
     let seconds = arguments.seconds.unwrap_or(SECONDS).max(1);
     report.subject = format!("the running cluster at {}", arguments.endpoints.join(","));
     println!(
-        "{}\n  For {seconds} s this writes below {prefix:?} and nowhere else, and then removes that. \
-         Nothing is broken or compacted. Ctrl-C ends it early.",
+        "{}\n  The check writes only under {prefix:?} for {seconds} s, and then deletes those \
+         keys. It injects no faults and does not compact. Ctrl-C ends it early.",
         report.subject
     );
     let interrupted = interrupts(&prefix)?;
@@ -69,8 +69,8 @@ pub(super) async fn prepare(arguments: &CheckArguments) -> Result<(Vec<Site>, St
     let present = count(&sites[0], &prefix).await?;
     ensure!(
         present == 0,
-        "{present} keys begin with {prefix:?} already: choose a --prefix of its own, which is \
-         removed at the end"
+        "{present} keys begin with {prefix:?} already: choose an unused --prefix, because its \
+         keys are deleted at the end"
     );
     Ok((sites, prefix))
 }

@@ -41,7 +41,7 @@ pub async fn run(programs: &Programs, folder: &Path) -> Result<Vec<String>> {
     let list = ctl.run_ok(&endpoints(&members), &["member", "list", "-o", "simple"]).await?;
     let voters = list.lines().filter(|line| line.contains("started") && line.ends_with("false"));
     if voters.count() != 3 || list.lines().count() != 3 {
-        findings.push(format!("not three voters behind two replacements:\n{list}"));
+        findings.push(format!("expected three voters after two replacements:\n{list}"));
     }
     for wanted in ["new-a", "new-b"] {
         if !list.contains(wanted) && leader != wanted {
@@ -51,7 +51,7 @@ pub async fn run(programs: &Programs, folder: &Path) -> Result<Vec<String>> {
     let kept =
         ctl.run_ok(&endpoints(&members[2..]), &["get", "kept", "--print-value-only"]).await?;
     if kept != "v\n" {
-        findings.push(format!("what was written is {kept:?}"));
+        findings.push(format!("the key that was written has the value {kept:?}"));
     }
     Ok(findings)
 }
@@ -109,7 +109,7 @@ impl Ctl<'_> {
         let ports = free_ports(2)?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let (client, peer) = (url(ports[0]), url(ports[1]));
-        let words = [
+        let arguments = [
             "member",
             "replace",
             old,
@@ -121,7 +121,7 @@ impl Ctl<'_> {
             &client,
         ];
         let mut child = self
-            .command(&endpoints(members), &words)
+            .command(&endpoints(members), &arguments)
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()?;

@@ -42,7 +42,7 @@ pub async fn run(programs: &Programs, folder: &Path, kind: ServerKind) -> Result
         ("make-mirror", mirrored),
     ];
     let wrong = named.into_iter().filter_map(|(name, outcome)| {
-        outcome.err().map(|error| format!("{name} with a token that ran out: {error:#}"))
+        outcome.err().map(|error| format!("{name} with an expired token: {error:#}"))
     });
     Ok(wrong.collect())
 }

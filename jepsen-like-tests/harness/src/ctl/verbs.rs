@@ -39,7 +39,7 @@ pub async fn run(etcdctl: &Path, engram: &Path) -> Result<(u64, Vec<String>)> {
     let global = String::from_utf8_lossy(&global.stdout).into_owned();
     let engram_help = help(engram, &["ctl"], &["get".to_owned()]).await?;
     let options = flags(&global, "The following options can be passed to any command:");
-    ensure!(options.len() > 10, "the options of etcdctl are not where they were");
+    ensure!(options.len() > 10, "etcdctl's help has no section of global options");
     for flag in options {
         note("options", &flag, &engram_help, &mut present, &mut missing);
     }

@@ -9,7 +9,7 @@ pub(crate) const USERS: [&str; 4] = ["root", "ann", "bob", "eve"];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallerKind {
     /// The request has no token.
-    Nobody,
+    Anonymous,
     /// The request has a token that no server issued.
     Forged,
     /// The request has this user's latest token, which may have become invalid.

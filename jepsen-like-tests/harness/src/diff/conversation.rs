@@ -72,17 +72,17 @@ pub async fn run(
         DiffPeer::of_members(etcd_urls, json).await?,
         DiffPeer::of_members(engram_urls, json).await?,
     ];
-    let mut talk = TurnGenerator::new(seed, plan);
+    let mut turns = TurnGenerator::new(seed, plan);
     let mut at = ConversationPosition { revision: 1, compacted: 0 };
     let mut outcome = ConversationOutcome::default();
     for number in 0..steps {
-        let turn = talk.turn(at);
+        let turn = turns.turn(at);
         let difference = match needs_quiet_watches(&turn.step) || number % QUIET_EVERY == 0 {
             true => settle(&mut peers, at, number, &mut outcome).await?,
             false => None,
         };
         let difference = match difference {
-            None => take_turn(&mut peers, &turn, number, &mut at, &mut talk)
+            None => take_turn(&mut peers, &turn, number, &mut at, &mut turns)
                 .await
                 .with_context(|| format!("step {number}: {turn:?}"))?,
             some => some,
@@ -101,8 +101,8 @@ pub async fn run(
     for step in [last, DiffStep::HashKv(0)] {
         if outcome.difference.is_none() && (at.revision > at.compacted || is_put(&step)) {
             outcome.hashes += u64::from(!is_put(&step));
-            let turn = Turn { who: CallerKind::Keeper, member: 0, step };
-            outcome.difference = take_turn(&mut peers, &turn, steps, &mut at, &mut talk).await?;
+            let turn = Turn { caller: CallerKind::Keeper, member: 0, step };
+            outcome.difference = take_turn(&mut peers, &turn, steps, &mut at, &mut turns).await?;
         }
     }
     Ok(outcome)
@@ -131,13 +131,13 @@ async fn take_turn(
     turn: &Turn,
     number: u64,
     at: &mut ConversationPosition,
-    talk: &mut TurnGenerator,
+    turns: &mut TurnGenerator,
 ) -> Result<Option<Difference>> {
     for peer in peers.iter() {
         peer.catch_up(turn.member).await?;
     }
     let Some([from_etcd, from_engram]) = send_to_both(peers, turn).await? else { return Ok(None) };
-    if talk.traces() {
+    if turns.traces() {
         println!("  {number}: {turn:?}\n    {}", from_etcd.text);
     }
     if !super::mask::agree(&from_etcd.text, &from_engram.text) {
@@ -153,7 +153,7 @@ async fn take_turn(
     if let (DiffStep::Compact(request), true) = (&turn.step, from_etcd.succeeded) {
         at.compacted = request.revision;
     }
-    talk.record_response(&turn.step, from_etcd.message.as_ref());
+    turns.record_response(&turn.step, from_etcd.message.as_ref());
     Ok(None)
 }
 
@@ -280,7 +280,7 @@ async fn settle_future(
                 return Ok(None);
             }
             Some((etcd, engram)) if Instant::now() > deadline => {
-                let request = "watch stream of the future".to_owned();
+                let request = "watch stream for future revisions".to_owned();
                 return Ok(Some(Difference { step: number, request, etcd, engram }));
             }
             Some(_) => crate::pause::pause(process::POLL).await,

@@ -25,7 +25,7 @@ use super::names::Names;
 use super::send::{CallDestination, DecodedResponse, PreparedCall, Reply};
 use super::streams::{DiffStream, StreamSource};
 use super::turn::Turn;
-use crate::diff::gateway::encode::Speller;
+use crate::diff::gateway::encode::JsonEncoder;
 use crate::process;
 
 /// How long the members may take to agree on the leader after a transfer.
@@ -51,7 +51,7 @@ pub(crate) struct DiffResponse {
 pub(crate) struct DiffPeer {
     channels: Vec<MemberChannel>,
     /// The encoder of JSON requests, if the JSON gateway is used.
-    speller: Option<Speller>,
+    encoder: Option<JsonEncoder>,
     names: Names,
     /// The latest token and the first token of each user.
     tokens: BTreeMap<&'static str, [String; 2]>,
@@ -77,7 +77,7 @@ impl DiffPeer {
         let list = cluster.member_list(pb::MemberListRequest { linearizable: true }).await?;
         let mut peer = Self {
             channels,
-            speller: json_seed.map(Speller::new),
+            encoder: json_seed.map(JsonEncoder::new),
             names: Names::new(&list.into_inner().members),
             tokens: BTreeMap::new(),
             keeper: None,
@@ -93,7 +93,7 @@ impl DiffPeer {
         self.streams.clear();
         for number in 0..STREAMS {
             let url = &self.channels[number % self.channels.len()].url;
-            let source = match self.speller {
+            let source = match self.encoder {
                 Some(_) => StreamSource::Json(url.clone()),
                 None => StreamSource::Grpc(process::dial(url).await?),
             };
@@ -116,10 +116,10 @@ impl DiffPeer {
         Ok(())
     }
 
-    fn token(&self, who: CallerKind) -> Option<String> {
+    fn token(&self, caller: CallerKind) -> Option<String> {
         let of = |name, which: usize| self.tokens.get(name).map(|tokens| tokens[which].clone());
-        match who {
-            CallerKind::Nobody => None,
+        match caller {
+            CallerKind::Anonymous => None,
             CallerKind::Forged => Some(FORGED_TOKEN.to_owned()),
             CallerKind::Keeper => self.keeper.clone(),
             CallerKind::User(name) => of(name, 0),
@@ -132,7 +132,7 @@ impl DiffPeer {
     /// *Errors*: the request does not match its RPC.
     pub(super) fn prepare_call(
         &mut self,
-        who: CallerKind,
+        caller: CallerKind,
         member: usize,
         call: &DiffCall,
     ) -> Result<PreparedCall> {
@@ -141,13 +141,13 @@ impl DiffPeer {
         let mut to = CallDestination::Grpc(target.url.clone(), target.channel.clone());
         // The health RPC is not in etcd's descriptors, and the gateway does not serve it, so it
         // always uses gRPC.
-        if let (Some(speller), Ok(method)) = (&mut self.speller, call::method(call.rpc)) {
+        if let (Some(encoder), Ok(method)) = (&mut self.encoder, call::method(call.rpc)) {
             let message = call::decode_dynamic(method.input(), &call.request)?;
-            if let Some((path, body)) = speller.request(call.rpc, &message)? {
+            if let Some((path, body)) = encoder.request(call.rpc, &message)? {
                 to = CallDestination::Json(target.url.clone(), path, body);
             }
         }
-        Ok(PreparedCall { call, to, token: self.token(who) })
+        Ok(PreparedCall { call, to, token: self.token(caller) })
     }
 
     /// Decodes the reply to a call, and records the state that later turns need.
@@ -190,7 +190,7 @@ impl DiffPeer {
 
     /// Sends a step that uses no stream, as a caller without a token, and returns the response.
     pub(crate) async fn send_step(&mut self, step: &DiffStep) -> Result<DiffResponse> {
-        let turn = Turn { who: CallerKind::Nobody, member: 0, step: step.clone() };
+        let turn = Turn { caller: CallerKind::Anonymous, member: 0, step: step.clone() };
         self.take(&turn).await
     }
 
@@ -211,11 +211,13 @@ impl DiffPeer {
                 self.streams[*stream].wait_until_quiet(1).await?;
                 return Ok(empty_response());
             }
-            DiffStep::MoveLeader(requested) => return self.move_leader(turn.who, *requested).await,
+            DiffStep::MoveLeader(requested) => {
+                return self.move_leader(turn.caller, *requested).await;
+            }
             _ => {}
         }
         let call = turn.step.call().context("a step that is one call")?;
-        let reply = self.prepare_call(turn.who, turn.member, &call)?.send().await;
+        let reply = self.prepare_call(turn.caller, turn.member, &call)?.send().await;
         let response = self.read(&call, reply).await?;
         if let (DiffStep::Login(name, _), Some(message)) = (&turn.step, &response.message) {
             let token = pb::AuthenticateResponse::decode(message.clone())?.token;
@@ -225,7 +227,7 @@ impl DiffPeer {
         Ok(response)
     }
 
-    async fn move_leader(&mut self, who: CallerKind, requested: Move) -> Result<DiffResponse> {
+    async fn move_leader(&mut self, caller: CallerKind, requested: Move) -> Result<DiffResponse> {
         let leader = self.leader(0).await?.context("there is no leader")?;
         let next = (leader + 1) % self.channels.len();
         let member = |number| super::call::MEMBER + number as u64;
@@ -238,7 +240,7 @@ impl DiffPeer {
         };
         let request = pb::MoveLeaderRequest { target_id };
         let call = DiffCall::new("etcdserverpb.Maintenance/MoveLeader", &request);
-        let reply = self.prepare_call(who, to, &call)?.send().await;
+        let reply = self.prepare_call(caller, to, &call)?.send().await;
         let response = self.read(&call, reply).await?;
         if response.succeeded && requested == Move::ToNext {
             self.wait_for_leader(next).await?;

@@ -38,8 +38,8 @@ pub(super) async fn send_queued(
         return Ok(None);
     }
     let [etcd, engram] = &mut *peers;
-    let etcd_call = etcd.prepare_call(turn.who, turn.member, call)?;
-    let engram_call = engram.prepare_call(turn.who, turn.member, call)?;
+    let etcd_call = etcd.prepare_call(turn.caller, turn.member, call)?;
+    let engram_call = engram.prepare_call(turn.caller, turn.member, call)?;
     let calls = [tokio::spawn(etcd_call.send()), tokio::spawn(engram_call.send())];
     let mut etcd_waits = false;
     if !before.is_empty() {

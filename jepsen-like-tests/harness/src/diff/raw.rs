@@ -87,7 +87,7 @@ pub(crate) async fn call_raw(
         }
     }
     match wanted {
-        WantedMessages::First => Err(Status::unknown("the stream ended without an answer")),
+        WantedMessages::First => Err(Status::unknown("the stream ended without a response")),
         _ => Ok(all),
     }
 }

@@ -68,13 +68,13 @@ pub struct WaiterPlace {
 pub enum Move {
     /// The request is sent to a member that is not the leader.
     NotLeading,
-    /// Asks the leader to transfer leadership to itself.
+    /// Transfers the leadership to the leader itself.
     ToItself,
-    /// Asks the leader to transfer leadership to a member that does not exist.
+    /// Transfers the leadership to a member that does not exist.
     ToNobody,
-    /// Asks the leader to transfer leadership to the learner that was added last.
+    /// Transfers the leadership to the learner that was added last.
     ToLearner,
-    /// Asks the leader to transfer leadership to the next member.
+    /// Transfers the leadership to the next member.
     ToNext,
 }
 

@@ -45,7 +45,7 @@ pub struct ConversationPlan {
 #[derive(Debug, Clone)]
 pub struct Turn {
     /// The credentials with which the request is sent.
-    pub who: CallerKind,
+    pub caller: CallerKind,
     /// The number of the member that receives the request.
     pub member: usize,
     /// The request to send.
@@ -102,14 +102,14 @@ impl TurnGenerator {
     pub fn turn(&mut self, at: ConversationPosition) -> Turn {
         if self.plan.keys_only {
             let member = self.below(self.plan.members);
-            return Turn { who: CallerKind::Nobody, member, step: self.generator.step(at) };
+            return Turn { caller: CallerKind::Anonymous, member, step: self.generator.step(at) };
         }
         let member = self.below(self.plan.members);
-        let (who, step) = match self.next.pop_front() {
+        let (caller, step) = match self.next.pop_front() {
             Some(next) => next,
             None => self.drawn(at),
         };
-        Turn { who, member, step }
+        Turn { caller, member, step }
     }
 
     fn drawn(&mut self, at: ConversationPosition) -> (CallerKind, DiffStep) {
@@ -117,7 +117,7 @@ impl TurnGenerator {
             return (CallerKind::User("root"), self.disarm());
         }
         if self.plan.auth && !self.auth_enabled && self.one_in(10) {
-            return (CallerKind::Nobody, users::enable());
+            return (CallerKind::Anonymous, users::enable());
         }
         match self.below(100) {
             0..60 => {
@@ -125,14 +125,14 @@ impl TurnGenerator {
                 if self.plan.auth {
                     fix_inverted_ranges(&mut step);
                 }
-                let who = self.caller_for(&step);
-                (who, step)
+                let caller = self.caller_for(&step);
+                (caller, step)
             }
             60..70 => (self.any_caller(), self.coordination()),
             70..75 => (self.administrator(), self.members()),
             75..83 => (self.administrator(), self.maintenance()),
             83..88 => (self.any_caller(), self.watch_once()),
-            88..92 => (CallerKind::Nobody, self.login()),
+            88..92 => (CallerKind::Anonymous, self.login()),
             _ => {
                 let with_root = self.plan.auth;
                 (self.administrator(), users::administration(self, with_root))
@@ -154,10 +154,10 @@ impl TurnGenerator {
 
     fn any_caller(&mut self) -> CallerKind {
         if !self.plan.auth {
-            return if self.one_in(30) { CallerKind::Forged } else { CallerKind::Nobody };
+            return if self.one_in(30) { CallerKind::Forged } else { CallerKind::Anonymous };
         }
         match self.below(24) {
-            0 => CallerKind::Nobody,
+            0 => CallerKind::Anonymous,
             1 => CallerKind::Forged,
             2 => CallerKind::Stale(self.pick(&USERS)),
             3..12 => CallerKind::User("root"),
@@ -363,7 +363,7 @@ impl TurnGenerator {
                 self.auth_enabled = true;
                 for user in USERS {
                     self.next
-                        .push_back((CallerKind::Nobody, DiffStep::Login(user, password(user))));
+                        .push_back((CallerKind::Anonymous, DiffStep::Login(user, password(user))));
                 }
             }
             "etcdserverpb.Cluster/MemberAdd" => {
@@ -380,7 +380,7 @@ impl TurnGenerator {
             // most requests.
             "etcdserverpb.Auth/UserChangePassword" => {
                 self.next
-                    .push_back((CallerKind::Nobody, DiffStep::Login("root", password("root"))));
+                    .push_back((CallerKind::Anonymous, DiffStep::Login("root", password("root"))));
             }
             "v3lockpb.Lock/Lock" => {
                 let lock = LockResponse::decode(message.clone()).unwrap_or_default();
@@ -453,9 +453,9 @@ mod tests {
     const NEVER: &[(&str, &str)] = &[];
 
     fn drawn(plan: ConversationPlan) -> BTreeSet<String> {
-        let mut talk = TurnGenerator::new(super::super::STANDARD_SEED, plan);
+        let mut turns = TurnGenerator::new(super::super::STANDARD_SEED, plan);
         let at = ConversationPosition { revision: 40, compacted: 10 };
-        (0..super::super::STANDARD_REQUESTS).map(|_| talk.turn(at).step.rpc().to_owned()).collect()
+        (0..super::super::STANDARD_REQUESTS).map(|_| turns.turn(at).step.rpc().to_owned()).collect()
     }
 
     #[test]
@@ -482,9 +482,9 @@ mod tests {
                 keys_only: false,
                 trace: false,
             };
-            let mut talk = TurnGenerator::new(seed, plan);
+            let mut turns = TurnGenerator::new(seed, plan);
             let at = ConversationPosition { revision: 40, compacted: 10 };
-            (0..300).map(|_| format!("{:?}", talk.turn(at))).collect::<Vec<_>>()
+            (0..300).map(|_| format!("{:?}", turns.turn(at))).collect::<Vec<_>>()
         };
         assert_eq!(draw(7), draw(7));
         assert_ne!(draw(7), draw(8));

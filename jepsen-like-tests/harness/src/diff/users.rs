@@ -67,17 +67,17 @@ pub(super) fn prelude() -> VecDeque<(CallerKind, DiffStep)> {
         grant_permission("r2", Type::Write as i32, "c", ""),
         enable(),
     ]);
-    steps.into_iter().map(|step| (CallerKind::Nobody, step)).collect()
+    steps.into_iter().map(|step| (CallerKind::Anonymous, step)).collect()
 }
 
 /// Generates one auth management request. The user `root` is involved only if `with_root` is set.
-pub(super) fn administration(talk: &mut TurnGenerator, with_root: bool) -> DiffStep {
-    let name = if with_root { talk.pick(&USERS) } else { talk.pick(&USERS[1..]) };
-    let role_name = talk.pick(&ROLES);
-    let (key, range_end) = talk.pick(&GRANTS);
+pub(super) fn administration(turns: &mut TurnGenerator, with_root: bool) -> DiffStep {
+    let name = if with_root { turns.pick(&USERS) } else { turns.pick(&USERS[1..]) };
+    let role_name = turns.pick(&ROLES);
+    let (key, range_end) = turns.pick(&GRANTS);
     let is_root = name == "root";
     let (user_name, role_text) = (name.to_owned(), role_name.to_owned());
-    let call = match talk.below(24) {
+    let call = match turns.below(24) {
         0 | 1 => return user(name),
         2 if !is_root => {
             let options = Some(UserAddOptions { no_password: true });
@@ -107,7 +107,7 @@ pub(super) fn administration(talk: &mut TurnGenerator, with_root: bool) -> DiffS
             DiffCall::new("etcdserverpb.Auth/RoleDelete", &request)
         }
         12..15 => {
-            let kind = talk.pick(&[0, 1, 2, 2]);
+            let kind = turns.pick(&[0, 1, 2, 2]);
             return grant_permission(role_name, kind, key, range_end);
         }
         15 | 16 => {
@@ -124,7 +124,7 @@ pub(super) fn administration(talk: &mut TurnGenerator, with_root: bool) -> DiffS
         19 => DiffCall { rpc: "etcdserverpb.Auth/UserList", request: Bytes::new() },
         20 => DiffCall { rpc: "etcdserverpb.Auth/RoleList", request: Bytes::new() },
         21 => DiffCall { rpc: "etcdserverpb.Auth/AuthStatus", request: Bytes::new() },
-        22 if talk.one_in(3) => {
+        22 if turns.one_in(3) => {
             DiffCall { rpc: "etcdserverpb.Auth/AuthDisable", request: Bytes::new() }
         }
         _ => return enable(),

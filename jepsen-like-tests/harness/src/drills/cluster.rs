@@ -14,7 +14,7 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::check::peer_proxies::PeerLines;
+use crate::check::peer_proxies::PeerProxies;
 use crate::process::{self, Member, POLL, ServerKind};
 use crate::rounds::RECOVERY_DEADLINE;
 use crate::{http_client, pause};
@@ -86,7 +86,7 @@ impl DrillCluster {
     pub(super) async fn start_with_proxies(
         program: &Path,
         folder: &Path,
-    ) -> Result<(Self, PeerLines)> {
+    ) -> Result<(Self, PeerProxies)> {
         let mut created = 0;
         let mut places: Vec<_> =
             (0..3).map(|_| MemberSite::draw(&mut created)).collect::<Result<_>>()?;
@@ -95,15 +95,18 @@ impl DrillCluster {
             place.peer_url = loopback_url(proxy);
             ports.push((proxy, place.peer_port));
         }
-        let lines = PeerLines::open(&ports).await?;
-        Ok((Self::start_at(ClusterSetup::of(program), folder, places, Some(&lines)).await?, lines))
+        let proxies = PeerProxies::open(&ports).await?;
+        Ok((
+            Self::start_at(ClusterSetup::of(program), folder, places, Some(&proxies)).await?,
+            proxies,
+        ))
     }
 
     async fn start_at(
         setup: ClusterSetup,
         folder: &Path,
         places: Vec<MemberSite>,
-        proxies: Option<&PeerLines>,
+        proxies: Option<&PeerProxies>,
     ) -> Result<Self> {
         let folder = folder.to_owned();
         let mut cluster = Self { setup, folder, sites: Vec::new(), created: places.len() };
@@ -158,7 +161,7 @@ impl DrillCluster {
                     return Ok(at);
                 }
             }
-            ensure!(Instant::now() < deadline, "no member leads");
+            ensure!(Instant::now() < deadline, "no member is the leader");
             crate::pause::pause(POLL).await;
         }
     }

@@ -13,7 +13,7 @@ use services::etcdserverpb::kv_client::KvClient;
 
 use super::DrillRun;
 use super::cluster::DrillCluster;
-use crate::check::peer_proxies::{Cut, PeerLines};
+use crate::check::peer_proxies::{Cut, PeerProxies};
 use crate::pause::pause;
 use crate::process::{self, POLL, Programs};
 use crate::rounds::Summary;
@@ -65,7 +65,7 @@ pub async fn run(
 /// Keeps `cut` until all members but `excluded` serve, and reports each member that does not.
 async fn partition(
     cluster: &DrillCluster,
-    proxies: &PeerLines,
+    proxies: &PeerProxies,
     cut: Cut,
     excluded: usize,
 ) -> Vec<String> {

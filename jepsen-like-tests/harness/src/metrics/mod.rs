@@ -143,7 +143,7 @@ async fn check_alerts(prometheus: &Prometheus, outcome: &mut MetricsOutcome) -> 
         // The alert with a subquery needs minutes of history, so its expression may return nothing.
         let seen =
             left.contains("[15m:1m]") || !prometheus.query(&fill_selectors(left)).await?.is_empty();
-        outcome.add(name, wrong.or_else(|| (!seen).then(|| "looks at nothing".to_owned())));
+        outcome.add(name, wrong.or_else(|| (!seen).then(|| "matches no series".to_owned())));
     }
     Ok(())
 }

@@ -111,7 +111,7 @@ async fn leader(members: &[Member]) -> Result<usize> {
             }
         }
         if Instant::now() > deadline {
-            bail!("no member leads");
+            bail!("no member is the leader");
         }
         crate::pause::pause(POLL).await;
     }

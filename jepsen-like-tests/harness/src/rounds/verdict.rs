@@ -20,7 +20,7 @@ use checkers::linear::{self, LinearizabilityError};
 use checkers::{revision, watch};
 
 /// The number of a key's operations to print when its history is not linearizable.
-const OPERATIONS_SHOWN: usize = 8;
+const EVIDENCE_OPERATIONS_MAX: usize = 8;
 
 /// Writes through each member, waits until all members have reached the last of those revisions,
 /// and returns that revision.
@@ -135,7 +135,7 @@ pub(crate) fn split_by_key(
 
 /// Returns a finding for each key whose history is not linearizable.
 pub(crate) fn unlinearizable(order: &revision::Order, operations: Vec<Operation>) -> Vec<Finding> {
-    let finding = |text, shown_by| Finding { promise: Promise::OneOrder, text, evidence: shown_by };
+    let finding = |text, evidence| Finding { promise: Promise::OneOrder, text, evidence };
     split_by_key(order, operations)
         .iter()
         .filter_map(|(key, operations)| match linear::check(operations) {
@@ -147,7 +147,7 @@ pub(crate) fn unlinearizable(order: &revision::Order, operations: Vec<Operation>
             Err(LinearizabilityError::Illegal { explained, stuck_at }) => {
                 let text = format!(
                     "The history of {key} has no order: {explained} of its {} operations can be \
-                     explained, and none can that includes the last one shown here.",
+                     ordered, but no order includes the last operation below.",
                     operations.len()
                 );
                 Some(finding(text, format_until(operations, &stuck_at)))
@@ -161,5 +161,5 @@ fn format_until(operations: &[Operation], last: &str) -> Vec<String> {
     let mut lines: Vec<String> = operations.iter().map(ToString::to_string).collect();
     let at = lines.iter().position(|operation| operation == last).map_or(lines.len(), |at| at + 1);
     lines.truncate(at);
-    lines.split_off(at.saturating_sub(OPERATIONS_SHOWN))
+    lines.split_off(at.saturating_sub(EVIDENCE_OPERATIONS_MAX))
 }

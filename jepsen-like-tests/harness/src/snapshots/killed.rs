@@ -77,13 +77,13 @@ async fn check_single_member(
         "etcd's database was behind its log",
         ensure_contains(&output, "was behind its log"),
     );
-    outcome.check("a killed etcd's directory hashes as etcd's own restart", {
+    outcome.check("a killed etcd's directory has the same hash as after etcd's own restart", {
         ensure_equal(tools.engram_hash(&into)?, hash)
     });
-    outcome.check("no answered write is lost", {
+    outcome.check("no acknowledged write is lost", {
         let (_, revision, _): Hash = hash;
         ensure_that(revision >= acknowledged, || {
-            format!("{acknowledged} was answered, {revision} is there")
+            format!("revision {acknowledged} was acknowledged, but the data ends at {revision}")
         })
     });
     let mut engram = start_on_with_auth(tools, ServerKind::Engram, &into, ROOT).await?;
@@ -93,9 +93,12 @@ async fn check_single_member(
         ensure_equal(&engram_state, &etcd_state),
     );
     let write = tools.etcdctl_as(engram.client_url(), ROOT, &["put", "later", "x"]);
-    outcome.check("Engram goes on from there", write.map(drop));
+    outcome.check("Engram accepts writes after the import", write.map(drop));
     engram.terminate().await?;
-    outcome.check("the directory of a killed etcd is sound", tools.verify(&into));
+    outcome.check(
+        "the directory imported from a killed etcd passes verification",
+        tools.verify(&into),
+    );
     Ok(data)
 }
 
@@ -135,12 +138,12 @@ async fn check_one_of_three(
         "a member's database was behind its log",
         ensure_contains(&output, "was behind its log"),
     );
-    outcome.check("one member of three hashes as etcd that goes on alone", {
+    outcome.check("one member of three has the same hash as an etcd that continues alone", {
         ensure_equal(tools.engram_hash(&into)?, hash)
     });
     let mut engram = start_on(programs, ServerKind::Engram, &into).await?;
     let url = engram.client_url();
-    outcome.check("Engram answers that hash", ensure_equal(tools.endpoint_hash(url)?, hash));
+    outcome.check("Engram returns that hash", ensure_equal(tools.endpoint_hash(url)?, hash));
     engram.terminate().await?;
     Ok(data)
 }
@@ -187,11 +190,11 @@ fn check_damaged_wals(
         let wal = write_log(&folder.join(case), &files)?;
         let rejected =
             tools.expect_import_failure(&from, &["--from-wal-dir", &wal], "etcd's log in");
-        outcome.check(&format!("a log that is {case} is refused"), rejected);
+        outcome.check(&format!("a log that is {case} is rejected"), rejected);
     }
     let torn = write_log(&folder.join("torn"), &one(&whole[..whole.len() - 5]))?;
     let output = tools.import_flags(&from, "torn-imported", &["--from-wal-dir", &torn])?.1;
-    outcome.check("a torn end is no damage", ensure_contains(&output, "is torn"));
+    outcome.check("a torn last write is accepted", ensure_contains(&output, "is torn"));
     Ok(())
 }
 

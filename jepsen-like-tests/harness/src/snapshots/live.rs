@@ -45,7 +45,7 @@ pub(super) async fn check_live_copy(
     outcome.check("a live copy into an empty member is equal", copied.map(drop));
     writer.await??;
     let again = tools.migrate(&url, empty.client_url(), &["--replace"]);
-    outcome.check("a second run copies what came later", again.map(drop));
+    outcome.check("a second run copies the later writes", again.map(drop));
     empty.terminate().await?;
     let file = tools.save(&url, "live.db")?;
     let into = tools.import(&file, "followed")?;
@@ -91,10 +91,10 @@ pub(super) async fn check_stalled_copy(
     write_and_compact(dial(&url).await?).await?;
     copy.signal(Signal::CONT)?;
     let resumed = wait_for_output(&mut copy, &log, "what differs is copied once more").await;
-    outcome.check("a copy that was overtaken by a compaction goes on", resumed);
+    outcome.check("a copy continues after a compaction has overtaken it", resumed);
     copy.signal(Signal::INT)?;
     let proved = wait_for_output(&mut copy, &log, "equal: ").await;
-    outcome.check("and both sides are equal then", proved);
+    outcome.check("both sides are equal after that copy", proved);
     engram.terminate().await?;
     etcd.terminate().await?;
     Ok(())
@@ -102,7 +102,7 @@ pub(super) async fn check_stalled_copy(
 
 /// Waits until the copy process prints a line that contains the given text.
 async fn wait_for_output(copy: &mut Process, log: &Path, expected: &str) -> Result<()> {
-    let what = format!("the copy says {expected:?}");
+    let what = format!("the copy prints {expected:?}");
     until(&what, OUTPUT_TIMEOUT, async || {
         let text = std::fs::read_to_string(log).unwrap_or_default();
         match text.lines().any(|line| line.contains(expected)) {

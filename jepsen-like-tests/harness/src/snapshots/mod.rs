@@ -96,8 +96,9 @@ async fn check_export(
     let hash = tools.endpoint_hash(engram.client_url())?;
     let contents = fetch_contents(tools, engram.client_url())?;
     engram.terminate().await?;
-    outcome.check("etcdutl finds the file sound", tools.etcdutl_status(&file).map(drop));
-    outcome.check("both tools tell the same of the file", tools.check_statuses_agree(&file));
+    outcome.check("etcdutl accepts the file", tools.etcdutl_status(&file).map(drop));
+    outcome
+        .check("both tools report the same status for the file", tools.check_statuses_agree(&file));
     outcome.check(
         "etcdutl hashes the file as the server did",
         ensure_equal(tools.etcdutl_hash(&file)?, hash),
@@ -106,9 +107,10 @@ async fn check_export(
     let data = tools.etcdutl_restore(&file, "restored", &[])?;
     let mut etcd = start_on(programs, ServerKind::Etcd, &data).await?;
     let url = etcd.client_url().to_owned();
-    outcome.check("etcd answers the same HashKV", ensure_equal(tools.endpoint_hash(&url)?, hash));
-    outcome.check("etcd holds the same", ensure_equal(&fetch_contents(tools, &url)?, &contents));
-    outcome.check("etcd takes writes", tools.etcdctl(&url, &["put", "later", "x"]).map(drop));
+    outcome.check("etcd returns the same HashKV", ensure_equal(tools.endpoint_hash(&url)?, hash));
+    outcome
+        .check("etcd holds the same data", ensure_equal(&fetch_contents(tools, &url)?, &contents));
+    outcome.check("etcd accepts writes", tools.etcdctl(&url, &["put", "later", "x"]).map(drop));
     etcd.terminate().await?;
     Ok(SavedSnapshot { file, hash, contents })
 }
@@ -130,13 +132,13 @@ async fn check_import(
     let file = tools.save(&url, "etcd.db")?;
     let (hash, contents) = (tools.endpoint_hash(&url)?, fetch_contents(tools, &url)?);
     outcome.check(
-        "a running etcd's directory is refused",
+        "a running etcd's directory is rejected",
         tools.expect_import_failure(&data, &[], "in use"),
     );
     etcd.kill()?;
     let killed = tools.import(&data, "killed")?;
     outcome.check(
-        "a killed etcd's directory has all that was answered",
+        "a killed etcd's directory has every acknowledged write",
         ensure_equal(tools.engram_hash(&killed)?, hash),
     );
     etcd.start()?;
@@ -145,28 +147,31 @@ async fn check_import(
     for (what, from) in [("a snapshot", file.as_str()), ("a data directory", data.as_str())] {
         let into = tools.import(from, &format!("imported {what}"))?;
         outcome.check(
-            &format!("the directory made of {what} hashes as etcd"),
+            &format!("the directory created from {what} has etcd's hash"),
             ensure_equal(tools.engram_hash(&into)?, hash),
         );
         let mut engram = start_on(programs, ServerKind::Engram, &into).await?;
         let url = engram.client_url().to_owned();
         outcome.check(
-            &format!("Engram answers etcd's HashKV after {what}"),
+            &format!("Engram returns etcd's HashKV after {what}"),
             ensure_equal(tools.endpoint_hash(&url)?, hash),
         );
         outcome.check(
-            &format!("Engram holds the same after {what}"),
+            &format!("Engram holds the same data after {what}"),
             ensure_equal(&fetch_contents(tools, &url)?, &contents),
         );
-        outcome.check("every verb refuses a directory in use", tools.expect_in_use_failures(&into));
+        outcome.check(
+            "every subcommand rejects a directory in use",
+            tools.expect_in_use_failures(&into),
+        );
         let again = tools.save(&url, "again.db")?;
         engram.terminate().await?;
-        outcome.check("the directory is sound", tools.verify(&into));
+        outcome.check("the directory passes verification", tools.verify(&into));
         let data = tools.etcdutl_restore(&again, &format!("returned {what}"), &[])?;
         let mut etcd = start_on(programs, ServerKind::Etcd, &data).await?;
         let kept = users(tools, etcd.client_url())?;
         outcome.check(
-            &format!("users and roles came through after {what}"),
+            &format!("users and roles are preserved after {what}"),
             ensure_equal(&kept, &known),
         );
         etcd.terminate().await?;
@@ -227,11 +232,11 @@ async fn check_three_member_restore(
     for member in &members {
         let url = member.client_url();
         outcome.check(
-            "a founder hashes as the file",
+            "an initial member has the file's hash",
             ensure_equal(tools.endpoint_hash(url)?, saved.hash),
         );
         outcome.check(
-            "a founder holds the file",
+            "an initial member holds the file's data",
             ensure_equal(&fetch_contents(tools, url)?, &saved.contents),
         );
     }
@@ -255,11 +260,13 @@ async fn check_bumped_revision(
     etcd.terminate().await?;
     let engram_data = tools.engram_restore(&saved.file, "raised-engram", &flags)?;
     outcome.check(
-        "a raised revision hashes alike",
+        "both tools produce the same hash with a bumped revision",
         ensure_equal(tools.engram_hash(&engram_data)?, hash),
     );
-    outcome
-        .check("the revision is raised by so much", ensure_equal(hash.1, saved.hash.1 + 1_000_000));
+    outcome.check(
+        "the revision is bumped by the requested amount",
+        ensure_equal(hash.1, saved.hash.1 + 1_000_000),
+    );
     Ok(())
 }
 

@@ -31,16 +31,22 @@ pub(super) async fn check_removed_member(
     let after = tools.save(&url, "after.db")?;
     let listed = (names(&before)?, names(&after)?);
     outcome.check(
-        "a member that left is in members_removed",
+        "a removed member is in members_removed",
         super::ensure_equal(listed, (false, true)),
     );
     engram.kill()?;
     engram.start()?;
     engram.ready().await?;
     let again = tools.save(&url, "again-after.db")?;
-    outcome.check("and still is after a restart", super::ensure_equal(names(&again)?, true));
+    outcome.check(
+        "the removed member is still listed after a restart",
+        super::ensure_equal(names(&again)?, true),
+    );
     engram.terminate().await?;
-    outcome.check("both tools tell the same of that file", tools.check_statuses_agree(&after));
+    outcome.check(
+        "both tools report the same status for that file",
+        tools.check_statuses_agree(&after),
+    );
     let data = tools.etcdutl_restore(&after, "left-restored", &[])?;
     let mut etcd = start_on(programs, ServerKind::Etcd, &data).await?;
     let value = tools.etcdctl(etcd.client_url(), &["get", "key", "--print-value-only"])?;

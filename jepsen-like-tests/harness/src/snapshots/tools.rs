@@ -164,7 +164,7 @@ impl Tools {
         flags: &[&str],
         message: &str,
     ) -> Result<()> {
-        let data = self.path("refused");
+        let data = self.path("rejected");
         self.expect_util_failure(
             &[&["import", from, "--data-dir", &data], flags].concat(),
             message,

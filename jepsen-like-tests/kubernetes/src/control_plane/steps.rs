@@ -138,7 +138,7 @@ pub(super) async fn check_pods_bound(
             of_scheduler.map(|event| event["regarding"]["name"].to_string()).collect();
         if pods.len() >= replicas { Ok(pods.len()) } else { Err(format!("{} seen", pods.len())) }
     });
-    let text = format!("kube-scheduler tells of {} bindings", reported.await?);
+    let text = format!("kube-scheduler reports {} bindings", reported.await?);
     outcome.passed.push(text);
     Ok(())
 }
@@ -156,7 +156,7 @@ pub(super) async fn check_no_data_loss(
         items(&list).iter().find(is_it).is_some_and(|item| item["data"]["text"] == *text)
     });
     let whole = whole.count();
-    note(outcome, whole == count, &format!("{whole} of {count} ConfigMaps are there and whole"));
+    note(outcome, whole == count, &format!("{whole} of {count} ConfigMaps exist and are intact"));
     let listed = items(&list).len();
     note(outcome, listed == count, &format!("{listed} ConfigMaps are listed"));
     Ok(())
@@ -195,7 +195,7 @@ pub(super) async fn pages(
     let distinct: BTreeSet<_> = seen.iter().collect();
     let whole = distinct.len() == count && seen.len() == count;
     let text = format!(
-        "{} names of {count} in pages answered {}, with a compaction after each",
+        "{} names of {count} in pages with the status codes {}, with a compaction after each",
         distinct.len(),
         statuses.join(" ")
     );

@@ -54,9 +54,9 @@ pub async fn run(programs: &Programs, sizes: &BenchSizes) -> Result<()> {
         rows.extend(measure_workloads(programs, sizes, api).await?);
         anyhow::Ok(rows)
     };
-    let upstream = measure(Api::Real).await.context("upstream")?;
-    let engram = measure(Api::Ours).await.context("Engram")?;
-    println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "real", "engram", "ratio");
+    let upstream = measure(Api::Upstream).await.context("upstream")?;
+    let engram = measure(Api::Engram).await.context("Engram")?;
+    println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "upstream", "engram", "ratio");
     for ((name, upstream, unit), (_, engram, _)) in upstream.iter().zip(&engram) {
         let [left, right] = [upstream, engram].map(|value| format!("{value:.1} {unit}"));
         println!("| {name:<44} | {left:>12} | {right:>12} | {:>6.2} |", engram / upstream);
@@ -71,7 +71,7 @@ async fn start(programs: &Programs, nodes: usize) -> Result<(tempfile::TempDir, 
     let folder = tempfile::tempdir()?;
     let flags = ["--disable-admission-plugins=ServiceAccount,TaintNodesByCondition"];
     let mut side =
-        Side::start(programs, folder.path(), "bench", Api::Ours, Store::Engram, &flags).await?;
+        Side::start(programs, folder.path(), "bench", Api::Engram, Store::Engram, &flags).await?;
     stage::start_nodes(programs, &mut side, nodes)?;
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases?watch=true";
     count_events(&side.client, leases, nodes, |event| event["type"] == "ADDED").await?;

@@ -64,6 +64,6 @@ fn extender_response(path: &str, args: &Value) -> Value {
         "/seats/filter" => {
             json!({"NodeNames": [items(&args["NodeNames"]).iter().map(text).max()]})
         }
-        _ => json!({"Error": format!("{path} refuses {args}")}),
+        _ => json!({"Error": format!("{path} rejects {args}")}),
     }
 }

@@ -49,7 +49,7 @@ pub(super) async fn inject_faults(
     seed: u64,
 ) -> Result<()> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let mut flags = stage::settings(side, Api::Ours).await?;
+    let mut flags = stage::settings(side, Api::Engram).await?;
     flags.extend(ELECTION.map(str::to_owned));
     let mut running: Vec<Process> = Vec::new();
     let mut started = 0;
@@ -61,7 +61,7 @@ pub(super) async fn inject_faults(
         while running.len() < 2 {
             started += 1;
             let name = format!("elected-{started}");
-            running.extend(stage::start_controllers(programs, side, Api::Ours, &name, &flags)?);
+            running.extend(stage::start_controllers(programs, side, Api::Engram, &name, &flags)?);
         }
         let leader = running.iter().position(|it| has_logged(it, "leading"));
         pause::pause(FAULT_INTERVAL).await;

@@ -56,9 +56,9 @@ pub struct ScenarioFlags {
     /// kill leaders during the scenarios.
     #[arg(long, conflicts_with = "against")]
     faults: bool,
-    /// Controllers to compare with the upstream ones: `ours` for Engram's, or `real` for a second
+    /// Controllers to compare with the upstream ones: `engram`, or `upstream` for a second
     /// upstream run, which reveals nondeterminism in a scenario.
-    #[arg(long, default_value = "ours", value_parser = ["ours", "real"])]
+    #[arg(long, default_value = "engram", value_parser = ["engram", "upstream"])]
     against: String,
     /// Print the objects that the upstream controllers created, in the form in which they are
     /// compared.
@@ -69,7 +69,7 @@ pub struct ScenarioFlags {
     show_ignored: bool,
     /// Timeout in seconds for each wait or comparison.
     #[arg(long, default_value_t = 90)]
-    patience: u64,
+    timeout: u64,
     /// Number of scenarios that run concurrently in the shared cluster.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     side_by_side: u16,

@@ -28,7 +28,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// The timeout for an event when faults are injected. It is longer than the failover of killed
 /// controllers.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(40);
-const LINES_SHOWN_MAX: usize = 40;
+const PRINTED_LINES_MAX: usize = 40;
 
 /// A script that verifies that the scheduler and the garbage collector are running.
 const WARM_UP: &str = "== start
@@ -65,7 +65,7 @@ pub(super) async fn play_all(
     std::fs::create_dir_all(folder)?;
     let start = async |name, side_api| {
         let api = stage::API_FLAGS;
-        let mut side = Side::start(programs, folder, name, Api::Ours, Store::Etcd, api).await?;
+        let mut side = Side::start(programs, folder, name, Api::Engram, Store::Etcd, api).await?;
         let settings = stage::settings(&side, side_api).await?;
         let started =
             stage::start_controllers(programs, &side, side_api, "controllers", &settings)?;
@@ -75,14 +75,17 @@ pub(super) async fn play_all(
     let mut store = None;
     let other = async {
         if !flags.faults {
-            return start("ours", if flags.against == "real" { Api::Real } else { Api::Ours })
-                .await;
+            return start(
+                "engram",
+                if flags.against == "upstream" { Api::Upstream } else { Api::Engram },
+            )
+            .await;
         }
         let cluster =
-            ApiCluster::start(programs, folder, Api::Ours, Store::Engram, 1, stage::API_FLAGS);
+            ApiCluster::start(programs, folder, Api::Engram, Store::Engram, 1, stage::API_FLAGS);
         store.insert(cluster.await?).sides.pop().context("no API server")
     };
-    let mut sides: [Side; 2] = tokio::try_join!(start("real", Api::Real), other)?.into();
+    let mut sides: [Side; 2] = tokio::try_join!(start("upstream", Api::Upstream), other)?.into();
     sides.iter_mut().try_for_each(|side| stage::start_nodes(programs, side, 0))?;
     let [upstream, engram] = sides.each_ref().map(|side| ClusterMirror::discover(&side.client));
     let mirrors = tokio::try_join!(upstream, engram)?.into();
@@ -107,7 +110,7 @@ impl ClusterPair<'_> {
             let mut failed = 0;
             while let Some(script) = next() {
                 let began = Instant::now();
-                let players = self.players(&script, Duration::from_secs(self.flags.patience));
+                let players = self.players(&script, Duration::from_secs(self.flags.timeout));
                 let played = self.play(&players).await;
                 let cleaned = on_both_sides(&players, async |it| it.clean_up().await).await;
                 match played.and(cleaned.context("cleaning up")) {
@@ -181,7 +184,7 @@ impl ClusterPair<'_> {
             }
             if let Err(error) = taken {
                 let lines = self.state(&players[1])?.differences(&self.state(&players[0])?);
-                let lines: Vec<_> = lines.into_iter().take(LINES_SHOWN_MAX).collect();
+                let lines: Vec<_> = lines.into_iter().take(PRINTED_LINES_MAX).collect();
                 bail!("step {}, {line}: {error:#}\n    {}", at + 1, lines.join("\n    "));
             }
         }
@@ -228,7 +231,7 @@ impl ClusterPair<'_> {
             ignored.push(("event", ""));
         }
         let mut objects = player.objects();
-        if self.flags.against == "real" || std::ptr::eq(player.mirror, &self.mirrors[0]) {
+        if self.flags.against == "upstream" || std::ptr::eq(player.mirror, &self.mirrors[0]) {
             objects.iter_mut().for_each(mask::sort_rival_autoscalers);
         }
         let mut state = ClusterState::from_objects(objects, &ignored, !script.is_alone);
@@ -248,8 +251,8 @@ async fn on_both_sides(
 ) -> Result<()> {
     match tokio::join!(act(&players[0]), act(&players[1])) {
         (Err(upstream), Err(engram)) => {
-            bail!("on both sides: real: {upstream:#}; ours: {engram:#}")
+            bail!("on both sides: upstream: {upstream:#}; engram: {engram:#}")
         }
-        (upstream, engram) => upstream.context("real").and(engram.context("ours")),
+        (upstream, engram) => upstream.context("upstream").and(engram.context("engram")),
     }
 }

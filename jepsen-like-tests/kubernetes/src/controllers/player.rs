@@ -50,10 +50,10 @@ impl<'a> Player<'a> {
     /// Runs one step. A comparison step is left to the caller.
     pub(super) async fn run_step(&self, step: &ScriptStep) -> Result<()> {
         match step {
-            ScriptStep::Write { kind, which, write, expects_rejection: is_refused } => {
+            ScriptStep::Write { kind, which, write, expects_rejection } => {
                 match self.write(kind, which, write).await {
-                    Ok(()) if *is_refused => bail!("the write was not rejected"),
-                    Err(error) if *is_refused && error.is::<RejectedWrite>() => Ok(()),
+                    Ok(()) if *expects_rejection => bail!("the write was not rejected"),
+                    Err(error) if *expects_rejection && error.is::<RejectedWrite>() => Ok(()),
                     other => other,
                 }
             }

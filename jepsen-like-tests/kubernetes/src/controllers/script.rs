@@ -159,7 +159,7 @@ fn parse_step(statement: &str, expects_rejection: bool) -> Result<ScriptStep> {
         "patch" => write(first, second, ObjectWrite::Patch(rest.to_owned())),
         "delete" => write(first, second, ObjectWrite::Delete(delete_options(rest)?)),
         "evict" => write("pod/eviction", first, ObjectWrite::Evict),
-        _ if expects_rejection => bail!("{verb} cannot be refused"),
+        _ if expects_rejection => bail!("`refused` does not apply to {verb}"),
         "refused" => parse_step(arguments, true),
         "stop" | "start" => {
             let state = if verb == "stop" { "stopped" } else { "null" };

@@ -58,13 +58,21 @@ impl ClusterState {
     /// Returns one line for each difference from the upstream side.
     pub(super) fn differences(&self, upstream: &Self) -> BTreeSet<String> {
         let mut lines = BTreeSet::new();
-        lines.extend(upstream.facts.difference(&self.facts).map(|it| format!("{it}: only real")));
-        lines.extend(self.facts.difference(&upstream.facts).map(|it| format!("{it}: only ours")));
+        lines.extend(
+            upstream.facts.difference(&self.facts).map(|it| format!("{it}: only upstream")),
+        );
+        lines.extend(
+            self.facts.difference(&upstream.facts).map(|it| format!("{it}: only in Engram")),
+        );
         for name in upstream.objects.keys().chain(self.objects.keys()) {
             let [mut expected, mut actual] =
                 [upstream, self].map(|side| side.objects.get(name).cloned().unwrap_or_default());
             if expected.len() != actual.len() {
-                lines.insert(format!("{name}: real has {}, ours {}", expected.len(), actual.len()));
+                lines.insert(format!(
+                    "{name}: upstream has {}, Engram has {}",
+                    expected.len(),
+                    actual.len()
+                ));
             }
             expected.retain(|one| {
                 actual.iter().position(|it| it == one).map(|at| actual.remove(at)).is_none()
@@ -74,7 +82,7 @@ impl ClusterState {
                     let [a, b] =
                         [expected, actual].map(|it| it.get(path).map_or("-", String::as_str));
                     if a != b {
-                        lines.insert(format!("{name} {path}: real {a}, ours {b}"));
+                        lines.insert(format!("{name} {path}: upstream {a}, Engram {b}"));
                     }
                 }
             }
@@ -150,10 +158,10 @@ mod tests {
         let upstream = state(&[("web-bcdfg", "True")]);
         let found = |pods| Vec::from_iter(state(pods).differences(&upstream));
         assert_eq!(state(&[("web-x2kqz", "True")]), upstream);
-        assert_eq!(found(&[("web-x2kqz", "True"); 2]), ["Pod web-*: real has 1, ours 2"]);
+        assert_eq!(found(&[("web-x2kqz", "True"); 2]), ["Pod web-*: upstream has 1, Engram has 2"]);
         assert_eq!(
             found(&[("web-x2kqz", "False")]),
-            [r#"Pod web-* status.conditions[Ready].status: real "True", ours "False""#]
+            [r#"Pod web-* status.conditions[Ready].status: upstream "True", Engram "False""#]
         );
     }
 }

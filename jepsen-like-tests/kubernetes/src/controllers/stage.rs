@@ -59,9 +59,9 @@ pub(super) async fn settings(side: &Side, api: Api) -> Result<Vec<String>> {
     std::fs::write(&root_ca, &*ROOT_CA)?;
     let mut flags: Vec<String> = SETTINGS.iter().map(|&flag| flag.to_owned()).collect();
     flags.push(format!("--root-ca-file={}", root_ca.display()));
-    let config_flag = if api == Api::Ours { "--scheduler-config" } else { "--config" };
+    let config_flag = if api == Api::Engram { "--scheduler-config" } else { "--config" };
     flags.push(format!("{config_flag}={}", config_file.display()));
-    if api == Api::Ours {
+    if api == Api::Engram {
         flags.push("--use-service-account-credentials".to_owned());
     }
     Ok(flags)
@@ -71,7 +71,7 @@ pub(super) async fn settings(side: &Side, api: Api) -> Result<Vec<String>> {
 pub(super) fn start_nodes(programs: &Programs, side: &mut Side, count: usize) -> Result<()> {
     let count = format!("--sim-nodes={count}");
     let flags = ["--controllers=simulated-nodes", "--leader-elect=false", &count];
-    side.start_our_controllers(programs, &flags)
+    side.start_engram_controllers(programs, &flags)
 }
 
 /// Starts all controllers and the scheduler, without leader election unless `flags` enable it.
@@ -82,7 +82,7 @@ pub(super) fn start_controllers(
     name: &str,
     flags: &[String],
 ) -> Result<Vec<Process>> {
-    if api == Api::Ours {
+    if api == Api::Engram {
         let first = ["controllers", "--controllers=*,-simulated-nodes"];
         return Ok(vec![start(side, name, &programs.engram, &first, flags)?]);
     }
@@ -104,8 +104,8 @@ pub(super) fn start_scheduler(
 ) -> Result<Process> {
     let engram_args = ["controllers", "--controllers=scheduler"];
     match api {
-        Api::Ours => start(side, "scheduler", &programs.engram, &engram_args, flags),
-        Api::Real => {
+        Api::Engram => start(side, "scheduler", &programs.engram, &engram_args, flags),
+        Api::Upstream => {
             start(side, "scheduler", &programs.peer("kube-scheduler"), UPSTREAM_FLAGS, flags)
         }
     }

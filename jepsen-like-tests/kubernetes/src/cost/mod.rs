@@ -82,7 +82,7 @@ pub async fn run(programs: &Programs, flags: &CostFlags) -> Result<()> {
         cases.shuffle(&mut ChaCha8Rng::seed_from_u64(flags.seed));
         cases.truncate(count);
     }
-    let engram = Some(MeasuredServer::start(programs, Api::Ours).await?);
+    let engram = Some(MeasuredServer::start(programs, Api::Engram).await?);
     let mut meter = CostMeter { programs, flags, engram, statuses: BTreeMap::new() };
     let mut failed = 0;
     for case in &cases {
@@ -137,7 +137,7 @@ impl CostMeter<'_> {
     async fn measure(&mut self, case: &CostCase<'_>, count: usize) -> Result<CaseCosts> {
         let mut server = match self.engram.take() {
             Some(server) => server,
-            None => MeasuredServer::start(self.programs, Api::Ours).await?,
+            None => MeasuredServer::start(self.programs, Api::Engram).await?,
         };
         let (small, status) = server.measure(case, count / 10, |it| it.exceeds(CEILING)).await?;
         ensure!(status.is_some(), "a tenth of the size already takes more than {small}");
@@ -157,7 +157,7 @@ impl CostMeter<'_> {
         count: usize,
         engram: RequestCost,
     ) -> Result<RequestCost> {
-        let mut server = MeasuredServer::start(self.programs, Api::Real).await?;
+        let mut server = MeasuredServer::start(self.programs, Api::Upstream).await?;
         let is_done = |cost: RequestCost| cost.exceeds_budget_like(engram) || cost.exceeds(CEILING);
         Ok(server.measure(case, count, is_done).await?.0)
     }

@@ -47,7 +47,7 @@ pub(super) struct MeasuredServer {
 impl MeasuredServer {
     pub(super) async fn start(programs: &Programs, api: Api) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let store = if api == Api::Real { Store::Etcd } else { Store::Engram };
+        let store = if api == Api::Upstream { Store::Etcd } else { Store::Engram };
         // The address is only advertised, never dialed. Without this flag, the suite would need a
         // machine with a network.
         let flags = ["--advertise-address=192.0.2.1"];

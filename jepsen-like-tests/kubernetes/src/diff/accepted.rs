@@ -89,7 +89,7 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         "*",
         &["*.columnDefinitions[].description"],
         Texts("*", "*"),
-        "Engram words the descriptions of a Table's columns itself",
+        "Engram has its own descriptions of a Table's columns",
     ),
     in_diff(
         "GET apis",

@@ -138,7 +138,8 @@ impl DiffReport {
             };
             let _ = writeln!(
                 text,
-                "{:>5}x {key}\n       on {}\n       in {}\n       e.g. {}\n       real: {}\n       ours: {}",
+                "{:>5}x {key}\n       on {}\n       in {}\n       e.g. {}\n       \
+                 upstream: {}\n       engram:   {}",
                 group.count,
                 list(&group.operations),
                 list(&group.scenarios),

@@ -96,7 +96,7 @@ pub(super) fn act(line: &str) -> Result<Option<WebhookAct>> {
 fn resource(kind: &str) -> Result<String> {
     match kind {
         "mutating" | "validating" => Ok(format!("{kind}webhookconfigurations")),
-        other => bail!("{other} is no kind of webhook"),
+        other => bail!("{other} is not a kind of webhook"),
     }
 }
 
@@ -175,15 +175,15 @@ impl Conversation<'_> {
         for side in &self.sides {
             let reviews = side.webhooks()?.take_requests();
             let view = reviews.into_iter().map(|(path, review)| {
-                let mut view = json!({"asked": path, "review": review});
+                let mut view = json!({"target": path, "review": review});
                 mask(&mut view, &side.memory);
                 view
             });
-            views.push(json!({"questions": view.collect::<Vec<_>>()}));
+            views.push(json!({"requests": view.collect::<Vec<_>>()}));
         }
-        self.events += views[0]["questions"].as_array().map_or(0, Vec::len) as u64;
+        self.events += views[0]["requests"].as_array().map_or(0, Vec::len) as u64;
         for place in compare(&views[0], &views[1]) {
-            let request = "what webhooks are asked".to_owned();
+            let request = "the requests to webhooks".to_owned();
             self.report.add(Difference::new(scenario, "WEBHOOK".to_owned(), request, place));
         }
         Ok(())

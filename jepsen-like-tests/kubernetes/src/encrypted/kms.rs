@@ -34,7 +34,8 @@ pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
     let start = async |name, api| {
         Side::join(programs, folder, name, api, Vec::new(), &endpoint, &flags).await
     };
-    let (engram, upstream) = (start("ours", Api::Ours).await?, start("real", Api::Real).await?);
+    let (engram, upstream) =
+        (start("engram", Api::Engram).await?, start("upstream", Api::Upstream).await?);
     for number in 0..SECRETS_PER_SERVER {
         write_and_read_secret(&engram, &upstream, number).await?;
         write_and_read_secret(&upstream, &engram, number).await?;
@@ -53,9 +54,9 @@ pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
     await_code(&engram, "/livez", 200).await?;
     plugin.is_unhealthy.store(false, SeqCst);
     await_code(&engram, "/readyz", 200).await?;
-    let first = format!("{SECRETS}/ours-0");
+    let first = format!("{SECRETS}/engram-0");
     engram.client.send("PATCH", &first, &[("Content-Type", MERGE)], Bytes::from("{}")).await?;
-    let stored = ["get", "/registry/secrets/default/ours-0", "--endpoints", &endpoint];
+    let stored = ["get", "/registry/secrets/default/engram-0", "--endpoints", &endpoint];
     let stored = etcdctl(programs, &stored).await?;
     ensure!(stored.contains("k8s:enc:kms:v2:vault:") && stored.contains("key-1"), "{stored}");
     await_code(&upstream, &first, 200).await?;
@@ -63,7 +64,7 @@ pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
     configure(&file, &json!({"identity": {}}))?;
     await_code(&engram, &first, 500).await?;
     let mut responses = Vec::new();
-    for (mut side, api) in [(upstream, Api::Real), (engram, Api::Ours)] {
+    for (mut side, api) in [(upstream, Api::Upstream), (engram, Api::Engram)] {
         // The restarted server never becomes ready, because it cannot fill its cache of Secrets.
         side.processes.clear();
         side.processes.push(start_api(programs, &side.folder, api, &endpoint, side.port, &flags)?);
@@ -74,9 +75,12 @@ pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<String> {
             responses.push(get(&side, &path).await?.to_string());
         }
     }
-    let (of_real, of_ours) = responses.split_at(responses.len() / 2);
-    ensure!(of_real == of_ours, "without the key: real {of_real:#?}, ours {of_ours:#?}");
-    Ok(format!("each reads what the other sealed, with {calls} calls of the plugin"))
+    let (from_upstream, from_engram) = responses.split_at(responses.len() / 2);
+    ensure!(
+        from_upstream == from_engram,
+        "without the key: upstream {from_upstream:#?}, Engram {from_engram:#?}"
+    );
+    Ok(format!("each server decrypts the other's Secrets, with {calls} calls of the plugin"))
 }
 
 fn configure(file: &Path, provider: &Value) -> Result<()> {
@@ -105,12 +109,12 @@ async fn get(side: &Side, path: &str) -> Result<Value> {
 }
 
 async fn await_code(side: &Side, path: &str, code: u16) -> Result<()> {
-    let what = format!("{} answers {path} with {code}", side.name);
-    let answered = pause::until(&what, TIMEOUT, async || {
+    let what = format!("{} responds to {path} with {code}", side.name);
+    let wait = pause::until(&what, TIMEOUT, async || {
         match side.client.send("GET", path, &[], Bytes::new()).await {
             Ok(response) if response.status == code => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
-    answered.await
+    wait.await
 }

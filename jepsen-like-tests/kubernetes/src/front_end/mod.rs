@@ -73,16 +73,17 @@ pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
         results.push(result.inspect_err(|error| println!("{name}: {error:#}")).is_ok());
     }
     drop((upstream, engram));
-    for (name, api, store) in
-        [("guards-real", Api::Real, Store::Etcd), ("guards-ours", Api::Ours, Store::Engram)]
-    {
+    for (name, api, store) in [
+        ("guards-upstream", Api::Upstream, Store::Etcd),
+        ("guards-engram", Api::Engram, Store::Engram),
+    ] {
         let side = Side::start(programs, folder.path(), name, api, store, &guards::FLAGS).await?;
         let result = guards::check(&side.client).await;
         results.push(result.inspect_err(|error| println!("{name}: {error:#}")).is_ok());
     }
     let count = |wanted: bool| results.iter().filter(|result| **result == wanted).count() as u64;
-    let again = format!("engram-kubernetes door --seed {seed}");
-    programs::finish("Kubernetes door", count(true), count(false), &again)
+    let again = format!("engram-kubernetes front-end --seed {seed}");
+    programs::finish("Kubernetes front end", count(true), count(false), &again)
 }
 
 /// Starts both servers, and waits for the objects that they create after they are ready.
@@ -94,8 +95,8 @@ async fn start(
     let flags = certificates.flags(folder)?;
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let (upstream, engram) = tokio::try_join!(
-        Side::start(programs, folder, "real", Api::Real, Store::Etcd, &flags),
-        Side::start(programs, folder, "ours", Api::Ours, Store::Engram, &flags),
+        Side::start(programs, folder, "upstream", Api::Upstream, Store::Etcd, &flags),
+        Side::start(programs, folder, "engram", Api::Engram, Store::Engram, &flags),
     )?;
     for client in [&upstream.client, &engram.client] {
         wait_for_page(client, fairness::SCHEMAS, "and it exists", 11).await?;

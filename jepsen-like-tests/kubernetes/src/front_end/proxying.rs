@@ -82,7 +82,7 @@ pub(super) async fn headers_and_upgrades(client: &Client) -> Result<Value> {
         !torn.is_ok_and(|response| response.status == 200),
         "an aborted response looks complete"
     );
-    Ok(json!({"echo": echo, "ignored": ignored, "refused": rejected}))
+    Ok(json!({"echo": echo, "ignored": ignored, "rejected": rejected}))
 }
 
 /// Returns the extension servers' API groups from aggregated discovery, after waiting until three

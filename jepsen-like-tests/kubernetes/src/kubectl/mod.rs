@@ -88,7 +88,7 @@ mod tests {
             name: "sleep",
             timeout: Duration::from_millis(10),
             watches_print_first: false,
-            sides: [side("real"), side("other")],
+            sides: [side("upstream"), side("other")],
             outcome: TranscriptOutcome::default(),
         };
         transcript.run(&script::parse("== a\n$ 1000").unwrap()[0]).await.unwrap();

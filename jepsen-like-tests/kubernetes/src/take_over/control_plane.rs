@@ -47,9 +47,16 @@ impl<'a> ControlPlane<'a> {
         let store_ports = (ports[0], ports[1]);
         let store = start_store_member(programs, folder, Store::Etcd, &[store_ports], 0)?;
         let endpoint = loopback_url(store_ports.0);
-        let words: Vec<&str> = flags.iter().map(String::as_str).collect();
-        let side =
-            Side::join(programs, folder, "cluster", Api::Real, vec![store], &endpoint, &words);
+        let arguments: Vec<&str> = flags.iter().map(String::as_str).collect();
+        let side = Side::join(
+            programs,
+            folder,
+            "cluster",
+            Api::Upstream,
+            vec![store],
+            &endpoint,
+            &arguments,
+        );
         let side = side.await?;
         let kubeconfig = format!("--kubeconfig={}", side.kubeconfig.display());
         let arguments =
@@ -57,7 +64,7 @@ impl<'a> ControlPlane<'a> {
         let nodes =
             process::start("nodes", &programs.engram, &arguments.map(str::to_owned), folder)?;
         let mut cluster = Self { programs, side, flags, store_ports, moves: 0, nodes };
-        cluster.start_controllers(Api::Real)?;
+        cluster.start_controllers(Api::Upstream)?;
         Ok(cluster)
     }
 
@@ -72,8 +79,8 @@ impl<'a> ControlPlane<'a> {
 
     /// Starts the controllers and the scheduler with the credentials that kubeadm gives them.
     pub(super) fn start_controllers(&mut self, owner: Api) -> Result<()> {
-        if owner == Api::Real {
-            return self.side.start_real_controllers(self.programs, Accounts::Own);
+        if owner == Api::Upstream {
+            return self.side.start_upstream_controllers(self.programs, Accounts::Own);
         }
         let Side { folder, port, processes, .. } = &mut self.side;
         let kubeconfig = write_kubeconfig(folder, "controller-manager.conf", *port, MANAGER)?;
@@ -106,8 +113,8 @@ impl<'a> ControlPlane<'a> {
         self.side.processes.clear();
 
         let (store, program, subcommand) = match successor {
-            Api::Ours => (Store::Engram, self.programs.engram.clone(), ["util", "import"]),
-            Api::Real => (Store::Etcd, self.programs.peer("etcdutl"), ["snapshot", "restore"]),
+            Api::Engram => (Store::Engram, self.programs.engram.clone(), ["util", "import"]),
+            Api::Upstream => (Store::Etcd, self.programs.peer("etcdutl"), ["snapshot", "restore"]),
         };
         let peer = loopback_url(self.store_ports.1);
         let mut restore = Command::new(program);

@@ -13,7 +13,7 @@ use crate::workload::get;
 /// How long no object may change for a cluster to count as stable.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(180);
-const DIFFERENCES_SHOWN_MAX: usize = 40;
+const PRINTED_DIFFERENCES_MAX: usize = 40;
 
 /// The objects that a running control plane creates, renews and deletes to announce itself.
 const SELF_DESCRIPTIONS: [&str; 4] = [
@@ -218,9 +218,9 @@ fn compare_values(place: &str, before: &Value, after: &Value, differences: &mut 
 }
 
 fn report(failures: &[String]) -> Result<()> {
-    let shown = failures.iter().take(DIFFERENCES_SHOWN_MAX);
-    let shown: Vec<String> = shown.map(|line| line.chars().take(400).collect()).collect();
-    ensure!(failures.is_empty(), "{} in all:\n    {}", failures.len(), shown.join("\n    "));
+    let printed = failures.iter().take(PRINTED_DIFFERENCES_MAX);
+    let printed: Vec<String> = printed.map(|line| line.chars().take(400).collect()).collect();
+    ensure!(failures.is_empty(), "{} in all:\n    {}", failures.len(), printed.join("\n    "));
     Ok(())
 }
 

@@ -44,7 +44,7 @@ async fn move_and_return(
     contents::check_behaviour(cluster, "first", &token, checks).await;
     let token = contents::fill(cluster, "second").await.context("adding to the cluster")?;
 
-    hand_over(cluster, Api::Real, "hand-back", checks).await?;
+    hand_over(cluster, Api::Upstream, "hand-back", checks).await?;
     contents::check_behaviour(cluster, "second", &token, checks).await;
     Ok(())
 }

@@ -23,7 +23,7 @@ use watching::{WatchOutput, WatchPair};
 /// A command line that takes longer than this is printed with its duration.
 const SLOW: Duration = Duration::from_secs(3);
 /// The maximum number of lines shown for a difference.
-const SHOWN: usize = 8;
+const PRINTED_LINES_MAX: usize = 8;
 
 /// A function that normalizes one side's output for comparison.
 pub type Comparable = Box<dyn Fn(&ScriptLine, &str) -> Vec<String> + Send + Sync>;
@@ -245,13 +245,14 @@ fn difference(upstream: &LineOutput, engram: &LineOutput) -> String {
         if missing.is_empty() && extra.is_empty() && a != b {
             text += &format!("   {name}the same lines in another order\n");
         }
-        for (sign, lines) in [("real", missing), ("ours", extra)] {
-            for line in lines.iter().take(SHOWN) {
+        for (sign, lines) in [("upstream:", missing), ("engram:  ", extra)] {
+            for line in lines.iter().take(PRINTED_LINES_MAX) {
                 let start = line.chars().take(300).collect::<String>();
                 text += &format!("   {sign} {name}{start}\n");
             }
-            if lines.len() > SHOWN {
-                text += &format!("   {sign} {name}… {} lines more\n", lines.len() - SHOWN);
+            if lines.len() > PRINTED_LINES_MAX {
+                text +=
+                    &format!("   {sign} {name}… {} lines more\n", lines.len() - PRINTED_LINES_MAX);
             }
         }
     }
@@ -308,7 +309,7 @@ mod tests {
         ))
         .await;
         assert_eq!((outcome.passed, outcome.failed), (1, 2));
-        assert!(outcome.text.contains("real one\n   ours two"), "{}", outcome.text);
+        assert!(outcome.text.contains("upstream: one\n   engram:   two"), "{}", outcome.text);
         assert!(outcome.text.contains("exit Some(0) -> Some(1)"), "{}", outcome.text);
     }
 
@@ -323,7 +324,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watch_is_silent_if_and_only_if_the_script_says_so() {
+    async fn a_watch_must_be_silent_exactly_when_the_script_expects_no_output() {
         for (watch, counts) in [("true", (0, 1)), ("true => nothing", (1, 0))] {
             let outcome = outcome(&format!("== a\n& -c {watch}\nend watches\n")).await;
             assert_eq!((outcome.passed, outcome.failed), counts, "{watch}: {}", outcome.text);

@@ -72,7 +72,7 @@ impl ScriptLine {
             Some((text, kept)) => (text, Some(kept)),
             None => (text, None),
         };
-        let mut line = Self { words: words(text), ..Self::default() };
+        let mut line = Self { words: split_words(text), ..Self::default() };
         if let Some(kept) = keeps {
             let (name, word) = kept.split_once(' ').context("a name and the number of a word")?;
             line.keeps = Some((name.to_owned(), word.parse().context("the number of a word")?));
@@ -142,7 +142,7 @@ pub fn parse(text: &str) -> Result<Vec<Section>> {
 }
 
 /// Splits a line at spaces, keeping quoted words together.
-fn words(line: &str) -> Vec<String> {
+fn split_words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut rest = line.trim();
     while !rest.is_empty() {
@@ -158,13 +158,13 @@ fn words(line: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ScriptLine, ScriptStep, parse, words};
+    use super::{ScriptLine, ScriptStep, parse, split_words};
 
     #[test]
     fn quotes_hold_words_together() {
-        assert_eq!(words("get -l \"a in (b)\" x"), ["get", "-l", "a in (b)", "x"]);
-        assert_eq!(words("patch -p {\"a\":1}"), ["patch", "-p", "{\"a\":1}"]);
-        assert_eq!(words("put a \"\" b"), ["put", "a", "", "b"]);
+        assert_eq!(split_words("get -l \"a in (b)\" x"), ["get", "-l", "a in (b)", "x"]);
+        assert_eq!(split_words("patch -p {\"a\":1}"), ["patch", "-p", "{\"a\":1}"]);
+        assert_eq!(split_words("put a \"\" b"), ["put", "a", "", "b"]);
     }
 
     #[test]

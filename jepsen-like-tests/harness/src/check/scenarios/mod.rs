@@ -30,7 +30,7 @@ pub(crate) enum Scenario {
     CrashInCompaction,
     /// A watch from a later revision on a member that then gets a snapshot (etcd #15271)
     WatchOverSnapshot,
-    /// Watches on a stream that nobody reads, while history is compacted (etcd #17529)
+    /// Watches on a stream that its client does not read, while history is compacted (etcd #17529)
     StarvedWatch,
     /// A watch from a compacted revision that is a delete (etcd #18089)
     WatchFromDelete,

@@ -12,13 +12,13 @@ use super::paths;
 
 /// Generates JSON request bodies with randomly chosen encodings.
 #[derive(Debug)]
-pub(crate) struct Speller {
+pub(crate) struct JsonEncoder {
     random: ChaCha8Rng,
 }
 
-impl Speller {
+impl JsonEncoder {
     pub(crate) fn new(seed: u64) -> Self {
-        Speller { random: ChaCha8Rng::seed_from_u64(seed) }
+        JsonEncoder { random: ChaCha8Rng::seed_from_u64(seed) }
     }
 
     /// Returns the path and JSON body for a request, or `None` if the gateway has no path for the
@@ -199,15 +199,15 @@ mod tests {
 
     #[test]
     fn every_generated_request_body_is_valid_json() {
-        let mut speller = Speller::new(7);
+        let mut encoder = JsonEncoder::new(7);
         for lease in [0, 12] {
             let put = PutRequest { key: "a".into(), lease, ..PutRequest::default() };
             let call = DiffCall::new("etcdserverpb.KV/Put", &put);
             let input = call::method(call.rpc).expect("it is an RPC").input();
             let put = call::decode_dynamic(input, &call.request).expect("a valid request");
             for _ in 0..400 {
-                let spelled = speller.request(call.rpc, &put).expect("encoding succeeds");
-                let (_, body) = spelled.expect("it has a path");
+                let encoded = encoder.request(call.rpc, &put).expect("encoding succeeds");
+                let (_, body) = encoded.expect("it has a path");
                 let read: serde_json::Value = serde_json::from_str(&body).expect("it is JSON");
                 assert!(read.is_object());
             }

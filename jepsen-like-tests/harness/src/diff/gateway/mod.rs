@@ -19,7 +19,7 @@ use crate::diff::generate::{ConversationPosition, DiffStep, Generator};
 use crate::http_client;
 pub use compare::LEFT_OUT;
 use compare::{ALWAYS_DIFFERENT, describe_difference, hidden_by, revision};
-use encode::Speller;
+use encode::JsonEncoder;
 pub use rows::GUARDED;
 
 /// The result of the gateway comparison.
@@ -81,17 +81,17 @@ async fn compare_random_requests(
     requests: u64,
     outcome: &mut GatewayOutcome,
 ) -> Result<()> {
-    let (mut generator, mut speller) = (Generator::new(seed), Speller::new(seed));
+    let (mut generator, mut encoder) = (Generator::new(seed), JsonEncoder::new(seed));
     let mut at = ConversationPosition { revision: revision(pair[0]).await?, compacted: 0 };
     for number in 0..requests {
         let mut step = generator.step(at);
         force_sort_by_key(&mut step);
         let Some(call) = step.call() else { continue };
         let message = call::decode_dynamic(call::method(call.rpc)?.input(), &call.request)?;
-        let Some((path, body)) = speller.request(call.rpc, &message)? else { continue };
+        let Some((path, body)) = encoder.request(call.rpc, &message)? else { continue };
         let name = format!("seed {seed}, request {number}: {path} {body}");
         if number % 4 == 0 && may_corrupt(&step) {
-            let broken = speller.corrupt(&body);
+            let broken = encoder.corrupt(&body);
             let name = format!("broken, {name}: {}", String::from_utf8_lossy(&broken));
             outcome.add(send_to_both(pair, "POST", path, "", &broken, &name).await?.0);
         }
