@@ -3,10 +3,20 @@
 //! Compat: the rules are etcdctl's: whitespace separates words; `'…'` is taken literally; `"…"`
 //! supports Go's escapes.
 
+/// A mistake in the quoting of a line.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QuotingError {
+    #[error("a closing single quote is missing")]
+    UnclosedSingleQuote,
+    #[error("a closing quote is missing")]
+    UnclosedDoubleQuote,
+    /// An invalid escape, with the text after its backslash.
+    #[error("bad escape \\{0}")]
+    BadEscape(String),
+}
+
 /// Splits a line into words.
-///
-/// *Errors*: a message about an unclosed quote or an invalid escape.
-pub(crate) fn split_words(line: &str) -> Result<Vec<String>, String> {
+pub(crate) fn split_words(line: &str) -> Result<Vec<String>, QuotingError> {
     let mut words = Vec::new();
     let mut rest = line.chars().peekable();
     while let Some(&next) = rest.peek() {
@@ -29,7 +39,7 @@ pub(crate) fn split_words(line: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-fn read_single_quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, String> {
+fn read_single_quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, QuotingError> {
     let mut word = String::new();
     for character in rest {
         if character == '\'' {
@@ -37,10 +47,10 @@ fn read_single_quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, S
         }
         word.push(character);
     }
-    Err("a closing single quote is missing".to_owned())
+    Err(QuotingError::UnclosedSingleQuote)
 }
 
-fn read_double_quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, String> {
+fn read_double_quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, QuotingError> {
     let mut word = String::new();
     while let Some(character) = rest.next() {
         match character {
@@ -49,11 +59,11 @@ fn read_double_quoted(rest: &mut impl Iterator<Item = char>) -> Result<String, S
             _ => word.push(character),
         }
     }
-    Err("a closing quote is missing".to_owned())
+    Err(QuotingError::UnclosedDoubleQuote)
 }
 
-fn read_escape(rest: &mut impl Iterator<Item = char>) -> Result<char, String> {
-    let kind = rest.next().ok_or("a closing quote is missing")?;
+fn read_escape(rest: &mut impl Iterator<Item = char>) -> Result<char, QuotingError> {
+    let kind = rest.next().ok_or(QuotingError::UnclosedDoubleQuote)?;
     let digits = match kind {
         'n' => return Ok('\n'),
         't' => return Ok('\t'),
@@ -62,13 +72,13 @@ fn read_escape(rest: &mut impl Iterator<Item = char>) -> Result<char, String> {
         'x' => 2,
         'u' => 4,
         'U' => 8,
-        _ => return Err(format!("bad escape \\{kind}")),
+        _ => return Err(QuotingError::BadEscape(kind.to_string())),
     };
     let text: String = rest.take(digits).collect();
     let code = u32::from_str_radix(&text, 16).ok().filter(|_| text.len() == digits);
     // In Go, `\x` above 0x7f denotes a raw byte. Words are UTF-8 strings here, so it is rejected.
     let code = code.filter(|code| kind != 'x' || *code < 0x80);
-    code.and_then(char::from_u32).ok_or_else(|| format!("bad escape \\{kind}{text}"))
+    code.and_then(char::from_u32).ok_or_else(|| QuotingError::BadEscape(format!("{kind}{text}")))
 }
 
 /// Quotes bytes with double quotes and Go's escapes, as etcdctl passes keys and values to the
@@ -105,8 +115,14 @@ mod tests {
         assert_eq!(split(r"put 'a \b' c"), ["put", r"a \b", "c"]);
         assert_eq!(split(r#""\x41\u00e9\n""#), ["Aé\n"]);
         assert_eq!(split(r#""""#), [""]);
-        for bad in ["put \"open", "'open", r#""\q""#, r#""\xff""#, r#""\x4""#] {
-            assert!(split_words(bad).is_err(), "{bad}");
+        for (bad, message) in [
+            ("put \"open", "a closing quote is missing"),
+            ("'open", "a closing single quote is missing"),
+            (r#""\q""#, r"bad escape \q"),
+            (r#""\xff""#, r"bad escape \xff"),
+            (r#""\x4""#, r#"bad escape \x4""#),
+        ] {
+            assert_eq!(split_words(bad).expect_err(bad).to_string(), message);
         }
     }
 }

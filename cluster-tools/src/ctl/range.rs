@@ -59,9 +59,14 @@ pub(crate) fn key_range(
     })
 }
 
+/// A lease ID that is not a hexadecimal number.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("bad lease ID {0:?}, expecting ID in Hex")]
+pub(crate) struct InvalidLeaseId(String);
+
 /// Parses a lease ID in etcdctl's format: hexadecimal without `0x`.
-pub(crate) fn parse_lease_id(text: &str) -> Result<i64, String> {
-    i64::from_str_radix(text, 16).map_err(|_| format!("bad lease ID {text:?}, expecting ID in Hex"))
+pub(crate) fn parse_lease_id(text: &str) -> Result<i64, InvalidLeaseId> {
+    i64::from_str_radix(text, 16).map_err(|_| InvalidLeaseId(text.to_owned()))
 }
 
 #[cfg(test)]

@@ -116,7 +116,8 @@ fn parse_compare(line: &str) -> Result<Compare, ToolError> {
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number()?)),
         "val" | "value" => (CompareTarget::Value, TargetUnion::Value(operand.clone().into())),
         "lease" => {
-            let lease = super::range::parse_lease_id(operand).map_err(input_error)?;
+            let lease = super::range::parse_lease_id(operand)
+                .map_err(|error| input_error(error.to_string()))?;
             (CompareTarget::Lease, TargetUnion::Lease(lease))
         }
         other => {

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::global::Global;
-use super::quoting::{quote, split_words};
+use super::quoting::{QuotingError, quote, split_words};
 use super::range::key_range;
 use super::show::{self, Output, notice};
 use super::watch_stream::{ResumingWatch, connect, open, send_request, stream_ended_error};
@@ -141,14 +141,25 @@ fn spawn_stdin_reader() -> mpsc::Receiver<String> {
     receiver
 }
 
-fn parse_line(line: &str, default_key: Option<&String>) -> Result<RequestUnion, String> {
+/// The reason why a line of `watch --interactive` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum WatchLineError {
+    #[error(transparent)]
+    Quoting(#[from] QuotingError),
+    #[error(transparent)]
+    Request(#[from] ToolError),
+    #[error("only `watch [flags] KEY [END]` and `progress` are supported")]
+    UnknownCommand,
+}
+
+fn parse_line(line: &str, default_key: Option<&String>) -> Result<RequestUnion, WatchLineError> {
     match WatchLine::try_parse_from(split_words(line)?) {
         Ok(WatchLine::Progress) => Ok(RequestUnion::ProgressRequest(WatchProgressRequest {})),
         Ok(WatchLine::Watch(mut watch)) => {
             watch.key = watch.key.or_else(|| default_key.cloned());
-            watch.request().map(RequestUnion::CreateRequest).map_err(|error| error.to_string())
+            Ok(RequestUnion::CreateRequest(watch.request()?))
         }
-        Err(_) => Err("only `watch [flags] KEY [END]` and `progress` are supported".to_owned()),
+        Err(_) => Err(WatchLineError::UnknownCommand),
     }
 }
 

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser, Subcommand};
 use controllers::network::ip_range::IpRange;
 use go_text::duration;
@@ -87,34 +88,32 @@ impl HostFlags {
     }
 }
 
-fn parse_server_url(text: &str) -> Result<String, String> {
-    match text.trim_end_matches('/').strip_prefix("https://") {
-        Some(rest) => Ok(format!("https://{rest}")),
-        None => Err("a URL such as https://192.0.2.1:6443".to_owned()),
-    }
+fn parse_server_url(text: &str) -> Result<String> {
+    let url = text.trim_end_matches('/');
+    ensure!(url.starts_with("https://"), "a URL such as https://192.0.2.1:6443");
+    Ok(url.to_owned())
 }
 
-fn parse_pod_range(text: &str) -> Result<IpRange, String> {
+fn parse_pod_range(text: &str) -> Result<IpRange> {
     let range = text.parse::<IpRange>().ok().filter(|range| !range.is_v6());
-    range.ok_or_else(|| "an IPv4 range such as 10.244.0.0/16".to_owned())
+    range.context("an IPv4 range such as 10.244.0.0/16")
 }
 
-fn parse_token_ttl(text: &str) -> Result<Duration, String> {
+fn parse_token_ttl(text: &str) -> Result<Duration> {
     let ttl = duration::parse_unsigned(text).ok().filter(|ttl| ttl.as_secs() >= 10);
-    ttl.ok_or_else(|| "a duration of at least 10s, such as 30m or 24h".to_owned())
+    ttl.context("a duration of at least 10s, such as 30m or 24h")
 }
 
 /// Validates a node name. The name is also used as a label value, which is limited to 63 bytes.
-pub(super) fn parse_node_name(text: &str) -> Result<String, String> {
+pub(super) fn parse_node_name(text: &str) -> Result<String> {
     let is_label = |label: &str| {
         !label.is_empty()
             && label.trim_matches('-') == label
             && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
     };
-    match text.len() <= 63 && text.split('.').all(is_label) {
-        true => Ok(text.to_owned()),
-        false => {
-            Err("a node's name must be a DNS name in lower case, of at most 63 bytes".to_owned())
-        }
-    }
+    ensure!(
+        text.len() <= 63 && text.split('.').all(is_label),
+        "a node's name must be a DNS name in lower case, of at most 63 bytes"
+    );
+    Ok(text.to_owned())
 }

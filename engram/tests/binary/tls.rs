@@ -522,7 +522,7 @@ async fn dial_with(
     ca: &Ca,
     version: &'static rustls::SupportedProtocolVersion,
     suite: rustls::SupportedCipherSuite,
-) -> Result<(), String> {
+) -> std::io::Result<()> {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     provider.cipher_suites = vec![suite];
     let mut roots = rustls::RootCertStore::empty();
@@ -534,8 +534,7 @@ async fn dial_with(
         .with_no_client_auth();
     let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
     let name = ServerName::try_from("127.0.0.1").expect("a name");
-    let dialled = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-    dialled.map(drop).map_err(|error| error.to_string())
+    TlsConnector::from(Arc::new(config)).connect(name, stream).await.map(drop)
 }
 
 #[tokio::test]

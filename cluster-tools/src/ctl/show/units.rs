@@ -24,12 +24,14 @@ pub(crate) fn bytes(size: u64) -> String {
     }
 }
 
+/// A flag's value that is not a duration of zero or more.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a duration; write it like 500ms, 5s or 1m30s")]
+pub(crate) struct InvalidDuration(String);
+
 /// Parses a duration in Go's syntax: `5s`, `1m30s`, `500ms`, `0`.
-///
-/// *Errors*: a message that explains why the flag's value is invalid.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    duration::parse_unsigned(text)
-        .map_err(|_| format!("{text:?} is not a duration; write it like 500ms, 5s or 1m30s"))
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, InvalidDuration> {
+    duration::parse_unsigned(text).map_err(|_| InvalidDuration(text.to_owned()))
 }
 
 #[cfg(test)]

@@ -83,7 +83,7 @@ pub(super) async fn run(
     outcome.check(50, "a start on a full disk", started);
     match own_disk(programs, &folder.join("own"))? {
         Ok(disk) => outcome.check(50, MOUNTED, check_failure(disk, NO_SPACE).await),
-        Err(reason) => outcome.skip(50, MOUNTED, &reason),
+        Err(reason) => outcome.skip(50, MOUNTED, &reason.to_string()),
     }
     Ok(())
 }
@@ -117,7 +117,7 @@ fn run_by(program: &str, mut before: Vec<String>, programs: &Programs, healthy: 
 
 /// Builds a member on a private, file-backed file system that only its process sees. The inner
 /// error explains why that is not possible here.
-fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk, String>> {
+fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk>> {
     std::fs::create_dir_all(folder.join("m0"))?;
     let (image, mounted) = (folder.join("image"), folder.join("m0"));
     let shell = |script: String| {
@@ -139,7 +139,7 @@ fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk, Str
         (created, tried) => {
             let tried = tried.map(|tried| tried.stderr).unwrap_or_default();
             let complaint = [created.stderr, tried].concat();
-            return Ok(Err(String::from_utf8_lossy(&complaint).trim().to_owned()));
+            return Ok(Err(anyhow::anyhow!("{}", String::from_utf8_lossy(&complaint).trim())));
         }
     }
     let mut healthy = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);

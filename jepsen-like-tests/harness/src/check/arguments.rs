@@ -149,9 +149,9 @@ mod tests {
         check: CheckArguments,
     }
 
-    fn parse(args: &str) -> Result<CheckArguments, String> {
+    fn parse(args: &str) -> Result<CheckArguments, clap::Error> {
         let args = ["check"].into_iter().chain(args.split_whitespace());
-        CommandLine::try_parse_from(args).map(|line| line.check).map_err(|error| error.to_string())
+        CommandLine::try_parse_from(args).map(|line| line.check)
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::ValueEnum;
 
 use super::{ConversationOutcome, ConversationPlan, run};
@@ -38,11 +38,11 @@ pub enum WireProtocol {
     Json,
 }
 
-fn members(text: &str) -> Result<usize, String> {
+fn members(text: &str) -> Result<usize> {
     match text {
         "1" => Ok(1),
         "3" => Ok(3),
-        other => Err(format!("1 or 3 members, not {other}")),
+        other => bail!("1 or 3 members, not {other}"),
     }
 }
 
