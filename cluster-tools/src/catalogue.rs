@@ -276,8 +276,8 @@ pub(crate) fn classify_status(code: Code, message: &str) -> Id {
 }
 
 /// Renders the page `docs/reference/errors.md`.
-#[must_use]
-pub fn errors_page() -> String {
+#[cfg(test)]
+fn errors_page() -> String {
     let mut page = String::from(
         "# Errors of the tools\n\n\
          `engram ctl`, `util` and `bench` report each error with the ID, the cause \

@@ -52,21 +52,8 @@ struct Figure {
     unit: &'static str,
 }
 
-/// A row of the benchmark's result table.
-#[derive(Debug)]
-pub struct ApiBenchRow {
-    /// The name of the measurement.
-    pub name: String,
-    /// Engram's value divided by kube-apiserver's.
-    pub ratio: f64,
-}
-
-/// Measures both sides and prints the table.
-pub async fn run(
-    programs: &Programs,
-    folder: &Path,
-    plan: ApiBenchPlan,
-) -> Result<Vec<ApiBenchRow>> {
+/// Measures both sides and prints the table. Returns the number of rows.
+pub async fn run(programs: &Programs, folder: &Path, plan: ApiBenchPlan) -> Result<usize> {
     programs::raise_file_limit();
     let mut rounds = [Vec::new(), Vec::new()];
     for round in 0..plan.rounds.get() {
@@ -87,7 +74,7 @@ pub async fn run(
     }
     let [upstream, engram] = figures;
     println!("| {:<44} | {:>12} | {:>12} | {:>6} |", "", "upstream", "engram", "ratio");
-    let rows = upstream.iter().zip(&engram).map(|(upstream, engram)| {
+    for (upstream, engram) in upstream.iter().zip(&engram) {
         let ratio = engram.value / upstream.value;
         let cell = |figure: &Figure| format!("{:.1} {}", figure.value, figure.unit);
         println!(
@@ -96,9 +83,8 @@ pub async fn run(
             cell(upstream),
             cell(engram)
         );
-        ApiBenchRow { name: upstream.name.clone(), ratio }
-    });
-    Ok(rows.collect())
+    }
+    Ok(upstream.len().min(engram.len()))
 }
 
 /// The API server flags that production clusters use.

@@ -316,7 +316,7 @@ async fn run(suite: Suite) -> Result<()> {
             };
             let folder = tempfile::tempdir()?;
             let rows = bench::run(&programs, folder.path(), plan).await?;
-            finish("Kubernetes bench", rows.len() as u64, 0, "engram-kubernetes bench")
+            finish("Kubernetes bench", rows as u64, 0, "engram-kubernetes bench")
         }
         Suite::Record { folder, check } => record_responses(&programs, &folder, check).await,
         Suite::Webhooks { seed, random, only, against } => {
