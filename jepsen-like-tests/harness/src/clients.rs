@@ -1,9 +1,9 @@
 //! Runs unmodified client libraries against etcd and against Engram. A small program drives each
 //! library the way its documentation shows.
 //!
-//! Invariants: a program prints one line per step, `ok NAME TEXT` or `FAIL NAME REASON`; both servers
-//! are fresh, and a step passes if its line is `ok` and identical on both. A program that has not
-//! been fetched is reported as a failure, with installation instructions.
+//! Invariants: a program prints one line per step, `ok NAME TEXT` or `FAIL NAME REASON`; both
+//! servers are fresh, and a step passes if its line is `ok` and identical on both. A program that
+//! has not been fetched is reported as a failure, with installation instructions.
 //!
 //! Must not know: what a program does.
 
