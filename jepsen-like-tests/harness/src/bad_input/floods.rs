@@ -76,7 +76,7 @@ fn floods(url: &str, scale: u32) -> Vec<Flood> {
         flood("endless headers", 4_000, unfinished, {
             Box::new(move |_| frame(kind::CONTINUATION, 0, 1, &block))
         }),
-        flood("empty DATA frames", 200_000, open, { Box::new(|_| frame(kind::DATA, 0, 1, &[])) }),
+        flood("empty DATA frames", 200_000, open, Box::new(|_| frame(kind::DATA, 0, 1, &[]))),
         flood("pings", 200_000, Vec::new(), Box::new(|_| frame(kind::PING, 0, 0, &[7; 8]))),
         flood("settings", 100_000, Vec::new(), Box::new(|_| frame(kind::SETTINGS, 0, 0, &[]))),
         Flood {
