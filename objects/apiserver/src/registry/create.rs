@@ -4,10 +4,10 @@
 use schema::Value;
 
 use super::empty_parts::SentEmptyParts;
+use super::errors;
 use super::object;
 use super::plugin::Admission;
 use super::prepare;
-use super::refusals;
 use super::request::{Body, Creation, RequestContext, VerbResponse};
 use super::served_resource::ServedResource;
 use super::serving::Registry;
@@ -60,7 +60,7 @@ impl Registry {
             let (stored, is_stored, admitted) = match validated {
                 Ok(stage_warnings) => {
                     let stored = self.charge_and_store(context, &change, &mut object).await;
-                    let is_stored = refusals::is_stored(&stored);
+                    let is_stored = errors::is_stored(&stored);
                     (stored, is_stored, stage_warnings)
                 }
                 Err(error) => (Err(error), Some(false), Vec::new()),
@@ -119,12 +119,11 @@ impl Registry {
         let charges = self.charge(admission, dry_run).await?;
         let stored = loop {
             match self.store_new(&target.resource, &target.namespace, new, dry_run).await {
-                Err(error)
-                    if refusals::is_too_large(&error) && object::drop_managed_fields(new) => {}
+                Err(error) if errors::is_too_large(&error) && object::drop_managed_fields(new) => {}
                 stored => break stored,
             }
         };
-        charges.settle(refusals::is_stored(&stored)).await;
+        charges.settle(errors::is_stored(&stored)).await;
         stored
     }
 
@@ -158,7 +157,7 @@ impl Registry {
             Err(StorageError::Unavailable { outcome: WriteCertainty::Unknown, reason }) => {
                 self.resolve_unknown_create(resource, namespace, new, &reason).await
             }
-            Err(error) => Err(refusals::from_storage_error(resource, "create", &error)),
+            Err(error) => Err(errors::from_storage_error(resource, "create", &error)),
         }
     }
 
@@ -177,7 +176,7 @@ impl Registry {
                 Ok(existing.revision)
             }
             Some(existing) => Err(already_exists(resource, name, &existing.value)),
-            None => Err(refusals::unknown_outcome("create", reason)),
+            None => Err(errors::unknown_outcome("create", reason)),
         }
     }
 }

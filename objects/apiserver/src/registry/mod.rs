@@ -24,6 +24,7 @@ pub(crate) mod custom;
 mod delete;
 pub(crate) mod deletion;
 pub(crate) mod empty_parts;
+pub(crate) mod errors;
 pub(crate) mod fields;
 pub(crate) mod kind;
 mod lifecycle;
@@ -34,7 +35,6 @@ mod patch;
 pub(crate) mod plugin;
 pub(crate) mod prepare;
 mod read;
-pub(crate) mod refusals;
 pub(crate) mod request;
 pub(crate) mod rules;
 mod scale;
@@ -59,13 +59,13 @@ pub use behaviour::Behaviour;
 pub use catalogue::{Catalogue, PathTaken};
 pub use cidr::{Cidr, InvalidCidr};
 pub use custom::{CustomResource, CustomRules};
+pub use errors::from_watch_error;
 pub use kind::{Conversion, Convert, Hooks, Kind, Kinds, NameRule, ObjectPart, Requester};
 pub use options::{
     CreateOptions, DeleteOptions, FieldValidation, GetOptions, ListOptions, PatchOptions,
     Preconditions, Propagation, Query, UpdateOptions, WriteOptions,
 };
 pub use plugin::{Admission, ChargeRollback, Mutation, MutationRounds, Plugin};
-pub use refusals::from_watch_error as watch_refusal;
 pub use request::{Body, Creation, Input, PatchKind, RequestContext, Target, VerbResponse};
 pub use rules::{DefaultPropagation, Generation, Grace, ResourceRule, Scale, StatusMetadata};
 pub use seams::{Clock, Entropy, Seams, SystemClock, SystemEntropy};

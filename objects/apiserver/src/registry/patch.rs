@@ -11,10 +11,10 @@ use schema::types::Schema;
 use serde_json::Map;
 
 use super::empty_parts::SentEmptyParts;
+use super::errors;
 use super::fields::{self, Author};
 use super::options::{FieldValidation, PatchOptions};
 use super::prepare;
-use super::refusals;
 use super::request::{PatchKind, RequestContext, Target, VerbResponse};
 use super::served_resource::BodyType;
 use super::serving::Registry;
@@ -59,11 +59,11 @@ impl Registry {
             }
             PatchKind::Strategic => Patch::strategic(bytes),
             PatchKind::ApplyYaml | PatchKind::ApplyCbor => {
-                return Err(refusals::unsupported_patch());
+                return Err(errors::unsupported_patch());
             }
         };
         Ok(ParsedPatch {
-            patch: patch.map_err(refusals::from_patch_error)?,
+            patch: patch.map_err(errors::from_patch_error)?,
             kind,
             bytes,
             body: self.body_type(target)?,
@@ -138,7 +138,7 @@ impl Registry {
         }
         let kind = patched["kind"].as_str().unwrap_or_default();
         if request.target.resource.rules_of(body).is_some() && kind != body.kind {
-            return Err(refusals::custom_kind_mismatch(body, kind, &request.target.name));
+            return Err(errors::custom_kind_mismatch(body, kind, &request.target.name));
         }
         check_type(schema, body, &patched)
             .map_err(|reason| request.invalid_result(&patched, &reason))?;
@@ -178,7 +178,7 @@ impl ParsedPatch<'_> {
             _ => [None, None],
         };
         let patched = self.patch.apply(schema, self.body.type_id, served);
-        let mut patched = patched.map_err(refusals::from_patch_error)?;
+        let mut patched = patched.map_err(errors::from_patch_error)?;
         if let (PatchKind::Strategic, Some(members)) = (self.kind, patched.as_object_mut()) {
             for (field, value) in ["kind", "apiVersion"].into_iter().zip(kept) {
                 match value {
@@ -198,7 +198,7 @@ impl ParsedPatch<'_> {
             _ => None,
         };
         let formatted = strategic.as_ref().map_or_else(|| go_json(patched), go_text);
-        refusals::invalid_patch(&formatted, reason)
+        errors::invalid_patch(&formatted, reason)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::errors;
 use super::options::{GetOptions, ListOptions};
-use super::refusals;
 use super::request::{Target, VerbResponse};
 use super::served_resource::ServedResource;
 use super::serving::Registry;
@@ -32,7 +32,7 @@ impl Registry {
             .cache(resource)
             .get(namespace, &target.name, version)
             .await
-            .map_err(|error| refusals::from_cache_error(resource, "get", error))?;
+            .map_err(|error| errors::from_cache_error(resource, "get", error))?;
         match found {
             Some(object) => Ok(VerbResponse::object(resource.to_served_json(&object))),
             None => Err(Status::not_found(resource.group(), resource.plural(), &target.name)),
@@ -52,7 +52,7 @@ impl Registry {
         }
         let namespace = resource.namespaced().then_some(target.namespace.as_str());
         let found = self.cache(resource).get(namespace, &target.name, Some(version)).await;
-        found.map(drop).map_err(|error| refusals::from_cache_error(resource, "get", error))
+        found.map(drop).map_err(|error| errors::from_cache_error(resource, "get", error))
     }
 
     pub(crate) async fn list_objects(
@@ -78,7 +78,7 @@ impl Registry {
             selection: scope.selection.clone(),
         };
         let listed = self.cache(resource).list(query).await;
-        let listed = listed.map_err(|error| refusals::from_cache_error(resource, "list", error))?;
+        let listed = listed.map_err(|error| errors::from_cache_error(resource, "list", error))?;
         self.check_named(resource, &scope)?;
         Ok(listed)
     }
@@ -116,7 +116,7 @@ impl Registry {
             selection: scope.selection,
         };
         let watcher = self.cache(resource).watch(query).await;
-        watcher.map_err(|error| refusals::from_cache_error(resource, "watch", error))
+        watcher.map_err(|error| errors::from_cache_error(resource, "watch", error))
     }
 }
 

@@ -7,12 +7,12 @@
 use schema::Value;
 use serde_json::json;
 
+use super::errors;
 use super::fields::{self, Author};
 use super::object;
 use super::options::{GetOptions, PatchOptions, UpdateOptions};
 use super::patch::ParsedPatch;
 use super::prepare;
-use super::refusals;
 use super::request::{Body, Input, RequestContext, Target, VerbResponse};
 use super::rules::Scale;
 use super::serving::Registry;
@@ -35,7 +35,7 @@ impl Registry {
         let resource = &*target.resource;
         let version = Some(options.resource_version.as_str()).filter(|text| !text.is_empty());
         let found = self.cache(resource).get(Some(&target.namespace), &target.name, version).await;
-        let found = found.map_err(|error| refusals::from_cache_error(resource, "get", error))?;
+        let found = found.map_err(|error| errors::from_cache_error(resource, "get", error))?;
         let Some(found) = found else {
             return Err(Status::not_found(resource.group(), resource.plural(), &target.name));
         };

@@ -185,7 +185,7 @@ impl Registry {
     }
 
     /// Returns the cache of a resource, starting the cache on first use.
-    pub fn cache<'row>(&self, resource: &'row ServedResource) -> &'row Arc<Cache> {
+    pub fn cache<'r>(&self, resource: &'r ServedResource) -> &'r Arc<Cache> {
         resource.slot.get_or_init(|| {
             let shape = ObjectShape {
                 prefix: resource.folder.clone(),

@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use schema::Value;
 
+use super::errors;
 use super::object;
-use super::refusals;
 use super::served_resource::ServedResource;
 use super::serving::Registry;
 use crate::cache::{ListQuery, Object};
@@ -99,7 +99,7 @@ impl Registry {
         let object = self
             .cache(resource)
             .read(stored)
-            .map_err(|error| refusals::from_cache_error(resource, "get", error))?;
+            .map_err(|error| errors::from_cache_error(resource, "get", error))?;
         to_current(&object)
     }
 
@@ -114,7 +114,7 @@ impl Registry {
             .storage_of(resource)
             .get(&resource.key(namespace, name))
             .await
-            .map_err(|error| refusals::from_storage_error(resource, "get", &error))?;
+            .map_err(|error| errors::from_storage_error(resource, "get", &error))?;
         got.stored.map(|stored| self.read_stored(resource, &stored)).transpose()
     }
 
@@ -153,7 +153,7 @@ impl Registry {
     ) -> Result<Vec<Value>, Status> {
         let Some(resource) = self.resource(group, version, plural) else { return Ok(Vec::new()) };
         let (cache, failed) =
-            (self.cache(&resource), |error| refusals::from_cache_error(&resource, "list", error));
+            (self.cache(&resource), |error| errors::from_cache_error(&resource, "list", error));
         cache.ready().await.map_err(failed)?;
         let items = cache.list(query).await.map_err(failed)?.items;
         items.iter().map(|item| Ok(to_current(item)?.value)).collect()
@@ -219,9 +219,8 @@ impl PendingWrite<'_> {
             }
             let is_due = self.is_write_due().await;
             if dry_run
-                || !is_due.map_err(|error| {
-                    refusals::from_storage_error(self.resource, self.verb, &error)
-                })?
+                || !is_due
+                    .map_err(|error| errors::from_storage_error(self.resource, self.verb, &error))?
             {
                 return Ok(self.done_without_write(revision));
             }
@@ -267,7 +266,7 @@ impl PendingWrite<'_> {
         // nothing changes.
         let got = self.registry.storage_of(self.resource).get(&self.key).await;
         let got =
-            got.map_err(|error| refusals::from_storage_error(self.resource, self.verb, &error))?;
+            got.map_err(|error| errors::from_storage_error(self.resource, self.verb, &error))?;
         let same = got.stored.filter(|it| it.revision == current.revision && it.value == *bytes);
         Ok(same.map(|stored| stored.revision))
     }
@@ -325,7 +324,7 @@ impl PendingWrite<'_> {
             Err(error @ StorageError::Unavailable { outcome: WriteCertainty::Unknown, .. }) => {
                 self.resolve_unknown_outcome(object, &error).await
             }
-            Err(error) => Err(refusals::from_storage_error(self.resource, self.verb, &error)),
+            Err(error) => Err(errors::from_storage_error(self.resource, self.verb, &error)),
         }
     }
 
@@ -349,6 +348,6 @@ impl PendingWrite<'_> {
             (None, Some(_)) => None,
             (None, None) => Some(before.map_or(Revision::NONE, |before| before.revision)),
         };
-        done.map(Attempt::Done).ok_or_else(|| refusals::unknown_outcome(self.verb, error))
+        done.map(Attempt::Done).ok_or_else(|| errors::unknown_outcome(self.verb, error))
     }
 }

@@ -3,8 +3,8 @@
 //! A request for such an object fails with an error that names the object. A request for a
 //! collection skips the object, unless the request has to cover every object.
 
+use super::errors;
 use super::options::{DeleteOptions, IGNORE_READ_ERRORS};
-use super::refusals;
 use super::request::{RequestContext, Target, VerbResponse};
 use super::served_resource::ServedResource;
 use super::serving::Registry;
@@ -29,7 +29,7 @@ impl Registry {
         let unreadable = self.cache(resource).unreadable(namespace);
         let mut matching = unreadable.iter().filter(|it| name.is_none_or(|name| it.name() == name));
         match matching.find_map(|it| it.read_error()) {
-            Some(error) => Err(refusals::from_cache_error(resource, "get", error.clone().into())),
+            Some(error) => Err(errors::from_cache_error(resource, "get", error.clone().into())),
             None => Ok(()),
         }
     }
@@ -83,8 +83,8 @@ impl Registry {
         }
         if !options.dry_run {
             let deleted = self.storage().delete_if(&stored.key, stored.revision).await;
-            let deleted = deleted
-                .map_err(|error| refusals::from_storage_error(resource, "delete", &error))?;
+            let deleted =
+                deleted.map_err(|error| errors::from_storage_error(resource, "delete", &error))?;
             if !matches!(deleted, WriteOutcome::Done { .. }) {
                 return Err(Status::modified(resource.group(), resource.plural(), &target.name));
             }

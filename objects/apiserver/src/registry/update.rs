@@ -7,13 +7,13 @@
 use schema::Value;
 
 use super::empty_parts::SentEmptyParts;
+use super::errors;
 use super::fields::{self, Author};
 use super::kind::ObjectPart;
 use super::object;
 use super::options::UpdateOptions;
 use super::plugin::Admission;
 use super::prepare;
-use super::refusals;
 use super::request::{Body, Input, RequestContext, Target, VerbResponse};
 use super::served_resource::ServedResource;
 use super::serving::Registry;
@@ -135,7 +135,7 @@ impl Registry {
                 Ok((new, warnings))
             });
             match changing.await {
-                Err(rejection) if keeps_managed_fields && refusals::is_too_large(&rejection) => {}
+                Err(rejection) if keeps_managed_fields && errors::is_too_large(&rejection) => {}
                 changed => return changed,
             }
             keeps_managed_fields = false;
@@ -336,7 +336,7 @@ fn check_version(
 fn is_stored(attempt: &Result<Attempt, Status>) -> Option<bool> {
     match attempt {
         Ok(Attempt::Retry) => Some(false),
-        other => refusals::is_stored(other),
+        other => errors::is_stored(other),
     }
 }
 

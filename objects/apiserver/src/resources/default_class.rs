@@ -6,7 +6,7 @@
 use schema::Value;
 
 use crate::cache::ListQuery;
-use crate::registry::{Registry, refusals};
+use crate::registry::{Registry, errors};
 use crate::status::Status;
 use crate::tables::age::read;
 use crate::tables::read::{at, text};
@@ -36,7 +36,7 @@ pub(crate) async fn name(
     let Some(resource) = registry.resource(group, version, plural) else { return Ok(None) };
     // Compat: kube-apiserver may miss a class that was just created; this list includes it.
     let listed = registry.cache(&resource).list(ListQuery::default()).await;
-    let listed = listed.map_err(|error| refusals::from_cache_error(&resource, "list", error))?;
+    let listed = listed.map_err(|error| errors::from_cache_error(&resource, "list", error))?;
     let classes = listed.items.iter().map(|class| serde_json::from_slice(&class.json()));
     let classes: Vec<Value> = classes.collect::<Result<_, _>>().map_err(Status::internal)?;
     let place = default_index(&classes.iter().collect::<Vec<_>>(), annotations);

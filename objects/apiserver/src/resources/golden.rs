@@ -268,15 +268,19 @@ fn without_server_metadata(mut object: Value) -> Value {
 }
 
 /// Describes the first difference between two values, showing both sides.
-fn first_difference(path: &str, ours: &Value, theirs: &Value) -> Option<String> {
-    if let (Value::Object(one), Value::Object(other)) = (ours, theirs) {
+fn first_difference(path: &str, actual: &Value, recorded: &Value) -> Option<String> {
+    if let (Value::Object(one), Value::Object(other)) = (actual, recorded) {
         let mut keys: Vec<&String> = one.keys().chain(other.keys()).collect();
         keys.sort();
         return keys.into_iter().find_map(|key| {
-            first_difference(&format!("{path}.{key}"), &ours[key.as_str()], &theirs[key.as_str()])
+            first_difference(
+                &format!("{path}.{key}"),
+                &actual[key.as_str()],
+                &recorded[key.as_str()],
+            )
         });
     }
-    (ours != theirs).then(|| format!("{path}: ours {ours}, theirs {theirs}"))
+    (actual != recorded).then(|| format!("{path}: actual {actual}, recorded {recorded}"))
 }
 
 fn check(base: &Base, verb: &str, changes: &str, expected: &[&str]) -> Option<String> {
@@ -293,10 +297,10 @@ fn check(base: &Base, verb: &str, changes: &str, expected: &[&str]) -> Option<St
         expected.iter().copied().filter(|line| !line.starts_with("warning ")).collect();
     if verb == "show" && causes.first().is_some_and(|line| line.starts_with('{')) {
         if !found.is_empty() {
-            return Some(format!("refused: {found:?}"));
+            return Some(format!("rejected: {found:?}"));
         }
-        let theirs: Value = serde_json::from_str(causes[0]).expect("an object");
-        let compared = [without_server_metadata(object.clone()), theirs]
+        let recorded: Value = serde_json::from_str(causes[0]).expect("an object");
+        let compared = [without_server_metadata(object.clone()), recorded]
             .map(|object| base.without_priority(object));
         let differs = first_difference("", &compared[0], &compared[1]);
         return differs.or_else(|| compare_warnings(base, &object, expected));
@@ -304,9 +308,9 @@ fn check(base: &Base, verb: &str, changes: &str, expected: &[&str]) -> Option<St
     let wanted: Vec<&str> = if causes == ["ok"] { Vec::new() } else { causes };
     if found != wanted {
         return Some(format!(
-            "\n    ours   {}\n    theirs {}",
-            found.join("\n           "),
-            wanted.join("\n           ")
+            "\n    actual     {}\n    recorded   {}",
+            found.join("\n               "),
+            wanted.join("\n               ")
         ));
     }
     if verb == "create" && found.is_empty() {
@@ -317,10 +321,11 @@ fn check(base: &Base, verb: &str, changes: &str, expected: &[&str]) -> Option<St
 }
 
 fn compare_warnings(base: &Base, object: &Value, expected: &[&str]) -> Option<String> {
-    let ours = (base.hooks().warnings)(object, None);
-    let theirs: Vec<&str> =
+    let actual = (base.hooks().warnings)(object, None);
+    let recorded: Vec<&str> =
         expected.iter().filter_map(|line| line.strip_prefix("warning ")).collect();
-    (ours != theirs).then(|| format!("\n    ours   {ours:?}\n    theirs {theirs:?}"))
+    (actual != recorded)
+        .then(|| format!("\n    actual     {actual:?}\n    recorded   {recorded:?}"))
 }
 
 /// Runs the cases of a golden file. Returns the failures and the number of cases.

@@ -27,9 +27,9 @@ fn objects() -> impl Iterator<Item = (String, String, Value)> {
     FILES.iter().flat_map(|text| {
         let lines = text.lines().zip(text.lines().skip(1));
         lines.filter_map(|(line, next)| {
-            let mut words = line.strip_prefix("base ")?.split(' ');
-            let group = words.next()?.split_once('/').map_or("", |(group, _)| group).to_owned();
-            Some((group, words.next()?.to_owned(), serde_json::from_str(next).ok()?))
+            let mut fields = line.strip_prefix("base ")?.split(' ');
+            let group = fields.next()?.split_once('/').map_or("", |(group, _)| group).to_owned();
+            Some((group, fields.next()?.to_owned(), serde_json::from_str(next).ok()?))
         })
     })
 }

@@ -11,7 +11,7 @@ use schema::types::Schema;
 use schema::{Value, typed};
 
 use super::limits::BODY_BYTES_MAX;
-use crate::registry::{BodyType, CustomRules, Input, fields, refusals};
+use crate::registry::{BodyType, CustomRules, Input, errors, fields};
 use crate::status::UnregisteredKind;
 use crate::status::{Reason, Status};
 
@@ -200,7 +200,7 @@ fn check_custom_kind(
     }
     if meta.kind != wanted.kind {
         let name = value["metadata"]["name"].as_str().unwrap_or_default();
-        return Err(refusals::custom_kind_mismatch(wanted, &meta.kind, name));
+        return Err(errors::custom_kind_mismatch(wanted, &meta.kind, name));
     }
     Ok(())
 }

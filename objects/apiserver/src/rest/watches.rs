@@ -170,7 +170,9 @@ impl EventWriter {
             WatchEvent::Bookmark { revision, initial_events_end } => {
                 return self.bookmark(&revision.to_string(), initial_events_end);
             }
-            WatchEvent::Error(error) => return Err(registry::watch_refusal(&self.resource, error)),
+            WatchEvent::Error(error) => {
+                return Err(registry::from_watch_error(&self.resource, error));
+            }
         };
         self.changed(event_type, &watched)
     }

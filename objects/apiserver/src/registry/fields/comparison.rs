@@ -35,8 +35,8 @@ pub(super) enum ComparisonError {
 }
 
 /// The resource of the request, or the same resource in another version.
-pub(super) enum VersionedResource<'row> {
-    Own(&'row ServedResource),
+pub(super) enum VersionedResource<'r> {
+    Own(&'r ServedResource),
     Other(Arc<ServedResource>),
 }
 
@@ -162,11 +162,11 @@ impl Registry {
     ///
     /// Compat: kube-apiserver's field manager does not recognize the same resource under another
     /// API group.
-    pub(super) fn in_version<'row>(
+    pub(super) fn in_version<'r>(
         &self,
-        resource: &'row ServedResource,
+        resource: &'r ServedResource,
         api_version: &str,
-    ) -> Option<VersionedResource<'row>> {
+    ) -> Option<VersionedResource<'r>> {
         if resource.facts.api_version() == api_version {
             return Some(VersionedResource::Own(resource));
         }

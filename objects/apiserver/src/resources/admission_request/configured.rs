@@ -12,7 +12,7 @@ use schema::Value;
 
 use super::GROUP;
 use crate::cache::ContentsVersion;
-use crate::registry::{Registry, ServedResource, refusals};
+use crate::registry::{Registry, ServedResource, errors};
 use crate::status::Status;
 use crate::storage::Revision;
 
@@ -71,7 +71,7 @@ impl<T> Configurations<T> {
         }
         let contents = cache.contents().await;
         let (version, objects) =
-            contents.map_err(|error| refusals::from_cache_error(resource, "list", error))?;
+            contents.map_err(|error| errors::from_cache_error(resource, "list", error))?;
         let mut latest = self.latest.lock();
         if latest.version < Some(version) {
             let mut by_name = BTreeMap::new();

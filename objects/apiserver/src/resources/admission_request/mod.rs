@@ -11,7 +11,7 @@ use schema::Value;
 use serde_json::json;
 
 use crate::registry::plugin::{Admission, Mutation};
-use crate::registry::{Registry, RequestContext, ServedResource, Target, object, refusals};
+use crate::registry::{Registry, RequestContext, ServedResource, Target, errors, object};
 use crate::status::Status;
 use crate::storage::Revision;
 
@@ -151,7 +151,7 @@ impl<'a> AdmissionRequest<'a> {
     pub(super) fn forbidden(&self, reason: &str) -> Status {
         let resource = &self.target().resource;
         match self.name() {
-            "" => refusals::admission_forbidden(
+            "" => errors::admission_forbidden(
                 resource,
                 self.admission.new.unwrap_or_default(),
                 reason,

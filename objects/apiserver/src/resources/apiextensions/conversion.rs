@@ -102,9 +102,9 @@ impl VersionConverter for ConversionWebhook {
                 reason,
             };
             check_type(&sent, new, desired_version)
-                .map_err(|why| invalid(&format!("object at index {index}"), why))?;
-            check_identity(&sent, new).map_err(|why| invalid("object", why))?;
-            restore_metadata(sent, new).map_err(|why| invalid("metadata", why))?;
+                .map_err(|reason| invalid(&format!("object at index {index}"), reason))?;
+            check_identity(&sent, new).map_err(|reason| invalid("object", reason))?;
+            restore_metadata(sent, new).map_err(|reason| invalid("metadata", reason))?;
         }
         Ok(converted)
     }

@@ -6,7 +6,7 @@ use schema::Value;
 use serde_json::json;
 use values::formats;
 
-use super::{deletion, judgement, versions};
+use super::{conditions, deletion, versions};
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::resources::admissionregistration::webhooks;
@@ -101,7 +101,7 @@ fn validate_definition(object: &At, old: Option<&At>, errors: &mut FieldErrors) 
     validate_conversion(&spec.at("conversion"), errors);
     self::validate_names(&object.at("status.acceptedNames"), errors);
     validate_stored_versions(object, errors);
-    judgement::check_approval(object, old, errors);
+    conditions::check_approval(object, old, errors);
     if spec.at("preserveUnknownFields").flag()
         && !old.is_some_and(|old| old.at("spec.preserveUnknownFields").flag())
     {

@@ -4,7 +4,7 @@
 use jiff::Timestamp;
 use schema::Value;
 
-use super::judgement::{self, FINALIZER};
+use super::conditions::{self, FINALIZER};
 use crate::registry::deletion::{self, DeletionStep};
 use crate::registry::names::time_text;
 use crate::registry::state::Current;
@@ -39,7 +39,7 @@ fn mark_terminating(definition: &mut Value, now: &str) {
     let message = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin \
                  soon";
     let condition = ("Terminating", "True", "InstanceDeletionPending", message);
-    judgement::set_condition(definition, condition, now);
+    conditions::set_condition(definition, condition, now);
 }
 
 fn check_preconditions(

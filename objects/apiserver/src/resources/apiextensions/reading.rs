@@ -14,8 +14,8 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use values::versions::priority;
 
+use super::conditions::is_terminating;
 use super::conversion::ConversionWebhook;
-use super::judgement::is_terminating;
 use crate::registry::custom::{CustomRules, CustomVersions, ScalePaths};
 use crate::registry::{CustomResource, Registry};
 use crate::tables::CustomColumn;

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
 use super::names::TakenNames;
-use super::{emptying, judgement, reading};
+use super::{conditions, finalizer, reading};
 use crate::access::user::{MASTERS, User};
 use crate::cache::{FollowEvent, Object};
 use crate::registry::{
@@ -189,7 +189,7 @@ impl DefinitionController {
             freed.extend(self.remove(&name, exchange));
         }
         let mut after = before.clone();
-        judgement::compute_status(&mut after, &self.names, &self.registry.seams().now_text());
+        conditions::compute_status(&mut after, &self.names, &self.registry.seams().now_text());
         let accepted = &after["status"]["acceptedNames"];
         if is_same && before["status"]["acceptedNames"] != *accepted {
             freed.push(group.clone());
@@ -205,19 +205,19 @@ impl DefinitionController {
         known.object = Arc::clone(object);
         known.has_conflict = !is_condition_true(&after, "NamesAccepted");
         serve(&self.registry, known, &after, exchange);
-        let has_finalizer = object::finalizers(&after).contains(&judgement::FINALIZER);
+        let has_finalizer = object::finalizers(&after).contains(&conditions::FINALIZER);
         // Restoring the store from a backup may undo a deletion.
         known.is_cleanup_started &= object::is_deleting(&after);
         if object::is_deleting(&after) && has_finalizer && !known.is_cleanup_started {
             known.is_cleanup_started = true;
             let registry = Arc::clone(&self.registry);
-            self.cleanup_tasks.spawn(emptying::finalize_definition(
+            self.cleanup_tasks.spawn(finalizer::finalize_definition(
                 registry,
                 name,
                 object.uid().to_owned(),
             ));
         }
-        (!judgement::is_status_current(&before, &after)).then_some(after)
+        (!conditions::is_status_current(&before, &after)).then_some(after)
     }
 
     async fn write_statuses(&mut self, status_updates: Vec<Value>) {
@@ -270,7 +270,7 @@ fn serve(
     for part in [&definition["spec"], &definition["status"]["acceptedNames"]] {
         digest.update(part.to_string());
     }
-    digest.update([u8::from(judgement::is_terminating(definition))]);
+    digest.update([u8::from(conditions::is_terminating(definition))]);
     let source_digest: [u8; 32] = digest.finalize().into();
     let is_served = is_condition_true(definition, "Established");
     if is_served && known.served.as_ref().is_some_and(|(_, before)| *before == source_digest) {

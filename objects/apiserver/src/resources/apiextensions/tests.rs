@@ -48,16 +48,16 @@ impl Server {
 
     /// Parses `group/version/plural name subresource` into a target in the namespace `default`.
     fn target(&self, path: &str) -> Target {
-        let mut words = path.split(' ');
-        let mut parts = words.next().unwrap_or_default().split('/');
+        let mut segments = path.split(' ');
+        let mut parts = segments.next().unwrap_or_default().split('/');
         let mut part = || parts.next().unwrap_or_default();
         let resource = self.registry.resource(part(), part(), part()).expect("it is served");
         let namespace = if resource.namespaced() { "default" } else { "" };
         Target {
             resource,
             namespace: namespace.to_owned(),
-            name: words.next().unwrap_or_default().to_owned(),
-            subresource: words.next().map(str::to_owned),
+            name: segments.next().unwrap_or_default().to_owned(),
+            subresource: segments.next().map(str::to_owned),
         }
     }
 

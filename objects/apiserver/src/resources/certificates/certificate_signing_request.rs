@@ -17,7 +17,7 @@ use crate::registry::kind::{GENERIC, Hooks, Kind, ObjectPart, Requester};
 use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::ResourceRule;
 use crate::registry::selectable::{Fields, NAME_FIELD, scalars};
-use crate::registry::{Behaviour, Registry, refusals};
+use crate::registry::{Behaviour, Registry, errors};
 use crate::selector::{FieldLabels, UnknownFieldMessage};
 use crate::status::{FieldErrors, Status, quoted};
 use crate::tables::age::human;
@@ -32,7 +32,7 @@ use crate::validation::metadata::NameRule;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
-        record_requester: asked_by,
+        record_requester,
         prepare_create: |request| edit::remove(request, "status"),
         prepare_update: |new, old| {
             edit::take_from(new, old, "spec");
@@ -88,7 +88,7 @@ impl Behaviour for SigningRequestBehaviour {
         {
             let signer = quoted(signer);
             let reason = format!("user not permitted to {verb} requests with signerName {signer}");
-            return Err(refusals::admission_forbidden(&target.resource, new, &reason));
+            return Err(errors::admission_forbidden(&target.resource, new, &reason));
         }
         changes::fill_condition_times(new, old, &registry.seams().now_text());
         Ok(())
@@ -114,7 +114,7 @@ impl Behaviour for SigningRequestBehaviour {
             Ok(_) => format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed"),
             Err(error) => format!("failed to parse CSR: {error}"),
         };
-        Err(refusals::admission_forbidden(&target.resource, new, &reason))
+        Err(errors::admission_forbidden(&target.resource, new, &reason))
     }
 }
 
@@ -156,7 +156,7 @@ const USAGES: [&str; 23] = [
     "timestamping",
 ];
 
-fn asked_by(request: &mut Value, requester: &Requester) {
+fn record_requester(request: &mut Value, requester: &Requester) {
     let Some(spec) = ensure_object(request, "spec") else { return };
     for field in ["username", "uid", "groups", "extra"] {
         edit::remove(spec, field);

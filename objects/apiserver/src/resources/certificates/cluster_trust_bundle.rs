@@ -12,7 +12,7 @@ use super::signers::{is_authorized_for_signer, validate_signer_name};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::ResourceRule;
-use crate::registry::{Behaviour, Registry, refusals};
+use crate::registry::{Behaviour, Registry, errors};
 use crate::resources::rbac::changes_only_gc_fields;
 use crate::status::{FieldErrors, Status, quoted};
 use crate::tables::columns::{Column, NAME, Printer};
@@ -128,7 +128,7 @@ impl Behaviour for TrustBundleBehaviour {
             return Ok(());
         }
         let reason = format!("user not permitted to attest for signerName {}", quoted(signer));
-        Err(refusals::admission_forbidden(&target.resource, new, &reason))
+        Err(errors::admission_forbidden(&target.resource, new, &reason))
     }
 }
 

@@ -12,7 +12,7 @@ use values::quantity::Quantity;
 use values::usage::{Amounts, ResourceSide, resources_of_spec};
 
 use crate::registry::request::Target;
-use crate::registry::{Admission, Plugin, Registry, ServedResource, object, refusals};
+use crate::registry::{Admission, Plugin, Registry, ServedResource, errors, object};
 use crate::status::{Status, aggregated};
 use crate::validation::edit;
 
@@ -83,7 +83,7 @@ impl Plugin for LimitRanger {
                 LimitTarget::Claim => claim_violations(new, &range),
             };
             if let Some(reason) = aggregated(faults) {
-                return Err(refusals::admission_forbidden(&target.resource, new, &reason));
+                return Err(errors::admission_forbidden(&target.resource, new, &reason));
             }
         }
         Ok(Vec::new())
@@ -97,7 +97,7 @@ async fn list_limit_ranges(
 ) -> Result<Vec<Vec<Value>>, Status> {
     let Some(resource) = registry.resource("", "v1", "limitranges") else { return Ok(Vec::new()) };
     let cached = registry.cache(&resource).all_in_namespace(namespace).await;
-    let cached = cached.map_err(|error| refusals::from_cache_error(&resource, "list", error))?;
+    let cached = cached.map_err(|error| errors::from_cache_error(&resource, "list", error))?;
     let limits = cached.iter().map(|range| {
         let mut range: Value = serde_json::from_slice(&range.json()).map_err(Status::internal)?;
         Ok(match range["spec"]["limits"].take() {

@@ -44,8 +44,8 @@ pub(crate) const KIND: Kind = Kind {
                 .iter()
                 .any(|name| new.at("spec").at(name).value != old.at("spec").at(name).value)
             {
-                let words = "spec.persistentvolumesource is immutable after creation";
-                new.reported_as("spec.persistentvolumesource").forbidden(errors, words);
+                let message = "spec.persistentvolumesource is immutable after creation";
+                new.reported_as("spec.persistentvolumesource").forbidden(errors, message);
             }
             let field = "spec.volumeMode";
             checks::immutable(&new.at(field), &old.at(field), errors);
@@ -87,9 +87,9 @@ fn warnings(volume: &At) -> Vec<String> {
         warnings.push(format!("{}: {message}", policy.path()));
     }
     for term in spec.at("nodeAffinity.required.nodeSelectorTerms").items() {
-        pod::old_ways::warn_node_term(&term, false, &mut warnings);
+        pod::deprecations::warn_node_term(&term, false, &mut warnings);
     }
-    for (source, reported_field, message) in pod::old_ways::DEPRECATED_SOURCES {
+    for (source, reported_field, message) in pod::deprecations::DEPRECATED_SOURCES {
         if spec.has(source) && !SOURCES_WITHOUT_WARNING.contains(&source) {
             warnings.push(format!("{}: {message}", spec.reported_as(reported_field).path()));
         }

@@ -5,7 +5,7 @@ use schema::Value;
 use values::quantity::Amount;
 
 use crate::registry::served_resource::ServedResource;
-use crate::registry::{Registry, refusals};
+use crate::registry::{Registry, errors};
 use crate::status::{Status, quoted};
 use crate::validation::edit::{is_zero, set, take_from};
 
@@ -30,7 +30,7 @@ pub(crate) async fn fill(
     let Some(class) = class_of(registry, resource, pod).await? else { return Ok(()) };
     let filled = add_overhead(&mut pod["spec"], &class)
         .and_then(|()| add_scheduling(&mut pod["spec"], &class));
-    filled.map_err(|reason| refusals::admission_forbidden(resource, pod, &reason))
+    filled.map_err(|reason| errors::admission_forbidden(resource, pod, &reason))
 }
 
 /// Rejects a new pod whose overhead differs from that of its RuntimeClass, even if a webhook
@@ -53,7 +53,7 @@ pub(crate) async fn check(
         overhead if amounts(given) == amounts(&overhead["podFixed"]) => return Ok(()),
         _ => OTHER_OVERHEAD,
     };
-    Err(refusals::admission_forbidden(resource, pod, reason))
+    Err(errors::admission_forbidden(resource, pod, reason))
 }
 
 /// Returns the RuntimeClass that a pod specifies, if any. *Errors*: 403 if the class does not
@@ -66,7 +66,7 @@ async fn class_of(
     let Some(name) = pod["spec"][NAME].as_str() else { return Ok(None) };
     let Some(class) = registry.get_referenced(CLASSES, "", name).await? else {
         let reason = format!("pod rejected: RuntimeClass {} not found", quoted(name));
-        return Err(refusals::admission_forbidden(resource, pod, &reason));
+        return Err(errors::admission_forbidden(resource, pod, &reason));
     };
     Ok(Some(class))
 }

@@ -332,9 +332,9 @@ impl RequestingNode<'_> {
                 object::set(&mut claim, field, Value::Null);
             }
             if let Some(status) = claim["status"].as_object_mut() {
-                let theirs =
+                let writable =
                     ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
-                theirs.iter().for_each(|field| drop(status.remove(*field)));
+                writable.iter().for_each(|field| drop(status.remove(*field)));
             }
             claim
         };

@@ -20,7 +20,7 @@ use crate::access::rule::{self, PolicyRule};
 use crate::access::user::MASTERS;
 use crate::cache::ListQuery;
 use crate::registry::request::{RequestContext, Target};
-use crate::registry::{Behaviour, Registry, object, refusals};
+use crate::registry::{Behaviour, Registry, errors, object};
 use crate::status::{Status, quoted};
 
 /// The escalation check for Role and ClusterRole.
@@ -135,7 +135,7 @@ impl RoleAuthor<'_> {
             let query = ListQuery { namespace, ..ListQuery::default() };
             let listed = self.registry.cache(&resource).list(query).await;
             let listed =
-                listed.map_err(|error| refusals::from_cache_error(&resource, "list", error))?;
+                listed.map_err(|error| errors::from_cache_error(&resource, "list", error))?;
             for object in &listed.items {
                 put(&mut grants, part, object);
             }

@@ -7,7 +7,7 @@
 use schema::Value;
 
 use crate::cache::{ListQuery, Selection};
-use crate::registry::refusals;
+use crate::registry::errors;
 use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
 use crate::status::Status;
@@ -53,7 +53,7 @@ pub(crate) async fn fill(
     let class = match name.as_str() {
         "" => global_default(registry).await?,
         name => Some(registry.get_referenced(CLASSES, "", name).await?.ok_or_else(|| {
-            refusals::admission_forbidden(
+            errors::admission_forbidden(
                 resource,
                 pod,
                 &format!("no PriorityClass with name {name} was found"),
@@ -69,7 +69,7 @@ pub(crate) async fn fill(
              {} from the given PriorityClass name",
             priority.value
         );
-        return Err(refusals::admission_forbidden(resource, pod, &reason));
+        return Err(errors::admission_forbidden(resource, pod, &reason));
     }
     let policy = priority.preemption_policy;
     let given = pod["spec"][POLICY].as_str().filter(|given| *given != policy);
@@ -78,7 +78,7 @@ pub(crate) async fn fill(
             "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; \
              {computed} {policy} from the given PriorityClass name"
         );
-        return Err(refusals::admission_forbidden(resource, pod, &reason));
+        return Err(errors::admission_forbidden(resource, pod, &reason));
     }
     let Some(spec) = pod["spec"].as_object_mut() else { return Ok(()) };
     spec.insert("priority".to_owned(), priority.value.into());
@@ -118,7 +118,7 @@ pub(crate) async fn check_only_default(
     }
     let reason =
         format!("PriorityClass {name} is already marked as default. Only one default can exist");
-    Err(refusals::admission_forbidden(resource, class, &reason))
+    Err(errors::admission_forbidden(resource, class, &reason))
 }
 
 /// Returns the global default PriorityClass. If a race created several, returns the one with the
@@ -133,7 +133,7 @@ async fn global_default(registry: &Registry) -> Result<Option<Value>, Status> {
         ..ListQuery::default()
     };
     let listed = registry.cache(&resource).list(query).await;
-    let listed = listed.map_err(|error| refusals::from_cache_error(&resource, "list", error))?;
+    let listed = listed.map_err(|error| errors::from_cache_error(&resource, "list", error))?;
     let classes = listed.items.iter().map(|class| serde_json::from_slice(&class.json()));
     let classes: Vec<Value> = classes.collect::<Result<_, _>>().map_err(Status::internal)?;
     Ok(classes.into_iter().min_by_key(|class| class["value"].as_i64()))

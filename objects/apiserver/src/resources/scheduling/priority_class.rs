@@ -23,13 +23,13 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: |object| fill(object, "preemptionPolicy", "PreemptLowerPriority"),
-        deletion: |row, options, current, now| {
+        deletion: |resource, options, current, now| {
             let name = object::text(&current.value, "name");
             if matches!(name, "system-node-critical" | "system-cluster-critical") {
-                let why = "this is a system priority class and cannot be deleted";
-                return Err(Status::forbidden(row.group(), row.plural(), name, why));
+                let message = "this is a system priority class and cannot be deleted";
+                return Err(Status::forbidden(resource.group(), resource.plural(), name, message));
             }
-            deletion::default_deletion(row, options, current, now)
+            deletion::default_deletion(resource, options, current, now)
         },
         create: priority,
         update: |new, old, errors| {

@@ -8,7 +8,7 @@ use values::quantity::Amount;
 
 use super::storage_class::DEFAULT;
 use crate::registry::request::{RequestContext, Target};
-use crate::registry::{Behaviour, Registry, refusals};
+use crate::registry::{Behaviour, Registry, errors};
 use crate::resources::default_class;
 use crate::status::Status;
 
@@ -52,7 +52,7 @@ impl Behaviour for ClaimClasses {
         if !registry.runs_plugin("PersistentVolumeClaimResize") {
             return Ok(());
         }
-        let reject = |reason| Err(refusals::admission_forbidden(&target.resource, claim, reason));
+        let reject = |reason| Err(errors::admission_forbidden(&target.resource, claim, reason));
         if old["status"]["phase"] != "Bound" {
             return reject("Only bound persistent volume claims can be expanded");
         }

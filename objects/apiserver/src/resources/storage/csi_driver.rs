@@ -24,9 +24,9 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, old, errors| {
             let (spec, was) = (new.at("spec"), old.at("spec"));
             driver(&spec, errors);
-            let shown = spec.reported_as("attachedRequired");
+            let reported = spec.reported_as("attachedRequired");
             checks::immutable(
-                &shown.with(spec.at("attachRequired").value),
+                &reported.with(spec.at("attachRequired").value),
                 &was.at("attachRequired"),
                 errors,
             );

@@ -20,15 +20,15 @@ pub(crate) const KIND: Kind = Kind {
         create: |class, errors| {
             checks::required(&class.at("driverName"), errors);
             if class.at("parameters").is_empty() {
-                let words = "must contain at least one key/value pair";
-                class.at("parameters").required(errors, words);
+                let message = "must contain at least one key/value pair";
+                class.at("parameters").required(errors, message);
             }
         },
         update: |new, old, errors| {
             for field in ["driverName", "parameters"] {
                 if new.at(field).value != old.at(field).value {
-                    let words = format!("updates to {field} are forbidden.");
-                    new.at(field).forbidden(errors, words);
+                    let message = format!("updates to {field} are forbidden.");
+                    new.at(field).forbidden(errors, message);
                 }
             }
         },

@@ -4,7 +4,7 @@
 use schema::Value;
 
 use crate::registry::served_resource::ServedResource;
-use crate::registry::{Registry, object, refusals};
+use crate::registry::{Registry, errors, object};
 use crate::status::{Status, quoted};
 
 const POD_LEVEL: &str = "InPlacePodLevelResourcesVerticalScaling";
@@ -26,7 +26,7 @@ pub(super) async fn check(
     if needed.is_empty() {
         return Ok(());
     }
-    let reject = |reason: &str| refusals::admission_forbidden(resource, pod, reason);
+    let reject = |reason: &str| errors::admission_forbidden(resource, pod, reason);
     let Some(node) = registry.get_referenced(("", "v1", "nodes"), "", name).await? else {
         return Err(reject(&format!("node {} not found", quoted(name))));
     };

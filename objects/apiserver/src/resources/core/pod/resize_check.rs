@@ -6,7 +6,7 @@ use values::usage::{Amounts, ResourceSide, resources_of_spec};
 
 use crate::registry::object;
 use crate::registry::served_resource::ServedResource;
-use crate::registry::{Registry, refusals};
+use crate::registry::{Registry, errors};
 use crate::status::{Status, quoted};
 
 /// Rejects a resize that the pod's node cannot accommodate.
@@ -23,7 +23,7 @@ pub(super) async fn check(
     if name.is_empty() || is_same || !registry.runs_plugin("PodResizeValidator") {
         return Ok(());
     }
-    let reject = |reason: &str| refusals::admission_forbidden(resource, pod, reason);
+    let reject = |reason: &str| errors::admission_forbidden(resource, pod, reason);
     let Some(node) = registry.get_referenced(("", "v1", "nodes"), "", name).await? else {
         return Err(reject(&format!("node {} not found", quoted(name))));
     };

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::registry::served_resource::ServedResource;
 use crate::registry::serving::Registry;
-use crate::registry::{object, refusals};
+use crate::registry::{errors, object};
 use crate::resources::node_authorizer::references;
 use crate::status::{Status, quoted};
 
@@ -48,7 +48,7 @@ pub(super) async fn fill(
     }
     if !pod["metadata"]["annotations"][MIRROR_ANNOTATION].is_null() {
         return check_mirror(pod)
-            .map_err(|reason| refusals::admission_forbidden(resource, pod, reason));
+            .map_err(|reason| errors::admission_forbidden(resource, pod, reason));
     }
     if text(&pod["spec"]["serviceAccountName"]).is_empty() {
         pod["spec"]["serviceAccountName"] = DEFAULT.into();
@@ -65,7 +65,7 @@ pub(super) async fn fill(
         pod["spec"]["imagePullSecrets"] = pull_secrets.clone();
     }
     check_secrets(&account, pod)
-        .map_err(|reason| refusals::admission_forbidden(resource, pod, &reason))
+        .map_err(|reason| errors::admission_forbidden(resource, pod, &reason))
 }
 
 /// Repeats the checks of [`fill`] on the final pod, which a webhook may have changed since.
@@ -79,11 +79,11 @@ pub(super) async fn check(
     }
     if !pod["metadata"]["annotations"][MIRROR_ANNOTATION].is_null() {
         return check_mirror(pod)
-            .map_err(|reason| refusals::admission_forbidden(resource, pod, reason));
+            .map_err(|reason| errors::admission_forbidden(resource, pod, reason));
     }
     let account = require_account(registry, resource, pod).await?;
     check_secrets(&account, pod)
-        .map_err(|reason| refusals::admission_forbidden(resource, pod, &reason))
+        .map_err(|reason| errors::admission_forbidden(resource, pod, &reason))
 }
 
 /// Rejects ephemeral containers that read a Secret that the pod's service account does not allow.
@@ -115,14 +115,14 @@ async fn require_account(
     if name.is_empty() {
         let pod_name = object::text(pod, "name");
         let reason = format!("no service account specified for pod {namespace}/{pod_name}");
-        return Err(refusals::admission_forbidden(resource, pod, &reason));
+        return Err(errors::admission_forbidden(resource, pod, &reason));
     }
     find_account(registry, namespace, name).await?.ok_or_else(|| {
         let reason = format!(
             "error looking up service account {namespace}/{name}: serviceaccount {} not found",
             quoted(name)
         );
-        refusals::admission_forbidden(resource, pod, &reason)
+        errors::admission_forbidden(resource, pod, &reason)
     })
 }
 

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use schema::Value;
 use values::formats;
 
-use super::{apparmor, old_ways, overlaps};
+use super::{apparmor, deprecations, overlaps};
 use crate::resources::core::{amounts, node, persistent_volume_claim};
 use crate::validation::at::At;
 use crate::validation::{edit, ip};
@@ -58,7 +58,7 @@ fn name_warning(object: &Value, message: &str) -> Vec<String> {
 fn add_pod_warnings(pod: &At, is_template: bool, warnings: &mut Vec<String>) {
     let spec = &pod.at("spec");
     warn_scheduling(spec, warnings);
-    old_ways::warn_annotations(&pod.at("metadata.annotations"), warnings);
+    deprecations::warn_annotations(&pod.at("metadata.annotations"), warnings);
     warn_volumes(spec, warnings);
     warn_duplicates(&spec.at("hostAliases"), "ip", warnings);
     warn_duplicates(&spec.at("imagePullSecrets"), "name", warnings);
@@ -68,12 +68,12 @@ fn add_pod_warnings(pod: &At, is_template: bool, warnings: &mut Vec<String>) {
     for name in ["memory", "ephemeral-storage"] {
         amounts::warn_fractional_bytes(&spec.at("overhead").key(name), warnings);
     }
-    old_ways::warn_pod_seccomp(pod, warnings);
+    deprecations::warn_pod_seccomp(pod, warnings);
     if is_template {
         warnings.extend(apparmor::warnings(pod));
     }
     each_container(spec, |container| {
-        old_ways::warn_container_seccomp(pod, container, warnings);
+        deprecations::warn_container_seccomp(pod, container, warnings);
         warn_fractional_resources(container, warnings);
         warn_hidden_variables(container, warnings);
     });
@@ -83,7 +83,7 @@ fn add_pod_warnings(pod: &At, is_template: bool, warnings: &mut Vec<String>) {
         let message = "must be >= 0; negative values are invalid and will be treated as 1";
         warnings.push(format!("{}: {message}", grace.path()));
     }
-    old_ways::warn_pod_affinity(spec, warnings);
+    deprecations::warn_pod_affinity(spec, warnings);
     for server in spec.at("dnsConfig.nameservers").items() {
         warnings.extend(ip::warning(&server));
     }
@@ -94,7 +94,7 @@ fn add_pod_warnings(pod: &At, is_template: bool, warnings: &mut Vec<String>) {
 
 fn warn_volumes(spec: &At, warnings: &mut Vec<String>) {
     for volume in spec.at("volumes").items() {
-        for (source, reported_field, message) in old_ways::DEPRECATED_SOURCES {
+        for (source, reported_field, message) in deprecations::DEPRECATED_SOURCES {
             if volume.has(source) {
                 warnings.push(format!("{}: {message}", volume.reported_as(reported_field).path()));
             }
@@ -114,13 +114,13 @@ fn warn_scheduling(spec: &At, warnings: &mut Vec<String>) {
             warnings.push(format!("{}: {message}", selector.key(label).path()));
         }
     }
-    old_ways::warn_node_affinity(spec, warnings);
+    deprecations::warn_node_affinity(spec, warnings);
     for constraint in spec.at("topologySpreadConstraints").items() {
         let topology = constraint.at("topologyKey");
         if let Some(message) = node::deprecated_label_warning(topology.text()) {
             warnings.push(format!("{}: {} is {message}", topology.path(), topology.text()));
         }
-        old_ways::warn_null_selector(&constraint, warnings);
+        deprecations::warn_null_selector(&constraint, warnings);
     }
 }
 

@@ -90,7 +90,7 @@ impl<'a> NamespaceQuotas<'a> {
     async fn load_accounts(self) -> Result<Vec<QuotaAccount<'a>>, Status> {
         let quotas = self.registry.cache(self.resource).all_in_namespace(self.namespace).await;
         let quotas = quotas.map_err(|error| {
-            crate::registry::refusals::from_cache_error(self.resource, "list", error)
+            crate::registry::errors::from_cache_error(self.resource, "list", error)
         })?;
         let mut accounts = Vec::with_capacity(quotas.len());
         for quota in quotas {

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::registry::{Admission, ChargeRollback, Plugin, Registry, refusals};
+use crate::registry::{Admission, ChargeRollback, Plugin, Registry, errors};
 use crate::status::Status;
 
 use batch::{NamespaceQuotas, QuotaVerdict};
@@ -74,8 +74,7 @@ impl Plugin for QuotaCharges {
         }
         let Some(resource) = registry.resource("", "v1", "resourcequotas") else { return Ok(None) };
         let quotas = registry.cache(&resource).all_in_namespace(namespace).await;
-        let quotas =
-            quotas.map_err(|error| refusals::from_cache_error(&resource, "list", error))?;
+        let quotas = quotas.map_err(|error| errors::from_cache_error(&resource, "list", error))?;
         let bill =
             if quotas.is_empty() { None } else { Bill::for_write(registry, admission).await? };
         let Some(bill) = bill.map(Arc::new) else { return Ok(None) };
@@ -87,7 +86,7 @@ impl Plugin for QuotaCharges {
         };
         let paid = verdict.map_err(|reason| {
             let new = admission.new.unwrap_or(&schema::Value::Null);
-            refusals::admission_forbidden(&admission.target.resource, new, &reason.to_string())
+            errors::admission_forbidden(&admission.target.resource, new, &reason.to_string())
         })?;
         if dry_run || paid.is_empty() {
             return Ok(None);

@@ -15,7 +15,7 @@ use serde_json::json;
 use super::node_ports::{NodePorts, PORT_MAX, PORT_MIN, change_ports};
 use super::ranges::{candidates, open_ranges};
 use super::service_type::{self, wants_address, wants_health_port, wants_ports};
-use crate::registry::{Cidr, Registry, ServedResource, object, refusals};
+use crate::registry::{Cidr, Registry, ServedResource, errors, object};
 use crate::status::{FieldErrors, FieldPath, Status};
 use crate::storage::WriteOutcome;
 
@@ -170,7 +170,7 @@ impl Allocator<'_> {
             return Ok(true);
         };
         let key = resource.key("", address);
-        let failed = |error| refusals::from_storage_error(&resource, "create", &error);
+        let failed = |error| errors::from_storage_error(&resource, "create", &error);
         if self.dry_run {
             let got = self.registry.storage().get(&key).await.map_err(failed)?;
             return Ok(got.stored.is_none());
@@ -325,7 +325,7 @@ async fn free(registry: &Registry, service: &Value, address: &str) -> Result<(),
     if is_owner {
         let deleted =
             registry.storage().delete_if(&resource.key("", address), current.revision).await;
-        deleted.map_err(|error| refusals::from_storage_error(&resource, "delete", &error))?;
+        deleted.map_err(|error| errors::from_storage_error(&resource, "delete", &error))?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use schema::Value;
 
 use super::addresses::ServiceAddresses;
 use super::node_ports::{free_ports_at, taken_ports};
-use crate::registry::{Registry, object, refusals};
+use crate::registry::{Registry, errors, object};
 use crate::status::Status;
 use crate::storage::Revision;
 
@@ -85,7 +85,7 @@ async fn free_if_unused(registry: &Registry, address: &Value) -> Result<(), Stat
         return Ok(());
     }
     let deleted = registry.storage().delete_if(&addresses.key("", name), current.revision).await;
-    deleted.map_err(|error| refusals::from_storage_error(&addresses, "delete", &error))?;
+    deleted.map_err(|error| errors::from_storage_error(&addresses, "delete", &error))?;
     tracing::info!(address = name, "freed a cluster address that no Service has");
     Ok(())
 }

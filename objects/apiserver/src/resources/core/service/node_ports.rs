@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use schema::Value;
 use serde_json::json;
 
-use crate::registry::{Registry, ServedResource, refusals};
+use crate::registry::{Registry, ServedResource, errors};
 use crate::status::Status;
 use crate::storage::{Revision, WriteOutcome};
 
@@ -28,7 +28,7 @@ pub(super) async fn change_ports<F>(
 where
     F: FnMut(&mut NodePorts) -> Result<(), Status> + Send,
 {
-    let failed = |error| refusals::from_storage_error(resource, "update", &error);
+    let failed = |error| errors::from_storage_error(resource, "update", &error);
     let storage = registry.storage();
     let mut stored = storage.get(PORTS_KEY).await.map_err(failed)?.stored;
     for _ in 0..ATTEMPTS_MAX {
@@ -60,7 +60,7 @@ pub(super) async fn taken_ports(
     resource: &ServedResource,
 ) -> Result<(Vec<u16>, Revision), Status> {
     let got = registry.storage().get(PORTS_KEY).await;
-    let got = got.map_err(|error| refusals::from_storage_error(resource, "get", &error))?;
+    let got = got.map_err(|error| errors::from_storage_error(resource, "get", &error))?;
     let Some(stored) = got.stored else { return Ok((Vec::new(), Revision::NONE)) };
     let ports = NodePorts::read(&stored.value)?;
     Ok(((PORT_MIN..=PORT_MAX).filter(|port| ports.has(*port)).collect(), stored.revision))
@@ -74,7 +74,7 @@ pub(super) async fn free_ports_at(
     unused: &[u16],
     revision: Revision,
 ) -> Result<bool, Status> {
-    let failed = |error| refusals::from_storage_error(resource, "update", &error);
+    let failed = |error| errors::from_storage_error(resource, "update", &error);
     let storage = registry.storage();
     let Some(stored) = storage.get(PORTS_KEY).await.map_err(failed)?.stored else {
         return Ok(false);

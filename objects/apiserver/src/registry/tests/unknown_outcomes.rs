@@ -47,9 +47,9 @@ async fn a_write_that_may_still_be_applied_does_not_count_as_failed() {
 
     // A write that counts as failed releases its cluster IP and its quota.
     storage.lose_next_response(LostWrite::NotDone);
-    assert_eq!(refusals::is_stored(&api.create("configmaps", named("b")).await), None);
+    assert_eq!(errors::is_stored(&api.create("configmaps", named("b")).await), None);
     storage.lose_next_response(LostWrite::NotDone);
     let patched = api.merge("configmaps a", json!({"data": {"k": "v"}})).await;
-    assert_eq!(refusals::is_stored(&patched), None);
-    assert_eq!(refusals::is_stored(&api.create("configmaps", named("a")).await), Some(false));
+    assert_eq!(errors::is_stored(&patched), None);
+    assert_eq!(errors::is_stored(&api.create("configmaps", named("a")).await), Some(false));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use schema::Value;
 use tokio::sync::Notify;
 
-use super::judgement::{self, Condition, FINALIZER};
+use super::conditions::{self, Condition, FINALIZER};
 use super::serving::{definitions_resource, system_context, write_status};
 use crate::registry::{DeleteOptions, ListOptions, Registry, ServedResource, Target, object};
 use crate::status::{Reason, Status};
@@ -86,7 +86,7 @@ async fn write_condition(
     condition: Condition<'_>,
     remove_finalizer: bool,
 ) -> Result<(), Status> {
-    judgement::set_condition(definition, condition, &registry.seams().now_text());
+    conditions::set_condition(definition, condition, &registry.seams().now_text());
     if remove_finalizer {
         let remaining =
             object::finalizers(definition).into_iter().filter(|name| *name != FINALIZER);
