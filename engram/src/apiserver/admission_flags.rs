@@ -3,7 +3,8 @@
 
 use std::path::Path;
 
-use apiserver::serve::{AdmissionConfiguration, Options};
+use apiserver::admission::{AdmissionConfiguration, Enablement};
+use apiserver::serve::Options;
 
 use crate::component::flags::{Flag, GivenFlags, supported};
 
@@ -21,61 +22,31 @@ pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
     ),
 ];
 
-/// The admission plugin that cannot be disabled.
-const ALWAYS_ON: &str = "NamespaceLifecycle";
-
-/// The admission plugins that are enabled by default.
-const ENABLED_BY_DEFAULT: &[&str] = &[
-    "CertificateApproval",
-    "CertificateSigning",
-    "CertificateSubjectRestriction",
-    "ClusterTrustBundleAttest",
-    "DefaultIngressClass",
-    "DefaultStorageClass",
-    "DefaultTolerationSeconds",
-    "LimitRanger",
-    "MutatingAdmissionPolicy",
-    "MutatingAdmissionWebhook",
-    "NodeDeclaredFeatureValidator",
-    "PersistentVolumeClaimResize",
-    "PodResizeValidator",
-    "PodSecurity",
-    "PodTopologyLabels",
-    "Priority",
-    "ResourceQuota",
-    "RuntimeClass",
-    "ServiceAccount",
-    "StorageObjectInUseProtection",
-    "TaintNodesByCondition",
-    "ValidatingAdmissionPolicy",
-    "ValidatingAdmissionWebhook",
-];
-
 /// Reads the admission flags into `options`. A requested plugin or setting that Engram does not
 /// support produces a warning.
 ///
 /// *Errors*: the admission configuration file is invalid.
 pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), String> {
-    for name in given.list("enable-admission-plugins") {
-        if name == "NodeRestriction" {
-            options.node_restriction = true;
-        } else if name != ALWAYS_ON && !ENABLED_BY_DEFAULT.contains(&name.as_str()) {
-            given.warnings.push(format!(
-                "--enable-admission-plugins={name} is NOT ENFORCED: Engram has no such plugin"
-            ));
-        }
+    let admission = &mut options.admission;
+    admission.enabled = given.list("enable-admission-plugins");
+    admission.disabled = given.list("disable-admission-plugins");
+    for name in admission.enabled.iter().filter(|name| Enablement::of(name).is_none()) {
+        given.warnings.push(format!(
+            "--enable-admission-plugins={name} is NOT ENFORCED: Engram has no such plugin"
+        ));
     }
-    options.plugins_off = given.list("disable-admission-plugins");
-    if options.plugins_off.iter().any(|name| name == ALWAYS_ON) {
-        let text = format!("--disable-admission-plugins={ALWAYS_ON} has no effect: it always runs");
-        given.warnings.push(text);
+    for name in &admission.disabled {
+        if Enablement::of(name) == Some(Enablement::Always) {
+            let text = format!("--disable-admission-plugins={name} has no effect: it always runs");
+            given.warnings.push(text);
+        }
     }
     if let Some(path) = given.last("admission-control-config-file").filter(|it| !it.is_empty()) {
         let read = AdmissionConfiguration::read(Path::new(path));
-        options.admission =
+        admission.configuration =
             read.map_err(|reason| format!("failed to apply admission: {reason}"))?;
     }
-    given.warnings.extend(options.admission.ignored_plugins.iter().map(|name| {
+    given.warnings.extend(admission.configuration.ignored_plugins.iter().map(|name| {
         format!("--admission-control-config-file: the configuration of {name} is NOT ENFORCED")
     }));
     Ok(())
@@ -93,8 +64,8 @@ mod tests {
         let mut given = GivenFlags::read(&args, &[ADMISSION_FLAGS]).expect("valid");
         let mut options = Options::new(([127, 0, 0, 1], 0).into(), "x".into());
         read(&mut given, &mut options).expect("there is no file");
-        assert!(options.node_restriction);
-        assert_eq!(options.plugins_off, ["Priority", "NamespaceLifecycle", "AlwaysPullImages"]);
+        let names = ["NodeRestriction", "NamespaceLifecycle", "Priority"];
+        assert_eq!(names.map(|name| options.admission.runs(name)), [true, true, false]);
         let warnings_text = given.warnings.join("\n");
         assert!(warnings_text.contains("=AlwaysPullImages is NOT ENFORCED"), "{warnings_text}");
         assert!(

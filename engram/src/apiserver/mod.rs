@@ -288,7 +288,7 @@ mod tests {
         assert_eq!(setup.options.address.to_string(), "127.0.0.1:7443");
         assert_eq!(setup.options.service_cidr, "10.1.0.0/16");
         assert_eq!(setup.options.authorization.len(), 2);
-        assert!(setup.options.node_restriction);
+        assert!(setup.options.admission.runs("NodeRestriction"));
         assert_eq!(setup.options.tokens.issuers, ["x"]);
         let warnings = &setup.component.warnings[..];
         let [events, plugin] = warnings else { panic!("{warnings:?}") };

@@ -92,7 +92,7 @@ impl ContainerFlags {
         options.service_cidr = self.service_range.to_string();
         options.simulated_metrics = false;
         options.bootstrap_tokens = true;
-        options.node_restriction = true;
+        options.admission.enabled.push("NodeRestriction".to_owned());
         options.kubelets.generates_client = true;
         options.kubelets.trusts_own_ca = true;
         options.kubelets.address_types = vec!["InternalIP".to_owned()];

@@ -144,7 +144,7 @@ enum Suite {
     /// Record kube-apiserver's responses to the golden test cases of each kind.
     Record {
         /// The folder of the recordings.
-        #[arg(default_value = "objects/apiserver/src/resources/golden")]
+        #[arg(default_value = "objects/apiserver/src/tests/golden")]
         folder: PathBuf,
         /// Write nothing, and fail if a response differs from the recording.
         #[arg(long)]

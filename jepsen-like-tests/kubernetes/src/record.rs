@@ -1,5 +1,5 @@
 //! Records kube-apiserver's responses to the golden test cases of each kind. The requests in
-//! `objects/apiserver/src/resources/golden/*.txt` are kept, and the responses below them are
+//! `objects/apiserver/src/tests/golden/*.txt` are kept, and the responses below them are
 //! rewritten.
 //!
 //! `golden.rs` beside those files describes their format.

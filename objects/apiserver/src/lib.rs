@@ -6,6 +6,7 @@
 //! not know: how the store works.
 
 pub mod access;
+pub mod admission;
 mod aggregation;
 pub mod audit;
 pub mod cache;
@@ -21,4 +22,6 @@ pub mod serve;
 pub mod status;
 pub mod storage;
 pub mod tables;
+#[cfg(test)]
+mod tests;
 mod validation;

@@ -16,6 +16,8 @@ const MAY_NAME: &[&str] = &[
     "access/impersonation.rs",
     // Request paths put `namespaces` before namespaced resources.
     "access/path.rs",
+    // Most admission plugins apply to specific resources.
+    "admission/",
     // One field of an audit rule has the same name as a resource.
     "audit/policy.rs",
     "resources/",
@@ -29,7 +31,7 @@ const MAY_NAME: &[&str] = &[
 ];
 
 /// The folders that may import from `resources`. `serve/` passes the kinds to the registry.
-const MAY_USE: &[&str] = &["resources/", "serve/"];
+const MAY_USE: &[&str] = &["admission/", "resources/", "serve/"];
 
 static KIND_NAMES: LazyLock<HashSet<&str>> = LazyLock::new(|| {
     let resources = FACTS.lines().filter_map(|line| line.strip_prefix("resource "));

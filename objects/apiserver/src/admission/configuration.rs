@@ -174,14 +174,14 @@ mod tests {
 
     const HEAD: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\n";
 
-    fn read(text: &str) -> Result<AdmissionConfiguration, String> {
+    fn read(text: &str) -> Result<AdmissionConfiguration, AdmissionFileError> {
         let folder = tempfile::tempdir().expect("a folder");
         let own = "{apiVersion: pod-security.admission.config.k8s.io/v1, kind: \
                    PodSecurityConfiguration, exemptions: {namespaces: [a]}}";
         std::fs::write(folder.path().join("own"), own).expect("written");
         let path = folder.path().join("file");
         std::fs::write(&path, text).expect("written");
-        AdmissionConfiguration::read(&path).map_err(|error| error.to_string())
+        AdmissionConfiguration::read(&path)
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod tests {
             ),
         ];
         for (text, expected) in table {
-            assert_eq!(read(&text).expect_err("it is wrong"), expected);
+            assert_eq!(read(&text).expect_err("it is wrong").to_string(), expected);
         }
     }
 }

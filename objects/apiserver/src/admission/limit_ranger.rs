@@ -11,8 +11,8 @@ use schema::Value;
 use values::quantity::Quantity;
 use values::usage::{Amounts, ResourceSide, resources_of_spec};
 
-use crate::registry::request::Target;
-use crate::registry::{Admission, Plugin, Registry, ServedResource, errors, object};
+use crate::registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
+use crate::registry::object;
 use crate::status::{Status, aggregated};
 use crate::validation::edit;
 
@@ -23,7 +23,7 @@ const CONTAINERS: [(&str, &str); 2] =
 
 /// The LimitRanger admission plugin.
 #[derive(Debug)]
-pub(crate) struct LimitRanger;
+pub(super) struct LimitRanger;
 
 /// The kinds of objects that a LimitRange applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,69 +35,66 @@ enum LimitTarget {
 impl LimitTarget {
     /// Returns the kind of object whose limits apply to a request. *Shape*: `None` if no limits
     /// apply to the request.
-    fn for_request(target: &Target, old: Option<&Value>) -> Option<Self> {
-        let (resource, subresource) = (&target.resource, target.subresource.as_deref());
-        let limited = match (resource.group(), resource.plural(), subresource) {
-            ("", "pods", None) if old.is_none() => Self::Pod,
-            ("", "pods", Some("resize")) => Self::Pod,
-            ("", "persistentvolumeclaims", None) => Self::Claim,
-            _ => return None,
+    fn for_request(request: &AdmissionAttributes<'_>) -> Option<Self> {
+        let limited = if request.creates("", "pods") || request.updates("", "pods", "resize") {
+            Self::Pod
+        } else if request.writes("", "persistentvolumeclaims") {
+            Self::Claim
+        } else {
+            return None;
         };
-        (!old.is_some_and(object::is_deleting)).then_some(limited)
+        (!request.old.is_some_and(object::is_deleting)).then_some(limited)
     }
 }
 
 #[async_trait]
 impl Plugin for LimitRanger {
-    async fn fill(
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        match LimitTarget::for_request(request) {
+            Some(LimitTarget::Pod) => true,
+            Some(LimitTarget::Claim) => phase == Phase::Validating,
+            None => false,
+        }
+    }
+
+    async fn mutate(
         &self,
-        registry: &Registry,
-        target: &Target,
-        new: &mut Value,
-        old: Option<&Value>,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &mut Value,
     ) -> Result<(), Status> {
-        if LimitTarget::for_request(target, old) == Some(LimitTarget::Pod) {
-            for range in list_limit_ranges(registry, &target.namespace).await? {
-                fill_pod(new, &range);
-            }
+        for range in list_limit_ranges(cluster, &request.target.namespace).await? {
+            fill_pod(object, &range);
         }
         Ok(())
     }
 
-    fn applies_to(&self, resource: &ServedResource) -> bool {
-        resource.group().is_empty()
-            && matches!(resource.plural(), "pods" | "persistentvolumeclaims")
-    }
-
-    async fn check_valid(
+    async fn validate(
         &self,
-        registry: &Registry,
-        admission: Admission<'_>,
-    ) -> Result<Vec<String>, Status> {
-        let Admission { target, new, old, .. } = admission;
-        let limited = LimitTarget::for_request(target, old).zip(new);
-        let Some((limited, new)) = limited else { return Ok(Vec::new()) };
-        for range in list_limit_ranges(registry, &target.namespace).await? {
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &Value,
+    ) -> Result<(), Status> {
+        let Some(limited) = LimitTarget::for_request(request) else { return Ok(()) };
+        for range in list_limit_ranges(cluster, &request.target.namespace).await? {
             let faults = match limited {
-                LimitTarget::Pod => pod_violations(new, &range),
-                LimitTarget::Claim => claim_violations(new, &range),
+                LimitTarget::Pod => pod_violations(object, &range),
+                LimitTarget::Claim => claim_violations(object, &range),
             };
             if let Some(reason) = aggregated(faults) {
-                return Err(errors::admission_forbidden(&target.resource, new, &reason));
+                return Err(request.forbidden(object, reason));
             }
         }
-        Ok(Vec::new())
+        Ok(())
     }
 }
 
 /// Returns the `spec.limits` of each LimitRange in a namespace.
 async fn list_limit_ranges(
-    registry: &Registry,
+    cluster: ClusterView<'_>,
     namespace: &str,
 ) -> Result<Vec<Vec<Value>>, Status> {
-    let Some(resource) = registry.resource("", "v1", "limitranges") else { return Ok(Vec::new()) };
-    let cached = registry.cache(&resource).all_in_namespace(namespace).await;
-    let cached = cached.map_err(|error| errors::from_cache_error(&resource, "list", error))?;
+    let cached = cluster.list_namespace(("", "v1", "limitranges"), namespace).await?;
     let limits = cached.iter().map(|range| {
         let mut range: Value = serde_json::from_slice(&range.json()).map_err(Status::internal)?;
         Ok(match range["spec"]["limits"].take() {

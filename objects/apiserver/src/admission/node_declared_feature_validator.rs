@@ -1,47 +1,63 @@
 //! The NodeDeclaredFeatureValidator admission plugin: an update of a bound pod may use only
 //! features that the pod's node declares.
 
+use async_trait::async_trait;
 use schema::Value;
 
-use crate::registry::served_resource::ServedResource;
-use crate::registry::{Registry, errors, object};
+use super::NODES;
+use crate::registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
+use crate::registry::object;
 use crate::status::{Status, quoted};
 
 const POD_LEVEL: &str = "InPlacePodLevelResourcesVerticalScaling";
 const INIT_CONTAINERS: &str = "InPlacePodVerticalScalingInitContainers";
 
-/// Rejects an update that needs a feature that the pod's node does not declare. *Errors*: 403.
-pub(super) async fn check(
-    registry: &Registry,
-    resource: &ServedResource,
-    pod: &Value,
-    old: &Value,
-) -> Result<(), Status> {
-    let name = pod["spec"]["nodeName"].as_str().unwrap_or_default();
-    let is_same = object::integer(pod, "generation") == object::integer(old, "generation");
-    if name.is_empty() || is_same || !registry.runs_plugin("NodeDeclaredFeatureValidator") {
-        return Ok(());
+/// The NodeDeclaredFeatureValidator admission plugin.
+#[derive(Debug)]
+pub(super) struct NodeDeclaredFeatureValidator;
+
+#[async_trait]
+impl Plugin for NodeDeclaredFeatureValidator {
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        phase == Phase::Validating
+            && (request.updates("", "pods", "") || request.updates("", "pods", "resize"))
     }
-    let needed = required_features(&pod["spec"], &old["spec"]);
-    if needed.is_empty() {
-        return Ok(());
+
+    /// Rejects an update that needs a feature that the pod's node does not declare. *Errors*: 403.
+    async fn validate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        pod: &Value,
+    ) -> Result<(), Status> {
+        let Some(old) = request.old else { return Ok(()) };
+        let name = pod["spec"]["nodeName"].as_str().unwrap_or_default();
+        let is_same = object::integer(pod, "generation") == object::integer(old, "generation");
+        if name.is_empty() || is_same {
+            return Ok(());
+        }
+        let needed = required_features(&pod["spec"], &old["spec"]);
+        if needed.is_empty() {
+            return Ok(());
+        }
+        let reject = |reason: &str| request.forbidden(pod, reason);
+        let Some(node) = cluster.get(NODES, "", name).await? else {
+            return Err(reject(&format!("node {} not found", quoted(name))));
+        };
+        let declared = &node["status"]["declaredFeatures"];
+        let is_declared = |feature: &&str| {
+            declared.as_array().is_some_and(|all| all.iter().any(|known| known == feature))
+        };
+        let missing: Vec<&str> = needed.into_iter().filter(|it| !is_declared(it)).collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let (missing, name) = (missing.join(", "), quoted(name));
+        let reason = format!(
+            "pod update requires features {missing} which are not available on node {name}"
+        );
+        Err(reject(&reason))
     }
-    let reject = |reason: &str| errors::admission_forbidden(resource, pod, reason);
-    let Some(node) = registry.get_referenced(("", "v1", "nodes"), "", name).await? else {
-        return Err(reject(&format!("node {} not found", quoted(name))));
-    };
-    let declared = &node["status"]["declaredFeatures"];
-    let is_declared = |feature: &&str| {
-        declared.as_array().is_some_and(|all| all.iter().any(|known| known == feature))
-    };
-    let missing: Vec<&str> = needed.into_iter().filter(|it| !is_declared(it)).collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let (missing, name) = (missing.join(", "), quoted(name));
-    let reason =
-        format!("pod update requires features {missing} which are not available on node {name}");
-    Err(reject(&reason))
 }
 
 /// Returns the node features that a change of a pod's spec requires, sorted by name.

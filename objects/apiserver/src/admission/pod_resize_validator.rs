@@ -1,46 +1,59 @@
 //! The PodResizeValidator admission plugin: a running pod may not be resized beyond the allocatable
 //! resources of its node.
 
+use async_trait::async_trait;
 use schema::Value;
 use values::usage::{Amounts, ResourceSide, resources_of_spec};
 
+use super::NODES;
+use crate::registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
 use crate::registry::object;
-use crate::registry::served_resource::ServedResource;
-use crate::registry::{Registry, errors};
 use crate::status::{Status, quoted};
 
-/// Rejects a resize that the pod's node cannot accommodate.
-///
-/// *Errors*: 403, with a cause that names the problem.
-pub(super) async fn check(
-    registry: &Registry,
-    resource: &ServedResource,
-    pod: &Value,
-    old: &Value,
-) -> Result<(), Status> {
-    let name = pod["spec"]["nodeName"].as_str().unwrap_or_default();
-    let is_same = object::integer(pod, "generation") == object::integer(old, "generation");
-    if name.is_empty() || is_same || !registry.runs_plugin("PodResizeValidator") {
-        return Ok(());
+/// The PodResizeValidator admission plugin.
+#[derive(Debug)]
+pub(super) struct PodResizeValidator;
+
+#[async_trait]
+impl Plugin for PodResizeValidator {
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        phase == Phase::Validating && request.updates("", "pods", "resize")
     }
-    let reject = |reason: &str| errors::admission_forbidden(resource, pod, reason);
-    let Some(node) = registry.get_referenced(("", "v1", "nodes"), "", name).await? else {
-        return Err(reject(&format!("node {} not found", quoted(name))));
-    };
-    let system = node["metadata"]["labels"]["kubernetes.io/os"].as_str().unwrap_or("linux");
-    if system != "linux" {
-        let (name, system) = (quoted(name), quoted(system));
-        let reason =
-            format!("pod resize is only supported on linux nodes, node {name} is {system}");
-        return Err(reject(&reason).with_cause("UnsupportedPlatform", "", ""));
+
+    /// Rejects a resize that the pod's node cannot accommodate.
+    ///
+    /// *Errors*: 403, with a cause that names the problem.
+    async fn validate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        pod: &Value,
+    ) -> Result<(), Status> {
+        let Some(old) = request.old else { return Ok(()) };
+        let name = pod["spec"]["nodeName"].as_str().unwrap_or_default();
+        let is_same = object::integer(pod, "generation") == object::integer(old, "generation");
+        if name.is_empty() || is_same {
+            return Ok(());
+        }
+        let reject = |reason: &str| request.forbidden(pod, reason);
+        let Some(node) = cluster.get(NODES, "", name).await? else {
+            return Err(reject(&format!("node {} not found", quoted(name))));
+        };
+        let system = node["metadata"]["labels"]["kubernetes.io/os"].as_str().unwrap_or("linux");
+        if system != "linux" {
+            let (name, system) = (quoted(name), quoted(system));
+            let reason =
+                format!("pod resize is only supported on linux nodes, node {name} is {system}");
+            return Err(reject(&reason).with_cause("UnsupportedPlatform", "", ""));
+        }
+        let missing = insufficient_resources(pod, &node["status"]["allocatable"]);
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let missing = missing.join("; ");
+        let reason = format!("node didn't have enough allocatable resources: {missing}");
+        Err(reject(&reason).with_cause("NodeCapacity", "", ""))
     }
-    let missing = insufficient_resources(pod, &node["status"]["allocatable"]);
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let missing = missing.join("; ");
-    let reason = format!("node didn't have enough allocatable resources: {missing}");
-    Err(reject(&reason).with_cause("NodeCapacity", "", ""))
 }
 
 /// Returns a message for each resource whose request, including the pod overhead, exceeds the

@@ -1,21 +1,53 @@
 //! The PodTopologyLabels admission plugin: labels a pod with the zone and region of its node, so
 //! that applications in the pod can read them.
 
+use async_trait::async_trait;
 use schema::Value;
 
-use crate::registry::Registry;
+use super::NODES;
+use crate::cache::Object;
+use crate::registry::admission::{
+    AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin,
+};
+use crate::status::Status;
 use crate::validation::edit::{ensure_object, set};
 
 const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
-/// Copies a node's topology labels to a new pod or to a Binding. Adds nothing if the node is not
-/// known yet.
-pub(super) fn add(registry: &Registry, object: &mut Value, node: &str) {
-    if node.is_empty() || !registry.runs_plugin("PodTopologyLabels") {
-        return;
+/// The PodTopologyLabels admission plugin.
+#[derive(Debug)]
+pub(super) struct PodTopologyLabels;
+
+#[async_trait]
+impl Plugin for PodTopologyLabels {
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        phase == Phase::Mutating
+            && request.operation == AdmissionOperation::Create
+            && matches!(request.resource(), ("", "pods", "" | "binding") | ("", "bindings", ""))
     }
-    let Some(resource) = registry.resource("", "v1", "nodes") else { return };
-    let Some(node) = registry.cache(&resource).peek(None, node) else { return };
+
+    /// Labels a new pod or a Binding. Adds nothing if the node is not known yet.
+    async fn mutate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &mut Value,
+    ) -> Result<(), Status> {
+        let node = if request.creates("", "pods") {
+            &object["spec"]["nodeName"]
+        } else if object["target"]["kind"] == "Node" {
+            &object["target"]["name"]
+        } else {
+            return Ok(());
+        };
+        if let Some(node) = node.as_str().and_then(|name| cluster.peek(NODES, "", name)) {
+            copy_labels(&node, object);
+        }
+        Ok(())
+    }
+}
+
+fn copy_labels(node: &Object, object: &mut Value) {
     for label in LABELS {
         if let Some(value) = node.labels().get(label)
             && let Some(metadata) = ensure_object(object, "metadata")

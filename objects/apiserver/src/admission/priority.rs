@@ -4,21 +4,52 @@
 //! Invariant: a class that is missing from the cache is looked up in storage before a pod is
 //! rejected.
 
+use async_trait::async_trait;
 use schema::Value;
 
 use crate::cache::{ListQuery, Selection};
-use crate::registry::errors;
-use crate::registry::served_resource::ServedResource;
-use crate::registry::serving::Registry;
+use crate::registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin, ResourceId};
 use crate::status::Status;
 
-/// The name used to disable this admission plugin.
-const PLUGIN: &str = "Priority";
-const CLASSES: (&str, &str, &str) = ("scheduling.k8s.io", "v1", "priorityclasses");
+const CLASSES: ResourceId = ("scheduling.k8s.io", "v1", "priorityclasses");
 const NAME: &str = "priorityClassName";
 const POLICY: &str = "preemptionPolicy";
 /// The field of a cached class that shows whether it is the default class.
 const GLOBAL_DEFAULT: &str = "globalDefault";
+
+/// The Priority admission plugin.
+#[derive(Debug)]
+pub(super) struct Priority;
+
+#[async_trait]
+impl Plugin for Priority {
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        match phase {
+            Phase::Mutating => request.writes("", "pods"),
+            Phase::Validating => request.writes(CLASSES.0, CLASSES.2),
+        }
+    }
+
+    async fn mutate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &mut Value,
+    ) -> Result<(), Status> {
+        let Some(old) = request.old else { return set_priority(cluster, request, object).await };
+        keep_priority(object, old);
+        Ok(())
+    }
+
+    async fn validate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &Value,
+    ) -> Result<(), Status> {
+        reject_second_default(cluster, request, object).await
+    }
+}
 
 /// The priority and preemption policy that a PriorityClass gives its pods.
 struct PodPriority {
@@ -41,23 +72,16 @@ impl PodPriority {
 /// Sets a new pod's priority and preemption policy from its PriorityClass.
 ///
 /// *Errors*: the class does not exist, or the pod specifies different values.
-pub(crate) async fn fill(
-    registry: &Registry,
-    resource: &ServedResource,
+async fn set_priority(
+    cluster: ClusterView<'_>,
+    request: &AdmissionAttributes<'_>,
     pod: &mut Value,
 ) -> Result<(), Status> {
-    if !registry.runs_plugin(PLUGIN) {
-        return Ok(());
-    }
     let name = pod["spec"][NAME].as_str().unwrap_or_default().to_owned();
     let class = match name.as_str() {
-        "" => global_default(registry).await?,
-        name => Some(registry.get_referenced(CLASSES, "", name).await?.ok_or_else(|| {
-            errors::admission_forbidden(
-                resource,
-                pod,
-                &format!("no PriorityClass with name {name} was found"),
-            )
+        "" => global_default(cluster).await?,
+        name => Some(cluster.get(CLASSES, "", name).await?.ok_or_else(|| {
+            request.forbidden(pod, format!("no PriorityClass with name {name} was found"))
         })?),
     };
     let priority = PodPriority::of(&class.unwrap_or_default());
@@ -69,7 +93,7 @@ pub(crate) async fn fill(
              {} from the given PriorityClass name",
             priority.value
         );
-        return Err(errors::admission_forbidden(resource, pod, &reason));
+        return Err(request.forbidden(pod, reason));
     }
     let policy = priority.preemption_policy;
     let given = pod["spec"][POLICY].as_str().filter(|given| *given != policy);
@@ -78,7 +102,7 @@ pub(crate) async fn fill(
             "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; \
              {computed} {policy} from the given PriorityClass name"
         );
-        return Err(errors::admission_forbidden(resource, pod, &reason));
+        return Err(request.forbidden(pod, reason));
     }
     let Some(spec) = pod["spec"].as_object_mut() else { return Ok(()) };
     spec.insert("priority".to_owned(), priority.value.into());
@@ -91,9 +115,8 @@ pub(crate) async fn fill(
 
 /// Preserves the priority and preemption policy that were set on create if an update omits them, as
 /// the pod's original manifest does.
-pub(crate) fn keep(registry: &Registry, pod: &mut Value, old: &Value) {
-    let spec = pod["spec"].as_object_mut().filter(|_| registry.runs_plugin(PLUGIN));
-    let Some(spec) = spec else { return };
+fn keep_priority(pod: &mut Value, old: &Value) {
+    let Some(spec) = pod["spec"].as_object_mut() else { return };
     for field in ["priority", POLICY] {
         let was = &old["spec"][field];
         if !was.is_null() && spec.get(field).is_none_or(Value::is_null) {
@@ -103,38 +126,35 @@ pub(crate) fn keep(registry: &Registry, pod: &mut Value, old: &Value) {
 }
 
 /// Rejects a second PriorityClass that is marked as the global default.
-pub(crate) async fn check_only_default(
-    registry: &Registry,
-    resource: &ServedResource,
+async fn reject_second_default(
+    cluster: ClusterView<'_>,
+    request: &AdmissionAttributes<'_>,
     class: &Value,
 ) -> Result<(), Status> {
-    if class[GLOBAL_DEFAULT] != true || !registry.runs_plugin(PLUGIN) {
+    if class[GLOBAL_DEFAULT] != true {
         return Ok(());
     }
-    let Some(there) = global_default(registry).await? else { return Ok(()) };
+    let Some(there) = global_default(cluster).await? else { return Ok(()) };
     let name = there["metadata"]["name"].as_str().unwrap_or_default();
     if class["metadata"]["name"] == name {
         return Ok(());
     }
     let reason =
         format!("PriorityClass {name} is already marked as default. Only one default can exist");
-    Err(errors::admission_forbidden(resource, class, &reason))
+    Err(request.forbidden(class, reason))
 }
 
 /// Returns the global default PriorityClass. If a race created several, returns the one with the
 /// lowest value.
-async fn global_default(registry: &Registry) -> Result<Option<Value>, Status> {
-    let (group, version, plural) = CLASSES;
-    let Some(resource) = registry.resource(group, version, plural) else { return Ok(None) };
+async fn global_default(cluster: ClusterView<'_>) -> Result<Option<Value>, Status> {
     let query = ListQuery {
         // Accept a possibly stale cache, because this query runs whenever a pod is created.
         resource_version: Some("0".to_owned()),
         selection: Selection::by(|class| class.field(GLOBAL_DEFAULT) == Some("true")),
         ..ListQuery::default()
     };
-    let listed = registry.cache(&resource).list(query).await;
-    let listed = listed.map_err(|error| errors::from_cache_error(&resource, "list", error))?;
-    let classes = listed.items.iter().map(|class| serde_json::from_slice(&class.json()));
+    let listed = cluster.list(CLASSES, query).await?;
+    let classes = listed.iter().map(|class| serde_json::from_slice(&class.json()));
     let classes: Vec<Value> = classes.collect::<Result<_, _>>().map_err(Status::internal)?;
     Ok(classes.into_iter().min_by_key(|class| class["value"].as_i64()))
 }

@@ -1,84 +1,97 @@
-//! The admission plugin RuntimeClass: adds the overhead of a pod's class, and restricts the pod to
+//! The RuntimeClass admission plugin: adds the overhead of a pod's class, and restricts the pod to
 //! nodes with that runtime.
 
+use async_trait::async_trait;
 use schema::Value;
 use values::quantity::Amount;
 
-use crate::registry::served_resource::ServedResource;
-use crate::registry::{Registry, errors};
+use crate::registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin, ResourceId};
 use crate::status::{Status, quoted};
 use crate::validation::edit::{is_zero, set, take_from};
 
-/// The name used to disable this admission plugin.
-const PLUGIN: &str = "RuntimeClass";
-const CLASSES: (&str, &str, &str) = ("node.k8s.io", "v1", "runtimeclasses");
+const CLASSES: ResourceId = ("node.k8s.io", "v1", "runtimeclasses");
 const NAME: &str = "runtimeClassName";
-const OTHER_OVERHEAD: &str =
-    "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
 
-/// Applies the overhead and scheduling constraints of its RuntimeClass to a new pod.
-///
-/// *Errors*: 403 if the class does not exist, or the pod conflicts with it.
-pub(crate) async fn fill(
-    registry: &Registry,
-    resource: &ServedResource,
-    pod: &mut Value,
-) -> Result<(), Status> {
-    if !registry.runs_plugin(PLUGIN) {
-        return Ok(());
+/// The RuntimeClass admission plugin.
+#[derive(Debug)]
+pub(super) struct RuntimeClass;
+
+#[async_trait]
+impl Plugin for RuntimeClass {
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, _: Phase) -> bool {
+        request.creates("", "pods")
     }
-    let Some(class) = class_of(registry, resource, pod).await? else { return Ok(()) };
-    let filled = add_overhead(&mut pod["spec"], &class)
-        .and_then(|()| add_scheduling(&mut pod["spec"], &class));
-    filled.map_err(|reason| errors::admission_forbidden(resource, pod, &reason))
+
+    /// Applies the overhead and scheduling constraints of its RuntimeClass to a new pod.
+    async fn mutate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        pod: &mut Value,
+    ) -> Result<(), Status> {
+        let Some(class) = class_of(cluster, request, pod).await? else { return Ok(()) };
+        let filled = add_overhead(&mut pod["spec"], &class)
+            .and_then(|()| add_scheduling(&mut pod["spec"], &class));
+        filled.map_err(|conflict| request.forbidden(pod, conflict))
+    }
+
+    /// Rejects a new pod whose overhead differs from that of its RuntimeClass, even if a webhook
+    /// changed it.
+    async fn validate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        pod: &Value,
+    ) -> Result<(), Status> {
+        let class = class_of(cluster, request, pod).await?.unwrap_or_default();
+        let given = &pod["spec"]["overhead"];
+        let conflict = match &class["overhead"] {
+            Value::Null if given.is_null() => return Ok(()),
+            Value::Null => ClassConflict::UnexpectedOverhead,
+            overhead if amounts(given) == amounts(&overhead["podFixed"]) => return Ok(()),
+            _ => ClassConflict::OtherOverhead,
+        };
+        Err(request.forbidden(pod, conflict))
+    }
 }
 
-/// Rejects a new pod whose overhead differs from that of its RuntimeClass, even if a webhook
-/// changed it.
-pub(crate) async fn check(
-    registry: &Registry,
-    resource: &ServedResource,
-    pod: &Value,
-) -> Result<(), Status> {
-    if !registry.runs_plugin(PLUGIN) {
-        return Ok(());
-    }
-    let class = class_of(registry, resource, pod).await?.unwrap_or_default();
-    let given = &pod["spec"]["overhead"];
-    let reason = match &class["overhead"] {
-        Value::Null if given.is_null() => return Ok(()),
-        Value::Null => {
-            "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead"
-        }
-        overhead if amounts(given) == amounts(&overhead["podFixed"]) => return Ok(()),
-        _ => OTHER_OVERHEAD,
-    };
-    Err(errors::admission_forbidden(resource, pod, reason))
+/// A pod conflicts with its RuntimeClass. Compat: the messages are kube-apiserver's.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum ClassConflict {
+    #[error("pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead")]
+    OtherOverhead,
+    #[error("pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead")]
+    UnexpectedOverhead,
+    #[error(
+        "conflict: runtimeClass.scheduling.nodeSelector[{label}] = {value}; \
+         pod.spec.nodeSelector[{label}] = {given}"
+    )]
+    NodeSelector { label: String, value: String, given: String },
 }
 
 /// Returns the RuntimeClass that a pod specifies, if any. *Errors*: 403 if the class does not
 /// exist.
 async fn class_of(
-    registry: &Registry,
-    resource: &ServedResource,
+    cluster: ClusterView<'_>,
+    request: &AdmissionAttributes<'_>,
     pod: &Value,
 ) -> Result<Option<Value>, Status> {
     let Some(name) = pod["spec"][NAME].as_str() else { return Ok(None) };
-    let Some(class) = registry.get_referenced(CLASSES, "", name).await? else {
+    let Some(class) = cluster.get(CLASSES, "", name).await? else {
         let reason = format!("pod rejected: RuntimeClass {} not found", quoted(name));
-        return Err(errors::admission_forbidden(resource, pod, &reason));
+        return Err(request.forbidden(pod, reason));
     };
     Ok(Some(class))
 }
 
-fn add_overhead(spec: &mut Value, class: &Value) -> Result<(), String> {
+fn add_overhead(spec: &mut Value, class: &Value) -> Result<(), ClassConflict> {
     let overhead = &class["overhead"];
     if overhead.is_null() {
         return Ok(());
     }
     let given = amounts(&spec["overhead"]);
     if !given.is_empty() && given != amounts(&overhead["podFixed"]) {
-        return Err(OTHER_OVERHEAD.to_owned());
+        return Err(ClassConflict::OtherOverhead);
     }
     match &overhead["podFixed"] {
         Value::Null => take_from(spec, &Value::Null, "overhead"),
@@ -94,16 +107,14 @@ fn amounts(map: &Value) -> Vec<(&String, Option<Amount>)> {
     amounts.into_iter().map(|(name, amount)| (name, Amount::from_json(amount))).collect()
 }
 
-fn add_scheduling(spec: &mut Value, class: &Value) -> Result<(), String> {
+fn add_scheduling(spec: &mut Value, class: &Value) -> Result<(), ClassConflict> {
     let scheduling = &class["scheduling"];
     for (label, value) in scheduling["nodeSelector"].as_object().into_iter().flatten() {
         let given = &spec["nodeSelector"][label];
         if !given.is_null() && given != value {
-            let [value, given] = [value, given].map(|text| text.as_str().unwrap_or_default());
-            return Err(format!(
-                "conflict: runtimeClass.scheduling.nodeSelector[{label}] = {value}; \
-                 pod.spec.nodeSelector[{label}] = {given}"
-            ));
+            let [value, given] =
+                [value, given].map(|text| text.as_str().unwrap_or_default().to_owned());
+            return Err(ClassConflict::NodeSelector { label: label.clone(), value, given });
         }
         spec["nodeSelector"][label] = value.clone();
     }
@@ -179,7 +190,7 @@ mod tests {
         })
     }
 
-    fn filled(mut spec: Value) -> Result<Value, String> {
+    fn filled(mut spec: Value) -> Result<Value, ClassConflict> {
         add_overhead(&mut spec, &class()).and_then(|()| add_scheduling(&mut spec, &class()))?;
         Ok(spec)
     }
@@ -212,7 +223,7 @@ mod tests {
             ),
         ];
         for (spec, fault) in table {
-            let found = filled(spec).expect_err("the pod is rejected");
+            let found = filled(spec).expect_err("the pod is rejected").to_string();
             assert!(found.starts_with(fault), "{found}");
         }
     }

@@ -9,17 +9,16 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use schema::Value;
 use serde_json::json;
 
-use crate::registry::served_resource::ServedResource;
-use crate::registry::serving::Registry;
-use crate::registry::{errors, object};
+use crate::registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
+use crate::registry::object;
+use crate::resources::core::pod::MIRROR_ANNOTATION;
 use crate::resources::node_authorizer::references;
 use crate::status::{Status, quoted};
 
-/// The name used to disable this admission plugin.
-const PLUGIN: &str = "ServiceAccount";
 const DEFAULT: &str = "default";
 /// The number of lookups of the `default` service account, and the pause between them.
 const ATTEMPTS: u32 = 10;
@@ -28,86 +27,139 @@ const PAUSE: Duration = Duration::from_millis(150);
 const VOLUME_PREFIX: &str = "kube-api-access-";
 /// The path at which clients in a pod expect the service account token.
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// The annotation that marks a mirror pod, which is the API copy of a static pod that a node runs
-/// from a file.
-pub(super) const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 const ENFORCE_MOUNTABLE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 /// The container lists in which the token volume is mounted.
 const CONTAINERS: [&str; 2] = ["initContainers", "containers"];
 
+/// The ServiceAccount admission plugin.
+#[derive(Debug)]
+pub(super) struct ServiceAccount;
+
+#[async_trait]
+impl Plugin for ServiceAccount {
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        request.creates("", "pods")
+            || match phase {
+                Phase::Mutating => request.updates("", "pods", ""),
+                Phase::Validating => request.updates("", "pods", "ephemeralcontainers"),
+            }
+    }
+
+    async fn mutate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        pod: &mut Value,
+    ) -> Result<(), Status> {
+        let Some(old) = request.old else { return inject_account(cluster, request, pod).await };
+        restore_injected_fields(pod, old);
+        Ok(())
+    }
+
+    async fn validate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        pod: &Value,
+    ) -> Result<(), Status> {
+        match request.old {
+            None => validate_new_pod(cluster, request, pod).await,
+            Some(_) => validate_ephemeral_containers(cluster, request, pod).await,
+        }
+    }
+}
+
+/// A pod refers to something that its service account does not allow. Compat: the messages are
+/// kube-apiserver's.
+#[derive(Debug, thiserror::Error)]
+enum ForbiddenReference {
+    #[error("a mirror pod may not reference service accounts")]
+    MirrorAccount,
+    #[error("a mirror pod may not reference secrets")]
+    MirrorSecret,
+    #[error("a mirror pod may not use ServiceAccountToken volume projections")]
+    MirrorToken,
+    #[error(
+        "volume with secret.secretName=\"{secret}\" is not allowed because service account \
+         {account} does not reference that secret"
+    )]
+    Volume { secret: String, account: String },
+    #[error(
+        "imagePullSecrets[{index}].name=\"{secret}\" is not allowed because service account \
+         {account} does not reference that imagePullSecret"
+    )]
+    PullSecret { index: usize, secret: String, account: String },
+    #[error(
+        "{place} referencing secret.secretName=\"{secret}\" is not allowed because service account \
+         {account} does not reference that secret"
+    )]
+    Environment { place: String, secret: String, account: String },
+}
+
 /// Sets a new pod's service account, and adds the account's token volume and image pull secrets.
 ///
 /// *Errors*: 403 if the account does not exist or does not allow the Secrets that the pod uses.
-pub(super) async fn fill(
-    registry: &Registry,
-    resource: &ServedResource,
+async fn inject_account(
+    cluster: ClusterView<'_>,
+    request: &AdmissionAttributes<'_>,
     pod: &mut Value,
 ) -> Result<(), Status> {
-    if !registry.runs_plugin(PLUGIN) || !pod["spec"].is_object() {
+    if !pod["spec"].is_object() {
         return Ok(());
     }
     if !pod["metadata"]["annotations"][MIRROR_ANNOTATION].is_null() {
-        return check_mirror(pod)
-            .map_err(|reason| errors::admission_forbidden(resource, pod, reason));
+        return check_mirror(pod).map_err(|reason| request.forbidden(pod, reason));
     }
     if text(&pod["spec"]["serviceAccountName"]).is_empty() {
         pod["spec"]["serviceAccountName"] = DEFAULT.into();
         pod["spec"]["serviceAccount"] = DEFAULT.into();
     }
-    let account = require_account(registry, resource, pod).await?;
+    let account = require_account(cluster, request, pod).await?;
     let automount = "automountServiceAccountToken";
     let should_mount = pod["spec"][automount].as_bool().or(account[automount].as_bool());
     if should_mount.unwrap_or(true) {
-        mount_token(pod, || registry.seams().generate_name(VOLUME_PREFIX));
+        mount_token(pod, || cluster.seams().generate_name(VOLUME_PREFIX));
     }
     let pull_secrets = &account["imagePullSecrets"];
     if is_empty(&pod["spec"]["imagePullSecrets"]) && !is_empty(pull_secrets) {
         pod["spec"]["imagePullSecrets"] = pull_secrets.clone();
     }
-    check_secrets(&account, pod)
-        .map_err(|reason| errors::admission_forbidden(resource, pod, &reason))
+    check_secrets(&account, pod).map_err(|reason| request.forbidden(pod, reason))
 }
 
-/// Repeats the checks of [`fill`] on the final pod, which a webhook may have changed since.
-pub(super) async fn check(
-    registry: &Registry,
-    resource: &ServedResource,
+/// Repeats the checks of [`inject_account`] on the final pod, which a webhook may have changed.
+async fn validate_new_pod(
+    cluster: ClusterView<'_>,
+    request: &AdmissionAttributes<'_>,
     pod: &Value,
 ) -> Result<(), Status> {
-    if !registry.runs_plugin(PLUGIN) {
-        return Ok(());
-    }
     if !pod["metadata"]["annotations"][MIRROR_ANNOTATION].is_null() {
-        return check_mirror(pod)
-            .map_err(|reason| errors::admission_forbidden(resource, pod, reason));
+        return check_mirror(pod).map_err(|reason| request.forbidden(pod, reason));
     }
-    let account = require_account(registry, resource, pod).await?;
-    check_secrets(&account, pod)
-        .map_err(|reason| errors::admission_forbidden(resource, pod, &reason))
+    let account = require_account(cluster, request, pod).await?;
+    check_secrets(&account, pod).map_err(|reason| request.forbidden(pod, reason))
 }
 
 /// Rejects ephemeral containers that read a Secret that the pod's service account does not allow.
 ///
 /// *Errors*: 403 if the account has been deleted. Compat: 500 for a disallowed Secret.
-pub(super) async fn check_ephemeral(
-    registry: &Registry,
-    resource: &ServedResource,
+async fn validate_ephemeral_containers(
+    cluster: ClusterView<'_>,
+    request: &AdmissionAttributes<'_>,
     pod: &Value,
 ) -> Result<(), Status> {
-    if !registry.runs_plugin(PLUGIN) {
-        return Ok(());
-    }
-    let account = require_account(registry, resource, pod).await?;
+    let account = require_account(cluster, request, pod).await?;
     if !limits_secrets(&account) {
         return Ok(());
     }
-    check_environment(&account, &pod["spec"], &["ephemeralContainers"]).map_err(Status::unknown)
+    check_environment(&account, &pod["spec"], &["ephemeralContainers"])
+        .map_err(|error| Status::unknown(error.to_string()))
 }
 
 /// Returns the service account that a pod names. *Errors*: 403 if the account does not exist.
 async fn require_account(
-    registry: &Registry,
-    resource: &ServedResource,
+    cluster: ClusterView<'_>,
+    request: &AdmissionAttributes<'_>,
     pod: &Value,
 ) -> Result<Value, Status> {
     let (namespace, name) =
@@ -115,23 +167,23 @@ async fn require_account(
     if name.is_empty() {
         let pod_name = object::text(pod, "name");
         let reason = format!("no service account specified for pod {namespace}/{pod_name}");
-        return Err(errors::admission_forbidden(resource, pod, &reason));
+        return Err(request.forbidden(pod, reason));
     }
-    find_account(registry, namespace, name).await?.ok_or_else(|| {
+    find_account(cluster, namespace, name).await?.ok_or_else(|| {
         let reason = format!(
             "error looking up service account {namespace}/{name}: serviceaccount {} not found",
             quoted(name)
         );
-        errors::admission_forbidden(resource, pod, &reason)
+        request.forbidden(pod, reason)
     })
 }
 
-/// Restores the fields that [`fill`] added if an update omits them, as the pod's original manifest
-/// does.
+/// Restores the fields that [`inject_account`] added if an update omits them, as the pod's
+/// original manifest does.
 ///
 /// Compat: Kubernetes rejects such an update. Accepting it is unambiguous, because no update may
 /// change these fields.
-pub(super) fn restore_injected_fields(pod: &mut Value, old: &Value) {
+fn restore_injected_fields(pod: &mut Value, old: &Value) {
     if !pod["spec"].is_object() {
         return;
     }
@@ -159,21 +211,17 @@ fn is_empty(value: &Value) -> bool {
 }
 
 async fn find_account(
-    registry: &Registry,
+    cluster: ClusterView<'_>,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Value>, Status> {
-    let Some(resource) = registry.resource("", "v1", "serviceaccounts") else { return Ok(None) };
-    if let Some(found) = registry.cache(&resource).peek(Some(namespace), name) {
-        return serde_json::from_slice(&found.json()).map(Some).map_err(Status::internal);
-    }
     let attempts = if name == DEFAULT { ATTEMPTS } else { 1 };
     for attempt in 0..attempts {
         if attempt > 0 {
             tokio::time::sleep(PAUSE).await;
         }
-        if let Some(found) = registry.get_latest(&resource, namespace, name).await? {
-            return Ok(Some(found.value));
+        if let Some(found) = cluster.get(("", "v1", "serviceaccounts"), namespace, name).await? {
+            return Ok(Some(found));
         }
     }
     Ok(None)
@@ -181,20 +229,20 @@ async fn find_account(
 
 /// Checks that a mirror pod references no service account, Secret or token. A mirror pod is already
 /// running, so it cannot be mutated and must not depend on the API.
-fn check_mirror(pod: &Value) -> Result<(), &'static str> {
+fn check_mirror(pod: &Value) -> Result<(), ForbiddenReference> {
     let spec = &pod["spec"];
     if !text(&spec["serviceAccountName"]).is_empty() {
-        return Err("a mirror pod may not reference service accounts");
+        return Err(ForbiddenReference::MirrorAccount);
     }
     let needs_token = |volume: &Value| {
         items(&volume["projected"]["sources"])
             .any(|source| !source["serviceAccountToken"].is_null())
     };
     if references::references_secret(pod) {
-        return Err("a mirror pod may not reference secrets");
+        return Err(ForbiddenReference::MirrorSecret);
     }
     if items(&spec["volumes"]).any(needs_token) {
-        return Err("a mirror pod may not use ServiceAccountToken volume projections");
+        return Err(ForbiddenReference::MirrorToken);
     }
     Ok(())
 }
@@ -211,7 +259,7 @@ fn names_in<'v>(account: &'v Value, list: &str) -> HashSet<&'v str> {
 }
 
 /// Returns an error for the first Secret that a pod uses but its service account does not allow.
-fn check_secrets(account: &Value, pod: &Value) -> Result<(), String> {
+fn check_secrets(account: &Value, pod: &Value) -> Result<(), ForbiddenReference> {
     if !limits_secrets(account) {
         return Ok(());
     }
@@ -220,28 +268,28 @@ fn check_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     for volume in items(&spec["volumes"]).filter(|volume| !volume["secret"].is_null()) {
         let name = text(&volume["secret"]["secretName"]);
         if !allowed.contains(name) {
-            return Err(format!(
-                "volume with secret.secretName=\"{name}\" is not allowed because service account \
-                 {owner} does not reference that secret"
-            ));
+            let (secret, account) = (name.to_owned(), owner.to_owned());
+            return Err(ForbiddenReference::Volume { secret, account });
         }
     }
     check_environment(account, spec, &CONTAINERS)?;
     let allowed = names_in(account, "imagePullSecrets");
-    for (at, pull) in items(&spec["imagePullSecrets"]).enumerate() {
+    for (index, pull) in items(&spec["imagePullSecrets"]).enumerate() {
         let name = text(&pull["name"]);
         if !allowed.contains(name) {
-            return Err(format!(
-                "imagePullSecrets[{at}].name=\"{name}\" is not allowed because service account \
-                 {owner} does not reference that imagePullSecret"
-            ));
+            let (secret, account) = (name.to_owned(), owner.to_owned());
+            return Err(ForbiddenReference::PullSecret { index, secret, account });
         }
     }
     Ok(())
 }
 
 /// Checks the Secrets that `env` and `envFrom` reference in the given container lists.
-fn check_environment(account: &Value, spec: &Value, lists: &[&str]) -> Result<(), String> {
+fn check_environment(
+    account: &Value,
+    spec: &Value,
+    lists: &[&str],
+) -> Result<(), ForbiddenReference> {
     let (allowed, owner) = (names_in(account, "secrets"), object::text(account, "name"));
     for list in lists {
         for container in items(&spec[*list]) {
@@ -259,11 +307,11 @@ fn check_environment(account: &Value, spec: &Value, lists: &[&str]) -> Result<()
             };
             let source_name =
                 variable.map_or("envFrom".to_owned(), |it| format!("envVar {}", text(it)));
-            let (name, secret) = (text(&container["name"]), text(&reference["name"]));
-            return Err(format!(
-                "{kind} {name} with {source_name} referencing secret.secretName=\"{secret}\" is not \
-                 allowed because service account {owner} does not reference that secret"
-            ));
+            return Err(ForbiddenReference::Environment {
+                place: format!("{kind} {} with {source_name}", text(&container["name"])),
+                secret: text(&reference["name"]).to_owned(),
+                account: owner.to_owned(),
+            });
         }
     }
     Ok(())
@@ -384,7 +432,8 @@ mod tests {
             (json!({"imagePullSecrets": [{"name": "mine"}]}), "imagePullSecrets[0].name"),
         ];
         for (spec, fault) in table {
-            let found = check_secrets(&account, &json!({"spec": spec})).err().unwrap_or_default();
+            let found = check_secrets(&account, &json!({"spec": spec})).err();
+            let found = found.map(|error| error.to_string()).unwrap_or_default();
             assert_eq!(found.is_empty(), fault.is_empty(), "{spec}: {found}");
             assert!(found.starts_with(fault), "{spec}: {found}");
         }

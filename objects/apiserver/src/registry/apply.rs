@@ -15,9 +15,10 @@ use super::options::{FieldValidation, PatchOptions};
 use super::request::{RequestContext, Target, VerbResponse};
 use super::served_resource::BodyType;
 use super::serving::Registry;
+use super::stages::{ObjectSource, WriteSpec};
 use super::state::Current;
 use super::strict;
-use super::update::{UpdatePart, UpdateSpec};
+use super::update::UpdatePart;
 use crate::status::Status;
 
 /// A parsed server-side apply request.
@@ -42,25 +43,24 @@ impl Registry {
         let request = self.read_apply_request(context, target, bytes, options)?;
         let (schema, sent) = (&target.resource.schema, &request.applied.value);
         let empty_parts = typed::empty_parts(schema, request.body.type_id, sent);
-        let change = UpdateSpec {
+        let spec = WriteSpec {
             target,
             part,
+            source: ObjectSource::Apply,
             dry_run: options.write.dry_run,
             may_create: matches!(part, UpdatePart::Whole),
             empty_parts: Some(&SentEmptyParts::new(empty_parts)),
         };
-        let changed = self
-            .guaranteed_update(context, &change, |current| {
+        let written = self
+            .guaranteed_update(context, &spec, |current| {
                 request.check_type()?;
                 let new = self.apply_to(&target.resource, &request.applied, current)?;
                 check_uid(target, &new, current)?;
-                let mut warnings = request.check_duplicates()?;
-                let (new, more) = self.convert(target, new)?;
-                warnings.extend(more);
-                Ok((new, warnings))
+                context.warnings.add(&request.check_duplicates()?);
+                Ok(new)
             })
             .await?;
-        self.update_response(&target.resource, changed)
+        self.write_response(&target.resource, written)
     }
 
     /// Applies a patch to the `scale` subresource of an object.
@@ -77,7 +77,8 @@ impl Registry {
             request.check_type()?;
             let live = Current { value: live, ..*current };
             let new = self.apply_to(&resource, &request.applied, Some(&live))?;
-            Ok((new, request.check_duplicates()?))
+            context.warnings.add(&request.check_duplicates()?);
+            Ok(new)
         })
         .await
     }

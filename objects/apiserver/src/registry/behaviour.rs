@@ -2,7 +2,8 @@
 //! allocation or custom subresources.
 //!
 //! Invariant: a method that a kind does not override has the generic behaviour. Logic that needs
-//! only the written object belongs in a hook ([`super::kind::Hooks`]).
+//! only the written object belongs in a hook ([`super::kind::Hooks`]). A behaviour holds what
+//! Kubernetes implements in a strategy or REST storage, and never an admission plugin.
 
 use async_trait::async_trait;
 use schema::Value;
@@ -17,38 +18,10 @@ use crate::status::Status;
 /// The kind-specific logic that needs access to the registry.
 #[async_trait]
 pub trait Behaviour: Send + Sync {
-    /// Mutates an object on create or update, before the object is prepared for storage.
+    /// Authorizes the content of a create or update, after mutating admission.
     ///
-    /// *Errors*: 403 if other objects forbid the write.
-    async fn admit(
-        &self,
-        _registry: &Registry,
-        _context: &RequestContext,
-        _target: &Target,
-        _new: &mut Value,
-        _old: Option<&Value>,
-    ) -> Result<(), Status> {
-        Ok(())
-    }
-
-    /// Mutates an object that is updated through `status` or a kind-specific subresource, before
-    /// the object is prepared for storage.
-    async fn admit_part(
-        &self,
-        _registry: &Registry,
-        _context: &RequestContext,
-        _target: &Target,
-        _new: &mut Value,
-        _old: &Value,
-    ) -> Result<(), Status> {
-        Ok(())
-    }
-
-    /// Runs further checks on an object that has passed validation, including on updates through a
-    /// kind-specific subresource.
-    ///
-    /// *Errors*: 403 if other objects or missing permissions forbid the write.
-    async fn check(
+    /// *Errors*: 403 if the user may not write this content.
+    async fn authorize(
         &self,
         _registry: &Registry,
         _context: &RequestContext,
@@ -59,10 +32,28 @@ pub trait Behaviour: Send + Sync {
         Ok(())
     }
 
-    /// Runs further checks on a status update that has passed validation.
+    /// Prepares an update through `status` or a kind-specific subresource, before the hooks do.
+    fn prepare_subresource(&self, _registry: &Registry, _new: &mut Value, _old: &Value) {}
+
+    /// Validates an object that the hooks have accepted, including on updates through a
+    /// kind-specific subresource.
+    ///
+    /// *Errors*: 422 if other objects or missing permissions forbid the write.
+    async fn validate(
+        &self,
+        _registry: &Registry,
+        _context: &RequestContext,
+        _target: &Target,
+        _new: &Value,
+        _old: Option<&Value>,
+    ) -> Result<(), Status> {
+        Ok(())
+    }
+
+    /// Validates a status update that the hooks have accepted.
     ///
     /// *Errors*: 422 if the current time or missing permissions forbid the update.
-    async fn check_status(
+    async fn validate_status(
         &self,
         _registry: &Registry,
         _context: &RequestContext,
@@ -77,7 +68,7 @@ pub trait Behaviour: Send + Sync {
     /// does not hold, and records them in the new object.
     ///
     /// *Errors*: nothing stays allocated after an error.
-    async fn reserve(
+    async fn allocate(
         &self,
         _registry: &Registry,
         _resource: &ServedResource,

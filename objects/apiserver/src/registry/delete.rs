@@ -1,6 +1,5 @@
-//! Deletes objects and collections. A deletion calls the admission plugins, lets the kind decide
-//! how to delete ([`super::deletion`]), lets the plugins validate that decision, writes the result,
-//! and releases the object's reservations.
+//! Deletes objects and collections. A deletion lets the kind decide how to delete
+//! ([`super::deletion`]), runs admission, writes the result, and releases the object's allocations.
 //!
 //! Invariant: the response is the object if the object still exists, and otherwise a `Status` with
 //! the object's UID.
@@ -9,10 +8,10 @@ use std::sync::Arc;
 
 use schema::Value;
 
+use super::admission::{AdmissionAttributes, AdmissionChain, AdmissionOperation};
 use super::deletion::DeletionStep;
 use super::object;
 use super::options::{DeleteOptions, ListOptions};
-use super::plugin::Admission;
 use super::request::{RequestContext, Target, VerbResponse};
 use super::rules::Grace;
 use super::served_resource::ServedResource;
@@ -57,7 +56,6 @@ impl Registry {
         options: &DeleteOptions,
     ) -> Result<VerbResponse, Status> {
         target.check_namespace()?;
-        self.check_plugins(Admission { context, target, new: None, old: None }).await?;
         let write =
             self.begin_write(&target.resource, "delete", &target.namespace, &target.name).await?;
         let options = options.clone();
@@ -104,11 +102,7 @@ impl Registry {
         };
         let step =
             (resource.hooks.deletion)(resource, options, &current, self.seams().clock.now())?;
-        if !matches!(step, DeletionStep::Pending) {
-            let old = Some(&current.value);
-            self.check_valid(Admission { context, target, new: None, old }).await?;
-            self.review_deletion(context, target, &current, &step, options.dry_run).await?;
-        }
+        self.admit_deletion(context, target, &current, &step, options.dry_run).await?;
         match step {
             DeletionStep::Pending => {
                 if write.was_stale().await? {
@@ -143,20 +137,16 @@ impl Registry {
             DeletionStep::Remove(last) => {
                 let done = write.delete(options.dry_run).await?;
                 let Attempt::Done(revision) = done else { return Ok(None) };
-                self.release_unused(
-                    resource,
-                    Some(&last),
-                    None,
-                    (!options.dry_run).then_some(true),
-                )
-                .await;
+                if !options.dry_run {
+                    resource.behaviour.release(self, &last, None).await;
+                }
                 self.deletion_response(resource, *last, revision, true, options).map(Some)
             }
         }
     }
 
-    /// Lets admission webhooks and policies reject a deletion.
-    async fn review_deletion(
+    /// Runs both phases of admission for a deletion.
+    async fn admit_deletion(
         &self,
         context: &RequestContext,
         target: &Target,
@@ -164,19 +154,25 @@ impl Registry {
         step: &DeletionStep,
         dry_run: bool,
     ) -> Result<(), Status> {
-        if !self.has_rules_for(context) {
+        let operation = AdmissionOperation::Delete;
+        let request =
+            AdmissionAttributes::new(context, target, operation, Some(&current.value), dry_run);
+        if AdmissionChain::new(self, self.plugins(), request).is_empty() {
             return Ok(());
         }
         let mut old = current.value.clone();
         object::set(&mut old, "resourceVersion", current.revision.to_string().into());
         let mut context = context.clone();
+        // Compat: webhooks and policies do not see a deletion that changes nothing. The built-in
+        // plugins still run, because the response contains the object.
+        context.is_admitted |= matches!(step, DeletionStep::Pending);
         // Compat: admission sees the effective grace period as if the client had requested it.
         if let (Grace::Pod, Some(marked)) = (target.resource.rule.grace, step.marked()) {
             let seconds = object::integer(marked, "deletionGracePeriodSeconds").unwrap_or(0);
             Arc::make_mut(&mut context.options)["gracePeriodSeconds"] = seconds.into();
         }
-        let admission = Admission { context: &context, target, new: None, old: Some(&old) };
-        self.review(admission, dry_run).await
+        let request = AdmissionAttributes::new(&context, target, operation, Some(&old), dry_run);
+        self.admit_unstored(request, &mut Value::Null).await
     }
 
     /// Builds the response for an object that has been removed or is already being deleted.

@@ -1,9 +1,7 @@
 //! Converts storage, cache and patch errors to API `Status` errors.
 
-use schema::Value;
 use schema::patch::{PatchError, PatchErrorClass};
 
-use super::object;
 use super::served_resource::{BodyType, ServedResource};
 use crate::cache::CacheError;
 use crate::status::{Details, FieldErrors, FieldPath, Reason, Status};
@@ -36,18 +34,6 @@ pub(crate) fn from_storage_error(
 pub(crate) fn is_too_large(status: &Status) -> bool {
     let patterns = ["etcdserver: request is too large", "message larger than max"];
     status.code == 500 && patterns.iter().any(|patterns| status.message.contains(patterns))
-}
-
-/// Builds the 403 error of an admission plugin. The error names the object by its `name` or
-/// `generateName`.
-pub(crate) fn admission_forbidden(
-    resource: &ServedResource,
-    object: &Value,
-    reason: &str,
-) -> Status {
-    let names = ["name", "generateName"].map(|field| object::text(object, field));
-    let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
-    Status::forbidden(resource.group(), resource.plural(), name, reason)
 }
 
 /// Converts a cache error that occurred during a verb on a resource.

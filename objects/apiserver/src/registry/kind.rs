@@ -5,11 +5,7 @@
 //! behaviour, so a kind without such a value is still served. All hooks are pure functions of their
 //! arguments.
 //!
-//! A create runs these steps in order: decoding and normalization, `default`, `admission`,
-//! `record_requester`, filling in the system metadata (name, namespace, uid, creationTimestamp),
-//! `prepare_create`, `validate_create`, `warnings`. An update runs decoding, `default`,
-//! `prepare_update` (or `prepare_status`), restoring the system metadata, `validate_update` (or
-//! `validate_status_update`), `warnings`.
+//! `stages.rs` calls the hooks, and defines their order.
 //!
 //! Must not know: any specific kind, storage, HTTP.
 
@@ -150,26 +146,6 @@ pub struct Requester<'a> {
     pub extra: &'a [(String, Vec<String>)],
 }
 
-/// The mutation that a built-in admission plugin applies to the objects of one kind.
-#[derive(Clone, Copy)]
-pub struct OwnAdmission {
-    /// The name of the plugin in Kubernetes.
-    pub(crate) plugin: &'static str,
-    /// Whether the plugin runs on updates as well as on creates.
-    pub(crate) runs_on_update: bool,
-    pub(crate) fill: fn(&mut Value),
-}
-
-impl OwnAdmission {
-    pub(crate) const fn on_create(plugin: &'static str, fill: fn(&mut Value)) -> Self {
-        Self { plugin, runs_on_update: false, fill }
-    }
-
-    pub(crate) const fn on_create_and_update(plugin: &'static str, fill: fn(&mut Value)) -> Self {
-        Self { plugin, runs_on_update: true, fill }
-    }
-}
-
 /// The functions with which a kind customizes the generic registry.
 #[derive(Clone, Copy)]
 pub struct Hooks {
@@ -180,9 +156,6 @@ pub struct Hooks {
     /// Applies the defaults that only a stored object can lack. A write sets these fields at a
     /// later stage.
     pub default_stored: fn(&mut Value),
-    /// The mutation of a default admission plugin that needs no other objects. Mutations that need
-    /// other objects belong in the kind's behaviour.
-    pub admission: OwnAdmission,
     /// Records the requesting user in the object, for kinds that store that user.
     pub record_requester: fn(&mut Value, &Requester),
     /// Returns warnings for a new object before `prepare_create` rewrites it.
@@ -216,7 +189,6 @@ pub(crate) const GENERIC: Hooks = Hooks {
     name: NameRule::PathSegment,
     default: |_| {},
     default_stored: |_| {},
-    admission: OwnAdmission::on_create("", |_| {}),
     record_requester: |_, _| {},
     early_warnings: |_| Vec::new(),
     prepare_create: |_| {},

@@ -2,19 +2,19 @@
 //! description.
 //!
 //! A request arrives as a `Target` (resource, namespace, name and subresource), options and a
-//! normalized value. The registry prepares and validates the value, writes it with a
+//! normalized value. The registry runs the stages of a write (`stages`), stores the value with a
 //! compare-and-swap, and returns a `VerbResponse` or a `Status`.
 //!
 //! Invariants:
-//! - The registry refers to no specific kind. Its creator supplies the kinds ([`Kinds`]), and
-//!   kind-specific logic lives in a [`Behaviour`].
+//! - The registry refers to no specific kind or admission plugin. Its creator supplies the kinds
+//!   ([`Kinds`]) and the plugins, and kind-specific logic lives in a [`Behaviour`].
 //! - An acknowledged write is in the store, and a rejected write has changed nothing.
 //! - Several registries may share one store, because the store decides everything that must be
 //!   unique.
 //!
-//!
 //! Must not know: HTTP, media types (except those of patches), how the store is reached.
 
+pub(crate) mod admission;
 mod apply;
 mod behaviour;
 pub(crate) mod catalogue;
@@ -27,12 +27,10 @@ pub(crate) mod empty_parts;
 pub(crate) mod errors;
 pub(crate) mod fields;
 pub(crate) mod kind;
-mod lifecycle;
 pub(crate) mod names;
 pub(crate) mod object;
 pub(crate) mod options;
 mod patch;
-pub(crate) mod plugin;
 pub(crate) mod prepare;
 mod read;
 pub(crate) mod request;
@@ -42,18 +40,15 @@ mod seams;
 pub(crate) mod selectable;
 pub(crate) mod served_resource;
 pub(crate) mod serving;
-mod shown;
-mod stages;
+pub(crate) mod stages;
 pub(crate) mod state;
 mod stored;
 pub(crate) mod strict;
 pub(crate) mod system_objects;
 mod unreadable;
 pub(crate) mod update;
+mod validate;
 mod versions;
-
-#[cfg(test)]
-mod tests;
 
 pub use behaviour::Behaviour;
 pub use catalogue::{Catalogue, PathTaken};
@@ -65,7 +60,6 @@ pub use options::{
     CreateOptions, DeleteOptions, FieldValidation, GetOptions, ListOptions, PatchOptions,
     Preconditions, Propagation, Query, UpdateOptions, WriteOptions,
 };
-pub use plugin::{Admission, ChargeRollback, Mutation, MutationRounds, Plugin};
 pub use request::{Body, Creation, Input, PatchKind, RequestContext, Target, VerbResponse};
 pub use rules::{DefaultPropagation, Generation, Grace, ResourceRule, Scale, StatusMetadata};
 pub use seams::{Clock, Entropy, Seams, SystemClock, SystemEntropy};

@@ -18,9 +18,10 @@ use super::prepare;
 use super::request::{PatchKind, RequestContext, Target, VerbResponse};
 use super::served_resource::BodyType;
 use super::serving::Registry;
+use super::stages::{ObjectSource, WriteSpec};
 use super::state::Current;
 use super::strict;
-use super::update::{UpdatePart, UpdateSpec, UpdatedObject};
+use super::update::UpdatePart;
 use crate::status::Status;
 use crate::status::UnregisteredKind;
 
@@ -82,54 +83,37 @@ impl Registry {
         options: &PatchOptions,
     ) -> Result<VerbResponse, Status> {
         let resource = &target.resource;
-        let change = UpdateSpec {
+        let now = self.seams().now_text();
+        let author = Author::from_request(context, target, &options.write.field_manager, now);
+        let spec = WriteSpec {
             target,
             part,
+            source: ObjectSource::Request(&author),
             dry_run: options.write.dry_run,
             may_create: false,
             empty_parts: Some(&request.empty_parts),
         };
-        let author = Author::from_request(
-            context,
-            target,
-            &options.write.field_manager,
-            self.seams().now_text(),
-        );
-        let changed = self
-            .update_or_drop_managed_fields(context, &change, |current| {
-                let current = current.expect("a patch does not create");
-                let (mut new, warnings) = self.patch_current(request, current)?;
-                self.track(resource, &author, Some(&current.value), &mut new);
-                Ok((new, warnings))
+        let written = self
+            .guaranteed_update(context, &spec, |current| {
+                let Current { value, revision, .. } = current.expect("a patch does not create");
+                let served = || self.convert_to_served(resource, value.clone(), *revision);
+                self.patch_value(context, request, served)
             })
             .await?;
-        self.update_response(resource, changed)
-    }
-
-    /// Applies a patch to the current object and converts the result to the stored version.
-    fn patch_current(
-        &self,
-        request: &ParsedPatch<'_>,
-        current: &Current,
-    ) -> Result<UpdatedObject, Status> {
-        let resource = &request.target.resource;
-        let served = || self.convert_to_served(resource, current.value.clone(), current.revision);
-        let (new, mut warnings) = self.patch_value(request, served)?;
-        let (new, conversion_warnings) = self.convert(request.target, new)?;
-        warnings.extend(conversion_warnings);
-        Ok((new, warnings))
+        self.write_response(resource, written)
     }
 
     /// Applies the patch to an object in the served version, and decodes the result with the
     /// requested field validation.
     ///
-    /// `convert_to_served` builds that object. It is called a second time only if an error message
+    /// `served` builds that object. It is called a second time only if an error message
     /// must quote the patched object.
     pub(crate) fn patch_value(
         &self,
+        context: &RequestContext,
         request: &ParsedPatch<'_>,
         served: impl Fn() -> Result<Value, Status>,
-    ) -> Result<(Value, Vec<String>), Status> {
+    ) -> Result<Value, Status> {
         let ParsedPatch { patch, body, mode, .. } = request;
         let schema = &*request.target.resource.schema;
         let mut patched = request.apply_to(schema, served()?)?;
@@ -141,7 +125,7 @@ impl Registry {
             return Err(errors::custom_kind_mismatch(body, kind, &request.target.name));
         }
         check_type(schema, body, &patched)
-            .map_err(|reason| request.invalid_result(&patched, &reason))?;
+            .map_err(|error| request.invalid_result(&patched, &error.to_string()))?;
         let mut findings = patch.warnings.clone();
         if *mode != FieldValidation::Ignore {
             findings.extend(typed::unknown_fields(schema, body.type_id, &patched));
@@ -163,8 +147,10 @@ impl Registry {
                 return Err(request.invalid_result(&patched, &error.to_string()));
             }
         };
-        let warnings = if *mode == FieldValidation::Warn { findings } else { Vec::new() };
-        Ok((new, warnings))
+        if *mode == FieldValidation::Warn {
+            context.warnings.add(&findings);
+        }
+        Ok(new)
     }
 }
 
@@ -202,10 +188,23 @@ impl ParsedPatch<'_> {
     }
 }
 
+/// A patch changed the type of its object. Compat: the messages are kube-apiserver's.
+#[derive(Debug, thiserror::Error)]
+enum TypeChange {
+    #[error("unexpected GroupVersion string: {0}")]
+    MalformedVersion(String),
+    #[error(transparent)]
+    Undecodable(#[from] typed::TypeMismatch),
+    #[error("converting ({from}) to ({to}): unknown conversion")]
+    OtherKind { from: String, to: String },
+    #[error(transparent)]
+    Unregistered(#[from] UnregisteredKind),
+}
+
 /// Checks that the patch did not change the kind or the version.
 ///
 /// Compat: a missing kind means the kind of the resource.
-fn check_type(schema: &Schema, body: &BodyType, patched: &Value) -> Result<(), String> {
+fn check_type(schema: &Schema, body: &BodyType, patched: &Value) -> Result<(), TypeChange> {
     let text = |field: &str| patched[field].as_str().unwrap_or_default();
     let (version, kind) = (text("apiVersion"), text("kind"));
     let api_version = match body.group {
@@ -217,23 +216,21 @@ fn check_type(schema: &Schema, body: &BodyType, patched: &Value) -> Result<(), S
     }
     let (group, number) = version.split_once('/').unwrap_or(("", version));
     if number.contains('/') {
-        return Err(format!("unexpected GroupVersion string: {version}"));
+        return Err(TypeChange::MalformedVersion(version.to_owned()));
     }
     if let Some(other) = schema.kind(group, number, kind) {
         // Order: the object is first decoded as the type that it claims to be, so a decoding error
         // takes precedence over the type mismatch.
-        typed::normalize(schema, other, patched.clone()).map_err(|error| error.to_string())?;
+        typed::normalize(schema, other, patched.clone())?;
         let package = match body.group.split('.').next() {
             None | Some("") => "core",
             Some(first) => first,
         };
-        let wanted = body.kind;
-        return Err(format!(
-            "converting ({number}.{kind}) to ({package}.{wanted}): unknown conversion"
-        ));
+        let (from, to) = (format!("{number}.{kind}"), format!("{package}.{}", body.kind));
+        return Err(TypeChange::OtherKind { from, to });
     }
     let kind = if kind.is_empty() { body.kind } else { kind };
-    Err(UnregisteredKind::new(kind, version).to_string())
+    Err(UnregisteredKind::new(kind, version).into())
 }
 
 /// Serializes the patched object as kube-apiserver does, with the metadata in the order of the Go

@@ -1,18 +1,23 @@
 //! Prepares an object for storage: sets the system metadata, keeps spec and status updates
 //! separate, and increments the generation.
 //!
-//! Invariant: these steps are pure functions of the resource, the new object and the old object.
+//! Invariant: these steps read no other object.
 
 use std::collections::HashSet;
 
 use schema::Value;
 use serde_json::Map;
 
+use super::kind::Requester;
 use super::object;
+use super::request::{RequestContext, Target};
 use super::rules::{Generation, StatusMetadata};
 use super::seams::Seams;
 use super::served_resource::ServedResource;
 use super::serving::Registry;
+use super::stages::WriteSpec;
+use super::update::UpdatePart;
+use crate::access::user::User;
 use crate::status::Status;
 
 /// Checks the namespace in the body against the namespace of the request, and fills it in if it is
@@ -35,6 +40,13 @@ pub(crate) fn check_namespace(
     Err(Status::bad_request(
         "the namespace of the provided object does not match the namespace sent on the request",
     ))
+}
+
+/// Checks the namespace and the name in a body against the path of the request, and fills in a
+/// missing namespace.
+pub(super) fn check_identity(target: &Target, object: &mut Value) -> Result<(), Status> {
+    check_namespace(&target.resource, &target.namespace, object)?;
+    if target.name.is_empty() { Ok(()) } else { check_name(&target.name, object) }
 }
 
 /// Removes duplicate owner references and returns a warning about them.
@@ -105,12 +117,17 @@ pub(crate) fn fill_system_metadata(seams: &Seams, object: &mut Value) {
 }
 
 impl Registry {
-    /// Prepares a new object by running the generic steps and then the kind's hook.
-    pub(crate) fn prepare_create(
+    /// Prepares a new object: sets the fields that the server owns, and runs the kind's hooks.
+    pub(super) fn prepare_for_create(
         &self,
+        context: &RequestContext,
         resource: &ServedResource,
         new: &mut Value,
     ) -> Result<(), Status> {
+        let User { name, uid, groups, extra } = &*context.user;
+        (resource.hooks.record_requester)(new, &Requester { name, uid, groups, extra });
+        fill_system_metadata(self.seams(), new);
+        context.warnings.add(&(resource.hooks.early_warnings)(new));
         if resource.rule.named_by_uid && object::text(new, "name").is_empty() {
             object::set(new, "name", Value::from(self.seams().uid()));
         }
@@ -124,9 +141,49 @@ impl Registry {
         self.normalize_stored(resource, new)
     }
 
+    /// Prepares an update: copies the fields that the update may not change from the old object.
+    pub(super) fn prepare_for_update(
+        &self,
+        spec: &WriteSpec<'_>,
+        new: &mut Value,
+        old: &Value,
+    ) -> Result<(), Status> {
+        let resource = &*spec.target.resource;
+        match spec.part {
+            UpdatePart::Whole => {
+                self.prepare_update(resource, new, old)?;
+                if resource.rule.counts_empty_parts
+                    && spec.empty_parts.is_some_and(|parts| parts.has_any_in_spec())
+                {
+                    next_generation(new, old);
+                }
+                return Ok(());
+            }
+            UpdatePart::Status => {
+                resource.behaviour.prepare_subresource(self, new, old);
+                return self.prepare_status(resource, new, old);
+            }
+            UpdatePart::Finalizers => {
+                object::keep_top(new, old, "status");
+                object::keep(new, old, "generation");
+            }
+            UpdatePart::KindSpecific(part) => {
+                resource.behaviour.prepare_subresource(self, new, old);
+                (part.keep_others)(new, old);
+            }
+            UpdatePart::Prepared => {}
+        }
+        self.normalize_stored(resource, new)?;
+        keep_system_metadata(new, old);
+        if matches!(spec.part, UpdatePart::KindSpecific(_)) {
+            count_generation(resource, new, old);
+        }
+        Ok(())
+    }
+
     /// Prepares an update through the main resource by running the generic steps and the kind's
     /// hook.
-    pub(crate) fn prepare_update(
+    fn prepare_update(
         &self,
         resource: &ServedResource,
         new: &mut Value,
@@ -145,7 +202,7 @@ impl Registry {
 
     /// Prepares an update through the `status` subresource, keeping all other top-level fields from
     /// the old object.
-    pub(crate) fn prepare_status(
+    fn prepare_status(
         &self,
         resource: &ServedResource,
         new: &mut Value,

@@ -34,8 +34,8 @@ pub struct RequestContext {
     pub(crate) warnings: Warnings,
     /// The verb's options as untyped JSON, for admission. Null if the verb has no options.
     pub(crate) options: Arc<Value>,
-    /// Whether webhooks are skipped. This is set for the server's own writes, and for follow-up
-    /// writes of a request that has already been admitted.
+    /// Whether webhooks and policies are skipped. This is set for the server's own writes, and for
+    /// follow-up writes of a request that has already been admitted.
     pub(crate) is_admitted: bool,
     /// Whether the request deletes a collection. Compat: webhooks and policies then receive no
     /// object name.
@@ -169,7 +169,7 @@ pub struct VerbResponse {
     pub code: u16,
     /// The response body.
     pub body: Body,
-    /// The messages for `Warning` headers, in order.
+    /// The messages for `Warning` headers, which follow those in the request's context.
     pub warnings: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The `build_scale` subresource, which exposes an object's desired and observed replica counts and
+//! The `scale` subresource, which exposes an object's desired and observed replica counts and
 //! its pod selector.
 //!
 //! Must not know: which kinds have this subresource. Each resource's rule states the form of its
@@ -13,12 +13,13 @@ use super::object;
 use super::options::{GetOptions, PatchOptions, UpdateOptions};
 use super::patch::ParsedPatch;
 use super::prepare;
-use super::request::{Body, Input, RequestContext, Target, VerbResponse};
+use super::request::{Input, RequestContext, Target, VerbResponse};
 use super::rules::Scale;
 use super::serving::Registry;
+use super::stages::WriteSpec;
 use super::state::Current;
 use super::strict;
-use super::update::{UpdateOutcome, UpdatePart, UpdateSpec, UpdatedObject};
+use super::update::UpdatePart;
 use crate::selector::LabelSelector;
 use crate::status::{FieldErrors, FieldPath, Status};
 use crate::storage::Revision;
@@ -54,22 +55,20 @@ impl Registry {
         options: &UpdateOptions,
     ) -> Result<VerbResponse, Status> {
         let body = self.body_type(target)?;
-        let warnings = strict::report_findings(input.findings, options.field_validation, &body)?;
+        let findings = strict::report_findings(input.findings, options.field_validation, &body)?;
+        context.warnings.add(&findings);
         let mut scale = input.value;
         prepare::check_namespace(&target.resource, &target.namespace, &mut scale)?;
         prepare::check_name(&target.name, &scale)?;
         let author =
             Author::from_request(context, target, &options.field_manager, self.seams().now_text());
         let scale_resource = fields::scale::scale_resource(target)?;
-        let mut response = self
-            .change_scale(context, target, options.dry_run, |_, live| {
-                let mut scale = scale.clone();
-                self.track(&scale_resource, &author, Some(&live), &mut scale);
-                Ok((scale, Vec::new()))
-            })
-            .await?;
-        response.warnings.splice(0..0, warnings);
-        Ok(response)
+        self.change_scale(context, target, options.dry_run, |_, live| {
+            let mut scale = scale.clone();
+            self.track(&scale_resource, &author, Some(&live), &mut scale);
+            Ok(scale)
+        })
+        .await
     }
 
     /// Updates an object through its `Scale`. `make` computes the new `Scale` from the current one.
@@ -81,11 +80,12 @@ impl Registry {
         mut make: F,
     ) -> Result<VerbResponse, Status>
     where
-        F: FnMut(&Current, Value) -> Result<UpdatedObject, Status> + Send,
+        F: FnMut(&Current, Value) -> Result<Value, Status> + Send,
     {
         let scale_resource = fields::scale::scale_resource(target)?;
-        let changed = self
-            .guaranteed_update(context, &update_spec(target, dry_run), |current| {
+        let spec = WriteSpec::for_subresource(target, UpdatePart::Whole, dry_run);
+        let written = self
+            .guaranteed_update(context, &spec, |current| {
                 let current = current.expect("a scale does not create");
                 let mut live = scale_of(target, &current.value, current.revision);
                 let owners = fields::scale::scale_owners(
@@ -95,8 +95,8 @@ impl Registry {
                     &current.value,
                 );
                 object::set(&mut live, "managedFields", owners);
-                let (scale, warnings) = make(current, live)?;
-                let (mut object, _) = with_replicas(target, &scale, current)?;
+                let scale = make(current, live)?;
+                let mut object = with_replicas(target, &scale, current)?;
                 let owners = &scale["metadata"]["managedFields"];
                 let owners = fields::scale::merge_scale_owners(
                     self,
@@ -105,10 +105,10 @@ impl Registry {
                     owners,
                 );
                 object::set(&mut object, "managedFields", owners);
-                Ok((object, warnings))
+                Ok(object)
             })
             .await?;
-        Ok(update_response(target, &changed))
+        Ok(VerbResponse::object(scale_json(target, &written.object, written.revision)))
     }
 
     pub(crate) async fn patch_scale(
@@ -126,25 +126,15 @@ impl Registry {
         );
         let scale_resource = fields::scale::scale_resource(target)?;
         self.change_scale(context, target, options.write.dry_run, |current, live| {
-            let (mut scale, warnings) = self.patch_value(request, || Ok(live.clone()))?;
+            let mut scale = self.patch_value(context, request, || Ok(live.clone()))?;
             self.track(&scale_resource, &author, Some(&live), &mut scale);
             prepare::check_namespace(&target.resource, &target.namespace, &mut scale)?;
             prepare::check_name(&target.name, &scale)?;
             check_patched_uid(target, &scale, current)?;
-            Ok((scale, warnings))
+            Ok(scale)
         })
         .await
     }
-}
-
-fn update_spec(target: &Target, dry_run: bool) -> UpdateSpec<'_> {
-    UpdateSpec { target, part: UpdatePart::Whole, dry_run, may_create: false, empty_parts: None }
-}
-
-fn update_response(target: &Target, changed: &UpdateOutcome) -> VerbResponse {
-    let warnings = changed.warnings.clone();
-    let body = Body::Object(scale_json(target, &changed.object, changed.revision));
-    VerbResponse { code: 200, body, warnings }
 }
 
 fn scale_json(target: &Target, object: &Value, revision: Revision) -> bytes::Bytes {
@@ -189,7 +179,7 @@ fn build_scale(metadata: &Value, revision: Revision, spec: Value, status: Value)
 }
 
 /// Rejects a patch that changes the UID. Compat: for a patch, the conflict error names the
-/// `build_scale` subresource, whereas for an update it names the parent resource.
+/// `scale` subresource, whereas for an update it names the parent resource.
 fn check_patched_uid(target: &Target, scale: &Value, current: &Current) -> Result<(), Status> {
     let (wanted, actual) = (object::text(scale, "uid"), object::text(&current.value, "uid"));
     if wanted.is_empty() || wanted == actual {
@@ -202,12 +192,8 @@ fn check_patched_uid(target: &Target, scale: &Value, current: &Current) -> Resul
     Err(Status::conflict(resource.group(), &kind, &target.name, &message))
 }
 
-/// Returns the current object with the replica count from `build_scale`.
-fn with_replicas(
-    target: &Target,
-    scale: &Value,
-    current: &Current,
-) -> Result<UpdatedObject, Status> {
+/// Returns the current object with the replica count from a `Scale`.
+fn with_replicas(target: &Target, scale: &Value, current: &Current) -> Result<Value, Status> {
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
     if replicas < 0 {
         let mut errors = FieldErrors::new();
@@ -224,7 +210,7 @@ fn with_replicas(
         version = current.revision.to_string();
     }
     object::set(&mut object, "resourceVersion", Value::from(version));
-    Ok((object, Vec::new()))
+    Ok(object)
 }
 
 /// Sets the desired replica count of an object.

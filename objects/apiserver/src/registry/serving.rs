@@ -3,12 +3,13 @@
 //! Invariant: a request is handled with the resources that were served when it arrived, even if
 //! they change in the meantime.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use schema::types::Schema;
 
+use super::admission::{AdmissionAttributes, AdmissionOperation, Plugin};
 use super::catalogue::{Catalogue, PathTaken};
 use super::cidr::{Cidr, InvalidCidr};
 use super::custom::{CustomResource, VersionStorage};
@@ -17,7 +18,6 @@ use super::kind::Kinds;
 use super::options::{
     CreateOptions, DeleteOptions, GetOptions, ListOptions, PatchOptions, UpdateOptions,
 };
-use super::plugin::{Admission, Plugin};
 use super::request::{Creation, Input, PatchKind, RequestContext, Target, VerbResponse};
 use super::seams::Seams;
 use super::served_resource::{BodyType, ResourceOrigin, ServedResource};
@@ -36,12 +36,8 @@ pub struct RegistryOptions {
     pub service_cidr: String,
     /// The clock and the random source.
     pub seams: Seams,
-    /// The admission plugins that apply to objects of any kind, in the order in which they run.
-    pub plugins: Vec<Arc<dyn Plugin>>,
     /// The issuer of service account tokens. `None` if no tokens are issued.
     pub issuer: Option<Arc<Issuer>>,
-    /// The Kubernetes names of the disabled admission plugins.
-    pub disabled_plugins: Vec<String>,
 }
 
 /// The implementation of all API resources on top of one storage.
@@ -50,9 +46,8 @@ pub struct Registry {
     storage: Arc<dyn Storage>,
     seams: Seams,
     addresses: Option<Cidr>,
-    plugins: Vec<Arc<dyn Plugin>>,
+    plugins: OnceLock<Vec<Box<dyn Plugin>>>,
     issuer: Option<Arc<Issuer>>,
-    disabled_plugins: Vec<String>,
     catalogue: ArcSwap<Catalogue>,
     /// A lock that serializes changes to the catalogue.
     changing: Mutex<()>,
@@ -102,15 +97,14 @@ impl Registry {
             "" => None,
             cidr => Some(Cidr::parse(cidr)?),
         };
-        let RegistryOptions { seams, plugins, issuer, disabled_plugins, .. } = options;
+        let RegistryOptions { seams, issuer, .. } = options;
         Ok(Arc::new(Self {
             kinds,
             storage,
             seams,
             addresses,
-            plugins,
+            plugins: OnceLock::new(),
             issuer,
-            disabled_plugins,
             catalogue: ArcSwap::from_pointee(catalogue),
             changing: Mutex::default(),
             restores: Restores::default(),
@@ -230,18 +224,19 @@ impl Registry {
         self.addresses
     }
 
-    pub(super) fn plugins(&self) -> &[Arc<dyn Plugin>] {
-        &self.plugins
+    /// Sets the admission plugins, in the order in which they run. Some plugins need a handle on
+    /// the registry, so they are created after it. Call this once, before the first request.
+    pub(crate) fn set_plugins(&self, plugins: Vec<Box<dyn Plugin>>) {
+        assert!(self.plugins.set(plugins).is_ok(), "the admission plugins are already set");
+    }
+
+    pub(super) fn plugins(&self) -> &[Box<dyn Plugin>] {
+        self.plugins.get().map_or(&[], Vec::as_slice)
     }
 
     /// Returns the issuer of service account tokens, if there is one.
     pub(crate) fn issuer(&self) -> Option<&Issuer> {
         self.issuer.as_deref()
-    }
-
-    /// Returns whether the named admission plugin is enabled.
-    pub(crate) fn runs_plugin(&self, name: &str) -> bool {
-        !self.disabled_plugins.iter().any(|disabled| disabled == name)
     }
 
     /// Returns the `namespaces` resource.
@@ -265,14 +260,15 @@ impl Registry {
         options: &CreateOptions,
     ) -> Result<VerbResponse, Status> {
         target.check_namespace()?;
-        let admission = Admission { context, target, new: Some(&input.value), old: None };
-        self.check_plugins(admission).await?;
         if !target.is_stored() {
             let resource = fields::scale::body_resource(target, target.subresource.as_deref())?;
             let now = self.seams().now_text();
             let author = Author::from_request(context, target, &options.field_manager, now);
             self.track(&resource, &author, None, &mut input.value);
-            self.admit_unstored(context, target, &mut input.value, options.dry_run).await?;
+            super::prepare::check_namespace(&target.resource, &target.namespace, &mut input.value)?;
+            let (operation, dry_run) = (AdmissionOperation::Create, options.dry_run);
+            let request = AdmissionAttributes::new(context, target, operation, None, dry_run);
+            self.admit_unstored(request, &mut input.value).await?;
         }
         let creation = Creation { context, target, input, options };
         target.resource.behaviour.create(self, creation).await
@@ -330,8 +326,7 @@ impl Registry {
     ) -> Result<VerbResponse, Status> {
         target.check_namespace()?;
         let omits_version = super::object::text(&input.value, "resourceVersion").is_empty();
-        let marked = (omits_version && self.has_rules_for(context))
-            .then(|| RequestContext { omits_version, ..context.clone() });
+        let marked = omits_version.then(|| RequestContext { omits_version, ..context.clone() });
         let context = marked.as_ref().unwrap_or(context);
         match target.subresource.as_deref() {
             Some("scale") => self.put_scale(context, target, input, options).await,

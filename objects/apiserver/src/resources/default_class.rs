@@ -5,9 +5,6 @@
 
 use schema::Value;
 
-use crate::cache::ListQuery;
-use crate::registry::{Registry, errors};
-use crate::status::Status;
 use crate::tables::age::read;
 use crate::tables::read::{at, text};
 
@@ -25,22 +22,6 @@ pub(crate) fn default_index(classes: &[&Value], annotations: &[&str]) -> Option<
         created(a).cmp(&created(b)).then_with(|| name(b).cmp(&name(a)))
     });
     newest.map(|(index, _)| index)
-}
-
-/// Returns the name of the default class among all currently stored classes.
-pub(crate) async fn name(
-    registry: &Registry,
-    (group, version, plural): (&str, &str, &str),
-    annotations: &[&str],
-) -> Result<Option<String>, Status> {
-    let Some(resource) = registry.resource(group, version, plural) else { return Ok(None) };
-    // Compat: kube-apiserver may miss a class that was just created; this list includes it.
-    let listed = registry.cache(&resource).list(ListQuery::default()).await;
-    let listed = listed.map_err(|error| errors::from_cache_error(&resource, "list", error))?;
-    let classes = listed.items.iter().map(|class| serde_json::from_slice(&class.json()));
-    let classes: Vec<Value> = classes.collect::<Result<_, _>>().map_err(Status::internal)?;
-    let place = default_index(&classes.iter().collect::<Vec<_>>(), annotations);
-    Ok(place.map(|place| text(&classes[place], "metadata.name").to_owned()))
 }
 
 #[cfg(test)]

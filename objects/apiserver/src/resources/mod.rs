@@ -1,41 +1,31 @@
 //! The built-in kinds: a folder per API group, a file per kind.
 //!
-//! Must not know: storage, HTTP.
+//! Must not know: storage, HTTP, admission plugins.
 
-pub(crate) mod admission;
-pub(crate) mod admission_configuration;
-mod admission_policies;
-mod admission_request;
-mod admission_webhooks;
-mod admissionregistration;
+pub(crate) mod admissionregistration;
 pub(crate) mod apiextensions;
 pub(crate) mod apiregistration;
 mod apps;
 mod autoscaling;
 mod batch;
-mod certificates;
+pub(crate) mod certificates;
 mod coordination;
-mod core;
-mod default_class;
+pub(crate) mod core;
+pub(crate) mod default_class;
 mod discovery;
 mod events;
 pub(crate) mod flowcontrol;
-#[cfg(test)]
-mod golden;
 pub(crate) mod metrics;
-mod networking;
+pub(crate) mod networking;
 mod node;
 pub(crate) mod node_authorizer;
 mod old_versions;
-mod pod_security;
 mod policy;
 pub(crate) mod rbac;
 mod resource;
 mod scheduling;
-#[cfg(test)]
-mod shapes;
 pub(crate) mod simulated;
-mod storage;
+pub(crate) mod storage;
 mod storagemigration;
 pub(crate) mod streams;
 

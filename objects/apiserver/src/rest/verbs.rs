@@ -523,10 +523,7 @@ where
     let request = build_request(state, info, route)?;
     let review = async {
         let mut input = body::object(&resource.schema, &wanted, None, media, &bytes)?;
-        state
-            .registry
-            .track_new(&request.context, &request.target, &options, &mut input.value)
-            .await;
+        state.registry.track_new(&request.context, &request.target, &options, &mut input.value);
         let (user, namespace) = (&info.attributes.user, &route.path.namespace);
         let value = match facts.plural.as_str() {
             "tokenreviews" => token_review::evaluate(state, input.value).await?,

@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 
-use super::server::Options;
 use crate::access::abac::AbacPolicies;
 use crate::access::authz::{AlwaysAllow, AlwaysDeny, Authorizer, Authorizers};
-use crate::registry::{Plugin, Registry};
+use crate::registry::Registry;
 use crate::resources::node_authorizer::NodeAuthorizer;
-use crate::resources::node_authorizer::restriction::NodeRestriction;
 use crate::resources::rbac::authorizer::Rbac;
 
 /// An authorization mode, as named in `--authorization-mode`.
@@ -26,11 +24,6 @@ pub enum AuthorizationMode {
     Rbac,
     /// Allows nodes the access that they need for their own pods.
     Node,
-}
-
-/// Returns the admission plugins that complement the authorizers: NodeRestriction, if enabled.
-pub(super) fn plugins(options: &Options) -> Vec<Arc<dyn Plugin>> {
-    if options.node_restriction { vec![Arc::new(NodeRestriction)] } else { Vec::new() }
 }
 
 /// Builds the authorizer chain in the order of `modes`, and a future that keeps the authorizers up

@@ -25,7 +25,6 @@ mod tls_limits;
 pub use crate::access::abac::AbacPolicies;
 pub use crate::access::front_proxy::RequestHeaders;
 pub use crate::access::issuer::{KeyFileError, TokenOptions};
-pub use crate::resources::admission_configuration::AdmissionConfiguration;
 pub use crate::rest::RuntimeConfig;
 pub use authorization::AuthorizationMode;
 pub use encryption::encrypted;

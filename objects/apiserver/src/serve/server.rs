@@ -24,12 +24,12 @@ use crate::access::abac::AbacPolicies;
 use crate::access::authn::TokenCheck;
 use crate::access::issuer::{Issuer, KeyFileError, TokenOptions};
 use crate::access::tokens::TokensError;
+use crate::admission::{self, AdmissionOptions};
 use crate::audit::AuditLog;
 use crate::encryption::EncryptedStorage;
 use crate::registry::{Cidr, InvalidCidr, Registry, RegistryOptions};
-use crate::resources::admission_configuration::AdmissionConfiguration;
 use crate::resources::{
-    AccountTokenCheck, BootstrapTokenCheck, KINDS, LegacyTokenCheck, admission, apiextensions,
+    AccountTokenCheck, BootstrapTokenCheck, KINDS, LegacyTokenCheck, apiextensions,
     apiregistration, flowcontrol,
 };
 use crate::rest::{
@@ -68,23 +68,18 @@ pub struct Options {
     pub bootstrap_tokens: bool,
     /// Whether `metrics.k8s.io` is served, for simulated nodes and their pods.
     pub simulated_metrics: bool,
-    /// The disabled admission plugins, by their Kubernetes names.
-    pub plugins_off: Vec<String>,
     /// The storage whose KMS plugins `/readyz` reports.
     pub kms_check: Option<EncryptedStorage>,
     /// Health checks of other parts of the process, which `/readyz` and `/metrics` also report.
     pub more_checks: Health,
-    /// The configuration of the admission plugins.
-    pub admission: AdmissionConfiguration,
+    /// The selection and configuration of the admission plugins.
+    pub admission: AdmissionOptions,
     /// Whether anonymous clients may read the health and version endpoints.
     pub anonymous: bool,
     /// The authorization modes, in order.
     pub authorization: Vec<AuthorizationMode>,
     /// The policies of the ABAC authorizer.
     pub policies: Arc<AbacPolicies>,
-    /// Whether NodeRestriction is enabled, so that nodes may modify only themselves and their own
-    /// pods.
-    pub node_restriction: bool,
     /// The minimum TLS version and the allowed cipher suites.
     pub tls: TlsLimits,
     /// The maximum number of open connections. Further clients wait in the kernel's queue.
@@ -134,14 +129,12 @@ impl Options {
             audit: None,
             bootstrap_tokens: false,
             simulated_metrics: false,
-            plugins_off: Vec::new(),
             kms_check: None,
             more_checks: Health::default(),
-            admission: AdmissionConfiguration::default(),
+            admission: AdmissionOptions::default(),
             anonymous: true,
             authorization: vec![AuthorizationMode::AlwaysAllow],
             policies: Arc::default(),
-            node_restriction: false,
             tls: TlsLimits::default(),
             connections_max: CONNECTIONS_MAX,
             apis: Arc::default(),
@@ -274,9 +267,10 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let nodes = options.kubelets.caller(&options.cert_dir)?;
     let certificates = identity.expiries(&options, &nodes);
     let issuer = Arc::new(Issuer::open(options.tokens.clone(), &identity.token_key)?);
-    let registry_config = registry_options(&options, cidr, Arc::clone(&issuer));
+    let registry_config = registry_options(cidr, Arc::clone(&issuer));
     let registry = Registry::new(KINDS, Arc::clone(&storage), registry_config)
         .map_err(|error| ServeError::Option(error.to_string()))?;
+    admission::install(&registry, &options.admission);
     if options.simulated_metrics {
         crate::resources::metrics::serve(&registry);
     }
@@ -324,16 +318,8 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     Ok(Server { address, identity, health, steps, shutdown, serving })
 }
 
-fn registry_options(options: &Options, cidr: Cidr, issuer: Arc<Issuer>) -> RegistryOptions {
-    let mut plugins = authorization::plugins(options);
-    plugins.extend(admission::plugins(&options.plugins_off, &options.admission));
-    RegistryOptions {
-        service_cidr: cidr.to_string(),
-        plugins,
-        issuer: Some(issuer),
-        disabled_plugins: options.plugins_off.clone(),
-        ..RegistryOptions::default()
-    }
+fn registry_options(cidr: Cidr, issuer: Arc<Issuer>) -> RegistryOptions {
+    RegistryOptions { service_cidr: cidr.to_string(), issuer: Some(issuer), ..Default::default() }
 }
 
 /// Runs `main` to completion, and `beside` concurrently until then, because open requests depend on

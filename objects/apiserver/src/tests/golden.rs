@@ -15,9 +15,12 @@ use schema::Value;
 use schema::types::{Schema, TypeId};
 use serde_json::json;
 
-use super::KINDS;
+use crate::admission::{
+    default_toleration_seconds, storage_object_in_use_protection, taint_nodes_by_condition,
+};
 use crate::registry::empty_parts::SentEmptyParts;
 use crate::registry::kind::Hooks;
+use crate::resources::KINDS;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::edit;
@@ -60,7 +63,7 @@ impl Base {
         self.renamed(&mut object, true);
         let hooks = self.hooks();
         (hooks.default)(&mut object);
-        (hooks.admission.fill)(&mut object);
+        admit(&self.kind, &mut object);
         let metadata = edit::ensure_object(&mut object, "metadata").expect("an object");
         edit::set(metadata, "uid", UID);
         edit::set(metadata, "creationTimestamp", "2020-01-01T00:00:00Z");
@@ -140,14 +143,30 @@ impl Base {
             if old.get("status").is_some() {
                 edit::take_from(&mut new, &old, "status");
             }
-            if hooks.admission.runs_on_update {
-                (hooks.admission.fill)(&mut new);
+            if self.kind == "Pod" {
+                admit(&self.kind, &mut new);
             }
             (hooks.prepare_update)(&mut new, &old);
             keep_system_metadata(&mut new, &old);
             hooks.validate_update(&self.root(&new), &self.root(&old), self.namespaced, &mut errors);
         }
         errors
+    }
+}
+
+/// Applies the mutations of the default admission plugins that need no other objects.
+pub(super) fn admit(kind: &str, object: &mut Value) {
+    match kind {
+        "Pod" => edit::with(object, "spec", default_toleration_seconds::add_default_tolerations),
+        "Node" => taint_nodes_by_condition::taint_as_not_ready(object),
+        _ => {}
+    }
+    let resources = Schema::builtin().resources().iter().filter(|facts| facts.kind == kind);
+    for facts in resources {
+        let resource = (facts.group.as_str(), facts.plural.as_str(), "");
+        if let Some(finalizer) = storage_object_in_use_protection::finalizer(resource) {
+            edit::add_finalizer(object, finalizer);
+        }
     }
 }
 

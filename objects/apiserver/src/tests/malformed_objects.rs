@@ -7,8 +7,8 @@ use schema::Value;
 use schema::types::{Schema, Shape};
 use serde_json::json;
 
-use super::KINDS;
 use crate::registry::Catalogue;
+use crate::resources::KINDS;
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 
@@ -69,7 +69,7 @@ fn hooks_do_not_panic_on_malformed_objects() {
             let mut errors = FieldErrors::new();
             let mut new = strange.clone();
             (hooks.default)(&mut new);
-            (hooks.admission.fill)(&mut new);
+            super::golden::admit(&kind, &mut new);
             (hooks.prepare_create)(&mut new);
             hooks.validate_create(&At::root(&new), true, &mut errors);
             let _ = (hooks.warnings)(&new, None);

@@ -1,14 +1,17 @@
-//! In-process tests of the registry's verbs on in-memory storage, with several resources and with
-//! several registries that share one storage. The expected messages are those that kube-apiserver
-//! 1.37.0 returned for the same requests.
+//! In-process tests of the registry together with the built-in kinds and the admission plugins, on
+//! in-memory storage. The expected messages are those that kube-apiserver 1.37.0 returned for the
+//! same requests.
 
 mod admission;
+mod admission_order;
 mod availability;
 mod deletes;
 mod endpoints;
 mod escalation;
+mod golden;
 mod invalid_values;
 mod limits;
+mod malformed_objects;
 mod new_kind;
 mod owners;
 mod pod_standards;
@@ -32,8 +35,9 @@ use schema::typed;
 use schema::types::Schema;
 use serde_json::json;
 
-use super::*;
 use crate::access::user::{MASTERS, User};
+use crate::admission::AdmissionOptions;
+use crate::registry::*;
 use crate::resources::KINDS;
 use crate::status::Status;
 use crate::storage::{MemoryStorage, Storage};
@@ -74,19 +78,21 @@ impl Api {
     }
 
     fn with_schema(schema: &Arc<Schema>, storage: Arc<dyn Storage>, seed: u64) -> Self {
+        // No controller creates service accounts in these tests.
+        let disabled = vec!["ServiceAccount".to_owned()];
+        let enabled = vec!["NodeRestriction".to_owned()];
+        let admission = AdmissionOptions { enabled, disabled, ..AdmissionOptions::default() };
         let clock = Arc::new(ManualClock(AtomicI64::new(START)));
         let entropy = Arc::new(RepeatableEntropy(AtomicU64::new(seed)));
         let seams = Seams { clock: clock.clone(), entropy };
         let options = RegistryOptions {
             service_cidr: "10.0.0.0/24".to_owned(),
             seams,
-            // No controller creates service accounts in these tests.
-            disabled_plugins: vec!["ServiceAccount".to_owned()],
-            plugins: crate::resources::admission::plugins(&[], &Default::default()),
             ..RegistryOptions::default()
         };
         let registry =
             Registry::from_schema(schema, KINDS, storage, options).expect("the CIDR is valid");
+        crate::admission::install(&registry, &admission);
         let mut api = Self { registry, clock, context: RequestContext::default() };
         api.set_user(User::named("tester", MASTERS));
         api
@@ -102,6 +108,11 @@ impl Api {
     /// Sends all later requests as `user`.
     fn set_user(&mut self, user: User) {
         self.context.user = Arc::new(user);
+    }
+
+    /// Returns a context for one request of the current user, which has no warnings yet.
+    fn new_context(&self) -> RequestContext {
+        RequestContext { warnings: Default::default(), ..self.context.clone() }
     }
 
     fn advance_clock(&self, seconds: i64) {

@@ -13,11 +13,11 @@ async fn api_with_namespace_labels(labels: Value) -> Api {
 async fn label_namespace(api: &Api, labels: Value) -> Result<Vec<String>, Status> {
     let patch = json!({"metadata": {"labels": labels}}).to_string();
     let (target, options) = (api.target("namespaces default"), PatchOptions::default());
-    let (context, kind) = (&api.context, PatchKind::Merge);
-    let patched = api.registry.patch(context, &target, kind, patch.as_bytes(), &options).await?;
+    let (context, kind) = (&api.new_context(), PatchKind::Merge);
+    api.registry.patch(context, &target, kind, patch.as_bytes(), &options).await?;
     // A consistent list waits until the cache contains the new labels.
     api.list_names("namespaces", ListOptions::default()).await?;
-    Ok(patched.warnings)
+    Ok(sent_warnings(context))
 }
 
 /// Creates an object and returns the warnings.
@@ -28,9 +28,16 @@ async fn create_and_get_warnings(
 ) -> Result<Vec<String>, Status> {
     let target = api.target(path);
     let input = api.input(&target, object);
-    let created =
-        api.registry.create(&api.context, &target, input, &CreateOptions::default()).await?;
-    Ok(created.warnings)
+    let context = &api.new_context();
+    api.registry.create(context, &target, input, &CreateOptions::default()).await?;
+    Ok(sent_warnings(context))
+}
+
+/// Returns the warnings of a request. A response has each warning once, even after a retry.
+fn sent_warnings(context: &RequestContext) -> Vec<String> {
+    let (mut warnings, mut seen) = (context.warnings.all(), std::collections::HashSet::new());
+    warnings.retain(|warning| seen.insert(warning.clone()));
+    warnings
 }
 
 fn host_pid_pod(name: &str) -> Value {

@@ -50,3 +50,13 @@ async fn approving_a_csr_requires_permission_for_its_signer() {
     let rejection = rejection.expect_err("ann may not sign");
     assert!(rejection.message.contains("not permitted to sign requests"), "{}", rejection.message);
 }
+
+#[tokio::test]
+async fn invalid_approval_is_reported_before_the_missing_permission() {
+    let mut api = Api::new().await;
+    let mut csr = api.create(REQUESTS, request()).await.expect("the CSR is created");
+    csr["status"] = json!({"conditions": [{"type": "Approved", "status": "False"}]});
+    api.set_user(User::named("ann", "staff"));
+    let (code, text) = code_and_message(api.update(&format!("{REQUESTS} joe approval"), csr).await);
+    assert_eq!(code, 422, "{text}");
+}

@@ -355,7 +355,7 @@ async fn duplicate_owner_references_are_removed_with_a_warning() {
     let response = response.expect("it is created");
     assert_eq!(response_json(&response)["metadata"]["ownerReferences"], json!([owner]));
     assert_eq!(
-        response.warnings,
+        api.context.warnings.all(),
         [".metadata.ownerReferences contains duplicate entries; API server dedups owner \
           references in 1.20+, and may reject such requests as early as 1.24; please fix your \
           requests; duplicate UID(s) observed: u"]

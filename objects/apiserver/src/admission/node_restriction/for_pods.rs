@@ -36,7 +36,7 @@ fn driver(volume: &Value) -> Option<&str> {
 impl RequestingNode<'_> {
     /// Checks that a requested token is bound to a pod that runs on the node.
     pub(super) fn token(&self) -> Result<(), NodeRejection> {
-        let request = self.admission.new.unwrap_or(&Value::Null);
+        let request = self.new.unwrap_or(&Value::Null);
         let bound = &request["spec"]["boundObjectRef"];
         if (text(bound, "apiVersion"), text(bound, "kind")) != ("v1", "Pod")
             || text(bound, "name").is_empty()
@@ -47,7 +47,7 @@ impl RequestingNode<'_> {
         if uid.is_empty() {
             return Err("node requested token with a pod binding without a uid".to_owned().into());
         }
-        let namespace = &self.admission.target.namespace;
+        let namespace = &self.request.target.namespace;
         let pod = self.peek("pods", Some(namespace), text(bound, "name"))?;
         if uid != object::text(&pod, "uid") {
             let reason = format!(
@@ -82,11 +82,11 @@ impl RequestingNode<'_> {
             match self.driver_requests_audience(pod, volume, audience) {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
-                Err(NodeRejection::With(status)) => missing.push(status.message),
-                Err(NodeRejection::Because(reason)) => missing.push(reason),
+                Err(NodeRejection::Other(status)) => missing.push(status.message),
+                Err(NodeRejection::Forbidden(reason)) => missing.push(reason),
             }
         }
-        let (user, account) = (&self.admission.context.user.name, &self.admission.target.name);
+        let (user, account) = (&self.request.context.user.name, &self.request.target.name);
         if !missing.is_empty() {
             let missing = match &missing[..] {
                 [one] => one.clone(),
@@ -132,9 +132,9 @@ impl RequestingNode<'_> {
 
     /// Returns whether the node is authorized to perform this verb on the named resource.
     fn is_authorized(&self, verb: &str, resource: &str, name: &str) -> bool {
-        let context = self.admission.context;
-        let group = self.admission.target.resource.group();
-        let namespace = &self.admission.target.namespace;
+        let context = self.request.context;
+        let group = self.request.target.resource.group();
+        let namespace = &self.request.target.namespace;
         let objects = ActedOn { group, resource, namespace, name, ..ActedOn::default() };
         let authorizers = context.authorizers.as_ref();
         authorizers.is_some_and(|them| them.allow(&Action::on(&context.user, verb, objects)))
@@ -143,11 +143,11 @@ impl RequestingNode<'_> {
     /// Checks that a PodCertificateRequest is for a pod that runs on the node, and for a signer
     /// that the pod refers to.
     pub(super) fn pod_certificate(&self) -> Result<(), NodeRejection> {
-        let Some(request) = self.admission.new.filter(|_| self.admission.old.is_none()) else {
-            let operation = if self.admission.new.is_some() { "UPDATE" } else { "DELETE" };
+        let Some(request) = self.new.filter(|_| self.request.old.is_none()) else {
+            let operation = if self.new.is_some() { "UPDATE" } else { "DELETE" };
             return Err(format!("unexpected operation {operation}").into());
         };
-        let (spec, namespace) = (&request["spec"], &self.admission.target.namespace);
+        let (spec, namespace) = (&request["spec"], &self.request.target.namespace);
         let [node_name, pod_name, account] =
             ["nodeName", "podName", "serviceAccountName"].map(|field| text(spec, field));
         if node_name != self.name {
@@ -246,7 +246,7 @@ impl RequestingNode<'_> {
         name: &str,
     ) -> Result<Value, NodeRejection> {
         self.peek(plural, namespace, name).or_else(|rejection| {
-            let NodeRejection::With(status) = rejection else { return Err(rejection) };
+            let NodeRejection::Other(status) = rejection else { return Err(rejection) };
             let full = namespace.map_or(name.to_owned(), |it| format!("{it}/{name}"));
             let full = quoted(&full);
             retryable_rejection(format!(
@@ -259,5 +259,5 @@ impl RequestingNode<'_> {
 
 /// Returns a temporary rejection, which the node retries. Compat: the `Status` has no `reason`.
 fn retryable_rejection<T>(reason: String) -> Result<T, NodeRejection> {
-    Err(NodeRejection::With(Status::unknown(reason)))
+    Err(NodeRejection::Other(Status::unknown(reason)))
 }

@@ -13,13 +13,14 @@ use async_trait::async_trait;
 use schema::Value;
 use serde_json::Map;
 
-use super::{LEASES, node_of, references};
-use crate::registry::plugin::{Admission, Plugin};
-use crate::registry::served_resource::ServedResource;
-use crate::registry::{Registry, object};
+use crate::registry::admission::{
+    AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin,
+};
+use crate::registry::object;
+use crate::resources::core::pod::MIRROR_ANNOTATION as MIRROR;
+use crate::resources::node_authorizer::{LEASES, node_of, references};
 use crate::status::{Status, quoted};
 
-const MIRROR: &str = "kubernetes.io/config.mirror";
 /// The labels in Kubernetes' domains that a node may set on itself, in addition to those under
 /// `OWN_DOMAINS`.
 const OWN_LABELS: [&str; 11] = [
@@ -39,79 +40,67 @@ const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 
 /// Restricts what nodes may change.
 #[derive(Debug)]
-pub(crate) struct NodeRestriction;
+pub(super) struct NodeRestriction;
 
 /// The rejection of a node's request: either a reason for a 403, or a complete `Status`.
 enum NodeRejection {
-    Because(String),
-    With(Status),
+    Forbidden(String),
+    Other(Status),
 }
 
 impl From<String> for NodeRejection {
     fn from(reason: String) -> Self {
-        NodeRejection::Because(reason)
+        NodeRejection::Forbidden(reason)
     }
 }
 
 #[async_trait]
 impl Plugin for NodeRestriction {
-    async fn check(&self, registry: &Registry, admission: Admission<'_>) -> Result<(), Status> {
-        let user = &admission.context.user;
-        let Some(name) = node_of(user) else { return Ok(()) };
-        let checked = match name {
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        phase == Phase::Mutating
+            && request.operation != AdmissionOperation::Connect
+            && node_of(&request.context.user).is_some()
+    }
+
+    /// Compat: the plugin changes nothing, but runs in the mutating phase. It therefore sees the
+    /// fields that a status update would drop, and rejects a request before any webhook sees it.
+    async fn mutate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &mut Value,
+    ) -> Result<(), Status> {
+        let (user, object) = (&request.context.user, &*object);
+        let new = Some(object).filter(|_| request.operation != AdmissionOperation::Delete);
+        let checked = match node_of(user).unwrap_or_default() {
             "" => Err(format!("could not determine node from user {}", quoted(&user.name)).into()),
-            name => RequestingNode { name, registry, admission }.check(),
+            name => RequestingNode { name, cluster, request, new }.check(),
         };
         checked.map_err(|rejection| match rejection {
-            NodeRejection::With(status) => status,
-            NodeRejection::Because(reason) => {
-                let resource = &admission.target.resource;
-                let of_object = admission.new.map_or("", |new| object::text(new, "name"));
-                let names = [of_object, &admission.target.name];
-                let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
-                Status::forbidden(resource.group(), resource.plural(), name, &reason)
-            }
+            NodeRejection::Other(status) => status,
+            NodeRejection::Forbidden(reason) => request.forbidden(object, reason),
         })
-    }
-
-    fn applies_to(&self, resource: &ServedResource) -> bool {
-        (resource.group(), resource.plural()) == ("resource.k8s.io", "resourceslices")
-    }
-
-    /// Checks the deletion of a ResourceSlice, which needs the stored object.
-    async fn check_valid(
-        &self,
-        registry: &Registry,
-        admission: Admission<'_>,
-    ) -> Result<Vec<String>, Status> {
-        if admission.new.is_none() {
-            self.check(registry, admission).await?;
-        }
-        Ok(Vec::new())
     }
 }
 
 /// The node that sent the request under admission.
 struct RequestingNode<'a> {
     name: &'a str,
-    registry: &'a Registry,
-    admission: Admission<'a>,
+    cluster: ClusterView<'a>,
+    request: &'a AdmissionAttributes<'a>,
+    /// The new object. `None` for a deletion.
+    new: Option<&'a Value>,
 }
 
 impl RequestingNode<'_> {
     fn check(&self) -> Result<(), NodeRejection> {
-        let target = self.admission.target;
-        let resource = &target.resource;
-        let subresource = target.subresource.as_deref().unwrap_or_default();
-        match (resource.group(), resource.plural(), subresource) {
+        let target = self.request.target;
+        match self.request.resource() {
             ("", "pods", "") => self.pod(),
             ("", "pods", "status") => self.pod_status(),
             ("", "pods", "eviction") => self.eviction(),
-            ("", "pods", other) => Err(format!(
-                "unexpected pod subresource {}, only 'status' and 'eviction' are allowed",
-                quoted(other)
-            )
-            .into()),
+            ("", "pods", other) => Err(unexpected_pod_subresource(other)),
+            ("", "bindings", _) => Err(unexpected_pod_subresource("binding")),
             ("", "nodes", _) => self.node(),
             ("", "persistentvolumeclaims", "status") => self.claim_status(),
             ("", "persistentvolumeclaims", _) => {
@@ -140,10 +129,8 @@ impl RequestingNode<'_> {
 
     /// Returns the name of the request's object, from the path or else from the body.
     fn requested_name(&self) -> &str {
-        let of_object = self.admission.new.map_or("", |new| object::text(new, "name"));
-        Some(self.admission.target.name.as_str())
-            .filter(|name| !name.is_empty())
-            .unwrap_or(of_object)
+        let of_object = self.new.map_or("", |new| object::text(new, "name"));
+        Some(self.request.target.name.as_str()).filter(|name| !name.is_empty()).unwrap_or(of_object)
     }
 
     fn require_own_name(&self, what: &str) -> Result<(), NodeRejection> {
@@ -171,24 +158,17 @@ impl RequestingNode<'_> {
         namespace: Option<&str>,
         name: &str,
     ) -> Result<Value, NodeRejection> {
-        let resource = self.registry.resource(group, "v1", plural);
+        let there = self.cluster.peek((group, "v1", plural), namespace.unwrap_or_default(), name);
         let there =
-            resource.and_then(|resource| self.registry.cache(&resource).peek(namespace, name));
-        let there =
-            there.ok_or_else(|| NodeRejection::With(Status::not_found(group, plural, name)))?;
+            there.ok_or_else(|| NodeRejection::Other(Status::not_found(group, plural, name)))?;
         serde_json::from_slice(&there.json())
-            .map_err(|it| NodeRejection::With(Status::internal(it)))
-    }
-
-    /// Returns whether the pod in the request's path is bound to the node. *Errors*: 404.
-    fn owns_pod(&self) -> Result<bool, NodeRejection> {
-        let target = self.admission.target;
-        let pod = self.peek("pods", Some(&target.namespace), &target.name)?;
-        Ok(pod["spec"]["nodeName"] == self.name)
+            .map_err(|it| NodeRejection::Other(Status::internal(it)))
     }
 
     fn eviction(&self) -> Result<(), NodeRejection> {
-        if self.owns_pod()? {
+        let target = self.request.target;
+        let pod = self.peek("pods", Some(&target.namespace), &target.name)?;
+        if pod["spec"]["nodeName"] == self.name {
             return Ok(());
         }
         // Compat: this message does not quote the name.
@@ -199,9 +179,9 @@ impl RequestingNode<'_> {
     /// Checks a pod request: a node may only create mirror pods for its static pods, and delete
     /// pods that are bound to it.
     fn pod(&self) -> Result<(), NodeRejection> {
-        let pod = match (self.admission.new, self.admission.old) {
+        let pod = match (self.new, self.request.old) {
             (Some(pod), None) => pod,
-            (None, _) if self.owns_pod()? => return Ok(()),
+            (None, Some(pod)) if pod["spec"]["nodeName"] == self.name => return Ok(()),
             (None, _) => {
                 return self.reject("can only delete pods with spec.nodeName set to itself");
             }
@@ -263,7 +243,7 @@ impl RequestingNode<'_> {
     }
 
     fn pod_status(&self) -> Result<(), NodeRejection> {
-        let (Some(new), Some(old)) = (self.admission.new, self.admission.old) else {
+        let (Some(new), Some(old)) = (self.new, self.request.old) else {
             return Err("unexpected operation \"CREATE\"".to_owned().into());
         };
         if old["spec"]["nodeName"] != self.name {
@@ -290,12 +270,12 @@ impl RequestingNode<'_> {
         if requested != self.name {
             return self.reject(&format!("is not allowed to modify node {}", quoted(requested)));
         }
-        let Some(new) = self.admission.new else { return Ok(()) };
+        let Some(new) = self.new else { return Ok(()) };
         let forbidden = |old: &Value| -> Vec<String> {
             labels_changed(new, old).into_iter().filter(|label| !is_own_label(label)).collect()
         };
         let config_source = &new["spec"]["configSource"];
-        let Some(old) = self.admission.old else {
+        let Some(old) = self.request.old else {
             if !config_source.is_null() {
                 return self.reject("is not allowed to create pods with a non-nil configSource");
             }
@@ -323,7 +303,7 @@ impl RequestingNode<'_> {
     }
 
     fn claim_status(&self) -> Result<(), NodeRejection> {
-        let (Some(new), Some(old)) = (self.admission.new, self.admission.old) else {
+        let (Some(new), Some(old)) = (self.new, self.request.old) else {
             return Err("unexpected operation \"CREATE\"".to_owned().into());
         };
         let rest = |claim: &Value| {
@@ -347,7 +327,7 @@ impl RequestingNode<'_> {
     }
 
     fn slice(&self) -> Result<(), NodeRejection> {
-        let (slice, verb) = match (self.admission.new, self.admission.old) {
+        let (slice, verb) = match (self.new, self.request.old) {
             (Some(new), None) => (new, "create"),
             (None, Some(old)) => (old, "delete"),
             _ => return Ok(()),
@@ -358,6 +338,11 @@ impl RequestingNode<'_> {
         Err(format!("can only {verb} ResourceSlice with the same NodeName as the requesting node")
             .into())
     }
+}
+
+fn unexpected_pod_subresource(name: &str) -> NodeRejection {
+    let name = quoted(name);
+    format!("unexpected pod subresource {name}, only 'status' and 'eviction' are allowed").into()
 }
 
 /// Returns the keys of the labels that were added, removed or changed between two objects.

@@ -12,7 +12,7 @@ const KUBELET_SIGNERS: [&str; 2] =
 impl RequestingNode<'_> {
     /// Checks a new CertificateSigningRequest. Its spec cannot be changed afterwards.
     pub(super) fn signing_request(&self) -> Result<(), NodeRejection> {
-        let (Some(object), None) = (self.admission.new, self.admission.old) else { return Ok(()) };
+        let (Some(object), None) = (self.new, self.request.old) else { return Ok(()) };
         let spec = &object["spec"];
         if !KUBELET_SIGNERS.iter().any(|signer| spec["signerName"] == *signer) {
             return Ok(());

@@ -12,11 +12,11 @@ use super::policy::{Policy, PolicyVersion, SecurityLevel, Standard};
 use crate::status::{FieldErrors, FieldPath, aggregated};
 
 /// The API group of the PodSecurity configuration.
-pub(in crate::resources) const GROUP: &str = "pod-security.admission.config.k8s.io";
+pub(in crate::admission) const GROUP: &str = "pod-security.admission.config.k8s.io";
 /// The kind of the PodSecurity configuration.
-pub(in crate::resources) const KIND: &str = "PodSecurityConfiguration";
+pub(in crate::admission) const KIND: &str = "PodSecurityConfiguration";
 /// The allowed fields of the configuration, at the top level and in each nested object.
-pub(in crate::resources) const MEMBERS: [(&str, &[&str]); 3] = [
+pub(in crate::admission) const MEMBERS: [(&str, &[&str]); 3] = [
     ("", &["apiVersion", "kind", "defaults", "exemptions"]),
     ("defaults", &["enforce", "enforce-version", "audit", "audit-version", "warn", "warn-version"]),
     ("exemptions", &["usernames", "namespaces", "runtimeClasses"]),
@@ -24,7 +24,7 @@ pub(in crate::resources) const MEMBERS: [(&str, &[&str]); 3] = [
 
 /// The configuration of the PodSecurity plugin: the default policy and the exemptions.
 #[derive(Debug, Clone, Default)]
-pub(in crate::resources) struct PodSecurityConfiguration {
+pub(in crate::admission) struct PodSecurityConfiguration {
     pub(super) defaults: Policy,
     pub(super) exemptions: Exemptions,
 }
@@ -52,7 +52,7 @@ pub enum InvalidPodSecurity {
 
 impl PodSecurityConfiguration {
     /// Reads a configuration whose members are known.
-    pub(in crate::resources) fn read(value: &Value) -> Result<Self, InvalidPodSecurity> {
+    pub(in crate::admission) fn read(value: &Value) -> Result<Self, InvalidPodSecurity> {
         let mut faults = Vec::new();
         let defaults = &value["defaults"];
         let mut standard = |name: &str| {

@@ -12,8 +12,9 @@ use schema::Value;
 use super::checks::{Pod, items, text};
 use super::configuration::Exemptions;
 use super::policy::Standard;
+use crate::admission::PODS;
 use crate::cache::{ListQuery, Object};
-use crate::registry::Registry;
+use crate::registry::admission::ClusterView;
 use crate::status::quoted;
 
 /// The maximum number of pods to check.
@@ -24,22 +25,21 @@ const PODS_AT_ONCE: usize = 64;
 
 /// Returns warnings about the existing pods that violate the newly enforced standard.
 pub(super) async fn warnings(
-    registry: &Registry,
+    cluster: ClusterView<'_>,
     namespace: &str,
     enforce: Standard,
     exempt: &Exemptions,
 ) -> Vec<String> {
-    let Some(resource) = registry.resource("", "v1", "pods") else { return Vec::new() };
     let query = ListQuery { namespace: Some(namespace.to_owned()), ..ListQuery::default() };
-    let Ok(listed) = registry.cache(&resource).list(query).await else {
+    let Ok(listed) = cluster.list(PODS, query).await else {
         return vec!["failed to list pods while checking new PodSecurity enforce level".to_owned()];
     };
-    let clock = &registry.seams().clock;
+    let clock = &cluster.seams().clock;
     let mut survey =
         PodSurvey { enforce, end: clock.now() + TIME_MAX, seen: 0, faults: BTreeMap::new() };
     let (mut controllers, mut siblings) = (HashSet::new(), Vec::new());
     // Check one pod of each controller first, because the pods of a controller are alike.
-    for pod in &listed.items {
+    for pod in &listed {
         let Some(value) = survey.read(pod, clock.now()).await else { break };
         if exempt.runtime_classes.iter().any(|class| value["spec"]["runtimeClassName"] == **class) {
             continue;
@@ -53,7 +53,7 @@ pub(super) async fn warnings(
         let Some(value) = survey.read(pod, clock.now()).await else { break };
         survey.check_pod(&value);
     }
-    survey.warnings(namespace, listed.items.len())
+    survey.warnings(namespace, listed.len())
 }
 
 fn controller(pod: &Value) -> Option<&str> {

@@ -19,11 +19,14 @@ use schema::Value;
 use self::checks::{Pod, items};
 use self::configuration::PodSecurityConfiguration;
 use self::policy::{BadLabel, Policy, SecurityLevel};
-use crate::registry::plugin::{Admission, Plugin};
-use crate::registry::{Registry, RequestContext, ServedResource, object};
+use super::NAMESPACES;
+use crate::registry::admission::{
+    AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin,
+};
+use crate::registry::{RequestContext, ServedResource, object};
 use crate::status::{Status, quoted};
 
-/// The name used to disable this admission plugin.
+/// The name of the plugin in the admission configuration.
 pub(super) const NAME: &str = "PodSecurity";
 
 /// Checks pods and pod templates against the labels of their namespace, and validates those labels.
@@ -69,23 +72,37 @@ impl PodSubject {
 
 #[async_trait]
 impl Plugin for PodSecurity {
-    fn applies_to(&self, resource: &ServedResource) -> bool {
-        PodSubject::of(resource).is_some()
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        phase == Phase::Validating
+            && matches!(request.operation, AdmissionOperation::Create | AdmissionOperation::Update)
+            && PodSubject::of(&request.target.resource).is_some()
     }
 
-    async fn check_valid(
+    async fn validate(
         &self,
-        registry: &Registry,
-        admission: Admission<'_>,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &Value,
+    ) -> Result<(), Status> {
+        request.context.warnings.add(&self.evaluate(cluster, request, object).await?);
+        Ok(())
+    }
+}
+
+impl PodSecurity {
+    /// Rejects an object that violates its policy, and otherwise returns the warnings for it.
+    async fn evaluate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        new: &Value,
     ) -> Result<Vec<String>, Status> {
-        let Admission { context, target, new: Some(new), old } = admission else {
-            return Ok(Vec::new());
-        };
+        let AdmissionAttributes { context, target, old, .. } = *request;
         let resource = &target.resource;
         let subresource = target.subresource.as_deref();
         match PodSubject::of(resource) {
             Some(PodSubject::Labels) if subresource.is_none() => {
-                self.0.check_labels(registry, resource, new, old).await
+                self.0.check_labels(cluster, resource, new, old).await
             }
             Some(PodSubject::Pod) if subresource.is_none_or(|name| !HARMLESS.contains(&name)) => {
                 if self.0.exempts(context, new, new)
@@ -94,7 +111,7 @@ impl Plugin for PodSecurity {
                     return Ok(Vec::new());
                 }
                 let policy =
-                    self.0.namespace_policy(registry, object::text(new, "namespace")).await?;
+                    self.0.namespace_policy(cluster, object::text(new, "namespace")).await?;
                 policy.check_pod(context, resource, new)
             }
             Some(PodSubject::Template(place)) if subresource.is_none() => {
@@ -103,7 +120,7 @@ impl Plugin for PodSecurity {
                     return Ok(Vec::new());
                 }
                 let policy =
-                    self.0.namespace_policy(registry, object::text(new, "namespace")).await?;
+                    self.0.namespace_policy(cluster, object::text(new, "namespace")).await?;
                 Ok(policy.audit_and_warn(context, Pod::of(template)))
             }
             _ => Ok(Vec::new()),
@@ -133,7 +150,7 @@ impl PodSecurityConfiguration {
     /// about existing pods that the new policy would reject.
     async fn check_labels(
         &self,
-        registry: &Registry,
+        cluster: ClusterView<'_>,
         resource: &ServedResource,
         new: &Value,
         old: Option<&Value>,
@@ -169,7 +186,7 @@ impl PodSecurityConfiguration {
         if is_exempt {
             return Ok(self.exempt_namespace_warnings(new, &policy));
         }
-        Ok(existing::warnings(registry, name, now, &self.exemptions).await)
+        Ok(existing::warnings(cluster, name, now, &self.exemptions).await)
     }
 
     /// Returns the warning that the policy labels of an exempt namespace are ignored.
@@ -198,21 +215,19 @@ impl PodSecurityConfiguration {
     /// Returns the Pod Security policy of a namespace. *Errors*: the namespace does not exist.
     async fn namespace_policy(
         &self,
-        registry: &Registry,
+        cluster: ClusterView<'_>,
         namespace: &str,
     ) -> Result<NamespacePolicy, Status> {
         let missing =
             || Status::internal(format!("failed to lookup namespace {}", quoted(namespace)));
-        let resource = registry.namespaces().ok_or_else(missing)?;
         let defaults = &self.defaults;
-        let (policy, bad) = match registry.cache(&resource).peek(None, namespace) {
+        let (policy, bad) = match cluster.peek(NAMESPACES, "", namespace) {
             Some(found) => {
                 Policy::of(|name| found.labels().get(name).map(String::as_str), defaults)
             }
             None => {
-                let found =
-                    registry.get_latest(&resource, "", namespace).await?.ok_or_else(missing)?;
-                let labels = &found.value["metadata"]["labels"];
+                let found = cluster.get(NAMESPACES, "", namespace).await?.ok_or_else(missing)?;
+                let labels = &found["metadata"]["labels"];
                 Policy::of(|name| labels[name].as_str(), defaults)
             }
         };

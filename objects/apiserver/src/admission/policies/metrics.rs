@@ -5,8 +5,8 @@ use std::time::Duration;
 use cel_rules::admission::BudgetExceeded;
 
 use super::selection::Invocation;
+use crate::admission::request::SERIES_MAX;
 use crate::metrics::{Family, Histogram, IntCounter, MetricFamily};
-use crate::resources::admission_request::SERIES_MAX;
 
 const BUCKETS_SECONDS: [f64; 5] = [0.000_000_5, 0.001, 0.01, 0.1, 1.0];
 

@@ -10,15 +10,15 @@
 
 mod metrics;
 mod mutating;
-pub(super) mod parameters;
+mod parameters;
 mod patch;
 mod policy;
 mod selection;
 mod validating;
 mod validation;
 
-pub(super) use mutating::MutatingPolicies;
-pub(super) use validating::ValidatingPolicies;
+pub(super) use mutating::MutatingAdmissionPolicy;
+pub(super) use validating::ValidatingAdmissionPolicy;
 
 /// Yields after an expensive evaluation, so that other requests on this thread can run and the
 /// current request can time out.

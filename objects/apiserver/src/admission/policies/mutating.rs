@@ -10,20 +10,23 @@ use schema::Value;
 use super::metrics::{PolicyMetrics, check_labels};
 use super::patch::{self, MutationError};
 use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource};
+use crate::admission::request::AdmissionRequest;
+use crate::admission::request::view::RequestView;
 use crate::metrics::MetricFamily;
-use crate::registry::{Mutation, Plugin, Registry, object};
-use crate::resources::admission_request::AdmissionRequest;
-use crate::resources::admission_request::view::RequestView;
+use crate::registry::admission::{
+    AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin,
+};
+use crate::registry::object;
 use crate::status::{Reason, Status, quoted};
 
 /// The MutatingAdmissionPolicy admission plugin.
 #[derive(Debug)]
-pub(crate) struct MutatingPolicies {
+pub(crate) struct MutatingAdmissionPolicy {
     source: PolicySource,
     metrics: PolicyMetrics<3>,
 }
 
-impl MutatingPolicies {
+impl MutatingAdmissionPolicy {
     pub(crate) fn new() -> Self {
         Self {
             source: PolicySource::new(
@@ -39,28 +42,41 @@ impl MutatingPolicies {
 }
 
 #[async_trait]
-impl Plugin for MutatingPolicies {
-    fn has_rules(&self, registry: &Registry) -> bool {
-        self.source.may_have_bindings(registry)
+impl Plugin for MutatingAdmissionPolicy {
+    fn handles(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        phase: Phase,
+    ) -> bool {
+        phase == Phase::Mutating
+            && request.operation != AdmissionOperation::Delete
+            && self.source.may_match(request, cluster)
     }
 
-    async fn mutate(&self, registry: &Registry, mutation: &mut Mutation<'_>) -> Result<(), Status> {
-        let request = AdmissionRequest::for_mutation(registry, mutation);
+    async fn mutate(
+        &self,
+        cluster: ClusterView<'_>,
+        attributes: &AdmissionAttributes<'_>,
+        new: &mut Value,
+    ) -> Result<(), Status> {
+        let request = AdmissionRequest::new(cluster, attributes, new, Phase::Mutating);
         let PolicySelection { invocations, denials } = self.source.select(&request).await?;
         if invocations.is_empty() {
             return reject_if_denied(&request, &denials);
         }
         let (namespace, metrics) = (request.namespace_object().await?, &self.metrics);
-        let mut round = PolicyRound { registry, metrics, namespace, denials, has_patched: false };
+        let mut round =
+            PolicyRound { cluster, attributes, metrics, namespace, denials, has_patched: false };
         for invocation in &invocations {
-            round.invoke(invocation, mutation).await?;
+            round.invoke(invocation, new).await?;
         }
         // Compat: any patch triggers a reinvocation round, also for the policy that produced the
         // patch.
-        if round.has_patched && mutation.rounds.number() == 0 {
-            mutation.rounds.record_change();
+        if round.has_patched && attributes.reinvocation().number() == 0 {
+            attributes.reinvocation().record_change();
         }
-        reject_if_denied(&AdmissionRequest::for_mutation(registry, mutation), &round.denials)
+        reject_if_denied(&round.request(new), &round.denials)
     }
 
     fn metrics(&self) -> Vec<MetricFamily> {
@@ -70,25 +86,29 @@ impl Plugin for MutatingPolicies {
 
 /// One pass of all policies over an object.
 struct PolicyRound<'a> {
-    registry: &'a Registry,
+    cluster: ClusterView<'a>,
+    attributes: &'a AdmissionAttributes<'a>,
     metrics: &'a PolicyMetrics<3>,
     namespace: Value,
     denials: Vec<PolicyDenial>,
     has_patched: bool,
 }
 
-impl PolicyRound<'_> {
-    async fn invoke(
-        &mut self,
-        invocation: &Invocation,
-        mutation: &mut Mutation<'_>,
-    ) -> Result<(), Status> {
+impl<'a> PolicyRound<'a> {
+    fn request<'r>(&self, new: &'r Value) -> AdmissionRequest<'r>
+    where
+        'a: 'r,
+    {
+        AdmissionRequest::new(self.cluster, self.attributes, new, Phase::Mutating)
+    }
+
+    async fn invoke(&mut self, invocation: &Invocation, new: &mut Value) -> Result<(), Status> {
         let Invocation { policy, binding, resource, params } = invocation;
         let id = format!("{} {}", binding.name, object::text(params, "name"));
-        if !mutation.rounds.includes(&id) {
+        if !self.attributes.reinvocation().includes(&id) {
             return Ok(());
         }
-        let request = AdmissionRequest::for_mutation(self.registry, mutation);
+        let request = self.request(new);
         let (mut objects, view) =
             (request.versioned_objects(resource).await?, RequestView::new(&request, resource));
         let values = RequestValues { params, ..view.values(&objects) };
@@ -99,7 +119,7 @@ impl PolicyRound<'_> {
         let mut is_changed = false;
         for step in &policy.mutations {
             let start = Instant::now();
-            let patched = self.patch(invocation, step, mutation, &view, &objects);
+            let patched = self.patch(invocation, step, &view, &objects);
             let failure = patched.as_ref().err().map(|error| match error {
                 MutationError::Policy(message) => message.as_str(),
                 MutationError::Request(status) => status.message.as_str(),
@@ -110,13 +130,11 @@ impl PolicyRound<'_> {
                 Ok(patched) if patched == objects[0] => {}
                 Ok(patched) => {
                     let warnings = self
-                        .registry
-                        .apply_mutated(mutation.target, resource, patched, mutation.new)
+                        .cluster
+                        .apply_mutated(self.attributes.target, resource, patched, new)
                         .await?;
-                    mutation.context.warnings.add(&warnings);
-                    objects = AdmissionRequest::for_mutation(self.registry, mutation)
-                        .versioned_objects(resource)
-                        .await?;
+                    self.attributes.context.warnings.add(&warnings);
+                    objects = self.request(new).versioned_objects(resource).await?;
                     is_changed = true;
                 }
                 Err(MutationError::Policy(message)) => self.fail(invocation, message),
@@ -124,7 +142,7 @@ impl PolicyRound<'_> {
             }
             super::yield_if_slow(start).await;
         }
-        mutation.rounds.record_call(&id, is_changed, policy.allows_reinvocation);
+        self.attributes.reinvocation().record_call(&id, is_changed, policy.allows_reinvocation);
         Ok(())
     }
 
@@ -133,22 +151,22 @@ impl PolicyRound<'_> {
         &self,
         invocation: &Invocation,
         (purpose, expression): &(Purpose, Expression),
-        mutation: &Mutation<'_>,
         view: &RequestView,
         objects: &[Value; 2],
     ) -> Result<Value, MutationError> {
-        let (Invocation { policy, resource, params, .. }, target) = (invocation, mutation.target);
+        let (Invocation { policy, resource, params, .. }, target) =
+            (invocation, self.attributes.target);
         let values = RequestValues { params, namespace: &self.namespace, ..view.values(objects) };
         let value = view.evaluator(values, &policy.variables, OBJECT_COST_MAX).evaluate(expression);
         let value = value.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         let value = patch_json(&value).map_err(|error| error.to_string())?;
         if *purpose == Purpose::JsonPatch {
             let patched = patch::json_patch(target, resource, &objects[0], &value)?;
-            return Ok(self.registry.decode_mutated(target, resource, patched)?);
+            return Ok(self.cluster.decode_mutated(target, resource, patched)?);
         }
         let merged = patch::apply_configuration(target, resource, &objects[0], value)?;
         Ok(self
-            .registry
+            .cluster
             .decode_mutated(target, resource, merged)
             .map_err(|status| status.message)?)
     }

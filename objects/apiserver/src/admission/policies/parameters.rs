@@ -5,25 +5,18 @@ use std::sync::Arc;
 use schema::Value;
 
 use crate::cache::{Cache, CacheError, Object};
-use crate::registry::{Registry, ServedResource};
+use crate::registry::ServedResource;
+use crate::registry::admission::ClusterView;
+use crate::resources::admissionregistration::parameter_kind::ParameterKind;
 use crate::selector::LabelSelector;
 use crate::status::Status;
-use crate::storage::Revision;
 use crate::tables::read::text;
-
-/// A policy's `paramKind`.
-#[derive(Debug)]
-pub(crate) struct ParameterKind {
-    pub(crate) group: String,
-    pub(crate) version: String,
-    pub(crate) kind: String,
-}
 
 /// The parameters of a policy cannot be found. Compat: the messages are kube-apiserver's.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ParameterError {
+pub(super) enum ParameterError {
     #[error("failed to find resource referenced by paramKind: '{0}'")]
-    UnknownKind(String),
+    UnknownKind(ParameterKind),
     #[error("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")]
     UnexpectedNamespace,
     #[error(
@@ -38,34 +31,6 @@ pub(crate) enum ParameterError {
     Undecodable(#[from] serde_json::Error),
     #[error(transparent)]
     Lookup(#[from] Status),
-}
-
-impl ParameterKind {
-    /// Reads the `paramKind` of a policy. Returns `None` if the policy has no parameters.
-    pub(crate) fn from_policy(policy: &Value) -> Option<Self> {
-        let value = policy["spec"].get("paramKind")?;
-        let api_version = text(value, "apiVersion");
-        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-        let [group, version, kind] = [group, version, text(value, "kind")].map(str::to_owned);
-        Some(Self { group, version, kind })
-    }
-
-    /// Returns the resource that serves this kind. *Errors*: the kind is not served.
-    pub(crate) fn resolve(
-        &self,
-        registry: &Registry,
-    ) -> Result<Arc<ServedResource>, ParameterError> {
-        let Self { group, version, kind } = self;
-        let catalogue = registry.catalogue();
-        let found = catalogue.resources().iter().find(|resource| {
-            resource.kind() == kind
-                && resource.group() == group
-                && resource.facts.version == version.as_str()
-        });
-        found
-            .cloned()
-            .ok_or_else(|| ParameterError::UnknownKind(format!("{group}/{version}, Kind={kind}")))
-    }
 }
 
 /// A binding's `paramRef`.
@@ -97,16 +62,16 @@ impl ParameterReference {
     /// missing.
     pub(super) async fn find(
         &self,
-        registry: &Registry,
+        cluster: ClusterView<'_>,
         resource: &ServedResource,
         request_namespace: &str,
     ) -> Result<Vec<Value>, ParameterError> {
         let namespace = self.namespace_for(resource, request_namespace)?;
-        let objects = self.select(registry.cache(resource), namespace).await;
+        let objects = self.select(cluster.cache(resource), namespace).await;
         let mut found = Vec::new();
         for object in objects? {
             let stored = serde_json::from_slice(&object.json())?;
-            let served = registry.convert_to_served(resource, stored, Revision::NONE);
+            let served = cluster.convert(resource, stored);
             found.push(served?);
         }
         if found.is_empty() && self.is_required {

@@ -3,9 +3,10 @@
 use cel_rules::admission::{AdmissionCompiler, Expression, PolicyVariables, Purpose};
 use schema::Value;
 
-use super::parameters::{ParameterKind, ParameterReference};
-use crate::resources::admission_request::filter::RequestFilter;
-use crate::resources::admission_request::view::compile_conditions;
+use super::parameters::ParameterReference;
+use crate::admission::request::filter::RequestFilter;
+use crate::admission::request::view::compile_conditions;
+use crate::resources::admissionregistration::parameter_kind::ParameterKind;
 use crate::status::Reason;
 use crate::tables::read::{items, text, texts};
 

@@ -7,9 +7,11 @@ use schema::Value;
 
 use super::parameters::ParameterError;
 use super::policy::{AdmissionPolicy, PolicyBinding};
-use crate::registry::{Registry, ServedResource};
-use crate::resources::admission_request::configured::Configurations;
-use crate::resources::admission_request::{AdmissionRequest, GROUP};
+use crate::admission::request::AdmissionRequest;
+use crate::admission::request::configured::Configurations;
+use crate::registry::ServedResource;
+use crate::registry::admission::{AdmissionAttributes, ClusterView};
+use crate::resources::admissionregistration::GROUP;
 use crate::status::{Reason, Status};
 
 /// The source of the validating or the mutating admission policies, and of their bindings.
@@ -63,8 +65,15 @@ impl PolicySource {
         }
     }
 
-    pub(super) fn may_have_bindings(&self, registry: &Registry) -> bool {
-        self.bindings.may_exist(registry)
+    /// Returns whether any policy may have to see the request.
+    pub(super) fn may_match(
+        &self,
+        request: &AdmissionAttributes<'_>,
+        cluster: ClusterView<'_>,
+    ) -> bool {
+        let requested = &request.target.resource;
+        let is_policy = requested.group() == GROUP && requested.kind().contains("AdmissionPolicy");
+        !request.context.is_admitted && !is_policy && self.bindings.may_exist(cluster)
     }
 
     /// Selects the policies and bindings that apply to a request. *Errors*: the policies have not
@@ -74,12 +83,8 @@ impl PolicySource {
         request: &AdmissionRequest<'_>,
     ) -> Result<PolicySelection, Status> {
         let mut selection = PolicySelection::default();
-        let requested = &request.target().resource;
-        if requested.group() == GROUP && requested.kind().contains("AdmissionPolicy") {
-            return Ok(selection);
-        }
-        let policies = self.policies.all(request.registry).await?;
-        let bindings = self.bindings.all(request.registry).await?;
+        let policies = self.policies.all(request.cluster).await?;
+        let bindings = self.bindings.all(request.cluster).await?;
         let mut by_policy: BTreeMap<&str, Vec<&Arc<PolicyBinding>>> = BTreeMap::new();
         for binding in bindings.iter() {
             by_policy.entry(&binding.policy).or_default().push(binding);
@@ -104,8 +109,11 @@ impl PolicySelection {
     ) -> Result<(), ParameterError> {
         let version = request.version_for(&policy.filter).await;
         let Some(resource) = version? else { return Ok(()) };
-        let kind = policy.parameter_kind.as_ref();
-        let parameter_resource = kind.map(|kind| kind.resolve(request.registry)).transpose()?;
+        let parameter_resource = policy.parameter_kind.as_ref().map(|kind| {
+            let found = kind.resolve(&request.cluster.catalogue());
+            found.ok_or_else(|| ParameterError::UnknownKind(kind.clone()))
+        });
+        let parameter_resource = parameter_resource.transpose()?;
         for &binding in bindings {
             match resolve_parameters(request, binding, parameter_resource.as_deref()).await {
                 Ok(all) => self.invocations.extend(all.into_iter().map(|params| Invocation {
@@ -151,7 +159,7 @@ async fn resolve_parameters(
     }
     match binding.parameters.as_ref().zip(resource) {
         Some((reference, resource)) => {
-            reference.find(request.registry, resource, request.namespace()).await
+            reference.find(request.cluster, resource, request.namespace()).await
         }
         None => Ok(vec![Value::Null]),
     }

@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use cel_rules::admission::RequestValues;
+use schema::Value;
 use serde_json::json;
 
 use super::metrics::{PolicyMetrics, check_labels};
 use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource};
 use super::validation::{PolicyFindings, PolicyViolation, validate};
+use crate::admission::request::view::RequestView;
+use crate::admission::request::{AdmissionRequest, truncate_warnings};
 use crate::metrics::MetricFamily;
-use crate::registry::{Admission, Plugin, Registry};
-use crate::resources::admission_request::view::RequestView;
-use crate::resources::admission_request::{AdmissionRequest, truncate_warnings};
+use crate::registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
 use crate::status::{Reason, Status};
 
 /// The key of the audit annotation that lists violations, and the maximum number of violations in
@@ -25,7 +26,7 @@ const VIOLATIONS_MAX: usize = 50;
 
 /// The ValidatingAdmissionPolicy admission plugin.
 #[derive(Debug)]
-pub(crate) struct ValidatingPolicies {
+pub(crate) struct ValidatingAdmissionPolicy {
     source: PolicySource,
     metrics: PolicyMetrics<4>,
 }
@@ -42,18 +43,23 @@ struct Enforcement {
 }
 
 #[async_trait]
-impl Plugin for ValidatingPolicies {
-    fn has_rules(&self, registry: &Registry) -> bool {
-        self.source.may_have_bindings(registry)
+impl Plugin for ValidatingAdmissionPolicy {
+    fn handles(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        phase: Phase,
+    ) -> bool {
+        phase == Phase::Validating && self.source.may_match(request, cluster)
     }
 
-    async fn review(
+    async fn validate(
         &self,
-        registry: &Registry,
-        admission: Admission<'_>,
-        dry_run: bool,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &Value,
     ) -> Result<(), Status> {
-        let request = AdmissionRequest::for_review(registry, admission, dry_run);
+        let request = AdmissionRequest::new(cluster, request, object, Phase::Validating);
         let PolicySelection { invocations, denials } = self.source.select(&request).await?;
         let mut enforcement = Enforcement { denials, ..Enforcement::default() };
         if invocations.is_empty() {
@@ -84,7 +90,7 @@ impl Plugin for ValidatingPolicies {
     }
 }
 
-impl ValidatingPolicies {
+impl ValidatingAdmissionPolicy {
     pub(crate) fn new() -> Self {
         Self {
             source: PolicySource::new(
@@ -131,7 +137,8 @@ impl ValidatingPolicies {
                 Err(_) if policy.ignores_errors => {}
                 // Compat: a failing audit annotation expression denies the request regardless of
                 // the binding's actions.
-                Err(problem) => {
+                Err(error) => {
+                    let problem = error.to_string();
                     count("Deny", &problem);
                     enforcement.denials.push(invocation.denial(problem, Reason::Invalid));
                 }

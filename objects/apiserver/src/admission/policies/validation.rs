@@ -1,10 +1,10 @@
 //! Evaluates a validating policy once. Must not know: how a binding enforces a violation.
 
-use cel_rules::admission::{BudgetExceeded, Evaluator, RequestValues};
+use cel_rules::admission::{BudgetExceeded, Evaluator, ExpressionError, RequestValues};
 use cel_rules::limits::{MESSAGE_BYTES_MAX, OBJECT_COST_MAX};
 
 use super::policy::{AdmissionPolicy, PolicyValidation};
-use crate::resources::admission_request::view::RequestView;
+use crate::admission::request::view::RequestView;
 use crate::status::Reason;
 
 /// The maximum length of an audit annotation value. Longer values are truncated.
@@ -18,7 +18,7 @@ pub(super) struct PolicyFindings {
 }
 
 /// The key of an audit annotation with its value, or with the error of its expression.
-type AuditValue = (String, Result<String, String>);
+type AuditValue = (String, Result<String, ExpressionError>);
 
 /// A validation that evaluated to false or could not be evaluated.
 pub(super) struct PolicyViolation {
@@ -108,12 +108,11 @@ fn evaluate_annotations<'a>(
     let mut evaluator = Evaluator::new(values, &policy.variables, OBJECT_COST_MAX);
     let mut annotations = Vec::new();
     for (key, expression) in &policy.annotations {
-        let text =
-            evaluator.evaluate(expression)?.map_err(|error| error.to_string()).map(|value| {
-                let text = value.as_str().unwrap_or_default().trim();
-                text[..text.floor_char_boundary(ANNOTATION_BYTES_MAX)].to_owned()
-            });
-        if text.as_deref() != Ok("") {
+        let text = evaluator.evaluate(expression)?.map(|value| {
+            let text = value.as_str().unwrap_or_default().trim();
+            text[..text.floor_char_boundary(ANNOTATION_BYTES_MAX)].to_owned()
+        });
+        if !text.as_ref().is_ok_and(String::is_empty) {
             annotations.push((format!("{}/{key}", policy.name), text));
         }
     }

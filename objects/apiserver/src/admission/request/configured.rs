@@ -10,9 +10,10 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use schema::Value;
 
-use super::GROUP;
 use crate::cache::ContentsVersion;
-use crate::registry::{Registry, ServedResource, errors};
+use crate::registry::admission::ClusterView;
+use crate::registry::{ServedResource, errors};
+use crate::resources::admissionregistration::GROUP;
 use crate::status::Status;
 use crate::storage::Revision;
 
@@ -48,24 +49,24 @@ impl<T> Configurations<T> {
         Self { plural, read, resource: OnceLock::new(), latest: Mutex::new(Arc::new(empty)) }
     }
 
-    fn resource(&self, registry: &Registry) -> Option<&ServedResource> {
-        self.resource.get_or_init(|| registry.resource(GROUP, "v1", self.plural)).as_deref()
+    fn resource(&self, cluster: ClusterView<'_>) -> Option<&ServedResource> {
+        self.resource.get_or_init(|| cluster.resource((GROUP, "v1", self.plural))).as_deref()
     }
 
     /// Returns whether any configuration exists, or true if that is not known yet.
-    pub(crate) fn may_exist(&self, registry: &Registry) -> bool {
-        self.resource(registry).is_some_and(|resource| !registry.cache(resource).is_known_empty())
+    pub(crate) fn may_exist(&self, cluster: ClusterView<'_>) -> bool {
+        self.resource(cluster).is_some_and(|resource| !cluster.cache(resource).is_known_empty())
     }
 
     /// Returns the configurations that are currently in the watch cache. *Errors*: the cache has
     /// not synced yet.
     pub(crate) async fn all(
         &self,
-        registry: &Registry,
+        cluster: ClusterView<'_>,
     ) -> Result<Arc<ConfigurationSet<T>>, Status> {
         let known = Arc::clone(&self.latest.lock());
-        let Some(resource) = self.resource(registry) else { return Ok(known) };
-        let cache = registry.cache(resource);
+        let Some(resource) = self.resource(cluster) else { return Ok(known) };
+        let cache = cluster.cache(resource);
         if known.version == Some(cache.contents_version()) {
             return Ok(known);
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use schema::Value;
 
 use super::AdmissionRequest;
+use crate::admission::NAMESPACES;
 use crate::registry::ServedResource;
 use crate::selector::{LabelSelector, SelectorError};
 use crate::status::Status;
@@ -114,7 +115,7 @@ impl AdmissionRequest<'_> {
         {
             return None;
         }
-        let catalogue = self.registry.catalogue();
+        let catalogue = self.cluster.catalogue();
         let subresource = self.target().subresource.as_deref();
         let is_other = |other: &&Arc<ServedResource>| {
             other.folder == served.folder
@@ -170,7 +171,7 @@ impl AdmissionRequest<'_> {
             true => Value::Null,
             false => object["metadata"]["labels"].clone(),
         };
-        let mut objects = [self.admission.new, self.admission.old].into_iter().flatten();
+        let mut objects = [self.new, self.attributes.old].into_iter().flatten();
         Ok(objects.any(|object| selector.matches(&labels(object))))
     }
 
@@ -185,15 +186,14 @@ impl AdmissionRequest<'_> {
             return Ok(true);
         }
         // For a write to a namespace, match its new labels rather than the cached labels.
-        if let Some(new) = self.admission.new.filter(|_| is_namespace_object) {
+        if let Some(new) = self.new.filter(|_| is_namespace_object) {
             return Ok(selector.matches(&new["metadata"]["labels"]));
         }
-        let Some(served) = self.registry.namespaces() else { return Ok(true) };
-        if let Some(found) = self.registry.cache(&served).peek(None, name) {
+        if let Some(found) = self.cluster.peek(NAMESPACES, "", name) {
             return Ok(selector.matches(found.labels()));
         }
-        let found = self.registry.get_latest(&served, "", name).await?;
-        let found = found.ok_or_else(|| Status::not_found("", served.plural(), name))?;
-        Ok(selector.matches(&found.value["metadata"]["labels"]))
+        let found = self.cluster.get(NAMESPACES, "", name).await?;
+        let found = found.ok_or_else(|| Status::not_found("", "namespaces", name))?;
+        Ok(selector.matches(&found["metadata"]["labels"]))
     }
 }

@@ -1,7 +1,7 @@
 //! A request as admission webhooks and policies see it, and the code that both share.
 //!
-//! `configured` caches their configurations, `filter` matches requests against them, `view` exposes
-//! a request to their CEL expressions, and `series` holds their metrics.
+//! `configured` caches their configurations, `filter` matches requests against them, and `view`
+//! exposes a request to their CEL expressions.
 
 pub(super) mod configured;
 pub(super) mod filter;
@@ -10,16 +10,15 @@ pub(super) mod view;
 use schema::Value;
 use serde_json::json;
 
-use crate::registry::plugin::{Admission, Mutation};
-use crate::registry::{Registry, RequestContext, ServedResource, Target, errors, object};
+use super::NAMESPACES;
+use crate::registry::admission::{AdmissionAttributes, AdmissionOperation, ClusterView, Phase};
+use crate::registry::{RequestContext, ServedResource, Target, object};
 use crate::status::Status;
 use crate::storage::Revision;
 
 /// The limit on the series of one metric, whose labels are the names of webhooks or policies.
 pub(crate) const SERIES_MAX: usize = 5_000;
 
-/// The API group of webhook configurations and admission policies.
-pub(super) const GROUP: &str = "admissionregistration.k8s.io";
 /// The total number of warning characters that are passed on untruncated, and the length to which
 /// each warning is truncated when that total is exceeded.
 const WARNINGS_CHARS_MAX: usize = 4096;
@@ -28,44 +27,40 @@ const WARNING_CHARS_MAX: usize = 256;
 /// A request under admission, as webhooks and policies see it.
 #[derive(Clone, Copy)]
 pub(crate) struct AdmissionRequest<'a> {
-    pub(super) registry: &'a Registry,
-    pub(super) admission: Admission<'a>,
-    pub(super) dry_run: bool,
+    pub(super) cluster: ClusterView<'a>,
+    pub(super) attributes: &'a AdmissionAttributes<'a>,
+    /// The new object. `None` for a deletion.
+    new: Option<&'a Value>,
     /// Whether the new object is presented without its resourceVersion.
     hides_version: bool,
 }
 
 impl<'a> AdmissionRequest<'a> {
-    /// Creates the admission request for a fully mutated object or for a deletion.
-    pub(super) fn for_review(
-        registry: &'a Registry,
-        admission: Admission<'a>,
-        dry_run: bool,
+    pub(super) fn new(
+        cluster: ClusterView<'a>,
+        attributes: &'a AdmissionAttributes<'a>,
+        object: &'a Value,
+        phase: Phase,
     ) -> Self {
-        Self { registry, admission, dry_run, hides_version: false }
-    }
-
-    /// Creates the admission request for an object that may still be mutated.
-    pub(super) fn for_mutation(registry: &'a Registry, mutation: &'a Mutation<'_>) -> Self {
-        let Mutation { context, target, old, dry_run, .. } = *mutation;
-        let admission = Admission { context, target, new: Some(&*mutation.new), old };
-        Self { registry, admission, dry_run, hides_version: context.omits_version }
+        let new = Some(object).filter(|_| attributes.operation != AdmissionOperation::Delete);
+        let hides_version = phase == Phase::Mutating && attributes.context.omits_version;
+        Self { cluster, attributes, new, hides_version }
     }
 
     pub(super) fn context(&self) -> &RequestContext {
-        self.admission.context
+        self.attributes.context
     }
 
     pub(super) fn target(&self) -> &Target {
-        self.admission.target
+        self.attributes.target
     }
 
     pub(super) fn operation(&self) -> &'static str {
-        match (self.admission.new, self.admission.old) {
-            _ if self.target().is_connection() => "CONNECT",
-            (Some(_), None) => "CREATE",
-            (Some(_), Some(_)) => "UPDATE",
-            (None, _) => "DELETE",
+        match self.attributes.operation {
+            AdmissionOperation::Create => "CREATE",
+            AdmissionOperation::Update => "UPDATE",
+            AdmissionOperation::Delete => "DELETE",
+            AdmissionOperation::Connect => "CONNECT",
         }
     }
 
@@ -73,7 +68,7 @@ impl<'a> AdmissionRequest<'a> {
     pub(super) fn name(&self) -> &str {
         let name = self.target().name.as_str();
         if name.is_empty() || self.context().omits_name {
-            self.admission.new.map_or("", |new| object::text(new, "name"))
+            self.new.map_or("", |new| object::text(new, "name"))
         } else {
             name
         }
@@ -86,19 +81,19 @@ impl<'a> AdmissionRequest<'a> {
         if target.resource.rule.is_namespace { self.name() } else { &target.namespace }
     }
 
-    /// Returns the new and the old object in the API version of `group_version_resource`. A missing
+    /// Returns the new and the old object in the API version of `resource`. A missing
     /// object is null.
     pub(super) async fn versioned_objects(
         &self,
         resource: &ServedResource,
     ) -> Result<[Value; 2], Status> {
-        let Admission { target, new, old, .. } = self.admission;
+        let (target, new, old) = (self.target(), self.new, self.attributes.old);
         // In an update, the resourceVersion is that of the object being replaced.
         let version = old.into_iter().chain(new).map(|it| object::text(it, "resourceVersion"));
         let version = version.filter_map(|text| text.parse().ok()).next().map(Revision);
         let old_version = version.unwrap_or(Revision::NONE);
         let convert = |object: Option<&Value>, revision: Revision| match object {
-            Some(object) => self.registry.admission_view(target, resource, object, revision),
+            Some(object) => self.cluster.convert_for_admission(target, resource, object, revision),
             None => Ok(Value::Null),
         };
         let both = || Ok::<_, Status>([convert(new, Revision::NONE)?, convert(old, old_version)?]);
@@ -110,8 +105,8 @@ impl<'a> AdmissionRequest<'a> {
     }
 
     /// Returns the `request` field of an AdmissionReview for the API version of
-    /// `group_version_resource`, without the UID and the objects.
-    pub(super) fn attributes(&self, resource: &ServedResource) -> Value {
+    /// `resource`, without the UID and the objects.
+    pub(super) fn review_fields(&self, resource: &ServedResource) -> Value {
         let requested = &self.target().resource;
         let subresource = self.target().subresource.as_deref();
         let mut attributes = json!({
@@ -121,7 +116,7 @@ impl<'a> AdmissionRequest<'a> {
             "requestResource": group_version_resource(requested),
             "operation": self.operation(),
             "userInfo": self.context().user.to_json(),
-            "dryRun": self.dry_run,
+            "dryRun": self.attributes.dry_run,
             "options": request_options(self),
         });
         let texts = [
@@ -143,21 +138,17 @@ impl<'a> AdmissionRequest<'a> {
         if namespace.is_empty() || resource.rule.is_namespace {
             return Ok(Value::Null);
         }
-        let found = self.registry.get_referenced(("", "v1", "namespaces"), "", namespace).await?;
+        let found = self.cluster.get(NAMESPACES, "", namespace).await?;
         found.ok_or_else(|| Status::not_found("", "namespaces", namespace))
     }
 
     /// Builds a 403 status for this request.
     pub(super) fn forbidden(&self, reason: &str) -> Status {
-        let resource = &self.target().resource;
-        match self.name() {
-            "" => errors::admission_forbidden(
-                resource,
-                self.admission.new.unwrap_or_default(),
-                reason,
-            ),
-            name => Status::forbidden(resource.group(), resource.plural(), name, reason),
+        if self.context().omits_name {
+            let resource = &self.target().resource;
+            return Status::forbidden(resource.group(), resource.plural(), "Unknown", reason);
         }
+        self.attributes.forbidden(self.new.unwrap_or_default(), reason)
     }
 }
 

@@ -60,7 +60,7 @@ impl RequestView {
             ..AuthorizationCheck::default()
         };
         let authorizer = Arc::new(RequestAuthorizer { user, authorizers });
-        Self { attributes: request.attributes(served), authorizer, resource }
+        Self { attributes: request.review_fields(served), authorizer, resource }
     }
 
     /// Returns the values of the CEL variables, with the parameters and the namespace set to null.

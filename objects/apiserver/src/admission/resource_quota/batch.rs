@@ -10,23 +10,13 @@ use schema::Value;
 use values::usage::Amounts;
 
 use super::bill::{Bill, QuotaDenial};
-use crate::registry::Registry;
-use crate::registry::served_resource::ServedResource;
+use super::client::NamespaceQuotas;
 use crate::registry::state::{Attempt, PendingWrite};
 use crate::status::Status;
 
 /// The amounts that a write was charged, by quota name, or the reason why a quota rejects the
 /// write.
 pub(super) type QuotaVerdict = Result<Vec<(String, Amounts)>, QuotaDenial>;
-
-/// A namespace whose quotas are being charged.
-#[derive(Clone, Copy)]
-pub(super) struct NamespaceQuotas<'a> {
-    pub(super) registry: &'a Registry,
-    /// The served resource for ResourceQuotas.
-    pub(super) resource: &'a ServedResource,
-    pub(super) namespace: &'a str,
-}
 
 /// The state of one quota while a batch of writes is charged to it.
 struct QuotaAccount<'a> {
@@ -67,13 +57,13 @@ impl QuotaAccount<'_> {
     }
 }
 
-impl<'a> NamespaceQuotas<'a> {
+impl NamespaceQuotas {
     /// Charges the bills in order. For a dry run, only checks that enough quota remains.
     ///
     /// *Errors*: the store is unreachable. Any partial charge is then refunded, as far as it is
     /// known.
     pub(super) async fn charge(
-        self,
+        &self,
         bills: &[Arc<Bill>],
         dry_run: bool,
     ) -> Result<Vec<QuotaVerdict>, Status> {
@@ -87,16 +77,12 @@ impl<'a> NamespaceQuotas<'a> {
         charged
     }
 
-    async fn load_accounts(self) -> Result<Vec<QuotaAccount<'a>>, Status> {
-        let quotas = self.registry.cache(self.resource).all_in_namespace(self.namespace).await;
-        let quotas = quotas.map_err(|error| {
-            crate::registry::errors::from_cache_error(self.resource, "list", error)
-        })?;
+    async fn load_accounts(&self) -> Result<Vec<QuotaAccount<'_>>, Status> {
+        let quotas = self.list().await?;
         let mut accounts = Vec::with_capacity(quotas.len());
         for quota in quotas {
             let name = quota.name().to_owned();
-            let writing =
-                self.registry.begin_write(self.resource, "update", self.namespace, &name).await?;
+            let writing = self.begin_update(&name).await?;
             accounts.push(QuotaAccount { name, writing, charged: Amounts::default() });
         }
         Ok(accounts)
@@ -104,7 +90,7 @@ impl<'a> NamespaceQuotas<'a> {
 
     /// Refunds a charge to a quota. If the refund fails, the quota controller's next recount
     /// corrects the usage.
-    pub(super) async fn refund(self, name: &str, amounts: &Amounts) {
+    pub(super) async fn refund(&self, name: &str, amounts: &Amounts) {
         if amounts.is_empty() {
             return;
         }
@@ -113,9 +99,8 @@ impl<'a> NamespaceQuotas<'a> {
         }
     }
 
-    async fn try_refund(self, name: &str, amounts: &Amounts) -> Result<(), Status> {
-        let mut writing =
-            self.registry.begin_write(self.resource, "update", self.namespace, name).await?;
+    async fn try_refund(&self, name: &str, amounts: &Amounts) -> Result<(), Status> {
+        let mut writing = self.begin_update(name).await?;
         while let Some(quota) = writing.current.clone() {
             let mut used = Amounts::from_json(&quota.value["status"]["used"]);
             used.reduce(amounts);

@@ -3,7 +3,8 @@
 use schema::Value;
 use values::usage::{Amounts, QuotaMeasure, charged_to_pod, pod_of_claim};
 
-use crate::registry::{Admission, Registry};
+use crate::admission::PODS;
+use crate::registry::admission::{AdmissionAttributes, ClusterView};
 use crate::status::Status;
 
 const DEVICE_GROUP: &str = "resource.k8s.io";
@@ -36,28 +37,33 @@ pub(super) enum QuotaDenial {
 impl Bill {
     /// Computes the bill for a write. *Shape*: `None` if the write cannot increase quota usage.
     pub(super) async fn for_write(
-        registry: &Registry,
-        admission: Admission<'_>,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        new: &Value,
     ) -> Result<Option<Self>, Status> {
-        let Some(mut bill) = Self::for_object(registry, admission) else { return Ok(None) };
-        let target = admission.target;
+        let Some(mut bill) = Self::for_object(cluster, request, new) else { return Ok(None) };
+        let target = request.target;
         if (target.resource.group(), target.resource.plural()) == (DEVICE_GROUP, "resourceclaims") {
-            bill.add_devices(registry, &target.namespace).await?;
+            bill.add_devices(cluster, &target.namespace).await?;
         }
         Ok(Some(bill))
     }
 
     /// Adds the device usage of a new ResourceClaim, which depends on the device classes and on the
     /// claim's pod.
-    async fn add_devices(&mut self, registry: &Registry, namespace: &str) -> Result<(), Status> {
-        let classes = registry.list_cached((DEVICE_GROUP, "v1", "deviceclasses"), None).await?;
-        let now = registry.seams().clock.now();
+    async fn add_devices(
+        &mut self,
+        cluster: ClusterView<'_>,
+        namespace: &str,
+    ) -> Result<(), Status> {
+        let classes = cluster.list_cached((DEVICE_GROUP, "v1", "deviceclasses"), None).await?;
+        let now = cluster.seams().clock.now();
         self.measure = QuotaMeasure::for_devices(&classes);
         self.new_usage = self.measure.usage(&self.new, now);
         if let Some((name, _)) = pod_of_claim(&self.new)
-            && let Some(pod) = registry.get_referenced(("", "v1", "pods"), namespace, name).await?
+            && let Some(pod) = cluster.get(PODS, namespace, name).await?
         {
-            let claims = registry
+            let claims = cluster
                 .list_cached((DEVICE_GROUP, "v1", "resourceclaims"), Some(namespace))
                 .await?;
             self.new_usage.reduce(&charged_to_pod(&self.new, &pod, &claims, now));
@@ -65,17 +71,21 @@ impl Bill {
         Ok(())
     }
 
-    fn for_object(registry: &Registry, admission: Admission<'_>) -> Option<Self> {
-        let (target, new) = (admission.target, admission.new?);
+    fn for_object(
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        new: &Value,
+    ) -> Option<Self> {
+        let target = request.target;
         let measure =
             QuotaMeasure::for_resource(target.resource.group(), target.resource.plural())?;
         let subresource = target.subresource.as_deref().unwrap_or_default();
-        if !measure.may_grow(subresource, new, admission.old) {
+        if !measure.may_grow(subresource, new, request.old) {
             return None;
         }
-        let usage = |object: &Value| measure.usage(object, registry.seams().clock.now());
-        let (new_usage, old_usage) = (usage(new), admission.old.map(usage).unwrap_or_default());
-        let (new, old) = (new.clone(), admission.old.cloned());
+        let usage = |object: &Value| measure.usage(object, cluster.seams().clock.now());
+        let (new_usage, old_usage) = (usage(new), request.old.map(usage).unwrap_or_default());
+        let (new, old) = (new.clone(), request.old.cloned());
         Some(Self { new, old, is_status: subresource == "status", measure, new_usage, old_usage })
     }
 

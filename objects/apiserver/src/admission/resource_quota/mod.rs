@@ -9,19 +9,24 @@
 
 mod batch;
 mod bill;
+mod client;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use schema::Value;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::registry::{Admission, ChargeRollback, Plugin, Registry, errors};
+use self::batch::QuotaVerdict;
+use self::bill::Bill;
+pub(super) use self::client::QuotaClient;
+use self::client::{NamespaceQuotas, QUOTAS};
+use crate::registry::admission::{
+    AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin,
+};
 use crate::status::Status;
-
-use batch::{NamespaceQuotas, QuotaVerdict};
-use bill::Bill;
 
 /// The number of queues over which namespaces are hashed. Writes in the same queue charge their
 /// quotas in turn, so that they do not conflict repeatedly.
@@ -29,8 +34,9 @@ const QUEUES: usize = 64;
 
 /// The ResourceQuota admission plugin.
 #[derive(Debug)]
-pub(crate) struct QuotaCharges {
-    queues: Vec<BillQueue>,
+pub(super) struct ResourceQuota {
+    client: QuotaClient,
+    queues: Vec<Arc<BillQueue>>,
 }
 
 /// The bills that are waiting to be charged, and the semaphore that lets one request at a time
@@ -48,59 +54,62 @@ struct WaitingBill {
     verdict: oneshot::Sender<Result<QuotaVerdict, Status>>,
 }
 
-impl QuotaCharges {
-    pub(crate) fn new() -> Self {
+impl ResourceQuota {
+    pub(super) fn new(client: QuotaClient) -> Self {
         let queue = || BillQueue { turn: Semaphore::new(1), waiting: Mutex::default() };
-        Self { queues: (0..QUEUES).map(|_| queue()).collect() }
+        Self { client, queues: (0..QUEUES).map(|_| Arc::new(queue())).collect() }
     }
 
-    fn queue(&self, namespace: &str) -> &BillQueue {
+    fn queue(&self, namespace: &str) -> &Arc<BillQueue> {
         let mix = |hash: usize, byte| hash.wrapping_mul(31).wrapping_add(usize::from(byte));
         &self.queues[namespace.bytes().fold(0, mix) % QUEUES]
     }
 }
 
 #[async_trait]
-impl Plugin for QuotaCharges {
-    async fn charge<'a>(
-        &'a self,
-        registry: &'a Registry,
-        admission: Admission<'_>,
-        dry_run: bool,
-    ) -> Result<Option<ChargeRollback<'a>>, Status> {
-        let namespace = &admission.target.namespace;
-        if namespace.is_empty() {
-            return Ok(None);
-        }
-        let Some(resource) = registry.resource("", "v1", "resourcequotas") else { return Ok(None) };
-        let quotas = registry.cache(&resource).all_in_namespace(namespace).await;
-        let quotas = quotas.map_err(|error| errors::from_cache_error(&resource, "list", error))?;
-        let bill =
-            if quotas.is_empty() { None } else { Bill::for_write(registry, admission).await? };
-        let Some(bill) = bill.map(Arc::new) else { return Ok(None) };
-        let namespace_quotas = NamespaceQuotas { registry, resource: &resource, namespace };
-        let queue = self.queue(namespace);
-        let verdict = match dry_run {
-            true => namespace_quotas.charge(&[bill], true).await?.pop().unwrap_or(Ok(Vec::new())),
-            false => queue.charge(namespace_quotas, bill).await?,
+impl Plugin for ResourceQuota {
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        let target = request.target;
+        let is_write = match request.operation {
+            AdmissionOperation::Create => target.is_stored(),
+            AdmissionOperation::Update => true,
+            AdmissionOperation::Delete | AdmissionOperation::Connect => false,
         };
-        let paid = verdict.map_err(|reason| {
-            let new = admission.new.unwrap_or(&schema::Value::Null);
-            errors::admission_forbidden(&admission.target.resource, new, &reason.to_string())
-        })?;
-        if dry_run || paid.is_empty() {
-            return Ok(None);
+        phase == Phase::Validating && is_write && !target.namespace.is_empty()
+    }
+
+    /// Charges the object to the quotas of its namespace. A dry run only checks that enough quota
+    /// remains.
+    ///
+    /// *Errors*: 403 if a quota would be exceeded, in which case nothing is charged.
+    async fn validate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &Value,
+    ) -> Result<(), Status> {
+        let namespace = &request.target.namespace;
+        if cluster.list_namespace(QUOTAS, namespace).await?.is_empty() {
+            return Ok(());
         }
-        let namespace = namespace.clone();
-        Ok(Some(Box::pin(async move {
-            // Acquiring cannot fail, because the semaphore is never closed.
-            let _turn = queue.turn.acquire().await;
-            let namespace_quotas =
-                NamespaceQuotas { registry, resource: &resource, namespace: &namespace };
-            for (quota, amounts) in &paid {
-                namespace_quotas.refund(quota, amounts).await;
-            }
-        })))
+        let Some(bill) = Bill::for_write(cluster, request, object).await? else { return Ok(()) };
+        let (bill, quotas) = (Arc::new(bill), self.client.in_namespace(namespace)?);
+        let queue = Arc::clone(self.queue(namespace));
+        let verdict = match request.dry_run {
+            true => quotas.charge(&[bill], true).await?.pop().unwrap_or(Ok(Vec::new())),
+            false => queue.charge(&quotas, bill).await?,
+        };
+        let paid = verdict.map_err(|denial| request.forbidden(object, denial))?;
+        if !request.dry_run && !paid.is_empty() {
+            request.add_rollback(Box::pin(async move {
+                // Acquiring cannot fail, because the semaphore is never closed.
+                let _turn = queue.turn.acquire().await;
+                for (quota, amounts) in &paid {
+                    quotas.refund(quota, amounts).await;
+                }
+            }));
+        }
+        Ok(())
     }
 }
 
@@ -108,12 +117,12 @@ impl BillQueue {
     /// Charges a bill. The request that holds the turn charges all waiting bills together.
     async fn charge(
         &self,
-        namespace_quotas: NamespaceQuotas<'_>,
+        namespace_quotas: &NamespaceQuotas,
         bill: Arc<Bill>,
     ) -> Result<QuotaVerdict, Status> {
         loop {
             let (verdict, mut receiver) = oneshot::channel();
-            let (namespace, bill) = (namespace_quotas.namespace.to_owned(), Arc::clone(&bill));
+            let (namespace, bill) = (namespace_quotas.namespace.clone(), Arc::clone(&bill));
             self.waiting.lock().push(WaitingBill { namespace, bill, verdict });
             let turn = tokio::select! {
                 biased;
@@ -138,7 +147,7 @@ impl BillQueue {
     }
 
     /// Charges all waiting bills of one namespace.
-    async fn charge_waiting(&self, namespace_quotas: NamespaceQuotas<'_>) {
+    async fn charge_waiting(&self, namespace_quotas: &NamespaceQuotas) {
         let all = std::mem::take(&mut *self.waiting.lock());
         let (mut batch, others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|entry| entry.namespace == namespace_quotas.namespace);

@@ -1,5 +1,6 @@
 //! Calls an admission webhook and decides what its response means for the request.
 
+use std::sync::Weak;
 use std::time::Instant;
 
 use cel_rules::admission::PolicyVariables;
@@ -8,10 +9,11 @@ use schema::Value;
 use super::metrics::{CallLabels, WebhookMetrics};
 use super::review::{self, ReviewResponse};
 use super::webhook::Webhook;
-use crate::calls::{CallError, CallLimits, CallResponse, Caller};
+use crate::admission::request::AdmissionRequest;
+use crate::admission::request::view::RequestView;
+use crate::calls::{CallError, CallLimits, Caller, FindEndpoint};
 use crate::registry::ServedResource;
-use crate::resources::admission_request::AdmissionRequest;
-use crate::resources::admission_request::view::RequestView;
+use crate::resources::admissionregistration::webhook_client::error_message;
 use crate::status::{Cause, Details, Reason, Status, quoted};
 
 /// The maximum size of a webhook response in bytes. It equals the size limit of a client request.
@@ -46,13 +48,20 @@ pub(super) struct CallOutcome {
 }
 
 /// Calls admission webhooks and records metrics for the calls.
-#[derive(Debug, Default)]
-pub(super) struct WebhookCaller {
-    pub(super) caller: Caller,
+#[derive(Debug)]
+pub(in crate::admission) struct WebhookCaller {
+    caller: Caller,
+    /// The resolver for the Services of webhooks. The reference is weak, because the resolver is
+    /// the registry, which owns the plugins.
+    services: Weak<dyn FindEndpoint>,
     pub(super) metrics: WebhookMetrics,
 }
 
 impl WebhookCaller {
+    pub(in crate::admission) fn new(services: Weak<dyn FindEndpoint>) -> Self {
+        Self { caller: Caller::default(), services, metrics: WebhookMetrics::default() }
+    }
+
     /// Returns whether the request meets the webhook's match conditions.
     ///
     /// *Errors*: 403, if the conditions cannot be evaluated and the webhook's failure policy is
@@ -99,7 +108,7 @@ impl WebhookCaller {
         mutates: bool,
     ) -> Result<ReviewResponse, CallFailure> {
         let name = quoted(&webhook.name);
-        if request.dry_run && !webhook.supports_dry_run {
+        if request.attributes.dry_run && !webhook.supports_dry_run {
             let message = format!("admission webhook {name} does not support dry run");
             return Err(CallFailure::Other(Status::bad_request(message)));
         }
@@ -113,13 +122,15 @@ impl WebhookCaller {
             let message = format!("too many requests are waiting for admission webhook {name}");
             return Err(CallFailure::Other(Status::too_many_requests(message, 1)));
         };
-        let uid = request.registry.seams().uid();
+        let stopping = || CallFailure::Other(Status::internal("the server is stopping"));
+        let services = self.services.upgrade().ok_or_else(stopping)?;
+        let uid = request.cluster.seams().uid();
         let request_body = review::build_request(request, resource, version, &uid, objects);
         let query = format!("timeout={}s", webhook.timeout.as_secs());
         let limits =
             CallLimits { timeout: webhook.timeout, response_bytes_max: RESPONSE_BYTES_MAX };
         let response =
-            self.caller.post(destination, request.registry, &query, request_body, limits).await;
+            self.caller.post(destination, &*services, &query, request_body, limits).await;
         let response = response.map_err(|error| match error {
             CallError::Setup(_) => client_setup_failure(&error),
             CallError::Broken(_) | CallError::TooLarge(_) => {
@@ -201,36 +212,6 @@ impl WebhookCaller {
 
 fn client_setup_failure(error: &CallError) -> CallFailure {
     CallFailure::no_usable_response(format!("could not get REST client: {error}"), 500)
-}
-
-/// Returns the error message for the status code of a response. Compat: the texts are those of
-/// Kubernetes' Go client.
-pub(crate) fn error_message(response: &CallResponse) -> String {
-    let is_text = response.media.is_empty() || response.media.starts_with("text/");
-    let text = String::from_utf8_lossy(&response.body[..response.body.len().min(2048)]);
-    let text = if is_text { text.trim() } else { "unknown" };
-    match response.code {
-        400 => "the server rejected our request for an unknown reason".to_owned(),
-        401 => "the server has asked for the client to provide credentials".to_owned(),
-        403 | 415 => text.to_owned(),
-        404 => "the server could not find the requested resource".to_owned(),
-        405 => "the server does not allow this method on the requested resource".to_owned(),
-        409 => "the server reported a conflict".to_owned(),
-        422 => "the server rejected our request due to an error in our request".to_owned(),
-        429 => "the server has received too many requests and has asked us to try again later"
-            .to_owned(),
-        503 => "the server is currently unable to handle the request".to_owned(),
-        504 => "the server was unable to return a response in the time allotted, but may still be \
-                processing the request"
-            .to_owned(),
-        code if code >= 500 => {
-            let text = quoted(text);
-            format!("an error on the server ({text}) has prevented the request from succeeding")
-        }
-        code => format!(
-            "the server responded with the status code {code} but did not return more information"
-        ),
-    }
 }
 
 /// Builds the status for a denied request from the status that the webhook returned.

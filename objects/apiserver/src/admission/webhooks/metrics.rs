@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use super::call::CallOutcome;
+use crate::admission::request::SERIES_MAX;
 use crate::metrics::{Family, Histogram, IntCounter, MetricFamily};
-use crate::resources::admission_request::SERIES_MAX;
 
 /// Upper bounds of the duration buckets, in seconds.
 const BUCKETS_SECONDS: [f64; 8] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
@@ -29,7 +29,7 @@ pub(super) struct WebhookMetrics {
 pub(super) struct CallLabels<'a> {
     pub(super) name: &'a str,
     /// The value of the `type` label: `admit` for mutating webhooks, and `validating` for
-    /// validating webhooks (`validate` in their match condition metrics).
+    /// validating webhooks.
     pub(super) phase: &'a str,
     pub(super) operation: &'a str,
 }
@@ -103,8 +103,12 @@ impl WebhookMetrics {
     /// evaluation failed.
     pub(super) fn record_not_matched(&self, labels: CallLabels<'_>, has_failed: bool) {
         let CallLabels { name, phase, operation } = labels;
-        let family = if has_failed { &self.condition_errors } else { &self.condition_exclusions };
-        family.series(["webhook", name, operation, phase]).inc();
+        if has_failed {
+            return self.condition_errors.series(["webhook", name, operation, phase]).inc();
+        }
+        // Compat: kube-apiserver spells the label differently in this one metric.
+        let phase = if phase == "validating" { "validate" } else { phase };
+        self.condition_exclusions.series(["webhook", name, operation, phase]).inc();
     }
 
     /// Returns the metrics that have at least one series.

@@ -21,40 +21,43 @@ mod webhook;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use schema::Value;
 
-use self::call::WebhookCaller;
-pub(super) use self::call::error_message;
+pub(super) use self::call::WebhookCaller;
 use self::webhook::Webhook;
-pub(super) use self::webhook::destination;
-use super::admission_request::configured::Configurations;
-use super::admission_request::{AdmissionRequest, GROUP};
+use super::request::AdmissionRequest;
+use super::request::configured::Configurations;
 use crate::metrics::MetricFamily;
-use crate::registry::Registry;
-use crate::registry::plugin::{Admission, Mutation, Plugin};
+use crate::registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
+use crate::resources::admissionregistration::GROUP;
 use crate::status::Status;
 
 /// The MutatingAdmissionWebhook admission plugin.
 #[derive(Debug)]
-pub(super) struct MutatingWebhooks {
+pub(super) struct MutatingAdmissionWebhook {
     known: KnownWebhooks,
     calls: Arc<WebhookCaller>,
 }
 
 /// The ValidatingAdmissionWebhook admission plugin.
 #[derive(Debug)]
-pub(super) struct ValidatingWebhooks {
+pub(super) struct ValidatingAdmissionWebhook {
     known: KnownWebhooks,
     calls: Arc<WebhookCaller>,
 }
 
-/// Creates both webhook plugins, which share connections and metrics.
-pub(super) fn plugins() -> (MutatingWebhooks, ValidatingWebhooks) {
-    let known = |plural| KnownWebhooks(Configurations::new(plural, Webhook::from_configuration));
-    let calls = Arc::<WebhookCaller>::default();
-    (
-        MutatingWebhooks { known: known("mutatingwebhookconfigurations"), calls: calls.clone() },
-        ValidatingWebhooks { known: known("validatingwebhookconfigurations"), calls },
-    )
+impl MutatingAdmissionWebhook {
+    pub(super) fn new(calls: &Arc<WebhookCaller>) -> Self {
+        let known = KnownWebhooks::new("mutatingwebhookconfigurations");
+        Self { known, calls: Arc::clone(calls) }
+    }
+}
+
+impl ValidatingAdmissionWebhook {
+    pub(super) fn new(calls: &Arc<WebhookCaller>) -> Self {
+        let known = KnownWebhooks::new("validatingwebhookconfigurations");
+        Self { known, calls: Arc::clone(calls) }
+    }
 }
 
 /// The webhooks from all mutating, or from all validating, webhook configurations.
@@ -62,37 +65,42 @@ pub(super) fn plugins() -> (MutatingWebhooks, ValidatingWebhooks) {
 struct KnownWebhooks(Configurations<Vec<Arc<Webhook>>>);
 
 impl KnownWebhooks {
+    fn new(plural: &'static str) -> Self {
+        Self(Configurations::new(plural, Webhook::from_configuration))
+    }
+
+    /// Returns whether any webhook may have to see the request.
+    fn may_match(&self, request: &AdmissionAttributes<'_>, cluster: ClusterView<'_>) -> bool {
+        !request.context.is_admitted
+            && request.target.resource.group() != GROUP
+            && self.0.may_exist(cluster)
+    }
+
     /// Returns the webhooks in the order in which they are called.
-    async fn all(&self, registry: &Registry) -> Result<Vec<Arc<Webhook>>, Status> {
-        let configurations = self.0.all(registry).await?;
+    async fn all(&self, cluster: ClusterView<'_>) -> Result<Vec<Arc<Webhook>>, Status> {
+        let configurations = self.0.all(cluster).await?;
         Ok(configurations.iter().flat_map(|webhooks| webhooks.iter().cloned()).collect())
     }
 }
 
 #[async_trait]
-impl Plugin for MutatingWebhooks {
-    fn has_rules(&self, registry: &Registry) -> bool {
-        self.known.0.may_exist(registry)
-    }
-
-    async fn mutate(&self, registry: &Registry, mutation: &mut Mutation<'_>) -> Result<(), Status> {
-        if mutation.target.resource.group() == GROUP {
-            return Ok(());
-        }
-        self.calls.mutate(&self.known, registry, mutation).await
-    }
-
-    async fn review(
+impl Plugin for MutatingAdmissionWebhook {
+    fn handles(
         &self,
-        registry: &Registry,
-        admission: Admission<'_>,
-        dry_run: bool,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        phase: Phase,
+    ) -> bool {
+        phase == Phase::Mutating && self.known.may_match(request, cluster)
+    }
+
+    async fn mutate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &mut Value,
     ) -> Result<(), Status> {
-        if admission.new.is_some() || admission.target.resource.group() == GROUP {
-            return Ok(());
-        }
-        let request = AdmissionRequest::for_review(registry, admission, dry_run);
-        self.calls.review_deletion(&self.known, &request).await
+        self.calls.mutate(&self.known, cluster, request, object).await
     }
 
     /// Returns the shared metrics only if the validating plugin, which normally reports them, is
@@ -104,21 +112,23 @@ impl Plugin for MutatingWebhooks {
 }
 
 #[async_trait]
-impl Plugin for ValidatingWebhooks {
-    fn has_rules(&self, registry: &Registry) -> bool {
-        self.known.0.may_exist(registry)
+impl Plugin for ValidatingAdmissionWebhook {
+    fn handles(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        phase: Phase,
+    ) -> bool {
+        phase == Phase::Validating && self.known.may_match(request, cluster)
     }
 
-    async fn review(
+    async fn validate(
         &self,
-        registry: &Registry,
-        admission: Admission<'_>,
-        dry_run: bool,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &Value,
     ) -> Result<(), Status> {
-        if admission.target.resource.group() == GROUP {
-            return Ok(());
-        }
-        let request = AdmissionRequest::for_review(registry, admission, dry_run);
+        let request = AdmissionRequest::new(cluster, request, object, Phase::Validating);
         self.calls.validate(&self.known, &request).await
     }
 

@@ -12,9 +12,9 @@ use super::KnownWebhooks;
 use super::call::{CallFailure, WebhookCaller};
 use super::review::ReviewResponse;
 use super::webhook::Webhook;
-use crate::registry::plugin::Mutation;
-use crate::registry::{Registry, RequestContext, ServedResource};
-use crate::resources::admission_request::AdmissionRequest;
+use crate::admission::request::AdmissionRequest;
+use crate::registry::admission::{AdmissionAttributes, ClusterView, Phase};
+use crate::registry::{RequestContext, ServedResource};
 use crate::status::{Status, quoted};
 
 const MUTATION: &str = "mutation.webhook.admission.k8s.io";
@@ -64,51 +64,34 @@ impl WebhookAuditAnnotator<'_> {
 
 impl WebhookCaller {
     /// Calls each mutating webhook that matches the request, and applies its patch to the object.
+    /// For a deletion, a webhook can only allow or deny the request.
     pub(super) async fn mutate(
         &self,
         known: &KnownWebhooks,
-        registry: &Registry,
-        mutation: &mut Mutation<'_>,
+        cluster: ClusterView<'_>,
+        attributes: &AdmissionAttributes<'_>,
+        object: &mut Value,
     ) -> Result<(), Status> {
-        for (index, webhook) in known.all(registry).await?.iter().enumerate() {
-            if !mutation.rounds.includes(&webhook.id) {
+        let AdmissionAttributes { context, target, .. } = *attributes;
+        let round = attributes.reinvocation().number();
+        for (index, webhook) in known.all(cluster).await?.iter().enumerate() {
+            if !attributes.reinvocation().includes(&webhook.id) {
                 continue;
             }
-            let Mutation { context, target, .. } = *mutation;
-            let request = AdmissionRequest::for_mutation(registry, mutation);
-            let key_suffix = format!("round_{}_index_{index}", mutation.rounds.number());
+            let request = AdmissionRequest::new(cluster, attributes, object, Phase::Mutating);
+            let key_suffix = format!("round_{round}_index_{index}");
             let annotator = WebhookAuditAnnotator { context, webhook, key_suffix };
             let Some((resource, changed)) =
                 self.call_mutating_webhook(&request, &annotator).await?
             else {
                 continue;
             };
-            mutation.rounds.record_call(
-                &webhook.id,
-                changed.is_some(),
-                webhook.allows_reinvocation,
-            );
+            let Webhook { id, allows_reinvocation, .. } = &**webhook;
+            attributes.reinvocation().record_call(id, changed.is_some(), *allows_reinvocation);
             if let Some(changed) = changed {
-                let warnings =
-                    registry.apply_mutated(target, &resource, changed, mutation.new).await?;
+                let warnings = cluster.apply_mutated(target, &resource, changed, object).await?;
                 context.warnings.add(&warnings);
             }
-        }
-        Ok(())
-    }
-
-    /// Calls the mutating webhooks for a deletion. They cannot change the object, but they may deny
-    /// the request.
-    pub(super) async fn review_deletion(
-        &self,
-        known: &KnownWebhooks,
-        request: &AdmissionRequest<'_>,
-    ) -> Result<(), Status> {
-        for (index, webhook) in known.all(request.registry).await?.iter().enumerate() {
-            let key_suffix = format!("round_0_index_{index}");
-            let annotator =
-                WebhookAuditAnnotator { context: request.context(), webhook, key_suffix };
-            self.call_mutating_webhook(request, &annotator).await?;
         }
         Ok(())
     }
@@ -176,7 +159,7 @@ fn apply_response_patch(
     let patched_object = patched_object.map_err(|PatchError { message, cause, .. }| {
         internal(if cause.is_empty() { message } else { cause })
     })?;
-    let changed = request.registry.decode_mutated(request.target(), resource, patched_object);
+    let changed = request.cluster.decode_mutated(request.target(), resource, patched_object);
     let changed = changed.map_err(CallFailure::Other)?;
     annotator.record_patch(&response.patch);
     Ok((changed != *object).then_some(changed))

@@ -7,12 +7,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use schema::Value;
-use schema::decode::{self, Limits};
+use schema::decode::{self, DecodeError, Limits};
 use serde_json::json;
 
 use super::webhook::ReviewVersion;
+use crate::admission::request::{AdmissionRequest, truncate_warnings};
 use crate::registry::ServedResource;
-use crate::resources::admission_request::{AdmissionRequest, truncate_warnings};
 use crate::status::UnregisteredKind;
 use crate::status::quoted;
 
@@ -36,10 +36,51 @@ pub(super) struct ReviewResponse {
 pub(super) enum ReviewError {
     /// The body is not an `AdmissionReview`.
     #[error("failed to call webhook: {0}")]
-    Undecodable(String),
+    Undecodable(#[from] UndecodableReview),
     /// The `AdmissionReview` in the response does not match the request.
     #[error("received invalid webhook response: {0}")]
-    Invalid(String),
+    Invalid(#[from] InvalidReview),
+}
+
+/// The body of a response cannot be decoded as an `AdmissionReview`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UndecodableReview {
+    #[error("0-length response with status code: 200 and content type: {0}")]
+    Empty(String),
+    #[error("{}", .0.in_body())]
+    Syntax(#[from] DecodeError),
+    #[error(transparent)]
+    Kind(#[from] UnregisteredKind),
+    #[error("converting ({actual}.{KIND}) to ({expected}.{KIND}): unknown conversion")]
+    Version { actual: String, expected: String },
+    #[error(
+        "json: cannot unmarshal {actual} into Go struct field AdmissionResponse.response.{name} of \
+         type {kind}"
+    )]
+    FieldType { actual: &'static str, name: &'static str, kind: &'static str },
+    #[error(transparent)]
+    Patch(#[from] base64::DecodeError),
+}
+
+/// A decoded `AdmissionReview` is not a valid response to its request.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidReview {
+    #[error("webhook response was absent")]
+    Absent,
+    #[error(transparent)]
+    UidType(#[from] UndecodableReview),
+    #[error("expected response.uid={}, got {}", quoted(.expected), quoted(.actual))]
+    Uid { expected: String, actual: String },
+    #[error("expected webhook response of {expected}, got {actual}")]
+    Type { expected: String, actual: String },
+    #[error("webhook returned response.patch but not response.patchType")]
+    MissingPatchType,
+    #[error("webhook returned response.patchType but not response.patch")]
+    MissingPatch,
+    #[error("webhook returned invalid response.patchType of \"\"")]
+    EmptyPatchType,
+    #[error("validating webhook may not return response.{0}")]
+    Mutation(&'static str),
 }
 
 /// Builds the AdmissionReview request body for the request's objects, in the API version of
@@ -51,7 +92,7 @@ pub(super) fn build_request(
     uid: &str,
     [new, old]: [&Value; 2],
 ) -> Bytes {
-    let mut attributes = request.attributes(resource);
+    let mut attributes = request.review_fields(resource);
     attributes["uid"] = uid.into();
     attributes["object"] = new.clone();
     attributes["oldObject"] = old.clone();
@@ -61,8 +102,6 @@ pub(super) fn build_request(
 }
 
 /// Decodes and validates a webhook's response.
-///
-/// *Errors*: a message fragment that explains why the body is not a valid response to this review.
 pub(super) fn read(
     bytes: &[u8],
     media: &str,
@@ -70,39 +109,40 @@ pub(super) fn read(
     uid: &str,
     mutates: bool,
 ) -> Result<ReviewResponse, ReviewError> {
-    let review = decode_review(bytes, media, version).map_err(ReviewError::Undecodable)?;
+    let review = decode_review(bytes, media, version)?;
     let response =
         UncheckedResponse { value: &review["response"], claimed: declared_type(&review) };
-    let read = response.read().map_err(ReviewError::Undecodable)?;
-
-    response.check(read, version, uid, mutates).map_err(ReviewError::Invalid)
+    let read = response.read()?;
+    Ok(response.validate(read, version, uid, mutates)?)
 }
 
 /// Decodes a response body. Compat: at this stage, a missing `kind` or `apiVersion` is treated as
 /// the expected value.
-fn decode_review(bytes: &[u8], media: &str, version: ReviewVersion) -> Result<Value, String> {
+fn decode_review(
+    bytes: &[u8],
+    media: &str,
+    version: ReviewVersion,
+) -> Result<Value, UndecodableReview> {
     if bytes.is_empty() {
         let media = if media.is_empty() { "application/json" } else { media };
-        return Err(format!("0-length response with status code: 200 and content type: {media}"));
+        return Err(UndecodableReview::Empty(media.to_owned()));
     }
     let is_json = bytes.trim_ascii_start().starts_with(b"{");
     let read = if is_json { decode::json } else { decode::yaml };
-    let review = read(bytes, Limits::default()).map_err(|error| error.in_body())?.value;
-    let declared = decode::type_meta(&review).map_err(|error| error.in_body())?;
+    let review = read(bytes, Limits::default())?.value;
+    let declared = decode::type_meta(&review)?;
     let expected = version.api_version();
     let or =
         |text: String, expected: &str| if text.is_empty() { expected.to_owned() } else { text };
     let (kind, api_version) = (or(declared.kind, KIND), or(declared.api_version, expected));
     let is_known = ReviewVersion::ALL.iter().any(|known| known.api_version() == api_version);
     if kind != KIND || !is_known {
-        return Err(UnregisteredKind::new(&kind, &api_version).to_string());
+        return Err(UnregisteredKind::new(&kind, &api_version).into());
     }
     if api_version != expected {
         let short = |version: &str| version.rsplit('/').next().unwrap_or_default().to_owned();
         let (actual, expected) = (short(&api_version), short(expected));
-        return Err(format!(
-            "converting ({actual}.{KIND}) to ({expected}.{KIND}): unknown conversion"
-        ));
+        return Err(UndecodableReview::Version { actual, expected });
     }
     Ok(review)
 }
@@ -122,25 +162,26 @@ struct UncheckedResponse<'a> {
 }
 
 impl UncheckedResponse<'_> {
-    fn field(&self, name: &str, kind: &str, fits: fn(&Value) -> bool) -> Result<&Value, String> {
+    fn field(
+        &self,
+        name: &'static str,
+        kind: &'static str,
+        fits: fn(&Value) -> bool,
+    ) -> Result<&Value, UndecodableReview> {
         let value = &self.value[name];
         if value.is_null() || fits(value) {
             return Ok(value);
         }
-        let actual = decode::type_name(value);
-        let field_path = format!("AdmissionResponse.response.{name}");
-        Err(format!(
-            "json: cannot unmarshal {actual} into Go struct field {field_path} of type {kind}"
-        ))
+        Err(UndecodableReview::FieldType { actual: decode::type_name(value), name, kind })
     }
 
-    fn text(&self, name: &str) -> Result<String, String> {
+    fn text(&self, name: &'static str) -> Result<String, UndecodableReview> {
         let value = self.field(name, "string", Value::is_string)?;
         Ok(value.as_str().unwrap_or_default().to_owned())
     }
 
-    fn read(&self) -> Result<ReviewResponse, String> {
-        let patch = STANDARD.decode(self.text("patch")?).map_err(|error| error.to_string())?;
+    fn read(&self) -> Result<ReviewResponse, UndecodableReview> {
+        let patch = STANDARD.decode(self.text("patch")?)?;
         let warnings = self.field("warnings", "[]string", Value::is_array)?.as_array();
         let warnings = warnings.into_iter().flatten().filter_map(Value::as_str);
         let annotations = self.field("auditAnnotations", "map[string]string", Value::is_object)?;
@@ -157,15 +198,15 @@ impl UncheckedResponse<'_> {
         })
     }
 
-    fn check(
+    fn validate(
         &self,
         mut read: ReviewResponse,
         version: ReviewVersion,
         uid: &str,
         mutates: bool,
-    ) -> Result<ReviewResponse, String> {
+    ) -> Result<ReviewResponse, InvalidReview> {
         if self.value.is_null() {
-            return Err("webhook response was absent".to_owned());
+            return Err(InvalidReview::Absent);
         }
         // Compat: kube-apiserver does not apply the remaining checks to v1beta1 responses.
         if version == ReviewVersion::V1beta1 {
@@ -177,24 +218,20 @@ impl UncheckedResponse<'_> {
         }
         let given = self.text("uid")?;
         if given != uid {
-            let (uid, given) = (quoted(uid), quoted(&given));
-            return Err(format!("expected response.uid={uid}, got {given}"));
+            return Err(InvalidReview::Uid { expected: uid.to_owned(), actual: given });
         }
         let expected = format!("{}, Kind={KIND}", version.api_version());
         if self.claimed != expected {
-            return Err(format!("expected webhook response of {expected}, got {}", self.claimed));
+            return Err(InvalidReview::Type { expected, actual: self.claimed.clone() });
         }
         let (has_patch, has_type) = (!read.patch.is_empty(), !self.value["patchType"].is_null());
-        let fault = match (mutates, has_patch, has_type) {
-            (true, true, false) => "webhook returned response.patch but not response.patchType",
-            (true, false, true) => "webhook returned response.patchType but not response.patch",
-            (true, true, true) if read.patch_type.is_empty() => {
-                "webhook returned invalid response.patchType of \"\""
-            }
-            (false, true, _) => "validating webhook may not return response.patch",
-            (false, _, true) => "validating webhook may not return response.patchType",
+        Err(match (mutates, has_patch, has_type) {
+            (true, true, false) => InvalidReview::MissingPatchType,
+            (true, false, true) => InvalidReview::MissingPatch,
+            (true, true, true) if read.patch_type.is_empty() => InvalidReview::EmptyPatchType,
+            (false, true, _) => InvalidReview::Mutation("patch"),
+            (false, _, true) => InvalidReview::Mutation("patchType"),
             _ => return Ok(read),
-        };
-        Err(fault.to_owned())
+        })
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of admission webhooks, in which an in-memory registry calls a test webhook server.
 
+mod with_other_stages;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,13 +13,14 @@ use schema::{Value, typed};
 use serde_json::json;
 
 use crate::access::user::{MASTERS, User};
+use crate::admission::{self, AdmissionOptions};
 use crate::audit::Annotations;
 use crate::calls::testing::{HttpsServer, Reply};
 use crate::registry::{
     Body, CreateOptions, DeleteOptions, Input, PatchKind, PatchOptions, Registry, RegistryOptions,
     RequestContext, Target,
 };
-use crate::resources::{KINDS, admission};
+use crate::resources::KINDS;
 use crate::status::Status;
 use crate::storage::MemoryStorage;
 
@@ -58,13 +61,11 @@ impl WebhookApi {
             reply
         })
         .await;
-        let options = RegistryOptions {
-            disabled_plugins: vec!["ServiceAccount".to_owned()],
-            plugins: admission::plugins(&[], &Default::default()),
-            ..RegistryOptions::default()
-        };
         let storage = Arc::new(MemoryStorage::new());
-        let registry = Registry::new(KINDS, storage, options).expect("a valid registry");
+        let registry =
+            Registry::new(KINDS, storage, RegistryOptions::default()).expect("a valid registry");
+        let disabled = vec!["ServiceAccount".to_owned()];
+        admission::install(&registry, &AdmissionOptions { disabled, ..Default::default() });
         let user = Arc::new(User::named("tester", MASTERS));
         let context = RequestContext { user, ..RequestContext::default() };
         let api = Self { registry, context, server, requests };

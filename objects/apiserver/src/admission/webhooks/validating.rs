@@ -12,8 +12,8 @@ use schema::Value;
 use super::KnownWebhooks;
 use super::call::WebhookCaller;
 use super::webhook::Webhook;
+use crate::admission::request::AdmissionRequest;
 use crate::registry::ServedResource;
-use crate::resources::admission_request::AdmissionRequest;
 use crate::status::Status;
 
 const FAILED_OPEN: &str = "failed-open.validating.webhook.admission.k8s.io";
@@ -29,13 +29,13 @@ impl WebhookCaller {
     ) -> Result<(), Status> {
         let mut matching: Vec<(Arc<Webhook>, Arc<ServedResource>)> = Vec::new();
         let mut versioned: HashMap<String, [Value; 2]> = HashMap::new();
-        for webhook in known.all(request.registry).await? {
+        for webhook in known.all(request.cluster).await? {
             let Some(resource) = request.version_for(&webhook.filter).await? else { continue };
             if let Entry::Vacant(version) = versioned.entry(resource.facts.api_version()) {
                 version.insert(request.versioned_objects(&resource).await?);
             }
             let objects = &versioned[&resource.facts.api_version()];
-            if self.check_conditions("validate", request, &webhook, &resource, objects)? {
+            if self.check_conditions("validating", request, &webhook, &resource, objects)? {
                 matching.push((webhook, resource));
             }
         }

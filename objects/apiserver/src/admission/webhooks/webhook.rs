@@ -3,16 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use cel_rules::admission::{AdmissionCompiler, Expression};
 use schema::Value;
 use tokio::sync::Semaphore;
 
-use crate::calls::{CallError, Destination, ServicePort};
-use crate::resources::admission_request::filter::RequestFilter;
-use crate::resources::admission_request::view::compile_conditions;
+use crate::admission::request::filter::RequestFilter;
+use crate::admission::request::view::compile_conditions;
+use crate::calls::{CallError, Destination};
+use crate::resources::admissionregistration::webhook_client::destination;
 use crate::tables::read::{items, text, texts};
 
 /// The maximum number of concurrent calls to one webhook. Further requests are rejected, because
@@ -97,17 +95,4 @@ impl Webhook {
             name,
         }
     }
-}
-
-pub(crate) fn destination(config: &Value) -> Result<Destination, CallError> {
-    let bundle = STANDARD.decode(text(config, "caBundle"));
-    let bundle = Bytes::from(bundle.map_err(|error| CallError::Setup(error.to_string()))?);
-    let service = &config["service"];
-    if service.is_null() {
-        return Destination::url(text(config, "url"), bundle);
-    }
-    let port = service["port"].as_u64().map_or(Ok(443), u16::try_from);
-    let port = port.map_err(|error| CallError::Setup(error.to_string()))?;
-    let [namespace, name] = ["namespace", "name"].map(|field| text(service, field).to_owned());
-    Ok(Destination::service(ServicePort { namespace, name, port }, text(service, "path"), bundle))
 }

@@ -2,16 +2,14 @@
 //! back.
 //!
 //! Invariant: a mutated object is decoded, defaulted and converted like a client's request body.
-//! `admission_view` must be called inside `ServedResource::with_conversions`.
+//! `convert_for_admission` must be called inside `ServedResource::with_conversions`.
 
 use schema::{Value, typed};
 
-use super::object;
-use super::prepare;
-use super::request::Target;
-use super::scale;
-use super::served_resource::ServedResource;
-use super::serving::Registry;
+use super::ClusterView;
+use crate::registry::request::Target;
+use crate::registry::served_resource::ServedResource;
+use crate::registry::{object, prepare, scale};
 use crate::status::Status;
 use crate::storage::Revision;
 
@@ -36,11 +34,16 @@ impl SubresourceForm {
     }
 }
 
-impl Registry {
+impl ClusterView<'_> {
+    /// Converts a stored object to the API version of `resource`.
+    pub(crate) fn convert(self, resource: &ServedResource, stored: Value) -> Result<Value, Status> {
+        self.registry.convert_to_served(resource, stored, Revision::NONE)
+    }
+
     /// Converts a request's object to the form that admission sees, in the version of the given
     /// resource. The result includes `revision` if the object is already stored.
-    pub(crate) fn admission_view(
-        &self,
+    pub(crate) fn convert_for_admission(
+        self,
         target: &Target,
         resource: &ServedResource,
         object: &Value,
@@ -49,7 +52,7 @@ impl Registry {
         match SubresourceForm::from_target(target, resource) {
             SubresourceForm::Whole => {
                 let object = resource.convert_custom(object.clone()).map_err(Status::internal)?;
-                self.convert_to_served(resource, object, revision)
+                self.registry.convert_to_served(resource, object, revision)
             }
             SubresourceForm::Scale if revision == Revision::NONE => {
                 let own =
@@ -61,11 +64,11 @@ impl Registry {
         }
     }
 
-    /// Decodes an object from `admission_view` after admission has changed it.
+    /// Decodes an object from `convert_for_admission` after admission has changed it.
     ///
     /// *Errors*: 500 if the result is not a valid object of its kind.
     pub(crate) fn decode_mutated(
-        &self,
+        self,
         target: &Target,
         resource: &ServedResource,
         changed: Value,
@@ -84,7 +87,7 @@ impl Registry {
     ///
     /// *Errors*: 400 if the mutation moved the object to another namespace.
     pub(crate) async fn apply_mutated(
-        &self,
+        self,
         target: &Target,
         resource: &ServedResource,
         mut changed: Value,
@@ -102,7 +105,7 @@ impl Registry {
         let duplicates_warning = prepare::dedup_owner_references(&mut changed);
         prepare::check_namespace(&target.resource, &target.namespace, &mut changed)?;
         if matches!(form, SubresourceForm::Whole) {
-            changed = self.convert_to_stored(resource, changed)?;
+            changed = self.registry.convert_to_stored(resource, changed)?;
             if resource.custom.is_some() {
                 let convert = || target.resource.convert_custom(changed.clone());
                 changed = resource.with_conversions(convert).await.map_err(Status::internal)?;

@@ -1,17 +1,12 @@
-//! The behaviour that all custom resources share.
+//! The hooks and rules that all custom resources share.
 
-use async_trait::async_trait;
 use schema::Value;
 use values::formats;
 use values::quote::quoted;
 
-use crate::registry::behaviour::Behaviour;
 use crate::registry::kind::{Hooks, Kind, NAMED};
 use crate::registry::object;
-use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::{Generation, ResourceRule, StatusMetadata};
-use crate::registry::serving::Registry;
-use crate::status::Status;
 
 /// The kind definition for custom resources without a status subresource, for which `status` is an
 /// ordinary field.
@@ -22,7 +17,6 @@ pub(crate) static CUSTOM: Kind = Kind {
         unconditional_update: false,
         ..ResourceRule::BASE
     },
-    behaviour: &CustomBehaviour,
     ..Kind::of("", "")
 };
 
@@ -36,33 +30,6 @@ pub(crate) static CUSTOM_WITH_STATUS: Kind = Kind {
     },
     ..CUSTOM
 };
-
-struct CustomBehaviour;
-
-#[async_trait]
-impl Behaviour for CustomBehaviour {
-    async fn admit(
-        &self,
-        _registry: &Registry,
-        _context: &RequestContext,
-        target: &Target,
-        new: &mut Value,
-        old: Option<&Value>,
-    ) -> Result<(), Status> {
-        let resource = &target.resource;
-        let is_terminating = resource.custom.as_ref().is_some_and(|rules| rules.is_terminating);
-        if old.is_some() || !is_terminating {
-            return Ok(());
-        }
-        let message = "create not allowed while custom resource definition is terminating";
-        Err(Status::forbidden(
-            resource.group(),
-            resource.plural(),
-            object::text(new, "name"),
-            message,
-        ))
-    }
-}
 
 /// Returns warnings about newly added finalizers. Compat: finalizer names that are errors for
 /// built-in kinds are only warnings for custom resources.

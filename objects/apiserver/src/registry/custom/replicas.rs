@@ -66,7 +66,7 @@ pub(super) fn validate(
         let count = match nested_field(object, path, "int64", Value::as_i64) {
             Ok(count) => count.unwrap_or(0),
             Err(reason) => {
-                errors.invalid(&field_path, 0, reason);
+                errors.invalid(&field_path, 0, reason.to_string());
                 continue;
             }
         };
@@ -78,7 +78,7 @@ pub(super) fn validate(
         }
     }
     if let Err(reason) = nested_field(object, &paths.selector, "string", Value::as_str) {
-        errors.invalid(&FieldPath::new(&paths.selector), "", reason);
+        errors.invalid(&FieldPath::new(&paths.selector), "", reason.to_string());
     }
 }
 
@@ -86,18 +86,25 @@ fn path_segments(path: &str) -> impl Iterator<Item = &str> {
     path.trim_start_matches('.').split('.')
 }
 
+/// A value on a path has the wrong type. Compat: the message is that of Kubernetes' Go code.
+#[derive(Debug, thiserror::Error)]
+#[error("{path} accessor error: {value} is of the type {found}, expected {wanted}")]
+struct AccessorError {
+    path: String,
+    value: String,
+    found: &'static str,
+    wanted: &'static str,
+}
+
 /// Returns the value at a path, or `None` if the path is empty or the field is missing.
-///
-/// *Errors*: a value on the path has the wrong type. The message is worded as in Kubernetes' Go
-/// code.
 fn nested_field<'a, T>(
     object: &'a Value,
     path: &str,
-    wanted: &str,
+    wanted: &'static str,
     read: impl Fn(&'a Value) -> Option<T>,
-) -> Result<Option<T>, String> {
+) -> Result<Option<T>, AccessorError> {
     let (mut value, mut visited) = (object, String::new());
-    let type_error = |visited: &str, value: &Value, wanted: &str| {
+    let type_error = |visited: &str, value: &Value, wanted: &'static str| {
         let found = match value {
             Value::Null => "<nil>",
             Value::Bool(_) => "bool",
@@ -107,10 +114,7 @@ fn nested_field<'a, T>(
             Value::Array(_) => "[]interface {}",
             Value::Object(_) => "map[string]interface {}",
         };
-        let formatted = go_text(value);
-        Err(format!(
-            "{visited} accessor error: {formatted} is of the type {found}, expected {wanted}"
-        ))
+        Err(AccessorError { path: visited.to_owned(), value: go_text(value), found, wanted })
     };
     for name in path_segments(path).filter(|name| !name.is_empty()) {
         visited.extend([".", name]);

@@ -139,7 +139,7 @@ impl Registry {
             }
         }
         let mut new = to_typed(resource, new)
-            .map_err(|reason| failed(&conversion_error(resource, patch, &reason)))?;
+            .map_err(|reason| failed(&conversion_error(resource, patch, &reason.to_string())))?;
         if let Some(rules) = &resource.custom {
             rules.complete(&mut new).map_err(Status::bad_request)?;
         }
@@ -293,14 +293,22 @@ fn type_text(resource: &ServedResource) -> String {
     format!("{}/{}, Kind={}", resource.group(), resource.facts.version, resource.kind())
 }
 
+/// A merged object has a value of the wrong type.
+#[derive(Debug, thiserror::Error)]
+enum MergedTypeError {
+    #[error(transparent)]
+    Convert(#[from] schema::patch::RestoreError),
+    #[error(transparent)]
+    Normalize(#[from] typed::TypeMismatch),
+}
+
 /// Converts a merged object to its typed form. Compat: kube-apiserver converts rather than decodes
 /// a merged object, so the errors differ from those for a request body.
-fn to_typed(resource: &ServedResource, mut merged: Value) -> Result<Value, String> {
+fn to_typed(resource: &ServedResource, mut merged: Value) -> Result<Value, MergedTypeError> {
     if resource.custom.is_none() {
-        schema::patch::restore_types(&resource.schema, resource.type_id, &mut merged)
-            .map_err(|error| error.to_string())?;
+        schema::patch::restore_types(&resource.schema, resource.type_id, &mut merged)?;
     }
-    typed::normalize(&resource.schema, resource.type_id, merged).map_err(|error| error.message)
+    Ok(typed::normalize(&resource.schema, resource.type_id, merged)?)
 }
 
 fn conversion_error(resource: &ServedResource, patch: &Value, reason: &str) -> String {

@@ -51,8 +51,8 @@ pub(crate) fn mark_reset(object: &mut Value) {
 }
 
 impl Registry {
-    /// Sets the field owners of a new object.
-    pub(crate) async fn track_new(
+    /// Sets the field owners of an object that is not stored, such as a review.
+    pub(crate) fn track_new(
         &self,
         context: &RequestContext,
         target: &Target,
@@ -61,18 +61,7 @@ impl Registry {
     ) {
         let author =
             Author::from_request(context, target, &options.field_manager, self.seams().now_text());
-        let resource = &target.resource;
-        if !resource.has_converter() {
-            return self.track(resource, &author, None, new);
-        }
-        // The object may arrive with owners in other API versions, for example when it is restored
-        // from a backup.
-        let sent = new.clone();
-        let track = || {
-            new.clone_from(&sent);
-            self.track(resource, &author, None, new);
-        };
-        resource.with_conversions(track).await;
+        self.track(&target.resource, &author, None, new);
     }
 
     /// Updates the `managedFields` of `new`, which either replaces `old` or is being created. Both

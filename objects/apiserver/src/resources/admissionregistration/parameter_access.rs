@@ -4,11 +4,11 @@
 use async_trait::async_trait;
 use schema::Value;
 
+use super::GROUP;
+use super::parameter_kind::ParameterKind;
 use crate::access::action::{ActedOn, Action};
 use crate::access::user::{MASTERS, User};
 use crate::registry::{Behaviour, Registry, RequestContext, Target};
-use crate::resources::admission_policies::parameters::ParameterKind;
-use crate::resources::admission_request::GROUP;
 use crate::status::{FieldErrors, FieldPath, Status};
 use crate::tables::read::text;
 
@@ -24,7 +24,7 @@ pub(super) struct BindingAccess {
 
 #[async_trait]
 impl Behaviour for PolicyAccess {
-    async fn check(
+    async fn validate(
         &self,
         registry: &Registry,
         context: &RequestContext,
@@ -33,7 +33,7 @@ impl Behaviour for PolicyAccess {
         old: Option<&Value>,
     ) -> Result<(), Status> {
         let Some(kind) = ParameterKind::from_policy(new) else { return Ok(()) };
-        let parameter_resource = kind.resolve(registry).ok();
+        let parameter_resource = kind.resolve(&registry.catalogue());
         let (group, resource) = (
             &kind.group,
             parameter_resource
@@ -59,7 +59,7 @@ impl Behaviour for PolicyAccess {
 
 #[async_trait]
 impl Behaviour for BindingAccess {
-    async fn check(
+    async fn validate(
         &self,
         registry: &Registry,
         context: &RequestContext,
@@ -73,7 +73,7 @@ impl Behaviour for BindingAccess {
         let policies = policies.ok_or_else(Status::no_such_path)?;
         let policy = registry.get_latest(&policies, "", policy_name).await?.map(|it| it.value);
         let kind = policy.as_ref().and_then(ParameterKind::from_policy);
-        let parameter_resource = kind.as_ref().and_then(|kind| kind.resolve(registry).ok());
+        let parameter_resource = kind.as_ref().and_then(|kind| kind.resolve(&registry.catalogue()));
         // If the policy or its parameter kind does not exist yet, it could later refer to any
         // resource, so require access to `*`.
         let objects = ActedOn {

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use schema::Value;
-use schema::decode::{self, Limits};
+use schema::decode::{self, DecodeError, Limits};
 use serde_json::json;
 
 use crate::calls::{CallError, CallLimits, CallResponse, Caller, Destination};
 use crate::registry::custom::{ConversionError, VersionConverter};
 use crate::registry::{Registry, object};
-use crate::resources::admission_webhooks::{destination, error_message};
+use crate::resources::admissionregistration::webhook_client::{destination, error_message};
 use crate::status::{FieldErrors, quoted};
 use crate::tables::read::{text, texts};
 use crate::validation::at::At;
@@ -27,6 +27,51 @@ const V1BETA1: &str = "apiextensions.k8s.io/v1beta1";
 /// times as large as the largest client request.
 const LIMITS: CallLimits =
     CallLimits { timeout: Duration::from_secs(30), response_bytes_max: 16 * 1024 * 1024 };
+
+/// The call to a conversion webhook returned no converted objects.
+#[derive(Debug, thiserror::Error)]
+enum ConversionCallError {
+    #[error("no supported conversion review versions")]
+    NoReviewVersion,
+    #[error("the server is stopping")]
+    Stopping,
+    #[error(transparent)]
+    Client(CallError),
+    #[error("Post {}: {error}", quoted(.url))]
+    Post { url: String, error: CallError },
+    /// The webhook reported a failure, with its HTTP status or in its result.
+    #[error("{0}")]
+    Reported(String),
+    #[error("0-length response with status code: {code} and content type: {media}")]
+    Empty { code: u16, media: String },
+    #[error("{}", .0.in_body())]
+    Syntax(#[from] DecodeError),
+    #[error("expected webhook response of {expected}, got {got}")]
+    Type { expected: String, got: String },
+    #[error("no response provided")]
+    NoResponse,
+    #[error("expected response.uid={expected}, got {got}")]
+    Uid { expected: String, got: String },
+    #[error("response.result.status was '{0}', not 'Success'")]
+    Unsuccessful(String),
+}
+
+/// A conversion webhook returned an object with changes that it may not make.
+#[derive(Debug, thiserror::Error)]
+enum InvalidConversion {
+    #[error("invalid {name} (expected {expected}, received {received})")]
+    Type { name: &'static str, expected: String, received: String },
+    #[error("must have the same {name}: {before} != {after}")]
+    Identity { name: &'static str, before: String, after: String },
+    #[error("missing metadata in converted object")]
+    NoMetadata,
+    #[error("invalid metadata.{field} of type {found} in converted object")]
+    MapType { field: &'static str, found: &'static str },
+    #[error("metadata.{field}[{key}] must be a string, but is {found} in converted object")]
+    EntryType { field: &'static str, key: String, found: &'static str },
+    #[error("{}", .0.aggregate().unwrap_or_default())]
+    Entries(FieldErrors),
+}
 
 /// A client for the conversion webhook of one CRD.
 #[derive(Debug)]
@@ -56,10 +101,17 @@ impl ConversionWebhook {
 
     /// Calls the webhook and returns the converted objects of a successful response, without
     /// validating them.
-    async fn call(&self, objects: &[Value], desired_version: &str) -> Result<Vec<Value>, String> {
-        let version = self.review.ok_or("no supported conversion review versions")?;
-        let destination = self.destination.as_ref().map_err(CallError::to_string)?;
-        let registry = self.registry.upgrade().ok_or("the server is stopping")?;
+    async fn call(
+        &self,
+        objects: &[Value],
+        desired_version: &str,
+    ) -> Result<Vec<Value>, ConversionCallError> {
+        let version = self.review.ok_or(ConversionCallError::NoReviewVersion)?;
+        let destination = self
+            .destination
+            .as_ref()
+            .map_err(|error| ConversionCallError::Client(error.clone()))?;
+        let registry = self.registry.upgrade().ok_or(ConversionCallError::Stopping)?;
         let uid = registry.seams().uid();
         let request = json!({"uid": uid, "desiredAPIVersion": desired_version, "objects": objects});
         // Compat: the review includes an empty response, because some webhooks fill in the response
@@ -72,9 +124,9 @@ impl ConversionWebhook {
             self.caller.post(destination, &*registry, &query, review.to_string().into(), LIMITS);
         let http_response = http_response.await.map_err(|error| match error {
             CallError::Setup(_) | CallError::Broken(_) | CallError::TooLarge(_) => {
-                error.to_string()
+                ConversionCallError::Client(error)
             }
-            _ => format!("Post {}: {error}", quoted(&destination.display_url(&query))),
+            _ => ConversionCallError::Post { url: destination.display_url(&query), error },
         })?;
         converted_objects(decode_response(&http_response)?, version, &uid)
     }
@@ -89,17 +141,19 @@ impl VersionConverter for ConversionWebhook {
     ) -> Result<Vec<Value>, ConversionError> {
         let kind = objects.first().map(format_type).unwrap_or_default();
         let response = self.call(&objects, desired_version).await;
-        let mut converted =
-            response.map_err(|reason| ConversionError::Call { kind: kind.clone(), reason })?;
+        let mut converted = response.map_err(|error| ConversionError::Call {
+            kind: kind.clone(),
+            reason: error.to_string(),
+        })?;
         let (returned, expected) = (converted.len(), objects.len());
         if returned != expected {
             return Err(ConversionError::Count { kind, returned, expected });
         }
         for (index, (sent, new)) in objects.into_iter().zip(&mut converted).enumerate() {
-            let invalid = |part: &str, reason: String| ConversionError::Invalid {
+            let invalid = |part: &str, reason: InvalidConversion| ConversionError::Invalid {
                 kind: kind.clone(),
                 part: part.to_owned(),
-                reason,
+                reason: reason.to_string(),
             };
             check_type(&sent, new, desired_version)
                 .map_err(|reason| invalid(&format!("object at index {index}"), reason))?;
@@ -117,64 +171,68 @@ fn format_type(object: &Value) -> String {
     format!("{slash}{api_version}, Kind={}", text(object, "kind"))
 }
 
-fn decode_response(response: &CallResponse) -> Result<Value, String> {
+fn decode_response(response: &CallResponse) -> Result<Value, ConversionCallError> {
     let CallResponse { code, media, body, .. } = response;
     if !(200..=206).contains(code) {
-        return Err(error_message(response));
+        return Err(ConversionCallError::Reported(error_message(response)));
     }
     if body.is_empty() {
-        return Err(format!(
-            "0-length response with status code: {code} and content type: {media}"
-        ));
+        return Err(ConversionCallError::Empty { code: *code, media: media.clone() });
     }
     let read = if body.trim_ascii_start().starts_with(b"{") { decode::json } else { decode::yaml };
     // Objects are nested three levels deep in a ConversionReview, so allow that much more depth.
     let limits = Limits { depth_max: Limits::default().depth_max + 3, ..Limits::default() };
-    let review = read(body, limits).map_err(|error| error.in_body())?.value;
-    decode::type_meta(&review).map_err(|error| error.in_body())?;
+    let review = read(body, limits)?.value;
+    decode::type_meta(&review)?;
     Ok(review)
 }
 
-fn converted_objects(mut review: Value, version: &str, uid: &str) -> Result<Vec<Value>, String> {
+fn converted_objects(
+    mut review: Value,
+    version: &str,
+    uid: &str,
+) -> Result<Vec<Value>, ConversionCallError> {
     // Compat: a v1beta1 response does not have to state its type or the UID of the request.
     let is_strict = version == V1;
     let (expected, got) = (format!("{version}, Kind={KIND}"), format_type(&review));
     if is_strict && expected != got {
-        return Err(format!("expected webhook response of {expected}, got {got}"));
+        return Err(ConversionCallError::Type { expected, got });
     }
     let response = review.get_mut("response").filter(|response| response.is_object());
-    let response = response.ok_or("no response provided")?;
+    let response = response.ok_or(ConversionCallError::NoResponse)?;
     if is_strict && response["uid"] != uid {
         let (expected, got) = (quoted(uid), quoted(text(response, "uid")));
-        return Err(format!("expected response.uid={expected}, got {got}"));
+        return Err(ConversionCallError::Uid { expected, got });
     }
     match (text(response, "result.status"), text(response, "result.message")) {
         ("Success", _) => {}
         (status, "") => {
-            return Err(format!("response.result.status was '{status}', not 'Success'"));
+            return Err(ConversionCallError::Unsuccessful(status.to_owned()));
         }
-        (_, message) => return Err(message.to_owned()),
+        (_, message) => return Err(ConversionCallError::Reported(message.to_owned())),
     }
     Ok(response["convertedObjects"].as_array_mut().map(std::mem::take).unwrap_or_default())
 }
 
-fn check_type(sent: &Value, new: &Value, desired_version: &str) -> Result<(), String> {
+fn check_type(sent: &Value, new: &Value, desired_version: &str) -> Result<(), InvalidConversion> {
     let fields =
         [("apiVersion", "groupVersion", desired_version), ("kind", "kind", text(sent, "kind"))];
     for (field, name, expected) in fields {
         let received = text(new, field);
         if received != expected {
-            return Err(format!("invalid {name} (expected {expected}, received {received})"));
+            let (expected, received) = (expected.to_owned(), received.to_owned());
+            return Err(InvalidConversion::Type { name, expected, received });
         }
     }
     Ok(())
 }
 
-fn check_identity(sent: &Value, new: &Value) -> Result<(), String> {
+fn check_identity(sent: &Value, new: &Value) -> Result<(), InvalidConversion> {
     for (field, name) in [("name", "name"), ("namespace", "namespace"), ("uid", "UID")] {
         let (before, after) = (object::text(sent, field), object::text(new, field));
         if before != after {
-            return Err(format!("must have the same {name}: {before} != {after}"));
+            let (before, after) = (before.to_owned(), after.to_owned());
+            return Err(InvalidConversion::Identity { name, before, after });
         }
     }
     Ok(())
@@ -182,9 +240,9 @@ fn check_identity(sent: &Value, new: &Value) -> Result<(), String> {
 
 /// Restores the original metadata on a converted object, keeping only the webhook's labels and
 /// annotations.
-fn restore_metadata(mut sent: Value, new: &mut Value) -> Result<(), String> {
+fn restore_metadata(mut sent: Value, new: &mut Value) -> Result<(), InvalidConversion> {
     let returned = new.get("metadata").filter(|metadata| metadata.is_object());
-    let returned = returned.ok_or("missing metadata in converted object")?;
+    let returned = returned.ok_or(InvalidConversion::NoMetadata)?;
     for field in ["labels", "annotations"] {
         let map = &returned[field];
         if *map != sent["metadata"][field] {
@@ -197,17 +255,15 @@ fn restore_metadata(mut sent: Value, new: &mut Value) -> Result<(), String> {
     Ok(())
 }
 
-fn check_map(field: &str, map: &Value) -> Result<(), String> {
+fn check_map(field: &'static str, map: &Value) -> Result<(), InvalidConversion> {
     if !map.is_object() && !map.is_null() {
         let found = go_type(map);
-        return Err(format!("invalid metadata.{field} of type {found} in converted object"));
+        return Err(InvalidConversion::MapType { field, found });
     }
     let mut entries = map.as_object().into_iter().flatten();
     if let Some((key, value)) = entries.find(|(_, value)| !value.is_string()) {
         let found = go_type(value);
-        return Err(format!(
-            "metadata.{field}[{key}] must be a string, but is {found} in converted object"
-        ));
+        return Err(InvalidConversion::EntryType { field, key: key.clone(), found });
     }
     let (root, mut errors) = (At::root(map), FieldErrors::new());
     match field {
@@ -215,7 +271,7 @@ fn check_map(field: &str, map: &Value) -> Result<(), String> {
         // Compat: kube-apiserver reports this field path in the singular.
         _ => metadata::annotations(&root.reported_as("metadata.annotation").with(map), &mut errors),
     }
-    errors.aggregate().map_or(Ok(()), Err)
+    if errors.is_empty() { Ok(()) } else { Err(InvalidConversion::Entries(errors)) }
 }
 
 fn go_type(value: &Value) -> &'static str {

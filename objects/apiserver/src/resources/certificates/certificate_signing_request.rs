@@ -2,7 +2,6 @@
 //!
 //! Must not know: which component signs the certificates.
 
-use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use credentials::CertificateRequest;
@@ -11,15 +10,13 @@ use schema::apply::Mask;
 use serde_json::json;
 
 use super::request_changes::{self as changes, RequestPart};
-use super::signers::{is_authorized_for_signer, validate_signer_name};
-use crate::access::user::MASTERS;
+use super::signers::validate_signer_name;
 use crate::registry::kind::{GENERIC, Hooks, Kind, ObjectPart, Requester};
-use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::ResourceRule;
 use crate::registry::selectable::{Fields, NAME_FIELD, scalars};
-use crate::registry::{Behaviour, Registry, errors};
+use crate::registry::{Behaviour, Registry};
 use crate::selector::{FieldLabels, UnknownFieldMessage};
-use crate::status::{FieldErrors, Status, quoted};
+use crate::status::FieldErrors;
 use crate::tables::age::human;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, condition, items, text, text_or};
@@ -66,62 +63,14 @@ pub(crate) const KIND: Kind = Kind {
 
 struct SigningRequestBehaviour;
 
-#[async_trait]
 impl Behaviour for SigningRequestBehaviour {
-    async fn admit_part(
-        &self,
-        registry: &Registry,
-        context: &RequestContext,
-        target: &Target,
-        new: &mut Value,
-        old: &Value,
-    ) -> Result<(), Status> {
-        let is_approval = target.subresource.as_deref() == Some("approval");
-        let (plugin, verb) = match is_approval {
-            true => ("CertificateApproval", "approve"),
-            false => ("CertificateSigning", "sign"),
-        };
-        let signer = old["spec"]["signerName"].as_str().unwrap_or_default();
-        if (is_approval || changes::changes_signer_fields(new, old))
-            && registry.runs_plugin(plugin)
-            && !is_authorized_for_signer(context, verb, signer)
-        {
-            let signer = quoted(signer);
-            let reason = format!("user not permitted to {verb} requests with signerName {signer}");
-            return Err(errors::admission_forbidden(&target.resource, new, &reason));
-        }
+    fn prepare_subresource(&self, registry: &Registry, new: &mut Value, old: &Value) {
         changes::fill_condition_times(new, old, &registry.seams().now_text());
-        Ok(())
-    }
-
-    /// Implements the CertificateSubjectRestriction admission plugin, which prevents a client from
-    /// becoming an administrator by requesting a certificate.
-    async fn check(
-        &self,
-        registry: &Registry,
-        _context: &RequestContext,
-        target: &Target,
-        new: &Value,
-        old: Option<&Value>,
-    ) -> Result<(), Status> {
-        let spec = &new["spec"];
-        let is_for_client = old.is_none() && spec["signerName"] == CLIENT_SIGNER;
-        if !is_for_client || !registry.runs_plugin("CertificateSubjectRestriction") {
-            return Ok(());
-        }
-        let reason = match CertificateRequest::from_pem(&decode_base64(&spec["request"])) {
-            Ok(csr) if !csr.organizations.iter().any(|group| group == MASTERS) => return Ok(()),
-            Ok(_) => format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed"),
-            Err(error) => format!("failed to parse CSR: {error}"),
-        };
-        Err(errors::admission_forbidden(&target.resource, new, &reason))
     }
 }
 
-/// The name of the signer for client certificates that authenticate to the API server.
-const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
-
-fn decode_base64(text: &Value) -> Vec<u8> {
+/// Decodes a base64 field. Returns no bytes if the field is missing or invalid.
+pub(crate) fn decode_base64(text: &Value) -> Vec<u8> {
     STANDARD.decode(text.as_str().unwrap_or_default()).unwrap_or_default()
 }
 

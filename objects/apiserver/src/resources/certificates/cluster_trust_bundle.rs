@@ -2,19 +2,14 @@
 
 use std::collections::HashMap;
 
-use async_trait::async_trait;
-use schema::Value;
 use serde_json::json;
 use values::formats;
 
 use super::certificate_signing_request::{FIELDS, selectable_fields};
-use super::signers::{is_authorized_for_signer, validate_signer_name};
+use super::signers::validate_signer_name;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::ResourceRule;
-use crate::registry::{Behaviour, Registry, errors};
-use crate::resources::rbac::changes_only_gc_fields;
-use crate::status::{FieldErrors, Status, quoted};
+use crate::status::FieldErrors;
 use crate::tables::columns::{Column, NAME, Printer};
 use crate::tables::read::text_or;
 use crate::validation::at::At;
@@ -34,7 +29,6 @@ pub(crate) const KIND: Kind = Kind {
         ..ResourceRule::BASE
     },
     printer: COLUMNS,
-    behaviour: &TrustBundleBehaviour,
     ..Kind::of("certificates.k8s.io", "ClusterTrustBundle")
 };
 
@@ -103,33 +97,6 @@ fn bundle_errors(text: &str) -> Vec<String> {
         faults.push("at least one trust anchor must be provided".to_owned());
     }
     if faults.is_empty() { duplicates } else { faults }
-}
-
-struct TrustBundleBehaviour;
-
-#[async_trait]
-impl Behaviour for TrustBundleBehaviour {
-    /// Implements the ClusterTrustBundleAttest admission plugin: the user needs the `attest`
-    /// permission for the signer.
-    async fn check(
-        &self,
-        registry: &Registry,
-        context: &RequestContext,
-        target: &Target,
-        new: &Value,
-        old: Option<&Value>,
-    ) -> Result<(), Status> {
-        let signer = new["spec"]["signerName"].as_str().unwrap_or_default();
-        if signer.is_empty()
-            || !registry.runs_plugin("ClusterTrustBundleAttest")
-            || changes_only_gc_fields(new, old)
-            || is_authorized_for_signer(context, "attest", signer)
-        {
-            return Ok(());
-        }
-        let reason = format!("user not permitted to attest for signerName {}", quoted(signer));
-        Err(errors::admission_forbidden(&target.resource, new, &reason))
-    }
 }
 
 const COLUMNS: Printer = Printer::of(&[

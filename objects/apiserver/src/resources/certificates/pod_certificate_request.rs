@@ -51,7 +51,7 @@ struct PodCertificateRequestBehaviour;
 
 #[async_trait]
 impl Behaviour for PodCertificateRequestBehaviour {
-    async fn check_status(
+    async fn validate_status(
         &self,
         registry: &Registry,
         context: &RequestContext,

@@ -48,9 +48,6 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("", "Namespace")
 };
 
-/// The namespaces that may not be deleted.
-const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
-
 /// Decides how to delete a namespace. The first deletion marks the namespace as terminating, and it
 /// is removed once its `spec.finalizers` are empty.
 fn deletion(
@@ -60,10 +57,6 @@ fn deletion(
     now: Timestamp,
 ) -> Result<DeletionStep, Status> {
     let name = object::text(&current.value, "name");
-    if IMMORTAL.contains(&name) {
-        let message = "this namespace may not be deleted";
-        return Err(Status::forbidden(resource.group(), resource.plural(), name, message));
-    }
     check_preconditions(resource, name, options, current)?;
     if object::is_deleting(&current.value) {
         let spec_finalizers = current.value["spec"]["finalizers"].as_array();

@@ -6,7 +6,7 @@ use schema::Value;
 use serde_json::json;
 
 use super::{amounts, taints};
-use crate::registry::kind::{GENERIC, Hooks, Kind, OwnAdmission};
+use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::ResourceRule;
 use crate::registry::selectable::{Fields, NAME_FIELD, scalar_or_absent};
 use crate::selector::FieldLabels;
@@ -14,7 +14,7 @@ use crate::status::{BadValue, FieldErrors, quoted};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, boolean_or, condition, items, text, text_or};
 use crate::validation::at::At;
-use crate::validation::edit::{self, ensure_object, set};
+use crate::validation::edit::{self, set};
 use crate::validation::ip;
 use crate::validation::metadata::NameRule;
 
@@ -23,7 +23,6 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default,
-        admission: OwnAdmission::on_create("TaintNodesByCondition", taint_as_not_ready),
         prepare_create: drop_dynamic_config,
         prepare_update: |new, old| edit::take_from(new, old, "status"),
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
@@ -62,21 +61,6 @@ fn default(node: &mut Value) {
         amounts::round_up(status, "capacity");
         amounts::round_up(status, "allocatable");
     });
-}
-
-/// Implements the TaintNodesByCondition admission plugin: adds the not-ready taint, so that no pods
-/// are scheduled until the node reports that it is ready.
-fn taint_as_not_ready(node: &mut Value) {
-    const NOT_READY: &str = "node.kubernetes.io/not-ready";
-    let Some(spec) = ensure_object(node, "spec") else { return };
-    let mut list = spec.get("taints").and_then(Value::as_array).cloned().unwrap_or_default();
-    let is_not_ready_taint = |taint: &Value| {
-        edit::text(taint, "key") == NOT_READY && edit::text(taint, "effect") == "NoSchedule"
-    };
-    if !list.iter().any(is_not_ready_taint) {
-        list.push(json!({ "key": NOT_READY, "effect": "NoSchedule" }));
-        set(spec, "taints", list);
-    }
 }
 
 /// Drops the dynamic kubelet configuration fields, which kubelets have stopped reading.

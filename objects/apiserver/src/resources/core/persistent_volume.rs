@@ -7,14 +7,14 @@ use values::quantity::Amount;
 use super::persistent_volume_claim::{BETA_CLASS_ANNOTATION, validate_access_modes};
 use super::volume_columns::{ATTRIBUTES, MODE, STATUS, STORAGE_CLASS, short_access_modes};
 use super::{amounts, pod, volumes};
-use crate::registry::kind::{GENERIC, Hooks, Kind, OwnAdmission};
+use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::ResourceRule;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, scalar_or, text, texts};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, add_finalizer, ensure_object, fill, set};
+use crate::validation::edit::{self, ensure_object, fill, set};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the PersistentVolume kind.
@@ -22,9 +22,6 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: default_volume,
-        admission: OwnAdmission::on_create("StorageObjectInUseProtection", |volume| {
-            add_finalizer(volume, "kubernetes.io/pv-protection")
-        }),
         prepare_create: |volume| {
             let now = edit::text(volume, "metadata.creationTimestamp").to_owned();
             set(volume, "status", json!({ "phase": "Pending", "lastPhaseTransitionTime": now }));

@@ -7,15 +7,14 @@ use values::quantity::Amount;
 
 use super::amounts;
 use super::volume_columns::{ATTRIBUTES, MODE, STATUS, STORAGE_CLASS, short_access_modes};
-use crate::registry::kind::{GENERIC, Hooks, Kind, OwnAdmission};
+use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::ResourceRule;
-use crate::resources::storage::claim_class::ClaimClasses;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, scalar_or, text, texts};
 use crate::validation::at::At;
 use crate::validation::checks;
-use crate::validation::edit::{self, add_finalizer, ensure_object, fill, set, with};
+use crate::validation::edit::{self, ensure_object, fill, set, with};
 use crate::validation::metadata::NameRule;
 
 /// The definition of the PersistentVolumeClaim kind.
@@ -24,9 +23,6 @@ pub(crate) const KIND: Kind = Kind {
         name: NameRule::Subdomain,
         default: default_claim,
         default_stored: |claim| with(claim, "spec", copy_data_source),
-        admission: OwnAdmission::on_create("StorageObjectInUseProtection", |claim| {
-            add_finalizer(claim, "kubernetes.io/pvc-protection")
-        }),
         prepare_create: |claim| {
             set(claim, "status", json!({ "phase": "Pending" }));
             edit::with(claim, "spec", normalize_data_sources);
@@ -46,12 +42,11 @@ pub(crate) const KIND: Kind = Kind {
     },
     rule: ResourceRule { returns_deleted: true, writes_first_update: true, ..ResourceRule::BASE },
     printer: COLUMNS,
-    behaviour: &ClaimClasses,
     ..Kind::of("", "PersistentVolumeClaim")
 };
 
 /// The deprecated annotation that named the storage class before `storageClassName` existed.
-pub(super) const BETA_CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
+pub(crate) const BETA_CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 fn warnings(claim: &At) -> Vec<String> {
     let mut warnings = Vec::new();

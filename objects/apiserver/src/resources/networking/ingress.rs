@@ -1,25 +1,20 @@
 //! Ingress: routes requests from outside the cluster to Services.
 
-use async_trait::async_trait;
 use schema::Value;
 use serde_json::json;
 use values::formats;
 
-use super::ingress_class::DEFAULT;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::{Generation, ResourceRule};
-use crate::registry::{Behaviour, Registry};
 use crate::resources::core::service::columns::load_balancer;
-use crate::resources::default_class;
-use crate::status::{BadValue, FieldErrors, Status};
+use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{SHOWN_MAX, count, items, present_or, text};
 use crate::validation::at::At;
 use crate::validation::metadata::NameRule;
 use crate::validation::{checks, edit, ip};
 
-/// The validation, admission, storage rules and table columns of Ingress.
+/// The validation, storage rules and table columns of Ingress.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
@@ -31,12 +26,11 @@ pub(crate) const KIND: Kind = Kind {
     },
     rule: ResourceRule { generation: Generation::Spec, prefix: "ingress", ..ResourceRule::BASE },
     printer: COLUMNS,
-    behaviour: &Ingresses,
     ..Kind::of("networking.k8s.io", "Ingress")
 };
 
 /// The legacy annotation that held the ingress class before `spec.ingressClassName` existed.
-const CLASS: &str = "kubernetes.io/ingress.class";
+pub(crate) const CLASS: &str = "kubernetes.io/ingress.class";
 
 fn warnings(ingress: &Value, old: Option<&Value>) -> Vec<String> {
     let is_annotated = !ingress["metadata"]["annotations"][CLASS].is_null()
@@ -45,33 +39,6 @@ fn warnings(ingress: &Value, old: Option<&Value>) -> Vec<String> {
     let warning =
         (old.is_none() && is_annotated).then(|| format!("annotation {CLASS:?} {message}"));
     warning.into_iter().collect()
-}
-
-struct Ingresses;
-
-#[async_trait]
-impl Behaviour for Ingresses {
-    /// Implements the DefaultIngressClass admission plugin: a new Ingress without a class gets the
-    /// default class.
-    async fn admit(
-        &self,
-        registry: &Registry,
-        _context: &RequestContext,
-        _target: &Target,
-        ingress: &mut Value,
-        old: Option<&Value>,
-    ) -> Result<(), Status> {
-        let is_named = !ingress["spec"]["ingressClassName"].is_null()
-            || !ingress["metadata"]["annotations"][CLASS].is_null();
-        if old.is_some() || is_named || !registry.runs_plugin("DefaultIngressClass") {
-            return Ok(());
-        }
-        let classes = ("networking.k8s.io", "v1", "ingressclasses");
-        if let Some(name) = default_class::name(registry, classes, &[DEFAULT]).await? {
-            ingress["spec"]["ingressClassName"] = name.into();
-        }
-        Ok(())
-    }
 }
 
 fn ingress(spec: &At, errors: &mut FieldErrors) {

@@ -1,4 +1,3 @@
 //! The kinds of the group `node.k8s.io`.
 
-pub(crate) mod pod_runtime;
 pub(crate) mod runtime_class;

@@ -8,7 +8,6 @@
 
 pub(crate) mod references;
 mod relations;
-pub(crate) mod restriction;
 #[cfg(test)]
 mod tests;
 
@@ -40,7 +39,7 @@ const FOLLOWED: [(&str, &str); 5] = [
 const NAMED: [&str; 5] =
     ["secrets", "configmaps", "persistentvolumeclaims", "serviceaccounts", "resourceclaims"];
 /// The namespace of the nodes' heartbeat Leases.
-const LEASES: &str = "kube-node-lease";
+pub(crate) const LEASES: &str = "kube-node-lease";
 
 /// The reason why a node's request is denied; empty if no reason is given.
 type DenialReason = Cow<'static, str>;

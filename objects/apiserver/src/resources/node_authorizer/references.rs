@@ -30,8 +30,8 @@ pub(crate) fn references_secret(pod: &Value) -> bool {
 }
 
 /// Returns the first kind of API object that a pod refers to, worded as in rejection messages.
-pub(super) fn first_referenced_resource(pod: &Value) -> Option<&'static str> {
-    // Defaults are not applied yet, so the deprecated `serviceAccount` field counts too.
+pub(crate) fn first_referenced_resource(pod: &Value) -> Option<&'static str> {
+    // The deprecated `serviceAccount` field counts too.
     if !text(&pod["spec"], "serviceAccount").is_empty() {
         return Some("serviceaccounts");
     }

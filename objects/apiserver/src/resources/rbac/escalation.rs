@@ -30,12 +30,12 @@ pub(super) struct RoleBindings;
 
 #[async_trait]
 impl Behaviour for Roles {
-    async fn admit(
+    async fn authorize(
         &self,
         registry: &Registry,
         context: &RequestContext,
         target: &Target,
-        new: &mut Value,
+        new: &Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
         let author = RoleAuthor { registry, context, target };
@@ -67,12 +67,12 @@ impl Behaviour for Roles {
 
 #[async_trait]
 impl Behaviour for RoleBindings {
-    async fn admit(
+    async fn authorize(
         &self,
         registry: &Registry,
         context: &RequestContext,
         target: &Target,
-        new: &mut Value,
+        new: &Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
         let author = RoleAuthor { registry, context, target };

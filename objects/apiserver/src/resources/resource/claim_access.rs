@@ -30,7 +30,7 @@ pub(super) struct ClaimAccess {
 
 #[async_trait]
 impl Behaviour for ClaimAccess {
-    async fn check(
+    async fn validate(
         &self,
         registry: &Registry,
         _context: &RequestContext,
@@ -56,7 +56,7 @@ impl Behaviour for ClaimAccess {
         }
     }
 
-    async fn check_status(
+    async fn validate_status(
         &self,
         registry: &Registry,
         context: &RequestContext,

@@ -1,4 +1,3 @@
 //! The kinds of the group `scheduling.k8s.io`.
 
-pub(crate) mod priority;
 pub(crate) mod priority_class;

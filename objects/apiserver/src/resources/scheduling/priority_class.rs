@@ -1,15 +1,12 @@
 //! PriorityClass: defines the scheduling priority of the pods that refer to it.
 
-use async_trait::async_trait;
 use schema::Value;
 use serde_json::json;
 
-use super::priority::check_only_default;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
-use crate::registry::request::{RequestContext, Target};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::registry::selectable::{Fields, scalars};
-use crate::registry::{Behaviour, Registry, deletion, object};
+use crate::registry::{deletion, object};
 use crate::status::{FieldErrors, Status};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{boolean_or, integer, text};
@@ -47,25 +44,8 @@ pub(crate) const KIND: Kind = Kind {
         ..ResourceRule::BASE
     },
     printer: COLUMNS,
-    behaviour: &PriorityClasses,
     ..Kind::of("scheduling.k8s.io", "PriorityClass")
 };
-
-struct PriorityClasses;
-
-#[async_trait]
-impl Behaviour for PriorityClasses {
-    async fn check(
-        &self,
-        registry: &Registry,
-        _context: &RequestContext,
-        target: &Target,
-        class: &Value,
-        _old: Option<&Value>,
-    ) -> Result<(), Status> {
-        check_only_default(registry, &target.resource, class).await
-    }
-}
 
 /// The highest priority of a user-defined class.
 const PRIORITY_MAX: i64 = 1_000_000_000;

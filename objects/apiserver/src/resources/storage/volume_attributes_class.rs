@@ -2,21 +2,17 @@
 
 use serde_json::json;
 
-use crate::registry::kind::{GENERIC, Hooks, Kind, OwnAdmission};
+use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::ResourceRule;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::text;
 use crate::validation::checks;
-use crate::validation::edit::add_finalizer;
 use crate::validation::metadata::NameRule;
 
-/// The admission, validation, storage rules and table columns of VolumeAttributesClass.
+/// The validation, storage rules and table columns of VolumeAttributesClass.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
-        admission: OwnAdmission::on_create("StorageObjectInUseProtection", |class| {
-            add_finalizer(class, "kubernetes.io/vac-protection")
-        }),
         create: |class, errors| {
             checks::required(&class.at("driverName"), errors);
             if class.at("parameters").is_empty() {

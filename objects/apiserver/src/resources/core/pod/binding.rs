@@ -5,12 +5,12 @@
 use schema::Value;
 use serde_json::json;
 
-use super::topology_labels;
 use crate::registry::object::{self, set_condition};
 use crate::registry::request::{Creation, Input, Target, VerbResponse};
 use crate::registry::serving::Registry;
+use crate::registry::stages::WriteSpec;
 use crate::registry::state::Current;
-use crate::registry::update::{UpdatePart, UpdateSpec, check_uid};
+use crate::registry::update::{UpdatePart, check_uid};
 use crate::registry::{prepare, strict};
 use crate::status::{FieldErrors, FieldPath, Status, success};
 
@@ -43,18 +43,12 @@ pub(crate) async fn bind(
         return Err(Status::bad_request("name in URL does not match name in Binding object"));
     }
     check_binding(&binding)?;
-    if binding["target"]["kind"] == "Node" {
-        let node = binding["target"]["name"].as_str().unwrap_or_default().to_owned();
-        topology_labels::add(registry, &mut binding, &node);
-    }
-    registry.check_namespace_active(&target.resource, &target.namespace, &target.name).await?;
-    let (part, dry_run) = (UpdatePart::Prepared, options.dry_run);
-    let change = UpdateSpec { target, part, dry_run, may_create: false, empty_parts: None };
+    let spec = WriteSpec::for_subresource(target, UpdatePart::Prepared, options.dry_run);
     let now = registry.seams().now_text();
     registry
-        .guaranteed_update(context, &change, |current| {
+        .guaranteed_update(context, &spec, |current| {
             let current = current.expect("a binding does not create");
-            Ok((apply_binding(target, &binding, current, &now)?, Vec::new()))
+            apply_binding(target, &binding, current, &now)
         })
         .await?;
     let mut response = VerbResponse::status(201, success(Some(201), None));

@@ -11,9 +11,10 @@ use crate::registry::object::{self, set_condition};
 use crate::registry::options::DeleteOptions;
 use crate::registry::request::{Creation, RequestContext, Target, VerbResponse};
 use crate::registry::serving::Registry;
+use crate::registry::stages::WriteSpec;
 use crate::registry::state::Attempt;
 use crate::registry::strict;
-use crate::registry::update::{UpdatePart, UpdateSpec};
+use crate::registry::update::UpdatePart;
 use crate::selector::LabelSelector;
 use crate::status::{FieldErrors, FieldPath, Reason, Status, success};
 
@@ -46,7 +47,6 @@ pub(super) async fn evict(
     if object::text(&eviction, "name") != target.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
-    registry.check_namespace_active(&target.resource, &target.namespace, &target.name).await?;
     let mut delete = delete_options(&target.name, &eviction["deleteOptions"])?;
     delete.dry_run |= options.dry_run;
     let request = Eviction { registry, context, target, dry_run: delete.dry_run };
@@ -102,7 +102,7 @@ impl Eviction<'_> {
         if !self.dry_run {
             self.mark_disrupted(self.target, &mut delete).await?;
         }
-        // The eviction has already passed admission, so admission does not run again for the
+        // The eviction has already passed admission, so webhooks and policies do not see the
         // deletion.
         let context = RequestContext { is_admitted: true, ..self.context.clone() };
         self.registry.delete_object(&context, &pod_target, &delete).await.map(drop)
@@ -115,13 +115,12 @@ impl Eviction<'_> {
         target: &Target,
         delete: &mut DeleteOptions,
     ) -> Result<(), Status> {
-        let (part, dry_run) = (UpdatePart::Prepared, false);
-        let change = UpdateSpec { target, part, dry_run, may_create: false, empty_parts: None };
+        let spec = WriteSpec::for_subresource(target, UpdatePart::Prepared, false);
         let now = self.registry.seams().now_text();
         let requested = delete.clone();
         let changed = self
             .registry
-            .guaranteed_update(self.context, &change, |current| {
+            .guaranteed_update(self.context, &spec, |current| {
                 let current = current.expect("an eviction does not create");
                 check_preconditions(&target.resource, &requested, current)?;
                 let mut pod = current.value.clone();
@@ -134,7 +133,7 @@ impl Eviction<'_> {
                     "lastTransitionTime": now,
                 });
                 set_condition(&mut pod, condition);
-                Ok((pod, Vec::new()))
+                Ok(pod)
             })
             .await?;
         if let Some(version) = &mut delete.preconditions.resource_version {

@@ -6,7 +6,6 @@ mod apparmor;
 pub(crate) mod binding;
 mod columns;
 mod container;
-mod declared_features;
 mod defaults;
 pub(crate) mod deprecations;
 pub(crate) mod environment;
@@ -18,13 +17,10 @@ mod mounts;
 mod overlaps;
 mod probe;
 mod resize;
-mod resize_check;
 mod resources;
 pub(crate) mod scheduling;
 mod security;
-mod service_account;
 mod spec;
-mod topology_labels;
 mod update;
 mod warnings;
 mod windows;
@@ -36,13 +32,11 @@ use serde_json::json;
 use values::quantity::Amount;
 
 use self::columns::COLUMNS;
-use crate::registry::kind::{GENERIC, Hooks, Kind, ObjectPart, OwnAdmission};
-use crate::registry::request::{Creation, RequestContext, Target, VerbResponse};
+use crate::registry::kind::{GENERIC, Hooks, Kind, ObjectPart};
+use crate::registry::request::{Creation, VerbResponse};
 use crate::registry::rules::{Generation, Grace, ResourceRule, StatusMetadata};
 use crate::registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalar_or_absent, scalars};
 use crate::registry::{Behaviour, Registry};
-use crate::resources::node::pod_runtime;
-use crate::resources::scheduling::priority;
 use crate::selector::{FieldLabels, UnknownFieldMessage};
 use crate::status::{FieldErrors, Status};
 use crate::validation::at::At;
@@ -56,14 +50,15 @@ pub(crate) use warnings::{
     template as template_warnings,
 };
 
+/// The annotation that marks a mirror pod, which is the API copy of a static pod that a node runs
+/// from a file.
+pub(crate) const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
+
 /// The definition of the Pod kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: defaults::default_pod,
-        admission: OwnAdmission::on_create_and_update("DefaultTolerationSeconds", |pod| {
-            edit::with(pod, "spec", add_default_tolerations);
-        }),
         early_warnings: |pod| apparmor::warnings(&At::root(pod)),
         prepare_create,
         prepare_update,
@@ -116,60 +111,6 @@ struct PodBehaviour;
 
 #[async_trait]
 impl Behaviour for PodBehaviour {
-    async fn admit(
-        &self,
-        registry: &Registry,
-        _context: &RequestContext,
-        target: &Target,
-        new: &mut Value,
-        old: Option<&Value>,
-    ) -> Result<(), Status> {
-        match old {
-            None => {
-                let resource = &target.resource;
-                service_account::fill(registry, resource, new).await?;
-                priority::fill(registry, resource, new).await?;
-                pod_runtime::fill(registry, resource, new).await?;
-                let node = edit::text(new, "spec.nodeName").to_owned();
-                topology_labels::add(registry, new, &node);
-                Ok(())
-            }
-            Some(old) => {
-                priority::keep(registry, new, old);
-                service_account::restore_injected_fields(new, old);
-                Ok(())
-            }
-        }
-    }
-
-    async fn check(
-        &self,
-        registry: &Registry,
-        _context: &RequestContext,
-        target: &Target,
-        new: &Value,
-        old: Option<&Value>,
-    ) -> Result<(), Status> {
-        match (old, target.subresource.as_deref()) {
-            (None, _) => {
-                service_account::check(registry, &target.resource, new).await?;
-                pod_runtime::check(registry, &target.resource, new).await
-            }
-            (Some(_), Some("ephemeralcontainers")) => {
-                service_account::check_ephemeral(registry, &target.resource, new).await
-            }
-            (Some(old), None) => {
-                declared_features::check(registry, &target.resource, new, old).await
-            }
-            (Some(old), Some("resize")) => {
-                let resource = &target.resource;
-                declared_features::check(registry, resource, new, old).await?;
-                resize_check::check(registry, resource, new, old).await
-            }
-            _ => Ok(()),
-        }
-    }
-
     async fn create(
         &self,
         registry: &Registry,
@@ -219,7 +160,7 @@ fn create(pod: &At, errors: &mut FieldErrors) {
         spec.at("nodeName").forbidden(errors, message);
     }
     let annotations = pod.at("metadata.annotations");
-    let mirror = annotations.key(service_account::MIRROR_ANNOTATION);
+    let mirror = annotations.key(MIRROR_ANNOTATION);
     if mirror.is_set() && spec.text_of("nodeName").is_empty() {
         mirror.invalid(errors, "must set spec.nodeName if mirror pod annotation is set");
     }
@@ -242,28 +183,6 @@ pub(crate) fn validate_template(template: &At, errors: &mut FieldErrors) {
     if added > 0 {
         let message = "ephemeral containers not allowed in pod template";
         template.at("spec.ephemeralContainers").forbidden(errors, message);
-    }
-}
-
-/// Implements the DefaultTolerationSeconds admission plugin: on create and on every update, adds
-/// tolerations that let a pod stay on a not-ready or unreachable node for five minutes.
-fn add_default_tolerations(spec: &mut Value) {
-    for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
-        let covered = |toleration: &Value| {
-            let toleration_key = edit::text(toleration, "key");
-            let toleration_effect = edit::text(toleration, "effect");
-            (toleration_key == key || toleration_key.is_empty())
-                && (toleration_effect == "NoExecute" || toleration_effect.is_empty())
-        };
-        let tolerations = spec.get("tolerations").and_then(Value::as_array);
-        if tolerations.is_some_and(|list| list.iter().any(covered)) {
-            continue;
-        }
-        let mut list = tolerations.cloned().unwrap_or_default();
-        list.push(json!({
-            "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300,
-        }));
-        set(spec, "tolerations", list);
     }
 }
 

@@ -67,7 +67,7 @@ struct Services;
 
 #[async_trait]
 impl Behaviour for Services {
-    async fn reserve(
+    async fn allocate(
         &self,
         registry: &Registry,
         resource: &ServedResource,

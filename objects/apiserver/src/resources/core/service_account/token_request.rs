@@ -41,7 +41,6 @@ pub(super) async fn create(
     let mut warnings = strict::report_findings(input.findings, options.field_validation, &body)?;
     let mut request = input.value;
     prepare::check_namespace(&target.resource, &target.namespace, &mut request)?;
-    registry.check_namespace_active(&target.resource, &target.namespace, &target.name).await?;
     let uid = account_uid(registry, target, &request).await?;
     let now = registry.seams().clock.now();
     for (field, value) in [("name", target.name.as_str()), ("uid", uid.as_str())] {

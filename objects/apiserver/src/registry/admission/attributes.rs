@@ -1,0 +1,102 @@
+//! The description of a request under admission, like Kubernetes' `admission.Attributes`.
+
+use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
+use schema::Value;
+
+use super::reinvocation::Reinvocation;
+use crate::registry::object;
+use crate::registry::request::{RequestContext, Target};
+use crate::status::Status;
+
+/// The operation of a request under admission. A patch is an update, or a create if the object does
+/// not exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AdmissionOperation {
+    /// The creation of an object, or a POST to a subresource such as `pods/eviction`.
+    Create,
+    /// The update of an object or of a subresource.
+    Update,
+    /// The deletion of an object.
+    Delete,
+    /// A connection such as `pods/exec`, whose object holds the options of the connection.
+    Connect,
+}
+
+/// Everything that admission plugins know about a request, apart from its new object.
+pub(crate) struct AdmissionAttributes<'a> {
+    /// The user, the authorizers, and the warnings and audit annotations of the request.
+    pub(crate) context: &'a RequestContext,
+    /// The resource and object that the request targets.
+    pub(crate) target: &'a Target,
+    /// The operation.
+    pub(crate) operation: AdmissionOperation,
+    /// The existing object, for an update or a deletion.
+    pub(crate) old: Option<&'a Value>,
+    /// Whether the request is a dry run.
+    pub(crate) dry_run: bool,
+    reinvocation: Mutex<Reinvocation>,
+    rollbacks: Mutex<Vec<BoxFuture<'static, ()>>>,
+}
+
+impl<'a> AdmissionAttributes<'a> {
+    pub(in crate::registry) fn new(
+        context: &'a RequestContext,
+        target: &'a Target,
+        operation: AdmissionOperation,
+        old: Option<&'a Value>,
+        dry_run: bool,
+    ) -> Self {
+        let (reinvocation, rollbacks) = Default::default();
+        Self { context, target, operation, old, dry_run, reinvocation, rollbacks }
+    }
+
+    /// Returns the API group, the resource and the subresource. The subresource may be empty.
+    pub(crate) fn resource(&self) -> (&'a str, &'a str, &'a str) {
+        let Target { resource, subresource, .. } = self.target;
+        (resource.group(), resource.plural(), subresource.as_deref().unwrap_or_default())
+    }
+
+    /// Returns whether the request creates an object of this resource, rather than posting to one
+    /// of its subresources.
+    pub(crate) fn creates(&self, group: &str, plural: &str) -> bool {
+        self.operation == AdmissionOperation::Create && self.resource() == (group, plural, "")
+    }
+
+    /// Returns whether the request updates this subresource, or the main resource if `subresource`
+    /// is empty.
+    pub(crate) fn updates(&self, group: &str, plural: &str, subresource: &str) -> bool {
+        self.operation == AdmissionOperation::Update
+            && self.resource() == (group, plural, subresource)
+    }
+
+    /// Returns whether the request creates or updates an object through its main resource.
+    pub(crate) fn writes(&self, group: &str, plural: &str) -> bool {
+        self.creates(group, plural) || self.updates(group, plural, "")
+    }
+
+    /// Builds the 403 error of a plugin. The error has the name from the request's path, or else
+    /// the `name` or `generateName` of `object`.
+    pub(crate) fn forbidden(&self, object: &Value, reason: impl std::fmt::Display) -> Status {
+        let Target { resource, name, .. } = self.target;
+        let [own, prefix] = ["name", "generateName"].map(|field| object::text(object, field));
+        let name = [name.as_str(), own, prefix].into_iter().find(|name| !name.is_empty());
+        let (group, plural) = (resource.group(), resource.plural());
+        Status::forbidden(group, plural, name.unwrap_or("Unknown"), &reason.to_string())
+    }
+
+    /// Returns the record of the mutating webhooks and policies that have run.
+    pub(crate) fn reinvocation(&self) -> MutexGuard<'_, Reinvocation> {
+        self.reinvocation.lock()
+    }
+
+    /// Registers a future that undoes a side effect of a plugin. The future runs only if the object
+    /// is known not to have been stored.
+    pub(crate) fn add_rollback(&self, rollback: BoxFuture<'static, ()>) {
+        self.rollbacks.lock().push(rollback);
+    }
+
+    pub(super) fn take_rollbacks(&self) -> Vec<BoxFuture<'static, ()>> {
+        std::mem::take(&mut *self.rollbacks.lock())
+    }
+}
