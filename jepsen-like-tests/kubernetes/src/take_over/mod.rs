@@ -15,8 +15,8 @@ use crate::sides::Api;
 use control_plane::ControlPlane;
 use inventory::{Inventory, Tolerance};
 
-/// Runs the suite and prints each check. With `Api::Real` as the successor, Kubernetes takes over
-/// from itself, which shows that the checks demand no more than it does.
+/// Runs the suite and prints each check. With `Api::Upstream` as the successor, Kubernetes takes
+/// over from itself, which shows that the checks demand no more than it does.
 ///
 /// *Errors*: a check failed.
 pub async fn run(programs: &Programs, successor: Api) -> Result<()> {
