@@ -5,6 +5,7 @@
 //! compared, not metadata, so a replaced link counts as a change too (ADR 12). Each value
 //! has a thread that reads its files, so that a file system that hangs delays no request.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -15,10 +16,11 @@ use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use crate::TrustedCertificates;
+use crate::authority::AuthorityError;
 use crate::certificate::validity;
 use crate::handshake::certified_key;
 use crate::pem::{self, PemError};
+use crate::{Authority, KeyError, SigningKey, TrustedCertificates};
 
 /// How long a value is used before its files are read again.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +40,12 @@ pub enum FileError {
     /// The key is of an unknown type, or belongs to another certificate.
     #[error("cannot use {} as the key of {}: {}", .0.key.display(), .0.certificate.display(), .1)]
     Pair(PairFiles, Box<rustls::Error>),
+    /// The file holds no key that can sign.
+    #[error("error reading key file {}: {}", .0.display(), .1)]
+    Key(PathBuf, KeyError),
+    /// The certificate and the key do not form a CA that can sign.
+    #[error("{} and {}: {}", .0.certificate.display(), .0.key.display(), .1)]
+    Authority(PairFiles, Box<AuthorityError>),
 }
 
 /// The files of a certificate chain and of its key, which may be the same file.
@@ -59,6 +67,9 @@ pub struct Expiry {
     /// The time of the expiry. *Units*: Unix time in seconds.
     pub not_after_s: i64,
 }
+
+/// Returns the expiries of the certificates that a [`Reloading`] value currently uses.
+pub type ExpirySource = Box<dyn Fn() -> Vec<Expiry> + Send + Sync>;
 
 /// Logs a certificate that has expired or expires soon. *Units*: seconds until its expiry.
 pub fn log_if_expiring(path: &Path, remaining_s: i64) {
@@ -90,6 +101,12 @@ struct FileCopy {
 pub struct FileReader {
     copies: Vec<FileCopy>,
     expiries: Vec<Expiry>,
+    /// The contents from which the new value is built.
+    used: BTreeMap<PathBuf, Vec<u8>>,
+    /// The contents from which the current value was built. It is empty during the first load.
+    previous: BTreeMap<PathBuf, Vec<u8>>,
+    /// Whether [`Self::check_change`] has rejected a change.
+    has_rejected: bool,
 }
 
 impl FileReader {
@@ -97,6 +114,15 @@ impl FileReader {
     ///
     /// *Errors*: it cannot be read.
     pub fn read(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
+        if let Some(content) = self.used.get(path) {
+            return Ok(content.clone());
+        }
+        let content = self.read_once(path)?;
+        self.used.insert(path.to_owned(), content.clone());
+        Ok(content)
+    }
+
+    fn read_once(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
         let earlier = self.copies.iter().find(|copy| copy.path == path);
         if let Some(content) = earlier.and_then(|copy| copy.content.clone()) {
             return Ok(content);
@@ -108,13 +134,65 @@ impl FileReader {
         read.map_err(|error| FileError::Read(path.to_owned(), error))
     }
 
-    /// Makes every later read of a file return the content that it had at the start.
+    /// Returns the content of a file as text.
     ///
     /// *Errors*: it cannot be read.
-    pub fn pin_content(&mut self, path: &Path) -> Result<(), FileError> {
-        self.read(path)?;
-        self.copies.iter_mut().filter(|copy| copy.path == path).for_each(|it| it.is_pinned = true);
-        Ok(())
+    pub fn read_text(&mut self, path: &Path) -> Result<String, FileError> {
+        Ok(String::from_utf8_lossy(&self.read(path)?).into_owned())
+    }
+
+    /// Runs `check` if a file differs from the content that is in use; the first load skips it. If
+    /// the check fails, its error is logged and later reads of the file return the content that is
+    /// in use, so that changes to the other files still take effect. The check runs again when a
+    /// file that it has read changes.
+    pub fn check_change<E: fmt::Display>(
+        &mut self,
+        path: &Path,
+        check: impl FnOnce(&mut Self) -> Result<(), E>,
+    ) {
+        let Some(previous) = self.previous.get(path).cloned() else { return };
+        if self.read_once(path).is_ok_and(|content| content == previous) {
+            return;
+        }
+        let before = (self.used.clone(), self.expiries.clone());
+        let checked = check(self);
+        (self.used, self.expiries) = before;
+        if let Err(error) = checked {
+            log_failure(path, &error);
+            self.used.insert(path.to_owned(), previous);
+            self.has_rejected = true;
+        }
+    }
+
+    /// Reads a key that signs tokens.
+    ///
+    /// *Errors*: the file is missing, or has no usable private key.
+    pub fn read_signing_key(&mut self, path: &Path) -> Result<SigningKey, FileError> {
+        SigningKey::from_pem(&self.read_text(path)?).map_err(|it| FileError::Key(path.into(), it))
+    }
+
+    /// Reads a CA that signs certificates.
+    ///
+    /// *Errors*: a file is missing or invalid, or the two are not a pair.
+    pub fn read_authority(&mut self, files: &PairFiles) -> Result<Authority, FileError> {
+        self.read_certificates(&files.certificate, true)?;
+        Authority::from_pem(&self.read_text(&files.certificate)?, &self.read_text(&files.key)?)
+            .map_err(|error| FileError::Authority(files.clone(), error.into()))
+    }
+
+    /// Returns the unchanged text of a file of CAs.
+    ///
+    /// *Errors*: the file is missing or damaged, or has no certificate.
+    pub fn read_ca_text(&mut self, path: &Path) -> Result<String, FileError> {
+        self.read_certificates(path, true)?;
+        self.read_text(path)
+    }
+
+    /// Records the expiry of certificates that the caller has parsed from this file.
+    pub fn record_expiry(&mut self, path: &Path, is_ca: bool, found: &[CertificateDer<'_>]) {
+        let end = found.iter().filter_map(|der| Some(validity(der)?.end)).min();
+        let path = path.to_owned();
+        self.expiries.extend(end.map(|end| Expiry { path, is_ca, not_after_s: end - 1 }));
     }
 
     /// Reads a chain and its key.
@@ -154,8 +232,7 @@ impl FileReader {
         if found.is_empty() {
             return Err(FileError::Content(path, "PEM certificate"));
         }
-        let end = found.iter().filter_map(|der| Some(validity(der)?.end)).min();
-        self.expiries.extend(end.map(|end| Expiry { path, is_ca, not_after_s: end - 1 }));
+        self.record_expiry(&path, is_ca, &found);
         Ok(found)
     }
 }
@@ -179,11 +256,11 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         let value = Arc::new(load(&mut reader)?);
         let reloading = Arc::new(Reloading {
             load: Box::new(move |reader| Ok(load(reader)?)),
-            value: RwLock::new((value, reader.expiries)),
+            value: RwLock::new((value, std::mem::take(&mut reader.expiries))),
         });
         if reader.copies.iter().any(|copy| !copy.is_pinned) {
             let (weak, thread) = (Arc::downgrade(&reloading), std::thread::Builder::new());
-            let follow = move || Self::follow(&weak, reader.copies);
+            let follow = move || Self::follow(&weak, reader);
             if let Err(error) = thread.name("certificates".to_owned()).spawn(follow) {
                 tracing::warn!(%error, "cannot start a thread; certificates will not be reloaded");
             }
@@ -191,12 +268,18 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         Ok(reloading)
     }
 
+    /// Returns a function that calls [`Self::expiries`], for callers that do not know `T`.
+    pub fn expiry_source(self: &Arc<Self>) -> ExpirySource {
+        let reloading = Arc::clone(self);
+        Box::new(move || reloading.expiries())
+    }
+
     /// Polls the files for changes until the value is dropped.
-    fn follow(weak: &Weak<Self>, mut copies: Vec<FileCopy>) {
+    fn follow(weak: &Weak<Self>, mut last: FileReader) {
         loop {
             std::thread::sleep(CHECK_INTERVAL);
             let Some(reloading) = weak.upgrade() else { return };
-            reloading.reload_if_changed(&mut copies);
+            reloading.reload_if_changed(&mut last);
         }
     }
 }
@@ -212,24 +295,30 @@ impl<T> Reloading<T> {
         self.value.read().1.clone()
     }
 
-    fn reload_if_changed(&self, copies: &mut Vec<FileCopy>) {
+    /// `last` holds the files as they were last read, and the contents that are in use.
+    fn reload_if_changed(&self, last: &mut FileReader) {
         let has_changed =
             |it: &&FileCopy| !it.is_pinned && std::fs::read(&it.path).ok() != it.content;
-        let Some(changed) = copies.iter().find(has_changed) else { return };
-        let path = changed.path.display().to_string();
-        copies.retain(|copy| copy.is_pinned);
-        let mut reader = FileReader { copies: std::mem::take(copies), expiries: Vec::new() };
+        let Some(changed) = last.copies.iter().find(has_changed) else { return };
+        let path = changed.path.clone();
+        let copies = last.copies.iter().filter(|copy| copy.is_pinned).cloned().collect();
+        let mut reader = FileReader { copies, previous: last.used.clone(), ..Default::default() };
         match (self.load)(&mut reader) {
+            Ok(_) if reader.has_rejected && reader.used == last.used => {}
             Ok(value) => {
                 *self.value.write() = (Arc::new(value), reader.expiries);
-                tracing::info!(path, "reloaded certificates");
+                last.used = reader.used;
+                tracing::info!(path = path.display().to_string(), "reloaded certificates");
             }
-            Err(error) => {
-                tracing::warn!(path, %error, "failed to reload certificates; keeping the old ones");
-            }
+            Err(error) => log_failure(&path, &error),
         }
-        *copies = reader.copies;
+        last.copies = reader.copies;
     }
+}
+
+fn log_failure(path: &Path, error: &dyn fmt::Display) {
+    let path = path.display().to_string();
+    tracing::warn!(path, %error, "failed to reload certificates; keeping the old ones");
 }
 
 impl<T> fmt::Debug for Reloading<T> {
@@ -243,3 +332,6 @@ impl ResolvesServerCert for Reloading<CertifiedKey> {
         Some(self.current())
     }
 }
+
+#[cfg(test)]
+mod tests;
