@@ -23,7 +23,6 @@ use std::sync::Arc;
 pub use certificate::PeerCertificate;
 pub(crate) use client::client_config;
 pub(crate) use expiry::Expiry;
-pub(crate) use files::read as read_file;
 pub(crate) use handshake::{RejectionReason, accept, close_after_alert};
 pub use side::TlsSide;
 

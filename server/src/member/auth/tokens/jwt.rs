@@ -2,12 +2,13 @@
 //!
 //! Invariants: only the configured signing method is accepted, so a token cannot choose how it is
 //! verified; a token without a user or a revision is invalid. Compat: the claims are etcd's. A JWT
-//! cannot be revoked: it is valid until it expires, or until a change to users makes its auth
-//! revision stale.
+//! cannot be revoked: it is valid until it expires, until the key is replaced, or until a change to
+//! users makes its auth revision stale.
 
-use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use credentials::reload::Reloading;
 use credentials::token::{self, Token};
 use proto::status::EtcdError;
 use serde::Deserialize;
@@ -18,7 +19,6 @@ use super::keys::JwtKeys;
 use crate::clock::since_1970;
 use crate::config::{AuthTokenError, JwtOptions};
 use crate::member::error::ServeError;
-use crate::tls::read_file;
 
 /// Compat: etcd's error for signing a token when only a public key is configured.
 const VERIFY_ONLY: &str = "auth: token signing attempted with verify-only key";
@@ -35,27 +35,24 @@ struct ReceivedClaims {
 
 /// Signs and verifies JWTs.
 pub(crate) struct JwtTokens {
-    keys: JwtKeys,
+    keys: Arc<Reloading<JwtKeys>>,
     ttl: Duration,
 }
 
 impl JwtTokens {
-    /// Loads the key files named in the options.
+    /// Loads the key files named in the options, and reloads them when they change.
     ///
     /// *Errors*: a key is missing or invalid; the messages are etcd's.
     pub(crate) fn open(options: &JwtOptions) -> Result<Self, AuthTokenError> {
-        let read = |path: &Option<std::path::PathBuf>| {
-            path.as_deref().map(|path: &Path| read_file(path)).transpose()
-        };
-        let public = read(&options.public_key).map_err(|_| AuthTokenError::Options)?;
-        let private = read(&options.private_key).map_err(|_| AuthTokenError::Options)?;
-        let keys = JwtKeys::read(options.method, public.as_deref(), private.as_deref())?;
+        let files = options.clone();
+        let keys = Reloading::new(move |reader| JwtKeys::load(reader, &files))?;
         Ok(JwtTokens { keys, ttl: options.ttl })
     }
 
     /// Signs a token for a user at the given auth revision.
     pub(crate) fn sign(&self, username: &str, revision: u64) -> Result<String, ServeError> {
-        let key = self.keys.signing.as_ref().ok_or(ServeError::Unknown(VERIFY_ONLY))?;
+        let keys = self.keys.current();
+        let key = keys.signing.as_ref().ok_or(ServeError::Unknown(VERIFY_ONLY))?;
         let exp = since_1970().saturating_add(self.ttl).as_secs();
         let claims = json!({"exp": exp, "revision": revision, "username": username});
         token::sign_with(key, &claims).map_err(|_| ServeError::Unknown("the token is not signed"))
@@ -67,8 +64,9 @@ impl JwtTokens {
         let is_current = |claims: &ReceivedClaims| {
             claims.exp.is_none_or(|exp| now <= exp) && claims.nbf.is_none_or(|nbf| nbf <= now)
         };
+        let keys = self.keys.current();
         let given = Token::read(token)
-            .and_then(|it| ReceivedClaims::deserialize(it.verify_with(&self.keys.verifying)?).ok())
+            .and_then(|it| ReceivedClaims::deserialize(it.verify_with(&keys.verifying)?).ok())
             .filter(is_current)
             .ok_or(EtcdError::InvalidAuthToken)?;
         // Truncate towards zero, as Go's conversion does. Compat: revision 0 means "no user". No
@@ -80,6 +78,7 @@ impl JwtTokens {
 
 #[cfg(test)]
 mod tests {
+    use credentials::reload::CHECK_INTERVAL;
     use credentials::token_keys::{Method, Signer};
 
     use super::*;
@@ -212,5 +211,41 @@ mod tests {
         ] {
             assert_eq!(tokens.verify(&wrong), Err(EtcdError::InvalidAuthToken), "{wrong}");
         }
+    }
+
+    async fn wait_until(claim: &str, is_true: impl Fn() -> bool) {
+        let began = std::time::Instant::now();
+        let mut pulse = tokio::time::interval(CHECK_INTERVAL / 20);
+        while !is_true() {
+            assert!(began.elapsed() < 30 * CHECK_INTERVAL, "not in time: {claim}");
+            pulse.tick().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_new_pair_of_keys_is_loaded_and_an_emptied_file_is_ignored() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (public, private) = (folder.path().join("public"), folder.path().join("private"));
+        let write =
+            |path: &std::path::Path, text: &str| std::fs::write(path, text).expect("written");
+        write(&public, EC_PUBLIC);
+        write(&private, EC);
+        let (public_key, private_key) = (Some(public.clone()), Some(private.clone()));
+        let ttl = Duration::from_secs(600);
+        let options = JwtOptions { method: Method::ES256, public_key, private_key, ttl };
+        let tokens = JwtTokens::open(&options).expect("a pair");
+        let old = tokens.sign("ann", 7).expect("signed");
+
+        let first = tokens.keys.current();
+        write(&private, "");
+        write(&public, &format!("{EC_PUBLIC}\n"));
+        wait_until("the files are read", || !Arc::ptr_eq(&first, &tokens.keys.current())).await;
+        assert!(tokens.verify(&old).is_ok() && tokens.sign("ann", 7).is_ok());
+
+        let new = rcgen::KeyPair::generate().expect("a key");
+        write(&public, &new.public_key_pem());
+        write(&private, &new.serialize_pem());
+        wait_until("the old key is rejected", || tokens.verify(&old).is_err()).await;
+        assert!(tokens.verify(&tokens.sign("ann", 7).expect("signed")).is_ok());
     }
 }

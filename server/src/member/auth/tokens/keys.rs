@@ -3,11 +3,14 @@
 //! Invariants: a private key alone can both sign and verify; a public key alone can only verify;
 //! two keys that do not match are rejected. No error reveals a key's content.
 
+use std::path::Path;
+
 use credentials::Certificate;
 use credentials::pem::{self, PemError};
+use credentials::reload::{FileError, FileReader};
 use credentials::token_keys::{Family, Method, Signer, Verifier};
 
-use crate::config::AuthTokenError;
+use crate::config::{AuthTokenError, JwtOptions};
 
 /// The signing and verifying keys.
 pub(super) struct JwtKeys {
@@ -17,8 +20,27 @@ pub(super) struct JwtKeys {
 }
 
 impl JwtKeys {
+    /// Reads the key files that the options name.
+    pub(super) fn load(
+        reader: &mut FileReader,
+        options: &JwtOptions,
+    ) -> Result<Self, AuthTokenError> {
+        let mut read = |path: &Path| {
+            // Compat: at startup, an empty file counts as a key that was not given. Later, it is a
+            // file that is being rewritten.
+            reader.check_change(path, |reader| match reader.read(path)?.is_empty() {
+                true => Err(FileError::Content(path.to_owned(), "key")),
+                false => Ok(()),
+            });
+            reader.read(path).map_err(|_| AuthTokenError::Options)
+        };
+        let public = options.public_key.as_deref().map(&mut read).transpose()?;
+        let private = options.private_key.as_deref().map(&mut read).transpose()?;
+        Self::parse(options.method, public.as_deref(), private.as_deref())
+    }
+
     /// Parses the contents of the public and private key files, either of which may be absent.
-    pub(super) fn read(
+    fn parse(
         method: Method,
         public: Option<&[u8]>,
         private: Option<&[u8]>,
