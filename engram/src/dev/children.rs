@@ -21,8 +21,8 @@ use super::options::{Node, Options};
 use super::ready_text;
 use crate::server::PARENT_VARIABLE;
 use crate::server::store_access::reserve_port;
-use crate::system::notify;
 use crate::system::signals::ShutdownSignals;
+use crate::system::{file_limit, notify};
 use crate::{help, logging};
 
 /// The timeout for all members to become healthy.
@@ -53,6 +53,7 @@ async fn run_members(options: &Options) -> Result<()> {
         let log = options.kubernetes_log().display().to_string();
         logging::start("info", LogFormat::Json, &[log])?;
     }
+    file_limit::raise();
     let mut running = Vec::new();
     let mut reserved_ports = Vec::new();
     for node in options.nodes() {

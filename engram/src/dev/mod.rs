@@ -26,6 +26,7 @@ use server::config::LogFormat;
 
 use crate::server::store_access::OwnerFilter;
 use crate::server::wiring;
+use crate::system::file_limit;
 use crate::{help, logging};
 use kubernetes::Kubernetes;
 pub(crate) use options::Options;
@@ -73,6 +74,7 @@ fn check_and_run(options: &mut Options) -> Result<()> {
 fn run_single_member(options: &Options) -> Result<()> {
     let node = options.nodes().remove(0);
     logging::start("info", LogFormat::Json, &[node.log.display().to_string()])?;
+    file_limit::raise();
     let sidecar = DevSidecar { options: options.clone(), kubernetes: None };
     let process = wiring::MemberProcess { has_parent: false, sidecar: Some(Box::new(sidecar)) };
     let result = process.run(node.config()?);

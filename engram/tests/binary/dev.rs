@@ -107,3 +107,23 @@ async fn port_or_data_directory_in_use_is_reported_in_the_error() {
     assert_eq!(code, 1);
     assert!(error.contains("it is in use by another process"), "{error}");
 }
+
+#[tokio::test]
+async fn the_limit_on_open_files_is_raised_to_the_hard_limit() {
+    for nodes in ["1", "3"] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (engram, port) = (crate::support::engram().display().to_string(), free_ports());
+        let line =
+            format!("dev --no-kubernetes --data-dir data --client-port {port} --nodes {nodes}");
+        let script = format!("ulimit -Sn 256 && exec \"$0\" {line} >&2");
+        let mut shell = crate::support::command("/bin/sh".as_ref(), &["-c", &script, &engram]);
+        let child = shell.current_dir(folder.path()).spawn().expect("it starts");
+        let mut dev = Process::once_logged(child, port, "  engram ctl").await;
+        let path = format!("/proc/{}/limits", dev.child.id().expect("it runs"));
+        let limits = std::fs::read_to_string(path).expect("the limits");
+        let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+        let values: Vec<&str> = line.expect("a limit").split_whitespace().collect();
+        assert_eq!(values[0], values[1], "{nodes} nodes");
+        dev.stop(Signal::INT).await;
+    }
+}
