@@ -56,7 +56,7 @@ groups:
     expr: (engram_certificate_expiration_timestamp_seconds{job=~"engram.*"} - time()) / 86400 < 14
     for: 5m
     labels: {severity: warning}
-    annotations: {summary: "The {{ $labels.usage }} certificate for {{ $labels.listener }} connections of {{ $labels.instance }} expires within 14 days"}
+    annotations: {summary: "The {{ $labels.usage }} certificate ({{ $labels.listener }}) of {{ $labels.instance }} expires within 14 days"}
   - alert: EngramStateDiffers
     expr: increase(engram_raft_digest_mismatches_total{job=~"engram.*"}[15m]) > 0
     for: 0m

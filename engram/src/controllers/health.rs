@@ -9,8 +9,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use accept::AcceptLoop;
 use anyhow::{Context as _, Error, Result, bail};
-use apiserver::rest::HealthCheck;
+use apiserver::rest::{CertificateExpiries, HealthCheck};
 use controller_runtime::Client;
 use controller_runtime::api::reviews::authorize_path;
 use controller_runtime::health::Health;
@@ -24,9 +25,8 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::ServerConfig;
 use rustls::server::ResolvesServerCert;
-use rustls::sign::SingleCertAndKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 use super::CalledAs;
@@ -38,9 +38,6 @@ const DEFAULT_PORT: u16 = 10257;
 const CONNECTIONS_MAX: usize = 256;
 /// The maximum lifetime of a connection. Each connection carries a single request.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay after a failed accept, which gives other connections time to release their file
-/// descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) const HEALTH_FLAGS: &[Flag] = &[
     supported("secure-port", "the HTTPS port of health checks and metrics (10257); 0 for none"),
@@ -92,7 +89,7 @@ pub(crate) struct HealthSettings {
     address: IpAddr,
     /// The value of `--secure-port`, or `None` if the flag was not given.
     port: Option<u16>,
-    certificate: Option<(String, String)>,
+    certificate: Option<Arc<Reloading<CertifiedKey>>>,
     open_paths: Vec<String>,
 }
 
@@ -100,12 +97,13 @@ struct HealthServer {
     acceptor: TlsAcceptor,
     open_paths: Vec<String>,
     health: Health,
+    certificates: Arc<CertificateExpiries>,
     client: Client,
 }
 
 impl HealthSettings {
-    /// Reads the settings from the flags. *Errors*: a flag has an invalid value, or only one of the
-    /// certificate and the key is given.
+    /// Reads the settings from the flags. *Errors*: a flag has an invalid value, or the certificate
+    /// and the key are not a pair.
     pub(crate) fn read(given: &GivenFlags, invoked_as: CalledAs) -> Result<Self> {
         let default_address = match invoked_as {
             CalledAs::Engram => Ipv4Addr::LOCALHOST,
@@ -123,6 +121,14 @@ impl HealthSettings {
         };
         let address = given.parsed("bind-address").map_err(Error::msg)?;
         let port = given.parsed("secure-port").map_err(Error::msg)?;
+        // Without a port, the files are not used and need not exist.
+        let certificate = certificate.filter(|_| port != Some(0)).map(|(certificate, key)| {
+            let files = PairFiles { certificate: certificate.into(), key: key.into() };
+            Reloading::new(move |reader| reader.read_pair(&files))
+        });
+        let certificate = certificate
+            .transpose()
+            .context("cannot use --tls-cert-file with --tls-private-key-file")?;
         Ok(Self {
             address: address.unwrap_or(default_address.into()),
             port,
@@ -131,10 +137,20 @@ impl HealthSettings {
         })
     }
 
+    /// Returns the pair of `--tls-cert-file`, if it is in use.
+    pub(crate) fn certificate(&self) -> Option<&Arc<Reloading<CertifiedKey>>> {
+        self.certificate.as_ref()
+    }
+
     /// Starts the server in the background. If `--secure-port` is not set and the default port is
     /// in use, for example by a second process on the same machine, the controllers run without the
     /// server.
-    pub(crate) async fn serve(self, health: Health, client: Client) -> Result<()> {
+    pub(crate) async fn serve(
+        self,
+        health: Health,
+        certificates: Arc<CertificateExpiries>,
+        client: Client,
+    ) -> Result<()> {
         let address = SocketAddr::new(self.address, self.port.unwrap_or(DEFAULT_PORT));
         if address.port() == 0 {
             return Ok(());
@@ -148,18 +164,15 @@ impl HealthSettings {
             bound => bound.with_context(|| format!("cannot listen on {address}"))?,
         };
         tracing::info!(%address, "serving health checks and metrics");
-        let server = HealthServer { acceptor, open_paths: self.open_paths, health, client };
+        let server =
+            HealthServer { acceptor, open_paths: self.open_paths, health, certificates, client };
         tokio::spawn(Arc::new(server).accept(listener));
         Ok(())
     }
 
     fn acceptor(&self) -> Result<TlsAcceptor> {
         let certificate: Arc<dyn ResolvesServerCert> = match self.certificate.clone() {
-            Some((certificate, key)) => {
-                let files = PairFiles { certificate: certificate.into(), key: key.into() };
-                Reloading::new(move |reader| reader.read_pair(&files))
-                    .context("cannot use --tls-cert-file with --tls-private-key-file")?
-            }
+            Some(provided) => provided,
             None => {
                 let names = ["localhost", "127.0.0.1"].map(str::to_owned);
                 let generated = rcgen::generate_simple_self_signed(names)?;
@@ -181,12 +194,9 @@ impl HealthSettings {
 
 impl HealthServer {
     async fn accept(self: Arc<Self>, listener: TcpListener) {
-        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
-            let Ok((stream, _)) = listener.accept().await else {
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            };
+        let mut connections = AcceptLoop::new(CONNECTIONS_MAX);
+        loop {
+            let ((stream, _), permit) = connections.next(|| listener.accept()).await;
             let connection = Arc::clone(&self).serve_connection(stream);
             tokio::spawn(async move {
                 if let Ok(Err(error)) = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await {
@@ -219,7 +229,9 @@ impl HealthServer {
             return (status, status.canonical_reason().unwrap_or_default().to_owned());
         }
         match path {
-            "/metrics" => (StatusCode::OK, self.health.metrics()),
+            "/metrics" => {
+                (StatusCode::OK, self.health.metrics() + &self.certificates.metrics_text())
+            }
             "/healthz" | "/readyz" | "/livez" => {
                 report(&self.health, &path[1..], request.uri.query().unwrap_or_default())
             }

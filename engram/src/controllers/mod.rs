@@ -10,12 +10,15 @@ mod signing_flags;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use apiserver::rest::CertificateExpiries;
 use controller_runtime::Client;
 use controller_runtime::connect::{self, AnonymousClient};
 use controllers::Options;
+use credentials::reload::Reloading;
 use scheduler::SchedulerConfig;
 use tokio_util::sync::CancellationToken;
 
@@ -151,17 +154,44 @@ fn run_with_setup(setup: ControllersSetup) -> Result<()> {
         setup;
     component.run(async {
         let master = master.as_deref();
+        let mut certificates = list_certificates(&options, &serving);
         let (client, anonymous) = match &kubeconfig {
-            Some((path, text)) => connect::connect_following(path, text, master).await?,
+            Some((path, text)) => {
+                let (client, anonymous, expiries) =
+                    connect::connect_following(path, text, master).await?;
+                certificates.add_source("apiserver", "client", expiries);
+                (client, anonymous)
+            }
             None => {
                 let client = connect::connect_plainly(master.unwrap_or_default())?;
                 (client.clone(), AnonymousClient(client))
             }
         };
         options.accounts_by = own_accounts.then_some(anonymous);
-        serving.serve(options.health.clone(), client.clone()).await?;
+        let certificates = Arc::new(certificates);
+        serving.serve(options.health.clone(), Arc::clone(&certificates), client.clone()).await?;
+        tokio::spawn(async move { certificates.warn_regularly().await });
         run_until_signal(client, options).await
     })
+}
+
+/// Lists the certificate files that the flags name, for the expiry metric and the warnings.
+fn list_certificates(options: &Options, serving: &HealthSettings) -> CertificateExpiries {
+    let mut all = CertificateExpiries::default();
+    if let Some(files) = serving.certificate() {
+        all.add("client", "server", files);
+    }
+    if let Some(files) = &options.root_ca_pem {
+        all.add("root-ca", "ca", files);
+    }
+    // Several signers can share one CA, which is listed once.
+    let mut signers: Vec<_> = options.signers.authorities.values().collect();
+    signers.sort_by_key(|files| Arc::as_ptr(files));
+    signers.dedup_by_key(|files| Arc::as_ptr(files));
+    for files in signers {
+        all.add("signer", "ca", files);
+    }
+    all
 }
 
 impl ControllersSetup {
@@ -205,9 +235,12 @@ impl ControllersSetup {
                 .map_err(|error| format!("cannot read {path}: {error}"))
         };
         options.node_lifecycle = read_node_lifecycle_settings(&given)?;
-        options.root_ca_pem = given.last("root-ca-file").map(read).transpose()?;
+        if let Some(path) = given.last("root-ca-file").map(PathBuf::from) {
+            let root_ca = Reloading::new(move |reader| reader.read_ca_text(&path));
+            options.root_ca_pem = Some(root_ca.map_err(|error| error.to_string())?);
+        }
         cluster_flags::read(&given, &mut options)?;
-        signing_flags::read(&given, &mut options, read)?;
+        signing_flags::read(&given, &mut options)?;
         if let Some(path) = given.last("scheduler-config") {
             options.scheduler = SchedulerConfig::parse(&read(path)?)
                 .map_err(|error| format!("--scheduler-config: {path}: {error}"))?;
@@ -219,7 +252,7 @@ impl ControllersSetup {
             return Err("--kubeconfig or --master must be specified".to_owned());
         }
         let serving =
-            HealthSettings::read(&given, invoked_as).map_err(|error| error.to_string())?;
+            HealthSettings::read(&given, invoked_as).map_err(|error| format!("{error:#}"))?;
         let component = Component::read("controllers", given)?;
         Ok(ControllersSetup { options, kubeconfig, master, own_accounts, serving, component })
     }

@@ -1,8 +1,10 @@
 //! The flags of `engram controllers` for signing service account tokens and certificates.
 
+use std::path::PathBuf;
+
 use controllers::Options;
 use controllers::access::certificates::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers};
-use credentials::{Authority, SigningKey};
+use credentials::reload::{PairFiles, Reloading};
 use go_text::duration;
 
 use crate::component::flags::{Flag, GivenFlags, supported};
@@ -43,26 +45,21 @@ const SIGNERS_WITH_OWN_CA: [(&str, &str); 3] = [
     ("kubelet-serving", KUBELET_SERVING),
 ];
 
-/// Reads the signing flags into `options`, using `file` to read files. *Errors*: a message for the
-/// user.
-pub(crate) fn read(
-    given: &GivenFlags,
-    options: &mut Options,
-    file: impl Fn(&str) -> Result<String, String>,
-) -> Result<(), String> {
-    if let Some(path) = given.last("service-account-private-key-file") {
-        let key = SigningKey::from_pem(&file(path)?);
-        let key = key.map_err(|error| format!("error reading key file {path}: {error}"))?;
-        options.token_key = Some(key);
+/// Reads the signing flags into `options`. *Errors*: a message for the user.
+pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), String> {
+    if let Some(path) = given.last("service-account-private-key-file").map(PathBuf::from) {
+        let key = Reloading::new(move |reader| reader.read_signing_key(&path));
+        options.token_key = Some(key.map_err(|error| error.to_string())?);
     }
-    let authority = |middle: &str| -> Result<Option<Authority>, String> {
+    let authority = |middle: &str| {
         let flag = |end: &str| format!("cluster-signing-{middle}{end}-file");
         let (certificate, key) = (flag("cert"), flag("key"));
         match (given.last(&certificate), given.last(&key)) {
             (None, None) => Ok(None),
             (Some(certificate), Some(key)) => {
-                let read = Authority::from_pem(&file(certificate)?, &file(key)?);
-                read.map(Some).map_err(|error| format!("{certificate} and {key}: {error}"))
+                let files = PairFiles { certificate: certificate.into(), key: key.into() };
+                let read = Reloading::new(move |reader| reader.read_authority(&files));
+                read.map(Some).map_err(|error| error.to_string())
             }
             _ => Err(format!("--{certificate} and --{key} must be specified together")),
         }
@@ -94,14 +91,17 @@ mod tests {
         let key = rcgen::KeyPair::generate().expect("made");
         let params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
         let certificate = params.self_signed(&key).expect("signed").pem();
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut line = line.to_owned();
+        for (name, text) in [("crt", certificate), ("key", key.serialize_pem())] {
+            let path = folder.path().join(name);
+            std::fs::write(&path, text).expect("written");
+            line = line.replace(&format!("={name}"), &format!("={}", path.display()));
+        }
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let given = GivenFlags::read(&args, &[SIGNING_FLAGS])?;
         let mut options = Options::default();
-        read(&given, &mut options, |path| match path {
-            "crt" => Ok(certificate.clone()),
-            "key" => Ok(key.serialize_pem()),
-            _ => Err(format!("cannot read {path}")),
-        })?;
+        read(&given, &mut options)?;
         Ok(options)
     }
 

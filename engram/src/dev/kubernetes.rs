@@ -13,16 +13,15 @@ use apiserver::rest::Health;
 use apiserver::serve::{self, Server};
 use apiserver::storage::Storage;
 use controller_runtime::connect;
-use controllers::access::certificates::Signers;
 use controllers::access::service_accounts::wait_for_default_account;
 use controllers::network::ip_range::IpRange;
-use credentials::{Authority, SigningKey};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::containers::create_storage_class;
 use super::options::Options;
+use super::signing;
 use crate::controllers::health::ControllersCheck;
 use crate::help;
 use crate::node::{Enrolment, NodeHost, NodeTask};
@@ -136,8 +135,9 @@ async fn start(
     let began = Instant::now();
     let health = controller_runtime::health::Health::default();
     let more_checks = Health::new(vec![Arc::new(ControllersCheck(health.clone()))]);
-    let server =
-        serve::serve(serve::Options { more_checks, ..options.apiserver() }, storage()?).await?;
+    let apiserver = serve::Options { more_checks, ..options.apiserver() };
+    let cert_dir = apiserver.cert_dir.clone();
+    let server = serve::serve(apiserver, storage()?).await?;
     let kubeconfig = server.controllers().context("the controllers have no certificate")?.text();
     let client = connect::connect(&kubeconfig, None).await?;
     let mut controllers = controllers::Options {
@@ -150,14 +150,9 @@ async fn start(
         // to expire.
         identity: "engram-dev".to_owned(),
         accounts_by: Some(connect::connect_anonymously(&kubeconfig, None).await?),
-        root_ca_pem: Some(server.ca_certificate().to_owned()),
-        token_key: Some(SigningKey::from_pem(server.token_key())?),
-        signers: Signers::from_authority(&Authority::from_pem(
-            server.ca_certificate(),
-            &server.ca().key,
-        )?),
         ..controllers::Options::default()
     };
+    signing::follow_folder(&cert_dir, &mut controllers)?;
     options.containers.adjust_controllers(&mut controllers);
     let deadline = tokio::time::Instant::now() + STARTUP_TIMEOUT;
     let ready = tokio::time::timeout_at(deadline, server.ready()).await.is_ok();

@@ -11,6 +11,7 @@ mod first_start;
 mod kubernetes;
 mod options;
 mod ready_text;
+mod signing;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -240,6 +240,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "raft",
             "raft_transport",
             "watch",
+            "accept",
             "server",
             "apiserver",
             "controller_runtime",

@@ -96,7 +96,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
         "rcgen",
         OnlyAndTests(
             &["apiserver", "kubernetes_harness", "server", "raft_transport", "harness", "engram"],
-            &["credentials"],
+            &["credentials", "controllers"],
         ),
     ),
     ("x509-parser", OnlyAndTests(&["server"], &["credentials"])),

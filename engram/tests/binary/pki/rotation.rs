@@ -177,6 +177,56 @@ async fn the_controllers_reload_the_certificates_in_their_kubeconfig() {
     wait_for_account(&mut client, "later").await;
 }
 
+#[tokio::test]
+async fn the_controllers_warn_of_expiry_and_report_the_expiry_of_reloaded_files() {
+    let rig = Rig::start().await;
+    let _server = rig.apiserver("").await;
+    let write = |end: i64| rig.write_pair("signer", &Issuer::valid_during("ca", 0..end).pair);
+    let (first_end, second_end) = (now() + 2 * DAY, now() + 200 * DAY);
+    write(first_end);
+    let port = rig.port + 200;
+    let line = format!(
+        "controllers --kubeconfig=pki/admin.kubeconfig --leader-elect=false --secure-port={port} \
+         --authorization-always-allow-paths=/metrics --root-ca-file=signer.crt \
+         --cluster-signing-cert-file=signer.crt --cluster-signing-key-file=signer.key"
+    );
+    let child = rig.command(&line).spawn().expect("it starts");
+    let warning = "a certificate expires soon";
+    let _controllers = crate::support::Process::once_logged(child, port, warning).await;
+    let (_, admin) = read_kubeconfig(&rig.path("pki/admin.kubeconfig"));
+    write(second_end);
+    let lines = eventually("the new CA is reported", async || {
+        let lines = expiries(port, &admin).await;
+        let has = |it| lines.contains(&format!("{{listener=\"{it}\",usage=\"ca\"}} {second_end}"));
+        (has("root-ca") && has("signer")).then_some(lines)
+    })
+    .await;
+    let of_kubeconfig = lines.iter().filter(|line| line.contains("listener=\"apiserver\""));
+    assert_eq!(of_kubeconfig.count(), 2, "{lines:?}");
+}
+
+#[tokio::test]
+async fn dev_switches_to_a_new_ca_in_its_certificate_folder() {
+    let (rig, ca) = (Rig::start().await, Issuer::new("company"));
+    let ports = crate::support::free_ports();
+    let _dev = crate::support::Process::dev(&rig.path("dev"), ports, &["--sim-nodes", "1"]).await;
+    rig.write_pair("dev/kubernetes/ca", &ca.pair);
+    let signer = Certificate::from_pem(&ca.pair.certificate).expect("a CA");
+    let is_new = |pem: &str| Certificate::from_pem(pem).is_some_and(|it| it.is_signed_by(&signer));
+    eventually("the kubeconfig and the serving certificate are renewed", async || {
+        let (_, admin) = read_kubeconfig(&rig.path("dev/kubeconfig"));
+        (is_new(&admin.certificate) && is_new(&served_certificate(ports + 300).await)).then_some(())
+    })
+    .await;
+    let mut client = Client::from_kubeconfig(ports + 300, &rig.path("dev/kubeconfig")).await;
+    eventually("only the new CA is published", async || {
+        let (_, map) = client.get("/api/v1/namespaces/default/configmaps/kube-root-ca.crt").await;
+        let all = pem::certificates(map["data"]["ca.crt"].as_str()?.as_bytes()).ok()?;
+        (all == pem::certificates(ca.pair.certificate.as_bytes()).ok()?).then_some(())
+    })
+    .await;
+}
+
 /// Returns a 300-day certificate, as the API server issues it, that is due for renewal at `due_at`.
 fn own_certificate(ca: &Issuer, name: &str, due_at: i64) -> Pair {
     let key = ca.issue(&[]).key;

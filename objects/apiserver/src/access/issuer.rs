@@ -1,11 +1,14 @@
 //! The issuer of service account tokens: its names, keys, audiences and token lifetime.
 //!
 //! Invariant: new tokens carry the first issuer name, but all names are accepted, so that the
-//! issuer can be renamed. Likewise, one key signs and several keys may verify. Must not know: the
-//! claims of a token.
+//! issuer can be renamed. Likewise, one key signs and several keys may verify. The keys follow
+//! their files, and nothing that is derived from them is cached. Must not know: the claims of a
+//! token.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use credentials::reload::{FileError, FileReader, Reloading};
 use credentials::{KeyError, PublicKey, SigningKey, Token, TokenError};
 use schema::Value;
 use serde_json::json;
@@ -73,50 +76,32 @@ pub enum KeyFileError {
         /// The error from parsing the key.
         source: KeyError,
     },
+    /// The server would reject the tokens that a new signing key signs.
+    #[error("the new signing key is not among the keys of --service-account-key-file")]
+    Unverifiable,
 }
 
 /// The issuer that signs and verifies service account tokens.
 #[derive(Debug)]
 pub struct Issuer {
     options: TokenOptions,
-    signing: SigningKey,
-    keys: Vec<PublicKey>,
+    keys: Arc<Reloading<IssuerKeys>>,
 }
 
 impl Issuer {
-    /// Loads the keys. `own_key` is the signing key to use if the options name none.
+    /// Loads the keys. `own_key` is the file of the signing key if the options name none.
     ///
     /// *Errors*: a file cannot be read or contains no key.
-    pub(crate) fn open(mut options: TokenOptions, own_key: &str) -> Result<Self, KeyFileError> {
+    pub(crate) fn open(mut options: TokenOptions, own_key: &Path) -> Result<Self, KeyFileError> {
         if options.issuers.is_empty() {
             options.issuers.push(DEFAULT_ISSUER.to_owned());
         }
         if options.audiences.is_empty() {
             options.audiences.clone_from(&options.issuers);
         }
-        let content_error = |path: &Path, source| {
-            let path = path.display().to_string();
-            KeyFileError::Content { path, source }
-        };
-        let signing = match &options.signing_key {
-            Some(path) => {
-                SigningKey::from_pem(&read(path)?).map_err(|error| content_error(path, error))?
-            }
-            None => SigningKey::from_pem(own_key)
-                .map_err(|error| content_error(Path::new("(generated)"), error))?,
-        };
-        let mut keys = Vec::new();
-        for path in &options.keys {
-            keys.extend(
-                PublicKey::read_all(&read(path)?).map_err(|error| content_error(path, error))?,
-            );
-        }
-        // Compat: if both a signing key and verification keys are configured, only the configured
-        // verification keys are accepted.
-        if options.keys.is_empty() || options.signing_key.is_none() {
-            keys.push(signing.public().clone());
-        }
-        Ok(Issuer { options, signing, keys })
+        let (files, own_key) = (options.clone(), own_key.to_owned());
+        let keys = Reloading::new(move |reader| IssuerKeys::load(reader, &files, &own_key))?;
+        Ok(Issuer { options, keys })
     }
 
     /// Returns the issuer name for new tokens.
@@ -142,12 +127,12 @@ impl Issuer {
     /// Signs the claims and returns the token. *Errors*: the system's random number generator
     /// failed.
     pub(crate) fn sign(&self, claims: &Value) -> Result<String, rustls::Error> {
-        credentials::token::sign(&self.signing, claims)
+        credentials::token::sign(&self.keys.current().signing, claims)
     }
 
     /// Verifies a token's signature against the issuer's keys and returns the token's claims.
     pub(crate) fn verify<'a>(&self, token: &'a Token<'_>) -> Result<&'a Value, TokenError> {
-        token.verify(&self.keys)
+        token.verify(&self.keys.current().verifying)
     }
 
     /// Returns the OpenID discovery document, or `None` unless the issuer is an HTTPS URL without a
@@ -158,7 +143,8 @@ impl Issuer {
             return None;
         }
         let own = || format!("https://{address}/openid/v1/jwks");
-        let mut algorithms: Vec<&str> = self.keys.iter().map(PublicKey::algorithm).collect();
+        let keys = self.keys.current();
+        let mut algorithms: Vec<&str> = keys.verifying.iter().map(PublicKey::algorithm).collect();
         algorithms.sort_unstable();
         algorithms.dedup();
         Some(json!({
@@ -172,15 +158,64 @@ impl Issuer {
 
     /// Returns the verification keys as a JSON Web Key Set.
     pub(crate) fn key_set(&self) -> Value {
-        json!({"keys": self.keys.iter().map(PublicKey::to_jwk).collect::<Vec<_>>()})
+        let keys = self.keys.current();
+        json!({"keys": keys.verifying.iter().map(PublicKey::to_jwk).collect::<Vec<_>>()})
     }
 }
 
-fn read(path: &Path) -> Result<String, KeyFileError> {
-    std::fs::read_to_string(path).map_err(|source| {
-        let path = path.display().to_string();
-        KeyFileError::Unreadable { path, source }
-    })
+/// The keys of an issuer, as they were last loaded.
+struct IssuerKeys {
+    signing: SigningKey,
+    verifying: Vec<PublicKey>,
+}
+
+impl IssuerKeys {
+    /// Reads the keys. A new signing key waits until its tokens would be accepted, but the removal
+    /// of a verification key never waits for the signing key.
+    fn load(
+        reader: &mut FileReader,
+        options: &TokenOptions,
+        own_key: &Path,
+    ) -> Result<Self, KeyFileError> {
+        let path = options.signing_key.as_deref().unwrap_or(own_key);
+        reader.check_change(path, |reader| {
+            let Self { signing, verifying } = Self::read(reader, options, path)?;
+            let is_verifiable = verifying.iter().any(|key| key.id() == signing.public().id());
+            if is_verifiable { Ok(()) } else { Err(KeyFileError::Unverifiable) }
+        });
+        Self::read(reader, options, path)
+    }
+
+    fn read(
+        reader: &mut FileReader,
+        options: &TokenOptions,
+        signing_key: &Path,
+    ) -> Result<Self, KeyFileError> {
+        let signing = read_key_file(reader, signing_key, SigningKey::from_pem)?;
+        let mut verifying = Vec::new();
+        for path in &options.keys {
+            verifying.extend(read_key_file(reader, path, PublicKey::read_all)?);
+        }
+        // Compat: if both a signing key and verification keys are configured, only the configured
+        // verification keys are accepted.
+        if options.keys.is_empty() || options.signing_key.is_none() {
+            verifying.push(signing.public().clone());
+        }
+        Ok(IssuerKeys { signing, verifying })
+    }
+}
+
+fn read_key_file<T>(
+    reader: &mut FileReader,
+    path: &Path,
+    parse: fn(&str) -> Result<T, KeyError>,
+) -> Result<T, KeyFileError> {
+    let (text, path) = (reader.read_text(path), path.display().to_string());
+    match text {
+        Ok(text) => parse(&text).map_err(|source| KeyFileError::Content { path, source }),
+        Err(FileError::Read(_, source)) => Err(KeyFileError::Unreadable { path, source }),
+        Err(other) => Err(KeyFileError::Unreadable { path, source: std::io::Error::other(other) }),
+    }
 }
 
 #[cfg(test)]
@@ -200,14 +235,14 @@ mod tests {
             path
         };
         let (signing, other) = (file("signing"), file("other"));
-        let own = key();
+        let own = file("own");
         let count = |signing_key: Option<&PathBuf>, keys: &[&PathBuf]| {
             let options = TokenOptions {
                 signing_key: signing_key.cloned(),
                 keys: keys.iter().map(|path| (*path).clone()).collect(),
                 ..TokenOptions::default()
             };
-            Issuer::open(options, &own).expect("keys").keys.len()
+            Issuer::open(options, &own).expect("keys").keys.current().verifying.len()
         };
         assert_eq!(count(None, &[]), 1);
         assert_eq!(count(Some(&signing), &[]), 1);
@@ -218,10 +253,12 @@ mod tests {
 
     #[test]
     fn only_an_https_issuer_has_a_discovery_document() {
+        let own = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&own, key()).expect("written");
         let page = |name: &str| {
             let options =
                 TokenOptions { issuers: vec![name.to_owned()], ..TokenOptions::default() };
-            let issuer = Issuer::open(options, &key()).expect("keys");
+            let issuer = Issuer::open(options, own.path()).expect("keys");
             issuer.configuration("a:6443").map(|page| page["jwks_uri"].clone())
         };
         assert_eq!(page("https://b/c"), Some(json!("https://a:6443/openid/v1/jwks")));
@@ -237,10 +274,49 @@ mod tests {
         let open = || {
             let options =
                 TokenOptions { signing_key: Some(path.clone()), ..TokenOptions::default() };
-            Issuer::open(options, &key()).expect_err("no key").to_string()
+            Issuer::open(options, Path::new("unused")).expect_err("no key").to_string()
         };
         assert!(open().contains("cannot read the key file"), "{}", open());
         std::fs::write(&path, "x").expect("written");
         assert!(open().ends_with("valid RSA or ECDSA private key"), "{}", open());
+    }
+
+    #[tokio::test]
+    async fn keys_follow_their_files_and_a_new_signing_key_waits_until_it_is_verifiable() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (signing, verifying) = (folder.path().join("key"), folder.path().join("pub"));
+        let write = |path: &Path, text: &str| std::fs::write(path, text).expect("written");
+        let all = [key(), key(), key()];
+        let [old, new, other] = all.each_ref().map(String::as_str);
+        write(&signing, old);
+        write(&verifying, old);
+        let (signing_key, keys) = (Some(signing.clone()), vec![verifying.clone()]);
+        let options = TokenOptions { signing_key, keys, ..TokenOptions::default() };
+        let issuer = Issuer::open(options, Path::new("unused")).expect("keys");
+        let publish = async |keys: &[&str]| {
+            write(&verifying, &keys.concat());
+            let keys = PublicKey::read_all(&keys.concat()).expect("keys");
+            let wanted = json!({"keys": Vec::from_iter(keys.iter().map(PublicKey::to_jwk))});
+            let began = std::time::Instant::now();
+            let mut pulse = tokio::time::interval(std::time::Duration::from_millis(50));
+            while issuer.key_set() != wanted {
+                assert!(began.elapsed().as_secs() < 30, "the key set does not follow its file");
+                pulse.tick().await;
+            }
+        };
+        let sign = || issuer.sign(&json!({})).expect("signed");
+        let accepts = |token: &str| issuer.verify(&Token::read(token).expect("a token")).is_ok();
+        let old_token = sign();
+
+        write(&signing, &new[..100]);
+        publish(&[old, other]).await;
+        write(&signing, new);
+        publish(&[old]).await;
+        assert!(accepts(&sign()), "the old key still signs");
+        publish(&[old, new]).await;
+        let new_token = sign();
+        assert!(accepts(&old_token) && accepts(&new_token));
+        publish(&[new]).await;
+        assert!(!accepts(&old_token) && accepts(&new_token));
     }
 }

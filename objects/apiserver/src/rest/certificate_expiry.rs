@@ -1,10 +1,10 @@
-//! Reports when the certificates that the API server uses expire: as a metric, and in the log.
+//! Reports when the certificates that a process uses expire: as a metric, and in the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use credentials::reload::{Expiry, Reloading};
+use credentials::reload::{Expiry, ExpirySource, Reloading};
 
 use crate::metrics::{Family, MetricFamily};
 
@@ -12,23 +12,30 @@ use crate::metrics::{Family, MetricFamily};
 const METRIC: &str = "engram_certificate_expiration_timestamp_seconds";
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
-type Source = Box<dyn Fn() -> Vec<Expiry> + Send + Sync>;
-
 /// The certificate files in use, each with its `listener` and `usage` metric labels.
 #[derive(Default)]
-pub(crate) struct CertificateExpiries(Vec<(&'static str, &'static str, Source)>);
+pub struct CertificateExpiries(Vec<(&'static str, &'static str, ExpirySource)>);
 
 impl CertificateExpiries {
     /// Registers a set of certificate files. `usage` labels those of its certificates that are not
     /// CAs.
-    pub(crate) fn add<T: Send + Sync + 'static>(
+    pub fn add<T: Send + Sync + 'static>(
         &mut self,
         listener: &'static str,
         usage: &'static str,
         files: &Arc<Reloading<T>>,
     ) {
-        let files = Arc::clone(files);
-        self.0.push((listener, usage, Box::new(move || files.expiries())));
+        self.add_source(listener, usage, files.expiry_source());
+    }
+
+    /// Like [`Self::add`], for files whose value is private to another crate.
+    pub fn add_source(&mut self, listener: &'static str, usage: &'static str, files: ExpirySource) {
+        self.0.push((listener, usage, files));
+    }
+
+    /// Returns the series in Prometheus' text format.
+    pub fn metrics_text(&self) -> String {
+        crate::metrics::encode(&[self.metrics()])
     }
 
     /// Returns the certificate expiry series for `/metrics`.
@@ -50,7 +57,7 @@ impl CertificateExpiries {
     }
 
     /// Logs the certificates that expire soon, until the future is dropped.
-    pub(crate) async fn warn_regularly(&self) {
+    pub async fn warn_regularly(&self) {
         loop {
             let now_s = jiff::Timestamp::now().as_second();
             for expiry in self.0.iter().flat_map(|(_, _, source)| source()) {

@@ -43,7 +43,7 @@ mod watches;
 pub(crate) mod websocket;
 mod yaml;
 
-pub(crate) use certificate_expiry::CertificateExpiries;
+pub use certificate_expiry::CertificateExpiries;
 pub(crate) use completion::RunningWrites;
 pub(crate) use connections::{listen, serve};
 pub(crate) use documents::Documents;

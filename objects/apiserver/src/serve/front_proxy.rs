@@ -11,7 +11,7 @@ use crate::access::user::User;
 
 /// The name of the front proxy's CA. It is separate from the users' CA, which signs any approved
 /// request and whose certificates must not be able to assert other users.
-const CA: &str = "front-proxy-ca";
+pub(super) const CA: &str = "front-proxy-ca";
 /// The name of the front proxy's client certificate and files. Compat: the name that kubeadm uses.
 const CLIENT: &str = "front-proxy-client";
 

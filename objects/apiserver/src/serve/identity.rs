@@ -4,14 +4,14 @@
 //! If the operator provides a serving certificate, a client CA and a signing key, the folder is not
 //! even created.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use credentials::TrustedCertificates;
 use credentials::reload::{FileError, PairFiles, Reloading};
 use rustls::sign::CertifiedKey;
 
-use super::front_proxy::FrontProxyOptions;
+use super::front_proxy::{self, FrontProxyOptions};
 use super::issuance::{FolderContent, Issuance};
 use super::server::{Options, ServeError};
 use super::{pki, private_file};
@@ -32,8 +32,6 @@ pub(super) struct ServerIdentity {
     pub(super) front_proxy: FrontProxyOptions,
     /// The client certificate that is presented to extension servers.
     proxy_client: Option<Arc<Reloading<CertifiedKey>>>,
-    /// The generated key for signing service account tokens; empty if a flag provides the key.
-    pub(super) token_key: String,
 }
 
 impl ServerIdentity {
@@ -52,20 +50,33 @@ impl ServerIdentity {
         let folder = issuance.run(provided.as_ref().map(|it| it.current()).as_deref())?;
         let generated = || follow_pair(pki::pair_files(cert_dir, "apiserver"));
         let front_proxy = options.front_proxy.completed(cert_dir);
-        let own_ca = folder.is_client_ca.then(|| cert_dir.join("ca.crt"));
+        let own_ca = folder.is_client_ca.then_some("ca");
+        let own_proxy_ca = front_proxy.generates.then_some(front_proxy::CA);
+        let proxy_ca = front_proxy.headers.as_ref().map(|it| it.ca.clone());
         let client_cas = ClientCaFiles {
-            users: follow_user_cas(own_ca, options.client_ca.clone())?,
-            proxies: follow_cas(front_proxy.headers.iter().map(|it| it.ca.clone()).collect())?,
+            users: follow_cas(cert_dir, own_ca, options.client_ca.clone())?,
+            proxies: follow_cas(
+                cert_dir,
+                own_proxy_ca,
+                proxy_ca.filter(|_| own_proxy_ca.is_none()),
+            )?,
         };
-        let token_key = options.tokens.signing_key.is_none().then(|| pki::token_key(cert_dir));
+        if options.tokens.signing_key.is_none() {
+            pki::create_token_key(cert_dir)?;
+        }
         Ok(ServerIdentity {
             folder,
             serving: provided.map_or_else(generated, Ok)?,
             client_cas,
             proxy_client: front_proxy.client.clone().map(follow_pair).transpose()?,
             front_proxy,
-            token_key: token_key.transpose()?.unwrap_or_default(),
         })
+    }
+
+    /// Returns the task that keeps the folder's certificates valid.
+    pub(super) fn keep_renewed(&self, issuance: Issuance) -> impl Future<Output = ()> + use<> {
+        let (serving, cas) = (Arc::clone(&self.serving), self.client_cas.clone());
+        issuance.keep_renewed(serving, cas, self.folder.renew_at_s, self.folder.ca.clone())
     }
 
     pub(super) fn authenticator(&self, options: &Options) -> Result<Authenticator, ServeError> {
@@ -99,20 +110,91 @@ fn follow_pair(files: PairFiles) -> Result<Arc<Reloading<CertifiedKey>>, FileErr
     Reloading::new(move |reader| reader.read_pair(&files))
 }
 
-/// Loads and reloads the client CAs. The folder's own CA is read only once, because only startup
-/// decides whether it may sign for users.
-fn follow_user_cas(
-    own: Option<PathBuf>,
+/// Loads and reloads the CAs of clients: the folder's CA with the name `own`, and a provided file.
+fn follow_cas(
+    folder: &Path,
+    own: Option<&'static str>,
     provided: Option<PathBuf>,
 ) -> Result<Arc<Reloading<TrustedCertificates>>, FileError> {
-    let own = own.filter(|path| Some(path) != provided.as_ref());
-    let paths: Vec<PathBuf> = own.iter().cloned().chain(provided).collect();
+    let own = own.map(|name| (name, pki::pair_files(folder, name).certificate));
+    // A file that a flag names is trusted as it is, even if it is in the folder.
+    let own = own.filter(|(_, path)| Some(path) != provided.as_ref());
+    let paths: Vec<PathBuf> = own.iter().map(|(_, path)| path.clone()).chain(provided).collect();
+    let folder = folder.to_owned();
     Reloading::new(move |reader| {
-        own.iter().try_for_each(|path| reader.pin_content(path))?;
+        if let Some((name, path)) = &own {
+            reader.check_change(path, |reader| pki::check_new_ca(reader, &folder, name));
+        }
         reader.read_cas(&paths)
     })
 }
 
-fn follow_cas(paths: Vec<PathBuf>) -> Result<Arc<Reloading<TrustedCertificates>>, FileError> {
-    Reloading::new(move |reader| reader.read_cas(&paths))
+#[cfg(test)]
+mod tests {
+    use credentials::{Purpose, pem};
+    use rustls::pki_types::UnixTime;
+
+    use super::*;
+    use crate::registry::Cidr;
+
+    async fn wait_until(claim: &str, is_true: impl Fn() -> bool) {
+        let began = std::time::Instant::now();
+        let mut pulse = tokio::time::interval(std::time::Duration::from_millis(50));
+        while !is_true() {
+            assert!(began.elapsed().as_secs() < 30, "not in time: {claim}");
+            pulse.tick().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_new_ca_in_the_folder_is_used_once_its_key_is_in_place() {
+        let root = tempfile::tempdir().expect("a folder");
+        let path = |name: &str| root.path().join(name);
+        let read = |name: &str| std::fs::read_to_string(path(name)).expect(name);
+        let copy = |from: &str, to: &str| std::fs::write(path(to), read(from)).expect(to);
+        let start = |folder: &str, client_ca: Option<PathBuf>| {
+            let mut options = Options::new(([127, 0, 0, 1], 1).into(), path(folder));
+            (options.client_ca, options.front_proxy.generates) = (client_ca, true);
+            options.kubeconfig = Some(path(folder).join("kubeconfig"));
+            let cidr = Cidr::parse(&options.service_cidr).expect("a range");
+            let issuance = Issuance::new(&options, cidr, options.address);
+            (ServerIdentity::load(&options, &issuance).expect("loaded"), issuance)
+        };
+        let (_new, _other) = (start("new", None), start("other", None));
+        copy("other/front-proxy-ca.crt", "users.crt");
+        let (identity, issuance) = start("own", Some(path("users.crt")));
+        tokio::spawn(identity.keep_renewed(issuance));
+        let verifies = |cas: &TrustedCertificates, file: &str| {
+            let chain = pem::certificates(read(file).as_bytes()).expect("PEM");
+            cas.verify(&chain[0], &[], Purpose::Client, UnixTime::now()).is_ok()
+        };
+        let accepts = |file: &str| verifies(&identity.client_cas.users.current(), file);
+        copy("own/admin.crt", "old-admin.crt");
+        let old_kubeconfig = read("own/kubeconfig");
+
+        copy("new/ca.crt", "own/ca.crt");
+        copy("other/ca.crt", "users.crt");
+        wait_until("the provided CA is reloaded", || accepts("other/admin.crt")).await;
+        assert!(accepts("old-admin.crt") && !accepts("new/admin.crt"));
+
+        copy("new/ca.key", "own/ca.key");
+        wait_until("the new CA is trusted", || accepts("new/admin.crt")).await;
+        assert!(!accepts("old-admin.crt"));
+        wait_until("the kubeconfig is renewed", || read("own/kubeconfig") != old_kubeconfig).await;
+        assert!(accepts("own/admin.crt") && accepts("own/controller-manager.crt"));
+        let ca = credentials::Certificate::from_pem(&read("new/ca.crt")).expect("a CA");
+        wait_until("the new CA has signed the serving certificate", || {
+            let leaf = credentials::Certificate::from_der(&identity.serving.current().cert[0]);
+            leaf.is_some_and(|leaf| leaf.is_signed_by(&ca))
+        })
+        .await;
+
+        copy("new/front-proxy-ca.crt", "own/front-proxy-ca.crt");
+        copy("new/front-proxy-ca.key", "own/front-proxy-ca.key");
+        wait_until("the proxy's certificate is renewed", || {
+            let cas = identity.client_cas.proxies.current();
+            ["new", "own"].iter().all(|it| verifies(&cas, &format!("{it}/front-proxy-client.crt")))
+        })
+        .await;
+    }
 }

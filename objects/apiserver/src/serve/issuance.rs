@@ -1,5 +1,5 @@
 //! Issues the certificates and kubeconfigs of the certificate folder: at startup, and again in the
-//! background when a certificate is due for renewal.
+//! background when a certificate is due for renewal or the operator has replaced a CA.
 //!
 //! Invariants: nothing that the operator has provided is generated, and a CA is created only at
 //! startup. The server picks up a renewed certificate from its file, as it does for the operator's
@@ -9,13 +9,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use credentials::reload::{CHECK_INTERVAL, Reloading};
+use credentials::reload::{CHECK_INTERVAL, FileReader, Reloading};
 use rustls::sign::CertifiedKey;
 
 use super::kubeconfig::Kubeconfig;
-use super::pki::{self, PemPair, Pki, PkiError};
+use super::pki::{self, Pki, PkiError};
 use super::server::{Options, ServeError, url_of};
 use super::{front_proxy, kubelets};
+use crate::access::client_certificate::ClientCaFiles;
 use crate::access::user::{MASTERS, User};
 use crate::registry::Cidr;
 
@@ -33,8 +34,8 @@ pub(super) struct Issuance {
 /// The content of the certificate folder after an issuance pass. Unused parts are empty.
 #[derive(Debug, Default)]
 pub(super) struct FolderContent {
-    /// The CA of the folder.
-    pub(super) ca: PemPair,
+    /// The certificates in the folder's `ca.crt`, as PEM.
+    pub(super) ca: String,
     /// Whether that CA signs the certificates of users.
     pub(super) is_client_ca: bool,
     /// The certificates with which clients verify the server, as PEM.
@@ -79,8 +80,8 @@ impl Issuance {
         let pki = Pki::open(cert_dir, "ca")?;
         let chain =
             provided.map_or_else(|| pki.server(&self.hosts).map(|it| it.certificate), Ok)?;
-        let mut content = FolderContent { ca: pki.ca(), ..FolderContent::default() };
-        content.server_cas.clone_from(&content.ca.certificate);
+        let mut content = FolderContent { ca: pki.ca().certificate, ..FolderContent::default() };
+        content.server_cas.clone_from(&content.ca);
         let is_foreign = !pki.has_signed(&chain);
         if is_foreign {
             content.server_cas += &chain;
@@ -89,13 +90,14 @@ impl Issuance {
         if content.is_client_ca {
             content.controllers = self.write_kubeconfigs(&pki, &content.server_cas)?;
         }
-        if is_foreign {
-            // Point the controllers in this process at the certificate file, so that they always
-            // trust the server's current certificate.
-            let flag = self.options.serving.as_ref().map(|(certificate, _)| certificate.clone());
-            let path = flag.unwrap_or_else(|| cert_dir.join("apiserver.crt"));
-            content.controllers = content.controllers.map(|it| it.with_ca_file(&path));
-        }
+        // Point the controllers in this process at the file with which they can verify the server,
+        // so that they follow a new CA or a new certificate of the operator.
+        let trusted = match &self.options.serving {
+            _ if !is_foreign => cert_dir.join("ca.crt"),
+            Some((certificate, _)) => certificate.clone(),
+            None => cert_dir.join("apiserver.crt"),
+        };
+        content.controllers = content.controllers.map(|it| it.with_ca_file(&trusted));
         if kubelets.generates_client {
             kubelets::issue(&pki)?;
         }
@@ -141,27 +143,37 @@ impl Issuance {
     }
 
     /// Renews the certificates when they are due, until the future is dropped. A new serving
-    /// certificate also starts a pass, because the kubeconfigs may hold the old one.
+    /// certificate or CA also starts a pass, because the kubeconfigs may hold the old one, and a
+    /// new CA has to sign the folder's certificates.
     pub(super) async fn keep_renewed(
         self,
         serving: Arc<Reloading<CertifiedKey>>,
+        client_cas: ClientCaFiles,
         mut renew_at_s: Option<i64>,
-        ca: String,
+        mut ca: String,
     ) {
-        let (issuance, mut known) = (Arc::new(self), serving.current());
+        let load = || (serving.current(), client_cas.users.current(), client_cas.proxies.current());
+        let (issuance, mut known) = (Arc::new(self), load());
         loop {
             // Compare the wall clock on each pass, because timers stop while the machine sleeps.
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let (current, now_s) = (serving.current(), jiff::Timestamp::now().as_second());
-            if Arc::ptr_eq(&current, &known) && renew_at_s.is_none_or(|due| now_s < due) {
+            let (current, now_s) = (load(), jiff::Timestamp::now().as_second());
+            let is_unchanged = Arc::ptr_eq(&current.0, &known.0)
+                && Arc::ptr_eq(&current.1, &known.1)
+                && Arc::ptr_eq(&current.2, &known.2);
+            if is_unchanged && renew_at_s.is_none_or(|due| now_s < due) {
                 continue;
             }
-            known = Arc::clone(&current);
-            let (issuance, ca) = (Arc::clone(&issuance), ca.clone());
-            let pass = tokio::task::spawn_blocking(move || issuance.renew(&current, &ca)).await;
+            known = current;
+            let (issuance, pair, old_ca) =
+                (Arc::clone(&issuance), Arc::clone(&known.0), ca.clone());
+            let pass = tokio::task::spawn_blocking(move || issuance.renew(&pair, &old_ca)).await;
             let retry_at_s = now_s + RETRY_SECONDS;
             renew_at_s = match pass {
-                Ok(Ok(next)) => next.map(|due| if due > now_s { due } else { retry_at_s }),
+                Ok(Ok(content)) => {
+                    ca = content.ca;
+                    content.renew_at_s.map(|due| if due > now_s { due } else { retry_at_s })
+                }
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "failed to renew certificates; trying again in an hour");
                     Some(retry_at_s)
@@ -172,9 +184,8 @@ impl Issuance {
         }
     }
 
-    /// Renews the certificates and returns when the next renewal is due. `ca` is the folder's CA
-    /// certificate at startup.
-    fn renew(&self, serving: &CertifiedKey, ca: &str) -> Result<Option<i64>, ServeError> {
+    /// Renews the certificates. `ca` is the folder's CA certificate in the previous pass.
+    fn renew(&self, serving: &CertifiedKey, ca: &str) -> Result<FolderContent, ServeError> {
         let folder = &self.options.cert_dir;
         // Lock the folder, because servers that share it renew in the same second. Errors are
         // ignored, since not every file system supports locks.
@@ -184,13 +195,13 @@ impl Issuance {
             let path = folder.join("ca.crt");
             let path_text = path.display().to_string();
             if pki::plain_certificates(&pki::read(&path)?, &path_text)? != ca {
-                return Err(PkiError::CaChanged(path_text).into());
+                pki::check_new_ca(&mut FileReader::default(), folder, "ca")?;
             }
         }
         if self.options.front_proxy.generates {
             pki::read(&front_proxy::ca_file(folder))?;
         }
-        Ok(self.run(Some(serving))?.renew_at_s)
+        self.run(Some(serving))
     }
 }
 

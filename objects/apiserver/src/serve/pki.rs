@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use credentials::authority::AuthorityError;
 use credentials::names::AlternativeName;
 use credentials::pem::{self, PemError};
-use credentials::reload::PairFiles;
+use credentials::reload::{FileError, FileReader, PairFiles};
 use credentials::{Authority, Certificate, CertificateRequest, SigningKey, Terms};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -72,9 +72,6 @@ pub enum PkiError {
     /// The CA cannot sign a certificate.
     #[error("cannot issue {0} with the CA {1}: {2}; Engram never replaces a CA")]
     Issue(String, String, AuthorityError),
-    /// The CA has changed since the server started.
-    #[error("{0} has changed; restart the server to use the new CA")]
-    CaChanged(String),
     /// A key or a CA could not be generated.
     #[error("cannot make a certificate: {0}")]
     Make(#[from] rcgen::Error),
@@ -302,9 +299,25 @@ pub(super) fn foreign_pair(folder: &Path, file: &str) -> Result<Option<PemPair>,
 }
 
 /// Returns the files of a pair in the folder. An operator may keep the key with the certificate.
-pub(super) fn pair_files(folder: &Path, file: &str) -> PairFiles {
+pub fn pair_files(folder: &Path, file: &str) -> PairFiles {
     let (certificate, key) = pair_paths(folder, file);
     PairFiles { key: if key.exists() { key } else { certificate.clone() }, certificate }
+}
+
+/// Checks a CA that the operator has put into the folder of a running server. The CA must match its
+/// key. Without a key, the users' CA must be one that Engram created, as [`Pki::is_own`] requires.
+pub(super) fn check_new_ca(
+    reader: &mut FileReader,
+    folder: &Path,
+    name: &str,
+) -> Result<(), FileError> {
+    let (certificate, key) = pair_paths(folder, name);
+    let ca = Certificate::from_pem(&reader.read_ca_text(&certificate)?);
+    let needs_key = name == "ca" && ca.is_none_or(|ca| ca.subject.common_name() != ca_name(name));
+    match reader.read_authority(&PairFiles { certificate, key }) {
+        Err(FileError::Read(_, it)) if it.kind() == io::ErrorKind::NotFound && !needs_key => Ok(()),
+        read => read.map(drop),
+    }
 }
 
 /// Returns whether a file holds exactly one certificate, which an API server issued for its folder.
@@ -329,11 +342,16 @@ fn serial_for(key: &[u8]) -> [u8; 16] {
     serial
 }
 
-/// Returns the key that signs service account tokens. It is created once, because tokens outlive
+/// Returns the file of the key that signs service account tokens.
+pub fn token_key_file(folder: &Path) -> PathBuf {
+    folder.join("sa.key")
+}
+
+/// Creates the key that signs service account tokens. It is created once, because tokens outlive
 /// the server that signed them.
-pub(super) fn token_key(folder: &Path) -> Result<String, PkiError> {
+pub(super) fn create_token_key(folder: &Path) -> Result<(), PkiError> {
     private_file::make_folder(folder).map_err(at(folder))?;
-    read_or_create(&folder.join("sa.key"), || Ok(KeyPair::generate()?.serialize_pem()))
+    read_or_create(&token_key_file(folder), || Ok(KeyPair::generate()?.serialize_pem())).map(drop)
 }
 
 /// Reads a chain from PEM. *Errors*: the text is damaged, or has no certificate.

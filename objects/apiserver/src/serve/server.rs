@@ -17,7 +17,7 @@ use super::identity::ServerIdentity;
 use super::issuance::Issuance;
 use super::kubeconfig::Kubeconfig;
 use super::kubelets::KubeletOptions;
-use super::pki::{PemPair, PkiError};
+use super::pki::{PkiError, token_key_file};
 use super::tls::ServingTls;
 use super::tls_limits::TlsLimits;
 use crate::access::abac::AbacPolicies;
@@ -266,7 +266,8 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let tls = ServingTls::new(Arc::clone(&identity.serving), &options.tls)?;
     let nodes = options.kubelets.caller(&options.cert_dir)?;
     let certificates = identity.expiries(&options, &nodes);
-    let issuer = Arc::new(Issuer::open(options.tokens.clone(), &identity.token_key)?);
+    let issuer =
+        Arc::new(Issuer::open(options.tokens.clone(), &token_key_file(&options.cert_dir))?);
     let registry_config = registry_options(cidr, Arc::clone(&issuer));
     let registry = Registry::new(KINDS, Arc::clone(&storage), registry_config)
         .map_err(|error| ServeError::Option(error.to_string()))?;
@@ -310,8 +311,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let cas = identity.client_cas.clone();
     let tls = move || tls.config(cas.current());
     let serving = rest::serve(listener, Arc::new(tls), state, options.connections_max);
-    let (renew_at_s, ca) = (identity.folder.renew_at_s, identity.folder.ca.certificate.clone());
-    let renewing = issuance.keep_renewed(Arc::clone(&identity.serving), renew_at_s, ca);
+    let renewing = identity.keep_renewed(issuance);
     let store = probe_store(storage, Arc::clone(&steps.store));
     let beside = Box::pin(join5(background, following, store, compacting, renewing));
     let serving = tokio::spawn(run_beside(join(serving, keeping), beside));
@@ -438,20 +438,9 @@ impl Server {
         url_of(self.address)
     }
 
-    /// Returns the certificates with which clients verify the server, as PEM.
+    /// Returns the certificates with which clients could verify the server at startup, as PEM.
     pub fn ca_certificate(&self) -> &str {
         &self.identity.folder.server_cas
-    }
-
-    /// Returns the CA of the certificate folder and its key; both are empty if they are not in use.
-    pub fn ca(&self) -> &PemPair {
-        &self.identity.folder.ca
-    }
-
-    /// Returns the server's own key for service account tokens, as PEM; empty if a flag provides
-    /// the key.
-    pub fn token_key(&self) -> &str {
-        &self.identity.token_key
     }
 
     /// Returns the kubeconfig of `system:kube-controller-manager`, if the server has its

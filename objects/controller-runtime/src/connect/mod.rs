@@ -11,6 +11,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::path::Path;
 
+use credentials::reload::ExpirySource;
 use http::Uri;
 use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
@@ -72,17 +73,20 @@ pub async fn connect_anonymously(
     anonymous_client(config, source)
 }
 
-/// Returns an authenticated and an anonymous client for a kubeconfig that was read from `path`.
-/// Both also reload the certificates that are embedded in that file.
+/// Returns an authenticated and an anonymous client for a kubeconfig that was read from `path`,
+/// and the expiries of its certificates. Both clients also reload the certificates that are
+/// embedded in that file.
 pub async fn connect_following(
     path: &Path,
     kubeconfig: &str,
     server: Option<&str>,
-) -> Result<(Client, AnonymousClient), ConnectError> {
+) -> Result<(Client, AnonymousClient, ExpirySource), ConnectError> {
     let (config, source) = load_config(kubeconfig, server).await?;
     // A pipe cannot be read again.
     let source = TlsSource { file: path.is_file().then(|| path.to_owned()), ..source };
-    Ok((client(&config, source.clone())?, anonymous_client(config, source)?))
+    check_proxy(&config)?;
+    let (client, expiries) = transport::client(&config, source.clone())?;
+    Ok((client, anonymous_client(config, source)?, expiries))
 }
 
 fn anonymous_client(
@@ -123,12 +127,17 @@ pub fn connect_plainly(server: &str) -> Result<Client, ConnectError> {
 }
 
 fn client(config: &Config, source: TlsSource) -> Result<Client, ConnectError> {
+    check_proxy(config)?;
+    Ok(transport::client(config, source)?.0)
+}
+
+fn check_proxy(config: &Config) -> Result<(), ConnectError> {
     // Compat: as in Go, a server on the loopback interface is never reached through a proxy.
     if let Some(proxy) = config.proxy_url.as_ref().filter(|_| !is_loopback(&config.cluster_url)) {
         // Report only the host, because the full proxy URL may contain a password.
         return Err(ConnectError::Proxy(proxy.host().unwrap_or_default().to_owned()));
     }
-    transport::client(config, source)
+    Ok(())
 }
 
 fn is_loopback(address: &Uri) -> bool {

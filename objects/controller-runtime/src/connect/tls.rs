@@ -18,6 +18,9 @@ use serde_json::{Value, json};
 
 use super::ConnectError;
 
+const CA: &str = "certificate-authority";
+const CERTIFICATE: &str = "client-certificate";
+
 /// Where the certificates of a client come from.
 #[derive(Clone, Default)]
 pub(super) struct TlsSource {
@@ -39,9 +42,13 @@ impl TlsSource {
     ) -> Result<ClientConfig, ConnectError> {
         let (cluster, user) = self.entries(reader)?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let trust = match read_field(&cluster, "certificate-authority", reader)? {
+        let trust = match read_field(&cluster, CA, reader)? {
             _ if config.accept_invalid_certs => ServerTrust::anyone(Arc::clone(&provider)),
-            Some(file) => ServerTrust::from_cas(Arc::clone(&provider), read_cas(&file)?),
+            Some(file) => {
+                let cas = read_cas(&file)?;
+                self.record_expiry(&cluster, CA, &file, reader);
+                ServerTrust::from_cas(Arc::clone(&provider), cas)
+            }
             None => ServerTrust::from_system(Arc::clone(&provider)),
         };
         let builder = ClientConfig::builder_with_provider(provider)
@@ -50,13 +57,26 @@ impl TlsSource {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(trust));
         let identity = match plugin_identity(config)? {
-            None if !self.is_anonymous => read_identity(&user, reader)?,
+            None if !self.is_anonymous => {
+                if let Some(file) = read_field(&user, CERTIFICATE, reader)? {
+                    self.record_expiry(&user, CERTIFICATE, &file, reader);
+                }
+                read_identity(&user, reader)?
+            }
             identity => identity,
         };
         Ok(match identity {
             Some(identity) => builder.with_client_cert_resolver(identity),
             None => builder.with_no_client_auth(),
         })
+    }
+
+    /// Records the expiry of a field's certificates, under the file in which they are renewed.
+    fn record_expiry(&self, fields: &Value, name: &str, content: &[u8], reader: &mut FileReader) {
+        let is_embedded = text_of(fields, &format!("{name}-data")).is_some();
+        let named = text_of(fields, name).filter(|_| !is_embedded).map(Path::new);
+        let path = named.or(self.file.as_deref()).unwrap_or(Path::new("kubeconfig"));
+        reader.record_expiry(path, name == CA, &pem::certificates(content).unwrap_or_default());
     }
 
     /// Returns the cluster entry and the user entry of the context that was selected at startup. A
@@ -79,9 +99,7 @@ impl TlsSource {
         // system's CAs instead.
         let is_lost =
             |old: &Value, new: &Value, name| has_field(old, name) && !has_field(new, name);
-        if is_lost(&at_start.0, &current.0, "certificate-authority")
-            || is_lost(&at_start.1, &current.1, "client-certificate")
-        {
+        if is_lost(&at_start.0, &current.0, CA) || is_lost(&at_start.1, &current.1, CERTIFICATE) {
             return Err(ConnectError::Incomplete);
         }
         Ok(current)
@@ -110,7 +128,7 @@ fn read_field(
 }
 
 fn read_cas(file: &[u8]) -> Result<TrustedCertificates, ConnectError> {
-    let invalid = |error| ConnectError::Field("certificate-authority", error);
+    let invalid = |error| ConnectError::Field(CA, error);
     let cas = TrustedCertificates::new(&pem::certificates(file).map_err(|it| invalid(it.into()))?);
     if cas.is_empty() { Err(invalid("it holds no valid certificate".into())) } else { Ok(cas) }
 }
@@ -119,9 +137,9 @@ fn read_identity(
     user: &Value,
     reader: &mut FileReader,
 ) -> Result<Option<Arc<dyn ResolvesClientCert>>, ConnectError> {
-    let Some(file) = read_field(user, "client-certificate", reader)? else { return Ok(None) };
+    let Some(file) = read_field(user, CERTIFICATE, reader)? else { return Ok(None) };
     let key = read_field(user, "client-key", reader)?;
-    let invalid = |error| ConnectError::Field("client-certificate", error);
+    let invalid = |error| ConnectError::Field(CERTIFICATE, error);
     let chain = pem::certificates(&file).map_err(|it| invalid(it.into()))?;
     // The key may be in the certificate's file.
     let key = pem::private_key(key.as_ref().unwrap_or(&file)).map_err(|it| invalid(it.into()))?;

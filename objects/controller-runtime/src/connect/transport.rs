@@ -9,7 +9,7 @@
 use std::io;
 use std::time::Duration;
 
-use credentials::reload::{FileReader, Reloading};
+use credentials::reload::{ExpirySource, FileReader, Reloading};
 use http::{Request, Response, Uri};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Either, Limited};
@@ -76,12 +76,17 @@ fn build_pool(
         .build(https.enable_http1().wrap_connector(tcp)))
 }
 
-/// Builds a client from a configuration. No connection is opened yet.
-pub(super) fn client(config: &Config, source: TlsSource) -> Result<Client, ConnectError> {
+/// Builds a client from a configuration, and returns it with the expiries of its certificates. No
+/// connection is opened yet.
+pub(super) fn client(
+    config: &Config,
+    source: TlsSource,
+) -> Result<(Client, ExpirySource), ConnectError> {
     // Build a new pool when the certificates change, because a busy connection would otherwise
     // outlive the old certificates.
     let settings = config.clone();
     let pools = Reloading::new(move |reader| build_pool(&settings, &source, reader))?;
+    let expiries = pools.expiry_source();
     let retries = config.default_retry.then(|| RetryLayer::new(RetryAfter::default()));
 
     let service = ServiceBuilder::new()
@@ -92,7 +97,7 @@ pub(super) fn client(config: &Config, source: TlsSource) -> Result<Client, Conne
         .service(service_fn(move |request| {
             send_request(HttpClient::clone(&pools.current()), request)
         }));
-    Ok(Client::new(service, config.default_namespace.clone()))
+    Ok((Client::new(service, config.default_namespace.clone()), expiries))
 }
 
 /// A response whose body is streamed for a watch and fully buffered otherwise.

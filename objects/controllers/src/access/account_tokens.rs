@@ -15,18 +15,26 @@ use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::secrets::is_token;
 use controller_runtime::queue::Queue;
 use credentials::SigningKey;
+use credentials::reload::Reloading;
 use futures::FutureExt as _;
+use futures::future::{OptionFuture, join};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use kube::api::{DeleteParams, Preconditions};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
+use super::reloading::on_reload;
+
 const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
 /// Runs the token controller until shutdown. Does nothing without a signing key.
-pub async fn run(context: Context, key: Option<SigningKey>, root_ca: Option<String>) {
+pub async fn run(
+    context: Context,
+    key: Option<Arc<Reloading<SigningKey>>>,
+    root_ca: Option<Arc<Reloading<String>>>,
+) {
     let Some(key) = key else { return };
     let controller = Arc::new(TokenSecretController {
         client: context.client.clone(),
@@ -47,15 +55,21 @@ pub async fn run(context: Context, key: Option<SigningKey>, root_ca: Option<Stri
         let left = all.iter().filter(|secret| names_account(secret, &account.name_any()));
         left.for_each(|secret| it.queue.add(ObjectKey::of(&**secret)));
     });
-    reconcile_keys(
+    let queue_tokens = || {
+        let all = controller.secrets.list();
+        let tokens = all.iter().filter(|secret| is_token(secret));
+        tokens.for_each(|secret| controller.queue.add(ObjectKey::of(&**secret)));
+    };
+    let reloads = controller.root_ca.as_deref().map(|ca| on_reload(&context, ca, queue_tokens));
+    let workers = reconcile_keys(
         &context,
         "serviceaccount-token",
         context.workers,
         &controller.queue,
         &controller,
         |it, key| it.reconcile(key).boxed(),
-    )
-    .await;
+    );
+    join(workers, OptionFuture::from(reloads)).await;
 }
 
 fn annotation<'a>(secret: &'a Secret, name: &str) -> &'a str {
@@ -68,8 +82,8 @@ fn names_account(secret: &Secret, name: &str) -> bool {
 
 struct TokenSecretController {
     client: Client,
-    root_ca: Option<String>,
-    key: SigningKey,
+    root_ca: Option<Arc<Reloading<String>>>,
+    key: Arc<Reloading<SigningKey>>,
     secrets: Informer<Secret>,
     accounts: Informer<ServiceAccount>,
     queue: Queue<ObjectKey>,
@@ -140,7 +154,8 @@ impl TokenSecretController {
         let mut add = |key: &str, text: &str| {
             data[key] = json!(ByteString(text.as_bytes().to_vec()));
         };
-        if let Some(pem) = self.root_ca.as_deref().filter(|pem| has("ca.crt") != pem.as_bytes()) {
+        let root_ca = self.root_ca.as_deref().map(Reloading::current);
+        if let Some(pem) = root_ca.as_deref().filter(|pem| has("ca.crt") != pem.as_bytes()) {
             add("ca.crt", pem);
         }
         let namespace = secret.namespace().unwrap_or_default();
@@ -149,7 +164,7 @@ impl TokenSecretController {
         }
         if has("token").is_empty() {
             let claims = claims(&namespace, &secret.name_any(), account);
-            let token = credentials::token::sign(&self.key, &claims);
+            let token = credentials::token::sign(&self.key.current(), &claims);
             add("token", &token.map_err(|error| Error::Object(error.to_string()))?);
         }
         Ok(data)

@@ -6,4 +6,5 @@ pub mod certificates;
 pub mod cluster_roles;
 mod expiry;
 pub mod legacy_tokens;
+mod reloading;
 pub mod service_accounts;

@@ -2,7 +2,7 @@
 //! that gives pods the API server's CA certificate.
 //!
 //! Invariant: unless the namespace is terminating, both are recreated when they are deleted, and
-//! the ConfigMap's data is restored when it is changed.
+//! the ConfigMap's data is restored when it is changed. That data follows the CA's file.
 
 use std::sync::Arc;
 
@@ -18,11 +18,15 @@ use controller_runtime::informer::{Informer, InformerKind};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
 use controller_runtime::queue::Queue;
+use credentials::reload::Reloading;
+use futures::future::join;
 use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use kube::api::WatchParams;
 use kube::{Client, ResourceExt};
 use serde::Serialize;
+
+use super::reloading::on_reload;
 
 const ACCOUNT: &str = "default";
 /// The name of the ConfigMap that holds the CA certificate.
@@ -59,20 +63,25 @@ pub async fn run(context: Context) {
 }
 
 /// Publishes the certificate authority until shutdown.
-pub async fn run_root_ca(context: Context, root_ca_pem: Option<String>) {
+pub async fn run_root_ca(context: Context, root_ca_pem: Option<Arc<Reloading<String>>>) {
     let Some(pem) = root_ca_pem else { return };
     let it = NamespaceDefault::<ConfigMap>::new(&context, ROOT_CA);
     if all_synced!(context, it.namespaces, it.objects) {
-        let (workers, state) = (context.workers, Arc::new((it.clone(), pem)));
-        reconcile_keys(
+        let reloads = on_reload(&context, &pem, || {
+            for namespace in it.namespaces.list() {
+                it.queue.add(ObjectKey::new(namespace.name_any(), ROOT_CA));
+            }
+        });
+        let state = Arc::new((it.clone(), pem.clone()));
+        let workers = reconcile_keys(
             &context,
             "root-ca-publisher",
-            workers,
+            context.workers,
             &it.queue,
             &state,
             |(it, pem), key| it.publish(key, pem).boxed(),
-        )
-        .await;
+        );
+        join(workers, reloads).await;
     }
 }
 
@@ -127,11 +136,11 @@ impl NamespaceDefault<ServiceAccount> {
 }
 
 impl NamespaceDefault<ConfigMap> {
-    async fn publish(&self, key: &ObjectKey, pem: &str) -> ReconcileResult {
+    async fn publish(&self, key: &ObjectKey, pem: &Reloading<String>) -> ReconcileResult {
         let known = self.objects.get(key);
         let mut wanted = known.as_deref().cloned().unwrap_or_default();
         wanted.annotations_mut().entry(DESCRIPTION.into()).or_insert_with(description);
-        wanted.data = Some([("ca.crt".to_owned(), pem.to_owned())].into());
+        wanted.data = Some([("ca.crt".to_owned(), String::clone(&pem.current()))].into());
         let Some(known) = known else { return self.create(key, wanted).await };
         if *known != wanted {
             ignore_not_found(update(&self.client, &wanted).await)?;

@@ -1,12 +1,14 @@
 //! The options that select and configure the controllers.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::connect::AnonymousClient;
 use controller_runtime::health::Health;
 use controller_runtime::leader;
 use credentials::SigningKey;
+use credentials::reload::Reloading;
 use scheduler::SchedulerConfig;
 
 use crate::access::certificates::Signers;
@@ -43,10 +45,10 @@ pub struct Options {
     pub accounts_by: Option<AnonymousClient>,
     /// The CA bundle to publish as `kube-root-ca.crt` in every namespace. If absent, nothing is
     /// published.
-    pub root_ca_pem: Option<String>,
+    pub root_ca_pem: Option<Arc<Reloading<String>>>,
     /// The key that signs the tokens in ServiceAccount token Secrets. If absent, these Secrets are
     /// not populated.
-    pub token_key: Option<SigningKey>,
+    pub token_key: Option<Arc<Reloading<SigningKey>>>,
     /// The CA for each certificate signer name. Requests for other signers are not signed.
     pub signers: Signers,
     /// How long a generated token Secret may be unused before it is marked invalid.

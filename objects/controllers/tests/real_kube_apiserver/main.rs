@@ -16,10 +16,12 @@ mod rollouts;
 mod workloads;
 mod world;
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
 
 use cluster::Cluster;
+use credentials::reload::Reloading;
 use engram_controllers::{Options, run};
 use tokio_util::sync::CancellationToken;
 use world::World;
@@ -93,7 +95,8 @@ fn controllers_reach_the_declared_state_on_kube_apiserver() {
 async fn drive(cluster: &Cluster) {
     let client = cluster.ready().await;
     let shutdown = CancellationToken::new();
-    let options = Options { root_ca_pem: Some(ROOT_CA.into()), ..Options::default() };
+    let Ok(root_ca) = Reloading::new(|_| Ok::<_, Infallible>(ROOT_CA.to_owned()));
+    let options = Options { root_ca_pem: Some(root_ca), ..Options::default() };
     let controllers = tokio::spawn(run(client.clone(), options, shutdown.clone()));
     let started: Vec<_> = SCENARIOS
         .iter()

@@ -10,6 +10,7 @@ pub mod signing;
 pub mod trust_bundle;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, queue_changes};
@@ -17,6 +18,7 @@ use controller_runtime::informer::Informer;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::queue::Queue;
 use credentials::Authority;
+use credentials::reload::Reloading;
 use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition,
 };
@@ -32,7 +34,7 @@ pub const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 #[derive(Debug, Clone)]
 pub struct Signers {
     /// The certificate authorities, keyed by signer name.
-    pub authorities: BTreeMap<&'static str, Authority>,
+    pub authorities: BTreeMap<&'static str, Arc<Reloading<Authority>>>,
     /// The maximum lifetime of a certificate, in seconds.
     pub seconds_max: i64,
 }
@@ -47,7 +49,7 @@ impl Default for Signers {
 impl Signers {
     /// Uses one certificate authority for all signer names.
     #[must_use]
-    pub fn from_authority(authority: &Authority) -> Self {
+    pub fn from_authority(authority: &Arc<Reloading<Authority>>) -> Self {
         let all = [CLIENT, KUBELET_CLIENT, KUBELET_SERVING];
         let authorities = all.into_iter().map(|name| (name, authority.clone())).collect();
         Signers { authorities, ..Signers::default() }

@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use controller_runtime::api::Api;
 use controller_runtime::context::Context;
-use controller_runtime::controller::reconcile_keys;
+use controller_runtime::controller::{queue_all, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
 use credentials::{CertificateRequest, Terms};
+use futures::future::{join, join_all};
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
@@ -20,6 +21,7 @@ use super::{
     CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers, conditions, has_condition, is_issued,
     kubelet, queue_requests,
 };
+use crate::access::reloading::on_reload;
 
 /// The minimum lifetime of a certificate, in seconds.
 const SECONDS_MIN: i64 = 600;
@@ -31,8 +33,11 @@ pub async fn run(context: Context, signers: Signers) {
     }
     let Some((requests, queue)) = queue_requests(&context, is_waiting).await else { return };
     let api = Api::<CertificateSigningRequest>::all(context.client.clone());
-    let it = Arc::new((api, requests, signers, context.clock));
-    reconcile_keys(
+    let it = Arc::new((api, requests.clone(), signers.clone(), context.clock));
+    // A request that an expired CA could not sign must not wait for its backoff.
+    let retry = || queue_all(&queue, requests.list());
+    let reloads = join_all(signers.authorities.values().map(|ca| on_reload(&context, ca, retry)));
+    let workers = reconcile_keys(
         &context,
         "csrsigning",
         context.workers,
@@ -47,8 +52,8 @@ pub async fn run(context: Context, signers: Signers) {
                 write(api, &request, status).await
             })
         },
-    )
-    .await;
+    );
+    join(workers, reloads).await;
 }
 
 fn is_waiting(request: &CertificateSigningRequest) -> bool {
@@ -93,7 +98,8 @@ fn status(
         seconds: requested_seconds.max(SECONDS_MIN).min(signers.seconds_max),
         serial: rand::random(),
     };
-    let pem = authority.sign(&parsed, &terms).map_err(|error| Error::Object(error.to_string()))?;
+    let signed = authority.current().sign(&parsed, &terms);
+    let pem = signed.map_err(|error| Error::Object(error.to_string()))?;
     Ok(Some(json!({"certificate": ByteString(pem.into_bytes())})))
 }
 

@@ -12,34 +12,37 @@ use controller_runtime::informer::Informer;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::queue::Queue;
 use credentials::digest::sha256_hex;
+use credentials::reload::Reloading;
 use credentials::{Certificate, pem};
 use futures::FutureExt;
+use futures::future::join;
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, ClusterTrustBundleSpec};
 use kube::{Client, ResourceExt};
+
+use crate::access::reloading::on_reload;
 
 const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 
 /// Runs the trust bundle publisher until shutdown.
-pub async fn run(context: Context, root_ca_pem: Option<String>) {
-    let Some(pem) = root_ca_pem.as_deref().and_then(only_cas) else { return };
-    let name = format!("{}:{:.24}", SIGNER.replace('/', ":"), sha256_hex(pem.as_bytes()));
+pub async fn run(context: Context, root_ca_pem: Option<Arc<Reloading<String>>>) {
+    let Some(root_ca) = root_ca_pem else { return };
     let it = Arc::new(TrustBundlePublisher {
         client: context.client.clone(),
         bundles: context.informer(),
-        spec: ClusterTrustBundleSpec { signer_name: Some(SIGNER.to_owned()), trust_bundle: pem },
+        root_ca,
+        queue: Queue::new(),
     });
     if !all_synced!(context, it.bundles) {
         return;
     }
-    let (queue, key) = (Queue::new(), ObjectKey::new("", name));
-    queue.add(key.clone());
-    on_change(&it.bundles, &Arc::new((queue.clone(), key)), |(queue, key), _| {
-        queue.add(key.clone())
-    });
-    reconcile_keys(&context, "clustertrustbundle-publisher", 1, &queue, &it, |it, key| {
-        it.reconcile(key).boxed()
-    })
-    .await;
+    it.enqueue();
+    on_change(&it.bundles, &it, |it, _| it.enqueue());
+    let reloads = on_reload(&context, &it.root_ca, || it.enqueue());
+    let workers =
+        reconcile_keys(&context, "clustertrustbundle-publisher", 1, &it.queue, &it, |it, _| {
+            it.reconcile().boxed()
+        });
+    join(workers, reloads).await;
 }
 
 /// Removes leaf certificates from PEM text. A bundle may hold only CAs, but the root CA file may
@@ -56,21 +59,31 @@ fn only_cas(text: &str) -> Option<String> {
 struct TrustBundlePublisher {
     client: Client,
     bundles: Informer<ClusterTrustBundle>,
-    spec: ClusterTrustBundleSpec,
+    root_ca: Arc<Reloading<String>>,
+    queue: Queue<ObjectKey>,
 }
 
 impl TrustBundlePublisher {
-    async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
-        let mut bundle = self.bundles.get(key).map(Arc::unwrap_or_clone).unwrap_or_default();
-        if bundle.spec != self.spec {
-            bundle.spec = self.spec.clone();
+    /// Queues the only key. It is not the bundle's name, which changes with the CA.
+    fn enqueue(&self) {
+        self.queue.add(ObjectKey::new("", SIGNER));
+    }
+
+    async fn reconcile(&self) -> ReconcileResult {
+        let Some(pem) = only_cas(&self.root_ca.current()) else { return Ok(None) };
+        let name = format!("{}:{:.24}", SIGNER.replace('/', ":"), sha256_hex(pem.as_bytes()));
+        let key = ObjectKey::new("", name);
+        let spec = ClusterTrustBundleSpec { signer_name: Some(SIGNER.into()), trust_bundle: pem };
+        let mut bundle = self.bundles.get(&key).map(Arc::unwrap_or_clone).unwrap_or_default();
+        if bundle.spec != spec {
+            bundle.spec = spec.clone();
             match bundle.metadata.name.replace(key.name.clone()) {
                 Some(_) => update(&self.client, &bundle).await?,
                 None => create(&self.client, &bundle).await?,
             };
         }
         for other in self.bundles.list() {
-            if other.spec.signer_name == self.spec.signer_name && other.name_any() != key.name {
+            if other.spec.signer_name == spec.signer_name && other.name_any() != key.name {
                 delete(&self.client, &*other).await?;
             }
         }
