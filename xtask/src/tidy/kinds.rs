@@ -20,10 +20,15 @@ const MAY_NAME: &[&str] = &[
     "admission/",
     // One field of an audit rule has the same name as a resource.
     "audit/policy.rs",
+    // These authenticators and controllers read specific objects.
+    "authenticators/",
+    "controllers/",
     "resources/",
     // These files handle resources that are evaluated immediately and never stored.
     "rest/reviews.rs",
     "rest/verbs.rs",
+    // Logs, exec and proxies lead to pods, services and nodes.
+    "rest/streams/",
     // The objects that every cluster begins with.
     "serve/bootstrap/",
     // Validation forbids an Event as an owner.
@@ -31,7 +36,7 @@ const MAY_NAME: &[&str] = &[
 ];
 
 /// The folders that may import from `resources`. `serve/` passes the kinds to the registry.
-const MAY_USE: &[&str] = &["admission/", "resources/", "serve/"];
+const MAY_USE: &[&str] = &["admission/", "controllers/", "resources/", "rest/streams/", "serve/"];
 
 static KIND_NAMES: LazyLock<HashSet<&str>> = LazyLock::new(|| {
     let resources = FACTS.lines().filter_map(|line| line.strip_prefix("resource "));

@@ -27,14 +27,11 @@ mod scheduling;
 pub(crate) mod simulated;
 pub(crate) mod storage;
 mod storagemigration;
-pub(crate) mod streams;
 
-pub(crate) use self::core::bootstrap_token::BootstrapTokenCheck;
 pub(crate) use self::core::service::leaks::free_leaked_addresses;
 #[cfg(test)]
 pub(crate) use self::core::service::leaks::{UnusedAddresses, UnusedPorts};
 pub(crate) use self::core::service::reach::{no_endpoints, port_name};
-pub(crate) use self::core::service_account::{AccountTokenCheck, LegacyTokenCheck};
 use crate::registry::{Kind, Kinds};
 
 /// All kinds that have built-in behavior beyond their schema, such as defaults and validation.

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use http::header::{ACCEPT_ENCODING, CACHE_CONTROL};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
@@ -27,7 +26,7 @@ use super::negotiate::ResponseForm;
 use super::request_info::{self, RequestInfo};
 use super::runtime_config::RuntimeConfig;
 use super::watch_turns::WatchTurns;
-use super::{pages, proxy, recorded, verbs, websocket};
+use super::{pages, proxy, recorded, streams, verbs, websocket};
 use crate::access::authn::Authenticator;
 use crate::access::authz::Authorizers;
 use crate::access::client_certificate::ClientCertificates;
@@ -44,14 +43,6 @@ use crate::storage::WriteProgress;
 
 const TOO_LATE: &str = "request did not complete within the allotted timeout";
 
-/// A function that handles a streaming request to a pod, service or node, and returns `None` for
-/// any other request.
-type StreamRoute = for<'a> fn(
-    &'a Arc<ApiState>,
-    &'a RequestInfo,
-    &'a mut CallBody,
-) -> Option<BoxFuture<'a, HttpResponse>>;
-
 /// The state shared by all request handlers of the API server.
 pub(crate) struct ApiState {
     pub(crate) registry: Arc<Registry>,
@@ -59,7 +50,6 @@ pub(crate) struct ApiState {
     pub(crate) authorizers: Arc<Authorizers>,
     pub(crate) aggregator: Arc<Aggregator>,
     pub(crate) nodes: NodeCaller,
-    pub(crate) streams: StreamRoute,
     /// The discovery and OpenAPI documents.
     pub(crate) documents: Documents,
     pub(crate) large: super::LargeRequests,
@@ -193,7 +183,7 @@ impl ApiState {
         if self.is_disabled(&info.attributes.path) {
             return answer::from_status(&Status::no_such_path(), info.error_form());
         }
-        if let Some(stream) = (self.streams)(self, &info, body) {
+        if let Some(stream) = streams::route(self, &info, body) {
             return stream.await;
         }
         let body = AuditedBody { body, frames: notes.record.as_ref().map(Record::body_buffer) };

@@ -35,6 +35,7 @@ pub(crate) mod request_info;
 mod reviews;
 mod runtime_config;
 mod shapes;
+mod streams;
 mod token_review;
 pub(crate) mod verbs;
 pub(crate) mod warnings;

@@ -26,12 +26,11 @@ use crate::access::issuer::{Issuer, KeyFileError, TokenOptions};
 use crate::access::tokens::TokensError;
 use crate::admission::{self, AdmissionOptions};
 use crate::audit::AuditLog;
+use crate::authenticators::{AccountTokenCheck, BootstrapTokenCheck, LegacyTokenCheck};
+use crate::controllers::{api_services, flow_control};
 use crate::encryption::EncryptedStorage;
 use crate::registry::{Cidr, InvalidCidr, Registry, RegistryOptions};
-use crate::resources::{
-    AccountTokenCheck, BootstrapTokenCheck, KINDS, LegacyTokenCheck, apiextensions,
-    apiregistration, flowcontrol,
-};
+use crate::resources::{KINDS, apiextensions};
 use crate::rest::{
     self, ApiMetrics, ApiState, Documents, Health, HealthCheck, InflightLimits, Ping,
     RunningWrites, RuntimeConfig, StartupStep, WatchTurns,
@@ -294,7 +293,6 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         aggregator,
         nodes,
         certificates,
-        streams: crate::resources::streams::route,
         authenticator,
         authorizers,
         health: health.clone(),
@@ -338,7 +336,7 @@ fn seats(options: &Options) -> Result<InflightLimits, ServeError> {
             "--max-requests-inflight and --max-mutating-requests-inflight must add up to something \
              positive".to_owned(),
         )),
-        seats => Ok(InflightLimits::Fair(flowcontrol::upkeep::with_defaults(seats))),
+        seats => Ok(InflightLimits::Fair(flow_control::with_defaults(seats))),
     }
 }
 
@@ -381,7 +379,7 @@ async fn background(state: Arc<ApiState>, steps: Steps) {
     let (registry, aggregator) = (Arc::clone(&state.registry), Arc::clone(&state.aggregator));
     let (ready, routed) = tokio::sync::oneshot::channel();
     let extensions =
-        apiregistration::extensions::run_controller(Arc::clone(&registry), aggregator, ready);
+        api_services::extensions::run_controller(Arc::clone(&registry), aggregator, ready);
     let (ready, served) = tokio::sync::oneshot::channel();
     let definitions = apiextensions::serving::run_controller(Arc::clone(&registry), ready);
     let caches = async {
@@ -402,13 +400,9 @@ async fn background(state: Arc<ApiState>, steps: Steps) {
     // Order: no request needs these objects, so startup does not wait for them to be written.
     let after_start = async {
         steps.wait_done().await;
-        let fairness = flowcontrol::upkeep::keep(&registry, state.seats.fairness());
+        let fairness = flow_control::keep(&registry, state.seats.fairness());
         let leaks = crate::resources::free_leaked_addresses(Arc::clone(&registry));
-        tokio::join!(
-            fairness,
-            leaks,
-            apiregistration::local::run_controller(Arc::clone(&registry))
-        );
+        tokio::join!(fairness, leaks, api_services::local::run_controller(Arc::clone(&registry)));
     };
     tokio::join!(definitions, roles, extensions, after_start, state.certificates.warn_regularly());
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::cache::WatchEvent;
-use crate::resources::apiregistration::extensions;
+use crate::controllers::api_services::extensions;
 
 const PATH: &str = "apiregistration.k8s.io/v1/apiservices";
 

@@ -1,6 +1,3 @@
 //! The kinds of the API group `apiregistration.k8s.io`.
 
 pub(crate) mod api_service;
-mod availability;
-pub(crate) mod extensions;
-pub(crate) mod local;

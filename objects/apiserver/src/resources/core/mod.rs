@@ -2,7 +2,6 @@
 
 pub(crate) mod amounts;
 pub(crate) mod binding;
-pub(crate) mod bootstrap_token;
 pub(crate) mod component_status;
 pub(crate) mod config_data;
 pub(crate) mod config_map;

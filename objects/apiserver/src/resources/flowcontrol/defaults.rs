@@ -11,13 +11,13 @@ use crate::cache::ByName;
 use crate::fairness::CATCH_ALL;
 
 /// The annotation that is `true` on objects whose spec the server resets to the default.
-pub(super) const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
+pub(crate) const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 pub(super) const EXEMPT: &str = "exempt";
 /// The names of the flow schemas and priority levels that cannot be changed.
-pub(super) const MANDATORY: [&str; 2] = [EXEMPT, CATCH_ALL];
+pub(crate) const MANDATORY: [&str; 2] = [EXEMPT, CATCH_ALL];
 
-pub(super) static LEVELS: LazyLock<ByName<Value>> = LazyLock::new(levels);
-pub(super) static SCHEMAS: LazyLock<ByName<Value>> = LazyLock::new(schemas);
+pub(crate) static LEVELS: LazyLock<ByName<Value>> = LazyLock::new(levels);
+pub(crate) static SCHEMAS: LazyLock<ByName<Value>> = LazyLock::new(schemas);
 
 fn object((name, spec): (&str, Value)) -> (String, Arc<Value>) {
     let metadata = json!({"name": name, "annotations": {AUTO_UPDATE: "true"}});
@@ -102,7 +102,7 @@ fn schema(precedence: u32, level: &str, flows: &str, subjects: &[&Value], rule: 
 
 /// Returns the spec that a default object must have. The user's values in `spec.exempt` are
 /// preserved.
-pub(super) fn spec_for(default: &Value, object: &Value) -> Value {
+pub(crate) fn spec_for(default: &Value, object: &Value) -> Value {
     let mut spec = default["spec"].clone();
     if let Some(map) = spec.as_object_mut()
         && map.remove(EXEMPT).is_some()

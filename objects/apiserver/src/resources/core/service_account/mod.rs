@@ -1,11 +1,7 @@
 //! ServiceAccount: the identity of the processes in a pod.
 //!
-//! `token_request` issues tokens, `token_check` authenticates them, and `legacy_tokens`
-//! authenticates the tokens that are stored in Secrets.
+//! `token_request` issues its tokens.
 
-mod legacy_tokens;
-mod token_check;
-mod token_error;
 mod token_request;
 
 use async_trait::async_trait;
@@ -32,9 +28,6 @@ pub(crate) const KIND: Kind = Kind {
     behaviour: &Accounts,
     ..Kind::of("", "ServiceAccount")
 };
-
-pub(crate) use legacy_tokens::LegacyTokenCheck;
-pub(crate) use token_check::AccountTokenCheck;
 
 struct Accounts;
 

@@ -13,8 +13,8 @@ use credentials::Token;
 use schema::Value;
 use serde_json::json;
 
-use super::token_check::{account_user, find, shared_audiences};
-use super::token_error::{AccountTokenError, LegacyTokenError};
+use super::error::{AccountTokenError, LegacyTokenError};
+use super::service_account::{account_user, find, shared_audiences};
 use crate::access::authn::{TokenCheck, TokenOwner, TokenRejection};
 use crate::access::issuer::Issuer;
 use crate::access::user::{MASTERS, User};

@@ -11,7 +11,7 @@ use credentials::Token;
 use schema::Value;
 use serde::Deserialize;
 
-use super::token_error::AccountTokenError;
+use super::error::AccountTokenError;
 use crate::access::authn::{TokenCheck, TokenOwner, TokenRejection};
 use crate::access::issuer::Issuer;
 use crate::access::user::{CREDENTIAL_ID, SERVICE_ACCOUNT, User, service_account_groups};

@@ -14,8 +14,8 @@ use values::time::parse_saturating;
 
 use super::{NOT_RUN, simulate_command, status_of};
 use crate::registry::Registry;
-use crate::resources::streams::options::LogOptions;
 use crate::rest::forward::ByteChunks;
+use crate::rest::streams::options::LogOptions;
 use crate::status::{Status, quoted};
 use crate::tables::read::{at, items, text, texts};
 

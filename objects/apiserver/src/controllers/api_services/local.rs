@@ -12,11 +12,11 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::Notify;
 
-use super::api_service::local_condition;
 use crate::aggregation::priorities::{BUILT_IN, CUSTOM, REGISTRATION_GROUP};
 use crate::cache::{ByName, Mirror};
 use crate::registry::Registry;
 use crate::registry::system_objects::{SystemObjects, SystemWrite};
+use crate::resources::apiregistration::api_service::local_condition;
 
 /// The label of automatically managed APIServices. Its value is `onstart` for built-in groups and
 /// `true` for the groups of custom resources.

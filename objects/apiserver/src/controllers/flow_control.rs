@@ -12,11 +12,11 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 
-use super::defaults::{self, AUTO_UPDATE, LEVELS, MANDATORY, SCHEMAS};
 use crate::cache::{ByName, Mirror};
 use crate::fairness::Fairness;
 use crate::registry::Registry;
 use crate::registry::system_objects::{SystemObjects, SystemWrite};
+use crate::resources::flowcontrol::defaults::{self, AUTO_UPDATE, LEVELS, MANDATORY, SCHEMAS};
 use crate::status::quoted;
 use crate::tables::read::text;
 

@@ -1,0 +1,7 @@
+//! The controllers that run inside every API server. They use the registry directly, and keep the
+//! server's own state in sync with the stored objects.
+//!
+//! Must not know: how requests are handled.
+
+pub(crate) mod api_services;
+pub(crate) mod flow_control;
