@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
-use super::line::CallConnector;
+use super::connector::CallConnector;
 use super::{CallBody, CallError, Destination, FindEndpoint, host_and_port, trust};
 
 /// The maximum number of servers for which connections are pooled. Compat: the same limit as in

@@ -11,9 +11,9 @@
 
 mod body;
 mod caller;
+mod connector;
 mod destination;
 mod error;
-mod line;
 mod nodes;
 mod relay;
 #[cfg(test)]
@@ -22,8 +22,8 @@ pub(crate) mod trust;
 
 pub(crate) use body::CallBody;
 pub(crate) use caller::{CallLimits, CallResponse, Caller};
+pub(crate) use connector::TCP_KEEPALIVE;
 pub(crate) use destination::{Destination, FindEndpoint, ServicePort, host_and_port};
 pub(crate) use error::CallError;
-pub(crate) use line::TCP_KEEPALIVE;
 pub(crate) use nodes::{Backend, NodeCaller};
 pub(crate) use relay::Relay;

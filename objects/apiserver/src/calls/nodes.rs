@@ -11,7 +11,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 
 use super::caller::{CONNECT_TIMEOUT, HttpsClient, IDLE_MAX, pool};
-use super::line::CallConnector;
+use super::connector::CallConnector;
 use super::{CallBody, CallError, trust};
 
 /// The kind of server that listens at an address.

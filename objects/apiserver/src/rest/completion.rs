@@ -10,8 +10,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 
-use super::answer::HttpResponse;
 use super::limits::FINISH_TIMEOUT;
+use super::response::HttpResponse;
 use crate::storage::WriteProgress;
 
 /// A channel for sending the client a response while the handler continues.

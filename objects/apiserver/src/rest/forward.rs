@@ -18,10 +18,10 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::answer::{self, Body, HttpResponse};
-use super::door::ApiState;
+use super::filters::ApiState;
 use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
 use super::request_info::RequestInfo;
+use super::response::{self, Body, HttpResponse};
 use crate::access::front_proxy::RequestHeaders;
 use crate::access::headers::text;
 
@@ -107,7 +107,7 @@ pub(crate) fn relay_response(
     if let Some(client) = info.upgrade.clone().filter(|_| switches) {
         let server = hyper::upgrade::on(&mut response);
         let headers = response.into_parts().0.headers;
-        return Ok(answer::switching(headers, Box::pin(tunnel(client, server))));
+        return Ok(response::switching(headers, Box::pin(tunnel(client, server))));
     }
     if switches || (info.upgrade.is_some() && code.as_u16() < 400) {
         return Err(InvalidUpgrade(code));

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use http::StatusCode;
 use tokio::sync::watch;
 
-use super::answer::{self, HttpResponse};
 use super::query::Query;
+use super::response::{self, HttpResponse};
 
 /// A single health check, which passes or fails.
 pub trait HealthCheck: Send + Sync {
@@ -143,7 +143,7 @@ impl Health {
             None => report(page, &checks, query),
             Some(name) => match checks.iter().find(|check| check.name() == name) {
                 Some(check) => single(check.as_ref()),
-                None => answer::no_such_page(),
+                None => response::no_such_page(),
             },
         }
     }
@@ -165,8 +165,8 @@ fn single(check: &dyn HealthCheck) -> HttpResponse {
     match check.fault() {
         // Compat: this response lacks the `X-Content-Type-Options` header of other plain-text
         // responses.
-        None => answer::typed(StatusCode::OK, "text/plain; charset=utf-8", Bytes::from("ok")),
-        Some(fault) => answer::text(
+        None => response::typed(StatusCode::OK, "text/plain; charset=utf-8", Bytes::from("ok")),
+        Some(fault) => response::text(
             StatusCode::INTERNAL_SERVER_ERROR,
             format!("internal server error: {fault}\n"),
         ),
@@ -192,11 +192,11 @@ fn report(page: &str, checks: &[&Arc<dyn HealthCheck>], query: &Query) -> HttpRe
     }
     if failed {
         text.push_str(&format!("{page} check failed\n"));
-        return answer::text(StatusCode::INTERNAL_SERVER_ERROR, text);
+        return response::text(StatusCode::INTERNAL_SERVER_ERROR, text);
     }
     match query.first("verbose") {
-        None => answer::text(StatusCode::OK, "ok"),
-        Some(_) => answer::text(StatusCode::OK, format!("{text}{page} check passed\n")),
+        None => response::text(StatusCode::OK, "ok"),
+        Some(_) => response::text(StatusCode::OK, format!("{text}{page} check passed\n")),
     }
 }
 

@@ -6,9 +6,9 @@ use http::StatusCode;
 use schema::Value;
 use serde_json::json;
 
-use super::answer::{self, AuditedJson, HttpResponse};
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
+use super::response::{self, AuditedJson, HttpResponse};
 use super::shapes::Shaper;
 use super::verbs::ResourceRequest;
 use super::yaml;
@@ -34,7 +34,7 @@ pub(crate) fn respond(
     form: ResponseForm,
 ) -> Result<HttpResponse, Status> {
     let resource = request.resource();
-    let cached = || answer::list(form, resource.list(listed));
+    let cached = || response::list(form, resource.list(listed));
     if request.sends_cached_json(form) {
         return Ok(cached());
     }
@@ -69,7 +69,7 @@ fn convert(
     if listed.items.is_empty() || !shaper.shapes_items_alone(form) {
         let items: Vec<Value> = decoded().collect::<Result<_, _>>()?;
         let document = shaper.list(items.iter(), &metadata, form)?;
-        return Ok(answer::document(StatusCode::OK, form, &document));
+        return Ok(response::document(StatusCode::OK, form, &document));
     }
     let mut empty = shaper.list(std::iter::empty(), &metadata, form)?;
     let key = if matches!(form.shape, ResponseShape::Table(_)) { "rows" } else { "items" };
@@ -80,10 +80,10 @@ fn convert(
         Encoding::Protobuf if is_whole => protobuf::list(resource, &metadata, items())?,
         Encoding::Protobuf => {
             empty[key] = items().collect::<Result<_, Status>>()?;
-            return Ok(answer::document(StatusCode::OK, form, &empty));
+            return Ok(response::document(StatusCode::OK, form, &empty));
         }
     };
-    let mut response = answer::typed(StatusCode::OK, form.content_type(), body);
+    let mut response = response::typed(StatusCode::OK, form.content_type(), body);
     if form.encoding == Encoding::Protobuf && request.info.annotations.is_some() {
         response.extensions_mut().insert(AuditedJson(print_json(&empty, key, items(), false)?));
     }
@@ -148,7 +148,7 @@ pub(super) async fn respond_in_protobuf(
     form: ResponseForm,
 ) -> Result<HttpResponse, Status> {
     let bytes = encoder.list(&metadata(listed), &listed.items).await?;
-    let mut response = answer::typed(StatusCode::OK, form.content_type(), bytes);
+    let mut response = response::typed(StatusCode::OK, form.content_type(), bytes);
     if request.info.annotations.is_some() && form.shape == ResponseShape::Object {
         response.extensions_mut().insert(AuditedJson(request.resource().list(listed).into_bytes()));
     }

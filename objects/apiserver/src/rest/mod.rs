@@ -1,15 +1,15 @@
 //! The HTTP layer of the API server.
 //!
-//! A request passes through `connections` (TLS and HTTP) and `door` (authentication, concurrency
+//! A request passes through `connections` (TLS and HTTP) and `filters` (authentication, concurrency
 //! limits and timeouts), then `verbs` for resources or `pages` for other paths. `request_info`,
-//! `query` and `negotiate` parse its head, and `body` its body. `answer` builds the response,
+//! `query` and `negotiate` parse its head, and `body` its body. `response` builds the response,
 //! formatted by `lists`, `watches` and `shapes`. `proxy` forwards requests to extension servers,
 //! using `forward`. `large` keeps large requests from blocking the others.
 //!
 //! Must not know: how the store works, or what any single kind means.
 
 mod access_reviews;
-pub(crate) mod answer;
+mod auditing;
 mod body;
 mod certificate_expiry;
 mod completion;
@@ -17,7 +17,7 @@ mod connection_limits;
 mod connections;
 mod discovery;
 mod documents;
-mod door;
+mod filters;
 pub(crate) mod forward;
 mod health;
 mod inflight;
@@ -30,8 +30,8 @@ mod pages;
 mod protobuf;
 mod proxy;
 pub(crate) mod query;
-mod recorded;
 pub(crate) mod request_info;
+pub(crate) mod response;
 mod reviews;
 mod runtime_config;
 mod shapes;
@@ -48,7 +48,7 @@ pub use certificate_expiry::CertificateExpiries;
 pub(crate) use completion::RunningWrites;
 pub(crate) use connections::{listen, serve};
 pub(crate) use documents::Documents;
-pub(crate) use door::ApiState;
+pub(crate) use filters::ApiState;
 pub use health::{Health, HealthCheck, Ping, StartupStep};
 pub(crate) use inflight::InflightLimits;
 pub(crate) use large::LargeRequests;

@@ -6,12 +6,12 @@ use http::{HeaderValue, Method, StatusCode};
 use schema::Value;
 use serde_json::json;
 
-use super::answer::{self, HttpResponse};
 use super::discovery::{Discovery, TaggedDocument};
 use super::documents::DocumentSnapshot;
-use super::door::ApiState;
+use super::filters::ApiState;
 use super::negotiate::{Offer, ResponseShape};
 use super::request_info::RequestInfo;
+use super::response::{self, HttpResponse};
 use crate::access::issuer::Issuer;
 use crate::metrics;
 use crate::status::Status;
@@ -52,7 +52,7 @@ pub(crate) async fn handle(
             families.extend(state.audit.iter().flat_map(|log| log.metrics()));
             families.extend(state.registry.plugin_metrics());
             let page = metrics::encode(&families) + &state.health.metrics();
-            Ok(answer::typed(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(page)))
+            Ok(response::typed(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(page)))
         }
         [""] => paths(state, info, documents.discovery()),
         ["openapi", "v3", path @ ..] => open_api(info, &documents, path),
@@ -76,7 +76,7 @@ pub(crate) async fn handle(
             let is_built_in = state.registry.catalogue().is_built_in(group);
             resources(info, documents.discovery(), (group, version), is_built_in)
         }
-        _ => Ok(answer::no_such_page()),
+        _ => Ok(response::no_such_page()),
     }
 }
 
@@ -90,9 +90,9 @@ fn serve_issuer_document(
     media: &'static str,
     page: Option<Value>,
 ) -> Result<HttpResponse, Status> {
-    let Some(page) = page else { return Ok(answer::no_such_page()) };
+    let Some(page) = page else { return Ok(response::no_such_page()) };
     require_get(info)?;
-    let mut response = answer::typed(StatusCode::OK, media, Bytes::from(page.to_string()));
+    let mut response = response::typed(StatusCode::OK, media, Bytes::from(page.to_string()));
     let fresh = HeaderValue::from_static("public, max-age=3600");
     response.headers_mut().insert(CACHE_CONTROL, fresh);
     Ok(response)
@@ -100,8 +100,8 @@ fn serve_issuer_document(
 
 fn plain(info: &RequestInfo, document: Option<Value>) -> Result<HttpResponse, Status> {
     let form = info.form(Offer::Documents)?;
-    let document = document.map(|document| answer::document(StatusCode::OK, form, &document));
-    Ok(document.unwrap_or_else(answer::no_such_page))
+    let document = document.map(|document| response::document(StatusCode::OK, form, &document));
+    Ok(document.unwrap_or_else(response::no_such_page))
 }
 
 fn resources(
@@ -128,9 +128,9 @@ fn aggregated(
         return plain(info, Some(plain_document()));
     }
     let mut response = if info.header(IF_NONE_MATCH) == tagged.etag {
-        answer::typed(StatusCode::NOT_MODIFIED, "application/json", Bytes::new())
+        response::typed(StatusCode::NOT_MODIFIED, "application/json", Bytes::new())
     } else {
-        answer::json(StatusCode::OK, form, tagged.document.clone())
+        response::json(StatusCode::OK, form, tagged.document.clone())
     };
     let headers = response.headers_mut();
     // Compat: clients pick their decoder by these parameters.
@@ -163,7 +163,7 @@ fn version(info: &RequestInfo) -> Result<HttpResponse, Status> {
         "platform": concat_platform(),
         "engramVersion": env!("CARGO_PKG_VERSION"),
     });
-    Ok(answer::document(StatusCode::OK, form, &document))
+    Ok(response::document(StatusCode::OK, form, &document))
 }
 
 fn concat_platform() -> String {
@@ -190,7 +190,7 @@ fn paths(
         paths.extend(pages.map(str::to_owned));
     }
     paths.sort();
-    Ok(answer::document(StatusCode::OK, form, &json!({"paths": paths})))
+    Ok(response::document(StatusCode::OK, form, &json!({"paths": paths})))
 }
 
 /// Serves the legacy OpenAPI v2 document, which client-go requests in protobuf.
@@ -203,10 +203,10 @@ async fn open_api_v2(state: &ApiState, info: &RequestInfo) -> Result<HttpRespons
         false => ("application/json", format!("\"{hash}\"")),
     };
     let mut response = match info.header(IF_NONE_MATCH) == etag {
-        true => answer::typed(StatusCode::NOT_MODIFIED, media, Bytes::new()),
-        false => answer::typed(StatusCode::OK, media, bytes),
+        true => response::typed(StatusCode::NOT_MODIFIED, media, Bytes::new()),
+        false => response::typed(StatusCode::OK, media, bytes),
     };
-    answer::header(&mut response, ETAG, &etag);
+    response::header(&mut response, ETAG, &etag);
     response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
     Ok(response)
 }
@@ -219,32 +219,32 @@ fn open_api(
     if path.iter().all(|segment| segment.is_empty()) {
         let index = served.open_api_index();
         // Compat: the index is JSON, but is served as `text/plain`.
-        return Ok(answer::typed(StatusCode::OK, "text/plain; charset=utf-8", index));
+        return Ok(response::typed(StatusCode::OK, "text/plain; charset=utf-8", index));
     }
     let Some(document) = served.open_api().document(&path.join("/")) else {
-        return Ok(answer::bare(StatusCode::NOT_FOUND));
+        return Ok(response::bare(StatusCode::NOT_FOUND));
     };
     let wants_protobuf = info.header(ACCEPT).contains("proto-openapi.spec.v3");
     let etag = format!("\"{}\"", document.hash);
     let requested_hash = info.query.first("hash");
     let stale = requested_hash.is_some_and(|hash| hash != document.hash);
     let mut response = if stale {
-        answer::typed(StatusCode::MOVED_PERMANENTLY, "application/json", Bytes::new())
+        response::typed(StatusCode::MOVED_PERMANENTLY, "application/json", Bytes::new())
     } else if info.header(IF_NONE_MATCH) == etag {
-        answer::typed(StatusCode::NOT_MODIFIED, "application/json", Bytes::new())
+        response::typed(StatusCode::NOT_MODIFIED, "application/json", Bytes::new())
     } else if wants_protobuf {
         let media = "application/com.github.proto-openapi.spec.v3.v1.0+protobuf";
         let bytes = served.open_api().document_protobuf(&path.join("/")).unwrap_or_default();
-        answer::typed(StatusCode::OK, media, bytes)
+        response::typed(StatusCode::OK, media, bytes)
     } else {
-        answer::typed(StatusCode::OK, "application/json", document.bytes)
+        response::typed(StatusCode::OK, "application/json", document.bytes)
     };
     if stale {
-        answer::header(&mut response, LOCATION, &document.url);
+        response::header(&mut response, LOCATION, &document.url);
     } else if requested_hash.is_some() {
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
     }
-    answer::header(&mut response, ETAG, &etag);
+    response::header(&mut response, ETAG, &etag);
     response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
     Ok(response)
 }

@@ -11,11 +11,11 @@ use http::header::LOCATION;
 use http::{Request, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
-use super::answer::{self, HttpResponse};
-use super::door::ApiState;
+use super::filters::ApiState;
 use super::forward;
 use super::limits::REQUEST_TIMEOUT;
 use super::request_info::RequestInfo;
+use super::response::{self, HttpResponse};
 use crate::access::front_proxy::set_user_headers;
 use crate::aggregation::Extension;
 use crate::calls::CallBody;
@@ -34,13 +34,13 @@ pub(super) async fn forward_request(
     if info.writes()
         && let Err(status) = info.query.check_complete()
     {
-        return answer::from_status(&status, info.error_form());
+        return response::from_status(&status, info.error_form());
     }
     let Ok(_waiting) = extension.server.waiting.try_acquire() else {
-        return answer::too_many_requests();
+        return response::too_many_requests();
     };
     let response = exchange(state, info, extension, audit_id, body).await;
-    response.unwrap_or_else(|reason| answer::text(StatusCode::SERVICE_UNAVAILABLE, reason + "\n"))
+    response.unwrap_or_else(|reason| response::text(StatusCode::SERVICE_UNAVAILABLE, reason + "\n"))
 }
 
 async fn exchange(
@@ -65,7 +65,7 @@ async fn exchange(
     if redirects && !state.aggregator.forwards_redirects {
         let reason = "the backend attempted to redirect this request, which is not permitted";
         let media = "text/plain; charset=utf-8";
-        return Ok(answer::typed(StatusCode::BAD_GATEWAY, media, Bytes::from(reason)));
+        return Ok(response::typed(StatusCode::BAD_GATEWAY, media, Bytes::from(reason)));
     }
     Ok(limit_lifetime(state, info, relayed))
 }
@@ -98,7 +98,7 @@ fn request(
 /// Limits the lifetime of a proxied response. A watch, log or upgraded connection ends when this
 /// server stops; other responses must finish within the request timeout.
 fn limit_lifetime(state: &ApiState, info: &RequestInfo, response: HttpResponse) -> HttpResponse {
-    answer::map_stream(response, |chunks| {
+    response::map_stream(response, |chunks| {
         if info.is_connection()
             || info.upgrade.is_some()
             || info.attributes.action().verb == "watch"

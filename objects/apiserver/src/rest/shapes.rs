@@ -9,8 +9,8 @@ use schema::Value;
 use schema::types::ResourceFacts;
 use serde_json::json;
 
-use super::answer::{self, HttpResponse};
 use super::negotiate::{ResponseForm, ResponseShape};
+use super::response::{self, HttpResponse};
 use super::verbs::ResourceRequest;
 use crate::registry::{CustomRules, Kinds};
 use crate::status::{Reason, Status};
@@ -51,11 +51,11 @@ impl Shaper {
         form: ResponseForm,
     ) -> Result<HttpResponse, Status> {
         if form.shape == ResponseShape::Object || form.shape == ResponseShape::Discovery {
-            return Ok(answer::json(code, form, bytes));
+            return Ok(response::json(code, form, bytes));
         }
         let value: Value = serde_json::from_slice(&bytes).map_err(Status::internal)?;
         let document = self.single(&value, form, Headers::Shown)?;
-        Ok(answer::document(code, form, &document))
+        Ok(response::document(code, form, &document))
     }
 
     /// Converts a single object to the requested representation.

@@ -11,12 +11,12 @@ use http::header::USER_AGENT;
 use schema::types::ResourceFacts;
 use serde_json::json;
 
-use super::answer::{self, HttpResponse};
 use super::body::{self, Media};
-use super::door::ApiState;
+use super::filters::ApiState;
 use super::negotiate::{Encoding, NegotiationError, Offer, ResponseForm, ResponseShape};
 use super::protobuf::CachedEncoder;
 use super::request_info::{self, RequestInfo};
+use super::response::{self, HttpResponse};
 use super::shapes::Shaper;
 use super::warnings::{warn, warn_of_version};
 use super::{lists, reviews, token_review, watches};
@@ -55,7 +55,7 @@ where
     let mut response = match dispatch(state, info, &route, verb, body).await {
         Ok(response) => response,
         Err(VerbRejection::ByRouter(status)) => return Err(status),
-        Err(VerbRejection::ByResource(status)) => answer::from_status(&status, info.error_form()),
+        Err(VerbRejection::ByResource(status)) => response::from_status(&status, info.error_form()),
     };
     // Compat: every response for a deprecated version carries the warning.
     let resource = state.registry.resource(&facts.group, &facts.version, &facts.plural);
@@ -79,7 +79,7 @@ fn no_such_resource(state: &ApiState, path: &ResourcePath) -> Result<HttpRespons
     if catalogue.is_built_in(&path.group) {
         return Err(Status::no_such_path());
     }
-    Ok(answer::no_such_page())
+    Ok(response::no_such_page())
 }
 
 /// A served resource, and the request path that refers to it.
@@ -467,7 +467,7 @@ impl ResourceRequest<'_> {
                 if extra_warnings.is_empty() && added.is_empty() {
                     return Err(status);
                 }
-                let mut response = answer::from_status(&status, form);
+                let mut response = response::from_status(&status, form);
                 warn(&mut response, extra_warnings);
                 warn(&mut response, &added);
                 return Ok(response);
@@ -485,7 +485,7 @@ impl ResourceRequest<'_> {
     ) -> Result<HttpResponse, Status> {
         let code = StatusCode::from_u16(result.code).unwrap_or(StatusCode::OK);
         let mut response = match result.body {
-            registry::Body::Status(bytes) => answer::json(code, form, bytes),
+            registry::Body::Status(bytes) => response::json(code, form, bytes),
             registry::Body::Object(bytes) => Shaper::new(self)?.respond(code, bytes, form)?,
         };
         warn(&mut response, &result.warnings);
@@ -529,7 +529,7 @@ where
             "tokenreviews" => token_review::evaluate(state, input.value).await?,
             plural => reviews::evaluate(&state.authorizers, user, plural, namespace, input.value)?,
         };
-        Ok(answer::document(StatusCode::CREATED, form, &value))
+        Ok(response::document(StatusCode::CREATED, form, &value))
     };
     request.run_write(&bytes, review).await
 }
@@ -560,7 +560,7 @@ fn component_statuses(
         }
         Some(name) => return Err(Status::not_found("", "componentstatuses", name)),
     };
-    let mut response = answer::document(StatusCode::OK, form, &document);
+    let mut response = response::document(StatusCode::OK, form, &document);
     warn(&mut response, &["v1 ComponentStatus is deprecated in v1.19+".to_owned()]);
     Ok(response)
 }

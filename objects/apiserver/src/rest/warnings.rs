@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use http::header::WARNING;
 
-use super::answer::{self, HttpResponse};
+use super::response::{self, HttpResponse};
 use crate::registry::ServedResource;
 
 const TOTAL_CHARS_MAX: usize = 4096;
@@ -52,7 +52,7 @@ fn set_warnings<'a>(response: &mut HttpResponse, warnings: impl Iterator<Item = 
         // Compat: characters not allowed in a quoted string are left out.
         let text: String = warning.chars().take(chars_max).filter(|c| !c.is_control()).collect();
         let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
-        answer::header(response, WARNING, &format!("299 - \"{quoted}\""));
+        response::header(response, WARNING, &format!("299 - \"{quoted}\""));
     }
     response.extensions_mut().insert(SentWarnings(sent));
 }
@@ -65,7 +65,7 @@ mod tests {
 
     /// Returns the length of each warning's text after the batches were added.
     fn lengths(batches: &[&[String]]) -> Vec<usize> {
-        let mut response = answer::bare(StatusCode::OK);
+        let mut response = response::bare(StatusCode::OK);
         batches.iter().for_each(|batch| warn(&mut response, batch));
         response
             .headers()

@@ -13,12 +13,12 @@ use schema::Value;
 use schema::typed::normalize;
 use serde_json::json;
 
-use super::answer::{self, Body, HttpResponse};
-use super::door::ApiState;
+use super::filters::ApiState;
 use super::metrics::GaugeGuard;
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
 use super::request_info::RequestInfo;
+use super::response::{self, Body, HttpResponse};
 use super::shapes::Shaper;
 use super::verbs::ResourceRequest;
 use super::websocket;
@@ -50,7 +50,7 @@ pub(crate) async fn handle(
     if options.timeout_seconds.is_some_and(|seconds| seconds < 0) {
         // Compat: with a negative timeout the watch opens and times out immediately.
         let line = error_line(form, &Status::plain(500, Reason::InternalError, DEADLINE));
-        return Ok(answer::typed(StatusCode::OK, media, line));
+        return Ok(response::typed(StatusCode::OK, media, line));
     }
     let watcher = request.state.registry.watch(&request.context, &request.target, &options).await?;
     let lines = WatchLines {
@@ -65,7 +65,7 @@ pub(crate) async fn handle(
             stream::unfold(lines, |mut lines| async { Some((lines.next_line().await?, lines)) });
         return Ok(websocket::serve_watch(info, upgrade, form.encoding, events.boxed()));
     }
-    Ok(answer::typed(StatusCode::OK, media, Body::stream(lines.stream())))
+    Ok(response::typed(StatusCode::OK, media, Body::stream(lines.stream())))
 }
 
 struct WatchLines {

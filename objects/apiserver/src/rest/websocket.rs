@@ -23,12 +23,12 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
-use super::answer::{self, HttpResponse};
 use super::forward::ByteChunks;
 use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
 use super::negotiate::Encoding;
 use super::protobuf::LENGTH_BYTES;
 use super::request_info::{self, RequestInfo};
+use super::response::{self, HttpResponse};
 use crate::access::headers::text;
 use crate::status::Status;
 
@@ -102,7 +102,7 @@ pub(super) fn serve_watch(
     let response = accept(info, upgrade, protocols(&info.headers).next(), messages.boxed());
     // Compat: the `Origin` header is required, but may have any value.
     if response.status().is_informational() && info.header(ORIGIN).is_empty() {
-        return answer::bare(StatusCode::FORBIDDEN);
+        return response::bare(StatusCode::FORBIDDEN);
     }
     response
 }
@@ -112,7 +112,7 @@ pub(crate) fn serve_log(info: &RequestInfo, upgrade: OnUpgrade, log: ByteChunks)
     let protocol = protocols(&info.headers).find(|it| [BINARY_LOG, BASE64_LOG].contains(it));
     if protocol.is_none() && protocols(&info.headers).next().is_some() {
         let reason = format!("a log is sent by the subprotocol {BINARY_LOG} or {BASE64_LOG}");
-        return answer::text(StatusCode::FORBIDDEN, reason);
+        return response::text(StatusCode::FORBIDDEN, reason);
     }
     let is_text = protocol == Some(BASE64_LOG);
     let messages = stream::iter([Ok(Bytes::new())]).chain(log).map_ok(move |chunk| {
@@ -131,20 +131,20 @@ pub(crate) fn accept(
 ) -> HttpResponse {
     let key = info.header(SEC_WEBSOCKET_KEY);
     if key.is_empty() {
-        return answer::text(StatusCode::BAD_REQUEST, "mismatch challenge/response");
+        return response::text(StatusCode::BAD_REQUEST, "mismatch challenge/response");
     }
     if info.header(SEC_WEBSOCKET_VERSION) != VERSION {
         let mut response =
-            answer::text(StatusCode::BAD_REQUEST, "missing or bad WebSocket Version");
-        answer::header(&mut response, SEC_WEBSOCKET_VERSION, VERSION);
+            response::text(StatusCode::BAD_REQUEST, "missing or bad WebSocket Version");
+        response::header(&mut response, SEC_WEBSOCKET_VERSION, VERSION);
         return response;
     }
-    let mut response = answer::switching(HeaderMap::new(), Box::pin(send(upgrade, messages)));
-    answer::header(&mut response, CONNECTION, "Upgrade");
-    answer::header(&mut response, UPGRADE, "websocket");
-    answer::header(&mut response, SEC_WEBSOCKET_ACCEPT, &derive_accept_key(key.as_bytes()));
+    let mut response = response::switching(HeaderMap::new(), Box::pin(send(upgrade, messages)));
+    response::header(&mut response, CONNECTION, "Upgrade");
+    response::header(&mut response, UPGRADE, "websocket");
+    response::header(&mut response, SEC_WEBSOCKET_ACCEPT, &derive_accept_key(key.as_bytes()));
     if let Some(protocol) = protocol {
-        answer::header(&mut response, SEC_WEBSOCKET_PROTOCOL, protocol);
+        response::header(&mut response, SEC_WEBSOCKET_PROTOCOL, protocol);
     }
     response
 }

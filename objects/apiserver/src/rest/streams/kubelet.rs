@@ -13,7 +13,7 @@ use super::options::{self, LogOptions};
 use super::{StreamRequest, simulated};
 use crate::calls::{Backend, CallBody, host_and_port};
 use crate::resources::simulated::is_simulated;
-use crate::rest::answer::{self, Body, HttpResponse};
+use crate::rest::response::{self, Body, HttpResponse};
 use crate::rest::{forward, websocket};
 use crate::status::{Reason, Status, quoted};
 use crate::tables::read::{integer, items, text};
@@ -30,7 +30,7 @@ pub(super) async fn log(request: &StreamRequest<'_>) -> Result<HttpResponse, Sta
     let pod = request.object("pods", name).await?;
     let container = container(&pod, info.query.first("container").unwrap_or_default())?;
     let node = match text(&pod, "spec.nodeName") {
-        "" => return Ok(answer::bare(StatusCode::NO_CONTENT)),
+        "" => return Ok(response::bare(StatusCode::NO_CONTENT)),
         node => request.object("nodes", node).await?,
     };
     let chunks = if is_simulated(&node) {
@@ -52,7 +52,7 @@ pub(super) async fn log(request: &StreamRequest<'_>) -> Result<HttpResponse, Sta
     };
     Ok(match websocket::upgrade_of(info) {
         Some(upgrade) => websocket::serve_log(info, upgrade, chunks),
-        None => answer::typed(StatusCode::OK, "text/plain", Body::fallible(chunks)),
+        None => response::typed(StatusCode::OK, "text/plain", Body::fallible(chunks)),
     })
 }
 

@@ -11,9 +11,9 @@ use flate2::write::MultiGzDecoder;
 use futures::{StreamExt as _, stream};
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LOCATION};
 
-use crate::rest::answer::{self, HttpResponse};
 use crate::rest::forward::ByteChunks;
 use crate::rest::request_info::header;
+use crate::rest::response::{self, HttpResponse};
 
 /// The HTML attributes that hold a link, each with the elements that have it.
 const LINKS: [(&str, &str); 15] = [
@@ -67,7 +67,7 @@ impl LinkPrefix {
         headers.remove(CONTENT_LENGTH);
         let is_compressed = headers.remove(CONTENT_ENCODING).is_some_and(|it| it == "gzip");
         let mut scanner = PageScanner::default();
-        answer::map_stream(response, move |chunks| {
+        response::map_stream(response, move |chunks| {
             let chunks = if is_compressed { decompress(chunks) } else { chunks };
             let with_end = chunks.map(Some).chain(stream::iter([None]));
             let rewrite = move |chunk: Option<std::io::Result<Bytes>>| match chunk {

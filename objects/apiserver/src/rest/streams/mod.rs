@@ -28,8 +28,8 @@ use crate::access::path::{Path, ResourcePath};
 use crate::calls::CallBody;
 use crate::registry::{RequestContext, Target};
 use crate::rest::ApiState;
-use crate::rest::answer::{self, HttpResponse};
 use crate::rest::request_info::RequestInfo;
+use crate::rest::response::{self, HttpResponse};
 use crate::rest::{verbs, warnings};
 use crate::status::Status;
 
@@ -77,9 +77,9 @@ impl<'a> StreamRequest<'a> {
         let opened = shutdown.run_until_cancelled(self.open(&context, body)).await;
         let opened = opened.unwrap_or_else(|| Err(Status::unavailable(STOPPING)));
         let mut response =
-            opened.unwrap_or_else(|it| answer::from_status(&it, self.info.error_form()));
+            opened.unwrap_or_else(|it| response::from_status(&it, self.info.error_form()));
         warnings::warn(&mut response, &context.warnings.all());
-        let response = answer::map_stream(response, |chunks| {
+        let response = response::map_stream(response, |chunks| {
             let chunks = chunks.take_until(shutdown.clone().cancelled_owned());
             // End with an error on shutdown, so that a truncated log does not look complete.
             let end = std::iter::once_with(move || shutdown.is_cancelled()).filter(|cut| *cut);

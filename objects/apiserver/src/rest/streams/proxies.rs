@@ -15,8 +15,8 @@ use super::{StreamRequest, kubelet, options, simulated};
 use crate::calls::{Backend, CallBody, host_and_port};
 use crate::resources::simulated::{is_simulated, is_simulated_pod};
 use crate::resources::{no_endpoints, port_name};
-use crate::rest::answer::{self, HttpResponse};
 use crate::rest::forward;
+use crate::rest::response::{self, HttpResponse};
 use crate::status::{Status, quoted};
 use crate::tables::read::{integer, items, text};
 
@@ -48,8 +48,8 @@ pub(super) async fn forward_request(
         && matches!(info.method, Method::GET | Method::HEAD)
     {
         // Redirect to add a trailing slash, which relative links on the root page need.
-        let mut reply = answer::bare(StatusCode::MOVED_PERMANENTLY);
-        answer::header(&mut reply, LOCATION, &format!("{prefix}/{query}"));
+        let mut reply = response::bare(StatusCode::MOVED_PERMANENTLY);
+        response::header(&mut reply, LOCATION, &format!("{prefix}/{query}"));
         return Ok(reply);
     }
     let path = clean_path(path);

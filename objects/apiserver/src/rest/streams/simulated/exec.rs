@@ -10,8 +10,8 @@ use tokio_tungstenite::tungstenite::Message;
 use values::shell::ScriptEnd;
 
 use super::{NOT_RUN, not_simulated_error, simulate_command, status_of};
-use crate::rest::answer::HttpResponse;
 use crate::rest::request_info::RequestInfo;
+use crate::rest::response::HttpResponse;
 use crate::rest::websocket;
 use crate::status::{Status, quoted};
 use crate::tables::read::{text, texts};

@@ -2,8 +2,8 @@
 
 use http::header::CONTENT_TYPE;
 
-use super::answer::{AuditedJson, HttpResponse};
 use super::request_info::RequestInfo;
+use super::response::{AuditedJson, HttpResponse};
 use crate::access::path::Path;
 use crate::access::user::User;
 use crate::audit::{AuditLog, AuditSubject, AuditedObject, AuditedResponse, Record, RequestHead};

@@ -15,7 +15,6 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use tokio_util::sync::CancellationToken;
 
-use super::answer::{self, HttpResponse};
 use super::completion::{EarlyResponse, RunningWrites};
 use super::documents::Documents;
 use super::health::Health;
@@ -24,9 +23,10 @@ use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
 use super::metrics::{ApiMetrics, GaugeGuard, Labels};
 use super::negotiate::ResponseForm;
 use super::request_info::{self, RequestInfo};
+use super::response::{self, HttpResponse};
 use super::runtime_config::RuntimeConfig;
 use super::watch_turns::WatchTurns;
-use super::{pages, proxy, recorded, streams, verbs, websocket};
+use super::{auditing, pages, proxy, streams, verbs, websocket};
 use crate::access::authn::Authenticator;
 use crate::access::authz::Authorizers;
 use crate::access::client_certificate::ClientCertificates;
@@ -117,7 +117,7 @@ impl ApiState {
         let outcome = outcome.catch_unwind().await;
         let RequestNotes { id, labels, record, class, .. } = notes;
         let mut response = match outcome {
-            Ok(response) => recorded::end(record, response).await,
+            Ok(response) => auditing::end(record, response).await,
             Err(_) => {
                 tracing::error!("a request panicked");
                 if let Some(record) = record {
@@ -126,18 +126,18 @@ impl ApiState {
                         .await;
                 }
                 let text = "This request caused apiserver to panic. Look in the logs.\n";
-                answer::text(StatusCode::INTERNAL_SERVER_ERROR, text)
+                response::text(StatusCode::INTERNAL_SERVER_ERROR, text)
             }
         };
-        answer::start_upgraded(&mut response);
-        if response.extensions_mut().remove::<answer::Bare>().is_none() {
+        response::start_upgraded(&mut response);
+        if response.extensions_mut().remove::<response::Bare>().is_none() {
             add_standard_headers(response.headers_mut(), &id);
         }
         if let Some(class) = class {
             inflight::add_class_headers(&class, response.headers_mut());
         }
         self.metrics.record_request(labels, response.status(), began.elapsed());
-        answer::compress(response, &accept_encoding).await
+        response::compress(response, &accept_encoding).await
     }
 
     /// Runs a request through the filter chain, in order, and then through its handler.
@@ -154,15 +154,15 @@ impl ApiState {
             Err(status) => return self.reject_unauthenticated(head, &status, plain, notes),
         };
         let info = RequestInfo::read(head, Arc::clone(&user), &self.registry.catalogue());
-        let Ok(mut info) = info else { return answer::malformed_request("400 Bad Request") };
+        let Ok(mut info) = info else { return response::malformed_request("400 Bad Request") };
         let log = self.audit.as_ref();
-        notes.record = log.and_then(|log| recorded::begin(log, &info, Some(&user), &notes.id));
+        notes.record = log.and_then(|log| auditing::begin(log, &info, Some(&user), &notes.id));
         info.annotations = notes.record.as_ref().map(Record::annotations);
         if let Some(record) = &notes.record
             && !record.log_received().await
         {
             let text = "Internal Server Error: failed to store audit event\n";
-            return answer::text(StatusCode::INTERNAL_SERVER_ERROR, text);
+            return response::text(StatusCode::INTERNAL_SERVER_ERROR, text);
         }
         let authorized = self.authorize(&mut info).await;
         if let Some(record) = &mut notes.record {
@@ -177,11 +177,11 @@ impl ApiState {
         }
         notes.class = self.seats.classify(&info);
         if let Err(status) = authorized {
-            return answer::from_authorization_error(&status, info.error_form());
+            return response::from_authorization_error(&status, info.error_form());
         }
         notes.labels = Labels::of(&info.attributes);
         if self.is_disabled(&info.attributes.path) {
-            return answer::from_status(&Status::no_such_path(), info.error_form());
+            return response::from_status(&Status::no_such_path(), info.error_form());
         }
         if let Some(stream) = streams::route(self, &info, body) {
             return stream.await;
@@ -209,7 +209,7 @@ impl ApiState {
         let deadline = tokio::time::Instant::now() + limit;
         // Compat: a request waits for a seat for at most a quarter of its timeout.
         let seat = self.seats.take(class, &self.registry, info, limit / 4).await;
-        let Some(seat) = seat else { return answer::too_many_requests() };
+        let Some(seat) = seat else { return response::too_many_requests() };
         let extension = self.aggregator.route(&info.attributes.path);
         if info.is_watch() && extension.is_none() {
             return self.route(info, body).await;
@@ -228,7 +228,7 @@ impl ApiState {
         if let Ok(response) = tokio::time::timeout_at(deadline, &mut response).await {
             return response;
         }
-        let mut late = answer::from_status(&Status::timeout(TOO_LATE, 0), info.error_form());
+        let mut late = response::from_status(&Status::timeout(TOO_LATE, 0), info.error_form());
         let has_written = WriteProgress::current().is_some_and(|it| it.has_started());
         let Some(early) = early.filter(|_| has_written) else { return late };
         add_standard_headers(late.headers_mut(), id);
@@ -246,7 +246,7 @@ impl ApiState {
             Path::Resource(path) => verbs::handle(self, info, path, body).await,
             Path::Page(page) => pages::handle(self, info, &path::segments_of(page)).await,
         };
-        outcome.unwrap_or_else(|status| answer::from_status(&status, info.error_form()))
+        outcome.unwrap_or_else(|status| response::from_status(&status, info.error_form()))
     }
 
     /// Authenticates the request. *Errors*: 401.
@@ -272,9 +272,9 @@ impl ApiState {
             && let Ok(info) = RequestInfo::read(head, Arc::default(), &self.registry.catalogue())
         {
             notes.record =
-                recorded::begin(log, &info, None, &notes.id).map(Record::mark_unauthenticated);
+                auditing::begin(log, &info, None, &notes.id).map(Record::mark_unauthenticated);
         }
-        answer::from_status(status, form)
+        response::from_status(status, form)
     }
 
     /// Applies impersonation, then authorizes the request. *Errors*: 400, 401, 403.
