@@ -25,6 +25,7 @@ const MAY_NAME: &[&str] = &[
     "controllers/",
     "resources/",
     // These files handle resources that are evaluated immediately and never stored.
+    "rest/component_statuses.rs",
     "rest/reviews.rs",
     "rest/verbs.rs",
     // Logs, exec and proxies lead to pods, services and nodes.

@@ -41,7 +41,7 @@ pub(crate) fn with_defaults(seats: usize) -> Fairness {
 
 /// Maintains the default objects and keeps `fairness` configured, forever. Without `fairness` it
 /// only maintains the default objects.
-pub(crate) async fn keep(registry: &Registry, fairness: Option<&Fairness>) {
+pub(crate) async fn run_controller(registry: &Registry, fairness: Option<&Fairness>) {
     let objects = |plural, manager| {
         Some(SystemObjects::for_resource(registry, GROUP, plural)?.with_manager(manager))
     };

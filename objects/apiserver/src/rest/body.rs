@@ -11,9 +11,14 @@ use schema::types::Schema;
 use schema::{Value, typed};
 
 use super::limits::BODY_BYTES_MAX;
+use crate::audit::AuditedBody;
+use crate::calls::CallBody;
 use crate::registry::{BodyType, CustomRules, Input, errors, fields};
 use crate::status::UnregisteredKind;
 use crate::status::{Reason, Status};
+
+/// The body of a request that has passed the filters.
+pub(super) type RequestBody<'a> = AuditedBody<&'a mut CallBody>;
 
 /// The supported media types of an object in a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

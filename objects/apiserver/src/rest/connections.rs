@@ -19,12 +19,12 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::connection_limits::{CountedSocket, OpenRequests};
-use super::filters::ApiState;
 use super::limits::{
     CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEAD_BYTES_MAX, IDLE_TIMEOUT, REQUEST_TIMEOUT,
     STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
 };
 use super::request_info::Peer;
+use super::state::ApiState;
 use crate::access::client_certificate::ClientCertificates;
 use crate::calls::{CallBody, TCP_KEEPALIVE};
 

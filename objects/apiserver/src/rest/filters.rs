@@ -13,65 +13,27 @@ use http::header::{ACCEPT_ENCODING, CACHE_CONTROL};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use http_body_util::BodyExt as _;
-use tokio_util::sync::CancellationToken;
 
-use super::completion::{EarlyResponse, RunningWrites};
-use super::documents::Documents;
-use super::health::Health;
-use super::inflight::{self, InflightLimits};
+use super::completion::EarlyResponse;
+use super::inflight;
 use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
-use super::metrics::{ApiMetrics, GaugeGuard, Labels};
+use super::metrics::{GaugeGuard, Labels};
 use super::negotiate::ResponseForm;
 use super::request_info::{self, RequestInfo};
 use super::response::{self, HttpResponse};
-use super::runtime_config::RuntimeConfig;
-use super::watch_turns::WatchTurns;
+use super::state::ApiState;
 use super::{auditing, pages, proxy, streams, verbs, websocket};
-use crate::access::authn::Authenticator;
-use crate::access::authz::Authorizers;
 use crate::access::client_certificate::ClientCertificates;
 use crate::access::impersonation;
 use crate::access::path::{self, Path};
 use crate::access::user::User;
-use crate::aggregation::Aggregator;
-use crate::audit::{AuditLog, AuditedBody, AuditedResponse, Record};
-use crate::calls::{CallBody, NodeCaller};
+use crate::audit::{AuditedBody, AuditedResponse, Record};
+use crate::calls::CallBody;
 use crate::fairness::RequestClass;
-use crate::registry::Registry;
 use crate::status::Status;
 use crate::storage::WriteProgress;
 
 const TOO_LATE: &str = "request did not complete within the allotted timeout";
-
-/// The state shared by all request handlers of the API server.
-pub(crate) struct ApiState {
-    pub(crate) registry: Arc<Registry>,
-    pub(crate) authenticator: Authenticator,
-    pub(crate) authorizers: Arc<Authorizers>,
-    pub(crate) aggregator: Arc<Aggregator>,
-    pub(crate) nodes: NodeCaller,
-    /// The discovery and OpenAPI documents.
-    pub(crate) documents: Documents,
-    pub(crate) large: super::LargeRequests,
-    pub(crate) health: Health,
-    pub(crate) metrics: ApiMetrics,
-    pub(crate) certificates: super::CertificateExpiries,
-    pub(crate) audit: Option<Arc<AuditLog>>,
-    pub(crate) seats: InflightLimits,
-    pub(crate) writes: RunningWrites,
-    pub(crate) apis: Arc<RuntimeConfig>,
-    pub(crate) watch_turns: WatchTurns,
-    /// The server's `host:port`, as reported in discovery.
-    pub(crate) address: String,
-    /// The token that is cancelled when the server stops, which ends watches.
-    pub(crate) shutdown: CancellationToken,
-}
-
-impl std::fmt::Debug for ApiState {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Door").field("address", &self.address).finish_non_exhaustive()
-    }
-}
 
 impl ApiState {
     /// Handles one request.

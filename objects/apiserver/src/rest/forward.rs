@@ -18,10 +18,10 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::filters::ApiState;
 use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
 use super::request_info::RequestInfo;
 use super::response::{self, Body, HttpResponse};
+use super::state::ApiState;
 use crate::access::front_proxy::RequestHeaders;
 use crate::access::headers::text;
 

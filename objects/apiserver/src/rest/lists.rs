@@ -8,9 +8,9 @@ use serde_json::json;
 
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
+use super::resource_request::ResourceRequest;
 use super::response::{self, AuditedJson, HttpResponse};
 use super::shapes::Shaper;
-use super::verbs::ResourceRequest;
 use super::yaml;
 use crate::cache::ListPage;
 use crate::status::Status;

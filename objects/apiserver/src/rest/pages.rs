@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::discovery::{Discovery, TaggedDocument};
 use super::documents::DocumentSnapshot;
-use super::filters::ApiState;
 use super::negotiate::{Offer, ResponseShape};
 use super::request_info::RequestInfo;
 use super::response::{self, HttpResponse};
+use super::state::ApiState;
 use crate::access::issuer::Issuer;
 use crate::metrics;
 use crate::status::Status;

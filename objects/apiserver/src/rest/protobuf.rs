@@ -17,8 +17,8 @@ use schema::protobuf::{MAGIC, encode_message};
 use schema::types::{Schema, TypeId};
 
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
+use super::resource_request::ResourceRequest;
 use super::shapes::Shaper;
-use super::verbs::ResourceRequest;
 use crate::cache::{EncodedPart, Object};
 use crate::registry::ServedResource;
 use crate::status::Status;

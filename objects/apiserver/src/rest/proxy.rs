@@ -11,11 +11,11 @@ use http::header::LOCATION;
 use http::{Request, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
-use super::filters::ApiState;
 use super::forward;
 use super::limits::REQUEST_TIMEOUT;
 use super::request_info::RequestInfo;
 use super::response::{self, HttpResponse};
+use super::state::ApiState;
 use crate::access::front_proxy::set_user_headers;
 use crate::aggregation::Extension;
 use crate::calls::CallBody;

@@ -2,12 +2,19 @@
 //!
 //! Invariant: the result of a review is the decision that the server enforces for real requests.
 
+use http::StatusCode;
 use schema::Value;
 use serde_json::json;
 
 use super::access_reviews::{self, ReviewSubject};
+use super::body::{self, Media, RequestBody};
+use super::negotiate::ResponseForm;
+use super::resource_request::ResourceRequest;
+use super::response::{self, HttpResponse};
+use super::token_review;
 use crate::access::authz::Authorizers;
 use crate::access::user::User;
+use crate::registry::CreateOptions;
 use crate::status::Status;
 
 /// Returns whether a resource is an authentication or access review.
@@ -25,8 +32,32 @@ pub(crate) fn is_review(group: &str, plural: &str) -> bool {
     )
 }
 
+/// Handles the creation of a review.
+pub(super) async fn handle(
+    request: &ResourceRequest<'_>,
+    body: RequestBody<'_>,
+    form: ResponseForm,
+) -> Result<HttpResponse, Status> {
+    let (state, info, resource) = (request.state, request.info, request.resource());
+    let wanted = resource.body_type(None).ok_or_else(Status::no_such_path)?;
+    let options = CreateOptions::for_create(info.query.pairs())?;
+    let bytes = body::read(body).await?;
+    let media = Media::of(info.content_type())?;
+    let review = async {
+        let mut input = body::object(&resource.schema, &wanted, None, media, &bytes)?;
+        state.registry.track_new(&request.context, &request.target, &options, &mut input.value);
+        let (user, namespace) = (&info.attributes.user, &request.target.namespace);
+        let value = match resource.plural() {
+            "tokenreviews" => token_review::evaluate(state, input.value).await?,
+            plural => evaluate(&state.authorizers, user, plural, namespace, input.value)?,
+        };
+        Ok(response::document(StatusCode::CREATED, form, &value))
+    };
+    request.run_write(&bytes, review).await
+}
+
 /// Evaluates a review and returns the same object with its status filled in.
-pub(crate) fn evaluate(
+fn evaluate(
     authorizers: &Authorizers,
     user: &User,
     plural: &str,

@@ -10,8 +10,8 @@ use schema::types::ResourceFacts;
 use serde_json::json;
 
 use super::negotiate::{ResponseForm, ResponseShape};
+use super::resource_request::ResourceRequest;
 use super::response::{self, HttpResponse};
-use super::verbs::ResourceRequest;
 use crate::registry::{CustomRules, Kinds};
 use crate::status::{Reason, Status};
 use crate::tables::{self, Columns, Headers, IncludeObject};

@@ -6,7 +6,7 @@
 use schema::Value;
 use serde_json::json;
 
-use super::filters::ApiState;
+use super::state::ApiState;
 use crate::status::Status;
 
 /// Evaluates a TokenReview and returns the same object with its status filled in.

@@ -13,14 +13,14 @@ use schema::Value;
 use schema::typed::normalize;
 use serde_json::json;
 
-use super::filters::ApiState;
 use super::metrics::GaugeGuard;
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
 use super::request_info::RequestInfo;
+use super::resource_request::ResourceRequest;
 use super::response::{self, Body, HttpResponse};
 use super::shapes::Shaper;
-use super::verbs::ResourceRequest;
+use super::state::ApiState;
 use super::websocket;
 use crate::cache::{WatchEvent, WatchedObject, Watcher};
 use crate::registry::{self, ListOptions, ServedResource};

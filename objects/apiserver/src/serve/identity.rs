@@ -13,7 +13,8 @@ use rustls::sign::CertifiedKey;
 
 use super::front_proxy::{self, FrontProxyOptions};
 use super::issuance::{FolderContent, Issuance};
-use super::server::{Options, ServeError};
+use super::options::Options;
+use super::server::ServeError;
 use super::{pki, private_file};
 use crate::access::authn::Authenticator;
 use crate::access::client_certificate::ClientCaFiles;

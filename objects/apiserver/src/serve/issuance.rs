@@ -13,8 +13,9 @@ use credentials::reload::{CHECK_INTERVAL, FileReader, Reloading};
 use rustls::sign::CertifiedKey;
 
 use super::kubeconfig::Kubeconfig;
+use super::options::Options;
 use super::pki::{self, Pki, PkiError};
-use super::server::{Options, ServeError, url_of};
+use super::server::{ServeError, url_of};
 use super::{front_proxy, kubelets};
 use crate::access::client_certificate::ClientCaFiles;
 use crate::access::user::{MASTERS, User};

@@ -2,12 +2,13 @@
 //!
 //! `identity` collects the credentials, `pki` manages the certificate folder, `issuance` fills and
 //! renews it, `authorization` builds the authorizers, `bootstrap` creates the objects that clients
-//! expect, and `kubeconfig` gives users the settings to connect.
+//! expect, `background` runs the controllers, and `kubeconfig` gives users the settings to connect.
 //!
 //! Startup order: certificates → port → registry and caches → listening → system objects → ready.
 //! Must not know: flags, environment, how the store works.
 
 mod authorization;
+mod background;
 pub(crate) mod bootstrap;
 mod encryption;
 mod front_proxy;
@@ -16,8 +17,10 @@ mod issuance;
 pub mod kubeconfig;
 mod kubelets;
 mod local_store;
+mod options;
 pub mod pki;
 mod private_file;
+mod readiness;
 mod server;
 mod tls;
 mod tls_limits;
@@ -31,5 +34,6 @@ pub use encryption::encrypted;
 pub use front_proxy::FrontProxyOptions;
 pub use kubelets::KubeletOptions;
 pub use local_store::in_process;
-pub use server::{Options, ServeError, Server, serve};
+pub use options::Options;
+pub use server::{ServeError, Server, serve};
 pub use tls_limits::{TlsLimits, TlsLimitsError};

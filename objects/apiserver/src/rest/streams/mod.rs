@@ -30,7 +30,7 @@ use crate::registry::{RequestContext, Target};
 use crate::rest::ApiState;
 use crate::rest::request_info::RequestInfo;
 use crate::rest::response::{self, HttpResponse};
-use crate::rest::{verbs, warnings};
+use crate::rest::{resource_request, verbs, warnings};
 use crate::status::Status;
 
 const STOPPING: &str = "the API server is stopping";
@@ -73,7 +73,7 @@ impl<'a> StreamRequest<'a> {
     async fn respond(&self, body: &mut CallBody) -> HttpResponse {
         let counted = self.state.metrics.track_connection();
         let (context, shutdown) =
-            (verbs::context(self.state, self.info), self.state.shutdown.clone());
+            (resource_request::context(self.state, self.info), self.state.shutdown.clone());
         let opened = shutdown.run_until_cancelled(self.open(&context, body)).await;
         let opened = opened.unwrap_or_else(|| Err(Status::unavailable(STOPPING)));
         let mut response =

@@ -48,7 +48,7 @@ pub(crate) struct ClusterAssumptions {
 }
 
 /// Maintains the system objects until shutdown. Marks `step` as done once all of them have existed.
-pub(crate) async fn keep(
+pub(crate) async fn maintain(
     registry: Arc<Registry>,
     assumed: ClusterAssumptions,
     step: Arc<StartupStep>,

@@ -1,0 +1,49 @@
+//! The state that the filters and handlers of one API server share.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+
+use super::completion::RunningWrites;
+use super::documents::Documents;
+use super::health::Health;
+use super::inflight::InflightLimits;
+use super::metrics::ApiMetrics;
+use super::runtime_config::RuntimeConfig;
+use super::watch_turns::WatchTurns;
+use crate::access::authn::Authenticator;
+use crate::access::authz::Authorizers;
+use crate::aggregation::Aggregator;
+use crate::audit::AuditLog;
+use crate::calls::NodeCaller;
+use crate::registry::Registry;
+
+/// The components that handle the requests of one API server.
+pub(crate) struct ApiState {
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) authenticator: Authenticator,
+    pub(crate) authorizers: Arc<Authorizers>,
+    pub(crate) aggregator: Arc<Aggregator>,
+    pub(crate) nodes: NodeCaller,
+    /// The discovery and OpenAPI documents.
+    pub(crate) documents: Documents,
+    pub(crate) large: super::LargeRequests,
+    pub(crate) health: Health,
+    pub(crate) metrics: ApiMetrics,
+    pub(crate) certificates: super::CertificateExpiries,
+    pub(crate) audit: Option<Arc<AuditLog>>,
+    pub(crate) seats: InflightLimits,
+    pub(crate) writes: RunningWrites,
+    pub(crate) apis: Arc<RuntimeConfig>,
+    pub(crate) watch_turns: WatchTurns,
+    /// The server's `host:port`, as reported in discovery.
+    pub(crate) address: String,
+    /// The token that is cancelled when the server stops, which ends watches.
+    pub(crate) shutdown: CancellationToken,
+}
+
+impl std::fmt::Debug for ApiState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ApiState").field("address", &self.address).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,75 @@
+//! The tasks that run for as long as the server handles requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::bootstrap;
+use super::readiness::StartupSteps;
+use crate::controllers::{api_services, flow_control};
+use crate::registry::Registry;
+use crate::resources::apiextensions;
+use crate::rest::{ApiState, StartupStep};
+use crate::storage::{Compactor, Storage};
+
+/// The interval and the timeout of the store's health probe.
+const STORE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Takes turns with other API servers at compacting the store, and notifies the caches.
+pub(super) async fn run_compactor(
+    registry: Arc<Registry>,
+    storage: Arc<dyn Storage>,
+    interval: Option<Duration>,
+) {
+    let Some(interval) = interval else { return };
+    let compactor = Compactor::start(storage, interval);
+    let mut compacted = compactor.compacted();
+    while compacted.changed().await.is_ok() {
+        registry.record_compaction(*compacted.borrow_and_update());
+    }
+}
+
+/// Runs the server's own controllers, and completes the startup steps that depend on them.
+pub(super) async fn run_controllers(state: Arc<ApiState>, steps: StartupSteps) {
+    let (registry, aggregator) = (Arc::clone(&state.registry), Arc::clone(&state.aggregator));
+    let (ready, routed) = tokio::sync::oneshot::channel();
+    let extensions =
+        api_services::extensions::run_controller(Arc::clone(&registry), aggregator, ready);
+    let (ready, served) = tokio::sync::oneshot::channel();
+    let definitions = apiextensions::serving::run_controller(Arc::clone(&registry), ready);
+    let caches = async {
+        registry.ready().await;
+        // Order: custom resources and extension APIs are served before the server reports that it
+        // is ready.
+        if served.await.is_ok() && routed.await.is_ok() {
+            steps.caches.done();
+        }
+    };
+    let (of_roles, roles) = (Arc::clone(&registry), steps.roles.clone());
+    let roles = async {
+        caches.await;
+        if let Some(step) = roles {
+            bootstrap::roles::reconcile(of_roles, step).await;
+        }
+    };
+    // Order: no request needs these objects, so startup does not wait for them to be written.
+    let after_start = async {
+        steps.wait_done().await;
+        let fairness = flow_control::run_controller(&registry, state.seats.fairness());
+        let leaks = crate::resources::free_leaked_addresses(Arc::clone(&registry));
+        tokio::join!(fairness, leaks, api_services::local::run_controller(Arc::clone(&registry)));
+    };
+    tokio::join!(definitions, roles, extensions, after_start, state.certificates.warn_regularly());
+}
+
+/// Periodically probes the store and updates its health check.
+pub(super) async fn probe_store(storage: Arc<dyn Storage>, step: Arc<StartupStep>) {
+    let mut pulse = tokio::time::interval(STORE_PROBE_INTERVAL);
+    loop {
+        pulse.tick().await;
+        match tokio::time::timeout(STORE_PROBE_INTERVAL, storage.current_revision()).await {
+            Ok(Ok(_)) => step.done(),
+            Ok(Err(error)) => step.undone(&error.to_string()),
+            Err(_) => step.undone("the store does not answer"),
+        }
+    }
+}

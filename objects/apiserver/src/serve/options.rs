@@ -1,0 +1,127 @@
+//! The options of an API server, and their defaults.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::authorization::AuthorizationMode;
+use super::front_proxy::FrontProxyOptions;
+use super::kubelets::KubeletOptions;
+use super::tls_limits::TlsLimits;
+use crate::access::abac::AbacPolicies;
+use crate::access::issuer::TokenOptions;
+use crate::admission::AdmissionOptions;
+use crate::audit::AuditLog;
+use crate::encryption::EncryptedStorage;
+use crate::rest::{Health, RuntimeConfig};
+use crate::storage::EtcdTls;
+
+/// The configuration of an API server.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The address to listen on. Port 0 selects any free port.
+    pub address: SocketAddr,
+    /// The certificate folder.
+    pub cert_dir: PathBuf,
+    /// The operator's serving certificate and key, used instead of generated ones.
+    pub serving: Option<(PathBuf, PathBuf)>,
+    /// The CA file for verifying client certificates.
+    pub client_ca: Option<PathBuf>,
+    /// The options for extension servers and authenticating proxies.
+    pub front_proxy: FrontProxyOptions,
+    /// The options for connecting to kubelets.
+    pub kubelets: KubeletOptions,
+    /// The TLS files used to connect to the store, whose expiry the server reports.
+    pub store_tls: EtcdTls,
+    /// The file of static bearer tokens.
+    pub token_file: Option<PathBuf>,
+    /// The options for service account tokens.
+    pub tokens: TokenOptions,
+    /// The audit log, if requests are audited.
+    pub audit: Option<Arc<AuditLog>>,
+    /// Whether bootstrap tokens, which new nodes use to join, are accepted.
+    pub bootstrap_tokens: bool,
+    /// Whether `metrics.k8s.io` is served, for simulated nodes and their pods.
+    pub simulated_metrics: bool,
+    /// The storage whose KMS plugins `/readyz` reports.
+    pub kms_check: Option<EncryptedStorage>,
+    /// Health checks of other parts of the process, which `/readyz` and `/metrics` also report.
+    pub more_checks: Health,
+    /// The selection and configuration of the admission plugins.
+    pub admission: AdmissionOptions,
+    /// Whether anonymous clients may read the health and version endpoints.
+    pub anonymous: bool,
+    /// The authorization modes, in order.
+    pub authorization: Vec<AuthorizationMode>,
+    /// The policies of the ABAC authorizer.
+    pub policies: Arc<AbacPolicies>,
+    /// The minimum TLS version and the allowed cipher suites.
+    pub tls: TlsLimits,
+    /// The maximum number of open connections. Further clients wait in the kernel's queue.
+    pub connections_max: usize,
+    /// The settings that disable built-in APIs.
+    pub apis: Arc<RuntimeConfig>,
+    /// The CIDR range of Service cluster IPs.
+    pub service_cidr: String,
+    /// The address at which clients reach the server, if it differs from the listening address.
+    pub advertise: Option<IpAddr>,
+    /// Additional names and addresses for the serving certificate.
+    pub names: Vec<String>,
+    /// The path of the administrator's kubeconfig. If it is set, the controllers' kubeconfig is
+    /// also written, into the certificate folder.
+    pub kubeconfig: Option<PathBuf>,
+    /// Whether API Priority and Fairness is enabled: priority levels share the sum of `reads_max`
+    /// and `writes_max`, and requests wait in queues.
+    pub fairness: bool,
+    /// The maximum number of read requests in flight.
+    pub reads_max: usize,
+    /// The maximum number of write requests in flight.
+    pub writes_max: usize,
+    /// How often this server takes its turn at compacting the store's history; `None` disables
+    /// compaction.
+    pub compaction_interval: Option<Duration>,
+}
+
+/// The default connection limit: twenty for each of the 5,000 nodes in the largest cluster that
+/// Kubernetes supports.
+const CONNECTIONS_MAX: usize = 100_000;
+/// The default compaction interval. Compat: kube-apiserver's default.
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(300);
+
+impl Options {
+    /// Returns the default options for an address and a certificate folder.
+    pub fn new(address: SocketAddr, cert_dir: PathBuf) -> Self {
+        Options {
+            address,
+            cert_dir,
+            serving: None,
+            client_ca: None,
+            front_proxy: FrontProxyOptions::default(),
+            kubelets: KubeletOptions::default(),
+            store_tls: EtcdTls::default(),
+            token_file: None,
+            tokens: TokenOptions::default(),
+            audit: None,
+            bootstrap_tokens: false,
+            simulated_metrics: false,
+            kms_check: None,
+            more_checks: Health::default(),
+            admission: AdmissionOptions::default(),
+            anonymous: true,
+            authorization: vec![AuthorizationMode::AlwaysAllow],
+            policies: Arc::default(),
+            tls: TlsLimits::default(),
+            connections_max: CONNECTIONS_MAX,
+            apis: Arc::default(),
+            service_cidr: "10.0.0.0/24".to_owned(),
+            advertise: None,
+            names: Vec::new(),
+            kubeconfig: None,
+            fairness: true,
+            reads_max: 400,
+            writes_max: 200,
+            compaction_interval: Some(COMPACTION_INTERVAL),
+        }
+    }
+}
