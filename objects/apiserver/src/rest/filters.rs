@@ -1,24 +1,26 @@
-//! The entry point: every request passes the same filters in the same order.
+//! The entry point: every request passes the same filters, in the order that `run_filters` shows.
 //!
-//! Invariants: every request gets a response, even after a panic; authorization comes first; every
-//! request that is not long-running has a deadline.
+//! Invariants: every request gets a response, even after a panic; a request is authorized before it
+//! takes a seat; every request that is not long-running has a deadline.
 
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use futures::future::CatchUnwind;
 use http::header::{ACCEPT_ENCODING, CACHE_CONTROL};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use http_body_util::BodyExt as _;
 
+use super::body::RequestBody;
 use super::completion::EarlyResponse;
-use super::inflight;
+use super::inflight::{self, InflightPermit};
 use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
 use super::metrics::{GaugeGuard, Labels};
-use super::negotiate::ResponseForm;
 use super::request_info::{self, RequestInfo};
 use super::response::{self, HttpResponse};
 use super::state::ApiState;
@@ -27,6 +29,7 @@ use crate::access::client_certificate::ClientCertificates;
 use crate::access::impersonation;
 use crate::access::path::{self, Path};
 use crate::access::user::User;
+use crate::aggregation::Extension;
 use crate::audit::{AuditedBody, AuditedResponse, Record};
 use crate::calls::CallBody;
 use crate::fairness::RequestClass;
@@ -57,199 +60,249 @@ impl ApiState {
         early: Option<EarlyResponse>,
     ) -> HttpResponse {
         let (head, mut body) = request.into_parts();
-        let response =
-            self.process_request(Request::from_parts(head, &mut body), &presented, early).await;
+        let response = self.run_filters(head, &mut body, &presented, early).await;
         // An HTTP/2 stream whose request is not fully read is reset, often before its response is
         // sent. Without draining, a client that is rejected early would not see the reason.
         drain(&mut body).await;
         response
     }
 
-    async fn process_request(
+    /// Runs a request through all filters and its handler. The comments name the corresponding
+    /// filters of kube-apiserver. *Source*: `DefaultBuildHandlerChain` in `k8s.io/apiserver`.
+    async fn run_filters(
         self: &Arc<Self>,
-        request: Request<&mut CallBody>,
+        mut head: Parts,
+        body: &mut CallBody,
         presented: &ClientCertificates,
         early: Option<EarlyResponse>,
     ) -> HttpResponse {
         let began = Instant::now();
-        let accept_encoding = request_info::header(request.headers(), ACCEPT_ENCODING).to_owned();
-        let mut notes =
-            RequestNotes { id: audit_id(request.headers()), early, ..RequestNotes::default() };
-        let outcome = AssertUnwindSafe(self.run_filters(request, presented, &mut notes));
-        let outcome = outcome.catch_unwind().await;
-        let RequestNotes { id, labels, record, class, .. } = notes;
-        let mut response = match outcome {
-            Ok(response) => auditing::end(record, response).await,
-            Err(_) => {
-                tracing::error!("a request panicked");
-                if let Some(record) = record {
-                    record
-                        .log_panic(&AuditedResponse { code: 500, ..AuditedResponse::default() })
-                        .await;
-                }
-                let text = "This request caused apiserver to panic. Look in the logs.\n";
-                response::text(StatusCode::INTERNAL_SERVER_ERROR, text)
+        let accept_encoding = request_info::header(&head.headers, ACCEPT_ENCODING).to_owned();
+        // WithAuditInit
+        let mut notes = RequestNotes { id: audit_id(&head.headers), ..RequestNotes::default() };
+        // WithPanicRecovery
+        let outcome = catch_panic(async {
+            // WithAuthentication
+            let user = self.authenticate(&mut head, presented, &mut notes).await?;
+            // WithRequestInfo
+            let mut info = self.read_request_info(head, user)?;
+            // WithAudit
+            self.begin_audit(&mut info, &mut notes).await?;
+            // WithImpersonation
+            self.impersonate(&mut info, &mut notes).await?;
+            // WithAuthorization
+            self.authorize(&info, &mut notes).await?;
+            self.check_api_enabled(&info)?;
+            // Logs, exec and proxies take no seat and have no timeout.
+            if let Some(stream) = streams::route(self, &info, body) {
+                return Ok(stream.await);
             }
+            // WithRequestDeadline
+            let deadline = RequestDeadline::start(&info);
+            // WithPriorityAndFairness, or WithMaxInFlightLimit
+            let seat = self.take_seat(&info, notes.class.as_deref(), deadline).await?;
+
+            let extension = self.aggregator.route(&info.attributes.path);
+            let is_long_running = info.is_watch() && extension.is_none();
+            let body = AuditedBody { body, frames: notes.record.as_ref().map(Record::body_buffer) };
+            let handler = pin!(self.route(&info, extension, body, seat, &notes.id));
+            // WithTimeoutForNonLongRunningRequests
+            Ok(match is_long_running {
+                true => handler.await,
+                false => self.enforce_timeout(handler, &info, deadline, &notes.id, early).await,
+            })
+        })
+        .await;
+
+        let mut response = match outcome {
+            Ok(Ok(response)) => auditing::end(notes.record, response).await,
+            Ok(Err(rejection)) => auditing::end(notes.record, *rejection).await,
+            Err(_) => report_panic(notes.record).await,
         };
         response::start_upgraded(&mut response);
-        if response.extensions_mut().remove::<response::Bare>().is_none() {
-            add_standard_headers(response.headers_mut(), &id);
-        }
-        if let Some(class) = class {
+        // WithCacheControl
+        add_standard_headers(&mut response, &notes.id);
+        if let Some(class) = notes.class {
             inflight::add_class_headers(&class, response.headers_mut());
         }
-        self.metrics.record_request(labels, response.status(), began.elapsed());
+        self.metrics.record_request(notes.labels, response.status(), began.elapsed());
         response::compress(response, &accept_encoding).await
     }
 
-    /// Runs a request through the filter chain, in order, and then through its handler.
-    async fn run_filters(
-        self: &Arc<Self>,
-        request: Request<&mut CallBody>,
+    /// Returns the user who sent the request. *Errors*: 401, which is audited.
+    async fn authenticate(
+        &self,
+        head: &mut Parts,
         presented: &ClientCertificates,
         notes: &mut RequestNotes,
-    ) -> HttpResponse {
-        let (mut head, body) = request.into_parts();
-        let plain = request_info::error_form(&head.headers, None);
-        let user = match self.authenticate(&mut head.headers, presented).await {
-            Ok(user) => Arc::new(user),
-            Err(status) => return self.reject_unauthenticated(head, &status, plain, notes),
+    ) -> Result<User, Rejection> {
+        let form = request_info::error_form(&head.headers, None);
+        let status = match websocket::move_token(&mut head.headers) {
+            Ok(()) => match self.authenticator.user(presented, &head.headers).await {
+                Ok(user) => return Ok(user),
+                Err(_) => Status::unauthorized(),
+            },
+            Err(status) => status,
         };
-        let info = RequestInfo::read(head, Arc::clone(&user), &self.registry.catalogue());
-        let Ok(mut info) = info else { return response::malformed_request("400 Bad Request") };
-        let log = self.audit.as_ref();
-        notes.record = log.and_then(|log| auditing::begin(log, &info, Some(&user), &notes.id));
-        info.annotations = notes.record.as_ref().map(Record::annotations);
-        if let Some(record) = &notes.record
-            && !record.log_received().await
+        if let Some(log) = &self.audit
+            && let Ok(info) = self.read_request_info(head.clone(), User::default())
         {
-            let text = "Internal Server Error: failed to store audit event\n";
-            return response::text(StatusCode::INTERNAL_SERVER_ERROR, text);
+            notes.record =
+                auditing::begin(log, &info, None, &notes.id).map(Record::mark_unauthenticated);
         }
-        let authorized = self.authorize(&mut info).await;
+        Err(response::from_status(&status, form).into())
+    }
+
+    /// Parses the verb, the path and the query. *Errors*: 400.
+    fn read_request_info(&self, head: Parts, user: User) -> Result<RequestInfo, Rejection> {
+        RequestInfo::read(head, Arc::new(user), &self.registry.catalogue())
+            .map_err(|_| response::malformed_request("400 Bad Request").into())
+    }
+
+    /// Starts the audit record, if the policy selects the request. *Errors*: 500, if the request
+    /// must not run because its first event could not be written.
+    async fn begin_audit(
+        &self,
+        info: &mut RequestInfo,
+        notes: &mut RequestNotes,
+    ) -> Result<(), Rejection> {
+        let Some(log) = &self.audit else { return Ok(()) };
+        notes.record = auditing::begin(log, info, Some(&info.attributes.user), &notes.id);
+        let Some(record) = &notes.record else { return Ok(()) };
+        info.annotations = Some(record.annotations());
+        if record.log_received().await {
+            return Ok(());
+        }
+        let text = "Internal Server Error: failed to store audit event\n";
+        Err(response::text(StatusCode::INTERNAL_SERVER_ERROR, text).into())
+    }
+
+    /// Replaces the user with the one that the impersonation headers name. *Errors*: 400, 401, 403.
+    async fn impersonate(
+        &self,
+        info: &mut RequestInfo,
+        notes: &mut RequestNotes,
+    ) -> Result<(), Rejection> {
+        let replace_user = async {
+            self.authorizers.check_anonymous_access(&info.attributes)?;
+            if let Some(wanted) = impersonation::requested_user(&info.headers)? {
+                self.authorizers.ready().await?;
+                let user = impersonation::impersonate(&self.authorizers, &info.attributes, wanted)?;
+                info.attributes.user = Arc::new(user);
+                notes.is_impersonated = true;
+            }
+            Ok::<(), Status>(())
+        };
+        replace_user.await.or_else(|status| self.apply_decision(Err(status), info, notes))
+    }
+
+    /// Checks that the authorizers allow the request. *Errors*: 403.
+    async fn authorize(
+        &self,
+        info: &RequestInfo,
+        notes: &mut RequestNotes,
+    ) -> Result<(), Rejection> {
+        let decision = self.authorizers.authorize(&info.attributes).await;
+        self.apply_decision(decision, info, notes)?;
+        notes.labels = Labels::of(&info.attributes);
+        Ok(())
+    }
+
+    /// Audits the decision whether a request may run, and rejects the request if it may not. A
+    /// rejected request is classified too, because its response names its priority level.
+    fn apply_decision(
+        &self,
+        decision: Result<(), Status>,
+        info: &RequestInfo,
+        notes: &mut RequestNotes,
+    ) -> Result<(), Rejection> {
         if let Some(record) = &mut notes.record {
-            if !Arc::ptr_eq(&user, &info.attributes.user) {
+            if notes.is_impersonated {
                 record.set_impersonated_user(&info.attributes.user);
             }
             let verdict = self.authorizers.verdict(&info.attributes.action());
             // If impersonation was denied, that is the only decision made for this request.
-            let is_same = verdict.is_allowed == authorized.is_ok();
+            let is_same = verdict.is_allowed == decision.is_ok();
             let reason = if is_same { &verdict.reason[..] } else { "" };
-            record.set_decision(authorized.is_ok(), reason);
+            record.set_decision(decision.is_ok(), reason);
         }
-        notes.class = self.seats.classify(&info);
-        if let Err(status) = authorized {
-            return response::from_authorization_error(&status, info.error_form());
-        }
-        notes.labels = Labels::of(&info.attributes);
-        if self.is_disabled(&info.attributes.path) {
-            return response::from_status(&Status::no_such_path(), info.error_form());
-        }
-        if let Some(stream) = streams::route(self, &info, body) {
-            return stream.await;
-        }
-        let body = AuditedBody { body, frames: notes.record.as_ref().map(Record::body_buffer) };
-        self.apply_limits(&info, body, notes.class.as_deref(), &notes.id, notes.early.take()).await
+        notes.class = self.seats.classify(info);
+        decision.map_err(|it| response::from_authorization_error(&it, info.error_form()).into())
     }
 
-    fn is_disabled(&self, path: &Path) -> bool {
-        let Path::Resource(path) = path else { return false };
-        let resource = self.registry.resource(&path.group, &path.version, &path.resource);
-        resource.is_some_and(|resource| !self.apis.serves(&resource))
+    /// Rejects a request for a resource that `--runtime-config` disables. *Errors*: 404.
+    fn check_api_enabled(&self, info: &RequestInfo) -> Result<(), Rejection> {
+        if let Path::Resource(path) = &info.attributes.path
+            && let Some(it) = self.registry.resource(&path.group, &path.version, &path.resource)
+            && !self.apis.serves(&it)
+        {
+            return Err(response::from_status(&Status::no_such_path(), info.error_form()).into());
+        }
+        Ok(())
     }
 
-    /// Handles a request within the concurrency limits and the request timeout.
-    async fn apply_limits(
-        self: &Arc<Self>,
+    /// Waits until the concurrency limits let the request run. *Errors*: 429.
+    async fn take_seat<'a>(
+        &'a self,
         info: &RequestInfo,
-        body: AuditedBody<&mut CallBody>,
-        class: Option<&RequestClass>,
+        class: Option<&'a RequestClass>,
+        deadline: RequestDeadline,
+    ) -> Result<InflightPermit<'a>, Rejection> {
+        // Compat: a request waits for a seat for at most a quarter of its timeout.
+        let seat = self.seats.take(class, &self.registry, info, deadline.timeout / 4).await;
+        seat.ok_or_else(|| response::too_many_requests().into())
+    }
+
+    /// Runs a handler, and responds with 504 at the deadline. A handler that has begun to write to
+    /// the store continues after that response, which is then sent through `early`.
+    async fn enforce_timeout(
+        &self,
+        mut handler: impl Future<Output = HttpResponse> + Unpin,
+        info: &RequestInfo,
+        deadline: RequestDeadline,
         id: &str,
         early: Option<EarlyResponse>,
     ) -> HttpResponse {
-        let limit = timeout(info).unwrap_or(REQUEST_TIMEOUT);
-        let deadline = tokio::time::Instant::now() + limit;
-        // Compat: a request waits for a seat for at most a quarter of its timeout.
-        let seat = self.seats.take(class, &self.registry, info, limit / 4).await;
-        let Some(seat) = seat else { return response::too_many_requests() };
-        let extension = self.aggregator.route(&info.attributes.path);
-        if info.is_watch() && extension.is_none() {
-            return self.route(info, body).await;
-        }
         let gauge = if info.writes() { &self.metrics.mutating } else { &self.metrics.reading };
         let _counted = GaugeGuard::new(gauge);
-        let response = async {
-            let Some(extension) = extension else { return self.route(info, body).await };
-            let body = std::mem::take(body.body);
-            // Release the seat, so that a hanging extension server cannot hold it. That server has
-            // its own limit.
-            drop(seat);
-            Box::pin(proxy::forward_request(self, info, &extension, id, body)).await
-        };
-        let mut response = std::pin::pin!(response);
-        if let Ok(response) = tokio::time::timeout_at(deadline, &mut response).await {
+        if let Ok(response) = tokio::time::timeout_at(deadline.at, &mut handler).await {
             return response;
         }
         let mut late = response::from_status(&Status::timeout(TOO_LATE, 0), info.error_form());
         let has_written = WriteProgress::current().is_some_and(|it| it.has_started());
         let Some(early) = early.filter(|_| has_written) else { return late };
-        add_standard_headers(late.headers_mut(), id);
+        add_standard_headers(&mut late, id);
         // The client may have disconnected.
         drop(early.send(late));
-        response.await
+        handler.await
     }
 
-    async fn route<B>(self: &Arc<Self>, info: &RequestInfo, body: B) -> HttpResponse
-    where
-        B: http_body::Body<Data = Bytes> + Send,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    /// Passes a request to an extension server, or to the handler of its resource or page.
+    async fn route(
+        self: &Arc<Self>,
+        info: &RequestInfo,
+        extension: Option<Extension>,
+        body: RequestBody<'_>,
+        seat: InflightPermit<'_>,
+        id: &str,
+    ) -> HttpResponse {
+        if let Some(extension) = extension {
+            let body = std::mem::take(body.body);
+            // Release the seat, so that a hanging extension server cannot hold it. That server has
+            // its own limit.
+            drop(seat);
+            return Box::pin(proxy::forward_request(self, info, &extension, id, body)).await;
+        }
         let outcome = match &info.attributes.path {
             Path::Resource(path) => verbs::handle(self, info, path, body).await,
             Path::Page(page) => pages::handle(self, info, &path::segments_of(page)).await,
         };
         outcome.unwrap_or_else(|status| response::from_status(&status, info.error_form()))
     }
-
-    /// Authenticates the request. *Errors*: 401.
-    async fn authenticate(
-        &self,
-        headers: &mut HeaderMap,
-        presented: &ClientCertificates,
-    ) -> Result<User, Status> {
-        websocket::move_token(headers)?;
-        let user = self.authenticator.user(presented, headers).await;
-        user.map_err(|_| Status::unauthorized())
-    }
-
-    /// Builds the response to a client whose credential is invalid.
-    fn reject_unauthenticated(
-        &self,
-        head: Parts,
-        status: &Status,
-        form: ResponseForm,
-        notes: &mut RequestNotes,
-    ) -> HttpResponse {
-        if let Some(log) = &self.audit
-            && let Ok(info) = RequestInfo::read(head, Arc::default(), &self.registry.catalogue())
-        {
-            notes.record =
-                auditing::begin(log, &info, None, &notes.id).map(Record::mark_unauthenticated);
-        }
-        response::from_status(status, form)
-    }
-
-    /// Applies impersonation, then authorizes the request. *Errors*: 400, 401, 403.
-    async fn authorize(&self, info: &mut RequestInfo) -> Result<(), Status> {
-        self.authorizers.check_anonymous_access(&info.attributes)?;
-        if let Some(wanted) = impersonation::requested_user(&info.headers)? {
-            self.authorizers.ready().await?;
-            let user = impersonation::impersonate(&self.authorizers, &info.attributes, wanted)?;
-            info.attributes.user = Arc::new(user);
-        }
-        self.authorizers.authorize(&info.attributes).await
-    }
 }
+
+/// The response with which a filter ends a request.
+type Rejection = Box<HttpResponse>;
 
 /// The information collected about a request as it passes through the filters.
 #[derive(Default)]
@@ -259,7 +312,35 @@ struct RequestNotes {
     labels: Labels,
     record: Option<Record>,
     class: Option<Arc<RequestClass>>,
-    early: Option<EarlyResponse>,
+    is_impersonated: bool,
+}
+
+/// The time by which a request that is not long-running must have a response.
+#[derive(Clone, Copy)]
+struct RequestDeadline {
+    timeout: Duration,
+    at: tokio::time::Instant,
+}
+
+impl RequestDeadline {
+    fn start(info: &RequestInfo) -> Self {
+        let timeout = parse_timeout(info).unwrap_or(REQUEST_TIMEOUT);
+        RequestDeadline { timeout, at: tokio::time::Instant::now() + timeout }
+    }
+}
+
+fn catch_panic<F: Future>(filters: F) -> CatchUnwind<AssertUnwindSafe<F>> {
+    AssertUnwindSafe(filters).catch_unwind()
+}
+
+/// Logs and audits a panic, and builds its response.
+async fn report_panic(record: Option<Record>) -> HttpResponse {
+    tracing::error!("a request panicked");
+    if let Some(record) = record {
+        record.log_panic(&AuditedResponse { code: 500, ..AuditedResponse::default() }).await;
+    }
+    let text = "This request caused apiserver to panic. Look in the logs.\n";
+    response::text(StatusCode::INTERNAL_SERVER_ERROR, text)
 }
 
 /// Reads and discards the rest of a request body after an early response, within a size and time
@@ -281,8 +362,12 @@ async fn drain<B: http_body::Body<Data = Bytes> + Unpin>(body: &mut B) {
     drop(tokio::time::timeout(UNREAD_TIMEOUT, rest).await);
 }
 
-/// Adds the headers that every response has: the audit ID and `Cache-Control`.
-fn add_standard_headers(headers: &mut HeaderMap, id: &str) {
+/// Adds the audit ID and `Cache-Control`, unless the response rejects a malformed request.
+fn add_standard_headers(response: &mut HttpResponse, id: &str) {
+    if response.extensions_mut().remove::<response::Bare>().is_some() {
+        return;
+    }
+    let headers = response.headers_mut();
     let id = HeaderValue::from_str(id).expect("hexadecimal, or a header's text");
     headers.insert(AUDIT_ID, id);
     if !headers.contains_key(CACHE_CONTROL) {
@@ -303,7 +388,7 @@ fn audit_id(headers: &HeaderMap) -> String {
 }
 
 /// Parses the `timeout` query parameter as a Go duration, capped at the server's request timeout.
-fn timeout(info: &RequestInfo) -> Option<Duration> {
+fn parse_timeout(info: &RequestInfo) -> Option<Duration> {
     let nanos = values::duration::parse(info.query.first("timeout")?).ok()?;
     let limit = Duration::from_nanos(u64::try_from(nanos).ok()?);
     Some(limit.min(REQUEST_TIMEOUT)).filter(|limit| !limit.is_zero())

@@ -1,12 +1,13 @@
 //! The HTTP layer of the API server.
 //!
-//! A request passes through `connections` (TLS and HTTP) and `filters` (authentication, concurrency
-//! limits and timeouts), then `verbs` for resources or `pages` for other paths. `request_info`,
-//! `query` and `negotiate` parse its head, and `body` its body. `response` builds the response,
-//! formatted by `lists`, `watches` and `shapes`. `proxy` forwards requests to extension servers,
-//! using `forward`. `large` keeps large requests from blocking the others.
+//! A request passes through `connections` (TLS and HTTP) and `filters` (authentication, limits and
+//! timeouts), then `verbs` for resources, `streams` for logs, exec and proxies, or `pages` for
+//! other paths. `request_info`, `query` and `negotiate` parse its head, and `body` its body.
+//! `response` builds the response, formatted by `lists`, `watches` and `shapes`. `proxy` forwards
+//! requests to extension servers, using `forward`. `large` keeps large requests from blocking the
+//! others.
 //!
-//! Must not know: how the store works, or what any single kind means.
+//! Must not know: how the store works, or the rules of a kind.
 
 mod access_reviews;
 mod auditing;
