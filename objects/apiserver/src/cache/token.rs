@@ -44,6 +44,29 @@ struct DecodedToken {
     start: String,
 }
 
+/// The reason why a continue token is invalid. Compat: the messages are kube-apiserver's.
+#[derive(Debug, thiserror::Error)]
+enum ContinueTokenError {
+    /// Holds the offset of the first illegal byte or incomplete group.
+    #[error("illegal base64 data at input byte {0}")]
+    Base64(usize),
+    #[error("unexpected end of JSON input")]
+    Truncated,
+    #[error("invalid character '{}' looking for beginning of value", escape(.0))]
+    NotAnObject(char),
+    #[error(transparent)]
+    Json(serde_json::Error),
+    #[error("server does not recognize this encoded version {0}")]
+    Version(String),
+    #[error("incorrect encoded start resourceVersion (version {VERSION})")]
+    NoRevision,
+    #[error("encoded start key empty (version {VERSION})")]
+    NoStart,
+    /// Holds a start key that could escape the listed prefix.
+    #[error("{0}")]
+    UncleanStart(String),
+}
+
 impl ContinueToken {
     /// Creates a token that resumes the list after `key`.
     pub(super) fn after(key: &str, revision: Revision) -> Self {
@@ -66,25 +89,24 @@ impl ContinueToken {
         })
     }
 
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ContinueTokenError> {
         let json = GO_BASE64.decode(text).map_err(|_| base64_error(text))?;
         let token: DecodedToken =
-            serde_json::from_slice(&json).map_err(|error| json_error(&json, &error))?;
+            serde_json::from_slice(&json).map_err(|error| json_error(&json, error))?;
         if token.v != VERSION {
-            return Err(format!("server does not recognize this encoded version {}", token.v));
+            return Err(ContinueTokenError::Version(token.v));
         }
         if token.rv == 0 {
-            let reason = "incorrect encoded start resourceVersion";
-            return Err(format!("{reason} (version {VERSION})"));
+            return Err(ContinueTokenError::NoRevision);
         }
         if token.start.is_empty() {
-            return Err(format!("encoded start key empty (version {VERSION})"));
+            return Err(ContinueTokenError::NoStart);
         }
         let start = token.start.strip_prefix('/').unwrap_or(&token.start).to_owned();
         // Compat: reject any key that Go's `path.Clean` would change, because such a key could
         // escape the prefix.
         if start.split('/').any(|part| matches!(part, "" | "." | "..")) {
-            return Err(token.start);
+            return Err(ContinueTokenError::UncleanStart(token.start));
         }
         let revision = (token.rv > 0).then(|| Revision::from_signed(token.rv));
         Ok(ContinueToken { revision, start })
@@ -96,28 +118,26 @@ impl ContinueToken {
 const GO_BASE64: GeneralPurpose =
     GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
-/// Returns Go's error message for invalid base64. Compat: the message has the offset of the first
-/// illegal byte or incomplete group.
-fn base64_error(text: &str) -> String {
-    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-    let wrong = text.bytes().position(|byte| !is_valid(byte));
-    let at = wrong.unwrap_or(text.len().saturating_sub(1));
-    format!("illegal base64 data at input byte {at}")
+/// Escapes a character as Go does, without the quotes.
+fn escape(letter: &char) -> String {
+    quoted(letter.encode_utf8(&mut [0; 4])).trim_matches('"').to_owned()
 }
 
-/// Returns the error message for invalid JSON. Compat: the message matches Go's in the common
-/// cases.
-fn json_error(json: &[u8], error: &serde_json::Error) -> String {
+/// Returns Go's error for invalid base64.
+fn base64_error(text: &str) -> ContinueTokenError {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+    let wrong = text.bytes().position(|byte| !is_valid(byte));
+    ContinueTokenError::Base64(wrong.unwrap_or(text.len().saturating_sub(1)))
+}
+
+/// Returns the error for invalid JSON. Compat: its message matches Go's in the common cases.
+fn json_error(json: &[u8], error: serde_json::Error) -> ContinueTokenError {
     if error.is_eof() {
-        return "unexpected end of JSON input".to_owned();
+        return ContinueTokenError::Truncated;
     }
     match json.iter().find(|byte| !byte.is_ascii_whitespace()) {
-        Some(byte) if *byte != b'{' => {
-            let quoted = quoted(char::from(*byte).encode_utf8(&mut [0; 4]));
-            let escaped = quoted.trim_matches('"');
-            format!("invalid character '{escaped}' looking for beginning of value")
-        }
-        _ => error.to_string(),
+        Some(byte) if *byte != b'{' => ContinueTokenError::NotAnObject(char::from(*byte)),
+        _ => ContinueTokenError::Json(error),
     }
 }
 

@@ -18,9 +18,20 @@ use super::response::{self, HttpResponse};
 use super::state::ApiState;
 use crate::access::front_proxy::set_user_headers;
 use crate::aggregation::Extension;
-use crate::calls::CallBody;
+use crate::calls::{CallBody, CallError};
 
-const UNAVAILABLE: &str = "service unavailable";
+/// The reason why a request got no response from its extension server.
+#[derive(Debug, thiserror::Error)]
+enum ProxyError {
+    #[error("service unavailable")]
+    Unavailable,
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error("error trying to reach service: {0}")]
+    Unreachable(#[from] CallError),
+    #[error(transparent)]
+    Upgrade(#[from] forward::InvalidUpgrade),
+}
 
 /// Forwards a request and returns the extension server's response, or an error response with the
 /// reason for the failure.
@@ -40,7 +51,9 @@ pub(super) async fn forward_request(
         return response::too_many_requests();
     };
     let response = exchange(state, info, extension, audit_id, body).await;
-    response.unwrap_or_else(|reason| response::text(StatusCode::SERVICE_UNAVAILABLE, reason + "\n"))
+    response.unwrap_or_else(|error| {
+        response::text(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
+    })
 }
 
 async fn exchange(
@@ -49,17 +62,15 @@ async fn exchange(
     extension: &Extension,
     audit_id: &str,
     body: CallBody,
-) -> Result<HttpResponse, String> {
+) -> Result<HttpResponse, ProxyError> {
     if !extension.findings.is_available {
-        return Err(UNAVAILABLE.to_owned());
+        return Err(ProxyError::Unavailable);
     }
     let relay = &extension.server.relay;
-    let address = relay.address(&*state.registry).await.map_err(|_| UNAVAILABLE)?;
-    let request =
-        request(state, info, &address, audit_id, body).map_err(|error| error.to_string())?;
-    let sent = relay.send(&address, request).await;
-    let response = sent.map_err(|error| format!("error trying to reach service: {error}"))?;
-    let relayed = forward::relay_response(info, response).map_err(|error| error.to_string())?;
+    let address = relay.address(&*state.registry).await.map_err(|_| ProxyError::Unavailable)?;
+    let request = build_request(state, info, &address, audit_id, body)?;
+    let response = relay.send(&address, request).await?;
+    let relayed = forward::relay_response(info, response)?;
     // Block redirects, because the client would send its credential to the new location.
     let redirects = relayed.status().is_redirection() && relayed.headers().contains_key(LOCATION);
     if redirects && !state.aggregator.forwards_redirects {
@@ -70,7 +81,7 @@ async fn exchange(
     Ok(limit_lifetime(state, info, relayed))
 }
 
-fn request(
+fn build_request(
     state: &ApiState,
     info: &RequestInfo,
     address: &str,

@@ -7,58 +7,83 @@ use std::net::Ipv6Addr;
 
 use crate::status::quoted;
 
+/// The reason why a URL is invalid.
+#[derive(Debug, thiserror::Error)]
+enum UrlError {
+    #[error("net/url: invalid control character in URL")]
+    ControlCharacter,
+    #[error("first path segment in URL cannot contain colon")]
+    ColonInPath,
+    #[error("net/url: invalid userinfo")]
+    UserInfo,
+    #[error("missing protocol scheme")]
+    NoScheme,
+    #[error("missing ']' in host")]
+    UnclosedBracket,
+    #[error("invalid IP-literal")]
+    IpLiteral,
+    #[error("invalid host: ParseAddr({}): unable to parse IP", quoted(.0))]
+    Address(String),
+    #[error("invalid port {} after host", quoted(.0))]
+    Port(String),
+    #[error("invalid URL escape {}", quoted(.0))]
+    Escape(String),
+    #[error("invalid character {} in host name", quoted(.0))]
+    HostCharacter(String),
+}
+
 /// Returns Go's parse error for the text, or `None` if it is a valid URL.
 pub(crate) fn fault(text: &str) -> Option<String> {
     let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
     let (displayed, reason) = match parse(url) {
         Err(reason) => (url, reason),
-        Ok(()) => (text, escapes(fragment, false).err()?),
+        Ok(()) => (text, check_escapes(fragment, false).err()?),
     };
     Some(format!("parse {}: {reason}", quoted(displayed)))
 }
 
-fn parse(url: &str) -> Result<(), String> {
+fn parse(url: &str) -> Result<(), UrlError> {
     if url.bytes().any(|byte| byte < b' ' || byte == 0x7f) {
-        return Err("net/url: invalid control character in URL".to_owned());
+        return Err(UrlError::ControlCharacter);
     }
-    let (scheme, rest) = scheme(url)?;
+    let (scheme, rest) = split_scheme(url)?;
     let rest = rest.split('?').next().unwrap_or_default();
     if !rest.starts_with('/') {
         let segment = rest.split('/').next().unwrap_or_default();
         return match scheme.is_empty() && segment.contains(':') {
-            true => Err("first path segment in URL cannot contain colon".to_owned()),
-            false if scheme.is_empty() => escapes(rest, false),
+            true => Err(UrlError::ColonInPath),
+            false if scheme.is_empty() => check_escapes(rest, false),
             false => Ok(()),
         };
     }
     let has_authority = !scheme.is_empty() || !rest.starts_with("///");
     let Some(rest) = rest.strip_prefix("//").filter(|_| has_authority) else {
-        return escapes(rest, false);
+        return check_escapes(rest, false);
     };
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (user, name) = match authority.rsplit_once('@') {
         Some((user, name)) => (Some(user), name),
         None => (None, authority),
     };
-    host(scheme, name)?;
+    check_host(scheme, name)?;
     if let Some(user) = user {
         let is_plain =
             |letter: char| letter.is_ascii_alphanumeric() || "-._:~!$&'()*+,;=%@".contains(letter);
         if !user.chars().all(is_plain) {
-            return Err("net/url: invalid userinfo".to_owned());
+            return Err(UrlError::UserInfo);
         }
-        escapes(user, false)?;
+        check_escapes(user, false)?;
     }
-    escapes(path, false)
+    check_escapes(path, false)
 }
 
 /// Splits a URL into its scheme and the rest. The scheme is empty if the text before the first
 /// colon is not a valid scheme.
-fn scheme(url: &str) -> Result<(&str, &str), String> {
+fn split_scheme(url: &str) -> Result<(&str, &str), UrlError> {
     let Some((scheme, rest)) = url.split_once(':') else { return Ok(("", url)) };
     let mut letters = scheme.chars();
     match letters.next() {
-        None => Err("missing protocol scheme".to_owned()),
+        None => Err(UrlError::NoScheme),
         Some(first)
             if first.is_ascii_alphabetic()
                 && letters.all(|it| it.is_ascii_alphanumeric() || "+-.".contains(it)) =>
@@ -69,28 +94,25 @@ fn scheme(url: &str) -> Result<(&str, &str), String> {
     }
 }
 
-fn host(scheme: &str, host: &str) -> Result<(), String> {
+fn check_host(scheme: &str, host: &str) -> Result<(), UrlError> {
     let port = match host.rfind('[') {
         Some(0) => {
             let Some(end) = host.rfind(']') else {
-                return Err("missing ']' in host".to_owned());
+                return Err(UrlError::UnclosedBracket);
             };
             let (address, port) = (&host[1..end], &host[end + 1..]);
             check_port(port)?;
             let address = address.split("%25").next().unwrap_or_default();
-            escapes(address, true)?;
+            check_escapes(address, true)?;
             if address.parse::<std::net::Ipv4Addr>().is_ok() {
-                return Err("invalid IP-literal".to_owned());
+                return Err(UrlError::IpLiteral);
             }
             return match address.parse::<Ipv6Addr>() {
                 Ok(_) => Ok(()),
-                Err(_) => {
-                    let displayed = quoted(address);
-                    Err(format!("invalid host: ParseAddr({displayed}): unable to parse IP"))
-                }
+                Err(_) => Err(UrlError::Address(address.to_owned())),
             };
         }
-        Some(_) => return Err("invalid IP-literal".to_owned()),
+        Some(_) => return Err(UrlError::IpLiteral),
         // Compat: only http and https reject a second colon in the host.
         None if ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it)) => {
             host.find(':')
@@ -98,19 +120,19 @@ fn host(scheme: &str, host: &str) -> Result<(), String> {
         None => host.rfind(':'),
     };
     check_port(port.map_or("", |port| &host[port..]))?;
-    escapes(host, true)
+    check_escapes(host, true)
 }
 
 /// Checks that the port suffix is empty, or a colon followed by digits.
-fn check_port(port: &str) -> Result<(), String> {
+fn check_port(port: &str) -> Result<(), UrlError> {
     let digits = port.strip_prefix(':').unwrap_or(port);
     let is_right = port.is_empty()
         || (port.starts_with(':') && digits.bytes().all(|byte| byte.is_ascii_digit()));
-    if is_right { Ok(()) } else { Err(format!("invalid port {} after host", quoted(port))) }
+    if is_right { Ok(()) } else { Err(UrlError::Port(port.to_owned())) }
 }
 
 /// Checks `%XX` escapes. In a host, also rejects forbidden characters.
-fn escapes(text: &str, is_host: bool) -> Result<(), String> {
+fn check_escapes(text: &str, is_host: bool) -> Result<(), UrlError> {
     let mut rest = text;
     while let Some(letter) = rest.chars().next() {
         let mut passed = letter.len_utf8();
@@ -119,12 +141,11 @@ fn escapes(text: &str, is_host: bool) -> Result<(), String> {
             // In a host, escapes are allowed only for non-ASCII bytes and for `%25`.
             let is_right = code.is_some_and(|it| !is_host || it.as_bytes()[0] > b'7' || it == "25");
             if !is_right {
-                let displayed: String = rest.chars().take(3).collect();
-                return Err(format!("invalid URL escape {}", quoted(&displayed)));
+                return Err(UrlError::Escape(rest.chars().take(3).collect()));
             }
             passed = 3;
         } else if is_host && " \\^`{|}".contains(letter) {
-            return Err(format!("invalid character {} in host name", quoted(&letter.to_string())));
+            return Err(UrlError::HostCharacter(letter.to_string()));
         }
         rest = &rest[passed..];
     }
