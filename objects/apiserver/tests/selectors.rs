@@ -78,7 +78,7 @@ fn field_selector_parsing_matches_kube_apiserver() {
 #[test]
 fn unsupported_selector_fields_get_the_kind_specific_error_message() {
     let file: Value = serde_json::from_str(OBSERVED).expect("the golden file is JSON");
-    let words = |kind: &str| match kind {
+    let style_of = |kind: &str| match kind {
         "Job" => UnknownFieldMessage::NotSupportedForKind("Job"),
         "ConfigMap" => UnknownFieldMessage::OnlyMetadata,
         "ResourceSlice" => {
@@ -88,7 +88,7 @@ fn unsupported_selector_fields_get_the_kind_specific_error_message() {
     };
     for row in file["unknown"].as_array().into_iter().flatten() {
         let [kind, text, message] = [0, 1, 2].map(|i| row[i].as_str().unwrap_or_default());
-        let by = FieldLabels { supported: &[], renamed: &[], message_style: words(kind) };
+        let by = FieldLabels { supported: &[], renamed: &[], message_style: style_of(kind) };
         let error = FieldSelector::parse(text, &by).expect_err("the field is not supported");
         assert_eq!(error.to_string(), message, "{kind}");
     }

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     fn decode_error(json: &str) -> String {
-        ContinueToken::decode(&URL_SAFE_NO_PAD.encode(json)).expect_err("refused").to_string()
+        ContinueToken::decode(&URL_SAFE_NO_PAD.encode(json)).expect_err("rejected").to_string()
     }
 
     #[test]
@@ -186,7 +186,7 @@ mod tests {
         for (json, tail) in cases {
             assert_eq!(decode_error(json), format!("{head}{tail}"), "{json}");
         }
-        let message = ContinueToken::decode("nonsense").expect_err("refused").to_string();
+        let message = ContinueToken::decode("nonsense").expect_err("rejected").to_string();
         assert_eq!(
             message,
             format!("{head}: invalid character '\\u009e' looking for beginning of value")
@@ -198,7 +198,7 @@ mod tests {
             ("forged", "invalid character '~' looking for beginning of value"),
         ];
         for (text, reason) in cases {
-            let message = ContinueToken::decode(text).expect_err("refused").to_string();
+            let message = ContinueToken::decode(text).expect_err("rejected").to_string();
             assert_eq!(message, format!("{head}: {reason}"), "{text}");
         }
     }

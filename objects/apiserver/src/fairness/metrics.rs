@@ -50,23 +50,23 @@ pub(super) struct FlowCounters {
 impl FlowMetrics {
     pub(super) fn new() -> Self {
         let labels @ [schema, level] = ["flow_schema", "priority_level"];
-        let gauge = |name, help| Family::gauge(&prefixed(name), help, labels);
+        let gauge = |name, help| Family::gauge(&full_name(name), help, labels);
         Self {
             waiting: gauge("current_inqueue_requests", "Requests waiting."),
             running: gauge("current_executing_requests", "Requests running."),
             seats: gauge("current_executing_seats", "Seats taken."),
             started: Family::counter(
-                &prefixed("dispatched_requests_total"),
+                &full_name("dispatched_requests_total"),
                 "Requests started.",
                 labels,
             ),
             rejected: Family::counter(
-                &prefixed("rejected_requests_total"),
+                &full_name("rejected_requests_total"),
                 "Requests that never started.",
                 [schema, level, "reason"],
             ),
             waits: Family::histogram(
-                &prefixed("request_wait_duration_seconds"),
+                &full_name("request_wait_duration_seconds"),
                 "Time in a queue.",
                 [schema, level, "execute"],
                 &WAIT_BOUNDS,
@@ -134,7 +134,7 @@ impl Fairness {
             ("current_limit_seats", "Current seat limit of a priority level."),
         ];
         let limits =
-            limits.map(|(name, help)| Family::gauge(&prefixed(name), help, ["priority_level"]));
+            limits.map(|(name, help)| Family::gauge(&full_name(name), help, ["priority_level"]));
         for level in self.table.load().levels.values() {
             let (settings, limit) = level.limits();
             let seats = [settings.nominal, settings.lower, settings.upper, limit];
@@ -156,6 +156,6 @@ impl Fairness {
     }
 }
 
-fn prefixed(name: &str) -> String {
+fn full_name(name: &str) -> String {
     format!("apiserver_flowcontrol_{name}")
 }

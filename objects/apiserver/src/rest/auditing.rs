@@ -53,7 +53,7 @@ pub(super) async fn end(record: Option<Record>, response: HttpResponse) -> HttpR
         }
         None => {
             record.log_started(&AuditedResponse { code, json: Vec::new() }).await;
-            response.map(|body| body.keeping(record))
+            response.map(|body| body.keep_alive(record))
         }
     }
 }

@@ -112,7 +112,7 @@ async fn serve_http(
         let open = counter.open();
         async move {
             let response = state.serve_request(request.map(CallBody::Client), presented).await;
-            Ok::<_, Infallible>(response.map(|body| body.keeping(open)))
+            Ok::<_, Infallible>(response.map(|body| body.keep_alive(open)))
         }
     });
     let stream = TokioIo::new(stream);

@@ -73,13 +73,13 @@ impl Discovery {
     /// Returns the aggregated discovery document for `/api`, with its ETag.
     pub(crate) fn core(&self) -> &TaggedDocument {
         let core = self.groups.iter().filter(|group| group.name.is_empty());
-        self.core.get_or_init(|| aggregated(core))
+        self.core.get_or_init(|| aggregated_document(core))
     }
 
     /// Returns the aggregated discovery document for `/apis`, with its ETag.
     pub(crate) fn named(&self) -> &TaggedDocument {
         let named = self.groups.iter().filter(|group| !group.name.is_empty());
-        self.named.get_or_init(|| aggregated(named))
+        self.named.get_or_init(|| aggregated_document(named))
     }
 
     /// Returns the `APIVersions` document for `/api`.
@@ -255,7 +255,7 @@ fn names(entry: &mut Value, facts: &ResourceFacts) {
     }
 }
 
-fn aggregated<'a>(groups: impl Iterator<Item = &'a Group>) -> TaggedDocument {
+fn aggregated_document<'a>(groups: impl Iterator<Item = &'a Group>) -> TaggedDocument {
     let groups: Vec<Value> = groups.map(aggregated_group).collect();
     let document = json!({
         "kind": "APIGroupDiscoveryList",

@@ -364,7 +364,7 @@ async fn drain<B: http_body::Body<Data = Bytes> + Unpin>(body: &mut B) {
 
 /// Adds the audit ID and `Cache-Control`, unless the response rejects a malformed request.
 fn add_standard_headers(response: &mut HttpResponse, id: &str) {
-    if response.extensions_mut().remove::<response::Bare>().is_some() {
+    if response.extensions_mut().remove::<response::WithoutStandardHeaders>().is_some() {
         return;
     }
     let headers = response.headers_mut();

@@ -107,7 +107,7 @@ pub(crate) fn relay_response(
     if let Some(client) = info.upgrade.clone().filter(|_| switches) {
         let server = hyper::upgrade::on(&mut response);
         let headers = response.into_parts().0.headers;
-        return Ok(response::switching(headers, Box::pin(tunnel(client, server))));
+        return Ok(response::switch_protocols(headers, Box::pin(tunnel(client, server))));
     }
     if switches || (info.upgrade.is_some() && code.as_u16() < 400) {
         return Err(InvalidUpgrade(code));

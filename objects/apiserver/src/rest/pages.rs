@@ -60,11 +60,11 @@ pub(crate) async fn handle(
         ["api"] => {
             let discovery = documents.discovery();
             let plain = || discovery.api_versions(&state.address);
-            aggregated(info, Offer::CoreDiscovery, discovery.core(), plain)
+            serve_aggregated(info, Offer::CoreDiscovery, discovery.core(), plain)
         }
         ["apis"] => {
             let discovery = documents.discovery();
-            aggregated(info, Offer::Discovery, discovery.named(), || discovery.group_list())
+            serve_aggregated(info, Offer::Discovery, discovery.named(), || discovery.group_list())
         }
         ["apis", group] => plain(info, documents.discovery().api_group(group)),
         ["api", version] => {
@@ -117,7 +117,7 @@ fn resources(
     plain(info, document)
 }
 
-fn aggregated(
+fn serve_aggregated(
     info: &RequestInfo,
     offer: Offer,
     tagged: &TaggedDocument,

@@ -57,7 +57,7 @@ impl Body {
 
     /// Keeps `kept` alive until a streamed body is dropped. For any other body it is dropped
     /// immediately.
-    pub(crate) fn keeping(self, kept: impl Send + 'static) -> Self {
+    pub(crate) fn keep_alive(self, kept: impl Send + 'static) -> Self {
         match self.0 {
             Content::Stream(chunks) => Body::fallible(chunks.map(move |bytes| {
                 let _kept = &kept;
@@ -130,7 +130,7 @@ pub(crate) fn bare(code: StatusCode) -> HttpResponse {
 
 /// Builds a 101 response whose empty body stream runs the work on the upgraded connection. Code
 /// that ends a stream, or waits for its end, therefore also applies to this connection.
-pub(crate) fn switching(headers: HeaderMap, work: BoxFuture<'static, ()>) -> HttpResponse {
+pub(crate) fn switch_protocols(headers: HeaderMap, work: BoxFuture<'static, ()>) -> HttpResponse {
     let mut response = Response::new(Body::stream(stream::once(work).map(|()| Bytes::new())));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *response.headers_mut() = headers;
@@ -181,14 +181,14 @@ pub(crate) fn text(code: StatusCode, text: impl Into<String>) -> HttpResponse {
 
 /// Marks a response that must not get the standard headers.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Bare;
+pub(crate) struct WithoutStandardHeaders;
 
 /// Builds the response to a malformed request. Compat: Go's HTTP server sends it before any handler
 /// runs.
 pub(crate) fn malformed_request(text: &'static str) -> HttpResponse {
     let body = Bytes::from_static(text.as_bytes());
     let mut response = typed(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", body);
-    response.extensions_mut().insert(Bare);
+    response.extensions_mut().insert(WithoutStandardHeaders);
     response
 }
 

@@ -190,10 +190,10 @@ impl EventWriter {
         }
         let object = self.resource.to_served_json(watched.object());
         let object: Value = serde_json::from_slice(&object).map_err(Status::internal)?;
-        self.shaped(event_type, &object)
+        self.shape_event(event_type, &object)
     }
 
-    fn shaped(&mut self, event_type: &str, object: &Value) -> Result<Bytes, Status> {
+    fn shape_event(&mut self, event_type: &str, object: &Value) -> Result<Bytes, Status> {
         let sent_columns = std::mem::replace(&mut self.sent_columns, true);
         let headers = if sent_columns { Headers::Hidden } else { Headers::Shown };
         let shaped = self.shaper.single(object, self.form, headers)?;

@@ -139,7 +139,8 @@ pub(crate) fn accept(
         response::header(&mut response, SEC_WEBSOCKET_VERSION, VERSION);
         return response;
     }
-    let mut response = response::switching(HeaderMap::new(), Box::pin(send(upgrade, messages)));
+    let mut response =
+        response::switch_protocols(HeaderMap::new(), Box::pin(send(upgrade, messages)));
     response::header(&mut response, CONNECTION, "Upgrade");
     response::header(&mut response, UPGRADE, "websocket");
     response::header(&mut response, SEC_WEBSOCKET_ACCEPT, &derive_accept_key(key.as_bytes()));

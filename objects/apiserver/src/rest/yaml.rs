@@ -99,20 +99,20 @@ fn text(out: &mut String, value: &str, depth: usize) {
         return lines(out, value, depth);
     }
     if is_plain(value) {
-        folded(out, value, depth);
+        write_folded(out, value, depth);
     } else if value.chars().any(char::is_control) || parses_as_non_string(value) {
         // A JSON string is also a valid double-quoted YAML string.
         write!(out, "{}", Value::from(value)).expect("writing to a string cannot fail");
     } else {
         out.push('\'');
-        folded(out, &value.replace('\'', "''"), depth);
+        write_folded(out, &value.replace('\'', "''"), depth);
         out.push('\'');
     }
 }
 
 /// Writes a string with line folding. Compat: a line longer than 80 columns is broken at the next
 /// single space.
-fn folded(out: &mut String, value: &str, depth: usize) {
+fn write_folded(out: &mut String, value: &str, depth: usize) {
     const WIDTH: usize = 80;
     let begin = out.rfind('\n').map_or(0, |at| at + 1);
     let mut column = out[begin..].chars().count();

@@ -380,13 +380,13 @@ impl FieldErrors {
 
     /// Adds an error for a value that has too many bytes.
     pub fn too_long(&mut self, path: &FieldPath, bytes_max: usize) {
-        let detail = format!("may not be more than {}", counted(bytes_max, "byte"));
+        let detail = format!("may not be more than {}", format_count(bytes_max, "byte"));
         self.add(FieldErrorKind::TooLong, path, BadValue::Omitted, detail);
     }
 
     /// Adds an error for a list that has too many items.
     pub fn too_many(&mut self, path: &FieldPath, count: usize, items_max: usize) {
-        let detail = format!("must have at most {}", counted(items_max, "item"));
+        let detail = format!("must have at most {}", format_count(items_max, "item"));
         self.add(FieldErrorKind::TooMany, path, Value::from(count), detail);
     }
 
@@ -426,6 +426,6 @@ impl IntoIterator for FieldErrors {
     }
 }
 
-fn counted(count: usize, noun: &str) -> String {
+fn format_count(count: usize, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }

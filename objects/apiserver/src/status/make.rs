@@ -12,7 +12,7 @@ pub fn qualified(group: &str, resource: &str) -> String {
     if group.is_empty() { resource.to_owned() } else { format!("{resource}.{group}") }
 }
 
-fn about(group: &str, kind: &str, name: &str) -> Option<Box<Details>> {
+fn details_of(group: &str, kind: &str, name: &str) -> Option<Box<Details>> {
     Some(Box::new(Details {
         name: name.to_owned(),
         group: group.to_owned(),
@@ -44,7 +44,7 @@ impl Status {
         (group, kind, name): (&str, &str, &str),
         message: String,
     ) -> Self {
-        Self { details: about(group, kind, name), ..Self::plain(code, reason, message) }
+        Self { details: details_of(group, kind, name), ..Self::plain(code, reason, message) }
     }
 
     /// Returns 404 for an object that does not exist.

@@ -64,7 +64,7 @@ pub enum StorageError {
     Conversion(String),
     /// The store rejected the request permanently: a permission is missing, or Engram has a bug.
     #[error("the store rejected the request: {reason}")]
-    Refused {
+    Rejected {
         /// The store's error message.
         reason: String,
     },

@@ -327,13 +327,13 @@ impl LogCursor {
                     if let Some(batch) = self.read()? {
                         return Ok(batch);
                     }
-                    return Ok(ChangeBatch { changes: Vec::new(), progress: Some(self.passed()) });
+                    return Ok(ChangeBatch { changes: Vec::new(), progress: Some(self.delivered_revision()) });
                 }
             }
         }
     }
 
-    fn passed(&self) -> Revision {
+    fn delivered_revision(&self) -> Revision {
         Revision(self.next.0.saturating_sub(1))
     }
 
@@ -345,7 +345,7 @@ impl LogCursor {
         if changes.is_empty() && caught_up {
             return Ok(None);
         }
-        let progress = caught_up.then(|| self.passed());
+        let progress = caught_up.then(|| self.delivered_revision());
         Ok(Some(ChangeBatch { changes, progress }))
     }
 }

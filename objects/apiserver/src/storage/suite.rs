@@ -62,7 +62,7 @@ async fn a_key_is_created_once(storage: &dyn Storage) {
     assert_eq!((stored.key.as_str(), &stored.value[..]), (key, &b"1"[..]));
     assert_eq!((stored.revision, stored.create_revision), (revision, revision));
     assert!(got.revision >= revision);
-    match storage.create(key, value("2"), None).await.expect("answered") {
+    match storage.create(key, value("2"), None).await.expect("a response") {
         WriteOutcome::Changed { current, .. } => assert_eq!(current, Some(stored)),
         other => panic!("created twice: {other:?}"),
     }
@@ -73,7 +73,7 @@ async fn a_write_happens_only_at_the_expected_revision(storage: &dyn Storage) {
     let first = put(storage, key, "1").await;
     let second = done(storage.replace(key, first, value("2"), None).await.expect("written"));
     assert!(second > first);
-    match storage.replace(key, first, value("3"), None).await.expect("answered") {
+    match storage.replace(key, first, value("3"), None).await.expect("a response") {
         WriteOutcome::Changed { current: Some(current), revision } => {
             assert_eq!((&current.value[..], current.revision), (&b"2"[..], second));
             assert_eq!(current.create_revision, first);
@@ -221,12 +221,12 @@ async fn values_with_a_ttl_expire(storage: &dyn Storage) {
 async fn api_servers_take_turns_compacting(storage: &dyn Storage) {
     let nothing = CompactionRound::default();
     // If two servers know of no earlier round, at most one advances the compaction record.
-    let first = storage.compaction_round(nothing).await.expect("answered");
-    let second = storage.compaction_round(nothing).await.expect("answered");
+    let first = storage.compaction_round(nothing).await.expect("a response");
+    let second = storage.compaction_round(nothing).await.expect("a response");
     assert!(first.number >= 1 && second.number == first.number, "{first:?} {second:?}");
-    let next = storage.compaction_round(second).await.expect("answered");
+    let next = storage.compaction_round(second).await.expect("a response");
     assert_eq!((next.number, next.compacted), (second.number + 1, second.revision));
-    let late = storage.compaction_round(first).await.expect("answered");
+    let late = storage.compaction_round(first).await.expect("a response");
     assert_eq!((late.number, late.compacted), (next.number, next.compacted));
 }
 

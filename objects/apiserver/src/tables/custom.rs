@@ -68,7 +68,7 @@ impl CustomColumn {
     pub(super) fn cell(&self, object: &Value, now: Timestamp) -> Value {
         let Some(value) = self.path.first(object) else { return Value::Null };
         match (self.kind.as_str(), value) {
-            ("string", value) => printed(value).into(),
+            ("string", value) => format_value(value).into(),
             ("integer", value) if value.is_number() => whole(value),
             ("number", value) if value.is_number() => value.clone(),
             ("boolean", Value::Bool(_)) => value.clone(),
@@ -89,7 +89,7 @@ fn whole(value: &Value) -> Value {
 }
 
 /// Formats a value as kubectl's templates print it.
-fn printed(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => "<nil>".to_owned(),

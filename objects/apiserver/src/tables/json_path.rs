@@ -118,7 +118,7 @@ fn bracket(inner: &str) -> Option<JsonPathStep> {
     if let Ok(index) = inner.parse() {
         return Some(JsonPathStep::Index(index));
     }
-    if let Some(name) = unquoted(inner) {
+    if let Some(name) = unquote(inner) {
         return Some(JsonPathStep::Field(name.to_owned()));
     }
     let condition = inner.strip_prefix("?(")?.strip_suffix(')')?.trim().strip_prefix('@')?;
@@ -130,7 +130,7 @@ fn bracket(inner: &str) -> Option<JsonPathStep> {
         return Some(JsonPathStep::Filter { path, operator: Operator::Exists, value: Value::Null });
     };
     let right = condition[at + word.len()..].trim();
-    let value = match unquoted(right) {
+    let value = match unquote(right) {
         Some(text) => text.into(),
         None => serde_json::from_str(right).ok()?,
     };
@@ -138,7 +138,7 @@ fn bracket(inner: &str) -> Option<JsonPathStep> {
     Some(JsonPathStep::Filter { path, operator: *operator, value })
 }
 
-fn unquoted(text: &str) -> Option<&str> {
+fn unquote(text: &str) -> Option<&str> {
     let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
     inside('\'').or_else(|| inside('"'))
 }

@@ -97,7 +97,7 @@ async fn an_in_flight_request_completes_during_shutdown() {
     advance_clock(Duration::from_secs(30)).await;
     stream.write_all(&object[9..]).await.expect("sent");
     let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("answered");
+    stream.read_to_string(&mut response).await.expect("a response");
     assert!(response.starts_with("HTTP/1.1 201 "), "{response}");
     tokio::time::timeout(TIMEOUT, stopping).await.expect("in time").expect("no panic");
 }

@@ -131,7 +131,7 @@ impl TestServer {
         }
         let request = request.body(Full::new(body.into())).expect("a request");
         let response = async {
-            let response = sender.send_request(request).await.expect("answered");
+            let response = sender.send_request(request).await.expect("a response");
             let (head, body) = response.into_parts();
             let body = body.collect().await.expect("all of it").to_bytes();
             WholeResponse { code: head.status.as_u16(), headers: head.headers, body }
@@ -374,7 +374,7 @@ async fn http2_carries_many_requests_at_once() {
                 .body(Full::new(Bytes::new()))
                 .expect("a request");
             sender.ready().await.expect("open");
-            sender.send_request(request).await.expect("answered").status().as_u16()
+            sender.send_request(request).await.expect("a response").status().as_u16()
         }
     };
     let codes = futures::future::join_all((0..50).map(send)).await;
@@ -431,10 +431,10 @@ async fn early_http2_rejection_waits_for_the_body_instead_of_resetting_the_strea
     stream.write_all(&opening.concat()).await.expect("sent");
     let moment = Duration::from_millis(200);
     let early = tokio::time::timeout(moment, frames_of_stream(&mut stream)).await;
-    assert!(early.is_err(), "answered and over before the body: {early:?}");
+    assert!(early.is_err(), "the response ended before the body was sent: {early:?}");
     stream.write_all(&frame(0, 1, 1, b"{}")).await.expect("sent");
     let frames = tokio::time::timeout(TIMEOUT, frames_of_stream(&mut stream)).await;
-    let kinds: Vec<u8> = frames.expect("answered").iter().map(|(kind, _)| *kind).collect();
+    let kinds: Vec<u8> = frames.expect("a response").iter().map(|(kind, _)| *kind).collect();
     assert_eq!(kinds, [1, 0], "the headers and the body of the rejection, and no reset");
 }
 

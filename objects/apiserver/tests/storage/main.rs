@@ -63,7 +63,7 @@ async fn calls_fail_over_from_a_dead_endpoint() {
     assert!(matches!(written, Ok(WriteOutcome::Done { .. })), "{written:?}");
     let from = WatchFrom { prefix: "/", revision: Revision(1) };
     let mut watching = storage.watch(from).await.expect("opened");
-    let first = watching.next().await.expect("open").expect("told");
+    let first = watching.next().await.expect("open").expect("a batch");
     assert_eq!(first.changes[0].key, "/a");
     assert!(watching.reports_progress(), "this etcd reports progress");
 }
@@ -98,7 +98,7 @@ async fn a_store_outage_is_reported_in_time_and_calls_recover_after_a_restart() 
     assert!(storage.get("/a").await.expect("read").stored.is_some());
     let mut watching = storage.watch(from).await.expect("opened");
     let second = storage.create("/b", Bytes::from_static(b"2"), None).await.expect("written");
-    let batch = watching.next().await.expect("open").expect("told");
+    let batch = watching.next().await.expect("open").expect("a batch");
     assert!(
         matches!(second, WriteOutcome::Done { revision } if revision == batch.changes[0].revision)
     );

@@ -85,7 +85,7 @@ impl<'a> StreamRequest<'a> {
             let end = std::iter::once_with(move || shutdown.is_cancelled()).filter(|cut| *cut);
             chunks.chain(stream::iter(end.map(|_| Err(io::Error::other(STOPPING))))).boxed()
         });
-        response.map(|body| body.keeping(counted))
+        response.map(|body| body.keep_alive(counted))
     }
 
     async fn open(

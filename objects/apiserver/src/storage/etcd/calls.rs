@@ -223,7 +223,7 @@ fn error(status: &Status, retry_class: RetryClass) -> StorageError {
         | Code::OutOfRange
         | Code::PermissionDenied
         | Code::Unauthenticated
-        | Code::Unimplemented => StorageError::Refused { reason },
+        | Code::Unimplemented => StorageError::Rejected { reason },
         _ => StorageError::Unavailable { reason: full_message(status), outcome },
     }
 }
@@ -259,7 +259,10 @@ mod tests {
         assert_eq!(unknown(etcd(EtcdError::NoSpace)), StorageError::NoSpace);
         assert!(matches!(unknown(etcd(EtcdError::RequestTooLarge)), StorageError::TooLarge { .. }));
         assert!(unknown(etcd(EtcdError::TooManyRequests)).may_retry());
-        assert!(matches!(unknown(etcd(EtcdError::PermissionDenied)), StorageError::Refused { .. }));
+        assert!(matches!(
+            unknown(etcd(EtcdError::PermissionDenied)),
+            StorageError::Rejected { .. }
+        ));
     }
 
     #[test]

@@ -77,14 +77,14 @@ impl PickedEndpoint {
 
 impl Endpoints {
     pub(super) fn single(service: GrpcService) -> Self {
-        Self::monitored(vec![service], Vec::new())
+        Self::with_probes(vec![service], Vec::new())
     }
 
     pub(super) fn remote(endpoints: &[String], tls: &EtcdTls) -> Result<Self, StorageError> {
         let (mut services, mut probes) = (Vec::new(), Vec::new());
         for url in endpoints.iter().map(|url| url.trim()) {
             let (dialer, uri) = StoreDialer::parse(url, tls).map_err(|reason| {
-                refused(format!("the endpoint {url:?} cannot be used: {reason}"))
+                rejection(format!("the endpoint {url:?} cannot be used: {reason}"))
             })?;
             if tls.has_files() && matches!(dialer, StoreDialer::Tcp) {
                 let endpoint = url;
@@ -96,13 +96,13 @@ impl Endpoints {
             services.push(connect(dialer, uri));
         }
         if services.is_empty() {
-            return Err(refused("no endpoint of the store was given".to_owned()));
+            return Err(rejection("no endpoint of the store was given".to_owned()));
         }
-        Ok(Self::monitored(services, probes))
+        Ok(Self::with_probes(services, probes))
     }
 
     /// *Shape*: `probes` is empty, or has the URL and a second connection for each service.
-    pub(super) fn monitored(
+    pub(super) fn with_probes(
         services: Vec<GrpcService>,
         probes: Vec<(String, GrpcService)>,
     ) -> Self {
@@ -143,8 +143,8 @@ impl Endpoints {
     }
 }
 
-fn refused(reason: String) -> StorageError {
-    StorageError::Refused { reason }
+fn rejection(reason: String) -> StorageError {
+    StorageError::Rejected { reason }
 }
 
 fn connect(dialer: StoreDialer, uri: Uri) -> GrpcService {
@@ -181,7 +181,7 @@ mod tests {
             ("http://a b", "cannot be used"),
         ];
         for (text, reason) in cases {
-            let error = remote(&[text.to_owned()]).err().expect("refused");
+            let error = remote(&[text.to_owned()]).err().expect("rejected");
             assert!(error.to_string().contains(reason), "{text}: {error}");
         }
         assert!(remote(&[]).is_err());

@@ -69,5 +69,5 @@ impl LeasePool {
 /// written.
 pub(super) fn is_gone(error: &StorageError) -> bool {
     let gone = EtcdError::LeaseNotFound.message();
-    matches!(error, StorageError::Refused { reason } if reason == gone)
+    matches!(error, StorageError::Rejected { reason } if reason == gone)
 }
