@@ -18,7 +18,7 @@ use prometheus::{HistogramOpts, Opts, TextEncoder};
 use schema::types::Name;
 
 /// All series of one metric, by the values of its `N` labels.
-pub(crate) struct Family<M, const N: usize> {
+pub struct Family<M, const N: usize> {
     options: HistogramOpts,
     metric_type: MetricType,
     create: fn(HistogramOpts) -> prometheus::Result<M>,
@@ -29,7 +29,7 @@ pub(crate) struct Family<M, const N: usize> {
 
 impl<const N: usize> Family<IntCounter, N> {
     /// Creates a family of counters.
-    pub(crate) fn counter(name: &str, help: &str, labels: [&'static str; N]) -> Self {
+    pub fn counter(name: &str, help: &str, labels: [&'static str; N]) -> Self {
         let create = |options: HistogramOpts| IntCounter::with_opts(options.common_opts);
         Self::new(Opts::new(name, help).into(), MetricType::COUNTER, create, labels)
     }
@@ -37,7 +37,7 @@ impl<const N: usize> Family<IntCounter, N> {
 
 impl<const N: usize> Family<IntGauge, N> {
     /// Creates a family of gauges.
-    pub(crate) fn gauge(name: &str, help: &str, labels: [&'static str; N]) -> Self {
+    pub fn gauge(name: &str, help: &str, labels: [&'static str; N]) -> Self {
         let create = |options: HistogramOpts| IntGauge::with_opts(options.common_opts);
         Self::new(Opts::new(name, help).into(), MetricType::GAUGE, create, labels)
     }
@@ -45,12 +45,7 @@ impl<const N: usize> Family<IntGauge, N> {
 
 impl<const N: usize> Family<Histogram, N> {
     /// Creates a family of histograms. The upper bounds of the buckets must increase.
-    pub(crate) fn histogram(
-        name: &str,
-        help: &str,
-        labels: [&'static str; N],
-        bounds: &[f64],
-    ) -> Self {
+    pub fn histogram(name: &str, help: &str, labels: [&'static str; N], bounds: &[f64]) -> Self {
         let options = HistogramOpts::new(name, help).buckets(bounds.to_vec());
         Self::new(options, MetricType::HISTOGRAM, Histogram::with_opts, labels)
     }
@@ -69,12 +64,12 @@ impl<M: Metric, const N: usize> Family<M, N> {
 
     /// Limits the number of series. Further series are not reported.
     #[must_use]
-    pub(crate) fn limit(self, series_max: usize) -> Self {
+    pub fn limit(self, series_max: usize) -> Self {
         Self { series_max, ..self }
     }
 
     /// Returns the series with these label values, and creates it if it is new.
-    pub(crate) fn series(&self, values: [&str; N]) -> M {
+    pub fn series(&self, values: [&str; N]) -> M {
         let key = values.map(Name::from);
         let mut all = self.series.lock();
         if let Some(known) = all.get(&key) {
@@ -91,17 +86,17 @@ impl<M: Metric, const N: usize> Family<M, N> {
     }
 
     /// Removes the series whose label values the predicate rejects.
-    pub(crate) fn retain(&self, keep: impl Fn(&[Name]) -> bool) {
+    pub fn retain(&self, keep: impl Fn(&[Name]) -> bool) {
         self.series.lock().retain(|values, _| keep(values));
     }
 
     /// Returns the current values of all series, in the order of their labels.
-    pub(crate) fn collect(&self) -> MetricFamily {
+    pub fn collect(&self) -> MetricFamily {
         self.collect_if(|_| true)
     }
 
     /// Returns the current values of the series that the predicate accepts.
-    pub(crate) fn collect_if(&self, is_shown: impl Fn(&M) -> bool) -> MetricFamily {
+    pub fn collect_if(&self, is_shown: impl Fn(&M) -> bool) -> MetricFamily {
         let all: Vec<M> = self.series.lock().values().cloned().collect();
         let mut family = MetricFamily::default();
         family.set_name(self.options.fq_name());
@@ -112,7 +107,7 @@ impl<M: Metric, const N: usize> Family<M, N> {
     }
 
     /// Returns the current values, or `None` before the first series is created.
-    pub(crate) fn collect_if_used(&self) -> Option<MetricFamily> {
+    pub fn collect_if_used(&self) -> Option<MetricFamily> {
         Some(self.collect()).filter(|family| !family.get_metric().is_empty())
     }
 }
@@ -124,7 +119,7 @@ impl<M, const N: usize> std::fmt::Debug for Family<M, N> {
 }
 
 /// Encodes families in version 0.0.4 of Prometheus' text format.
-pub(crate) fn encode(families: &[MetricFamily]) -> String {
+pub fn encode(families: &[MetricFamily]) -> String {
     let mut page = String::new();
     for family in families {
         if family.get_metric().is_empty() {

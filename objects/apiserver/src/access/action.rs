@@ -8,17 +8,19 @@ use crate::status::{Status, quoted};
 
 /// A user and the operation that the user requests.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Action<'a> {
-    pub(crate) user: &'a User,
+pub struct Action<'a> {
+    /// The user who requests the operation.
+    pub user: &'a User,
     /// The verb as RBAC rules name it, such as `list` or `impersonate`. For a non-resource path,
     /// the verb is the HTTP method in lower case.
-    pub(crate) verb: &'a str,
-    pub(crate) object: ActionObject<'a>,
+    pub verb: &'a str,
+    /// The objects or the path that the operation applies to.
+    pub object: ActionObject<'a>,
 }
 
 /// The target of an action.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum ActionObject<'a> {
+pub enum ActionObject<'a> {
     /// One or more objects of an API resource.
     Resource(ActedOn<'a>),
     /// A non-resource path, such as `/healthz`.
@@ -28,26 +30,30 @@ pub(crate) enum ActionObject<'a> {
 /// The resource attributes of an action. An empty string means that the request does not specify
 /// the attribute.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct ActedOn<'a> {
-    pub(crate) group: &'a str,
-    pub(crate) resource: &'a str,
+pub struct ActedOn<'a> {
+    /// The API group, which is empty for the core group.
+    pub group: &'a str,
+    /// The plural name of the resource.
+    pub resource: &'a str,
     /// The subresource, such as `log`.
-    pub(crate) subresource: &'a str,
-    pub(crate) namespace: &'a str,
-    pub(crate) name: &'a str,
+    pub subresource: &'a str,
+    /// The namespace of the objects.
+    pub namespace: &'a str,
+    /// The name of the object.
+    pub name: &'a str,
     /// The terms of the request's field selector.
-    pub(crate) fields: &'a [FieldTerm],
+    pub fields: &'a [FieldTerm],
 }
 
 impl<'a> Action<'a> {
     /// Creates an action on objects of a resource.
-    pub(crate) fn on(user: &'a User, verb: &'a str, objects: ActedOn<'a>) -> Self {
+    pub fn on(user: &'a User, verb: &'a str, objects: ActedOn<'a>) -> Self {
         Action { user, verb, object: ActionObject::Resource(objects) }
     }
 
     /// Returns the namespace of the action, or an empty string if the action is cluster-scoped or
     /// spans all namespaces.
-    pub(crate) fn namespace(&self) -> &'a str {
+    pub fn namespace(&self) -> &'a str {
         match self.object {
             ActionObject::Resource(objects) => objects.namespace,
             ActionObject::Page(_) => "",
@@ -55,7 +61,7 @@ impl<'a> Action<'a> {
     }
 
     /// Returns 403 with Kubernetes' message; `reason`, if not empty, is appended to it.
-    pub(crate) fn forbidden(&self, reason: &str) -> Status {
+    pub fn forbidden(&self, reason: &str) -> Status {
         let user = quoted(&self.user.name);
         let verb = self.verb;
         let (objects, sentence) = match self.object {

@@ -16,14 +16,22 @@ use crate::selector::{FieldSelector, FieldTerm};
 
 /// The operation that a request performs on a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verb {
+pub enum Verb {
+    /// Reads one object.
     Get,
+    /// Reads a collection.
     List,
+    /// Streams the changes of a collection.
     Watch,
+    /// Creates an object.
     Create,
+    /// Replaces an object.
     Update,
+    /// Changes parts of an object.
     Patch,
+    /// Deletes one object.
     Delete,
+    /// Deletes the selected objects of a collection.
     DeleteCollection,
 }
 
@@ -73,28 +81,29 @@ impl Verb {
 
 /// The query parameters that affect a request's attributes.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct QuerySelection<'a> {
+pub struct QuerySelection<'a> {
     /// The `watch` parameter.
-    pub(crate) watch: bool,
+    pub watch: bool,
     /// The `fieldSelector` parameter.
-    pub(crate) fields: &'a str,
+    pub fields: &'a str,
 }
 
 /// A function that looks up a served resource by group, version and plural name.
-pub(crate) type FindServed<'a> = &'a dyn Fn(&str, &str, &str) -> Option<Arc<ResourceFacts>>;
+pub type FindServed<'a> = &'a dyn Fn(&str, &str, &str) -> Option<Arc<ResourceFacts>>;
 
 /// The user, target and verb of a request.
 #[derive(Debug)]
-pub(crate) struct Attributes {
-    pub(crate) user: Arc<User>,
+pub struct Attributes {
+    /// The user on whose behalf the request runs.
+    pub user: Arc<User>,
     /// The parsed path: either group, version, resource, subresource, namespace and name, or a
     /// non-resource path.
-    pub(crate) path: Path,
+    pub path: Path,
     /// The resource that the path names. `None` for non-resource paths and for resources that are
     /// not served.
-    pub(crate) facts: Option<Arc<ResourceFacts>>,
+    pub facts: Option<Arc<ResourceFacts>>,
     /// The requested verb. `None` if the resource does not support the verb.
-    pub(crate) verb: Option<Verb>,
+    pub verb: Option<Verb>,
     /// The verb that the user must be authorized for, whether or not the resource is served.
     authorization_verb: Cow<'static, str>,
     /// The terms of the request's field selector.
@@ -103,7 +112,7 @@ pub(crate) struct Attributes {
 
 impl Attributes {
     /// Computes the attributes of a request.
-    pub(crate) fn new(
+    pub fn new(
         user: Arc<User>,
         method: &Method,
         path: Path,
@@ -141,7 +150,7 @@ impl Attributes {
     }
 
     /// Returns the action that the user must be authorized to perform.
-    pub(crate) fn action(&self) -> Action<'_> {
+    pub fn action(&self) -> Action<'_> {
         let object = match &self.path {
             Path::Page(path) => ActionObject::Page(path),
             Path::Resource(path) => ActionObject::Resource(self.acted_on(path)),

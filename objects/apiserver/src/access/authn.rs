@@ -21,14 +21,14 @@ use super::user::User;
 
 /// The error for an invalid credential.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct BadCredential;
+pub struct BadCredential;
 
 /// The reason why a [`TokenCheck`] rejects a token. Each type of token has its own errors.
-pub(crate) type TokenRejection = Box<dyn std::error::Error + Send + Sync>;
+pub type TokenRejection = Box<dyn std::error::Error + Send + Sync>;
 
 /// A bearer token does not authenticate a user. Compat: a TokenReview shows these messages.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidToken {
+pub enum InvalidToken {
     /// No authenticator knows the token.
     #[error("invalid bearer token")]
     Unknown,
@@ -39,14 +39,16 @@ pub(crate) enum InvalidToken {
 
 /// The user that a token belongs to, and the requested audiences for which the token is valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TokenOwner {
-    pub(crate) user: User,
-    pub(crate) audiences: Vec<String>,
+pub struct TokenOwner {
+    /// The authenticated user.
+    pub user: User,
+    /// The requested audiences that the token is valid for.
+    pub audiences: Vec<String>,
 }
 
 /// An authenticator for one type of bearer token.
 #[async_trait]
-pub(crate) trait TokenCheck: std::fmt::Debug + Send + Sync {
+pub trait TokenCheck: std::fmt::Debug + Send + Sync {
     /// Returns the token's owner if the token is valid for one of the audiences. Returns `None` for
     /// a token of another type.
     ///
@@ -60,7 +62,7 @@ pub(crate) trait TokenCheck: std::fmt::Debug + Send + Sync {
 
 /// Authenticates requests.
 #[derive(Debug)]
-pub(crate) struct Authenticator {
+pub struct Authenticator {
     tokens: Tokens,
     checks: Vec<Arc<dyn TokenCheck>>,
     /// The audiences that this server accepts.
@@ -74,7 +76,7 @@ pub(crate) struct Authenticator {
 impl Authenticator {
     /// Creates an authenticator that accepts the static `tokens` and certificates signed by
     /// `client_cas`. If `request_headers` is set, front proxies may also identify users.
-    pub(crate) fn new(
+    pub fn new(
         tokens: Tokens,
         client_cas: ClientCaFiles,
         request_headers: Option<RequestHeaders>,
@@ -85,23 +87,19 @@ impl Authenticator {
     }
 
     /// Returns the configuration of the headers in which front proxies identify users.
-    pub(crate) fn request_headers(&self) -> Option<&RequestHeaders> {
+    pub fn request_headers(&self) -> Option<&RequestHeaders> {
         self.request_headers.as_ref()
     }
 
     /// Adds authenticators for more token types. `audiences` are the audiences that identify this
     /// server in those tokens.
-    pub(crate) fn with_checks(
-        self,
-        checks: Vec<Arc<dyn TokenCheck>>,
-        audiences: Vec<String>,
-    ) -> Self {
+    pub fn with_checks(self, checks: Vec<Arc<dyn TokenCheck>>, audiences: Vec<String>) -> Self {
         Authenticator { checks, audiences, ..self }
     }
 
     /// Authenticates a request. *Errors*: all credentials of the request are invalid, or a required
     /// credential is missing.
-    pub(crate) async fn user(
+    pub async fn user(
         &self,
         certificates: &ClientCertificates,
         headers: &HeaderMap,
@@ -133,7 +131,7 @@ impl Authenticator {
     /// audiences.
     ///
     /// *Errors*: the reason why the token is invalid, worded as in Kubernetes.
-    pub(crate) async fn token(
+    pub async fn token(
         &self,
         token: &str,
         audiences: &[String],

@@ -26,7 +26,7 @@ const RULES_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An authorization mode, which decides whether a user may perform an action.
 #[async_trait]
-pub(crate) trait Authorizer: Debug + Send + Sync {
+pub trait Authorizer: Debug + Send + Sync {
     /// Returns the name of the mode in lower case, as it appears in denial reasons.
     fn name(&self) -> &'static str;
 
@@ -46,25 +46,27 @@ pub(crate) trait Authorizer: Debug + Send + Sync {
 
 /// The authorization rules that apply to a user.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct KnownRules {
-    pub(crate) rules: Vec<PolicyRule>,
+pub struct KnownRules {
+    /// The rules that the authorizers could list.
+    pub rules: Vec<PolicyRule>,
     /// The errors that prevented further rules from being listed.
-    pub(crate) errors: Vec<String>,
+    pub errors: Vec<String>,
     /// Whether the user may have rules that are not listed.
-    pub(crate) is_incomplete: bool,
+    pub is_incomplete: bool,
 }
 
 /// The authorizers' decision on an action, with its reason.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Verdict {
-    pub(crate) is_allowed: bool,
+pub struct Verdict {
+    /// Whether the action is allowed.
+    pub is_allowed: bool,
     /// The reason for the decision. Empty if no authorizer gave a reason.
-    pub(crate) reason: String,
+    pub reason: String,
 }
 
 /// The ordered chain of a server's authorizers.
 #[derive(Debug)]
-pub(crate) struct Authorizers {
+pub struct Authorizers {
     chain: Vec<Arc<dyn Authorizer>>,
     /// Whether the chain includes `AlwaysAllow`, which allows everything for authenticated users
     /// but does not admit anonymous users.
@@ -73,18 +75,18 @@ pub(crate) struct Authorizers {
 
 impl Authorizers {
     /// Creates a chain that consults the given authorizers in order.
-    pub(crate) fn new(chain: Vec<Arc<dyn Authorizer>>) -> Self {
+    pub fn new(chain: Vec<Arc<dyn Authorizer>>) -> Self {
         let always_allow = chain.iter().any(|authorizer| authorizer.name() == AlwaysAllow.name());
         Authorizers { chain, always_allow }
     }
 
     /// Returns whether any authorizer allows the action.
-    pub(crate) fn allow(&self, action: &Action<'_>) -> bool {
+    pub fn allow(&self, action: &Action<'_>) -> bool {
         action.user.is_in(MASTERS) || self.chain.iter().any(|authorizer| authorizer.allows(action))
     }
 
     /// Returns the decision on an action together with its reason, worded as in Kubernetes.
-    pub(crate) fn verdict(&self, action: &Action<'_>) -> Verdict {
+    pub fn verdict(&self, action: &Action<'_>) -> Verdict {
         if action.user.is_in(MASTERS) {
             return Verdict { is_allowed: true, reason: String::new() };
         }
@@ -102,7 +104,7 @@ impl Authorizers {
     }
 
     /// Checks that an action is allowed. *Errors*: 403.
-    pub(crate) fn check(&self, action: &Action<'_>) -> Result<(), Status> {
+    pub fn check(&self, action: &Action<'_>) -> Result<(), Status> {
         if self.allow(action) {
             return Ok(());
         }
@@ -116,7 +118,7 @@ impl Authorizers {
     /// *Errors*: 401.
     ///
     /// Compat: kube-apiserver disables anonymous authentication in that mode.
-    pub(crate) fn check_anonymous_access(&self, attributes: &Attributes) -> Result<(), Status> {
+    pub fn check_anonymous_access(&self, attributes: &Attributes) -> Result<(), Status> {
         if self.always_allow
             && !attributes.user.is_authenticated()
             && !is_public_path(&attributes.action())
@@ -128,7 +130,7 @@ impl Authorizers {
 
     /// Authorizes a request. *Errors*: 403 if the request is denied; 503 if the authorization rules
     /// have not been loaded in time.
-    pub(crate) async fn authorize(&self, attributes: &Attributes) -> Result<(), Status> {
+    pub async fn authorize(&self, attributes: &Attributes) -> Result<(), Status> {
         let action = attributes.action();
         if self.allow(&action) {
             return Ok(());
@@ -142,7 +144,7 @@ impl Authorizers {
     }
 
     /// Waits until all authorizers have loaded their rules. *Errors*: 503 if the wait times out.
-    pub(crate) async fn ready(&self) -> Result<(), Status> {
+    pub async fn ready(&self) -> Result<(), Status> {
         let synced = tokio::time::timeout(RULES_SYNC_TIMEOUT, self.wait_until_synced()).await;
         let message = "the access rules have not been read from the store yet";
         synced.map_err(|_| Status::unavailable(message))
@@ -155,7 +157,7 @@ impl Authorizers {
     }
 
     /// Returns the rules that apply to a user in a namespace, from all authorizers.
-    pub(crate) fn rules(&self, user: &User, namespace: &str) -> KnownRules {
+    pub fn rules(&self, user: &User, namespace: &str) -> KnownRules {
         let mut all = KnownRules::default();
         for authorizer in &self.chain {
             let KnownRules { rules, errors, is_incomplete } = authorizer.rules(user, namespace);
@@ -175,7 +177,7 @@ fn is_public_path(action: &Action<'_>) -> bool {
 
 /// An authorizer that allows every action.
 #[derive(Debug)]
-pub(crate) struct AlwaysAllow;
+pub struct AlwaysAllow;
 
 #[async_trait]
 impl Authorizer for AlwaysAllow {
@@ -202,7 +204,7 @@ impl Authorizer for AlwaysAllow {
 
 /// An authorizer that allows no action.
 #[derive(Debug)]
-pub(crate) struct AlwaysDeny;
+pub struct AlwaysDeny;
 
 #[async_trait]
 impl Authorizer for AlwaysDeny {

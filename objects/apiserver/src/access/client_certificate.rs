@@ -27,27 +27,30 @@ use super::user::{CREDENTIAL_ID, User};
 /// The reloadable CA bundles that sign the certificates of users and of front proxies. Either
 /// bundle may be empty.
 #[derive(Debug, Clone)]
-pub(crate) struct ClientCaFiles {
-    pub(crate) users: Arc<Reloading<TrustedCertificates>>,
-    pub(crate) proxies: Arc<Reloading<TrustedCertificates>>,
+pub struct ClientCaFiles {
+    /// The CAs that sign the certificates of users.
+    pub users: Arc<Reloading<TrustedCertificates>>,
+    /// The CAs that sign the certificates of front proxies.
+    pub proxies: Arc<Reloading<TrustedCertificates>>,
 }
 
 impl ClientCaFiles {
-    pub(crate) fn current(&self) -> ClientCas {
+    /// Returns the current content of both bundles.
+    pub fn current(&self) -> ClientCas {
         ClientCas { users: self.users.current(), proxies: self.proxies.current() }
     }
 }
 
 /// A snapshot of the CA bundles for users and front proxies.
 #[derive(Debug)]
-pub(crate) struct ClientCas {
+pub struct ClientCas {
     users: Arc<TrustedCertificates>,
     proxies: Arc<TrustedCertificates>,
 }
 
 impl ClientCas {
     /// Returns whether neither CA file was reloaded between the two snapshots.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
+    pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.users, &other.users) && Arc::ptr_eq(&self.proxies, &other.proxies)
     }
 }
@@ -66,13 +69,14 @@ pub(crate) struct CertificateVerdict {
 
 /// The client certificate chain of one connection, with the cached verification result.
 #[derive(Debug, Default)]
-pub(crate) struct ClientCertificates {
+pub struct ClientCertificates {
     chain: Vec<CertificateDer<'static>>,
     verdict: Mutex<Option<Arc<CertificateVerdict>>>,
 }
 
 impl ClientCertificates {
-    pub(crate) fn new(chain: Option<&[CertificateDer<'static>]>) -> Self {
+    /// Keeps the chain that a client presented in the handshake, if any.
+    pub fn new(chain: Option<&[CertificateDer<'static>]>) -> Self {
         ClientCertificates { chain: chain.unwrap_or_default().to_vec(), ..Self::default() }
     }
 
@@ -137,7 +141,7 @@ fn user_from_subject(subject: &Subject, leaf: &[u8]) -> Result<Option<User>, Bad
 /// A TLS verifier that accepts any certificate whose private key the client holds. The chain is
 /// verified later for each request, so that a failure can be reported as 401.
 #[derive(Debug)]
-pub(crate) struct AnyCertificate {
+pub struct AnyCertificate {
     provider: CryptoProvider,
     /// The CA names advertised in the handshake. Go clients present a certificate only to a server
     /// that advertises the certificate's CA.
@@ -145,7 +149,8 @@ pub(crate) struct AnyCertificate {
 }
 
 impl AnyCertificate {
-    pub(crate) fn new(cas: &ClientCas) -> Self {
+    /// Creates a verifier that advertises the names of these CAs.
+    pub fn new(cas: &ClientCas) -> Self {
         let ca_names = cas.proxies.subjects().chain(cas.users.subjects()).collect();
         AnyCertificate { provider: aws_lc_rs::default_provider(), ca_names }
     }

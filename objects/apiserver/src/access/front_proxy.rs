@@ -36,7 +36,7 @@ pub struct RequestHeaders {
 
 impl RequestHeaders {
     /// Returns the standard `X-Remote-*` headers that Kubernetes' own servers send.
-    pub(crate) fn standard() -> Self {
+    pub fn standard() -> Self {
         let [user, uid, group, extra_prefixes] =
             [USER, UID, GROUP, EXTRA].map(|name| vec![name.to_owned()]);
         Self { user, uid, group, extra_prefixes, ..Self::default() }
@@ -62,7 +62,7 @@ impl RequestHeaders {
     }
 
     /// Returns whether `header` is one of the configured identity headers.
-    pub(crate) fn contains(&self, header: &HeaderName) -> bool {
+    pub fn contains(&self, header: &HeaderName) -> bool {
         let mut names = self.user.iter().chain(&self.uid).chain(&self.group);
         names.any(|name| header == name.as_str()) || self.extra_key(header).is_some()
     }
@@ -77,7 +77,7 @@ impl RequestHeaders {
 
 /// Adds the standard headers that identify `user`. *Errors*: one of the values is not valid in an
 /// HTTP header.
-pub(crate) fn set_user_headers(user: &User, headers: &mut HeaderMap) -> Result<(), http::Error> {
+pub fn set_user_headers(user: &User, headers: &mut HeaderMap) -> Result<(), http::Error> {
     let mut add = |name: &str, value: &str| -> Result<(), http::Error> {
         headers.try_append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?)?;
         Ok(())

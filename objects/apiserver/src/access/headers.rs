@@ -12,15 +12,15 @@ use super::path::decode_bytes;
 
 /// The error for a header that is not valid UTF-8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct UnreadableHeader;
+pub struct UnreadableHeader;
 
 /// Decodes a header value as UTF-8.
-pub(crate) fn text(value: &HeaderValue) -> Result<&str, UnreadableHeader> {
+pub fn text(value: &HeaderValue) -> Result<&str, UnreadableHeader> {
     str::from_utf8(value.as_bytes()).map_err(|_| UnreadableHeader)
 }
 
 /// Returns the first value of a header, or an empty string. Compat: Go's `Header.Get`.
-pub(crate) fn first<'a>(headers: &'a HeaderMap, name: &str) -> Result<&'a str, UnreadableHeader> {
+pub fn first<'a>(headers: &'a HeaderMap, name: &str) -> Result<&'a str, UnreadableHeader> {
     headers.get(name).map_or(Ok(""), text)
 }
 

@@ -45,7 +45,7 @@ fn read_user(headers: &HeaderMap) -> Result<User, UnreadableHeader> {
 
 /// Returns the user that a request wants to impersonate, if any. *Errors*: 400 if the user name is
 /// missing or a header is not valid UTF-8.
-pub(crate) fn requested_user(headers: &HeaderMap) -> Result<Option<User>, Status> {
+pub fn requested_user(headers: &HeaderMap) -> Result<Option<User>, Status> {
     let unreadable = |_| Status::bad_request("impersonation headers must be valid UTF-8");
     let user = read_user(headers).map_err(unreadable)?;
     if !user.name.is_empty() {
@@ -59,7 +59,7 @@ pub(crate) fn requested_user(headers: &HeaderMap) -> Result<Option<User>, Status
 }
 
 /// Authorizes the impersonation and returns the user that the request runs as. *Errors*: 403.
-pub(crate) fn impersonate(
+pub fn impersonate(
     authorizers: &Authorizers,
     attributes: &Attributes,
     wanted: User,

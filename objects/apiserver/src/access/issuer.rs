@@ -92,7 +92,7 @@ impl Issuer {
     /// Loads the keys. `own_key` is the file of the signing key if the options name none.
     ///
     /// *Errors*: a file cannot be read or contains no key.
-    pub(crate) fn open(mut options: TokenOptions, own_key: &Path) -> Result<Self, KeyFileError> {
+    pub fn open(mut options: TokenOptions, own_key: &Path) -> Result<Self, KeyFileError> {
         if options.issuers.is_empty() {
             options.issuers.push(DEFAULT_ISSUER.to_owned());
         }
@@ -105,39 +105,39 @@ impl Issuer {
     }
 
     /// Returns the issuer name for new tokens.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.options.issuers.first().map_or(DEFAULT_ISSUER, String::as_str)
     }
 
     /// Returns whether `name` is one of the accepted issuer names.
-    pub(crate) fn accepts_issuer(&self, name: &str) -> bool {
+    pub fn accepts_issuer(&self, name: &str) -> bool {
         self.options.issuers.iter().any(|one| one == name)
     }
 
     /// Returns the audiences that this server accepts.
-    pub(crate) fn audiences(&self) -> &[String] {
+    pub fn audiences(&self) -> &[String] {
         &self.options.audiences
     }
 
     /// Returns the options for signing and verifying tokens.
-    pub(crate) fn options(&self) -> &TokenOptions {
+    pub fn options(&self) -> &TokenOptions {
         &self.options
     }
 
     /// Signs the claims and returns the token. *Errors*: the system's random number generator
     /// failed.
-    pub(crate) fn sign(&self, claims: &Value) -> Result<String, rustls::Error> {
+    pub fn sign(&self, claims: &Value) -> Result<String, rustls::Error> {
         credentials::token::sign(&self.keys.current().signing, claims)
     }
 
     /// Verifies a token's signature against the issuer's keys and returns the token's claims.
-    pub(crate) fn verify<'a>(&self, token: &'a Token<'_>) -> Result<&'a Value, TokenError> {
+    pub fn verify<'a>(&self, token: &'a Token<'_>) -> Result<&'a Value, TokenError> {
         token.verify(&self.keys.current().verifying)
     }
 
     /// Returns the OpenID discovery document, or `None` unless the issuer is an HTTPS URL without a
     /// query or fragment.
-    pub(crate) fn configuration(&self, address: &str) -> Option<Value> {
+    pub fn configuration(&self, address: &str) -> Option<Value> {
         let url = url::Url::parse(self.name()).ok()?;
         if url.scheme() != "https" || url.query().is_some() || url.fragment().is_some() {
             return None;
@@ -157,7 +157,7 @@ impl Issuer {
     }
 
     /// Returns the verification keys as a JSON Web Key Set.
-    pub(crate) fn key_set(&self) -> Value {
+    pub fn key_set(&self) -> Value {
         let keys = self.keys.current();
         json!({"keys": keys.verifying.iter().map(PublicKey::to_jwk).collect::<Vec<_>>()})
     }

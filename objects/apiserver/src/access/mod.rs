@@ -7,19 +7,19 @@
 //!
 //! Must not know: the response, where roles are stored.
 
-pub(crate) mod abac;
-pub(crate) mod action;
+pub mod abac;
+pub mod action;
 mod attributes;
-pub(crate) mod authn;
-pub(crate) mod authz;
-pub(crate) mod client_certificate;
-pub(crate) mod front_proxy;
-pub(crate) mod headers;
-pub(crate) mod impersonation;
-pub(crate) mod issuer;
-pub(crate) mod path;
-pub(crate) mod rule;
+pub mod authn;
+pub mod authz;
+pub mod client_certificate;
+pub mod front_proxy;
+pub mod headers;
+pub mod impersonation;
+pub mod issuer;
+pub mod path;
+pub mod rule;
 pub mod tokens;
 pub mod user;
 
-pub(crate) use attributes::{Attributes, QuerySelection, Verb};
+pub use attributes::{Attributes, QuerySelection, Verb};

@@ -8,26 +8,28 @@
 
 /// A path under `/api` or `/apis` that continues past the group and version.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ResourcePath {
+pub struct ResourcePath {
     /// The API group. Empty for the core group.
-    pub(crate) group: String,
-    pub(crate) version: String,
+    pub group: String,
+    /// The API version, such as `v1`.
+    pub version: String,
     /// The namespace. Empty if the path has no namespace segment, or if that segment is empty.
-    pub(crate) namespace: String,
+    pub namespace: String,
     /// Whether the path has a namespace segment, even an empty one.
-    pub(crate) in_namespace: bool,
+    pub in_namespace: bool,
     /// The plural name of the resource. Empty if the path ends before the resource.
-    pub(crate) resource: String,
-    pub(crate) name: Option<String>,
+    pub resource: String,
+    /// The name of the object; `None` for a collection.
+    pub name: Option<String>,
     /// All segments after the object name, joined by slashes.
-    pub(crate) subresource: Option<String>,
+    pub subresource: Option<String>,
     /// Whether the path uses the legacy `/watch/` form.
-    pub(crate) watch: bool,
+    pub watch: bool,
 }
 
 /// A parsed request path.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Path {
+pub enum Path {
     /// A path that names a resource in some group and version.
     Resource(ResourcePath),
     /// A non-resource path, percent-decoded.
@@ -37,11 +39,11 @@ pub(crate) enum Path {
 /// The error for a percent sign that is not followed by two hexadecimal digits, or for a decoded
 /// path that is not valid UTF-8.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct BadEscape;
+pub struct BadEscape;
 
 impl Path {
     /// Parses the path of a request, without the query.
-    pub(crate) fn parse(raw: &str) -> Result<Path, BadEscape> {
+    pub fn parse(raw: &str) -> Result<Path, BadEscape> {
         let decoded = decode(raw)?;
         let segments: Vec<&str> = decoded.trim_matches('/').split('/').collect();
         let (group, version, rest) = match segments.as_slice() {
@@ -65,7 +67,7 @@ impl Path {
 }
 
 /// Splits a non-resource path into segments, ignoring leading and trailing slashes.
-pub(crate) fn segments_of(page: &str) -> Vec<&str> {
+pub fn segments_of(page: &str) -> Vec<&str> {
     page.trim_matches('/').split('/').collect()
 }
 
@@ -75,7 +77,7 @@ impl ResourcePath {
     ///
     /// Compat: a Namespace object counts as being inside itself, so a Role in that namespace can
     /// grant access to the object.
-    pub(crate) fn scope(&self) -> &str {
+    pub fn scope(&self) -> &str {
         match &self.name {
             Some(name) if self.resource == "namespaces" => name,
             _ => &self.namespace,
@@ -108,7 +110,7 @@ impl ResourcePath {
 }
 
 /// Returns Kubernetes' error message if `name` is not a valid path segment.
-pub(crate) fn path_segment_error(name: &str) -> Option<&'static str> {
+pub fn path_segment_error(name: &str) -> Option<&'static str> {
     match name {
         "." => Some("may not be '.'"),
         ".." => Some("may not be '..'"),
@@ -122,7 +124,8 @@ pub(super) fn decode(raw: &str) -> Result<String, BadEscape> {
     String::from_utf8(decode_bytes(raw)?).map_err(|_| BadEscape)
 }
 
-pub(crate) fn decode_bytes(raw: &str) -> Result<Vec<u8>, BadEscape> {
+/// Percent-decodes a string into bytes, which need not be UTF-8.
+pub fn decode_bytes(raw: &str) -> Result<Vec<u8>, BadEscape> {
     let mut bytes = Vec::with_capacity(raw.len());
     let mut rest = raw.bytes();
     while let Some(byte) = rest.next() {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schema::Value;
 use serde_json::{Map, json};
 
-pub(crate) use self::coverage::missing;
+pub use self::coverage::missing;
 use super::action::{ActedOn, Action, ActionObject};
 use crate::status::quoted;
 
@@ -19,10 +19,11 @@ const ALL: &str = "*";
 
 /// One rule of a role, which allows verbs on resources or on non-resource paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct PolicyRule {
+pub struct PolicyRule {
     pub(crate) verbs: Vec<String>,
     pub(crate) groups: Vec<String>,
-    pub(crate) resources: Vec<String>,
+    /// The resources and subresources that the rule covers, such as `pods/log`.
+    pub resources: Vec<String>,
     /// The names of the objects that the rule is limited to. An empty list matches all objects.
     pub(crate) names: Vec<String>,
     pub(crate) paths: Vec<String>,
@@ -30,7 +31,7 @@ pub(crate) struct PolicyRule {
 
 impl PolicyRule {
     /// Parses the rules of a role.
-    pub(crate) fn from_role(role: &Value) -> Vec<PolicyRule> {
+    pub fn from_role(role: &Value) -> Vec<PolicyRule> {
         role["rules"].as_array().into_iter().flatten().map(PolicyRule::read).collect()
     }
 
@@ -49,7 +50,7 @@ impl PolicyRule {
     }
 
     /// Serializes the rule as it appears in a role, omitting empty lists other than `verbs`.
-    pub(crate) fn to_value(&self) -> Value {
+    pub fn to_value(&self) -> Value {
         let lists = [
             ("apiGroups", &self.groups),
             ("nonResourceURLs", &self.paths),
@@ -64,7 +65,7 @@ impl PolicyRule {
     }
 
     /// Returns whether this rule allows the action.
-    pub(crate) fn allows(&self, action: &Action<'_>) -> bool {
+    pub fn allows(&self, action: &Action<'_>) -> bool {
         if !contains_or_wildcard(&self.verbs, action.verb) {
             return false;
         }
@@ -96,7 +97,7 @@ impl PolicyRule {
 
 /// Formats missing permissions for an error message, with one sorted line per resource that lists
 /// the verbs.
-pub(crate) fn describe(missing: &[PolicyRule]) -> String {
+pub fn describe(missing: &[PolicyRule]) -> String {
     let mut lines = BTreeSet::new();
     let mut by_resource: BTreeMap<_, PolicyRule> = BTreeMap::new();
     for rule in missing {
@@ -114,7 +115,7 @@ pub(crate) fn describe(missing: &[PolicyRule]) -> String {
 }
 
 /// Formats a list of strings as Go's `%q` does.
-pub(crate) fn quoted_list(texts: &[String]) -> String {
+pub fn quoted_list(texts: &[String]) -> String {
     let quoted: Vec<String> = texts.iter().map(|text| quoted(text)).collect();
     format!("[{}]", quoted.join(" "))
 }

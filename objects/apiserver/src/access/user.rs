@@ -27,7 +27,7 @@ pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// The name of an unauthenticated user.
 pub(crate) const ANONYMOUS: &str = "system:anonymous";
 /// The key in a user's extra values that identifies the credential used.
-pub(crate) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
+pub const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 impl User {
     /// Creates a user with only a name and one group.
@@ -50,7 +50,7 @@ impl User {
     }
 
     /// Serializes the user as a Kubernetes `UserInfo` object.
-    pub(crate) fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         let mut described = json!({"username": self.name, "groups": self.groups});
         if !self.uid.is_empty() {
             described["uid"] = self.uid.as_str().into();
@@ -67,17 +67,17 @@ impl User {
     }
 
     /// Returns whether the user is a member of `group`.
-    pub(crate) fn is_in(&self, group: &str) -> bool {
+    pub fn is_in(&self, group: &str) -> bool {
         self.groups.iter().any(|known| known == group)
     }
 }
 
 /// The prefix of the user names of service accounts.
-pub(crate) const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
+pub const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
 /// Splits the user name of a service account into namespace and name. Returns `None` for other
 /// users.
-pub(crate) fn service_account(user: &str) -> Option<(&str, &str)> {
+pub fn service_account(user: &str) -> Option<(&str, &str)> {
     let (namespace, name) = user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')?;
     let is_valid =
         formats::dns_label(namespace).is_empty() && formats::dns_subdomain(name).is_empty();
@@ -85,6 +85,6 @@ pub(crate) fn service_account(user: &str) -> Option<(&str, &str)> {
 }
 
 /// Returns the groups that all service accounts in a namespace belong to.
-pub(crate) fn service_account_groups(namespace: &str) -> Vec<String> {
+pub fn service_account_groups(namespace: &str) -> Vec<String> {
     vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")]
 }

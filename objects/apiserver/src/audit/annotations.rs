@@ -17,25 +17,25 @@ pub struct Annotations {
 impl Annotations {
     /// Creates an empty set of annotations. `has_bodies` states whether the audit events may
     /// include the request body.
-    pub(crate) fn new(has_bodies: bool) -> Self {
+    pub fn new(has_bodies: bool) -> Self {
         Self { has_bodies, ..Self::default() }
     }
 
     /// Adds an annotation that reveals part of the request body, but only if the audit events
     /// include request bodies.
-    pub(crate) fn add_body(&self, name: String, text: String) {
+    pub fn add_body(&self, name: String, text: String) {
         if self.has_bodies {
             self.add(name, text);
         }
     }
 
     /// Adds an annotation, replacing any earlier annotation with the same key.
-    pub(crate) fn add(&self, name: String, text: String) {
+    pub fn add(&self, name: String, text: String) {
         self.texts.lock().insert(name, text.into());
     }
 
     /// Returns the annotations as a JSON object, or null if there are none.
-    pub(crate) fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         let all = self.texts.lock();
         if all.is_empty() { Value::Null } else { Value::Object(all.clone()) }
     }

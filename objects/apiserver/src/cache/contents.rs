@@ -9,7 +9,7 @@ use super::{Cache, CacheError, Object};
 /// A version that changes when the cached objects change, but not when the store's revision
 /// advances because of other keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ContentsVersion(u64, u64);
+pub struct ContentsVersion(u64, u64);
 
 impl ContentsVersion {
     fn from_state(state: &CacheState) -> Self {
@@ -18,18 +18,19 @@ impl ContentsVersion {
 
     /// Returns whether the cache was not reloaded between the two versions. If so, equal revisions
     /// imply equal objects.
-    pub(crate) fn is_same_generation(self, other: Self) -> bool {
+    pub fn is_same_generation(self, other: Self) -> bool {
         self.0 == other.0
     }
 }
 
 impl Cache {
     /// Returns whether the cache has been filled and contains no objects.
-    pub(crate) fn is_known_empty(&self) -> bool {
+    pub fn is_known_empty(&self) -> bool {
         self.shared.with_state(|state| state.ready && state.snapshot.len() == 0)
     }
 
-    pub(crate) fn contents_version(&self) -> ContentsVersion {
+    /// Returns the current version of the cached objects.
+    pub fn contents_version(&self) -> ContentsVersion {
         self.shared.with_state(ContentsVersion::from_state)
     }
 
@@ -37,7 +38,7 @@ impl Cache {
     ///
     /// *Errors*: the cache is not filled in time, or it contains an object that has never been
     /// readable.
-    pub(crate) async fn contents(&self) -> Result<(ContentsVersion, Vec<Arc<Object>>), CacheError> {
+    pub async fn contents(&self) -> Result<(ContentsVersion, Vec<Arc<Object>>), CacheError> {
         self.ready().await?;
         let (version, snapshot) = self
             .shared

@@ -13,7 +13,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An update for code that follows a cache.
 #[derive(Debug)]
-pub(crate) enum FollowEvent {
+pub enum FollowEvent {
     /// The complete set of objects, which replaces any earlier set.
     All(Vec<Arc<Object>>),
     /// An object was created or modified.
@@ -24,7 +24,7 @@ pub(crate) enum FollowEvent {
 
 impl Cache {
     /// Passes all existing objects to the callback, then every change. Never returns.
-    pub(crate) async fn follow(&self, mut on_event: impl FnMut(FollowEvent)) {
+    pub async fn follow(&self, mut on_event: impl FnMut(FollowEvent)) {
         let query = WatchQuery {
             send_initial_events: Some(true),
             bookmarks: true,

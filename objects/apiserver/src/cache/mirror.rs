@@ -11,23 +11,26 @@ use tokio::sync::Notify;
 use super::{Cache, FollowEvent, Object};
 
 /// Parsed objects, keyed by name.
-pub(crate) type ByName<T> = BTreeMap<String, Arc<T>>;
+pub type ByName<T> = BTreeMap<String, Arc<T>>;
 
 /// A parsed copy of all objects in a cache.
-pub(crate) struct Mirror<T>(Mutex<Option<ByName<T>>>);
+#[derive(Debug)]
+pub struct Mirror<T>(Mutex<Option<ByName<T>>>);
 
-impl<T: DeserializeOwned> Mirror<T> {
-    pub(crate) fn new() -> Self {
+impl<T> Default for Mirror<T> {
+    fn default() -> Self {
         Self(Mutex::new(None))
     }
+}
 
+impl<T: DeserializeOwned> Mirror<T> {
     /// Returns the current objects, or `None` until the cache has been read once.
-    pub(crate) fn current(&self) -> Option<ByName<T>> {
+    pub fn current(&self) -> Option<ByName<T>> {
         self.0.lock().clone()
     }
 
     /// Follows a cache forever, and signals `changed` after each change.
-    pub(crate) async fn follow(&self, cache: &Cache, changed: &Notify) {
+    pub async fn follow(&self, cache: &Cache, changed: &Notify) {
         let parse = |object: &Arc<Object>| {
             let parsed = serde_json::from_slice(&object.json()).ok()?;
             Some((object.relative_key().to_owned(), Arc::new(parsed)))

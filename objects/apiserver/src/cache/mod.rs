@@ -43,19 +43,19 @@ mod tests;
 
 use std::sync::Arc;
 
-pub(crate) use contents::ContentsVersion;
+pub use contents::ContentsVersion;
 pub use error::CacheError;
-pub(crate) use follow::FollowEvent;
+pub use follow::FollowEvent;
 pub use list_json::ListJson;
-pub(crate) use mirror::{ByName, Mirror};
-pub(crate) use object::EncodedPart;
+pub use mirror::{ByName, Mirror};
+pub use object::EncodedPart;
 pub use object::{
     Extract, InvalidObject, Object, ObjectError, ObjectShape, ReadObject, SelectableFields,
     StoredReader,
 };
-pub(crate) use query::parse_uint_error;
+pub use query::parse_uint_error;
 pub use query::{ListPage, ListQuery, Match, Selection, WatchQuery};
-pub(crate) use restores::Restores;
+pub use restores::Restores;
 pub use watcher::{WatchEvent, WatchedObject, Watcher};
 
 use self::query::parse_resource_version;
@@ -90,7 +90,7 @@ impl Cache {
 
     /// Starts a cache in a group of caches that all reload when any of them detects a restore of
     /// the store.
-    pub(crate) fn start_in_group(
+    pub fn start_in_group(
         storage: Arc<dyn Storage>,
         shape: ObjectShape,
         restores: Restores,
@@ -217,7 +217,7 @@ impl Cache {
 
     /// Estimates the total size of up to `count_max` objects in a namespace, or in all namespaces
     /// if `namespace` is empty.
-    pub(crate) fn estimate_bytes(&self, namespace: &str, count_max: usize) -> usize {
+    pub fn estimate_bytes(&self, namespace: &str, count_max: usize) -> usize {
         const SAMPLE: usize = 16;
         let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
         let snapshot = self.shared.with_state(|state| state.snapshot.clone());
@@ -229,7 +229,7 @@ impl Cache {
     }
 
     /// Returns the size of the largest cached object, in one namespace or in all namespaces.
-    pub(crate) fn largest_bytes(&self, namespace: Option<&str>) -> usize {
+    pub fn largest_bytes(&self, namespace: Option<&str>) -> usize {
         let prefix = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
         let snapshot = self.shared.with_state(|state| state.snapshot.clone());
         let (from, to) = snapshot.range(&prefix);

@@ -151,8 +151,10 @@ pub struct Object {
 
 /// The part of an object that is also cached in a second encoding.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum EncodedPart {
+pub enum EncodedPart {
+    /// The whole object.
     Whole,
+    /// Only the object's metadata.
     Metadata,
 }
 
@@ -320,17 +322,17 @@ impl Object {
 
     /// Returns whether the object is stored in an old version or lacks a default. See
     /// [`ReadObject::is_outdated`].
-    pub(crate) fn is_outdated(&self) -> bool {
+    pub fn is_outdated(&self) -> bool {
         self.is_outdated
     }
 
     /// Returns the read error if this object is a stand-in for an unreadable stored value.
-    pub(crate) fn read_error(&self) -> Option<&ObjectError> {
+    pub fn read_error(&self) -> Option<&ObjectError> {
         self.stand_in.as_ref().map(|it| &it.error)
     }
 
     /// Returns whether this object is a stand-in that has only a name.
-    pub(crate) fn is_placeholder(&self) -> bool {
+    pub fn is_placeholder(&self) -> bool {
         self.stand_in.as_ref().is_some_and(|it| it.is_placeholder)
     }
 
@@ -372,7 +374,7 @@ impl Object {
 
     /// Returns the slot that caches the protobuf encoding of `part`. The first reader that needs
     /// the encoding fills the slot.
-    pub(crate) fn encoded(&self, part: EncodedPart) -> &EncodedSlot {
+    pub fn encoded(&self, part: EncodedPart) -> &EncodedSlot {
         &self.encoded.get_or_init(Box::default)[part as usize]
     }
 

@@ -15,7 +15,7 @@ use crate::storage::{PageRequest, Revision, StorageError};
 
 /// A counter of the restores that the caches of one store have detected. Clones share the counter.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Restores(watch::Sender<u64>);
+pub struct Restores(watch::Sender<u64>);
 
 impl Restores {
     pub(super) fn subscribe(&self) -> watch::Receiver<u64> {

@@ -15,14 +15,14 @@ use crate::storage::{StorageError, StoredValue};
 
 impl Cache {
     /// Returns the unreadable objects in one namespace, or in all namespaces.
-    pub(crate) fn unreadable(&self, namespace: Option<&str>) -> Vec<Arc<Object>> {
+    pub fn unreadable(&self, namespace: Option<&str>) -> Vec<Arc<Object>> {
         let is_in = |it: &&Arc<Object>| namespace.is_none() || it.namespace() == namespace;
         self.shared.with_state(|state| state.unreadable.values().filter(is_in).cloned().collect())
     }
 
     /// Returns whether the resource has objects and none of them can be decrypted, as happens with
     /// a wrong key.
-    pub(crate) fn decrypts_nothing(&self) -> bool {
+    pub fn decrypts_nothing(&self) -> bool {
         self.shared.with_state(|state| {
             let count = undecryptable(state.unreadable.values()).len();
             count > 0 && count == state.snapshot.len()
@@ -31,10 +31,7 @@ impl Cache {
 
     /// Returns the objects of a namespace like [`Cache::in_namespace`], but fails if one of them
     /// has never been readable. Admission uses this method because it must not skip a rule.
-    pub(crate) async fn all_in_namespace(
-        &self,
-        namespace: &str,
-    ) -> Result<Vec<Arc<Object>>, CacheError> {
+    pub async fn all_in_namespace(&self, namespace: &str) -> Result<Vec<Arc<Object>>, CacheError> {
         let objects = self.in_namespace(namespace).await?;
         self.check_complete(Some(namespace)).map(|()| objects)
     }

@@ -9,7 +9,8 @@ use hyper::body::Incoming;
 
 /// A request body that is either fully buffered or still streaming from a client.
 #[derive(Debug)]
-pub(crate) enum CallBody {
+pub enum CallBody {
+    /// A body that is in memory.
     Whole(Bytes),
     /// A client's body, which is read only as fast as the backend accepts it.
     Client(Incoming),

@@ -35,23 +35,27 @@ pub(super) type HttpsClient = Client<CallConnector, CallBody>;
 
 /// The timeout of a call and the maximum size of its response.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct CallLimits {
-    pub(crate) timeout: Duration,
-    pub(crate) response_bytes_max: usize,
+pub struct CallLimits {
+    /// The maximum duration of the call.
+    pub timeout: Duration,
+    /// The maximum size of the response body.
+    pub response_bytes_max: usize,
 }
 
 /// The response to a call.
 #[derive(Debug, Clone)]
-pub(crate) struct CallResponse {
-    pub(crate) code: u16,
+pub struct CallResponse {
+    /// The HTTP status code.
+    pub code: u16,
     /// The `Content-Type` of the response. Empty if the header is missing.
-    pub(crate) media: String,
-    pub(crate) body: Bytes,
+    pub media: String,
+    /// The complete response body.
+    pub body: Bytes,
 }
 
 /// An HTTPS client that keeps a connection pool for each server.
 #[derive(Default)]
-pub(crate) struct Caller {
+pub struct Caller {
     clients: Mutex<HashMap<(Bytes, String), HttpsClient>>,
 }
 
@@ -66,7 +70,7 @@ impl Caller {
     ///
     /// *Errors*: the server is unreachable, or no complete response arrives within the limits. An
     /// HTTP error status is returned as a normal response.
-    pub(crate) async fn post(
+    pub async fn post(
         &self,
         to: &Destination,
         services: &dyn FindEndpoint,

@@ -21,7 +21,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
 /// TCP keepalive settings that detect a dead peer on an idle connection in less than three minutes.
-pub(crate) const TCP_KEEPALIVE: TcpKeepalive =
+pub const TCP_KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(30)).with_interval(Duration::from_secs(15));
 
 /// A connector that dials the host and port of a URI and verifies the server's certificate.

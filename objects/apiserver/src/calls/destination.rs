@@ -11,16 +11,18 @@ const HTTPS_PORT: u16 = 443;
 
 /// A port of a Service in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct ServicePort {
-    pub(crate) namespace: String,
-    pub(crate) name: String,
+pub struct ServicePort {
+    /// The namespace of the Service.
+    pub namespace: String,
+    /// The name of the Service.
+    pub name: String,
     /// The Service's port, which may differ from the target port of its pods.
-    pub(crate) port: u16,
+    pub port: u16,
 }
 
 /// Resolves a Service to one of its endpoints.
 #[async_trait]
-pub(crate) trait FindEndpoint: Send + Sync {
+pub trait FindEndpoint: Send + Sync {
     /// Returns the host and port of a ready endpoint of the service.
     ///
     /// *Errors*: the service or port does not exist, or no endpoint is ready.
@@ -35,7 +37,7 @@ enum CallTarget {
 
 /// The destination of a call: a URL or a Service, with a path and a CA bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Destination {
+pub struct Destination {
     target: CallTarget,
     /// The host and optional port, as used in the `Host` header and in error messages.
     authority: String,
@@ -48,7 +50,7 @@ impl Destination {
     /// Creates a destination from a URL of the form `https://HOST[:PORT][/PATH]`.
     ///
     /// *Errors*: `text` is not such a URL.
-    pub(crate) fn url(text: &str, ca_bundle: Bytes) -> Result<Self, CallError> {
+    pub fn url(text: &str, ca_bundle: Bytes) -> Result<Self, CallError> {
         let url = Url::parse(text).map_err(|error| CallError::Setup(error.to_string()))?;
         let host = url.host_str().filter(|_| url.scheme() == "https");
         let host = host.ok_or_else(|| CallError::Setup(format!("{text} is not an https URL")))?;
@@ -60,7 +62,7 @@ impl Destination {
 
     /// Creates a destination for a Service. The server's certificate must be valid for
     /// `NAME.NAMESPACE.svc`.
-    pub(crate) fn service(service: ServicePort, path: &str, ca_bundle: Bytes) -> Self {
+    pub fn service(service: ServicePort, path: &str, ca_bundle: Bytes) -> Self {
         let ServicePort { namespace, name, port } = &service;
         let authority = format!("{name}.{namespace}.svc:{port}");
         Self {
@@ -72,7 +74,7 @@ impl Destination {
     }
 
     /// Returns the URL with the given query, for use in error messages.
-    pub(crate) fn display_url(&self, query: &str) -> String {
+    pub fn display_url(&self, query: &str) -> String {
         let Self { authority, path, .. } = self;
         if query.is_empty() {
             format!("https://{authority}{path}")
@@ -121,7 +123,7 @@ fn normalize_path(path: &str) -> String {
 }
 
 /// Formats `host:port`, with brackets around an IPv6 address.
-pub(crate) fn host_and_port(host: &str, port: u16) -> String {
+pub fn host_and_port(host: &str, port: u16) -> String {
     let is_bare_v6 = host.contains(':') && !host.starts_with('[');
     if is_bare_v6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

@@ -7,7 +7,7 @@ use std::io;
 
 /// The reason why an outgoing call failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum CallError {
+pub enum CallError {
     /// The configuration of the destination is invalid.
     #[error("{0}")]
     Setup(String),

@@ -17,13 +17,13 @@ mod error;
 mod nodes;
 mod relay;
 #[cfg(test)]
-pub(crate) mod testing;
-pub(crate) mod trust;
+pub mod testing;
+pub mod trust;
 
-pub(crate) use body::CallBody;
-pub(crate) use caller::{CallLimits, CallResponse, Caller};
-pub(crate) use connector::TCP_KEEPALIVE;
-pub(crate) use destination::{Destination, FindEndpoint, ServicePort, host_and_port};
-pub(crate) use error::CallError;
-pub(crate) use nodes::{Backend, NodeCaller};
-pub(crate) use relay::Relay;
+pub use body::CallBody;
+pub use caller::{CallLimits, CallResponse, Caller};
+pub use connector::TCP_KEEPALIVE;
+pub use destination::{Destination, FindEndpoint, ServicePort, host_and_port};
+pub use error::CallError;
+pub use nodes::{Backend, NodeCaller};
+pub use relay::Relay;

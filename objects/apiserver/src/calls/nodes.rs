@@ -16,7 +16,8 @@ use super::{CallBody, CallError, trust};
 
 /// The kind of server that listens at an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Backend {
+pub enum Backend {
+    /// A kubelet.
     Kubelet,
     /// A kubelet for which the user has disabled certificate verification.
     UnverifiedKubelet,
@@ -26,17 +27,17 @@ pub(crate) enum Backend {
 
 /// The client for requests to nodes and pods.
 #[derive(Debug)]
-pub(crate) struct NodeCaller {
+pub struct NodeCaller {
     /// The node address types, in order of preference.
-    pub(crate) address_types: Vec<String>,
+    pub address_types: Vec<String>,
     /// The connection pools. They are replaced when the certificate files change, because a busy
     /// connection would otherwise outlive its certificate.
-    pub(crate) pools: Arc<Reloading<NodePools>>,
+    pub pools: Arc<Reloading<NodePools>>,
 }
 
 /// One connection pool for each [`Backend`].
 #[derive(Debug)]
-pub(crate) struct NodePools {
+pub struct NodePools {
     kubelets: HttpsClient,
     unverified_kubelets: HttpsClient,
     workloads: HttpsClient,
@@ -45,7 +46,7 @@ pub(crate) struct NodePools {
 impl NodeCaller {
     /// Creates the client. Without a `ca`, any kubelet certificate is accepted. *Errors*: a
     /// certificate or key file is invalid.
-    pub(crate) fn new(
+    pub fn new(
         ca: Option<PathBuf>,
         client: Option<PairFiles>,
         address_types: Vec<String>,
@@ -69,7 +70,7 @@ impl NodeCaller {
 
     /// Sends a request to its URL and returns the response with the body unread. *Errors*: no
     /// response headers were received.
-    pub(crate) async fn send(
+    pub async fn send(
         &self,
         backend: Backend,
         request: Request<CallBody>,

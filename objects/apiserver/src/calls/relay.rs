@@ -18,7 +18,7 @@ use super::{CallBody, CallError, FindEndpoint, ServicePort, host_and_port, trust
 
 /// The proxy client for one Service.
 #[derive(Debug)]
-pub(crate) struct Relay {
+pub struct Relay {
     service: ServicePort,
     cas: Result<Option<TrustedCertificates>, CallError>,
     identity: Option<Arc<Reloading<CertifiedKey>>>,
@@ -35,7 +35,7 @@ struct RelayPool {
 impl Relay {
     /// Creates the client. Without a `ca_bundle`, any server certificate is accepted. An invalid
     /// bundle makes every request fail.
-    pub(crate) fn new(
+    pub fn new(
         service: ServicePort,
         ca_bundle: Option<&[u8]>,
         identity: Option<Arc<Reloading<CertifiedKey>>>,
@@ -58,18 +58,19 @@ impl Relay {
         Ok(pool.insert(RelayPool { identity, client }).client.clone())
     }
 
-    pub(crate) fn service(&self) -> &ServicePort {
+    /// Returns the Service that requests are relayed to.
+    pub fn service(&self) -> &ServicePort {
         &self.service
     }
 
     /// Returns the `host:port` of an endpoint. *Errors*: the service has no ready endpoint.
-    pub(crate) async fn address(&self, services: &dyn FindEndpoint) -> Result<String, CallError> {
+    pub async fn address(&self, services: &dyn FindEndpoint) -> Result<String, CallError> {
         let (host, port) = services.endpoint(&self.service).await?;
         Ok(host_and_port(&host, port))
     }
 
     /// Sends a request to `address`. *Errors*: no response headers were received.
-    pub(crate) async fn send(
+    pub async fn send(
         &self,
         address: &str,
         mut request: Request<CallBody>,

@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
 /// The response that the test server sends.
-pub(crate) enum Reply {
+pub enum Reply {
     /// Responds with 200 and this JSON.
     Json(String),
     /// Responds with this status code and plain text.
@@ -38,12 +38,14 @@ pub(crate) enum Reply {
 type Handler = dyn Fn(&str, Bytes) -> Reply + Send + Sync;
 
 /// An HTTPS test server that counts its connections and requests.
-pub(crate) struct HttpsServer {
+#[derive(Debug)]
+pub struct HttpsServer {
     pub(crate) port: u16,
     /// The server's self-signed certificate in PEM format, for use as a CA bundle.
-    pub(crate) ca: Bytes,
+    pub ca: Bytes,
     pub(crate) connections: Arc<AtomicUsize>,
-    pub(crate) requests: Arc<AtomicUsize>,
+    /// The number of requests received so far.
+    pub requests: Arc<AtomicUsize>,
     serving: JoinHandle<()>,
 }
 
@@ -56,7 +58,7 @@ impl Drop for HttpsServer {
 impl HttpsServer {
     /// Starts a server with a certificate for `name`. The handler receives `HOST PATH?QUERY` and
     /// the request body.
-    pub(crate) async fn start(
+    pub async fn start(
         name: &str,
         handler: impl Fn(&str, Bytes) -> Reply + Send + Sync + 'static,
     ) -> Self {
@@ -80,12 +82,13 @@ impl HttpsServer {
         Self { port, ca, connections, requests, serving }
     }
 
-    pub(crate) fn url(&self, path: &str) -> String {
+    /// Returns the URL of a path on this server.
+    pub fn url(&self, path: &str) -> String {
         format!("https://127.0.0.1:{}{path}", self.port)
     }
 
     /// Stops the server and waits until its port is free.
-    pub(crate) async fn stop(mut self) {
+    pub async fn stop(mut self) {
         self.serving.abort();
         drop((&mut self.serving).await);
     }

@@ -18,7 +18,7 @@ pub(super) fn client_config(ca_bundle: &[u8]) -> Result<Arc<ClientConfig>, CallE
 }
 
 /// Returns a configuration that presents `identity`. Without `cas`, any server is accepted.
-pub(crate) fn config(
+pub fn config(
     cas: Option<TrustedCertificates>,
     identity: Option<Arc<CertifiedKey>>,
 ) -> Arc<ClientConfig> {

@@ -52,7 +52,7 @@ pub(crate) async fn run_controller(registry: &Registry, fairness: Option<&Fairne
     ) else {
         return;
     };
-    let (schemas, levels, changed) = (Mirror::new(), Mirror::new(), Notify::new());
+    let (schemas, levels, changed) = (Mirror::default(), Mirror::default(), Notify::new());
     let restore = async {
         loop {
             let mut pause = PAUSE;

@@ -80,7 +80,8 @@ impl EncryptionConfiguration {
         Self::parse(&text).map_err(EncryptionFileError::Parse)
     }
 
-    pub(crate) fn parse(text: &str) -> Result<Self, InvalidEncryption> {
+    /// Parses and validates a configuration in YAML or JSON.
+    pub fn parse(text: &str) -> Result<Self, InvalidEncryption> {
         let value = decode::yaml(text.as_bytes(), Limits::default())?.value;
         check_type(&value)?;
         check_known_fields(&value, "", &["apiVersion", "kind", "resources"])?;

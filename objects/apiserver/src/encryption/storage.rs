@@ -159,12 +159,12 @@ impl EncryptedStorage {
     }
 
     /// Returns the combined errors of all unhealthy KMS plugins, if any.
-    pub(crate) fn plugin_health_error(&self) -> Option<String> {
+    pub fn plugin_health_error(&self) -> Option<String> {
         self.encryptor.rules.load().rules.health_error()
     }
 
     /// Replaces the encryption configuration.
-    pub(crate) fn set_configuration(&self, configuration: EncryptionConfiguration) {
+    pub fn set_configuration(&self, configuration: EncryptionConfiguration) {
         self.encryptor.rules.store(Arc::new(configuration));
     }
 

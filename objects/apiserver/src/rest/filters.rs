@@ -107,7 +107,7 @@ impl ApiState {
             let body = AuditedBody { body, frames: notes.record.as_ref().map(Record::body_buffer) };
             let handler = pin!(self.route(&info, extension, body, seat, &notes.id));
             // WithTimeoutForNonLongRunningRequests
-            Ok(match is_long_running {
+            Ok::<_, Rejection>(match is_long_running {
                 true => handler.await,
                 false => self.enforce_timeout(handler, &info, deadline, &notes.id, early).await,
             })

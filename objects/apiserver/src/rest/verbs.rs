@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use schema::types::ResourceFacts;
 
-use super::body::{self, Media, RequestBody};
+use super::body::{self, RequestBody};
 use super::negotiate::{Encoding, NegotiationError, Offer, ResponseForm, ResponseShape};
 use super::request_info::{self, RequestInfo};
 use super::resource_request::{ResourceRequest, context};

@@ -14,7 +14,7 @@ mod tests;
 
 pub use field::{BadValue, FieldError, FieldErrorKind, FieldErrors, FieldPath, aggregated};
 pub use make::qualified;
-pub(crate) use quote::json_html;
+pub use quote::json_html;
 pub use quote::quoted;
 pub use write::success;
 

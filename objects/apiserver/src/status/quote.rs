@@ -5,6 +5,6 @@ use serde_json::Value;
 pub use values::quote::quoted;
 
 /// Formats a value as Go's `encoding/json` does: compact, with `<`, `>`, `&` escaped.
-pub(crate) fn json_html(value: &Value) -> String {
+pub fn json_html(value: &Value) -> String {
     values::quote::html_safe(&value.to_string())
 }

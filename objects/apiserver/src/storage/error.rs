@@ -72,7 +72,7 @@ pub enum StorageError {
 
 impl StorageError {
     /// The maximum number of undecryptable values that one error lists.
-    pub(crate) const UNREADABLE_MAX: usize = 100;
+    pub const UNREADABLE_MAX: usize = 100;
 
     /// Creates the error for a failed read, or for a write that was certainly not applied.
     pub(crate) fn unavailable(reason: impl Into<String>) -> Self {

@@ -19,7 +19,7 @@ mod etcd;
 mod memory;
 pub mod suite;
 #[cfg(test)]
-pub(crate) mod testing;
+pub mod testing;
 mod types;
 mod write_progress;
 
@@ -36,7 +36,7 @@ pub use types::{
     ChangeBatch, ChangeKind, KeyChange, KeyState, PageRequest, PageResponse, Revision,
     StorageWatch, StoredValue, WatchFrom, WatchingParts, WriteOutcome,
 };
-pub(crate) use write_progress::WriteProgress;
+pub use write_progress::WriteProgress;
 
 /// The operations that the API server needs from its storage.
 ///

@@ -17,7 +17,7 @@ use super::{
 
 /// The actual outcome of a write whose response is lost.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum LostWrite {
+pub enum LostWrite {
     /// The write is applied.
     Done,
     /// The write is not applied.
@@ -26,7 +26,7 @@ pub(crate) enum LostWrite {
 
 /// An in-memory storage that can cut, reject and delay watches, and report writes as having an
 /// unknown outcome.
-pub(crate) struct Breakable {
+pub struct Breakable {
     pub(crate) memory: MemoryStorage,
     /// A counter that is incremented to cut all open watches.
     cut: watch::Sender<u64>,
@@ -41,7 +41,8 @@ pub(crate) struct Breakable {
 }
 
 impl Breakable {
-    pub(crate) fn new() -> Arc<Self> {
+    /// Creates an empty storage that works normally.
+    pub fn new() -> Arc<Self> {
         Arc::new(Breakable {
             memory: MemoryStorage::new(),
             cut: watch::Sender::new(0),
@@ -68,7 +69,8 @@ impl Breakable {
         self.silent.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn lose_next_response(&self, lost: LostWrite) {
+    /// Makes the next write fail with an unknown outcome.
+    pub fn lose_next_response(&self, lost: LostWrite) {
         *self.lose.lock() = Some(lost);
     }
 

@@ -79,7 +79,7 @@ impl StoredValue {
     }
 
     /// Returns the reason why the value could not be decrypted, or `None` if it is plaintext.
-    pub(crate) fn decryption_fault(&self) -> Option<String> {
+    pub fn decryption_fault(&self) -> Option<String> {
         match self.value.strip_prefix(UNDECRYPTABLE) {
             Some(reason) => Some(String::from_utf8_lossy(reason).into_owned()),
             None => (self.value.starts_with(ENCRYPTED))

@@ -9,16 +9,16 @@ tokio::task_local! {
 
 /// Whether a future has sent a write. Clones share the state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct WriteProgress(Arc<AtomicBool>);
+pub struct WriteProgress(Arc<AtomicBool>);
 
 impl WriteProgress {
     /// Follows the writes of a future, but not those of tasks that it spawns.
-    pub(crate) fn track<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
+    pub fn track<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self, future)
     }
 
     /// Returns the progress of the future that is being polled, if it is tracked.
-    pub(crate) fn current() -> Option<Self> {
+    pub fn current() -> Option<Self> {
         CURRENT.try_with(Self::clone).ok()
     }
 
@@ -27,7 +27,8 @@ impl WriteProgress {
         Self::current().inspect(|progress| progress.0.store(true, Ordering::Relaxed));
     }
 
-    pub(crate) fn has_started(&self) -> bool {
+    /// Returns whether the request has sent a write to the store.
+    pub fn has_started(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }

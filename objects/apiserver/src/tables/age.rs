@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 /// Formats the time since a stored timestamp; `<unknown>` if the timestamp is absent or invalid.
-pub(crate) fn since(timestamp: &Value, now: Timestamp) -> String {
+pub fn since(timestamp: &Value, now: Timestamp) -> String {
     match read(timestamp) {
         Some(timestamp) => human(now.duration_since(timestamp)),
         None => "<unknown>".to_owned(),
@@ -12,7 +12,7 @@ pub(crate) fn since(timestamp: &Value, now: Timestamp) -> String {
 }
 
 /// Reads a stored timestamp, in whole seconds or in microseconds.
-pub(crate) fn read(timestamp: &Value) -> Option<Timestamp> {
+pub fn read(timestamp: &Value) -> Option<Timestamp> {
     values::time::parse_saturating(timestamp.as_str()?)
 }
 

@@ -35,23 +35,28 @@ pub struct Column {
 }
 
 impl Column {
-    pub(crate) const fn string(name: &'static str, description: &'static str, cell: Cell) -> Self {
+    /// Creates a column of strings.
+    pub const fn string(name: &'static str, description: &'static str, cell: Cell) -> Self {
         Self { name, kind: "string", format: "", priority: 0, description, cell }
     }
 
-    pub(crate) const fn integer(name: &'static str, description: &'static str, cell: Cell) -> Self {
+    /// Creates a column of integers.
+    pub const fn integer(name: &'static str, description: &'static str, cell: Cell) -> Self {
         Self { kind: "integer", ..Self::string(name, description, cell) }
     }
 
-    pub(crate) const fn boolean(name: &'static str, description: &'static str, cell: Cell) -> Self {
+    /// Creates a column of booleans.
+    pub const fn boolean(name: &'static str, description: &'static str, cell: Cell) -> Self {
         Self { kind: "boolean", ..Self::string(name, description, cell) }
     }
 
-    pub(crate) const fn wide(self) -> Self {
+    /// Shows the column only with `-o wide`.
+    pub const fn wide(self) -> Self {
         Self { priority: 1, ..self }
     }
 
-    pub(crate) const fn named(self) -> Self {
+    /// Marks the column as the one that holds the object's name.
+    pub const fn named(self) -> Self {
         Self { format: "name", ..self }
     }
 
@@ -67,16 +72,16 @@ impl Column {
 }
 
 /// The column that names the object.
-pub(crate) const NAME: Column =
+pub const NAME: Column =
     Column::string("Name", "The object's name, unique for its kind in its namespace.", name)
         .named();
 
 /// The column with the time since the object was created.
-pub(crate) const AGE: Column =
+pub const AGE: Column =
     Column::string("Age", "How long ago the object was created, by the server's clock.", age);
 
 /// The column with the object's creation time.
-pub(crate) const CREATED_AT: Column = Column {
+pub const CREATED_AT: Column = Column {
     kind: "date",
     ..Column::string(
         "Created At",
@@ -103,9 +108,10 @@ pub struct Printer {
 
 impl Printer {
     /// The printer for kinds without their own columns. It shows the name and the creation time.
-    pub(crate) const CREATION: Self = Self::of(&[NAME, CREATED_AT]);
+    pub const CREATION: Self = Self::of(&[NAME, CREATED_AT]);
 
-    pub(crate) const fn of(columns: &'static [Column]) -> Self {
+    /// Creates a printer with the given columns.
+    pub const fn of(columns: &'static [Column]) -> Self {
         Self { columns, extra_cells: &[], order: None, default_of: None, conditions: None }
     }
 }

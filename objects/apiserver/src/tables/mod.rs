@@ -4,12 +4,12 @@
 //! kube-apiserver; a row has one cell for every column. Cells are read from stored objects, which
 //! may lack any field: an absent field is shown like its zero value. Must not know: storage, HTTP.
 
-pub(crate) mod age;
-pub(crate) mod columns;
+pub mod age;
+pub mod columns;
 mod custom;
 mod json_path;
 mod partial;
-pub(crate) mod read;
+pub mod read;
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};

@@ -26,34 +26,40 @@ enum FieldStep<'a> {
 
 /// A cursor at one field of an object, linked by reference to its parent.
 #[derive(Clone, Copy)]
-pub(crate) struct At<'p, 'v> {
+pub struct At<'p, 'v> {
     /// The value of the field; null if it is absent.
-    pub(crate) value: &'v Value,
+    pub value: &'v Value,
     parent: Option<&'p At<'p, 'v>>,
     step: FieldStep<'p>,
     check: FieldCheck,
 }
 
+impl std::fmt::Debug for At<'_, '_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("At").field(&self.path()).finish()
+    }
+}
+
 impl<'p, 'v> At<'p, 'v> {
     /// Returns a cursor at the root of an object.
-    pub(crate) fn root(value: &'v Value) -> Self {
+    pub fn root(value: &'v Value) -> Self {
         At { value, parent: None, step: FieldStep::Field(""), check: FieldCheck::BUILT_IN }
     }
 
     /// Returns the root of an object of a built-in type, whose paths must exist in that type.
     #[cfg(test)]
-    pub(crate) fn of_type(value: &'v Value, type_id: schema::types::TypeId) -> Self {
+    pub fn of_type(value: &'v Value, type_id: schema::types::TypeId) -> Self {
         At { check: FieldCheck::of_type(type_id), ..Self::root(value) }
     }
 
     /// Returns the root of a document that the schema does not describe, such as a file.
-    pub(crate) fn without_schema(value: &'v Value) -> Self {
+    pub fn without_schema(value: &'v Value) -> Self {
         At { check: FieldCheck::NONE, ..Self::root(value) }
     }
 
     /// Returns a cursor at a field, which may be nested (`"spec.template"`).
     #[track_caller]
-    pub(crate) fn at<'b>(&'b self, fields: &'static str) -> At<'b, 'v> {
+    pub fn at<'b>(&'b self, fields: &'static str) -> At<'b, 'v> {
         let (value, check) = (reach(self.value, fields), self.check.field(fields));
         At { value, parent: Some(self), step: FieldStep::Field(fields), check }
     }
@@ -61,25 +67,25 @@ impl<'p, 'v> At<'p, 'v> {
     /// Returns a field path that is used only in error messages, and has no value. Compat:
     /// Kubernetes reports some errors under Go's spelling (`status.Phase`), or under the path of an
     /// internal type.
-    pub(crate) fn reported_as<'b>(&'b self, fields: &'b str) -> At<'b, 'v> {
+    pub fn reported_as<'b>(&'b self, fields: &'b str) -> At<'b, 'v> {
         let step = FieldStep::Field(fields);
         At { value: &NULL, parent: Some(self), step, check: FieldCheck::BUILT_IN }
     }
 
     /// Returns a cursor at a list element, which need not exist.
-    pub(crate) fn index<'b>(&'b self, index: usize) -> At<'b, 'v> {
+    pub fn index<'b>(&'b self, index: usize) -> At<'b, 'v> {
         let value = self.value.get(index).unwrap_or(&NULL);
         At { value, parent: Some(self), step: FieldStep::Index(index), check: self.check.element() }
     }
 
     /// Returns a cursor at a map entry. The path shows its key in brackets.
-    pub(crate) fn key<'b>(&'b self, key: &'b str) -> At<'b, 'v> {
+    pub fn key<'b>(&'b self, key: &'b str) -> At<'b, 'v> {
         let value = self.value.get(key).unwrap_or(&NULL);
         At { value, parent: Some(self), step: FieldStep::Key(key), check: self.check.element() }
     }
 
     /// Returns a cursor with the same path and another value, for validating a computed value.
-    pub(crate) fn with<'b>(&self, value: &'b Value) -> At<'p, 'b>
+    pub fn with<'b>(&self, value: &'b Value) -> At<'p, 'b>
     where
         'v: 'b,
     {
@@ -88,19 +94,17 @@ impl<'p, 'v> At<'p, 'v> {
 
     /// Returns this position without the check against its own type. Used by rules that several
     /// types share, although only some of the types have the fields.
-    pub(crate) fn of_any_type(&self) -> Self {
+    pub fn of_any_type(&self) -> Self {
         self.with(self.value)
     }
 
     /// Iterates over the elements of this list. An absent list has none.
-    pub(crate) fn items<'b>(&'b self) -> impl Iterator<Item = At<'b, 'v>> {
+    pub fn items<'b>(&'b self) -> impl Iterator<Item = At<'b, 'v>> {
         (0..self.len()).map(|index| self.index(index))
     }
 
     /// Iterates over the entries of this map. An absent map has none.
-    pub(crate) fn entries<'b>(
-        &'b self,
-    ) -> impl Iterator<Item = (&'v str, At<'b, 'v>)> + use<'b, 'p, 'v> {
+    pub fn entries<'b>(&'b self) -> impl Iterator<Item = (&'v str, At<'b, 'v>)> + use<'b, 'p, 'v> {
         let map = self.value.as_object();
         map.into_iter().flatten().map(|(key, value)| {
             (
@@ -116,7 +120,7 @@ impl<'p, 'v> At<'p, 'v> {
     }
 
     /// Returns the number of elements in this list or map.
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         match self.value {
             Value::Array(list) => list.len(),
             Value::Object(map) => map.len(),
@@ -125,12 +129,12 @@ impl<'p, 'v> At<'p, 'v> {
     }
 
     /// Returns whether the value is present and not null.
-    pub(crate) fn is_set(&self) -> bool {
+    pub fn is_set(&self) -> bool {
         !self.value.is_null()
     }
 
     /// Returns whether the value is a zero value: absent, "", 0, false, or an empty list or map.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         match self.value {
             Value::Null | Value::Bool(false) => true,
             Value::String(text) => text.is_empty(),
@@ -141,46 +145,46 @@ impl<'p, 'v> At<'p, 'v> {
     }
 
     /// Returns the value as a string, or "".
-    pub(crate) fn text(&self) -> &'v str {
+    pub fn text(&self) -> &'v str {
         self.value.as_str().unwrap_or("")
     }
 
     /// Returns the value as an integer, or 0.
-    pub(crate) fn int(&self) -> i64 {
+    pub fn int(&self) -> i64 {
         self.value.as_i64().unwrap_or(0)
     }
 
     /// Returns the value as a boolean, or false.
-    pub(crate) fn flag(&self) -> bool {
+    pub fn flag(&self) -> bool {
         self.value.as_bool().unwrap_or(false)
     }
 
     /// Returns the string in a child field, or "".
     #[track_caller]
-    pub(crate) fn text_of(&self, fields: &'static str) -> &'v str {
+    pub fn text_of(&self, fields: &'static str) -> &'v str {
         self.at(fields).text()
     }
 
     /// Returns the set of strings that the elements of this list have in the given field.
     #[track_caller]
-    pub(crate) fn texts_of(&self, fields: &'static str) -> HashSet<&'v str> {
+    pub fn texts_of(&self, fields: &'static str) -> HashSet<&'v str> {
         self.items().map(|item| item.text_of(fields)).collect()
     }
 
     /// Indexes the elements of this list by `name`. If names repeat, the first element wins.
-    pub(crate) fn by_name<'b>(&'b self) -> HashMap<&'v str, At<'b, 'v>> {
+    pub fn by_name<'b>(&'b self) -> HashMap<&'v str, At<'b, 'v>> {
         let last_first = (0..self.len()).rev().map(|index| self.index(index));
         last_first.map(|item| (item.text_of("name"), item)).collect()
     }
 
     /// Returns whether a child field is present and not null.
     #[track_caller]
-    pub(crate) fn has(&self, fields: &'static str) -> bool {
+    pub fn has(&self, fields: &'static str) -> bool {
         self.at(fields).is_set()
     }
 
     /// Formats the path as Kubernetes does: `spec.containers[0].name`, `metadata.labels[a/b]`.
-    pub(crate) fn path(&self) -> String {
+    pub fn path(&self) -> String {
         let mut text = String::new();
         self.write_path(&mut text);
         text
@@ -220,17 +224,17 @@ impl At<'_, '_> {
     }
 
     /// Reports that this field is required.
-    pub(crate) fn required(&self, errors: &mut FieldErrors, detail: impl Into<String>) {
+    pub fn required(&self, errors: &mut FieldErrors, detail: impl Into<String>) {
         self.report(errors, FieldErrorKind::Required, BadValue::Omitted, detail);
     }
 
     /// Reports that the value of this field is invalid.
-    pub(crate) fn invalid(&self, errors: &mut FieldErrors, detail: impl Into<String>) {
+    pub fn invalid(&self, errors: &mut FieldErrors, detail: impl Into<String>) {
         self.invalid_as(errors, self.value, detail);
     }
 
     /// Reports an invalid value, with the given value in the error message.
-    pub(crate) fn invalid_as(
+    pub fn invalid_as(
         &self,
         errors: &mut FieldErrors,
         bad_value: impl Into<BadValue>,
@@ -240,13 +244,13 @@ impl At<'_, '_> {
     }
 
     /// Reports that the value is not one of those listed.
-    pub(crate) fn not_supported(&self, errors: &mut FieldErrors, allowed: &[&str]) {
+    pub fn not_supported(&self, errors: &mut FieldErrors, allowed: &[&str]) {
         let bad_value = if self.value.is_null() { BadValue::from("") } else { self.value.into() };
         self.not_supported_as(errors, bad_value, allowed);
     }
 
     /// Reports an unsupported value, with the given value in the error message.
-    pub(crate) fn not_supported_as(
+    pub fn not_supported_as(
         &self,
         errors: &mut FieldErrors,
         bad_value: BadValue,
@@ -259,17 +263,17 @@ impl At<'_, '_> {
     }
 
     /// Reports that the value duplicates another entry.
-    pub(crate) fn duplicate(&self, errors: &mut FieldErrors) {
+    pub fn duplicate(&self, errors: &mut FieldErrors) {
         self.duplicate_as(errors, self.value);
     }
 
     /// Reports a duplicate, with the given value in the error message.
-    pub(crate) fn duplicate_as(&self, errors: &mut FieldErrors, bad_value: impl Into<BadValue>) {
+    pub fn duplicate_as(&self, errors: &mut FieldErrors, bad_value: impl Into<BadValue>) {
         self.report(errors, FieldErrorKind::Duplicate, bad_value, "");
     }
 
     /// Reports a duplicate, with the given value and a detail in the error message.
-    pub(crate) fn duplicate_because(
+    pub fn duplicate_because(
         &self,
         errors: &mut FieldErrors,
         bad_value: impl Into<BadValue>,
@@ -279,13 +283,13 @@ impl At<'_, '_> {
     }
 
     /// Reports that the value refers to something that does not exist.
-    pub(crate) fn not_found(&self, errors: &mut FieldErrors) {
+    pub fn not_found(&self, errors: &mut FieldErrors) {
         self.report(errors, FieldErrorKind::NotFound, self.value, "");
     }
 
     /// Reports a reference that was not found, with the given value and a detail in the error
     /// message.
-    pub(crate) fn not_found_as(
+    pub fn not_found_as(
         &self,
         errors: &mut FieldErrors,
         bad_value: impl Into<BadValue>,
@@ -295,18 +299,18 @@ impl At<'_, '_> {
     }
 
     /// Reports that this field, or its value, is forbidden.
-    pub(crate) fn forbidden(&self, errors: &mut FieldErrors, detail: impl Into<String>) {
+    pub fn forbidden(&self, errors: &mut FieldErrors, detail: impl Into<String>) {
         self.report(errors, FieldErrorKind::Forbidden, BadValue::Omitted, detail);
     }
 
     /// Reports that the value is too long. *Units*: bytes.
-    pub(crate) fn too_long(&self, errors: &mut FieldErrors, bytes_max: usize) {
+    pub fn too_long(&self, errors: &mut FieldErrors, bytes_max: usize) {
         let detail = format!("may not be more than {bytes_max} bytes");
         self.report(errors, FieldErrorKind::TooLong, BadValue::Omitted, detail);
     }
 
     /// Reports that this list or map has more than `items_max` items.
-    pub(crate) fn too_many(&self, errors: &mut FieldErrors, items_max: usize) {
+    pub fn too_many(&self, errors: &mut FieldErrors, items_max: usize) {
         let plural = if items_max == 1 { "" } else { "s" };
         let detail = format!("must have at most {items_max} item{plural}");
         let count = Value::from(self.len());

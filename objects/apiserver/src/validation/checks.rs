@@ -11,33 +11,35 @@ use values::formats::{self, Format};
 use super::at::At;
 use crate::status::{BadValue, FieldErrors};
 
-pub(crate) const NEGATIVE: &str = "must be greater than or equal to 0";
+/// The message for a negative number.
+pub const NEGATIVE: &str = "must be greater than or equal to 0";
 
-pub(crate) const IMMUTABLE: &str = "field is immutable";
+/// The message for a change to an immutable field.
+pub const IMMUTABLE: &str = "field is immutable";
 
 /// Checks that a string has the given format. An absent field is checked as the empty string.
-pub(crate) fn format(at: &At, errors: &mut FieldErrors, rule: Format) {
+pub fn format(at: &At, errors: &mut FieldErrors, rule: Format) {
     for fault in rule(at.text()) {
         at.invalid_as(errors, at.text(), fault);
     }
 }
 
 /// Checks that a string is set and has the given format.
-pub(crate) fn required_format(at: &At, errors: &mut FieldErrors, rule: Format) {
+pub fn required_format(at: &At, errors: &mut FieldErrors, rule: Format) {
     if required(at, errors) {
         format(at, errors, rule);
     }
 }
 
 /// Checks that a string has the given format, unless it is absent or empty.
-pub(crate) fn optional_format(at: &At, errors: &mut FieldErrors, rule: Format) {
+pub fn optional_format(at: &At, errors: &mut FieldErrors, rule: Format) {
     if !at.is_empty() {
         format(at, errors, rule);
     }
 }
 
 /// Checks that a field is set to a non-zero value, and returns whether it is.
-pub(crate) fn required(at: &At, errors: &mut FieldErrors) -> bool {
+pub fn required(at: &At, errors: &mut FieldErrors) -> bool {
     if at.is_empty() {
         at.required(errors, "");
     }
@@ -45,54 +47,54 @@ pub(crate) fn required(at: &At, errors: &mut FieldErrors) -> bool {
 }
 
 /// Checks that a string is in `allowed`. An absent field counts as the empty string.
-pub(crate) fn one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
+pub fn one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
     if !allowed.contains(&at.text()) {
         at.not_supported(errors, allowed);
     }
 }
 
 /// Checks that a string is in `allowed`, unless it is absent or empty.
-pub(crate) fn optional_one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
+pub fn optional_one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
     if !at.is_empty() {
         one_of(at, errors, allowed);
     }
 }
 
 /// Checks that a string is set and is in `allowed`.
-pub(crate) fn required_one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
+pub fn required_one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
     if required(at, errors) {
         one_of(at, errors, allowed);
     }
 }
 
 /// Checks that a number is not negative.
-pub(crate) fn non_negative(at: &At, errors: &mut FieldErrors) {
+pub fn non_negative(at: &At, errors: &mut FieldErrors) {
     if at.int() < 0 {
         at.invalid(errors, NEGATIVE);
     }
 }
 
 /// Checks that a number is greater than zero.
-pub(crate) fn positive(at: &At, errors: &mut FieldErrors) {
+pub fn positive(at: &At, errors: &mut FieldErrors) {
     if at.int() <= 0 {
         at.invalid_as(errors, at.int(), "must be greater than zero");
     }
 }
 
 /// Checks that a number is between `min` and `max`, inclusive. An absent field counts as 0.
-pub(crate) fn in_range(at: &At, errors: &mut FieldErrors, min: i64, max: i64) {
+pub fn in_range(at: &At, errors: &mut FieldErrors, min: i64, max: i64) {
     if !(min..=max).contains(&at.int()) {
         at.invalid_as(errors, at.int(), format!("must be between {min} and {max}, inclusive"));
     }
 }
 
 /// Checks that a number is a valid port.
-pub(crate) fn port_number(at: &At, errors: &mut FieldErrors) {
+pub fn port_number(at: &At, errors: &mut FieldErrors) {
     in_range(at, errors, 1, 65535);
 }
 
 /// Checks that a value is a valid port number or port name.
-pub(crate) fn port_number_or_name(at: &At, errors: &mut FieldErrors) {
+pub fn port_number_or_name(at: &At, errors: &mut FieldErrors) {
     if at.value.is_string() {
         format(at, errors, formats::port_name);
     } else {
@@ -101,7 +103,7 @@ pub(crate) fn port_number_or_name(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Checks that an update does not change the field.
-pub(crate) fn immutable(new: &At, old: &At, errors: &mut FieldErrors) {
+pub fn immutable(new: &At, old: &At, errors: &mut FieldErrors) {
     if new.value != old.value {
         new.invalid(errors, IMMUTABLE);
     }
@@ -109,7 +111,7 @@ pub(crate) fn immutable(new: &At, old: &At, errors: &mut FieldErrors) {
 
 /// Checks that an update does not change a string. The error shows an absent value as the empty
 /// string, as Go does.
-pub(crate) fn immutable_text(new: &At, old: &At, errors: &mut FieldErrors) {
+pub fn immutable_text(new: &At, old: &At, errors: &mut FieldErrors) {
     if new.value != old.value {
         new.invalid_as(errors, new.text(), IMMUTABLE);
     }
@@ -118,14 +120,14 @@ pub(crate) fn immutable_text(new: &At, old: &At, errors: &mut FieldErrors) {
 /// Checks that an update does not change the field, without showing the new value in the error.
 ///
 /// Compat: kinds whose validation Kubernetes generates show null.
-pub(crate) fn immutable_without_value(new: &At, old: &At, errors: &mut FieldErrors) {
+pub fn immutable_without_value(new: &At, old: &At, errors: &mut FieldErrors) {
     if new.value != old.value {
         new.invalid_as(errors, Value::Null, IMMUTABLE);
     }
 }
 
 /// Checks that the non-empty strings are unique. Calls `report` with the index of each repetition.
-pub(crate) fn unique<'v>(
+pub fn unique<'v>(
     texts: impl Iterator<Item = &'v str>,
     errors: &mut FieldErrors,
     report: impl Fn(usize, &mut FieldErrors, &str),
@@ -139,7 +141,7 @@ pub(crate) fn unique<'v>(
 }
 
 /// Checks the format of every label key and value. Errors are reported on the whole map.
-pub(crate) fn labels(at: &At, errors: &mut FieldErrors) {
+pub fn labels(at: &At, errors: &mut FieldErrors) {
     for (key, value) in at.entries() {
         for fault in formats::qualified_name(key) {
             at.invalid_as(errors, key, fault);
@@ -152,7 +154,7 @@ pub(crate) fn labels(at: &At, errors: &mut FieldErrors) {
 
 /// Formats a label selector for an error message. Compat: the fields are in the order of the Go
 /// struct.
-pub(crate) fn format_selector(selector: &At) -> BadValue {
+pub fn format_selector(selector: &At) -> BadValue {
     let fields = ["matchLabels", "matchExpressions"].into_iter().filter(|name| selector.has(name));
     let fields: Vec<String> =
         fields.map(|name| format!("\"{name}\":{}", selector.at(name).value)).collect();
@@ -160,7 +162,7 @@ pub(crate) fn format_selector(selector: &At) -> BadValue {
 }
 
 /// Validates a label selector.
-pub(crate) fn label_selector(at: &At, errors: &mut FieldErrors) {
+pub fn label_selector(at: &At, errors: &mut FieldErrors) {
     labels(&at.at("matchLabels"), errors);
     for expression in at.at("matchExpressions").items() {
         let values = expression.at("values");

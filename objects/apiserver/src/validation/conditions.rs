@@ -17,7 +17,7 @@ const REASON_MAX: usize = 1024;
 const MESSAGE_MAX: usize = 32 * 1024;
 
 /// Validates each condition of a list, and checks that no type repeats.
-pub(crate) fn conditions(list: &At, errors: &mut FieldErrors) {
+pub fn conditions(list: &At, errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for condition in list.items() {
         let kind = condition.text_of("type");

@@ -10,7 +10,7 @@ use serde_json::{Map, json};
 use super::field_check;
 
 /// Sets a field that is absent.
-pub(crate) fn fill(object: &mut Value, field: &str, value: impl Into<Value>) {
+pub fn fill(object: &mut Value, field: &str, value: impl Into<Value>) {
     if let Value::Object(map) = object {
         match map.get_mut(field) {
             None => {
@@ -23,21 +23,21 @@ pub(crate) fn fill(object: &mut Value, field: &str, value: impl Into<Value>) {
 }
 
 /// Sets a field that is absent or has its type's zero value.
-pub(crate) fn fill_zero(object: &mut Value, field: &str, value: impl Into<Value>) {
+pub fn fill_zero(object: &mut Value, field: &str, value: impl Into<Value>) {
     if is_zero(object.get(field)) {
         set(object, field, value);
     }
 }
 
 /// Sets a field.
-pub(crate) fn set(object: &mut Value, field: &str, value: impl Into<Value>) {
+pub fn set(object: &mut Value, field: &str, value: impl Into<Value>) {
     if let Value::Object(map) = object {
         map.insert(field.to_owned(), value.into());
     }
 }
 
 /// Copies a field from `old`, or removes the field if `old` does not have it.
-pub(crate) fn take_from(object: &mut Value, old: &Value, field: &str) {
+pub fn take_from(object: &mut Value, old: &Value, field: &str) {
     match (object, old.get(field)) {
         (Value::Object(map), Some(value)) => {
             map.insert(field.to_owned(), value.clone());
@@ -50,14 +50,14 @@ pub(crate) fn take_from(object: &mut Value, old: &Value, field: &str) {
 }
 
 /// Removes a field.
-pub(crate) fn remove(object: &mut Value, field: &str) {
+pub fn remove(object: &mut Value, field: &str) {
     if let Value::Object(map) = object {
         map.remove(field);
     }
 }
 
 /// Returns whether a field is absent, null, "", 0, false, or an empty list.
-pub(crate) fn is_zero(value: Option<&Value>) -> bool {
+pub fn is_zero(value: Option<&Value>) -> bool {
     match value {
         None | Some(Value::Null | Value::Bool(false)) => true,
         Some(Value::String(text)) => text.is_empty(),
@@ -68,13 +68,13 @@ pub(crate) fn is_zero(value: Option<&Value>) -> bool {
 }
 
 /// Returns the value at a dotted path, if it exists.
-pub(crate) fn find<'v>(object: &'v mut Value, fields: &'static str) -> Option<&'v mut Value> {
+pub fn find<'v>(object: &'v mut Value, fields: &'static str) -> Option<&'v mut Value> {
     field_check::split(fields).try_fold(object, |at, field| at.get_mut(field))
 }
 
 /// Returns the object in a field, creating it if it is absent. Returns `None` if the field or its
 /// parent is not an object.
-pub(crate) fn ensure_object<'v>(object: &'v mut Value, field: &str) -> Option<&'v mut Value> {
+pub fn ensure_object<'v>(object: &'v mut Value, field: &str) -> Option<&'v mut Value> {
     let map = object.as_object_mut()?;
     let there = map.entry(field).or_insert(Value::Null);
     if there.is_null() {
@@ -84,14 +84,14 @@ pub(crate) fn ensure_object<'v>(object: &'v mut Value, field: &str) -> Option<&'
 }
 
 /// Applies `edit` to every element of the list at a dotted path.
-pub(crate) fn each(object: &mut Value, fields: &'static str, edit: impl FnMut(&mut Value)) {
+pub fn each(object: &mut Value, fields: &'static str, edit: impl FnMut(&mut Value)) {
     if let Some(Value::Array(list)) = find(object, fields) {
         list.iter_mut().for_each(edit);
     }
 }
 
 /// Applies `edit` to the value at a dotted path, if it is set.
-pub(crate) fn with(object: &mut Value, fields: &'static str, edit: impl FnOnce(&mut Value)) {
+pub fn with(object: &mut Value, fields: &'static str, edit: impl FnOnce(&mut Value)) {
     if let Some(value) = find(object, fields)
         && !value.is_null()
     {
@@ -100,20 +100,20 @@ pub(crate) fn with(object: &mut Value, fields: &'static str, edit: impl FnOnce(&
 }
 
 /// Returns the string at a dotted path, or "".
-pub(crate) fn text<'v>(object: &'v Value, fields: &'static str) -> &'v str {
+pub fn text<'v>(object: &'v Value, fields: &'static str) -> &'v str {
     let found = field_check::split(fields).try_fold(object, |at, field| at.get(field));
     found.and_then(Value::as_str).unwrap_or("")
 }
 
 /// Restores the old object's labels, which an update of the status subresource must not change.
-pub(crate) fn keep_labels(new: &mut Value, old: &Value) {
+pub fn keep_labels(new: &mut Value, old: &Value) {
     if let (Some(metadata), Some(was)) = (new.get_mut("metadata"), old.get("metadata")) {
         take_from(metadata, was, "labels");
     }
 }
 
 /// Adds a finalizer, as the admission plugin StorageObjectInUseProtection does.
-pub(crate) fn add_finalizer(object: &mut Value, finalizer: &str) {
+pub fn add_finalizer(object: &mut Value, finalizer: &str) {
     let Some(metadata) = ensure_object(object, "metadata") else { return };
     let mut list =
         metadata.get("finalizers").and_then(Value::as_array).cloned().unwrap_or_default();

@@ -12,14 +12,14 @@ const NOT_AN_ADDRESS: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001
 const NOT_A_NETWORK: &str = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
 
 /// Validates an IP address, accepting the legacy IPv4 form with leading zeros.
-pub(crate) fn legacy(at: &At, errors: &mut FieldErrors) {
+pub fn legacy(at: &At, errors: &mut FieldErrors) {
     if parse(at.text()).is_none() {
         at.invalid_as(errors, at.text(), NOT_AN_ADDRESS);
     }
 }
 
 /// Parses an IP address. Leading zeros are read as decimal, as Kubernetes has always done.
-pub(crate) fn parse(text: &str) -> Option<IpAddr> {
+pub fn parse(text: &str) -> Option<IpAddr> {
     if text.contains(':') {
         return text.parse().ok();
     }
@@ -39,7 +39,7 @@ pub(crate) fn parse(text: &str) -> Option<IpAddr> {
 
 /// Returns the warning for an address that is accepted, but that other programs may read
 /// differently.
-pub(crate) fn warning(at: &At) -> Option<String> {
+pub fn warning(at: &At) -> Option<String> {
     let text = at.text();
     let address = parse(text)?;
     let canonical_text = address.to_canonical().to_string();
@@ -58,7 +58,7 @@ pub(crate) fn warning(at: &At) -> Option<String> {
 }
 
 /// Rejects an IP address that is not in canonical form.
-pub(crate) fn canonical(at: &At, errors: &mut FieldErrors) {
+pub fn canonical(at: &At, errors: &mut FieldErrors) {
     let text = at.text();
     let canonical_text = parse(text).map(|address| address.to_string());
     if let Some(canonical_text) = canonical_text.filter(|canonical_text| canonical_text != text) {
@@ -68,7 +68,7 @@ pub(crate) fn canonical(at: &At, errors: &mut FieldErrors) {
 
 /// Rejects addresses that other hosts cannot use as a destination: unspecified, loopback and
 /// link-local addresses.
-pub(crate) fn usable(at: &At, errors: &mut FieldErrors) {
+pub fn usable(at: &At, errors: &mut FieldErrors) {
     let Some(address) = parse(at.text()) else { return };
     let (link_local, multicast) = match address {
         IpAddr::V4(v4) => (v4.is_link_local(), v4.octets()[..3] == [224, 0, 0]),
@@ -93,14 +93,14 @@ pub(crate) fn usable(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates a CIDR: an address and a prefix length.
-pub(crate) fn network(at: &At, errors: &mut FieldErrors) {
+pub fn network(at: &At, errors: &mut FieldErrors) {
     if parse_network(at.text()).is_none() {
         at.invalid_as(errors, at.text(), NOT_A_NETWORK);
     }
 }
 
 /// Parses a CIDR into its address and prefix length.
-pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
+pub fn parse_network(text: &str) -> Option<IpNet> {
     let (address, bits) = text.split_once('/')?;
     let address = parse(address)?;
     let bits: u8 = bits.bytes().all(|byte| byte.is_ascii_digit()).then(|| bits.parse().ok())??;
@@ -108,7 +108,7 @@ pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
 }
 
 /// Returns whether `inner` is a strict subnet of `outer`.
-pub(crate) fn is_strictly_inside(inner: IpNet, outer: IpNet) -> bool {
+pub fn is_strictly_inside(inner: IpNet, outer: IpNet) -> bool {
     inner.prefix_len() > outer.prefix_len() && outer.contains(&inner)
 }
 

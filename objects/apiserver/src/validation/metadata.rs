@@ -54,12 +54,12 @@ impl NameRule {
 /// The maximum size of an object's annotations. *Units*: bytes of all keys and values together.
 const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
 /// The maximum length of a field manager's name.
-pub(crate) const MANAGER_BYTES_MAX: usize = 128;
+pub const MANAGER_BYTES_MAX: usize = 128;
 const SUBRESOURCE_BYTES_MAX: usize = 256;
 
 /// Validates the metadata of an object that is about to be created, or that is in the form in which
 /// it will be stored.
-pub(crate) fn validate(metadata: &At, rule: NameRule, namespaced: bool, errors: &mut FieldErrors) {
+pub fn validate(metadata: &At, rule: NameRule, namespaced: bool, errors: &mut FieldErrors) {
     let generate = metadata.at("generateName");
     if !generate.is_empty() {
         for fault in rule.faults(generate.text(), true) {
@@ -115,7 +115,7 @@ fn managers(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates the metadata of an update against the old object.
-pub(crate) fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
+pub fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     if old.has("deletionTimestamp") {
         no_new_finalizers(&new.at("finalizers"), &old.at("finalizers"), errors);
     }
@@ -139,7 +139,8 @@ pub(crate) fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     validate_common(new, errors);
 }
 
-pub(crate) fn annotations(at: &At, errors: &mut FieldErrors) {
+/// Validates the keys and the total size of annotations.
+pub fn annotations(at: &At, errors: &mut FieldErrors) {
     let mut bytes = 0;
     for (key, value) in at.entries() {
         bytes += key.len() + value.text().len();
@@ -229,14 +230,14 @@ fn finalizers(at: &At, errors: &mut FieldErrors) {
 const KNOWN_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 
 /// Checks that each finalizer without a domain is a standard Kubernetes finalizer.
-pub(crate) fn known_finalizers(list: &At, errors: &mut FieldErrors) {
+pub fn known_finalizers(list: &At, errors: &mut FieldErrors) {
     for item in list.items() {
         known_finalizer(&item, item.text(), errors);
     }
 }
 
 /// Checks that a finalizer is standard or has a domain. Reports the error at `place`.
-pub(crate) fn known_finalizer(place: &At, name: &str, errors: &mut FieldErrors) {
+pub fn known_finalizer(place: &At, name: &str, errors: &mut FieldErrors) {
     if !name.contains('/') && !KNOWN_FINALIZERS.contains(&name) {
         let message = "name is neither a standard finalizer name nor is it fully qualified";
         place.invalid_as(errors, name, message);

@@ -2,11 +2,11 @@
 //!
 //! Must not know: any kind.
 
-pub(crate) mod at;
-pub(crate) mod checks;
-pub(crate) mod conditions;
-pub(crate) mod edit;
+pub mod at;
+pub mod checks;
+pub mod conditions;
+pub mod edit;
 pub(crate) mod field_check;
-pub(crate) mod ip;
-pub(crate) mod metadata;
-pub(crate) mod url;
+pub mod ip;
+pub mod metadata;
+pub mod url;

@@ -33,7 +33,7 @@ enum UrlError {
 }
 
 /// Returns Go's parse error for the text, or `None` if it is a valid URL.
-pub(crate) fn fault(text: &str) -> Option<String> {
+pub fn fault(text: &str) -> Option<String> {
     let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
     let (displayed, reason) = match parse(url) {
         Err(reason) => (url, reason),

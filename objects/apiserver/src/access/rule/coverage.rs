@@ -19,15 +19,15 @@ const PERMISSION_BYTES: usize = 64;
 
 /// The permissions that are not granted.
 #[derive(Debug, Default)]
-pub(crate) struct Missing {
+pub struct Missing {
     /// The missing permissions, each as a rule with a single verb, group, resource and name.
-    pub(crate) rules: Vec<PolicyRule>,
+    pub rules: Vec<PolicyRule>,
     /// Whether the comparison stopped at a limit, in which case more permissions may be missing.
-    pub(crate) is_incomplete: bool,
+    pub is_incomplete: bool,
 }
 
 /// Returns the permissions in `wanted` that no rule of `owned` grants.
-pub(crate) fn missing<'r>(
+pub fn missing<'r>(
     owned: impl IntoIterator<Item = &'r PolicyRule>,
     wanted: &[PolicyRule],
 ) -> Missing {

@@ -50,7 +50,7 @@ pub(crate) async fn run_controller(registry: Arc<Registry>) {
     ) else {
         return;
     };
-    let (existing, defined, changed) = (Mirror::new(), Mirror::new(), Notify::new());
+    let (existing, defined, changed) = (Mirror::default(), Mirror::default(), Notify::new());
     let rounds = async {
         loop {
             changed.notified().await;

@@ -30,7 +30,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 pub struct EtcdTls {
     /// The client configuration, which is reloaded from the files. `None` if no file is configured.
-    pub(crate) config: Option<Arc<Reloading<ClientConfig>>>,
+    pub config: Option<Arc<Reloading<ClientConfig>>>,
 }
 
 impl EtcdTls {
