@@ -5,25 +5,19 @@
 //! definition and the hooks of its kind, `cache` serves reads, and `storage` persists writes. Must
 //! not know: how the store works.
 
-pub mod access;
 pub mod admission;
 mod aggregation;
 pub mod audit;
 mod authenticators;
-pub mod cache;
-mod calls;
 mod controllers;
-pub mod encryption;
 mod fairness;
-mod metrics;
 pub mod registry;
 pub mod resources;
 pub mod rest;
-pub mod selector;
 pub mod serve;
-pub mod status;
-pub mod storage;
-pub mod tables;
 #[cfg(test)]
 mod tests;
-mod validation;
+
+pub use api_base::{access, selector, status, tables};
+use api_base::{calls, metrics, validation};
+pub use api_storage::{cache, encryption, storage};

@@ -7,10 +7,11 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
-const CRATE: &str = "objects/apiserver/src/";
+/// The crates of the API server, below `objects/`.
+const CRATES: &[&str] = &["api-base/src/", "api-storage/src/", "apiserver/src/"];
 const FACTS: &str = include_str!("../../../objects/schema/facts/kubernetes-1.37");
 
-/// Files and folders of the crate that may name kinds.
+/// Files and folders of these crates that may name kinds.
 const MAY_NAME: &[&str] = &[
     // Impersonating a service account or a node is authorized against that resource.
     "access/impersonation.rs",
@@ -50,7 +51,8 @@ static KIND_NAMES: LazyLock<HashSet<&str>> = LazyLock::new(|| {
 });
 
 fn is_outside(path: &str, folders: &[&str]) -> bool {
-    let file = path.strip_prefix(CRATE);
+    let file = path.strip_prefix("objects/");
+    let file = file.and_then(|file| CRATES.iter().find_map(|folder| file.strip_prefix(folder)));
     file.is_some_and(|file| !folders.iter().any(|folder| file.starts_with(folder)))
 }
 

@@ -3,7 +3,6 @@
 //! `policy` selects the requests to record, `record` tracks one request, and `writer` moves disk
 //! writes off the request path. Must not know: authorization rules; the structure of any kind.
 
-mod annotations;
 mod policy;
 mod record;
 mod subject;
@@ -12,7 +11,7 @@ mod writer;
 use std::io::{self, Write};
 use std::time::Duration;
 
-pub use annotations::Annotations;
+pub use api_base::audit::Annotations;
 pub use policy::{AuditPolicy, AuditPolicyError};
 pub(crate) use record::{AuditedBody, AuditedResponse, Record, RequestHead};
 pub(crate) use subject::{AuditSubject, AuditedObject};

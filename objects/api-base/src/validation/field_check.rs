@@ -35,7 +35,7 @@ impl FieldCheck {
     pub(super) const BUILT_IN: Self = Self([Expected::BuiltIn; _]);
 
     /// Accepts the fields of one built-in type.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(super) fn of_type(id: TypeId) -> Self {
         Self([Expected::Struct(id); _])
     }

@@ -4,10 +4,11 @@
 //! validation messages. Invariant: an error message never contains a key.
 
 use std::collections::HashSet;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use api_base::status::{BadValue, FieldErrors, quoted};
+use api_base::validation::at::At;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use schema::Value;
@@ -16,8 +17,6 @@ use schema::decode::{self, DecodeError, Limits};
 use super::cipher::Cipher;
 use super::kms::{KmsProvider, settings};
 use super::rules::{GroupResource, Provider, Rules};
-use crate::status::{BadValue, FieldErrors, quoted};
-use crate::validation::at::At;
 
 const API_VERSION: &str = "apiserver.config.k8s.io/v1";
 const KIND: &str = "EncryptionConfiguration";

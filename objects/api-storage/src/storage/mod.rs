@@ -16,9 +16,11 @@
 mod compaction;
 mod error;
 mod etcd;
+#[cfg(any(test, feature = "testing"))]
 mod memory;
+#[cfg(any(test, feature = "testing"))]
 pub mod suite;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod types;
 mod write_progress;
@@ -31,6 +33,7 @@ use bytes::Bytes;
 pub use compaction::{CompactionRound, Compactor};
 pub use error::{StorageError, WriteCertainty};
 pub use etcd::{EtcdOptions, EtcdStorage, EtcdTls, GrpcService, ServiceError};
+#[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryStorage;
 pub use types::{
     ChangeBatch, ChangeKind, KeyChange, KeyState, PageRequest, PageResponse, Revision,

@@ -1,13 +1,13 @@
 //! Measures the cost of large lists and many watchers for a watch cache over in-memory storage:
-//! `cargo run --release -p engram-apiserver --example cache_load`.
+//! `cargo run --release -p engram-api-storage --features testing --example cache_load`.
 //!
 //! The program prints its measurements and does not check them against any limit.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engram_apiserver::cache::{Cache, ListJson, ListQuery, ObjectShape, Selection, WatchQuery};
-use engram_apiserver::storage::{MemoryStorage, Revision, Storage, WriteOutcome};
+use engram_api_storage::cache::{Cache, ListJson, ListQuery, ObjectShape, Selection, WatchQuery};
+use engram_api_storage::storage::{MemoryStorage, Revision, Storage, WriteOutcome};
 
 const OBJECTS: usize = 10_000;
 const OBJECT_BYTES: usize = 1_000;
@@ -99,7 +99,7 @@ async fn measure_watchers(storage: &MemoryStorage, cache: &Arc<Cache>, revisions
             let mut bytes = 0;
             for _ in 0..CHANGES {
                 match watcher.next().await {
-                    Some(engram_apiserver::cache::WatchEvent::Modified(object)) => {
+                    Some(engram_api_storage::cache::WatchEvent::Modified(object)) => {
                         bytes += object.line().len()
                     }
                     other => panic!("{other:?}"),

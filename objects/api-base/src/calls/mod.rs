@@ -16,7 +16,7 @@ mod destination;
 mod error;
 mod nodes;
 mod relay;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod trust;
 

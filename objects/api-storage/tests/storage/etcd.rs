@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use engram_apiserver::storage::Storage;
+use engram_api_storage::storage::Storage;
 use programs::Process;
 use tempfile::TempDir;
 

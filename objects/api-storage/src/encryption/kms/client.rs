@@ -14,7 +14,6 @@ use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 
 use super::error::RpcError;
-use crate::registry::Seams;
 
 /// A plugin's response to a `Status` request.
 #[derive(Message)]
@@ -78,14 +77,15 @@ impl KmsClient {
     }
 
     pub(super) async fn encrypt(&self, secret: &[u8]) -> Result<WrappedSecret, RpcError> {
-        let (input, uid) = (secret.to_vec(), Seams::default().uid());
+        let (input, uid) = (secret.to_vec(), uuid::Uuid::new_v4().to_string());
         let request = CipherRequest { input, uid, ..CipherRequest::default() };
         self.call("/v2.KeyManagementService/Encrypt", request).await
     }
 
     pub(super) async fn decrypt(&self, wrapped: WrappedSecret) -> Result<Vec<u8>, RpcError> {
         let WrappedSecret { ciphertext: input, key_id, annotations } = wrapped;
-        let request = CipherRequest { input, uid: Seams::default().uid(), key_id, annotations };
+        let request =
+            CipherRequest { input, uid: uuid::Uuid::new_v4().to_string(), key_id, annotations };
         let response: DecryptResponse =
             self.call("/v2.KeyManagementService/Decrypt", request).await?;
         Ok(response.plaintext)

@@ -8,12 +8,12 @@
 //!
 //! Must not know: the listed resource.
 
+use api_base::status::quoted;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, URL_SAFE_NO_PAD};
 use base64::{Engine as _, alphabet};
 use serde::{Deserialize, Serialize};
 
 use super::CacheError;
-use crate::status::quoted;
 use crate::storage::Revision;
 
 const VERSION: &str = "meta.k8s.io/v1";

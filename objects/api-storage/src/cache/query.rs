@@ -133,5 +133,5 @@ pub(super) fn invalid_resource_version(text: &str) -> String {
 pub fn parse_uint_error(text: &str) -> String {
     let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let reason = if digits { "value out of range" } else { "invalid syntax" };
-    format!("strconv.ParseUint: parsing {}: {reason}", crate::status::quoted(text))
+    format!("strconv.ParseUint: parsing {}: {reason}", api_base::status::quoted(text))
 }

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use api_base::status::aggregated;
+
 use super::cipher::{Cipher, OpenError};
 use super::kms::{KmsError, KmsProvider};
-use crate::status::aggregated;
 
 /// The prefix of every encrypted value.
 const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";

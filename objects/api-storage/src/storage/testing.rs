@@ -26,6 +26,7 @@ pub enum LostWrite {
 
 /// An in-memory storage that can cut, reject and delay watches, and report writes as having an
 /// unknown outcome.
+#[derive(Debug)]
 pub struct Breakable {
     pub(crate) memory: MemoryStorage,
     /// A counter that is incremented to cut all open watches.
@@ -53,19 +54,23 @@ impl Breakable {
         })
     }
 
-    pub(crate) fn cut(&self) {
+    /// Ends all open watches.
+    pub fn cut(&self) {
         self.cut.send_modify(|count| *count += 1);
     }
 
-    pub(crate) fn reject_watches(&self, reject: bool) {
+    /// Sets whether new watches are rejected.
+    pub fn reject_watches(&self, reject: bool) {
         self.reject.send_replace(reject);
     }
 
-    pub(crate) fn hold(&self, hold: bool) {
+    /// Sets whether open watches hold back their events.
+    pub fn hold(&self, hold: bool) {
         self.hold.send_replace(hold);
     }
 
-    pub(crate) fn silence(&self) {
+    /// Stops new watches from reporting their progress.
+    pub fn silence(&self) {
         self.silent.store(true, Ordering::Relaxed);
     }
 

@@ -22,6 +22,7 @@ use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
 /// The response that the test server sends.
+#[derive(Debug)]
 pub enum Reply {
     /// Responds with 200 and this JSON.
     Json(String),
@@ -43,7 +44,8 @@ pub struct HttpsServer {
     pub(crate) port: u16,
     /// The server's self-signed certificate in PEM format, for use as a CA bundle.
     pub ca: Bytes,
-    pub(crate) connections: Arc<AtomicUsize>,
+    /// The number of connections accepted so far.
+    pub connections: Arc<AtomicUsize>,
     /// The number of requests received so far.
     pub requests: Arc<AtomicUsize>,
     serving: JoinHandle<()>,

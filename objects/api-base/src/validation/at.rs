@@ -47,7 +47,7 @@ impl<'p, 'v> At<'p, 'v> {
     }
 
     /// Returns the root of an object of a built-in type, whose paths must exist in that type.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn of_type(value: &'v Value, type_id: schema::types::TypeId) -> Self {
         At { check: FieldCheck::of_type(type_id), ..Self::root(value) }
     }

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::calls::trust;
 use credentials::TrustedCertificates;
 use credentials::reload::{FileError, PairFiles, Reloading};
 use http::Uri;
@@ -20,8 +21,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tower::ServiceExt as _;
-
-use crate::calls::trust;
 
 /// How long connecting, and then the handshake, may take before the next endpoint is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

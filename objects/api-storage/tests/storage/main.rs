@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use engram_apiserver::storage::{
+use engram_api_storage::storage::{
     EtcdOptions, EtcdStorage, Revision, Storage, StorageError, WatchFrom, WriteCertainty,
     WriteOutcome, suite,
 };

@@ -22,4 +22,4 @@ pub mod rule;
 pub mod tokens;
 pub mod user;
 
-pub use attributes::{Attributes, QuerySelection, Verb};
+pub use attributes::{Attributes, FindServed, QuerySelection, Verb};

@@ -3,11 +3,11 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use api_base::status::{FieldErrors, quoted};
+use api_base::validation::at::At;
 use schema::Value;
 
 use super::{KmsClient, KmsProvider};
-use crate::status::{FieldErrors, quoted};
-use crate::validation::at::At;
 
 pub(crate) const MEMBERS: [&str; 5] = ["apiVersion", "name", "endpoint", "timeout", "cachesize"];
 /// The default timeout for calls to a plugin. Compat: the same value as in kube-apiserver.
