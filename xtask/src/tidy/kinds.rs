@@ -21,9 +21,11 @@ const MAY_NAME: &[&str] = &[
     "admission/",
     // One field of an audit rule has the same name as a resource.
     "audit/policy.rs",
-    // These authenticators and controllers read specific objects.
+    // These parts of the server read specific objects.
     "authenticators/",
+    "authorizers/",
     "controllers/",
+    "resource_metrics/",
     "resources/",
     // These files handle resources that are evaluated immediately and never stored.
     "rest/component_statuses.rs",
@@ -38,7 +40,17 @@ const MAY_NAME: &[&str] = &[
 ];
 
 /// The folders that may import from `resources`. `serve/` passes the kinds to the registry.
-const MAY_USE: &[&str] = &["admission/", "controllers/", "resources/", "rest/streams/", "serve/"];
+const MAY_USE: &[&str] = &[
+    "authorizers/",
+    "fairness/mod.rs",
+    "resource_metrics/",
+    "rest/proxy.rs",
+    "admission/",
+    "controllers/",
+    "resources/",
+    "rest/streams/",
+    "serve/",
+];
 
 static KIND_NAMES: LazyLock<HashSet<&str>> = LazyLock::new(|| {
     let resources = FACTS.lines().filter_map(|line| line.strip_prefix("resource "));

@@ -88,3 +88,8 @@ pub fn service_account(user: &str) -> Option<(&str, &str)> {
 pub fn service_account_groups(namespace: &str) -> Vec<String> {
     vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")]
 }
+
+/// Returns the node name if the user is a node.
+pub fn node_of(user: &User) -> Option<&str> {
+    user.name.strip_prefix("system:node:").filter(|_| user.is_in("system:nodes"))
+}

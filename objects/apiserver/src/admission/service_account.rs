@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
 use crate::registry::object;
 use crate::resources::core::pod::MIRROR_ANNOTATION;
-use crate::resources::node_authorizer::references;
+use crate::resources::core::references;
 use crate::status::{Status, quoted};
 
 const DEFAULT: &str = "default";

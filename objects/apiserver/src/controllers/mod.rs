@@ -4,4 +4,6 @@
 //! Must not know: how requests are handled.
 
 pub(crate) mod api_services;
+pub(crate) mod custom_resources;
 pub(crate) mod flow_control;
+pub(crate) mod service_leaks;

@@ -33,10 +33,8 @@ use self::metrics::{FlowCounters, FlowMetrics};
 use self::rules::FlowRule;
 use self::shares::LevelSettings;
 use crate::access::action::Action;
+use crate::resources::flowcontrol::defaults::CATCH_ALL;
 use crate::tables::read::{integer, text};
-
-/// The name of the flow schema for requests that match no other schema.
-pub(crate) const CATCH_ALL: &str = "catch-all";
 
 /// A flow schema with its priority level, which together define how one class of requests is
 /// handled.

@@ -101,19 +101,30 @@ pub(crate) struct OldVersion {
 #[derive(Clone, Copy)]
 pub struct Kinds {
     kinds: &'static [Kind],
+    more_kinds: &'static [Kind],
     old_versions: &'static [OldVersion],
 }
 
 impl std::fmt::Debug for Kinds {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.kinds.iter().map(|kind| (kind.group, kind.name))).finish()
+        f.debug_list().entries(self.iter().map(|kind| (kind.group, kind.name))).finish()
     }
 }
 
 impl Kinds {
     /// Creates a table of the given kinds.
     pub const fn new(kinds: &'static [Kind]) -> Self {
-        Self { kinds, old_versions: &[] }
+        Self { kinds, more_kinds: &[], old_versions: &[] }
+    }
+
+    /// Adds kinds that the server implements itself.
+    #[must_use]
+    pub const fn with_more_kinds(self, more_kinds: &'static [Kind]) -> Self {
+        Self { more_kinds, ..self }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &'static Kind> + use<> {
+        self.kinds.iter().chain(self.more_kinds)
     }
 
     pub(crate) const fn with_old_versions(self, old_versions: &'static [OldVersion]) -> Self {
@@ -128,7 +139,7 @@ impl Kinds {
     /// table.
     pub fn get(&self, group: &str, name: &str) -> &'static Kind {
         static GENERIC_KIND: Kind = Kind::of("", "");
-        let found = self.kinds.iter().find(|kind| kind.name == name && kind.group == group);
+        let found = self.iter().find(|kind| kind.name == name && kind.group == group);
         found.unwrap_or(&GENERIC_KIND)
     }
 }

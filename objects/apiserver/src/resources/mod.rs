@@ -9,29 +9,22 @@ mod apps;
 mod autoscaling;
 mod batch;
 pub(crate) mod certificates;
-mod coordination;
+pub(crate) mod coordination;
 pub(crate) mod core;
 pub(crate) mod default_class;
 mod discovery;
 mod events;
 pub(crate) mod flowcontrol;
-pub(crate) mod metrics;
 pub(crate) mod networking;
 mod node;
-pub(crate) mod node_authorizer;
 mod old_versions;
 mod policy;
 pub(crate) mod rbac;
 mod resource;
 mod scheduling;
-pub(crate) mod simulated;
 pub(crate) mod storage;
 mod storagemigration;
 
-pub(crate) use self::core::service::leaks::free_leaked_addresses;
-#[cfg(test)]
-pub(crate) use self::core::service::leaks::{UnusedAddresses, UnusedPorts};
-pub(crate) use self::core::service::reach::{no_endpoints, port_name};
 use crate::registry::{Kind, Kinds};
 
 /// All kinds that have built-in behavior beyond their schema, such as defaults and validation.
@@ -80,8 +73,6 @@ const ALL: &[Kind] = &[
     events::event::KIND,
     flowcontrol::flow_schema::KIND,
     flowcontrol::priority_level_configuration::KIND,
-    metrics::NODE,
-    metrics::POD,
     networking::ip_address::KIND,
     networking::ingress::KIND,
     networking::ingress_class::KIND,

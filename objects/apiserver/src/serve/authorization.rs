@@ -7,9 +7,9 @@ use futures::future::{BoxFuture, FutureExt as _, join_all};
 
 use crate::access::abac::AbacPolicies;
 use crate::access::authz::{AlwaysAllow, AlwaysDeny, Authorizer, Authorizers};
+use crate::authorizers::NodeAuthorizer;
+use crate::authorizers::Rbac;
 use crate::registry::Registry;
-use crate::resources::node_authorizer::NodeAuthorizer;
-use crate::resources::rbac::authorizer::Rbac;
 
 /// An authorization mode, as named in `--authorization-mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use super::bootstrap;
 use super::readiness::StartupSteps;
-use crate::controllers::{api_services, flow_control};
+use crate::controllers::{api_services, custom_resources, flow_control, service_leaks};
 use crate::registry::Registry;
-use crate::resources::apiextensions;
 use crate::rest::{ApiState, StartupStep};
 use crate::storage::{Compactor, Storage};
 
@@ -35,7 +34,7 @@ pub(super) async fn run_controllers(state: Arc<ApiState>, steps: StartupSteps) {
     let extensions =
         api_services::extensions::run_controller(Arc::clone(&registry), aggregator, ready);
     let (ready, served) = tokio::sync::oneshot::channel();
-    let definitions = apiextensions::serving::run_controller(Arc::clone(&registry), ready);
+    let definitions = custom_resources::run_controller(Arc::clone(&registry), ready);
     let caches = async {
         registry.ready().await;
         // Order: custom resources and extension APIs are served before the server reports that it
@@ -55,7 +54,7 @@ pub(super) async fn run_controllers(state: Arc<ApiState>, steps: StartupSteps) {
     let after_start = async {
         steps.wait_done().await;
         let fairness = flow_control::run_controller(&registry, state.seats.fairness());
-        let leaks = crate::resources::free_leaked_addresses(Arc::clone(&registry));
+        let leaks = service_leaks::free_leaked_addresses(Arc::clone(&registry));
         tokio::join!(fairness, leaks, api_services::local::run_controller(Arc::clone(&registry)));
     };
     tokio::join!(definitions, roles, extensions, after_start, state.certificates.warn_regularly());

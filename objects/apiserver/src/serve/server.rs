@@ -8,8 +8,6 @@ use futures::future::{join, join5};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::authorization;
-use super::background;
 use super::bootstrap::{self, ClusterAssumptions};
 use super::identity::ServerIdentity;
 use super::issuance::Issuance;
@@ -18,10 +16,10 @@ use super::options::Options;
 use super::pki::{PkiError, token_key_file};
 use super::readiness::StartupSteps;
 use super::tls::ServingTls;
+use super::{authorization, background};
 use crate::access::authn::TokenCheck;
 use crate::access::issuer::{Issuer, KeyFileError};
 use crate::access::tokens::TokensError;
-use crate::admission;
 use crate::authenticators::{AccountTokenCheck, BootstrapTokenCheck, LegacyTokenCheck};
 use crate::controllers::flow_control;
 use crate::registry::{Cidr, InvalidCidr, Registry, RegistryOptions};
@@ -30,6 +28,7 @@ use crate::rest::{
     self, ApiMetrics, ApiState, Documents, Health, InflightLimits, RunningWrites, WatchTurns,
 };
 use crate::storage::Storage;
+use crate::{admission, resource_metrics};
 
 /// An error that prevents the server from starting.
 #[derive(Debug, thiserror::Error)]
@@ -106,11 +105,12 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let issuer =
         Arc::new(Issuer::open(options.tokens.clone(), &token_key_file(&options.cert_dir))?);
     let registry_config = registry_options(cidr, Arc::clone(&issuer));
-    let registry = Registry::new(KINDS, Arc::clone(&storage), registry_config)
+    let kinds = KINDS.with_more_kinds(resource_metrics::KINDS);
+    let registry = Registry::new(kinds, Arc::clone(&storage), registry_config)
         .map_err(|error| ServeError::Option(error.to_string()))?;
     admission::install(&registry, &options.admission);
     if options.simulated_metrics {
-        crate::resources::metrics::serve(&registry);
+        resource_metrics::serve(&registry);
     }
     let checks = token_checks(&registry, &issuer, options.bootstrap_tokens);
     let authenticator = authenticator.with_checks(checks, issuer.audiences().to_vec());

@@ -237,7 +237,7 @@ async fn leaked_cluster_ip_is_released_on_the_third_repair_pass() {
         });
         api.create(addresses, address).await.expect("it is created");
     }
-    let mut unused = crate::resources::UnusedAddresses::default();
+    let mut unused = crate::controllers::service_leaks::UnusedAddresses::default();
     for _ in 0..3 {
         assert_eq!(
             api.list_names(addresses, ListOptions::default()).await.expect("listed").len(),
@@ -265,7 +265,7 @@ async fn leaked_node_port_is_released_after_three_repair_passes_without_changes(
     api.registry.storage().delete_if(&key, stored.revision).await.expect("it is removed");
     api.list_names("services", ListOptions::default()).await.expect("the cache has caught up");
 
-    let mut unused = crate::resources::UnusedPorts::default();
+    let mut unused = crate::controllers::service_leaks::UnusedPorts::default();
     for pass in 0..5 {
         if pass == 2 {
             api.create("services", with_port("kept", 30_002)).await.expect("it is created");

@@ -13,12 +13,14 @@ use async_trait::async_trait;
 use schema::Value;
 use serde_json::Map;
 
+use crate::access::user::node_of;
 use crate::registry::admission::{
     AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin,
 };
 use crate::registry::object;
+use crate::resources::coordination::lease::NODE_LEASE_NAMESPACE;
 use crate::resources::core::pod::MIRROR_ANNOTATION as MIRROR;
-use crate::resources::node_authorizer::{LEASES, node_of, references};
+use crate::resources::core::references;
 use crate::status::{Status, quoted};
 
 /// The labels in Kubernetes' domains that a node may set on itself, in addition to those under
@@ -109,8 +111,11 @@ impl RequestingNode<'_> {
             ("", "serviceaccounts", "token") => self.token(),
             ("certificates.k8s.io", "certificatesigningrequests", _) => self.signing_request(),
             ("certificates.k8s.io", "podcertificaterequests", _) => self.pod_certificate(),
-            ("coordination.k8s.io", "leases", _) if target.namespace != LEASES => {
-                Err(format!("can only access leases in the {LEASES:?} system namespace").into())
+            ("coordination.k8s.io", "leases", _) if target.namespace != NODE_LEASE_NAMESPACE => {
+                Err(format!(
+                    "can only access leases in the {NODE_LEASE_NAMESPACE:?} system namespace"
+                )
+                .into())
             }
             ("coordination.k8s.io", "leases", _) => self.require_own_name("node lease"),
             ("storage.k8s.io", "csinodes", "status") => {

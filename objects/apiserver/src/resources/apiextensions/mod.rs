@@ -1,13 +1,7 @@
-//! Validates CustomResourceDefinitions (CRDs) and serves the custom resources that they define.
+//! The kind CustomResourceDefinition (CRD): its validation, its accepted names and its conditions.
 
-mod conditions;
-mod conversion;
+pub(crate) mod conditions;
 pub(super) mod custom_resource_definition;
 mod deletion;
-mod finalizer;
-mod names;
-mod reading;
-pub(crate) mod serving;
-#[cfg(test)]
-mod tests;
-mod versions;
+pub(crate) mod names;
+pub(crate) mod versions;

@@ -13,7 +13,7 @@ use crate::tables::read::{text, texts};
 
 /// An index of the resource names and kind names that each CRD uses.
 #[derive(Debug, Default)]
-pub(super) struct TakenNames {
+pub(crate) struct TakenNames {
     /// The owners of resource names, keyed by group and then by name.
     resources: HashMap<String, Owners>,
     kinds: HashMap<String, Owners>,
@@ -27,15 +27,15 @@ type Owners = HashMap<String, HashSet<String>>;
 
 /// The names that are accepted for a CRD, and the conflict that blocks its other requested names,
 /// if any.
-pub(super) struct Acceptance {
-    pub(super) names: Value,
+pub(crate) struct Acceptance {
+    pub(crate) names: Value,
     /// The reason and message of the name conflict, if there is a conflict.
-    pub(super) conflict: Option<(&'static str, String)>,
+    pub(crate) conflict: Option<(&'static str, String)>,
 }
 
 impl TakenNames {
     /// Records a CRD's accepted names, and releases the names that it used before.
-    pub(super) fn put(&mut self, definition: &str, group: &str, names: &Value) {
+    pub(crate) fn put(&mut self, definition: &str, group: &str, names: &Value) {
         self.remove(definition, group);
         let own = self.by_definition.entry(definition.to_owned()).or_default();
         let mut claim = |owners: &mut HashMap<String, Owners>, name: &str| {
@@ -55,7 +55,7 @@ impl TakenNames {
     }
 
     /// Releases all names of a CRD.
-    pub(super) fn remove(&mut self, definition: &str, group: &str) {
+    pub(crate) fn remove(&mut self, definition: &str, group: &str) {
         let own = self.by_definition.remove(definition).unwrap_or_default();
         for owners in [&mut self.resources, &mut self.kinds] {
             let Some(group_names) = owners.get_mut(group) else { continue };
@@ -74,7 +74,7 @@ impl TakenNames {
 
     /// Decides which of the names that a CRD requests are accepted, given the names that it already
     /// has.
-    pub(super) fn accept_names(
+    pub(crate) fn accept_names(
         &self,
         definition: &str,
         group: &str,

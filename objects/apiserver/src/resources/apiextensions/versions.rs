@@ -9,7 +9,6 @@ use schema::structural::{SchemaPath, StructuralSchema, checks as schemas, is_kno
 use values::formats;
 use values::quote::quoted;
 
-use super::reading::{has_schema, preserves_unknown_fields};
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::read::{items, text};
 use crate::validation::at::At;
@@ -356,4 +355,15 @@ fn each_schema(schema: &Value, visit: &mut dyn FnMut(&Value)) {
         .into_iter()
         .flat_map(|map| map.values())
         .for_each(|one| each_schema(one, visit));
+}
+
+/// Returns whether the CRD sets `spec.preserveUnknownFields`, which is the default for CRDs created
+/// through `v1beta1`.
+pub(crate) fn preserves_unknown_fields(definition: &Value) -> bool {
+    definition["spec"]["preserveUnknownFields"] == true
+}
+
+/// Returns whether a version of a CRD has a schema.
+pub(crate) fn has_schema(version: &Value) -> bool {
+    version["schema"]["openAPIV3Schema"].is_object()
 }

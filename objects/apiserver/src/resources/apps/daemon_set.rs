@@ -4,15 +4,15 @@ use schema::Value;
 use serde_json::json;
 use values::selector::LabelSelector;
 
-use super::columns::{CONTAINERS, IMAGES, SELECTOR};
-use super::replicas::{
-    int_or_percent_value, validate_at_most_100_percent, validate_collision_count,
-    validate_count_or_percent, validate_counts,
-};
-use super::template::{format_strategy, validate_restart_always};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule};
 use crate::resources::core::pod;
+use crate::resources::core::workload::columns::{CONTAINERS, IMAGES, SELECTOR};
+use crate::resources::core::workload::replicas::{
+    int_or_percent_value, validate_at_most_100_percent, validate_collision_count,
+    validate_count_or_percent, validate_counts,
+};
+use crate::resources::core::workload::template::{format_strategy, validate_restart_always};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{integer, labels};

@@ -3,15 +3,15 @@
 use schema::Value;
 use serde_json::json;
 
-use super::columns::{CONTAINERS, IMAGES, READY_OF_DESIRED, SELECTOR};
-use super::replicas::{
-    int_or_percent_value, validate_at_most_100_percent, validate_collision_count,
-    validate_count_or_percent, validate_counts, validate_replica_subsets,
-};
-use super::template::{format_strategy, validate_selector_and_template};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule, Scale, StatusMetadata};
 use crate::resources::core::pod;
+use crate::resources::core::workload::columns::{CONTAINERS, IMAGES, READY_OF_DESIRED, SELECTOR};
+use crate::resources::core::workload::replicas::{
+    int_or_percent_value, validate_at_most_100_percent, validate_collision_count,
+    validate_count_or_percent, validate_counts, validate_replica_subsets,
+};
+use crate::resources::core::workload::template::{format_strategy, validate_selector_and_template};
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::integer;

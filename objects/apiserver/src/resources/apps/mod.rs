@@ -1,10 +1,7 @@
 //! The kinds of the API group `apps`.
 
-pub(crate) mod columns;
 pub(crate) mod controller_revision;
 pub(crate) mod daemon_set;
 pub(crate) mod deployment;
 pub(crate) mod replica_set;
-pub(crate) mod replicas;
 pub(crate) mod stateful_set;
-pub(crate) mod template;

@@ -2,12 +2,14 @@
 
 use schema::Value;
 
-use super::columns::{CONTAINERS, CURRENT, DESIRED, IMAGES, READY, SELECTOR};
-use super::replicas::{validate_counts, validate_replica_subsets};
-use super::template::validate_selector_and_template;
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule, Scale};
 use crate::resources::core::pod;
+use crate::resources::core::workload::columns::{
+    CONTAINERS, CURRENT, DESIRED, IMAGES, READY, SELECTOR,
+};
+use crate::resources::core::workload::replicas::{validate_counts, validate_replica_subsets};
+use crate::resources::core::workload::template::validate_selector_and_template;
 use crate::status::FieldErrors;
 use crate::tables::columns::{AGE, NAME, Printer};
 use crate::validation::at::At;

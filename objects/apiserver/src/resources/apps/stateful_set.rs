@@ -7,18 +7,18 @@ use serde_json::json;
 use values::formats;
 use values::selector::LabelSelector;
 
-use super::columns::{CONTAINERS, IMAGES, READY_OF_DESIRED};
-use super::replicas::{
-    EXCEEDS_REPLICAS, int_or_percent_value, validate_at_most_100_percent, validate_collision_count,
-    validate_count_or_percent, validate_counts,
-};
-use super::template::{format_strategy, validate_restart_always};
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule, Scale};
 use crate::resources::core::persistent_volume_claim::{
     add_claim_spec_warnings, default_claim, validate_claim_spec,
 };
 use crate::resources::core::pod;
+use crate::resources::core::workload::columns::{CONTAINERS, IMAGES, READY_OF_DESIRED};
+use crate::resources::core::workload::replicas::{
+    EXCEEDS_REPLICAS, int_or_percent_value, validate_at_most_100_percent, validate_collision_count,
+    validate_count_or_percent, validate_counts,
+};
+use crate::resources::core::workload::template::{format_strategy, validate_restart_always};
 use crate::status::{BadValue, FieldErrors};
 use crate::tables::columns::{AGE, NAME, Printer};
 use crate::validation::at::At;

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::registry::kind::Kind;
-use crate::resources::apps::columns::DESIRED;
+use crate::resources::core::workload::columns::DESIRED;
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::integer;
 

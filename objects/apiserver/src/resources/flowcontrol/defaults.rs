@@ -8,8 +8,9 @@ use serde_json::json;
 
 use crate::access::user::{AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 use crate::cache::ByName;
-use crate::fairness::CATCH_ALL;
 
+/// The name of the flow schema for requests that match no other schema.
+pub(crate) const CATCH_ALL: &str = "catch-all";
 /// The annotation that is `true` on objects whose spec the server resets to the default.
 pub(crate) const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 pub(super) const EXEMPT: &str = "exempt";

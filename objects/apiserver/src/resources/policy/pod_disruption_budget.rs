@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::registry::kind::{GENERIC, Hooks, Kind};
 use crate::registry::rules::{Generation, ResourceRule};
-use crate::resources::apps::replicas::{
+use crate::resources::core::workload::replicas::{
     validate_at_most_100_percent, validate_count_or_percent, validate_counts,
 };
 use crate::status::{BadValue, FieldErrors};

@@ -12,7 +12,6 @@ use async_trait::async_trait;
 use schema::Value;
 use serde_json::json;
 
-use super::authorizer::put;
 use super::grants::{Grants, RbacPart};
 use super::{GROUP, VERSION};
 use crate::access::action::{ActedOn, Action};
@@ -137,7 +136,7 @@ impl RoleAuthor<'_> {
             let listed =
                 listed.map_err(|error| errors::from_cache_error(&resource, "list", error))?;
             for object in &listed.items {
-                put(&mut grants, part, object);
+                grants.put_cached(part, object);
             }
         }
         Ok(grants)

@@ -13,11 +13,12 @@ use crate::access::action::Action;
 use crate::access::authz::KnownRules;
 use crate::access::rule::PolicyRule;
 use crate::access::user::{SERVICE_ACCOUNT, User};
+use crate::cache::Object;
 use crate::status::quoted;
 
 /// The kinds of RBAC objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RbacPart {
+pub(crate) enum RbacPart {
     ClusterRoles,
     Roles,
     ClusterBindings,
@@ -25,11 +26,11 @@ pub(super) enum RbacPart {
 }
 
 impl RbacPart {
-    pub(super) const ALL: [RbacPart; 4] =
+    pub(crate) const ALL: [RbacPart; 4] =
         [RbacPart::ClusterRoles, RbacPart::Roles, RbacPart::ClusterBindings, RbacPart::Bindings];
 
     /// Returns the plural resource name of this kind.
-    pub(super) fn plural(self) -> &'static str {
+    pub(crate) fn plural(self) -> &'static str {
         match self {
             RbacPart::ClusterRoles => "clusterroles",
             RbacPart::Roles => "roles",
@@ -41,7 +42,7 @@ impl RbacPart {
 
 /// An index of all known roles and bindings.
 #[derive(Debug, Default)]
-pub(super) struct Grants {
+pub(crate) struct Grants {
     /// The rules of each role, keyed by name for a ClusterRole and by `namespace/name` for a Role.
     roles: HashMap<String, Vec<PolicyRule>>,
     everywhere: Bindings,
@@ -82,9 +83,20 @@ struct Bindings {
 }
 
 impl Grants {
+    /// Adds or replaces a cached role or binding. Parsing cannot fail, because a cache
+    /// holds only valid JSON.
+    pub(crate) fn put_cached(&mut self, part: RbacPart, object: &Object) {
+        // Drop the object's grants, because the unreadable update may have revoked them.
+        if object.read_error().is_some() {
+            return self.remove(part, object.relative_key());
+        }
+        let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
+        self.put(part, object.relative_key(), &value);
+    }
+
     /// Adds or replaces a role or binding. `place` is its name, or `namespace/name` if it is
     /// namespaced.
-    pub(super) fn put(&mut self, part: RbacPart, place: &str, object: &Value) {
+    pub(crate) fn put(&mut self, part: RbacPart, place: &str, object: &Value) {
         let (namespace, name) = place.split_once('/').unwrap_or(("", place));
         match part {
             RbacPart::ClusterRoles | RbacPart::Roles => {
@@ -99,7 +111,7 @@ impl Grants {
     }
 
     /// Removes a role or binding.
-    pub(super) fn remove(&mut self, part: RbacPart, place: &str) {
+    pub(crate) fn remove(&mut self, part: RbacPart, place: &str) {
         match (part, place.split_once('/')) {
             (RbacPart::ClusterRoles | RbacPart::Roles, _) => drop(self.roles.remove(place)),
             (RbacPart::Bindings, Some((namespace, name))) => {
@@ -115,7 +127,7 @@ impl Grants {
     }
 
     /// Removes all objects of one RBAC kind.
-    pub(super) fn clear(&mut self, part: RbacPart) {
+    pub(crate) fn clear(&mut self, part: RbacPart) {
         match part {
             RbacPart::ClusterRoles => self.roles.retain(|place, _| place.contains('/')),
             RbacPart::Roles => self.roles.retain(|place, _| !place.contains('/')),
@@ -136,7 +148,7 @@ impl Grants {
     }
 
     /// Returns whether any of the user's rules allows an action.
-    pub(super) fn allow(&self, action: &Action<'_>) -> bool {
+    pub(crate) fn allow(&self, action: &Action<'_>) -> bool {
         self.allowing(action).is_some()
     }
 
@@ -149,7 +161,7 @@ impl Grants {
 
     /// Returns the reason why an action is allowed or denied, worded as in Kubernetes. The reason
     /// is empty if no rule matches.
-    pub(super) fn reason(&self, action: &Action<'_>) -> String {
+    pub(crate) fn reason(&self, action: &Action<'_>) -> String {
         if let Some(binding) = self.allowing(action) {
             return format!(
                 "RBAC: allowed by {} to {}",
@@ -165,14 +177,14 @@ impl Grants {
     }
 
     /// Returns a user's rules in a namespace, or the cluster-wide rules if `namespace` is empty.
-    pub(super) fn rules(&self, user: &User, namespace: &str) -> KnownRules {
+    pub(crate) fn rules(&self, user: &User, namespace: &str) -> KnownRules {
         let roles = self.roles(user, namespace);
         let rules = roles.rules().cloned().collect();
         KnownRules { rules, errors: roles.errors, is_incomplete: false }
     }
 
     /// Returns the roles of a user in a namespace, each once however often it is bound.
-    pub(super) fn roles(&self, user: &User, namespace: &str) -> BoundRoles<'_> {
+    pub(crate) fn roles(&self, user: &User, namespace: &str) -> BoundRoles<'_> {
         let (mut found, mut seen) = (BoundRoles::default(), BTreeSet::new());
         for binding in self.bindings(user, namespace).filter(|it| seen.insert(&it.role)) {
             match self.roles.get(&binding.role) {
@@ -184,21 +196,21 @@ impl Grants {
     }
 
     /// Returns the rules of a role, looked up by name or by `namespace/name`.
-    pub(super) fn role(&self, place: &str) -> Option<&[PolicyRule]> {
+    pub(crate) fn role(&self, place: &str) -> Option<&[PolicyRule]> {
         self.roles.get(place).map(Vec::as_slice)
     }
 }
 
 /// The roles that are bound to a user.
 #[derive(Default)]
-pub(super) struct BoundRoles<'g> {
+pub(crate) struct BoundRoles<'g> {
     roles: Vec<&'g [PolicyRule]>,
     /// An error message for each bound role that does not exist.
-    pub(super) errors: Vec<String>,
+    pub(crate) errors: Vec<String>,
 }
 
 impl<'g> BoundRoles<'g> {
-    pub(super) fn rules(&self) -> impl Iterator<Item = &'g PolicyRule> {
+    pub(crate) fn rules(&self) -> impl Iterator<Item = &'g PolicyRule> {
         self.roles.iter().copied().flatten()
     }
 }

@@ -1,10 +1,9 @@
-//! The kinds in the `rbac.authorization.k8s.io` API group, and the RBAC authorizer that uses them.
+//! The kinds in the `rbac.authorization.k8s.io` API group, and the permissions that they grant.
 
-pub(crate) mod authorizer;
 pub(crate) mod cluster_role;
 pub(crate) mod cluster_role_binding;
 mod escalation;
-mod grants;
+pub(crate) mod grants;
 #[cfg(test)]
 mod grants_tests;
 pub(crate) mod role;
@@ -12,5 +11,7 @@ pub(crate) mod role_binding;
 
 pub(crate) use escalation::changes_only_gc_fields;
 
-const GROUP: &str = "rbac.authorization.k8s.io";
-const VERSION: &str = "v1";
+/// The name of the API group.
+pub(crate) const GROUP: &str = "rbac.authorization.k8s.io";
+/// The version of the API group.
+pub(crate) const VERSION: &str = "v1";

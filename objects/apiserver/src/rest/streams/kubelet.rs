@@ -12,7 +12,7 @@ use schema::Value;
 use super::options::{self, LogOptions};
 use super::{StreamRequest, simulated};
 use crate::calls::{Backend, CallBody, host_and_port};
-use crate::resources::simulated::is_simulated;
+use crate::resources::core::simulated::is_simulated;
 use crate::rest::response::{self, Body, HttpResponse};
 use crate::rest::{forward, websocket};
 use crate::status::{Reason, Status, quoted};

@@ -13,7 +13,7 @@ use schema::Value;
 use super::links::LinkPrefix;
 use super::{StreamRequest, kubelet, options, simulated};
 use crate::calls::{Backend, CallBody, host_and_port};
-use crate::resources::simulated::{is_simulated, is_simulated_pod};
+use crate::resources::core::simulated::{is_simulated, is_simulated_pod};
 use crate::resources::{no_endpoints, port_name};
 use crate::rest::forward;
 use crate::rest::response::{self, HttpResponse};

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use schema::Value;
 use serde_json::json;
 
-use crate::resources::apps::columns::{CONTAINERS, IMAGES, SELECTOR};
+use crate::resources::core::workload::columns::{CONTAINERS, IMAGES, SELECTOR};
 use crate::tables::age::{human, read};
 use crate::tables::columns::{AGE, Column, NAME, Printer};
 use crate::tables::read::{at, integer, is_being_deleted, is_condition_true};

@@ -21,13 +21,13 @@ use crate::storage::WriteOutcome;
 
 /// The cluster addresses and node ports of a service.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct ServiceAddresses {
-    pub(super) addresses: Vec<String>,
-    pub(super) ports: Vec<u16>,
+pub(crate) struct ServiceAddresses {
+    pub(crate) addresses: Vec<String>,
+    pub(crate) ports: Vec<u16>,
 }
 
 impl ServiceAddresses {
-    pub(super) fn of(service: &Value) -> Self {
+    pub(crate) fn of(service: &Value) -> Self {
         let spec = &service["spec"];
         let list = spec["clusterIPs"].as_array().into_iter().flatten();
         let mut addresses: Vec<String> =
@@ -61,11 +61,11 @@ impl ServiceAddresses {
 }
 
 /// Allocates the cluster IPs and node ports for one write of a Service.
-pub(super) struct Allocator<'a> {
-    pub(super) registry: &'a Registry,
+pub(crate) struct Allocator<'a> {
+    pub(crate) registry: &'a Registry,
     /// The `services` resource, used to build error responses.
-    pub(super) resource: &'a ServedResource,
-    pub(super) dry_run: bool,
+    pub(crate) resource: &'a ServedResource,
+    pub(crate) dry_run: bool,
 }
 
 impl Allocator<'_> {
@@ -73,7 +73,7 @@ impl Allocator<'_> {
     ///
     /// *Errors*: 422 if an address or port is already allocated or out of range; nothing is
     /// allocated in that case.
-    pub(super) async fn take(
+    pub(crate) async fn take(
         &self,
         service: &mut Value,
         old: Option<&Value>,
@@ -288,7 +288,7 @@ impl Allocator<'_> {
 
 /// Releases the cluster IPs and node ports of the Service `gone`, except those that the Service
 /// `stays` still uses.
-pub(super) async fn release(registry: &Registry, gone: &Value, stays: Option<&Value>) {
+pub(crate) async fn release(registry: &Registry, gone: &Value, stays: Option<&Value>) {
     if registry.addresses().is_none() {
         return;
     }

@@ -1,10 +1,9 @@
 //! Service: a single address for a set of pods. A separate step allocates its addresses before
 //! validation.
 
-mod addresses;
+pub(crate) mod addresses;
 pub(crate) mod columns;
-pub(crate) mod leaks;
-mod node_ports;
+pub(crate) mod node_ports;
 mod ranges;
 pub(crate) mod reach;
 mod service_type;

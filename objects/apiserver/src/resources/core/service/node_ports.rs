@@ -13,13 +13,13 @@ use crate::status::Status;
 use crate::storage::{Revision, WriteOutcome};
 
 const PORTS_KEY: &str = "/ranges/servicenodeports";
-pub(super) const PORT_MIN: u16 = 30_000;
-pub(super) const PORT_MAX: u16 = 32_767;
+pub(crate) const PORT_MIN: u16 = 30_000;
+pub(crate) const PORT_MAX: u16 = 32_767;
 /// The maximum number of attempts to write the node port allocation.
 const ATTEMPTS_MAX: usize = 1000;
 
 /// Updates the node port allocation with `f`, and retries after a conflict.
-pub(super) async fn change_ports<F>(
+pub(crate) async fn change_ports<F>(
     registry: &Registry,
     resource: &ServedResource,
     dry_run: bool,
@@ -55,7 +55,7 @@ where
 }
 
 /// Returns the allocated node ports and the revision of their last change.
-pub(super) async fn taken_ports(
+pub(crate) async fn taken_ports(
     registry: &Registry,
     resource: &ServedResource,
 ) -> Result<(Vec<u16>, Revision), Status> {
@@ -68,7 +68,7 @@ pub(super) async fn taken_ports(
 
 /// Frees node ports, unless the allocation changed after `revision`. Returns whether the ports were
 /// freed.
-pub(super) async fn free_ports_at(
+pub(crate) async fn free_ports_at(
     registry: &Registry,
     resource: &ServedResource,
     unused: &[u16],
@@ -87,7 +87,7 @@ pub(super) async fn free_ports_at(
 
 /// The bitmap of allocated node ports. It is stored as a big-endian number without leading zero
 /// bytes, as Go's `big.Int` writes it. Bit n stands for the port `PORT_MIN + n`.
-pub(super) struct NodePorts {
+pub(crate) struct NodePorts {
     object: Value,
     /// The bitmap in little-endian order: port offset n is bit n%8 of byte n/8.
     bits: Vec<u8>,
@@ -131,12 +131,12 @@ impl NodePorts {
         (n / 8, 1 << (n % 8))
     }
 
-    pub(super) fn has(&self, port: u16) -> bool {
+    pub(crate) fn has(&self, port: u16) -> bool {
         let (byte, bit) = Self::place(port);
         self.bits.get(byte).is_some_and(|found| found & bit != 0)
     }
 
-    pub(super) fn set(&mut self, port: u16, taken: bool) {
+    pub(crate) fn set(&mut self, port: u16, taken: bool) {
         if !(PORT_MIN..=PORT_MAX).contains(&port) {
             return;
         }
@@ -155,7 +155,7 @@ impl NodePorts {
     /// are used last, so that they stay free for Services that do.
     ///
     /// *Source*: kube-apiserver reserves 1/32 of its range in the same way: `calculateRangeOffset`.
-    pub(super) fn free_from(&self, random: u64) -> Option<u16> {
+    pub(crate) fn free_from(&self, random: u64) -> Option<u16> {
         const OTHERS: u16 = PORT_MIN + (PORT_MAX - PORT_MIN + 1) / 32;
         let search = |from: u16, to: u16| {
             let count = u64::from(to - from) + 1;

@@ -9,7 +9,7 @@ use schema::Value;
 
 use crate::calls::{CallError, FindEndpoint, ServicePort};
 use crate::registry::Registry;
-use crate::resources::simulated::is_simulated_pod;
+use crate::resources::core::simulated::is_simulated_pod;
 use crate::status::{Status, quoted};
 use crate::tables::read::{items, text};
 

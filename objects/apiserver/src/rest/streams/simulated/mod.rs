@@ -12,7 +12,7 @@ use values::shell::{self, ScriptRun};
 
 pub(super) use self::exec::exec;
 pub(super) use self::log::log;
-use crate::resources::simulated::is_stopped;
+use crate::resources::core::simulated::is_stopped;
 use crate::status::{Reason, Status, quoted};
 use crate::tables::read::{items, text, text_or};
 

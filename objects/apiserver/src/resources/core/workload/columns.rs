@@ -38,7 +38,7 @@ pub(crate) const READY: Column =
         json!(integer(object, "status.readyReplicas"))
     });
 
-pub(super) const READY_OF_DESIRED: Column =
+pub(crate) const READY_OF_DESIRED: Column =
     Column::string("Ready", "The number of ready pods and of desired pods.", |o, _| {
         json!(format!("{}/{}", integer(o, "status.readyReplicas"), integer(o, "spec.replicas")))
     });

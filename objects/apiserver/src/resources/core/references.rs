@@ -7,7 +7,29 @@ use std::collections::HashMap;
 
 use schema::Value;
 
-use super::relations::RelatedObject;
+/// An object that a node may need.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct RelatedObject {
+    resource: &'static str,
+    /// The object's namespace; empty for cluster-scoped objects.
+    namespace: String,
+    name: String,
+}
+
+impl RelatedObject {
+    pub(crate) fn new(resource: &'static str, namespace: &str, name: &str) -> Self {
+        RelatedObject { resource, namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    /// Returns the plural name of the object's resource.
+    pub(crate) fn resource(&self) -> &'static str {
+        self.resource
+    }
+
+    fn is_named(&self) -> bool {
+        !self.name.is_empty()
+    }
+}
 
 fn text<'a>(value: &'a Value, field: &str) -> &'a str {
     value[field].as_str().unwrap_or_default()
@@ -18,7 +40,7 @@ fn items<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
 }
 
 /// Returns the objects that a pod refers to in its own namespace. Returns nothing for a mirror pod.
-pub(super) fn of_pod(pod: &Value) -> Vec<RelatedObject> {
+pub(crate) fn of_pod(pod: &Value) -> Vec<RelatedObject> {
     let mirrored = &pod["metadata"]["annotations"]["kubernetes.io/config.mirror"];
     // A node creates mirror pods itself, so they must not grant it access to anything.
     if mirrored.is_null() { all_pod_references(pod) } else { Vec::new() }
@@ -124,7 +146,7 @@ fn add_volume_references<'a>(volume: &'a Value, named: &mut Vec<(&'static str, &
 
 /// Returns the claim that a persistent volume is bound to, and the Secrets that a node needs to use
 /// the volume.
-pub(super) fn of_persistent_volume(volume: &Value) -> Option<(RelatedObject, Vec<RelatedObject>)> {
+pub(crate) fn of_persistent_volume(volume: &Value) -> Option<(RelatedObject, Vec<RelatedObject>)> {
     let spec = &volume["spec"];
     let claim = Some(&spec["claimRef"]).filter(|claim| claim.is_object())?;
     let namespace = text(claim, "namespace");

@@ -5,6 +5,12 @@
 //! established. Invariant: CRDs that arrive while a batch is processed form the next batch, and the
 //! catalogue changes once per batch, so the cost is linear in the number of CRDs.
 
+mod conversion;
+mod finalizer;
+mod reading;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +23,13 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
-use super::names::TakenNames;
-use super::{conditions, finalizer, reading};
 use crate::access::user::{MASTERS, User};
 use crate::cache::{FollowEvent, Object};
 use crate::registry::{
     CustomResource, Input, Registry, RequestContext, ServedResource, Target, UpdateOptions, object,
 };
+use crate::resources::apiextensions::conditions;
+use crate::resources::apiextensions::names::TakenNames;
 use crate::status::{Reason, Status};
 use crate::tables::read::{is_condition_true, text};
 
@@ -62,13 +68,13 @@ pub(crate) async fn run_controller(registry: Arc<Registry>, ready: oneshot::Send
 }
 
 /// Returns the served resource for CustomResourceDefinitions.
-pub(super) fn definitions_resource(registry: &Registry) -> Option<Arc<ServedResource>> {
+fn definitions_resource(registry: &Registry) -> Option<Arc<ServedResource>> {
     registry.resource("apiextensions.k8s.io", "v1", "customresourcedefinitions")
 }
 
 /// Writes the status of a CRD, on condition that the CRD still has the resourceVersion from which
 /// the status was computed.
-pub(super) async fn write_status(
+async fn write_status(
     registry: &Registry,
     resource: &Arc<ServedResource>,
     definition: Value,
@@ -84,7 +90,7 @@ pub(super) async fn write_status(
 }
 
 /// Returns the context for requests that the API server itself makes.
-pub(super) fn system_context() -> RequestContext {
+fn system_context() -> RequestContext {
     RequestContext {
         user: Arc::new(User::named("system:apiserver", MASTERS)),
         user_agent: "kube-apiserver".to_owned(),

@@ -13,7 +13,7 @@ const NO_DEADLINE: &str = "activeDeadlineSeconds in ReplicaSet is not Supported"
 
 /// Validates the selector and the pod template of a long-running workload. The selector must match
 /// the template's labels.
-pub(super) fn validate_selector_and_template(spec: &At, kind: &str, errors: &mut FieldErrors) {
+pub(crate) fn validate_selector_and_template(spec: &At, kind: &str, errors: &mut FieldErrors) {
     let selector = spec.at("selector");
     if selector.is_set() {
         checks::label_selector(&selector, errors);
@@ -54,7 +54,7 @@ fn validate_selected_template(template: &At, selector: &LabelSelector, errors: &
 /// Formats an unknown update strategy for an error message. Compat: the output uses Go's field
 /// names. `fields` lists the fields of `rollingUpdate`, each with the value that Go prints if the
 /// field is absent.
-pub(super) fn format_strategy(strategy: &At, fields: [(&'static str, &str); 2]) -> BadValue {
+pub(crate) fn format_strategy(strategy: &At, fields: [(&'static str, &str); 2]) -> BadValue {
     let kind = Value::from(strategy.text_of("type"));
     let rolling = strategy.at("rollingUpdate");
     let field = |(name, absent): (&'static str, &str)| {

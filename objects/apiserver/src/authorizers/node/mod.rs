@@ -6,7 +6,6 @@
 //!
 //! Compat: the rules and messages match kube-apiserver's node authorizer.
 
-pub(crate) mod references;
 mod relations;
 #[cfg(test)]
 mod tests;
@@ -19,13 +18,15 @@ use parking_lot::RwLock;
 use schema::{Value, roles};
 use tokio::sync::watch;
 
-use self::relations::{RelatedObject, RelationEnd, Relations};
+use self::relations::{RelationEnd, Relations};
 use crate::access::action::{ActedOn, Action, ActionObject};
 use crate::access::authz::{Authorizer, KnownRules};
 use crate::access::rule::PolicyRule;
-use crate::access::user::User;
+use crate::access::user::{User, node_of};
 use crate::cache::{FollowEvent, Object};
 use crate::registry::Registry;
+use crate::resources::coordination::lease::NODE_LEASE_NAMESPACE;
+use crate::resources::core::references::{self, RelatedObject};
 
 /// The resources that are watched to relate objects to nodes, as (group, resource).
 const FOLLOWED: [(&str, &str); 5] = [
@@ -38,9 +39,6 @@ const FOLLOWED: [(&str, &str); 5] = [
 /// The resources that the watched objects refer to.
 const NAMED: [&str; 5] =
     ["secrets", "configmaps", "persistentvolumeclaims", "serviceaccounts", "resourceclaims"];
-/// The namespace of the nodes' heartbeat Leases.
-pub(crate) const LEASES: &str = "kube-node-lease";
-
 /// The reason why a node's request is denied; empty if no reason is given.
 type DenialReason = Cow<'static, str>;
 
@@ -51,11 +49,6 @@ pub(crate) struct NodeAuthorizer {
     /// The static rules for every node, used for requests that do not depend on a specific object.
     rules: Vec<PolicyRule>,
     filled: watch::Sender<usize>,
-}
-
-/// Returns the node name if the user is a node.
-pub(crate) fn node_of(user: &User) -> Option<&str> {
-    user.name.strip_prefix("system:node:").filter(|_| user.is_in("system:nodes"))
 }
 
 impl NodeAuthorizer {
@@ -256,8 +249,10 @@ fn lease(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), DenialReason> {
     if !["get", "create", "update", "patch", "delete"].contains(&verb) {
         return Err("can only get, create, update, patch, or delete a node lease".into());
     }
-    if on.namespace != LEASES {
-        return Err(format!("can only access leases in the {LEASES:?} system namespace").into());
+    if on.namespace != NODE_LEASE_NAMESPACE {
+        let reason =
+            format!("can only access leases in the {NODE_LEASE_NAMESPACE:?} system namespace");
+        return Err(reason.into());
     }
     if verb != "create" && on.name != node {
         let reason = "can only access node lease with the same name as the requesting node";

@@ -4,18 +4,16 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use parking_lot::RwLock;
-use schema::Value;
 use tokio::sync::watch;
 
-use super::grants::{Grants, RbacPart};
-use super::{GROUP, VERSION};
 use crate::access::action::Action;
 use crate::access::authz::{Authorizer, KnownRules};
 use crate::access::user::User;
-use crate::cache::{Cache, FollowEvent, Object};
+use crate::cache::{Cache, FollowEvent};
 use crate::registry::Registry;
+use crate::resources::rbac::grants::{Grants, RbacPart};
+use crate::resources::rbac::{GROUP, VERSION};
 
 /// Authorizes requests using RBAC roles and bindings.
 #[derive(Debug)]
@@ -47,7 +45,7 @@ impl Rbac {
             match followed {
                 FollowEvent::All(objects) => {
                     grants.clear(part);
-                    objects.iter().for_each(|object| put(&mut grants, part, object));
+                    objects.iter().for_each(|object| grants.put_cached(part, object));
                     drop(grants);
                     self.filled.send_modify(|filled| {
                         if !filled.contains(&part) {
@@ -55,23 +53,12 @@ impl Rbac {
                         }
                     });
                 }
-                FollowEvent::Put(object) => put(&mut grants, part, &object),
+                FollowEvent::Put(object) => grants.put_cached(part, &object),
                 FollowEvent::Gone(object) => grants.remove(part, object.relative_key()),
             }
         };
         cache.follow(take).await;
     }
-}
-
-/// Adds or replaces a cached role or binding in `grants`. Parsing cannot fail, because a cache
-/// holds only valid JSON.
-pub(super) fn put(grants: &mut Grants, part: RbacPart, object: &Object) {
-    // Drop the object's grants, because the unreadable update may have revoked them.
-    if object.read_error().is_some() {
-        return grants.remove(part, object.relative_key());
-    }
-    let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
-    grants.put(part, object.relative_key(), &value);
 }
 
 #[async_trait]

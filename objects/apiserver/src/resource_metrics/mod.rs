@@ -12,9 +12,9 @@ use async_trait::async_trait;
 use schema::Value;
 use serde_json::json;
 
-use super::simulated::{is_simulated, is_stopped};
 use crate::cache::{ListPage, Object, ObjectShape};
 use crate::registry::{Behaviour, GetOptions, Kind, ListOptions, Registry, Target, VerbResponse};
+use crate::resources::core::simulated::{is_simulated, is_stopped};
 use crate::status::Status;
 use crate::storage::StoredValue;
 use crate::tables::columns::{Column, NAME, Printer};
@@ -23,10 +23,13 @@ use usage::ResourceUsage;
 
 const GROUP: &str = "metrics.k8s.io";
 
+/// The kinds of the API group.
+pub(crate) const KINDS: &[Kind] = &[NODE, POD];
+
 /// The request handling and table columns of NodeMetrics.
-pub(super) const NODE: Kind = Kind { name: "NodeMetrics", ..POD };
+const NODE: Kind = Kind { name: "NodeMetrics", ..POD };
 /// The request handling and table columns of PodMetrics.
-pub(super) const POD: Kind =
+const POD: Kind =
     Kind { printer: COLUMNS, behaviour: &SimulatedMetrics, ..Kind::of(GROUP, "PodMetrics") };
 
 const COLUMNS: Printer = Printer::of(&[

@@ -7,28 +7,7 @@
 
 use std::collections::HashMap;
 
-/// An object that a node may need.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct RelatedObject {
-    resource: &'static str,
-    /// The object's namespace; empty for cluster-scoped objects.
-    namespace: String,
-    name: String,
-}
-
-impl RelatedObject {
-    pub(super) fn new(resource: &'static str, namespace: &str, name: &str) -> Self {
-        RelatedObject { resource, namespace: namespace.to_owned(), name: name.to_owned() }
-    }
-
-    pub(super) fn resource(&self) -> &'static str {
-        self.resource
-    }
-
-    pub(super) fn is_named(&self) -> bool {
-        !self.name.is_empty()
-    }
-}
+use crate::resources::core::references::RelatedObject;
 
 /// The outgoing edges of an object. Each edge is counted, because several objects can add the same
 /// edge.
@@ -87,7 +66,7 @@ impl Relations {
 
     /// Removes all edges that were added by objects of this resource.
     pub(super) fn clear(&mut self, resource: &str) {
-        let reasons = self.by_reason.keys().filter(|reason| reason.resource == resource);
+        let reasons = self.by_reason.keys().filter(|reason| reason.resource() == resource);
         for reason in reasons.cloned().collect::<Vec<_>>() {
             self.remove(&reason);
         }

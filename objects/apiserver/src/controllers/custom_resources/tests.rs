@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::serving::{self, system_context};
+use super::{run_controller, system_context};
 use crate::registry::{
     CreateOptions, DeleteOptions, GetOptions, Input, PatchKind, PatchOptions, Registry,
     RegistryOptions, Target, object,
@@ -41,7 +41,7 @@ impl Server {
         let registry = Registry::new(KINDS, Arc::clone(storage), RegistryOptions::default());
         let registry = registry.expect("a valid registry");
         let (ready, served) = oneshot::channel();
-        let controller = tokio::spawn(serving::run_controller(Arc::clone(&registry), ready));
+        let controller = tokio::spawn(run_controller(Arc::clone(&registry), ready));
         served.await.expect("the controller starts");
         Self { registry, controller }
     }

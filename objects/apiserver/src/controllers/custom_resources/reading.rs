@@ -14,10 +14,11 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use values::versions::priority;
 
-use super::conditions::is_terminating;
 use super::conversion::ConversionWebhook;
 use crate::registry::custom::{CustomRules, CustomVersions, ScalePaths};
 use crate::registry::{CustomResource, Registry};
+use crate::resources::apiextensions::conditions::is_terminating;
+use crate::resources::apiextensions::versions::{has_schema, preserves_unknown_fields};
 use crate::tables::CustomColumn;
 use crate::tables::read::{items, text, texts};
 
@@ -110,16 +111,6 @@ fn build_versions(
         converter: (conversion["strategy"] == "Webhook").then(|| Box::new(webhook()) as _),
         digest: digest.finalize().into(),
     })
-}
-
-/// Returns whether the CRD sets `spec.preserveUnknownFields`, which is the default for CRDs created
-/// through `v1beta1`.
-pub(super) fn preserves_unknown_fields(definition: &Value) -> bool {
-    definition["spec"]["preserveUnknownFields"] == true
-}
-
-pub(super) fn has_schema(version: &Value) -> bool {
-    version["schema"]["openAPIV3Schema"].is_object()
 }
 
 /// Returns the schema that validates and describes a version. If pruning is off, the schema is

@@ -7,9 +7,9 @@ use std::time::Duration;
 use schema::Value;
 use tokio::sync::Notify;
 
-use super::conditions::{self, Condition, FINALIZER};
-use super::serving::{definitions_resource, system_context, write_status};
+use super::{definitions_resource, system_context, write_status};
 use crate::registry::{DeleteOptions, ListOptions, Registry, ServedResource, Target, object};
+use crate::resources::apiextensions::conditions::{self, Condition, FINALIZER};
 use crate::status::{Reason, Status};
 use crate::tables::read::{is_condition_true, text};
 

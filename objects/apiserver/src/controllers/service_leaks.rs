@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use schema::Value;
 
-use super::addresses::ServiceAddresses;
-use super::node_ports::{free_ports_at, taken_ports};
 use crate::registry::{Registry, errors, object};
+use crate::resources::core::service::addresses::ServiceAddresses;
+use crate::resources::core::service::node_ports::{free_ports_at, taken_ports};
 use crate::status::Status;
 use crate::storage::Revision;
 

@@ -7,7 +7,7 @@ use crate::status::FieldErrors;
 use crate::validation::at::At;
 use crate::validation::checks;
 
-pub(super) const EXCEEDS_REPLICAS: &str = "cannot be greater than status.replicas";
+pub(crate) const EXCEEDS_REPLICAS: &str = "cannot be greater than status.replicas";
 
 /// Validates that the given counts in a status are not negative.
 pub(crate) fn validate_counts(status: &At, fields: &[&'static str], errors: &mut FieldErrors) {
@@ -36,7 +36,7 @@ pub(crate) fn validate_replica_subsets(
 }
 
 /// Validates that `collisionCount` does not decrease.
-pub(super) fn validate_collision_count(new: &At, old: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_collision_count(new: &At, old: &At, errors: &mut FieldErrors) {
     let (new, old) = (new.at("collisionCount"), old.at("collisionCount"));
     if old.is_set() && new.int() < old.int() {
         new.invalid_as(errors, new.int(), "cannot be decremented");
@@ -65,6 +65,6 @@ pub(crate) fn validate_at_most_100_percent(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Returns the number or the percentage. A string that is not a percentage counts as zero.
-pub(super) fn int_or_percent_value(at: &At) -> i64 {
+pub(crate) fn int_or_percent_value(at: &At) -> i64 {
     if at.value.is_string() { parse_percent(at).unwrap_or(0) } else { at.int() }
 }
