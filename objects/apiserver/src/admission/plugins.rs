@@ -28,7 +28,6 @@ use super::service_account::ServiceAccount;
 use super::storage_object_in_use_protection::StorageObjectInUseProtection;
 use super::taint_nodes_by_condition::TaintNodesByCondition;
 use super::webhooks::{MutatingAdmissionWebhook, ValidatingAdmissionWebhook, WebhookCaller};
-use crate::calls::FindEndpoint;
 use crate::registry::Registry;
 use crate::registry::admission::Plugin;
 
@@ -119,10 +118,9 @@ impl AdmissionOptions {
 
 /// Creates the selected plugins and passes them to a new registry.
 pub(crate) fn install(registry: &Arc<Registry>, options: &AdmissionOptions) {
-    let services: Weak<dyn FindEndpoint> = Arc::<Registry>::downgrade(registry);
     let dependencies = PluginDependencies {
         configuration: &options.configuration,
-        caller: Arc::new(WebhookCaller::new(services)),
+        caller: Arc::new(WebhookCaller::new(Arc::downgrade(registry))),
         quotas: QuotaClient::new(registry),
     };
     let selected = PLUGINS.iter().filter(|(name, ..)| options.runs(name));

@@ -19,6 +19,7 @@ use super::state::ApiState;
 use crate::access::front_proxy::set_user_headers;
 use crate::aggregation::Extension;
 use crate::calls::{CallBody, CallError};
+use crate::resources::core::service::resolver::ServiceResolver;
 
 /// The reason why a request got no response from its extension server.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +68,10 @@ async fn exchange(
         return Err(ProxyError::Unavailable);
     }
     let relay = &extension.server.relay;
-    let address = relay.address(&*state.registry).await.map_err(|_| ProxyError::Unavailable)?;
+    let address = relay
+        .address(&ServiceResolver(&state.registry))
+        .await
+        .map_err(|_| ProxyError::Unavailable)?;
     let request = build_request(state, info, &address, audit_id, body)?;
     let response = relay.send(&address, request).await?;
     let relayed = forward::relay_response(info, response)?;

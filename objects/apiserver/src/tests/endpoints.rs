@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::calls::{FindEndpoint as _, ServicePort};
+use crate::resources::core::service::resolver::ServiceResolver;
 use crate::serve::bootstrap::endpoints::{announce, withdraw};
 use crate::storage::Storage as _;
 
@@ -57,7 +58,7 @@ async fn service_resolves_to_a_ready_endpoint() {
         port,
     };
     let resolve = async |name: &str, number: u16| {
-        let resolved = api.registry.endpoint(&port(name, number)).await;
+        let resolved = ServiceResolver(&api.registry).endpoint(&port(name, number)).await;
         resolved.map(|(host, port)| format!("{host}:{port}")).map_err(|error| error.to_string())
     };
     assert_eq!(resolve("hook", 443).await, Err("service \"hook\" not found".to_owned()));

@@ -11,9 +11,10 @@ use super::review::{self, ReviewResponse};
 use super::webhook::Webhook;
 use crate::admission::request::AdmissionRequest;
 use crate::admission::request::view::RequestView;
-use crate::calls::{CallError, CallLimits, Caller, FindEndpoint};
-use crate::registry::ServedResource;
+use crate::calls::{CallError, CallLimits, Caller};
+use crate::registry::{Registry, ServedResource};
 use crate::resources::admissionregistration::webhook_client::error_message;
+use crate::resources::core::service::resolver::ServiceResolver;
 use crate::status::{Cause, Details, Reason, Status, quoted};
 
 /// The maximum size of a webhook response in bytes. It equals the size limit of a client request.
@@ -51,15 +52,15 @@ pub(super) struct CallOutcome {
 #[derive(Debug)]
 pub(in crate::admission) struct WebhookCaller {
     caller: Caller,
-    /// The resolver for the Services of webhooks. The reference is weak, because the resolver is
-    /// the registry, which owns the plugins.
-    services: Weak<dyn FindEndpoint>,
+    /// The registry, which is used only to resolve the Services of webhooks. The reference is weak,
+    /// because the registry owns the plugins.
+    registry: Weak<Registry>,
     pub(super) metrics: WebhookMetrics,
 }
 
 impl WebhookCaller {
-    pub(in crate::admission) fn new(services: Weak<dyn FindEndpoint>) -> Self {
-        Self { caller: Caller::default(), services, metrics: WebhookMetrics::default() }
+    pub(in crate::admission) fn new(registry: Weak<Registry>) -> Self {
+        Self { caller: Caller::default(), registry, metrics: WebhookMetrics::default() }
     }
 
     /// Returns whether the request meets the webhook's match conditions.
@@ -123,14 +124,14 @@ impl WebhookCaller {
             return Err(CallFailure::Other(Status::too_many_requests(message, 1)));
         };
         let stopping = || CallFailure::Other(Status::internal("the server is stopping"));
-        let services = self.services.upgrade().ok_or_else(stopping)?;
+        let registry = self.registry.upgrade().ok_or_else(stopping)?;
+        let services = ServiceResolver(&registry);
         let uid = request.cluster.seams().uid();
         let request_body = review::build_request(request, resource, version, &uid, objects);
         let query = format!("timeout={}s", webhook.timeout.as_secs());
         let limits =
             CallLimits { timeout: webhook.timeout, response_bytes_max: RESPONSE_BYTES_MAX };
-        let response =
-            self.caller.post(destination, &*services, &query, request_body, limits).await;
+        let response = self.caller.post(destination, &services, &query, request_body, limits).await;
         let response = response.map_err(|error| match error {
             CallError::Setup(_) => client_setup_failure(&error),
             CallError::Broken(_) | CallError::TooLarge(_) => {

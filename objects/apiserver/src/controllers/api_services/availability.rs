@@ -16,6 +16,7 @@ use crate::aggregation::{Aggregator, Extension, ExtensionFindings, ExtensionServ
 use crate::calls::ServicePort;
 use crate::registry::Registry;
 use crate::registry::system_objects::{SystemObjects, SystemWrite};
+use crate::resources::core::service::resolver::ServiceResolver;
 use crate::status::quoted;
 use crate::tables::read::{items, text};
 
@@ -45,13 +46,15 @@ pub(super) async fn run_checks(
         let problem = check_availability(registry, server).await;
         findings.is_available = problem.is_none();
         findings.resources = match problem {
-            None => server.fetch_resources(registry).await,
+            None => server.fetch_resources(&ServiceResolver(registry)).await,
             Some(_) => None,
         };
         aggregator.report(server, &findings);
         let is_written = write_condition(registry, server, problem).await;
         if findings.is_available {
-            findings.open_api = Arc::new(server.fetch_open_api(registry, &findings.open_api).await);
+            findings.open_api = Arc::new(
+                server.fetch_open_api(&ServiceResolver(registry), &findings.open_api).await,
+            );
             aggregator.report(server, &findings);
         }
         let delay;
@@ -112,7 +115,11 @@ async fn check_availability(
             return Some(problem);
         }
     }
-    server.check(registry).await.err().map(|error| ("FailedDiscoveryCheck", error.to_string()))
+    server
+        .check(&ServiceResolver(registry))
+        .await
+        .err()
+        .map(|error| ("FailedDiscoveryCheck", error.to_string()))
 }
 
 async fn check_endpoints(

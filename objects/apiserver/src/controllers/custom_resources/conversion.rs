@@ -15,6 +15,7 @@ use crate::calls::{CallError, CallLimits, CallResponse, Caller, Destination};
 use crate::registry::custom::{ConversionError, VersionConverter};
 use crate::registry::{Registry, object};
 use crate::resources::admissionregistration::webhook_client::{destination, error_message};
+use crate::resources::core::service::resolver::ServiceResolver;
 use crate::status::{FieldErrors, quoted};
 use crate::tables::read::{text, texts};
 use crate::validation::at::At;
@@ -112,6 +113,7 @@ impl ConversionWebhook {
             .as_ref()
             .map_err(|error| ConversionCallError::Client(error.clone()))?;
         let registry = self.registry.upgrade().ok_or(ConversionCallError::Stopping)?;
+        let services = ServiceResolver(&registry);
         let uid = registry.seams().uid();
         let request = json!({"uid": uid, "desiredAPIVersion": desired_version, "objects": objects});
         // Compat: the review includes an empty response, because some webhooks fill in the response
@@ -121,7 +123,7 @@ impl ConversionWebhook {
             json!({"kind": KIND, "apiVersion": version, "request": request, "response": response});
         let query = format!("timeout={}s", LIMITS.timeout.as_secs());
         let http_response =
-            self.caller.post(destination, &*registry, &query, review.to_string().into(), LIMITS);
+            self.caller.post(destination, &services, &query, review.to_string().into(), LIMITS);
         let http_response = http_response.await.map_err(|error| match error {
             CallError::Setup(_) | CallError::Broken(_) | CallError::TooLarge(_) => {
                 ConversionCallError::Client(error)

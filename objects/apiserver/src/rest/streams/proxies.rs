@@ -13,8 +13,8 @@ use schema::Value;
 use super::links::LinkPrefix;
 use super::{StreamRequest, kubelet, options, simulated};
 use crate::calls::{Backend, CallBody, host_and_port};
+use crate::resources::core::service::resolver::{no_endpoints, port_name, ready_endpoints};
 use crate::resources::core::simulated::{is_simulated, is_simulated_pod};
-use crate::resources::{no_endpoints, port_name};
 use crate::rest::forward;
 use crate::rest::response::{self, HttpResponse};
 use crate::status::{Status, quoted};
@@ -170,7 +170,7 @@ async fn service_address(
         Err(_) => port,
     };
     let mut rejection = Status::unavailable(no_endpoints(name));
-    for endpoint in registry.ready_endpoints(namespace, name, port).await {
+    for endpoint in ready_endpoints(registry, namespace, name, port).await {
         // Verify the address against the pod, because a user who can write EndpointSlices can put
         // any address in them.
         let Some(pod) = endpoint.pod(registry).await? else { continue };

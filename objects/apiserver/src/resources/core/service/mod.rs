@@ -5,7 +5,7 @@ pub(crate) mod addresses;
 pub(crate) mod columns;
 pub(crate) mod node_ports;
 mod ranges;
-pub(crate) mod reach;
+pub(crate) mod resolver;
 mod service_type;
 mod validation;
 

@@ -15,11 +15,16 @@ use crate::tables::read::{items, text};
 
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
+/// Resolves Services with the objects of a registry.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ServiceResolver<'a>(pub(crate) &'a Registry);
+
 #[async_trait]
-impl FindEndpoint for Registry {
+impl FindEndpoint for ServiceResolver<'_> {
     async fn endpoint(&self, service: &ServicePort) -> Result<(String, u16), CallError> {
+        let registry = self.0;
         let ServicePort { namespace, name, port } = service;
-        let found = self.get_referenced(("", "v1", "services"), namespace, name).await;
+        let found = registry.get_referenced(("", "v1", "services"), namespace, name).await;
         let found = found.map_err(|status| CallError::Service(status.message))?;
         let missing = || CallError::Service(format!("service {} not found", quoted(name)));
         let found = found.ok_or_else(missing)?;
@@ -29,9 +34,9 @@ impl FindEndpoint for Registry {
         let port = port_name(&found, (*port).into());
         let port = port.map_err(|error| CallError::Service(error.to_string()))?;
         let mut reason = no_endpoints(name);
-        for endpoint in self.ready_endpoints(namespace, name, port).await {
-            let is_simulated = match endpoint.pod(self).await {
-                Ok(Some(pod)) => is_simulated_pod(self, &pod).await,
+        for endpoint in ready_endpoints(registry, namespace, name, port).await {
+            let is_simulated = match endpoint.pod(registry).await {
+                Ok(Some(pod)) => is_simulated_pod(registry, &pod).await,
                 // The pod is gone, so it is unknown whether its address was real.
                 Ok(None) if endpoint.target["kind"] == "Pod" => continue,
                 other => other.map(|_| false),
@@ -64,38 +69,35 @@ impl ReadyEndpoint {
     }
 }
 
-impl Registry {
-    /// Returns the ready endpoints for a named port of a Service, in random order.
-    pub(crate) async fn ready_endpoints(
-        &self,
-        namespace: &str,
-        service: &str,
-        port: &str,
-    ) -> Vec<ReadyEndpoint> {
-        let mut ready = Vec::new();
-        let Some(resource) = self.resource("discovery.k8s.io", "v1", "endpointslices") else {
-            return ready;
-        };
-        let slices = self.cache(&resource).in_namespace(namespace).await.unwrap_or_default();
-        let own = slices
-            .iter()
-            .filter(|it| it.labels().get(SERVICE_LABEL).is_some_and(|it| it == service));
-        for slice in own.filter_map(|it| serde_json::from_slice::<Value>(&it.json()).ok()) {
-            let number = items(&slice, "ports").iter().find(|it| text(it, "name") == port);
-            let number = number.and_then(|it| u16::try_from(it["port"].as_u64()?).ok());
-            ready.extend(items(&slice, "endpoints").iter().filter_map(|it| {
-                let host =
-                    it["addresses"][0].as_str().filter(|_| it["conditions"]["ready"] != false)?;
-                Some(ReadyEndpoint {
-                    host: host.to_owned(),
-                    port: number?,
-                    target: it["targetRef"].clone(),
-                })
-            }));
-        }
-        ready.shuffle(&mut rand::rng());
-        ready
+/// Returns the ready endpoints for a named port of a Service, in random order.
+pub(crate) async fn ready_endpoints(
+    registry: &Registry,
+    namespace: &str,
+    service: &str,
+    port: &str,
+) -> Vec<ReadyEndpoint> {
+    let mut ready = Vec::new();
+    let Some(resource) = registry.resource("discovery.k8s.io", "v1", "endpointslices") else {
+        return ready;
+    };
+    let slices = registry.cache(&resource).in_namespace(namespace).await.unwrap_or_default();
+    let own =
+        slices.iter().filter(|it| it.labels().get(SERVICE_LABEL).is_some_and(|it| it == service));
+    for slice in own.filter_map(|it| serde_json::from_slice::<Value>(&it.json()).ok()) {
+        let number = items(&slice, "ports").iter().find(|it| text(it, "name") == port);
+        let number = number.and_then(|it| u16::try_from(it["port"].as_u64()?).ok());
+        ready.extend(items(&slice, "endpoints").iter().filter_map(|it| {
+            let host =
+                it["addresses"][0].as_str().filter(|_| it["conditions"]["ready"] != false)?;
+            Some(ReadyEndpoint {
+                host: host.to_owned(),
+                port: number?,
+                target: it["targetRef"].clone(),
+            })
+        }));
     }
+    ready.shuffle(&mut rand::rng());
+    ready
 }
 
 /// A Service has no port with the requested number.
