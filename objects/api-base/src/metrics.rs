@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use prometheus::core::Metric;
-pub(crate) use prometheus::proto::MetricFamily;
+pub use prometheus::proto::MetricFamily;
 use prometheus::proto::MetricType;
-pub(crate) use prometheus::{Histogram, IntCounter, IntGauge};
+pub use prometheus::{Histogram, IntCounter, IntGauge};
 use prometheus::{HistogramOpts, Opts, TextEncoder};
 use schema::types::Name;
 

@@ -4,6 +4,7 @@
 //! and this module writes them as JSON. `field` collects validation errors. Must not know:
 //! resources, storage, HTTP beyond the status code.
 
+mod faults;
 mod field;
 mod make;
 mod quote;

@@ -31,7 +31,7 @@ impl Plugin for DefaultTolerationSeconds {
 }
 
 /// Adds the default tolerations that a pod's spec does not already cover.
-pub(crate) fn add_default_tolerations(spec: &mut Value) {
+pub fn add_default_tolerations(spec: &mut Value) {
     for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
         let covered = |toleration: &Value| {
             let toleration_key = edit::text(toleration, "key");

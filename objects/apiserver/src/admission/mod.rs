@@ -17,7 +17,7 @@ mod configuration;
 mod default_class;
 mod default_ingress_class;
 mod default_storage_class;
-pub(crate) mod default_toleration_seconds;
+pub mod default_toleration_seconds;
 mod limit_ranger;
 mod namespace_lifecycle;
 mod node_declared_feature_validator;
@@ -33,12 +33,12 @@ mod request;
 mod resource_quota;
 mod runtime_class;
 mod service_account;
-pub(crate) mod storage_object_in_use_protection;
-pub(crate) mod taint_nodes_by_condition;
+pub mod storage_object_in_use_protection;
+pub mod taint_nodes_by_condition;
 mod webhooks;
 
 pub use configuration::{AdmissionConfiguration, AdmissionFileError, InvalidDocument};
-pub(crate) use plugins::install;
+pub use plugins::install;
 pub use plugins::{AdmissionOptions, Enablement};
 
 use crate::registry::admission::ResourceId;

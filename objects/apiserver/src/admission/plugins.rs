@@ -117,7 +117,7 @@ impl AdmissionOptions {
 }
 
 /// Creates the selected plugins and passes them to a new registry.
-pub(crate) fn install(registry: &Arc<Registry>, options: &AdmissionOptions) {
+pub fn install(registry: &Arc<Registry>, options: &AdmissionOptions) {
     let dependencies = PluginDependencies {
         configuration: &options.configuration,
         caller: Arc::new(WebhookCaller::new(Arc::downgrade(registry))),

@@ -36,7 +36,7 @@ impl Plugin for StorageObjectInUseProtection {
 }
 
 /// Returns the finalizer for a group, resource and subresource, if its objects are protected.
-pub(crate) fn finalizer(resource: (&str, &str, &str)) -> Option<&'static str> {
+pub fn finalizer(resource: (&str, &str, &str)) -> Option<&'static str> {
     match resource {
         ("", "persistentvolumes", "") => Some("kubernetes.io/pv-protection"),
         ("", "persistentvolumeclaims", "") => Some("kubernetes.io/pvc-protection"),

@@ -31,7 +31,7 @@ impl Plugin for TaintNodesByCondition {
 }
 
 /// Adds the not-ready taint, unless the node has it.
-pub(crate) fn taint_as_not_ready(node: &mut Value) {
+pub fn taint_as_not_ready(node: &mut Value) {
     const NOT_READY: &str = "node.kubernetes.io/not-ready";
     let Some(spec) = ensure_object(node, "spec") else { return };
     let mut list = spec.get("taints").and_then(Value::as_array).cloned().unwrap_or_default();

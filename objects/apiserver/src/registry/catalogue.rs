@@ -41,7 +41,7 @@ impl Catalogue {
     /// Builds a catalogue with only the resources of `schema`.
     ///
     /// *Errors*: two resources have the same path.
-    pub(crate) fn built_in(schema: &Arc<Schema>, kinds: Kinds) -> Result<Self, PathTaken> {
+    pub fn built_in(schema: &Arc<Schema>, kinds: Kinds) -> Result<Self, PathTaken> {
         Self::default().with(schema, kinds, ResourceOrigin::BuiltIn)
     }
 
@@ -171,7 +171,7 @@ impl Catalogue {
     }
 
     /// Returns all versions of a resource, including versions that are not served.
-    pub(crate) fn versions(&self, group: &str, plural: &str) -> &[Arc<ServedResource>] {
+    pub fn versions(&self, group: &str, plural: &str) -> &[Arc<ServedResource>] {
         let start = self.by_name.partition_point(|resource| name_of(resource) < (group, plural));
         let rest = &self.by_name[start..];
         &rest[..rest.iter().take_while(|resource| name_of(resource) == (group, plural)).count()]

@@ -39,13 +39,13 @@ impl Cidr {
     }
 
     /// Returns whether an address can be assigned to a Service.
-    pub(crate) fn contains(self, address: Ipv4Addr) -> bool {
+    pub fn contains(self, address: Ipv4Addr) -> bool {
         self.0.network() < address && address < self.0.broadcast()
     }
 
     /// Iterates over all allocatable addresses. The addresses outside the band reserved for
     /// explicit requests come first, starting at a random offset.
-    pub(crate) fn candidates(self, random: u64) -> impl Iterator<Item = Ipv4Addr> + use<> {
+    pub fn candidates(self, random: u64) -> impl Iterator<Item = Ipv4Addr> + use<> {
         let usable = self.size() - 2;
         let fixed = (self.size() / 16).clamp(16, 256).min(usable);
         let free = usable - fixed;

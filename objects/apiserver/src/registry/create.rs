@@ -20,10 +20,8 @@ const NAMES_MAX: usize = 8;
 const VERSION_ON_CREATE: &str = "resourceVersion should not be set on objects to be created";
 
 impl Registry {
-    pub(crate) async fn create_object(
-        &self,
-        creation: Creation<'_>,
-    ) -> Result<VerbResponse, Status> {
+    /// Creates an object in the generic way, bypassing a kind's own handling of the request.
+    pub async fn create_object(&self, creation: Creation<'_>) -> Result<VerbResponse, Status> {
         let Creation { context, target, input, options } = creation;
         let resource = &*target.resource;
         if let Some(subresource) = target.subresource.as_deref() {

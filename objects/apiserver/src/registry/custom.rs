@@ -21,59 +21,59 @@ use schema::types::{Name, Schema};
 
 pub(crate) use self::behaviour::{CUSTOM, CUSTOM_WITH_STATUS};
 pub(super) use self::storage::VersionStorage;
-pub(crate) use self::versions::{ConversionError, CustomVersions, VersionConverter};
+pub use self::versions::{ConversionError, CustomVersions, VersionConverter};
 use crate::tables::CustomColumn;
 
 /// The rules of one version of a custom resource, beyond its discovery data.
 #[derive(Debug)]
 pub struct CustomRules {
     /// The `apiVersion` of this version's objects.
-    pub(crate) api_version: String,
+    pub api_version: String,
     /// The structural schema of this version's objects.
-    pub(crate) schema: Arc<StructuralSchema>,
+    pub schema: Arc<StructuralSchema>,
     /// The CEL validation rules. `None` if the schema has no such rules.
-    pub(crate) rules: Option<SchemaRules>,
+    pub rules: Option<SchemaRules>,
     /// The table columns to show in addition to the name.
-    pub(crate) columns: Vec<CustomColumn>,
+    pub columns: Vec<CustomColumn>,
     /// The selectable fields other than metadata, such as `spec.color`.
-    pub(crate) selectable: Vec<Name>,
+    pub selectable: Vec<Name>,
     /// The paths for the `scale` subresource, if that subresource is enabled.
-    pub(crate) scale: Option<ScalePaths>,
+    pub scale: Option<ScalePaths>,
     /// The warning for every request to a deprecated version.
-    pub(crate) deprecation: Option<String>,
+    pub deprecation: Option<String>,
     /// Whether clients can use this version. The server also needs the unserved versions
     /// internally.
-    pub(crate) is_served: bool,
+    pub is_served: bool,
     /// Whether the definition is being deleted, in which case no objects can be created.
-    pub(crate) is_terminating: bool,
+    pub is_terminating: bool,
     /// All versions of the resource.
-    pub(crate) versions: Arc<CustomVersions>,
+    pub versions: Arc<CustomVersions>,
 }
 
 impl CustomRules {
     /// Returns whether this is the version in which objects are stored.
-    pub(crate) fn is_stored(&self) -> bool {
+    pub fn is_stored(&self) -> bool {
         self.api_version == self.versions.stored
     }
 }
 
 /// The dot-separated field paths that the `scale` subresource reads from a custom object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ScalePaths {
+pub struct ScalePaths {
     /// The path of the desired replica count.
-    pub(crate) spec_replicas: String,
+    pub spec_replicas: String,
     /// The path of the observed replica count.
-    pub(crate) status_replicas: String,
+    pub status_replicas: String,
     /// The path of the label selector string for the pods. Empty if the definition has no such
     /// path.
-    pub(crate) selector: String,
+    pub selector: String,
 }
 
 /// A custom resource with all its versions.
 #[derive(Clone, Debug)]
 pub struct CustomResource {
     /// The schema that contains the resource's kinds, with one resource entry for each version.
-    pub(crate) schema: Arc<Schema>,
+    pub schema: Arc<Schema>,
     /// The rules of each version, in the same order as the schema's resources.
-    pub(crate) rules: Vec<Arc<CustomRules>>,
+    pub rules: Vec<Arc<CustomRules>>,
 }

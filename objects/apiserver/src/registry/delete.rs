@@ -33,7 +33,7 @@ struct PendingDeletion<'a> {
 
 impl Registry {
     /// Deletes an object, even if its stored value cannot be read.
-    pub(crate) async fn delete_object(
+    pub async fn delete_object(
         &self,
         context: &RequestContext,
         target: &Target,

@@ -19,7 +19,8 @@ const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
 /// The effect of a delete request on an object.
-pub(crate) enum DeletionStep {
+#[derive(Debug)]
+pub enum DeletionStep {
     /// The object is marked for deletion, or its existing mark is updated.
     Mark(Box<Value>),
     /// The object is marked for deletion and then removed immediately.
@@ -41,13 +42,13 @@ impl DeletionStep {
 }
 
 /// A kind-specific function that decides the effect of a delete request.
-pub(crate) type Deletion =
+pub type Deletion =
     fn(&ServedResource, &DeleteOptions, &Current, Timestamp) -> Result<DeletionStep, Status>;
 
 /// Decides the effect of a delete request for most kinds.
 ///
 /// *Errors*: 409 if a precondition does not hold.
-pub(crate) fn default_deletion(
+pub fn default_deletion(
     resource: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
@@ -80,7 +81,7 @@ pub(crate) fn default_deletion(
 
 /// Checks the UID and `resourceVersion` preconditions. Compat: the error names the kind, whereas
 /// other errors name the resource.
-pub(crate) fn check_preconditions(
+pub fn check_preconditions(
     resource: &ServedResource,
     options: &DeleteOptions,
     current: &Current,
@@ -183,7 +184,7 @@ fn shorten_grace_period(object: &mut Value, requested: Option<i64>, now: Timesta
 
 /// Returns the finalizers with the garbage collector's finalizers adjusted to the propagation
 /// policy, or `None` if they need no change.
-pub(crate) fn collector_finalizers(
+pub fn collector_finalizers(
     resource: &ServedResource,
     object: &Value,
     options: &DeleteOptions,

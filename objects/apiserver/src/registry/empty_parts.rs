@@ -13,10 +13,17 @@ use crate::status::{BadValue, FieldErrors, FieldPath};
 
 /// The empty lists and maps in the new object. A patch replaces this set on every attempt.
 #[derive(Default)]
-pub(crate) struct SentEmptyParts(Mutex<Vec<EmptyPart>>);
+pub struct SentEmptyParts(Mutex<Vec<EmptyPart>>);
+
+impl std::fmt::Debug for SentEmptyParts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SentEmptyParts").finish_non_exhaustive()
+    }
+}
 
 impl SentEmptyParts {
-    pub(crate) fn new(parts: Vec<EmptyPart>) -> Self {
+    /// Records the empty parts of a request body.
+    pub fn new(parts: Vec<EmptyPart>) -> Self {
         Self(Mutex::new(parts))
     }
 
@@ -41,7 +48,7 @@ impl SentEmptyParts {
     }
 
     /// Rewrites errors about an empty list or map to show `[]` or `{}` instead of `null`.
-    pub(crate) fn restore_in_errors(&self, errors: &mut FieldErrors) {
+    pub fn restore_in_errors(&self, errors: &mut FieldErrors) {
         let parts = self.0.lock();
         let by_path: HashMap<&str, &Value> =
             parts.iter().map(|part| (part.path.as_str(), &part.value)).collect();

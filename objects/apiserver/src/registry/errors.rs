@@ -8,11 +8,7 @@ use crate::status::{Details, FieldErrors, FieldPath, Reason, Status};
 use crate::storage::StorageError;
 
 /// Converts a storage error that occurred during a verb, such as `get` or `update`, on a resource.
-pub(crate) fn from_storage_error(
-    resource: &ServedResource,
-    verb: &str,
-    error: &StorageError,
-) -> Status {
+pub fn from_storage_error(resource: &ServedResource, verb: &str, error: &StorageError) -> Status {
     match error {
         StorageError::Unavailable { .. } => {
             let mut status = Status::server_timeout(resource.group(), resource.plural(), verb);
@@ -37,7 +33,7 @@ pub(crate) fn is_too_large(status: &Status) -> bool {
 }
 
 /// Converts a cache error that occurred during a verb on a resource.
-pub(crate) fn from_cache_error(resource: &ServedResource, verb: &str, error: CacheError) -> Status {
+pub fn from_cache_error(resource: &ServedResource, verb: &str, error: CacheError) -> Status {
     let text = error.to_string();
     match error {
         CacheError::BadRequest(message) => Status::bad_request(message),
@@ -100,7 +96,7 @@ pub(crate) fn unsupported_patch() -> Status {
 }
 
 /// Builds the 422 error for a custom object whose kind does not match its resource.
-pub(crate) fn custom_kind_mismatch(wanted: &BodyType, kind: &str, name: &str) -> Status {
+pub fn custom_kind_mismatch(wanted: &BodyType, kind: &str, name: &str) -> Status {
     let mut errors = FieldErrors::new();
     errors.invalid(&FieldPath::new("kind"), kind, format!("must be {}", wanted.kind));
     Status::invalid(wanted.group, kind, name, errors)
@@ -117,7 +113,7 @@ pub(crate) fn unknown_outcome(verb: &str, cause: impl std::fmt::Display) -> Stat
 
 /// Returns whether a write was stored, given its result. After a timeout the outcome is unknown
 /// (`None`), and the object's reservations must be kept.
-pub(crate) fn is_stored<T>(result: &Result<T, Status>) -> Option<bool> {
+pub fn is_stored<T>(result: &Result<T, Status>) -> Option<bool> {
     match result {
         Ok(_) => Some(true),
         Err(status) if status.reason == Reason::Timeout => None,

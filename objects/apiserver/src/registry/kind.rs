@@ -45,7 +45,7 @@ pub struct Kind {
 
 impl Kind {
     /// Creates a kind with the generic behaviour.
-    pub(crate) const fn of(group: &'static str, name: &'static str) -> Self {
+    pub const fn of(group: &'static str, name: &'static str) -> Self {
         Self {
             group,
             name,
@@ -61,14 +61,14 @@ impl Kind {
 
 /// A subresource that updates one part of an object, such as the ephemeral containers of a running
 /// pod.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy)]
 pub struct ObjectPart {
     /// The name of the subresource.
     pub name: &'static str,
     /// Copies all fields outside this part from the old object.
-    pub(crate) keep_others: fn(&mut Value, &Value),
+    pub keep_others: fn(&mut Value, &Value),
     /// Validates an update through this subresource.
-    pub(crate) validate: fn(&At, &At, &mut FieldErrors),
+    pub validate: fn(&At, &At, &mut FieldErrors),
 }
 
 /// A function that converts an object from one version to another, in place.
@@ -87,14 +87,16 @@ pub struct Conversion {
 
 /// A version of a kind that may exist in a store, but that Engram does not write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OldVersion {
-    pub(crate) api_version: &'static str,
-    pub(crate) kind: &'static str,
+pub struct OldVersion {
+    /// The `apiVersion` that stored objects may have.
+    pub api_version: &'static str,
+    /// The kind of these objects.
+    pub kind: &'static str,
     /// Converts a normalized object to the version that Engram stores.
-    pub(crate) convert: fn(&mut Value),
+    pub convert: fn(&mut Value),
     /// Whether kube-apiserver still writes this version, in which case its objects need no
     /// migration.
-    pub(crate) is_still_written: bool,
+    pub is_still_written: bool,
 }
 
 /// The table of kinds that have logic beyond their schema.
@@ -127,7 +129,8 @@ impl Kinds {
         self.kinds.iter().chain(self.more_kinds)
     }
 
-    pub(crate) const fn with_old_versions(self, old_versions: &'static [OldVersion]) -> Self {
+    /// Adds the versions that are no longer served, but may still be stored.
+    pub const fn with_old_versions(self, old_versions: &'static [OldVersion]) -> Self {
         Self { old_versions, ..self }
     }
 
@@ -184,19 +187,19 @@ pub struct Hooks {
     /// argument.
     pub warnings: fn(&Value, Option<&Value>) -> Vec<String>,
     /// Decides the effect of a delete request on an object.
-    pub(crate) deletion: Deletion,
+    pub deletion: Deletion,
     /// Whether a finalizer without a domain must be one of Kubernetes' standard finalizers.
-    pub(crate) known_finalizers: bool,
+    pub known_finalizers: bool,
     /// Validates everything in a new object except its metadata.
-    pub(crate) create: fn(&At, &mut FieldErrors),
+    pub create: fn(&At, &mut FieldErrors),
     /// Validates an update. The second argument is the old object.
-    pub(crate) update: fn(&At, &At, &mut FieldErrors),
+    pub update: fn(&At, &At, &mut FieldErrors),
     /// Validates an update through the `status` subresource.
-    pub(crate) status: fn(&At, &At, &mut FieldErrors),
+    pub status: fn(&At, &At, &mut FieldErrors),
 }
 
 /// The hooks of a kind without any special logic.
-pub(crate) const GENERIC: Hooks = Hooks {
+pub const GENERIC: Hooks = Hooks {
     name: NameRule::PathSegment,
     default: |_| {},
     default_stored: |_| {},
@@ -214,11 +217,11 @@ pub(crate) const GENERIC: Hooks = Hooks {
 };
 
 /// The hooks of a kind whose only special rule is that names must be DNS subdomains.
-pub(crate) const NAMED: Hooks = Hooks { name: NameRule::Subdomain, ..GENERIC };
+pub const NAMED: Hooks = Hooks { name: NameRule::Subdomain, ..GENERIC };
 
 impl Hooks {
     /// Validates a defaulted and prepared object for a create.
-    pub(crate) fn validate_create(&self, object: &At, namespaced: bool, errors: &mut FieldErrors) {
+    pub fn validate_create(&self, object: &At, namespaced: bool, errors: &mut FieldErrors) {
         metadata::validate(&object.at("metadata"), self.name, namespaced, errors);
         self.validate_finalizers(object, errors);
         (self.create)(object, errors);
@@ -226,18 +229,12 @@ impl Hooks {
     }
 
     /// Validates an update of `old` to `new`.
-    pub(crate) fn validate_update(
-        &self,
-        new: &At,
-        old: &At,
-        namespaced: bool,
-        errors: &mut FieldErrors,
-    ) {
+    pub fn validate_update(&self, new: &At, old: &At, namespaced: bool, errors: &mut FieldErrors) {
         self.validate_change(self.update, new, old, namespaced, errors);
     }
 
     /// Validates an update through the `status` subresource.
-    pub(crate) fn validate_status_update(
+    pub fn validate_status_update(
         &self,
         new: &At,
         old: &At,
@@ -248,7 +245,7 @@ impl Hooks {
     }
 
     /// Validates an update through a subresource for one part of the object.
-    pub(crate) fn validate_part(
+    pub fn validate_part(
         &self,
         part: &ObjectPart,
         new: &At,

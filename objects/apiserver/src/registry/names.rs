@@ -4,7 +4,7 @@
 
 use jiff::Timestamp;
 
-pub(crate) use values::time::text as time_text;
+pub use values::time::text as time_text;
 
 use super::seams::{Entropy, Seams};
 
@@ -18,19 +18,19 @@ const PREFIX_BYTES_MAX: usize = 63 - SUFFIX_LENGTH;
 
 impl Seams {
     /// Returns the current time as an object timestamp, in whole seconds.
-    pub(crate) fn now_text(&self) -> String {
+    pub fn now_text(&self) -> String {
         time_text(self.clock.now())
     }
 
     /// Generates a random (version 4) UUID.
-    pub(crate) fn uid(&self) -> String {
+    pub fn uid(&self) -> String {
         let bits = u128::from(self.entropy.next()) << 64 | u128::from(self.entropy.next());
         uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid().to_string()
     }
 
     /// Generates a name from `prefix` and a random suffix. The prefix is truncated if the name
     /// would be too long.
-    pub(crate) fn generate_name(&self, prefix: &str) -> String {
+    pub fn generate_name(&self, prefix: &str) -> String {
         let mut end = prefix.len().min(PREFIX_BYTES_MAX);
         while !prefix.is_char_boundary(end) {
             end -= 1;
@@ -52,6 +52,6 @@ fn suffix(entropy: &dyn Entropy) -> String {
 }
 
 /// Parses a timestamp from an object.
-pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
+pub fn parse_time(text: &str) -> Option<Timestamp> {
     values::time::parse_saturating(text)
 }

@@ -9,7 +9,7 @@ use serde_json::Map;
 use crate::storage::Revision;
 
 /// Returns the metadata of an object, creating it if it is missing.
-pub(crate) fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
+pub fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
     if !object.is_object() {
         *object = Value::Object(Map::new());
     }
@@ -21,17 +21,17 @@ pub(crate) fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
 }
 
 /// Returns a string field of the metadata, or an empty string if the field is absent.
-pub(crate) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+pub fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object["metadata"][field].as_str().unwrap_or_default()
 }
 
 /// Returns an integer field of the metadata.
-pub(crate) fn integer(object: &Value, field: &str) -> Option<i64> {
+pub fn integer(object: &Value, field: &str) -> Option<i64> {
     object["metadata"][field].as_i64()
 }
 
 /// Sets a field of the metadata. A null value removes the field.
-pub(crate) fn set(object: &mut Value, field: &str, value: Value) {
+pub fn set(object: &mut Value, field: &str, value: Value) {
     let metadata = metadata_mut(object);
     if value.is_null() {
         metadata.remove(field);
@@ -41,12 +41,12 @@ pub(crate) fn set(object: &mut Value, field: &str, value: Value) {
 }
 
 /// Copies a metadata field from `old` to `object`.
-pub(crate) fn keep(object: &mut Value, old: &Value, field: &str) {
+pub fn keep(object: &mut Value, old: &Value, field: &str) {
     set(object, field, old["metadata"][field].clone());
 }
 
 /// Copies a top-level field from `old` to `object`, or removes the field if `old` lacks it.
-pub(crate) fn keep_top(object: &mut Value, old: &Value, field: &str) {
+pub fn keep_top(object: &mut Value, old: &Value, field: &str) {
     if !object.is_object() {
         return;
     }
@@ -63,25 +63,25 @@ pub(crate) fn drop_managed_fields(object: &mut Value) -> bool {
 }
 
 /// Returns whether the object has a deletion timestamp.
-pub(crate) fn is_deleting(object: &Value) -> bool {
+pub fn is_deleting(object: &Value) -> bool {
     !text(object, "deletionTimestamp").is_empty()
 }
 
 /// Returns the finalizers, in order.
-pub(crate) fn finalizers(object: &Value) -> Vec<&str> {
+pub fn finalizers(object: &Value) -> Vec<&str> {
     let list = object["metadata"]["finalizers"].as_array();
     list.into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
 /// Replaces the finalizers.
-pub(crate) fn set_finalizers(object: &mut Value, finalizers: Vec<String>) {
+pub fn set_finalizers(object: &mut Value, finalizers: Vec<String>) {
     let value = if finalizers.is_empty() { Value::Null } else { Value::from(finalizers) };
     set(object, "finalizers", value);
 }
 
 /// Replaces the condition of the same type, or appends the condition. If the condition's status is
 /// unchanged, the transition time is kept.
-pub(crate) fn set_condition(object: &mut Value, condition: Value) {
+pub fn set_condition(object: &mut Value, condition: Value) {
     let mut conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
     match conditions.iter_mut().find(|known| known["type"] == condition["type"]) {
         Some(known) => {
@@ -113,7 +113,7 @@ pub(crate) fn escape_for_storage(rule: &super::rules::ResourceRule, json: Bytes)
 }
 
 /// Serializes an object for a response, with `kind` and `apiVersion` first, as kube-apiserver does.
-pub(crate) fn to_response_json(
+pub fn to_response_json(
     object: &Value,
     kind: &str,
     api_version: &str,

@@ -140,7 +140,8 @@ fn flag(query: &Query, name: &str) -> Option<bool> {
     first(query, name).map(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
 }
 
-pub(crate) fn integer(query: &Query, name: &str) -> Result<Option<i64>, Status> {
+/// Parses an integer query parameter. *Errors*: 400, with Go's message.
+pub fn integer(query: &Query, name: &str) -> Result<Option<i64>, Status> {
     let Some(value) = first(query, name) else { return Ok(None) };
     value.parse::<i64>().map(Some).map_err(|error| {
         let reason = match error.kind() {
@@ -155,12 +156,12 @@ pub(crate) fn integer(query: &Query, name: &str) -> Result<Option<i64>, Status> 
 }
 
 /// Returns the write options in a query as JSON, without `kind` and `apiVersion`.
-pub(crate) fn write_options_json(query: &Query) -> Value {
+pub fn write_options_json(query: &Query) -> Value {
     options_json(query, &["fieldManager", "fieldValidation"], &[])
 }
 
 /// Returns the delete options in a query as JSON, without `kind` and `apiVersion`.
-pub(crate) fn delete_options_json(query: &Query) -> Value {
+pub fn delete_options_json(query: &Query) -> Value {
     let mut options = options_json(query, &["propagationPolicy"], &["gracePeriodSeconds"]);
     if let Some(orphan) = flag(query, "orphanDependents") {
         options["orphanDependents"] = orphan.into();

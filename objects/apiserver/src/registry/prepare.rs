@@ -22,7 +22,7 @@ use crate::status::Status;
 
 /// Checks the namespace in the body against the namespace of the request, and fills it in if it is
 /// missing.
-pub(crate) fn check_namespace(
+pub fn check_namespace(
     resource: &ServedResource,
     namespace: &str,
     object: &mut Value,

@@ -41,7 +41,7 @@ impl Registry {
 
     /// Waits until the cache has reached the `resourceVersion` of a get request. *Errors*: the same
     /// as for the get itself.
-    pub(crate) async fn wait_for_version(
+    pub async fn wait_for_version(
         &self,
         target: &Target,
         options: &GetOptions,
@@ -55,7 +55,8 @@ impl Registry {
         found.map(drop).map_err(|error| errors::from_cache_error(resource, "get", error))
     }
 
-    pub(crate) async fn list_objects(
+    /// Lists the stored objects, bypassing a kind's own handling of the request.
+    pub async fn list_objects(
         &self,
         target: &Target,
         options: &ListOptions,

@@ -25,42 +25,42 @@ pub struct RequestContext {
     /// The client's `User-Agent`; its first part is the default field manager.
     pub user_agent: String,
     /// The verb that was authorized, such as `patch`. Empty for the server's own writes.
-    pub(crate) verb: String,
+    pub verb: String,
     /// The authorizers for additional permission checks. If `None`, all such checks fail.
-    pub(crate) authorizers: Option<Arc<Authorizers>>,
+    pub authorizers: Option<Arc<Authorizers>>,
     /// The annotations of the request's audit events. `None` if the request is not audited.
-    pub(crate) annotations: Option<Annotations>,
+    pub annotations: Option<Annotations>,
     /// The warnings to send with the response.
-    pub(crate) warnings: Warnings,
+    pub warnings: Warnings,
     /// The verb's options as untyped JSON, for admission. Null if the verb has no options.
-    pub(crate) options: Arc<Value>,
+    pub options: Arc<Value>,
     /// Whether webhooks and policies are skipped. This is set for the server's own writes, and for
     /// follow-up writes of a request that has already been admitted.
-    pub(crate) is_admitted: bool,
+    pub is_admitted: bool,
     /// Whether the request deletes a collection. Compat: webhooks and policies then receive no
     /// object name.
-    pub(crate) omits_name: bool,
+    pub omits_name: bool,
     /// Whether the request is an update without a `resourceVersion`. Compat: mutating admission
     /// then sees none either.
-    pub(crate) omits_version: bool,
+    pub omits_version: bool,
 }
 
 /// The messages for `Warning` headers that were collected while handling a request. Clones share
 /// the list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
+pub struct Warnings(Arc<Mutex<Vec<String>>>);
 
 impl Warnings {
     /// Adds warnings. The response carries each message only once, even if a retried write adds the
     /// message again.
-    pub(crate) fn add(&self, texts: &[String]) {
+    pub fn add(&self, texts: &[String]) {
         if !texts.is_empty() {
             self.0.lock().extend_from_slice(texts);
         }
     }
 
     /// Returns all warnings, in order.
-    pub(crate) fn all(&self) -> Vec<String> {
+    pub fn all(&self) -> Vec<String> {
         self.0.lock().clone()
     }
 }
@@ -82,7 +82,7 @@ pub struct Target {
 impl Target {
     /// Returns whether the request connects to the object, as `exec` does. Admission sees the
     /// options of such a request.
-    pub(crate) fn is_connection(&self) -> bool {
+    pub fn is_connection(&self) -> bool {
         matches!(self.subresource.as_deref(), Some("attach" | "exec" | "portforward" | "proxy"))
     }
 
@@ -93,12 +93,12 @@ impl Target {
 
     /// Returns whether an object posted to this target is stored as it is. A binding or an eviction
     /// is not.
-    pub(crate) fn is_stored(&self) -> bool {
+    pub fn is_stored(&self) -> bool {
         self.subresource.is_none() && self.resource.facts.has_verb("get")
     }
 
     /// Checks that a request for a namespaced object names a namespace. *Errors*: 400.
-    pub(crate) fn check_namespace(&self) -> Result<(), Status> {
+    pub fn check_namespace(&self) -> Result<(), Status> {
         if !self.name.is_empty() && self.lacks_namespace() {
             return Err(Status::bad_request("Namespace parameter required."));
         }

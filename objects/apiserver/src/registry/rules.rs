@@ -148,7 +148,7 @@ pub struct ResourceRule {
 
 impl ResourceRule {
     /// The rules of a resource without any special behaviour.
-    pub(crate) const BASE: Self = Self {
+    pub const BASE: Self = Self {
         prefix: "",
         named_by_uid: false,
         create_on_update: false,

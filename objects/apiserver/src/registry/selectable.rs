@@ -5,14 +5,17 @@
 
 use schema::Value;
 
-pub(crate) type Fields = Vec<(&'static str, String)>;
+/// The selectable fields of an object, with their values.
+pub type Fields = Vec<(&'static str, String)>;
 
-pub(crate) const NAME_FIELD: &str = "metadata.name";
+/// The field that selects objects by name.
+pub const NAME_FIELD: &str = "metadata.name";
 
-pub(crate) const NAMESPACE_FIELD: &str = "metadata.namespace";
+/// The field that selects objects by namespace.
+pub const NAMESPACE_FIELD: &str = "metadata.namespace";
 
 /// Returns the scalar at a dot-separated path, as the string that a selector compares.
-pub(crate) fn scalar(object: &Value, path: &str) -> String {
+pub fn scalar(object: &Value, path: &str) -> String {
     let found = path.split('.').fold(object, |at, field| &at[field]);
     match found {
         Value::String(scalar) => scalar.clone(),
@@ -22,12 +25,13 @@ pub(crate) fn scalar(object: &Value, path: &str) -> String {
     }
 }
 
-pub(crate) fn scalars(object: &Value, paths: &[&'static str]) -> Fields {
+/// Returns each path with the scalar at that path.
+pub fn scalars(object: &Value, paths: &[&'static str]) -> Fields {
     paths.iter().map(|path| (*path, scalar(object, path))).collect()
 }
 
 /// Returns a path and the scalar at that path, using `absent` if the value is missing or empty.
-pub(crate) fn scalar_or_absent(
+pub fn scalar_or_absent(
     object: &Value,
     path: &'static str,
     absent: &str,

@@ -15,11 +15,11 @@ use super::rules::ResourceRule;
 use crate::cache::Cache;
 
 /// The cache for a storage prefix, created on first use.
-pub(super) type CacheSlot = OnceLock<Arc<Cache>>;
+pub type CacheSlot = OnceLock<Arc<Cache>>;
 
 /// The origin of a schema's resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ResourceOrigin {
+pub enum ResourceOrigin {
     /// The resources are served from startup.
     BuiltIn,
     /// The resources were added at run time and may be removed again.
@@ -52,7 +52,7 @@ pub struct ServedResource {
     /// The key prefix in the storage, such as `/pods/`.
     pub folder: String,
     /// The schema and validation rules, if this is a custom resource.
-    pub(crate) custom: Option<Arc<CustomRules>>,
+    pub custom: Option<Arc<CustomRules>>,
     /// The cache, shared by all resources with the same key prefix. Each version of a custom
     /// resource has its own cache.
     pub(super) slot: Arc<CacheSlot>,

@@ -203,7 +203,8 @@ impl Registry {
         }
     }
 
-    pub(crate) fn storage(&self) -> &dyn Storage {
+    /// Returns the storage, for data that is not an API object.
+    pub fn storage(&self) -> &dyn Storage {
         self.storage.as_ref()
     }
 
@@ -216,17 +217,19 @@ impl Registry {
         }
     }
 
-    pub(crate) fn seams(&self) -> &Seams {
+    /// Returns the clock and the random source.
+    pub fn seams(&self) -> &Seams {
         &self.seams
     }
 
-    pub(crate) fn addresses(&self) -> Option<Cidr> {
+    /// Returns the range of Service cluster IPs, if one is configured.
+    pub fn addresses(&self) -> Option<Cidr> {
         self.addresses
     }
 
     /// Sets the admission plugins, in the order in which they run. Some plugins need a handle on
     /// the registry, so they are created after it. Call this once, before the first request.
-    pub(crate) fn set_plugins(&self, plugins: Vec<Box<dyn Plugin>>) {
+    pub fn set_plugins(&self, plugins: Vec<Box<dyn Plugin>>) {
         assert!(self.plugins.set(plugins).is_ok(), "the admission plugins are already set");
     }
 
@@ -235,18 +238,18 @@ impl Registry {
     }
 
     /// Returns the issuer of service account tokens, if there is one.
-    pub(crate) fn issuer(&self) -> Option<&Issuer> {
+    pub fn issuer(&self) -> Option<&Issuer> {
         self.issuer.as_deref()
     }
 
     /// Returns the `namespaces` resource.
-    pub(crate) fn namespaces(&self) -> Option<Arc<ServedResource>> {
+    pub fn namespaces(&self) -> Option<Arc<ServedResource>> {
         let catalogue = self.catalogue.load();
         catalogue.resources().iter().find(|resource| resource.rule.is_namespace).cloned()
     }
 
     /// Returns the expected type of a request's body.
-    pub(crate) fn body_type<'a>(&self, target: &'a Target) -> Result<BodyType<'a>, Status> {
+    pub fn body_type<'a>(&self, target: &'a Target) -> Result<BodyType<'a>, Status> {
         let body_type = target.resource.body_type(target.subresource.as_deref());
         body_type.ok_or_else(Status::no_such_path)
     }
@@ -403,7 +406,7 @@ impl Registry {
     }
 
     /// Returns the 501 error for a subresource that is not implemented.
-    pub(crate) fn not_implemented(&self, target: &Target, verb: &str) -> Status {
+    pub fn not_implemented(&self, target: &Target, verb: &str) -> Status {
         let resource = &target.resource;
         let sub = target.subresource.as_deref().unwrap_or(verb);
         Status::plain(

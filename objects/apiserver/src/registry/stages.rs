@@ -26,7 +26,7 @@ use crate::status::Status;
 use crate::storage::Revision;
 
 /// The parameters of a write.
-pub(crate) struct WriteSpec<'a> {
+pub struct WriteSpec<'a> {
     pub(super) target: &'a Target,
     pub(super) part: UpdatePart,
     pub(super) source: ObjectSource<'a>,
@@ -38,9 +38,15 @@ pub(crate) struct WriteSpec<'a> {
     pub(super) empty_parts: Option<&'a SentEmptyParts>,
 }
 
+impl std::fmt::Debug for WriteSpec<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WriteSpec").field("target", self.target).finish_non_exhaustive()
+    }
+}
+
 impl<'a> WriteSpec<'a> {
     /// Describes an update in which a subresource such as `scale` edits the stored object.
-    pub(crate) fn for_subresource(target: &'a Target, part: UpdatePart, dry_run: bool) -> Self {
+    pub fn for_subresource(target: &'a Target, part: UpdatePart, dry_run: bool) -> Self {
         let source = ObjectSource::Stored;
         Self { target, part, source, dry_run, may_create: false, empty_parts: None }
     }
@@ -70,9 +76,11 @@ pub(super) enum WriteSlot<'a, 'w> {
 }
 
 /// The result of a successful write.
-pub(crate) struct WrittenObject {
+#[derive(Debug)]
+pub struct WrittenObject {
     pub(super) object: Value,
-    pub(crate) revision: Revision,
+    /// The revision of the object in the store.
+    pub revision: Revision,
     pub(super) created: bool,
 }
 

@@ -28,17 +28,18 @@ const ATTEMPTS_MAX: usize = 1000;
 
 /// The current state of a stored object.
 #[derive(Debug, Clone)]
-pub(crate) struct Current {
+pub struct Current {
     /// The object in the stored version, without a `resourceVersion`.
-    pub(crate) value: Value,
+    pub value: Value,
     /// The revision of the object's last write.
-    pub(crate) revision: Revision,
+    pub revision: Revision,
     /// Whether the store holds an older form than `value`.
     pub(super) is_outdated: bool,
 }
 
 /// The state of a write in progress.
-pub(crate) struct PendingWrite<'a> {
+#[derive(Debug)]
+pub struct PendingWrite<'a> {
     registry: &'a Registry,
     resource: &'a ServedResource,
     verb: &'static str,
@@ -46,14 +47,15 @@ pub(crate) struct PendingWrite<'a> {
     namespace: String,
     name: String,
     /// The current object, if it exists.
-    pub(crate) current: Option<Arc<Current>>,
+    pub current: Option<Arc<Current>>,
     /// Whether `current` was read from the storage rather than from the cache.
     fresh: bool,
     attempts: usize,
 }
 
 /// The outcome of one write attempt.
-pub(crate) enum Attempt {
+#[derive(Debug)]
+pub enum Attempt {
     /// The object is stored at this revision, either by this write or because it was already in
     /// that state.
     Done(Revision),
@@ -63,7 +65,7 @@ pub(crate) enum Attempt {
 
 impl Registry {
     /// Starts a write, using the cached object as a first guess of the current state.
-    pub(crate) async fn begin_write<'a>(
+    pub async fn begin_write<'a>(
         &'a self,
         resource: &'a ServedResource,
         verb: &'static str,
@@ -91,7 +93,7 @@ impl Registry {
     }
 
     /// Decodes a stored value of a resource.
-    pub(crate) fn read_stored(
+    pub fn read_stored(
         &self,
         resource: &ServedResource,
         stored: &StoredValue,
@@ -104,7 +106,7 @@ impl Registry {
     }
 
     /// Reads the latest state of an object from the storage.
-    pub(crate) async fn get_latest(
+    pub async fn get_latest(
         &self,
         resource: &ServedResource,
         namespace: &str,
@@ -119,7 +121,7 @@ impl Registry {
     }
 
     /// Lists the objects of a resource from the cache, in one namespace or in all namespaces.
-    pub(crate) async fn list_cached(
+    pub async fn list_cached(
         &self,
         resource: (&str, &str, &str),
         namespace: Option<&str>,
@@ -135,10 +137,7 @@ impl Registry {
     /// Lists all objects of a resource, including every write that the storage has acknowledged.
     ///
     /// *Errors*: the list fails, or one of the objects is unreadable.
-    pub(crate) async fn list_latest(
-        &self,
-        resource: (&str, &str, &str),
-    ) -> Result<Vec<Value>, Status> {
+    pub async fn list_latest(&self, resource: (&str, &str, &str)) -> Result<Vec<Value>, Status> {
         let all = self.list_values(resource, ListQuery::default()).await?;
         if let Some(served) = self.resource(resource.0, resource.1, resource.2) {
             self.check_readable(&served, None, None)?;
@@ -161,7 +160,7 @@ impl Registry {
 
     /// Gets an object that another object refers to. Uses the cache, and falls back to the storage
     /// if the object is not cached.
-    pub(crate) async fn get_referenced(
+    pub async fn get_referenced(
         &self,
         (group, version, plural): (&str, &str, &str),
         namespace: &str,
@@ -194,7 +193,7 @@ impl PendingWrite<'_> {
 
     /// Returns whether the current state was a stale guess from the cache, in which case a
     /// rejection based on it must be reconsidered. Reloads `current` from the storage to find out.
-    pub(crate) async fn was_stale(&mut self) -> Result<bool, Status> {
+    pub async fn was_stale(&mut self) -> Result<bool, Status> {
         if self.fresh {
             return Ok(false);
         }
@@ -205,7 +204,7 @@ impl PendingWrite<'_> {
 
     /// Replaces the current object, or creates the object if none exists. After a successful write,
     /// `current` still holds the previous state.
-    pub(crate) async fn write(
+    pub async fn write(
         &mut self,
         object: &Value,
         dry_run: bool,
@@ -284,7 +283,7 @@ impl PendingWrite<'_> {
     }
 
     /// Makes an object that was just written the current state for the next attempt.
-    pub(crate) fn set_current(&mut self, object: Value, revision: Revision) {
+    pub fn set_current(&mut self, object: Value, revision: Revision) {
         self.current = Some(Arc::new(Current { value: object, revision, is_outdated: false }));
         self.fresh = true;
     }

@@ -5,7 +5,7 @@ use super::served_resource::BodyType;
 use crate::status::Status;
 
 /// Returns the findings as warnings, ignores them, or rejects the request, depending on `mode`.
-pub(crate) fn report_findings(
+pub fn report_findings(
     findings: Vec<String>,
     mode: FieldValidation,
     body: &BodyType,
@@ -25,7 +25,7 @@ pub(crate) fn report_findings(
 
 /// Joins the findings into one message. Compat: findings with line numbers come from the YAML
 /// parser and are grouped into a single item.
-pub(crate) fn format_findings(findings: &[String]) -> String {
+pub fn format_findings(findings: &[String]) -> String {
     let (lines, others): (Vec<_>, Vec<_>) =
         findings.iter().map(String::as_str).partition(|finding| finding.starts_with("line "));
     let mut parts = Vec::new();

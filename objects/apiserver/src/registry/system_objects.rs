@@ -18,17 +18,22 @@ use crate::status::Status;
 
 /// One write to a system object.
 #[derive(Debug, PartialEq)]
-pub(crate) enum SystemWrite {
+pub enum SystemWrite {
+    /// The creation of an object.
     Create(Value),
+    /// An update of an object.
     Update(Value),
+    /// An update of an object's status.
     UpdateStatus(Value),
     /// A forced server-side apply of the status.
     ApplyStatus(Value),
+    /// The deletion of an object.
     Delete(Value),
 }
 
 /// An internal client with which the server reads and writes the objects of one resource.
-pub(crate) struct SystemObjects<'a> {
+#[derive(Debug)]
+pub struct SystemObjects<'a> {
     registry: &'a Registry,
     resource: Arc<ServedResource>,
     /// The field manager name in `managedFields`.
@@ -38,27 +43,28 @@ pub(crate) struct SystemObjects<'a> {
 impl<'a> SystemObjects<'a> {
     /// Creates a client for the `v1` version of a resource. Returns `None` if that version is not
     /// served.
-    pub(crate) fn for_resource(registry: &'a Registry, group: &str, plural: &str) -> Option<Self> {
+    pub fn for_resource(registry: &'a Registry, group: &str, plural: &str) -> Option<Self> {
         let resource = registry.resource(group, "v1", plural)?;
         Some(Self { registry, resource, manager: "kube-apiserver" })
     }
 
     /// Sets the field manager name for `managedFields`.
-    pub(crate) fn with_manager(self, manager: &'static str) -> Self {
+    pub fn with_manager(self, manager: &'static str) -> Self {
         Self { manager, ..self }
     }
 
-    pub(crate) fn cache(&self) -> &Cache {
+    /// Returns the watch cache of the resource.
+    pub fn cache(&self) -> &Cache {
         self.registry.cache(&self.resource)
     }
 
     /// Returns the cached state of an object.
-    pub(crate) fn cached(&self, namespace: Option<&str>, name: &str) -> Option<Value> {
+    pub fn cached(&self, namespace: Option<&str>, name: &str) -> Option<Value> {
         serde_json::from_slice(&self.cache().peek(namespace, name)?.json()).ok()
     }
 
     /// Performs all writes concurrently. Returns whether all of them succeeded.
-    pub(crate) async fn write_all(&self, writes: Vec<SystemWrite>) -> bool {
+    pub async fn write_all(&self, writes: Vec<SystemWrite>) -> bool {
         let results = futures::future::join_all(writes.into_iter().map(|it| self.write(it))).await;
         let Some(status) = results.into_iter().find_map(Result::err) else { return true };
         tracing::debug!(error = status.message, "failed to write a system object");
@@ -67,7 +73,7 @@ impl<'a> SystemObjects<'a> {
 
     /// Performs one write. *Errors*: any error of the verb, including a conflict if another writer
     /// got there first.
-    pub(crate) async fn write(&self, write: SystemWrite) -> Result<(), Status> {
+    pub async fn write(&self, write: SystemWrite) -> Result<(), Status> {
         let context = &RequestContext {
             user: Arc::new(User::named("system:apiserver", MASTERS)),
             user_agent: self.manager.to_owned(),
@@ -106,7 +112,7 @@ impl<'a> SystemObjects<'a> {
     /// Returns a copy of the object in which `condition` replaces the condition of the same type,
     /// or `None` if the object already has that condition. The transition time changes only if the
     /// condition's status changes.
-    pub(crate) fn with_condition(&self, object: &Value, mut condition: Value) -> Option<Value> {
+    pub fn with_condition(&self, object: &Value, mut condition: Value) -> Option<Value> {
         let mut all = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
         let old = all.iter_mut().find(|old| old["type"] == condition["type"]);
         condition["lastTransitionTime"] = match &old {

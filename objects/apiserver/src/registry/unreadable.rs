@@ -20,7 +20,7 @@ const WARNINGS_MAX: usize = 10;
 impl Registry {
     /// Returns an error if the resource has an unreadable object. `namespace` and `name`, if given,
     /// limit the check.
-    pub(crate) fn check_readable(
+    pub fn check_readable(
         &self,
         resource: &ServedResource,
         namespace: Option<&str>,
@@ -113,7 +113,7 @@ impl Registry {
 
 impl Target {
     /// Returns the namespace that a collection request is limited to, if any.
-    pub(crate) fn scope(&self) -> Option<&str> {
+    pub fn scope(&self) -> Option<&str> {
         Some(self.namespace.as_str()).filter(|it| self.resource.namespaced() && !it.is_empty())
     }
 }

@@ -20,8 +20,8 @@ use crate::access::action::{ActedOn, Action};
 use crate::status::{FieldErrors, FieldPath, Status};
 
 /// The part of an object that an update may change.
-#[derive(Clone, Copy)]
-pub(crate) enum UpdatePart {
+#[derive(Debug, Clone, Copy)]
+pub enum UpdatePart {
     /// The whole object except its status.
     Whole,
     /// The object's status.
@@ -87,7 +87,7 @@ impl Registry {
 
     /// Computes the new object from the current object and runs the stages of a write. Retries
     /// until the object is written, is rejected, or turns out to be written already.
-    pub(crate) async fn guaranteed_update(
+    pub async fn guaranteed_update(
         &self,
         context: &RequestContext,
         spec: &WriteSpec<'_>,
@@ -184,11 +184,7 @@ fn check_may_create(context: &RequestContext, spec: &WriteSpec<'_>) -> Result<()
 }
 
 /// Checks that the new object's UID, if it has one, equals the UID of the stored object.
-pub(crate) fn check_uid(
-    target: &Target,
-    uid: &str,
-    current: Option<&Current>,
-) -> Result<(), Status> {
+pub fn check_uid(target: &Target, uid: &str, current: Option<&Current>) -> Result<(), Status> {
     let stored_uid = current.map_or("", |current| object::text(&current.value, "uid"));
     if uid.is_empty() || current.is_none() || uid == stored_uid {
         return Ok(());

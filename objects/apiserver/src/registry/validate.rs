@@ -85,7 +85,7 @@ impl Registry {
     }
 
     /// Builds the 422 error for validation errors.
-    pub(crate) fn invalid(
+    pub fn invalid(
         &self,
         resource: &ServedResource,
         object: &Value,

@@ -10,7 +10,7 @@ use crate::tables::read::{at, text};
 
 /// Returns the index of the default class in `classes`. A class is marked as default if one of
 /// `annotations` is `true` on it.
-pub(crate) fn default_index(classes: &[&Value], annotations: &[&str]) -> Option<usize> {
+pub fn default_index(classes: &[&Value], annotations: &[&str]) -> Option<usize> {
     let is_default = |class: &Value| {
         let class_annotations = at(class, "metadata.annotations");
         annotations.iter().any(|annotation| class_annotations[*annotation] == "true")

@@ -2,27 +2,27 @@
 //!
 //! Must not know: storage, HTTP, admission plugins.
 
-pub(crate) mod admissionregistration;
-pub(crate) mod apiextensions;
-pub(crate) mod apiregistration;
+pub mod admissionregistration;
+pub mod apiextensions;
+pub mod apiregistration;
 mod apps;
 mod autoscaling;
 mod batch;
-pub(crate) mod certificates;
-pub(crate) mod coordination;
-pub(crate) mod core;
-pub(crate) mod default_class;
+pub mod certificates;
+pub mod coordination;
+pub mod core;
+pub mod default_class;
 mod discovery;
 mod events;
-pub(crate) mod flowcontrol;
-pub(crate) mod networking;
+pub mod flowcontrol;
+pub mod networking;
 mod node;
 mod old_versions;
 mod policy;
-pub(crate) mod rbac;
+pub mod rbac;
 mod resource;
 mod scheduling;
-pub(crate) mod storage;
+pub mod storage;
 mod storagemigration;
 
 use crate::registry::{Kind, Kinds};

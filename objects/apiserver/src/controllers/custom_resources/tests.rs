@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::{run_controller, system_context};
+use super::{definitions_resource, run_controller, system_context};
 use crate::registry::{
     CreateOptions, DeleteOptions, GetOptions, Input, PatchKind, PatchOptions, Registry,
     RegistryOptions, Target, object,
@@ -101,7 +101,7 @@ impl Server {
         name: &str,
         predicate: impl Fn(Option<&Value>) -> bool,
     ) -> Option<Value> {
-        let resource = serving::definitions_resource(&self.registry).expect("it is built in");
+        let resource = definitions_resource(&self.registry).expect("it is built in");
         let changed = tokio::sync::Notify::new();
         let follow = self.registry.cache(&resource).follow(|_| changed.notify_one());
         let poll = async {

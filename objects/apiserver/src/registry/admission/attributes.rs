@@ -12,7 +12,7 @@ use crate::status::Status;
 /// The operation of a request under admission. A patch is an update, or a create if the object does
 /// not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AdmissionOperation {
+pub enum AdmissionOperation {
     /// The creation of an object, or a POST to a subresource such as `pods/eviction`.
     Create,
     /// The update of an object or of a subresource.
@@ -24,19 +24,25 @@ pub(crate) enum AdmissionOperation {
 }
 
 /// Everything that admission plugins know about a request, apart from its new object.
-pub(crate) struct AdmissionAttributes<'a> {
+pub struct AdmissionAttributes<'a> {
     /// The user, the authorizers, and the warnings and audit annotations of the request.
-    pub(crate) context: &'a RequestContext,
+    pub context: &'a RequestContext,
     /// The resource and object that the request targets.
-    pub(crate) target: &'a Target,
+    pub target: &'a Target,
     /// The operation.
-    pub(crate) operation: AdmissionOperation,
+    pub operation: AdmissionOperation,
     /// The existing object, for an update or a deletion.
-    pub(crate) old: Option<&'a Value>,
+    pub old: Option<&'a Value>,
     /// Whether the request is a dry run.
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     reinvocation: Mutex<Reinvocation>,
     rollbacks: Mutex<Vec<BoxFuture<'static, ()>>>,
+}
+
+impl std::fmt::Debug for AdmissionAttributes<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AdmissionAttributes").field("target", self.target).finish_non_exhaustive()
+    }
 }
 
 impl<'a> AdmissionAttributes<'a> {
@@ -52,32 +58,32 @@ impl<'a> AdmissionAttributes<'a> {
     }
 
     /// Returns the API group, the resource and the subresource. The subresource may be empty.
-    pub(crate) fn resource(&self) -> (&'a str, &'a str, &'a str) {
+    pub fn resource(&self) -> (&'a str, &'a str, &'a str) {
         let Target { resource, subresource, .. } = self.target;
         (resource.group(), resource.plural(), subresource.as_deref().unwrap_or_default())
     }
 
     /// Returns whether the request creates an object of this resource, rather than posting to one
     /// of its subresources.
-    pub(crate) fn creates(&self, group: &str, plural: &str) -> bool {
+    pub fn creates(&self, group: &str, plural: &str) -> bool {
         self.operation == AdmissionOperation::Create && self.resource() == (group, plural, "")
     }
 
     /// Returns whether the request updates this subresource, or the main resource if `subresource`
     /// is empty.
-    pub(crate) fn updates(&self, group: &str, plural: &str, subresource: &str) -> bool {
+    pub fn updates(&self, group: &str, plural: &str, subresource: &str) -> bool {
         self.operation == AdmissionOperation::Update
             && self.resource() == (group, plural, subresource)
     }
 
     /// Returns whether the request creates or updates an object through its main resource.
-    pub(crate) fn writes(&self, group: &str, plural: &str) -> bool {
+    pub fn writes(&self, group: &str, plural: &str) -> bool {
         self.creates(group, plural) || self.updates(group, plural, "")
     }
 
     /// Builds the 403 error of a plugin. The error has the name from the request's path, or else
     /// the `name` or `generateName` of `object`.
-    pub(crate) fn forbidden(&self, object: &Value, reason: impl std::fmt::Display) -> Status {
+    pub fn forbidden(&self, object: &Value, reason: impl std::fmt::Display) -> Status {
         let Target { resource, name, .. } = self.target;
         let [own, prefix] = ["name", "generateName"].map(|field| object::text(object, field));
         let name = [name.as_str(), own, prefix].into_iter().find(|name| !name.is_empty());
@@ -86,13 +92,13 @@ impl<'a> AdmissionAttributes<'a> {
     }
 
     /// Returns the record of the mutating webhooks and policies that have run.
-    pub(crate) fn reinvocation(&self) -> MutexGuard<'_, Reinvocation> {
+    pub fn reinvocation(&self) -> MutexGuard<'_, Reinvocation> {
         self.reinvocation.lock()
     }
 
     /// Registers a future that undoes a side effect of a plugin. The future runs only if the object
     /// is known not to have been stored.
-    pub(crate) fn add_rollback(&self, rollback: BoxFuture<'static, ()>) {
+    pub fn add_rollback(&self, rollback: BoxFuture<'static, ()>) {
         self.rollbacks.lock().push(rollback);
     }
 

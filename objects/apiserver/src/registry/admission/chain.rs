@@ -96,7 +96,7 @@ impl Registry {
 
     /// Runs admission for the options of a connect request such as `exec`. These options have no
     /// metadata.
-    pub(crate) async fn admit_connection(
+    pub async fn admit_connection(
         &self,
         context: &RequestContext,
         target: &Target,
@@ -108,7 +108,7 @@ impl Registry {
     }
 
     /// Returns the metrics of all plugins.
-    pub(crate) fn plugin_metrics(&self) -> Vec<MetricFamily> {
+    pub fn plugin_metrics(&self) -> Vec<MetricFamily> {
         self.plugins().iter().flat_map(|plugin| plugin.metrics()).collect()
     }
 }

@@ -36,13 +36,13 @@ impl SubresourceForm {
 
 impl ClusterView<'_> {
     /// Converts a stored object to the API version of `resource`.
-    pub(crate) fn convert(self, resource: &ServedResource, stored: Value) -> Result<Value, Status> {
+    pub fn convert(self, resource: &ServedResource, stored: Value) -> Result<Value, Status> {
         self.registry.convert_to_served(resource, stored, Revision::NONE)
     }
 
     /// Converts a request's object to the form that admission sees, in the version of the given
     /// resource. The result includes `revision` if the object is already stored.
-    pub(crate) fn convert_for_admission(
+    pub fn convert_for_admission(
         self,
         target: &Target,
         resource: &ServedResource,
@@ -67,7 +67,7 @@ impl ClusterView<'_> {
     /// Decodes an object from `convert_for_admission` after admission has changed it.
     ///
     /// *Errors*: 500 if the result is not a valid object of its kind.
-    pub(crate) fn decode_mutated(
+    pub fn decode_mutated(
         self,
         target: &Target,
         resource: &ServedResource,
@@ -86,7 +86,7 @@ impl ClusterView<'_> {
     /// Replaces `new` with the decoded result of a mutation, and returns any warnings.
     ///
     /// *Errors*: 400 if the mutation moved the object to another namespace.
-    pub(crate) async fn apply_mutated(
+    pub async fn apply_mutated(
         self,
         target: &Target,
         resource: &ServedResource,

@@ -16,15 +16,15 @@ use std::fmt::Debug;
 use async_trait::async_trait;
 use schema::Value;
 
-pub(crate) use self::attributes::{AdmissionAttributes, AdmissionOperation};
+pub use self::attributes::{AdmissionAttributes, AdmissionOperation};
 pub(super) use self::chain::AdmissionChain;
-pub(crate) use self::view::{ClusterView, ResourceId};
+pub use self::view::{ClusterView, ResourceId};
 use crate::metrics::MetricFamily;
 use crate::status::Status;
 
 /// A phase of admission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub enum Phase {
     /// The phase of [`Plugin::mutate`].
     Mutating,
     /// The phase of [`Plugin::validate`].
@@ -34,7 +34,7 @@ pub(crate) enum Phase {
 /// An admission plugin. *Shape*: in both phases, `object` is in the stored version, and is null for
 /// a deletion.
 #[async_trait]
-pub(crate) trait Plugin: Debug + Send + Sync {
+pub trait Plugin: Debug + Send + Sync {
     /// Returns whether the plugin takes part in this phase of a request. Every write calls this
     /// method on every plugin, so it must be cheap.
     fn handles(

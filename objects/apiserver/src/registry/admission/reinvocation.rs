@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// Invariant: there are at most two rounds, and the second round calls only mutators that ran in
 /// the first.
 #[derive(Debug, Default)]
-pub(crate) struct Reinvocation {
+pub struct Reinvocation {
     is_second: bool,
     is_changed: bool,
     /// The mutators that request reinvocation, but that no later change has triggered yet.
@@ -19,18 +19,18 @@ pub(crate) struct Reinvocation {
 
 impl Reinvocation {
     /// Returns the number of the current round, 0 or 1.
-    pub(crate) fn number(&self) -> u8 {
+    pub fn number(&self) -> u8 {
         u8::from(self.is_second)
     }
 
     /// Returns whether the given mutator is called in this round.
-    pub(crate) fn includes(&self, mutator: &str) -> bool {
+    pub fn includes(&self, mutator: &str) -> bool {
         !self.is_second || self.to_reinvoke.contains(mutator)
     }
 
     /// Records whether a mutator changed the object, and whether that mutator wants to be reinvoked
     /// after later changes.
-    pub(crate) fn record_call(&mut self, mutator: &str, changed: bool, wants_reinvocation: bool) {
+    pub fn record_call(&mut self, mutator: &str, changed: bool, wants_reinvocation: bool) {
         if changed {
             self.record_change();
         }
@@ -40,7 +40,7 @@ impl Reinvocation {
     }
 
     /// Records a change, which triggers reinvocation.
-    pub(crate) fn record_change(&mut self) {
+    pub fn record_change(&mut self) {
         self.is_changed = true;
         self.to_reinvoke.append(&mut self.waiting);
     }

@@ -15,12 +15,12 @@ use crate::registry::serving::Registry;
 use crate::status::Status;
 
 /// The API group, the version and the plural name of a resource.
-pub(crate) type ResourceId<'a> = (&'a str, &'a str, &'a str);
+pub type ResourceId<'a> = (&'a str, &'a str, &'a str);
 
 /// A read-only view of the cluster. A resource that is not served has no objects, and the namespace
 /// is ignored for a cluster-scoped resource. `conversion` adds the conversion between API versions.
-#[derive(Clone, Copy)]
-pub(crate) struct ClusterView<'a> {
+#[derive(Debug, Clone, Copy)]
+pub struct ClusterView<'a> {
     pub(super) registry: &'a Registry,
 }
 
@@ -30,38 +30,33 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Returns the resources that are currently served.
-    pub(crate) fn catalogue(self) -> Arc<Catalogue> {
+    pub fn catalogue(self) -> Arc<Catalogue> {
         self.registry.catalogue()
     }
 
     /// Returns a resource if it is currently served.
-    pub(crate) fn resource(self, id: ResourceId<'_>) -> Option<Arc<ServedResource>> {
+    pub fn resource(self, id: ResourceId<'_>) -> Option<Arc<ServedResource>> {
         self.registry.resource(id.0, id.1, id.2)
     }
 
     /// Returns the clock and the random source.
-    pub(crate) fn seams(self) -> &'a Seams {
+    pub fn seams(self) -> &'a Seams {
         self.registry.seams()
     }
 
     /// Returns the watch cache of a resource, for a plugin that follows its changes.
-    pub(crate) fn cache(self, resource: &ServedResource) -> &Cache {
+    pub fn cache(self, resource: &ServedResource) -> &Cache {
         self.registry.cache(resource)
     }
 
     /// Returns an object from the cache, which may be stale.
-    pub(crate) fn peek(
-        self,
-        id: ResourceId<'_>,
-        namespace: &str,
-        name: &str,
-    ) -> Option<Arc<Object>> {
+    pub fn peek(self, id: ResourceId<'_>, namespace: &str, name: &str) -> Option<Arc<Object>> {
         let resource = self.resource(id)?;
         self.cache(&resource).peek(resource.namespaced().then_some(namespace), name)
     }
 
     /// Returns an object from the cache, or from the store if the cache does not have it.
-    pub(crate) async fn get(
+    pub async fn get(
         self,
         id: ResourceId<'_>,
         namespace: &str,
@@ -71,7 +66,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Lists objects. The query's resource version decides whether the result may be stale.
-    pub(crate) async fn list(
+    pub async fn list(
         self,
         id: ResourceId<'_>,
         query: ListQuery,
@@ -82,7 +77,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Lists and decodes the cached objects of one namespace or of all namespaces.
-    pub(crate) async fn list_cached(
+    pub async fn list_cached(
         self,
         id: ResourceId<'_>,
         namespace: Option<&str>,
@@ -93,7 +88,7 @@ impl<'a> ClusterView<'a> {
     /// Lists the cached objects of a namespace. This is cheap enough for every write.
     ///
     /// *Errors*: an object is unreadable, so a plugin would skip its rules.
-    pub(crate) async fn list_namespace(
+    pub async fn list_namespace(
         self,
         id: ResourceId<'_>,
         namespace: &str,

@@ -42,7 +42,7 @@ impl ServedResource {
 
     /// Runs a step that may convert objects of this resource. The step runs only once unless it
     /// needs the webhook. The step must request the same conversions in every run.
-    pub(crate) async fn with_conversions<T>(&self, mut step: impl FnMut() -> T) -> T {
+    pub async fn with_conversions<T>(&self, mut step: impl FnMut() -> T) -> T {
         let Some(rules) = self.custom.as_ref().filter(|_| self.has_converter()) else {
             return step();
         };

@@ -49,7 +49,7 @@ impl CustomRules {
     ///
     /// Returns the findings about unknown fields, worded as in kube-apiserver. *Errors*: the
     /// metadata of an embedded object is invalid.
-    pub(crate) fn read(&self, value: &mut Value) -> Result<Vec<String>, FieldError> {
+    pub fn read(&self, value: &mut Value) -> Result<Vec<String>, FieldError> {
         let mut unknown = self.schema.prune(value);
         self.schema.drop_nulls(value);
         unknown.extend(self.complete(value)?);

@@ -1,13 +1,12 @@
 //! Validates everything in a custom object except its metadata.
 
-use cel_rules::definition::{FaultReason, FaultValue, RuleFault};
 use schema::Value;
-use schema::structural::{Fault, FaultKind, SchemaPath};
+use schema::structural::{Fault, SchemaPath};
 
 use super::CustomRules;
 use super::replicas;
 use crate::registry::kind::NameRule;
-use crate::status::{BadValue, FieldError, FieldErrorKind, FieldErrors, FieldPath};
+use crate::status::{FieldError, FieldErrorKind, FieldErrors, FieldPath};
 use crate::validation::at::At;
 use crate::validation::metadata;
 
@@ -20,44 +19,6 @@ const BLOCKING_ERROR_KINDS: [FieldErrorKind; 5] = [
     FieldErrorKind::TooMany,
     FieldErrorKind::TypeInvalid,
 ];
-
-impl From<Fault> for FieldError {
-    fn from(fault: Fault) -> Self {
-        let kind = match fault.kind {
-            FaultKind::Duplicate => FieldErrorKind::Duplicate,
-            FaultKind::Forbidden => FieldErrorKind::Forbidden,
-            FaultKind::Invalid => FieldErrorKind::Invalid,
-            FaultKind::InvalidType => FieldErrorKind::TypeInvalid,
-            FaultKind::Required => FieldErrorKind::Required,
-            FaultKind::TooLong => FieldErrorKind::TooLong,
-            FaultKind::TooMany => FieldErrorKind::TooMany,
-            FaultKind::Unsupported => FieldErrorKind::NotSupported,
-        };
-        let value = fault.value.map_or(BadValue::Omitted, BadValue::Value);
-        Self { path: display_path(fault.path), kind, value, detail: fault.detail }
-    }
-}
-
-impl From<RuleFault> for FieldError {
-    fn from(fault: RuleFault) -> Self {
-        let kind = match fault.reason {
-            FaultReason::Duplicate => FieldErrorKind::Duplicate,
-            FaultReason::Forbidden => FieldErrorKind::Forbidden,
-            FaultReason::Invalid => FieldErrorKind::Invalid,
-            FaultReason::Required => FieldErrorKind::Required,
-        };
-        let value = match fault.value {
-            None => BadValue::Omitted,
-            Some(FaultValue::Json(value)) => BadValue::Value(value),
-            Some(FaultValue::Raw(text)) => BadValue::Raw(text),
-        };
-        Self { path: display_path(fault.path), kind, value, detail: fault.detail }
-    }
-}
-
-fn display_path(path: String) -> String {
-    if path.is_empty() { "<nil>".to_owned() } else { path }
-}
 
 impl CustomRules {
     /// Validates a new object, an update or a status update. Errors in unchanged fields are

@@ -20,7 +20,7 @@ pub(super) struct UnknownVersion(String);
 /// Objects cannot be converted to another version. Compat: the messages are kube-apiserver's.
 #[derive(Debug, Clone, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
-pub(crate) enum ConversionError {
+pub enum ConversionError {
     #[error("conversion webhook for {kind} failed: {reason}")]
     Call { kind: String, reason: String },
     #[error("conversion webhook for {kind} returned {returned} objects, expected {expected}")]
@@ -40,7 +40,7 @@ impl From<ConversionError> for StorageError {
 
 /// Converts objects between versions with different schemas.
 #[async_trait]
-pub(crate) trait VersionConverter: std::fmt::Debug + Send + Sync {
+pub trait VersionConverter: std::fmt::Debug + Send + Sync {
     /// Returns as many objects as it is given, in their order. None of the given ones has the
     /// wanted version.
     async fn convert(
@@ -52,15 +52,15 @@ pub(crate) trait VersionConverter: std::fmt::Debug + Send + Sync {
 
 /// All versions of one definition, whether served or not.
 #[derive(Debug)]
-pub(crate) struct CustomVersions {
+pub struct CustomVersions {
     /// The schema of each version, by `apiVersion`.
-    pub(crate) schemas: HashMap<String, Arc<StructuralSchema>>,
+    pub schemas: HashMap<String, Arc<StructuralSchema>>,
     /// The `apiVersion` in which objects are stored.
-    pub(crate) stored: String,
+    pub stored: String,
     /// The conversion webhook. `None` if a conversion changes only `apiVersion`.
-    pub(crate) converter: Option<Box<dyn VersionConverter>>,
+    pub converter: Option<Box<dyn VersionConverter>>,
     /// A hash of all settings that affect how a stored object is decoded.
-    pub(crate) digest: [u8; 32],
+    pub digest: [u8; 32],
 }
 
 impl CustomVersions {

@@ -19,7 +19,7 @@ mod track;
 
 pub(super) use owners::FieldOwner;
 pub(super) use times::keep_times;
-pub(crate) use track::mark_reset;
+pub use track::mark_reset;
 
 use schema::apply::Mask;
 

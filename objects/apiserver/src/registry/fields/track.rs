@@ -41,7 +41,7 @@ static UNOWNED_FIELDS: LazyLock<FieldSet> = LazyLock::new(|| {
 
 /// Rewrites an empty `managedFields` list as a list with one empty entry. Both forms request a
 /// reset of all owners, but only the second form survives typed decoding.
-pub(crate) fn mark_reset(object: &mut Value) {
+pub fn mark_reset(object: &mut Value) {
     let list = object.get_mut("metadata").and_then(|metadata| metadata.get_mut("managedFields"));
     if let Some(Value::Array(list)) = list
         && list.is_empty()
@@ -52,7 +52,7 @@ pub(crate) fn mark_reset(object: &mut Value) {
 
 impl Registry {
     /// Sets the field owners of an object that is not stored, such as a review.
-    pub(crate) fn track_new(
+    pub fn track_new(
         &self,
         context: &RequestContext,
         target: &Target,

@@ -6,19 +6,19 @@ pub(crate) mod mutating_admission_policy;
 pub(crate) mod mutating_admission_policy_binding;
 pub(crate) mod mutating_webhook_configuration;
 mod parameter_access;
-pub(crate) mod parameter_kind;
+pub mod parameter_kind;
 mod parameters;
 pub(crate) mod validating_admission_policy;
 pub(crate) mod validating_admission_policy_binding;
 pub(crate) mod validating_webhook_configuration;
-pub(crate) mod webhook_client;
+pub mod webhook_client;
 pub(in crate::resources) mod webhooks;
 
 use crate::status::FieldErrors;
 use crate::validation::at::At;
 
 /// The name of the API group.
-pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
+pub const GROUP: &str = "admissionregistration.k8s.io";
 
 /// Rejects the names that Kubernetes reserves for configurations loaded from static manifests.
 fn reject_reserved_name(object: &At, errors: &mut FieldErrors) {

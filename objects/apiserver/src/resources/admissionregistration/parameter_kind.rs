@@ -10,7 +10,7 @@ use crate::tables::read::text;
 
 /// A policy's `paramKind`.
 #[derive(Debug, Clone)]
-pub(crate) struct ParameterKind {
+pub struct ParameterKind {
     pub(crate) group: String,
     pub(crate) version: String,
     pub(crate) kind: String,
@@ -18,7 +18,7 @@ pub(crate) struct ParameterKind {
 
 impl ParameterKind {
     /// Reads the `paramKind` of a policy. Returns `None` if the policy has no parameters.
-    pub(crate) fn from_policy(policy: &Value) -> Option<Self> {
+    pub fn from_policy(policy: &Value) -> Option<Self> {
         let value = policy["spec"].get("paramKind")?;
         let api_version = text(value, "apiVersion");
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
@@ -27,7 +27,7 @@ impl ParameterKind {
     }
 
     /// Returns the resource that serves this kind, if there is one.
-    pub(crate) fn resolve(&self, catalogue: &Catalogue) -> Option<Arc<ServedResource>> {
+    pub fn resolve(&self, catalogue: &Catalogue) -> Option<Arc<ServedResource>> {
         let Self { group, version, kind } = self;
         let found = catalogue.resources().iter().find(|resource| {
             resource.kind() == kind

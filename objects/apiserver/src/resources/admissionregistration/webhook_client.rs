@@ -10,7 +10,7 @@ use crate::status::quoted;
 use crate::tables::read::text;
 
 /// Reads the destination of a webhook from its `clientConfig`.
-pub(crate) fn destination(config: &Value) -> Result<Destination, CallError> {
+pub fn destination(config: &Value) -> Result<Destination, CallError> {
     let bundle = STANDARD.decode(text(config, "caBundle"));
     let bundle = Bytes::from(bundle.map_err(|error| CallError::Setup(error.to_string()))?);
     let service = &config["service"];
@@ -25,7 +25,7 @@ pub(crate) fn destination(config: &Value) -> Result<Destination, CallError> {
 
 /// Returns the error message for the status code of a response. Compat: the texts are those of
 /// Kubernetes' Go client.
-pub(crate) fn error_message(response: &CallResponse) -> String {
+pub fn error_message(response: &CallResponse) -> String {
     let is_text = response.media.is_empty() || response.media.starts_with("text/");
     let text = String::from_utf8_lossy(&response.body[..response.body.len().min(2048)]);
     let text = if is_text { text.trim() } else { "unknown" };

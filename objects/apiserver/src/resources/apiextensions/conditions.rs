@@ -16,14 +16,14 @@ use crate::validation::at::At;
 use crate::validation::url;
 
 /// The finalizer that keeps a CRD until its custom objects are gone.
-pub(crate) const FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
+pub const FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 const APPROVAL: &str = "api-approved.kubernetes.io";
 
 /// A status condition: its type, status, reason and message.
-pub(crate) type Condition<'a> = (&'a str, &'a str, &'a str, &'a str);
+pub type Condition<'a> = (&'a str, &'a str, &'a str, &'a str);
 
 /// Updates the accepted names and the conditions in a CRD's status.
-pub(crate) fn compute_status(definition: &mut Value, taken: &TakenNames, now: &str) {
+pub fn compute_status(definition: &mut Value, taken: &TakenNames, now: &str) {
     let (name, group) = (object::text(definition, "name"), text(definition, "spec.group"));
     let (requested, current) =
         (&definition["spec"]["names"], &definition["status"]["acceptedNames"]);
@@ -74,7 +74,7 @@ fn set_or_remove(
 }
 
 /// Sets a condition. Its `lastTransitionTime` changes only when its status changes.
-pub(crate) fn set_condition(definition: &mut Value, condition: Condition<'_>, now: &str) {
+pub fn set_condition(definition: &mut Value, condition: Condition<'_>, now: &str) {
     let (name, status, reason, message) = condition;
     let condition = json!({
         "type": name,
@@ -153,7 +153,7 @@ pub(crate) fn check_approval(new: &At, old: Option<&At>, errors: &mut FieldError
 
 /// Returns whether the stored CRD already has the accepted names and conditions that were computed
 /// for it.
-pub(crate) fn is_status_current(before: &Value, after: &Value) -> bool {
+pub fn is_status_current(before: &Value, after: &Value) -> bool {
     let summarize = |definition: &Value| {
         let conditions = items(definition, "status.conditions").iter();
         let conditions = conditions.map(|entry| {
@@ -166,7 +166,7 @@ pub(crate) fn is_status_current(before: &Value, after: &Value) -> bool {
 }
 
 /// Returns whether a CRD is terminating, which means that its custom objects are being deleted.
-pub(crate) fn is_terminating(definition: &Value) -> bool {
+pub fn is_terminating(definition: &Value) -> bool {
     object::is_deleting(definition)
         || condition(items(definition, "status.conditions"), "Terminating")
             .is_some_and(|entry| entry["status"] == "True")

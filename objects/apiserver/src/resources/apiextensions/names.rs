@@ -13,7 +13,7 @@ use crate::tables::read::{text, texts};
 
 /// An index of the resource names and kind names that each CRD uses.
 #[derive(Debug, Default)]
-pub(crate) struct TakenNames {
+pub struct TakenNames {
     /// The owners of resource names, keyed by group and then by name.
     resources: HashMap<String, Owners>,
     kinds: HashMap<String, Owners>,
@@ -35,7 +35,7 @@ pub(crate) struct Acceptance {
 
 impl TakenNames {
     /// Records a CRD's accepted names, and releases the names that it used before.
-    pub(crate) fn put(&mut self, definition: &str, group: &str, names: &Value) {
+    pub fn put(&mut self, definition: &str, group: &str, names: &Value) {
         self.remove(definition, group);
         let own = self.by_definition.entry(definition.to_owned()).or_default();
         let mut claim = |owners: &mut HashMap<String, Owners>, name: &str| {
@@ -55,7 +55,7 @@ impl TakenNames {
     }
 
     /// Releases all names of a CRD.
-    pub(crate) fn remove(&mut self, definition: &str, group: &str) {
+    pub fn remove(&mut self, definition: &str, group: &str) {
         let own = self.by_definition.remove(definition).unwrap_or_default();
         for owners in [&mut self.resources, &mut self.kinds] {
             let Some(group_names) = owners.get_mut(group) else { continue };

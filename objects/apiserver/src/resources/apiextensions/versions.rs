@@ -359,11 +359,11 @@ fn each_schema(schema: &Value, visit: &mut dyn FnMut(&Value)) {
 
 /// Returns whether the CRD sets `spec.preserveUnknownFields`, which is the default for CRDs created
 /// through `v1beta1`.
-pub(crate) fn preserves_unknown_fields(definition: &Value) -> bool {
+pub fn preserves_unknown_fields(definition: &Value) -> bool {
     definition["spec"]["preserveUnknownFields"] == true
 }
 
 /// Returns whether a version of a CRD has a schema.
-pub(crate) fn has_schema(version: &Value) -> bool {
+pub fn has_schema(version: &Value) -> bool {
     version["schema"]["openAPIV3Schema"].is_object()
 }

@@ -46,7 +46,7 @@ fn mark_local_available(service: &mut Value) {
 }
 
 /// Returns the `Available` condition of a local APIService, which references no Service.
-pub(crate) fn local_condition() -> Value {
+pub fn local_condition() -> Value {
     json!({
         "type": "Available",
         "status": "True",

@@ -1,3 +1,3 @@
 //! The kinds of the API group `apiregistration.k8s.io`.
 
-pub(crate) mod api_service;
+pub mod api_service;

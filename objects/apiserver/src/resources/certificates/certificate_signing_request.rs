@@ -70,7 +70,7 @@ impl Behaviour for SigningRequestBehaviour {
 }
 
 /// Decodes a base64 field. Returns no bytes if the field is missing or invalid.
-pub(crate) fn decode_base64(text: &Value) -> Vec<u8> {
+pub fn decode_base64(text: &Value) -> Vec<u8> {
     STANDARD.decode(text.as_str().unwrap_or_default()).unwrap_or_default()
 }
 

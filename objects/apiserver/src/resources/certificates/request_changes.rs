@@ -23,7 +23,7 @@ fn of_type<'a>(list: &'a [Value], kind: &'a str) -> impl Iterator<Item = &'a Val
 
 /// Returns whether a status update changes the certificate or the conditions, which only the signer
 /// may do.
-pub(crate) fn changes_signer_fields(new: &Value, old: &Value) -> bool {
+pub fn changes_signer_fields(new: &Value, old: &Value) -> bool {
     new["status"]["certificate"] != old["status"]["certificate"]
         || conditions(new) != conditions(old)
 }

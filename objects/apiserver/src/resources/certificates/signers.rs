@@ -24,7 +24,7 @@ pub(super) fn life_seconds_max(signer: &str) -> i64 {
 
 /// Returns whether the user is authorized for `verb` on the signer, or on all signers in its
 /// domain.
-pub(crate) fn is_authorized_for_signer(context: &RequestContext, verb: &str, signer: &str) -> bool {
+pub fn is_authorized_for_signer(context: &RequestContext, verb: &str, signer: &str) -> bool {
     let domain = signer.split('/').next().unwrap_or_default();
     let all = format!("{domain}/*");
     let signers =

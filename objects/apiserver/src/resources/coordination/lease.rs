@@ -12,7 +12,7 @@ use crate::validation::checks;
 use crate::validation::metadata::NameRule;
 
 /// The namespace of the nodes' heartbeat Leases.
-pub(crate) const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
+pub const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
 /// The definition of the Lease kind.
 pub(crate) const KIND: Kind = Kind {

@@ -1,3 +1,3 @@
 //! The kinds of the API group `coordination.k8s.io`.
 
-pub(crate) mod lease;
+pub mod lease;

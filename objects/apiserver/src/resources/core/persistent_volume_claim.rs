@@ -46,7 +46,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 /// The deprecated annotation that named the storage class before `storageClassName` existed.
-pub(crate) const BETA_CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
+pub const BETA_CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 fn warnings(claim: &At) -> Vec<String> {
     let mut warnings = Vec::new();

@@ -9,7 +9,7 @@ use schema::Value;
 
 /// An object that a node may need.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct RelatedObject {
+pub struct RelatedObject {
     resource: &'static str,
     /// The object's namespace; empty for cluster-scoped objects.
     namespace: String,
@@ -17,12 +17,13 @@ pub(crate) struct RelatedObject {
 }
 
 impl RelatedObject {
-    pub(crate) fn new(resource: &'static str, namespace: &str, name: &str) -> Self {
+    /// Identifies an object by the plural name of its resource, its namespace and its name.
+    pub fn new(resource: &'static str, namespace: &str, name: &str) -> Self {
         RelatedObject { resource, namespace: namespace.to_owned(), name: name.to_owned() }
     }
 
     /// Returns the plural name of the object's resource.
-    pub(crate) fn resource(&self) -> &'static str {
+    pub fn resource(&self) -> &'static str {
         self.resource
     }
 
@@ -40,19 +41,19 @@ fn items<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
 }
 
 /// Returns the objects that a pod refers to in its own namespace. Returns nothing for a mirror pod.
-pub(crate) fn of_pod(pod: &Value) -> Vec<RelatedObject> {
+pub fn of_pod(pod: &Value) -> Vec<RelatedObject> {
     let mirrored = &pod["metadata"]["annotations"]["kubernetes.io/config.mirror"];
     // A node creates mirror pods itself, so they must not grant it access to anything.
     if mirrored.is_null() { all_pod_references(pod) } else { Vec::new() }
 }
 
 /// Returns whether a pod refers to any Secret.
-pub(crate) fn references_secret(pod: &Value) -> bool {
+pub fn references_secret(pod: &Value) -> bool {
     all_pod_references(pod).iter().any(|object| object.resource() == "secrets")
 }
 
 /// Returns the first kind of API object that a pod refers to, worded as in rejection messages.
-pub(crate) fn first_referenced_resource(pod: &Value) -> Option<&'static str> {
+pub fn first_referenced_resource(pod: &Value) -> Option<&'static str> {
     // The deprecated `serviceAccount` field counts too.
     if !text(&pod["spec"], "serviceAccount").is_empty() {
         return Some("serviceaccounts");
@@ -146,7 +147,7 @@ fn add_volume_references<'a>(volume: &'a Value, named: &mut Vec<(&'static str, &
 
 /// Returns the claim that a persistent volume is bound to, and the Secrets that a node needs to use
 /// the volume.
-pub(crate) fn of_persistent_volume(volume: &Value) -> Option<(RelatedObject, Vec<RelatedObject>)> {
+pub fn of_persistent_volume(volume: &Value) -> Option<(RelatedObject, Vec<RelatedObject>)> {
     let spec = &volume["spec"];
     let claim = Some(&spec["claimRef"]).filter(|claim| claim.is_object())?;
     let namespace = text(claim, "namespace");

@@ -10,17 +10,17 @@ use crate::status::Status;
 use crate::tables::read::{items, text};
 
 /// Returns whether a Node is simulated.
-pub(crate) fn is_simulated(node: &Value) -> bool {
+pub fn is_simulated(node: &Value) -> bool {
     node["metadata"]["annotations"]["engram.dev/simulated"].is_string()
 }
 
 /// Returns whether a user has stopped a simulated Node.
-pub(crate) fn is_stopped(node: &Value) -> bool {
+pub fn is_stopped(node: &Value) -> bool {
     node["metadata"]["annotations"]["engram.dev/kubelet"] == "stopped"
 }
 
 /// Returns whether a pod is simulated, so that its IP address is made up.
-pub(crate) async fn is_simulated_pod(registry: &Registry, pod: &Value) -> Result<bool, Status> {
+pub async fn is_simulated_pod(registry: &Registry, pod: &Value) -> Result<bool, Status> {
     // A pod can outlive its node for a while, but its container IDs still show which runtime ran
     // them.
     let statuses = items(pod, "status.containerStatuses");

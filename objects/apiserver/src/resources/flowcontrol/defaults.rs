@@ -10,15 +10,17 @@ use crate::access::user::{AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 use crate::cache::ByName;
 
 /// The name of the flow schema for requests that match no other schema.
-pub(crate) const CATCH_ALL: &str = "catch-all";
+pub const CATCH_ALL: &str = "catch-all";
 /// The annotation that is `true` on objects whose spec the server resets to the default.
-pub(crate) const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
+pub const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 pub(super) const EXEMPT: &str = "exempt";
 /// The names of the flow schemas and priority levels that cannot be changed.
-pub(crate) const MANDATORY: [&str; 2] = [EXEMPT, CATCH_ALL];
+pub const MANDATORY: [&str; 2] = [EXEMPT, CATCH_ALL];
 
-pub(crate) static LEVELS: LazyLock<ByName<Value>> = LazyLock::new(levels);
-pub(crate) static SCHEMAS: LazyLock<ByName<Value>> = LazyLock::new(schemas);
+/// The default priority levels.
+pub static LEVELS: LazyLock<ByName<Value>> = LazyLock::new(levels);
+/// The default flow schemas.
+pub static SCHEMAS: LazyLock<ByName<Value>> = LazyLock::new(schemas);
 
 fn object((name, spec): (&str, Value)) -> (String, Arc<Value>) {
     let metadata = json!({"name": name, "annotations": {AUTO_UPDATE: "true"}});
@@ -103,7 +105,7 @@ fn schema(precedence: u32, level: &str, flows: &str, subjects: &[&Value], rule: 
 
 /// Returns the spec that a default object must have. The user's values in `spec.exempt` are
 /// preserved.
-pub(crate) fn spec_for(default: &Value, object: &Value) -> Value {
+pub fn spec_for(default: &Value, object: &Value) -> Value {
     let mut spec = default["spec"].clone();
     if let Some(map) = spec.as_object_mut()
         && map.remove(EXEMPT).is_some()

@@ -30,7 +30,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 /// The legacy annotation that held the ingress class before `spec.ingressClassName` existed.
-pub(crate) const CLASS: &str = "kubernetes.io/ingress.class";
+pub const CLASS: &str = "kubernetes.io/ingress.class";
 
 fn warnings(ingress: &Value, old: Option<&Value>) -> Vec<String> {
     let is_annotated = !ingress["metadata"]["annotations"][CLASS].is_null()

@@ -35,7 +35,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 /// The annotation that marks a class as the default for Ingresses that do not specify a class.
-pub(crate) const DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
+pub const DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 
 fn class(spec: &At, errors: &mut FieldErrors) {
     let controller = spec.at("controller");

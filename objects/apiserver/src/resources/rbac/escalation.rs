@@ -177,7 +177,7 @@ impl RoleAuthor<'_> {
 
 /// Returns whether an update changes only the fields used by garbage collection: finalizers and
 /// owner references.
-pub(crate) fn changes_only_gc_fields(new: &Value, old: Option<&Value>) -> bool {
+pub fn changes_only_gc_fields(new: &Value, old: Option<&Value>) -> bool {
     let Some(old) = old else { return false };
     let without = |object: &Value| {
         let mut object = object.clone();

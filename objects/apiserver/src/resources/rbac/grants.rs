@@ -18,19 +18,24 @@ use crate::status::quoted;
 
 /// The kinds of RBAC objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RbacPart {
+pub enum RbacPart {
+    /// The roles of the whole cluster.
     ClusterRoles,
+    /// The roles of single namespaces.
     Roles,
+    /// The bindings that apply to the whole cluster.
     ClusterBindings,
+    /// The bindings that apply to one namespace.
     Bindings,
 }
 
 impl RbacPart {
-    pub(crate) const ALL: [RbacPart; 4] =
+    /// All four kinds.
+    pub const ALL: [RbacPart; 4] =
         [RbacPart::ClusterRoles, RbacPart::Roles, RbacPart::ClusterBindings, RbacPart::Bindings];
 
     /// Returns the plural resource name of this kind.
-    pub(crate) fn plural(self) -> &'static str {
+    pub fn plural(self) -> &'static str {
         match self {
             RbacPart::ClusterRoles => "clusterroles",
             RbacPart::Roles => "roles",
@@ -42,7 +47,7 @@ impl RbacPart {
 
 /// An index of all known roles and bindings.
 #[derive(Debug, Default)]
-pub(crate) struct Grants {
+pub struct Grants {
     /// The rules of each role, keyed by name for a ClusterRole and by `namespace/name` for a Role.
     roles: HashMap<String, Vec<PolicyRule>>,
     everywhere: Bindings,
@@ -85,7 +90,7 @@ struct Bindings {
 impl Grants {
     /// Adds or replaces a cached role or binding. Parsing cannot fail, because a cache
     /// holds only valid JSON.
-    pub(crate) fn put_cached(&mut self, part: RbacPart, object: &Object) {
+    pub fn put_cached(&mut self, part: RbacPart, object: &Object) {
         // Drop the object's grants, because the unreadable update may have revoked them.
         if object.read_error().is_some() {
             return self.remove(part, object.relative_key());
@@ -111,7 +116,7 @@ impl Grants {
     }
 
     /// Removes a role or binding.
-    pub(crate) fn remove(&mut self, part: RbacPart, place: &str) {
+    pub fn remove(&mut self, part: RbacPart, place: &str) {
         match (part, place.split_once('/')) {
             (RbacPart::ClusterRoles | RbacPart::Roles, _) => drop(self.roles.remove(place)),
             (RbacPart::Bindings, Some((namespace, name))) => {
@@ -127,7 +132,7 @@ impl Grants {
     }
 
     /// Removes all objects of one RBAC kind.
-    pub(crate) fn clear(&mut self, part: RbacPart) {
+    pub fn clear(&mut self, part: RbacPart) {
         match part {
             RbacPart::ClusterRoles => self.roles.retain(|place, _| place.contains('/')),
             RbacPart::Roles => self.roles.retain(|place, _| !place.contains('/')),
@@ -148,7 +153,7 @@ impl Grants {
     }
 
     /// Returns whether any of the user's rules allows an action.
-    pub(crate) fn allow(&self, action: &Action<'_>) -> bool {
+    pub fn allow(&self, action: &Action<'_>) -> bool {
         self.allowing(action).is_some()
     }
 
@@ -161,7 +166,7 @@ impl Grants {
 
     /// Returns the reason why an action is allowed or denied, worded as in Kubernetes. The reason
     /// is empty if no rule matches.
-    pub(crate) fn reason(&self, action: &Action<'_>) -> String {
+    pub fn reason(&self, action: &Action<'_>) -> String {
         if let Some(binding) = self.allowing(action) {
             return format!(
                 "RBAC: allowed by {} to {}",
@@ -177,7 +182,7 @@ impl Grants {
     }
 
     /// Returns a user's rules in a namespace, or the cluster-wide rules if `namespace` is empty.
-    pub(crate) fn rules(&self, user: &User, namespace: &str) -> KnownRules {
+    pub fn rules(&self, user: &User, namespace: &str) -> KnownRules {
         let roles = self.roles(user, namespace);
         let rules = roles.rules().cloned().collect();
         KnownRules { rules, errors: roles.errors, is_incomplete: false }

@@ -137,7 +137,7 @@ const COLUMNS: Printer = Printer {
 
 /// The annotations that mark a class as the default for claims that do not specify a class. Either
 /// is sufficient.
-pub(crate) const DEFAULT: [&str; 2] = [
+pub const DEFAULT: [&str; 2] = [
     "storageclass.kubernetes.io/is-default-class",
     "storageclass.beta.kubernetes.io/is-default-class",
 ];

@@ -52,7 +52,7 @@ pub(crate) use warnings::{
 
 /// The annotation that marks a mirror pod, which is the API copy of a static pod that a node runs
 /// from a file.
-pub(crate) const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
+pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 
 /// The definition of the Pod kind.
 pub(crate) const KIND: Kind = Kind {

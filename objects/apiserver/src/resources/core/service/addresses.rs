@@ -21,13 +21,16 @@ use crate::storage::WriteOutcome;
 
 /// The cluster addresses and node ports of a service.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct ServiceAddresses {
-    pub(crate) addresses: Vec<String>,
-    pub(crate) ports: Vec<u16>,
+pub struct ServiceAddresses {
+    /// The cluster IPs.
+    pub addresses: Vec<String>,
+    /// The node ports.
+    pub ports: Vec<u16>,
 }
 
 impl ServiceAddresses {
-    pub(crate) fn of(service: &Value) -> Self {
+    /// Reads the addresses and ports from a Service.
+    pub fn of(service: &Value) -> Self {
         let spec = &service["spec"];
         let list = spec["clusterIPs"].as_array().into_iter().flatten();
         let mut addresses: Vec<String> =

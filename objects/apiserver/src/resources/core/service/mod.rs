@@ -1,11 +1,11 @@
 //! Service: a single address for a set of pods. A separate step allocates its addresses before
 //! validation.
 
-pub(crate) mod addresses;
+pub mod addresses;
 pub(crate) mod columns;
-pub(crate) mod node_ports;
+pub mod node_ports;
 mod ranges;
-pub(crate) mod resolver;
+pub mod resolver;
 mod service_type;
 mod validation;
 

@@ -55,7 +55,7 @@ where
 }
 
 /// Returns the allocated node ports and the revision of their last change.
-pub(crate) async fn taken_ports(
+pub async fn taken_ports(
     registry: &Registry,
     resource: &ServedResource,
 ) -> Result<(Vec<u16>, Revision), Status> {
@@ -68,7 +68,7 @@ pub(crate) async fn taken_ports(
 
 /// Frees node ports, unless the allocation changed after `revision`. Returns whether the ports were
 /// freed.
-pub(crate) async fn free_ports_at(
+pub async fn free_ports_at(
     registry: &Registry,
     resource: &ServedResource,
     unused: &[u16],

@@ -17,7 +17,7 @@ const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
 /// Resolves Services with the objects of a registry.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ServiceResolver<'a>(pub(crate) &'a Registry);
+pub struct ServiceResolver<'a>(pub(crate) &'a Registry);
 
 #[async_trait]
 impl FindEndpoint for ServiceResolver<'_> {
@@ -52,16 +52,19 @@ impl FindEndpoint for ServiceResolver<'_> {
 }
 
 /// The address of a ready backend of a Service.
-pub(crate) struct ReadyEndpoint {
-    pub(crate) host: String,
-    pub(crate) port: u16,
+#[derive(Debug)]
+pub struct ReadyEndpoint {
+    /// The IP address or host name.
+    pub host: String,
+    /// The port number.
+    pub port: u16,
     /// The endpoint's `targetRef`.
     target: Value,
 }
 
 impl ReadyEndpoint {
     /// Returns the pod that the endpoint refers to, if that pod exists.
-    pub(crate) async fn pod(&self, registry: &Registry) -> Result<Option<Value>, Status> {
+    pub async fn pod(&self, registry: &Registry) -> Result<Option<Value>, Status> {
         match (text(&self.target, "namespace"), text(&self.target, "name")) {
             ("", _) | (_, "") => Ok(None),
             (namespace, name) => registry.get_referenced(("", "v1", "pods"), namespace, name).await,
@@ -70,7 +73,7 @@ impl ReadyEndpoint {
 }
 
 /// Returns the ready endpoints for a named port of a Service, in random order.
-pub(crate) async fn ready_endpoints(
+pub async fn ready_endpoints(
     registry: &Registry,
     namespace: &str,
     service: &str,
@@ -103,19 +106,19 @@ pub(crate) async fn ready_endpoints(
 /// A Service has no port with the requested number.
 #[derive(Debug, thiserror::Error)]
 #[error("no service port {number} found for service {}", quoted(.service))]
-pub(crate) struct UnknownPort {
+pub struct UnknownPort {
     service: String,
     number: i64,
 }
 
 /// Returns the name of the Service port with this number. *Errors*: the Service has no such port.
-pub(crate) fn port_name(service: &Value, number: i64) -> Result<&str, UnknownPort> {
+pub fn port_name(service: &Value, number: i64) -> Result<&str, UnknownPort> {
     let port = items(service, "spec.ports").iter().find(|it| it["port"] == number);
     port.map(|port| text(port, "name"))
         .ok_or_else(|| UnknownPort { service: text(service, "metadata.name").to_owned(), number })
 }
 
 /// Returns the error message for a Service without a ready endpoint.
-pub(crate) fn no_endpoints(service: &str) -> String {
+pub fn no_endpoints(service: &str) -> String {
     format!("no endpoints available for service {}", quoted(service))
 }
