@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use apiserver::admission::{AdmissionConfiguration, Enablement};
+use admission::{AdmissionConfiguration, Enablement};
 use apiserver::serve::Options;
 
 use crate::component::flags::{Flag, GivenFlags, supported};

@@ -18,9 +18,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
-use apiserver::encryption::EncryptionConfiguration;
+use api_storage::encryption::EncryptionConfiguration;
+use api_storage::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
 use apiserver::serve::{self, AbacPolicies, Options, RuntimeConfig, TlsLimits};
-use apiserver::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
 use credentials::reload::PairFiles;
 use go_text::duration;
 

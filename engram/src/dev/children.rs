@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use apiserver::storage::{EtcdOptions, EtcdStorage, Storage};
+use api_storage::storage::{EtcdOptions, EtcdStorage, Storage};
 use rustix::process::{Pid, Signal, kill_process};
 use server::config::LogFormat;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use api_storage::storage::Storage;
 use apiserver::rest::Health;
 use apiserver::serve::{self, Server};
-use apiserver::storage::Storage;
 use controller_runtime::connect;
 use controllers::access::service_accounts::wait_for_default_account;
 use controllers::network::ip_range::IpRange;

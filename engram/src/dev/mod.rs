@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Result, anyhow, bail};
+use api_storage::storage::{EtcdOptions, EtcdStorage, Storage};
 use apiserver::serve;
-use apiserver::storage::{EtcdOptions, EtcdStorage, Storage};
 use clap::Parser as _;
 use server::Member;
 use server::config::LogFormat;

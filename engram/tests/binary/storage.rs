@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apiserver::cache::{Cache, ListQuery, ObjectShape, WatchEvent, WatchQuery, Watcher};
-use apiserver::storage::{
+use api_storage::cache::{Cache, ListQuery, ObjectShape, WatchEvent, WatchQuery, Watcher};
+use api_storage::storage::{
     EtcdOptions, EtcdStorage, Revision, Storage, StorageError, WriteCertainty, WriteOutcome, suite,
 };
 

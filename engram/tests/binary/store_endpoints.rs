@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use apiserver::storage::{EtcdOptions, EtcdStorage, Revision, Storage as _, WatchFrom};
+use api_storage::storage::{EtcdOptions, EtcdStorage, Revision, Storage as _, WatchFrom};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -1,5 +1,5 @@
-//! Checks that Kubernetes kinds are named in only one directory of the API server, so that adding a
-//! kind takes one file there.
+//! Checks that the generic parts of the API server name no Kubernetes kinds, so that adding a kind
+//! takes one file in the crate `resources`.
 //!
 //! Invariant: the names searched for are the resources and kinds in the fact file that the server
 //! is built from.
@@ -7,8 +7,8 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
-/// The crates of the API server, below `objects/`.
-const CRATES: &[&str] = &["api-base/src/", "api-storage/src/", "apiserver/src/"];
+/// The generic crates of the API server, below `objects/`: all but `resources` and `admission`.
+const CRATES: &[&str] = &["api-base/src/", "api-storage/src/", "registry/src/", "apiserver/src/"];
 const FACTS: &str = include_str!("../../../objects/schema/facts/kubernetes-1.37");
 
 /// Files and folders of these crates that may name kinds.
@@ -17,8 +17,6 @@ const MAY_NAME: &[&str] = &[
     "access/impersonation.rs",
     // Request paths put `namespaces` before namespaced resources.
     "access/path.rs",
-    // Most admission plugins apply to specific resources.
-    "admission/",
     // One field of an audit rule has the same name as a resource.
     "audit/policy.rs",
     // These parts of the server read specific objects.
@@ -26,7 +24,6 @@ const MAY_NAME: &[&str] = &[
     "authorizers/",
     "controllers/",
     "resource_metrics/",
-    "resources/",
     // These files handle resources that are evaluated immediately and never stored.
     "rest/component_statuses.rs",
     "rest/reviews.rs",
@@ -39,16 +36,17 @@ const MAY_NAME: &[&str] = &[
     "validation/metadata.rs",
 ];
 
-/// The folders that may import from `resources`. `serve/` passes the kinds to the registry.
+/// The files and folders that may import from the crate `resources`.
 const MAY_USE: &[&str] = &[
     "authorizers/",
+    "controllers/",
+    // Requests that match no flow schema get one of the default schemas.
     "fairness/mod.rs",
     "resource_metrics/",
+    // These handlers connect to Services, pods and nodes.
     "rest/proxy.rs",
-    "admission/",
-    "controllers/",
-    "resources/",
     "rest/streams/",
+    // Startup passes the kinds to the registry.
     "serve/",
 ];
 
@@ -75,6 +73,5 @@ pub(super) fn is_foreign(path: &str, text: &str) -> bool {
 
 /// Returns whether a file imports from `resources` without being allowed to.
 pub(super) fn uses_kinds(path: &str, name: &str) -> bool {
-    let names_it = name == "crate::resources" || name.starts_with("crate::resources::");
-    names_it && is_outside(path, MAY_USE)
+    name.starts_with("resources::") && is_outside(path, MAY_USE)
 }

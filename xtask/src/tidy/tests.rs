@@ -164,11 +164,7 @@ fn code_seeds() -> Vec<Seed> {
             "objects/apiserver/src/a.rs",
             file("fn a() { b!({\"kind\": \"Pod\"}); }"),
         ),
-        seed(
-            Rule::KindName,
-            "objects/apiserver/src/registry/a.rs",
-            file("use crate::resources::KINDS;"),
-        ),
+        seed(Rule::KindName, "objects/apiserver/src/rest/a.rs", file("use resources::KINDS;")),
         seed(Rule::Unwrap, "raft/src/a.rs", file("fn a() { b.unwrap(); }")),
         seed(Rule::Unwrap, "raft/src/a.rs", file("fn a() { format!(\"{}\", b.unwrap()); }")),
         seed(
@@ -226,8 +222,8 @@ mod tests {
 }";
     write(tree.path(), "store/src/a.rs", &file(innocent));
     write(tree.path(), "raft/src/codec.rs", &file("fn a() { bincode::encode(b); }"));
-    let kinds = "objects/apiserver/src/resources/core/pod.rs";
-    write(tree.path(), kinds, &file("use crate::resources::core;\nfn a() { b(\"pods\"); }"));
+    let kinds = "objects/resources/src/core/pod.rs";
+    write(tree.path(), kinds, &file("use crate::core;\nfn a() { b(\"pods\"); }"));
     assert_eq!(broken_rules(tree.path()), []);
 }
 

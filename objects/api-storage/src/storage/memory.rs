@@ -327,7 +327,8 @@ impl LogCursor {
                     if let Some(batch) = self.read()? {
                         return Ok(batch);
                     }
-                    return Ok(ChangeBatch { changes: Vec::new(), progress: Some(self.delivered_revision()) });
+                    let progress = Some(self.delivered_revision());
+                    return Ok(ChangeBatch { changes: Vec::new(), progress });
                 }
             }
         }

@@ -4,6 +4,8 @@
 //! Invariant: the result conforms to the types of the discovery API. A single invalid value would
 //! make the merged document unreadable for every client.
 
+use api_base::calls::FindEndpoint;
+use api_base::tables::read::{items, text};
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use schema::types::Schema;
@@ -11,8 +13,6 @@ use schema::{Value, typed};
 use serde_json::json;
 
 use super::server::{ExtensionServer, JSON};
-use crate::calls::FindEndpoint;
-use crate::tables::read::{items, text};
 
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 

@@ -26,8 +26,8 @@ use schema::Value;
 use self::open_api::ExtensionOpenApi;
 use self::priorities::Priorities;
 pub(crate) use self::server::ExtensionServer;
-use crate::access::path::{self, Path};
-use crate::metrics::{Family, MetricFamily};
+use api_base::access::path::{self, Path};
+use api_base::metrics::{Family, MetricFamily};
 
 /// A group version served by an extension server, with that server's last known state.
 #[derive(Debug, Clone)]

@@ -4,6 +4,7 @@
 //! that those paths need. It never replaces a local definition. A document with a dangling
 //! reference adds nothing.
 
+use api_base::calls::FindEndpoint;
 use http::header::ETAG;
 use http::{HeaderValue, StatusCode};
 use schema::Value;
@@ -11,7 +12,6 @@ use serde_json::{Map, json};
 
 use super::Extensions;
 use super::server::{ExtensionServer, JSON};
-use crate::calls::FindEndpoint;
 
 /// The OpenAPI data that one extension server contributes.
 #[derive(Debug, Clone, Default, PartialEq)]

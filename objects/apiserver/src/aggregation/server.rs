@@ -5,16 +5,15 @@
 
 use std::time::Duration;
 
+use api_base::access::front_proxy::set_user_headers;
+use api_base::access::user::{MASTERS, User};
+use api_base::calls::{CallBody, CallError, FindEndpoint, Relay};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use http::header::{ACCEPT, IF_NONE_MATCH};
 use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use tokio::sync::Semaphore;
-
-use crate::access::front_proxy::set_user_headers;
-use crate::access::user::{MASTERS, User};
-use crate::calls::{CallBody, CallError, FindEndpoint, Relay};
 
 /// The timeout of a health check or document fetch. Compat: kube-apiserver's discovery timeout.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -17,9 +17,9 @@ pub(crate) use record::{AuditedBody, AuditedResponse, Record, RequestHead};
 pub(crate) use subject::{AuditSubject, AuditedObject};
 pub use writer::AuditMode;
 
-use writer::AuditQueue;
+use api_base::metrics::{Family, MetricFamily};
 
-use crate::metrics::{Family, MetricFamily};
+use writer::AuditQueue;
 
 /// The maximum time that a request waits for its audit event to be written.
 const WAIT_MAX: Duration = Duration::from_secs(5);

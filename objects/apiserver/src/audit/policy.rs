@@ -4,12 +4,12 @@
 //! not recorded. Compat: the `audit.k8s.io/v1` Policy format, and kube-apiserver's messages for an
 //! invalid policy.
 
+use api_base::status::{FieldErrors, FieldPath};
 use schema::Value;
 use schema::decode::{self, DecodeError, Limits};
 use serde::Deserialize;
 
 use super::subject::AuditSubject;
-use crate::status::{FieldErrors, FieldPath};
 
 /// The level of detail at which a request is recorded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -317,8 +317,9 @@ fn path_matches(path: &str, wanted: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use api_base::access::user::User;
+
     use super::*;
-    use crate::access::user::User;
     use crate::audit::subject::AuditedObject;
 
     fn policy(rule: &str) -> AuditPolicy {

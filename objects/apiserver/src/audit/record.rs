@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use api_base::access::user::User;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, Uri};
@@ -24,7 +25,6 @@ use serde_json::{Map, json};
 use super::policy::{AuditLevel, Scope, Stage};
 use super::writer::AuditMode;
 use super::{Annotations, AuditLog, AuditSubject};
-use crate::access::user::User;
 
 /// The maximum recorded length of the `User-Agent` header, in bytes.
 const USER_AGENT_BYTES_MAX: usize = 1024;

@@ -1,6 +1,6 @@
 //! The request attributes that audit policy rules match and that audit events record.
 
-use crate::access::user::User;
+use api_base::access::user::User;
 
 /// The user and action of an audited request.
 #[derive(Debug, Clone, Copy)]

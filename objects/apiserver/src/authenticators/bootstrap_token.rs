@@ -5,14 +5,13 @@
 
 use std::sync::Arc;
 
+use api_base::access::authn::{TokenCheck, TokenOwner, TokenRejection};
+use api_base::access::user::User;
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use registry::{Registry, names, object};
 use schema::Value;
-
-use crate::access::authn::{TokenCheck, TokenOwner, TokenRejection};
-use crate::access::user::User;
-use crate::registry::{Registry, names, object};
 
 const NAMESPACE: &str = "kube-system";
 const TYPE: &str = "bootstrap.kubernetes.io/token";

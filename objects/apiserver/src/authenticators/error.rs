@@ -2,7 +2,7 @@
 //!
 //! Compat: a TokenReview shows these messages, which are kube-apiserver's.
 
-use crate::status::{Status, quoted};
+use api_base::status::{Status, quoted};
 
 /// A token with a valid signature is rejected.
 #[derive(Debug, thiserror::Error)]

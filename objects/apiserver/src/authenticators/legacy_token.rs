@@ -6,19 +6,19 @@
 
 use std::sync::Arc;
 
+use api_base::access::authn::{TokenCheck, TokenOwner, TokenRejection};
+use api_base::access::issuer::Issuer;
+use api_base::access::user::{MASTERS, User};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use credentials::Token;
+use registry::{PatchKind, PatchOptions, Registry, RequestContext, Target, object};
 use schema::Value;
 use serde_json::json;
 
 use super::error::{AccountTokenError, LegacyTokenError};
 use super::service_account::{account_user, find, shared_audiences};
-use crate::access::authn::{TokenCheck, TokenOwner, TokenRejection};
-use crate::access::issuer::Issuer;
-use crate::access::user::{MASTERS, User};
-use crate::registry::{PatchKind, PatchOptions, Registry, RequestContext, Target, object};
 
 /// The issuer of all legacy tokens, in every cluster.
 const ISSUER: &str = "kubernetes/serviceaccount";

@@ -6,16 +6,16 @@
 
 use std::sync::Arc;
 
+use api_base::access::authn::{TokenCheck, TokenOwner, TokenRejection};
+use api_base::access::issuer::Issuer;
+use api_base::access::user::{CREDENTIAL_ID, SERVICE_ACCOUNT, User, service_account_groups};
 use async_trait::async_trait;
 use credentials::Token;
+use registry::{Registry, names};
 use schema::Value;
 use serde::Deserialize;
 
 use super::error::AccountTokenError;
-use crate::access::authn::{TokenCheck, TokenOwner, TokenRejection};
-use crate::access::issuer::Issuer;
-use crate::access::user::{CREDENTIAL_ID, SERVICE_ACCOUNT, User, service_account_groups};
-use crate::registry::{Registry, names};
 
 /// The tolerated clock skew, in seconds.
 const LEEWAY_SECONDS: i64 = 60;

@@ -4,17 +4,16 @@
 
 use std::sync::Arc;
 
+use api_base::access::action::Action;
+use api_base::access::authz::{Authorizer, KnownRules};
+use api_base::access::user::User;
+use api_storage::cache::{Cache, FollowEvent};
 use async_trait::async_trait;
 use parking_lot::RwLock;
+use registry::Registry;
+use resources::rbac::grants::{Grants, RbacPart};
+use resources::rbac::{GROUP, VERSION};
 use tokio::sync::watch;
-
-use crate::access::action::Action;
-use crate::access::authz::{Authorizer, KnownRules};
-use crate::access::user::User;
-use crate::cache::{Cache, FollowEvent};
-use crate::registry::Registry;
-use crate::resources::rbac::grants::{Grants, RbacPart};
-use crate::resources::rbac::{GROUP, VERSION};
 
 /// Authorizes requests using RBAC roles and bindings.
 #[derive(Debug)]

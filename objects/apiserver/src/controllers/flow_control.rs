@@ -7,18 +7,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::status::quoted;
+use api_base::tables::read::text;
+use api_storage::cache::{ByName, Mirror};
+use registry::Registry;
+use registry::system_objects::{SystemObjects, SystemWrite};
+use resources::flowcontrol::defaults::{self, AUTO_UPDATE, LEVELS, MANDATORY, SCHEMAS};
 use schema::Value;
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 
-use crate::cache::{ByName, Mirror};
 use crate::fairness::Fairness;
-use crate::registry::Registry;
-use crate::registry::system_objects::{SystemObjects, SystemWrite};
-use crate::resources::flowcontrol::defaults::{self, AUTO_UPDATE, LEVELS, MANDATORY, SCHEMAS};
-use crate::status::quoted;
-use crate::tables::read::text;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 /// Compat: the field managers of the default objects and of the `Dangling` condition.

@@ -9,13 +9,12 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::status::Status;
+use api_storage::storage::Revision;
+use registry::{Registry, errors, object};
+use resources::core::service::addresses::ServiceAddresses;
+use resources::core::service::node_ports::{free_ports_at, taken_ports};
 use schema::Value;
-
-use crate::registry::{Registry, errors, object};
-use crate::resources::core::service::addresses::ServiceAddresses;
-use crate::resources::core::service::node_ports::{free_ports_at, taken_ports};
-use crate::status::Status;
-use crate::storage::Revision;
 
 const PERIOD: Duration = Duration::from_secs(30);
 /// The number of consecutive passes in which an allocation must be unused before it is freed. The

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::access::action::Action;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -12,7 +13,6 @@ use super::RequestClass;
 use super::metrics::RejectReason;
 use super::queues::{FairQueues, QueuePosition};
 use super::shares::LevelSettings;
-use crate::access::action::Action;
 
 /// A priority level: a concurrency limit, measured in seats, with queues for waiting requests.
 #[derive(Debug)]

@@ -4,10 +4,10 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use api_base::metrics::{Family, Histogram, IntCounter, IntGauge, MetricFamily};
 use schema::types::Name;
 
 use super::{Fairness, FlowTable};
-use crate::metrics::{Family, Histogram, IntCounter, IntGauge, MetricFamily};
 
 /// The upper bounds of the wait time histogram buckets, in seconds.
 const WAIT_BOUNDS: [f64; 13] = [0., 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1., 2., 5., 10., 15., 30.];

@@ -29,12 +29,13 @@ use serde::Deserialize as _;
 
 use self::level::PriorityLevel;
 pub(crate) use self::level::Ticket;
+use api_base::access::action::Action;
+use api_base::tables::read::{integer, text};
+use resources::flowcontrol::defaults::CATCH_ALL;
+
 use self::metrics::{FlowCounters, FlowMetrics};
 use self::rules::FlowRule;
 use self::shares::LevelSettings;
-use crate::access::action::Action;
-use crate::resources::flowcontrol::defaults::CATCH_ALL;
-use crate::tables::read::{integer, text};
 
 /// A flow schema with its priority level, which together define how one class of requests is
 /// handled.

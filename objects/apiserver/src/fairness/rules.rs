@@ -1,9 +1,8 @@
 //! Matches requests against the rules of a flow schema.
 
+use api_base::access::action::{ActedOn, Action, ActionObject};
+use api_base::access::user::{SERVICE_ACCOUNT, User};
 use serde::Deserialize;
-
-use crate::access::action::{ActedOn, Action, ActionObject};
-use crate::access::user::{SERVICE_ACCOUNT, User};
 
 /// A rule of a flow schema. It matches a request if one of its subjects and one of its resource or
 /// non-resource rules match.

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use api_base::access::action::ActionObject;
+use api_base::access::user::User;
 use futures::future::join_all;
 use proptest::prelude::*;
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use super::*;
-use crate::access::action::ActionObject;
-use crate::access::user::User;
 
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -67,7 +67,7 @@ async fn flooding_flow_fills_its_own_queues_and_barely_delays_other_flows() {
     );
     assert_eq!((same_level, other_level), (Some(3), Some(0)), "behind one of each queue");
     assert_eq!(flood.iter().flatten().count(), 15);
-    let page = crate::metrics::encode(&fairness.metrics());
+    let page = api_base::metrics::encode(&fairness.metrics());
     assert!(page.contains("\"queue-full\"} 4") && page.contains("\"time-out\"} 6"), "{page}");
 }
 
@@ -75,7 +75,7 @@ async fn flooding_flow_fills_its_own_queues_and_barely_delays_other_flows() {
 async fn cancelled_requests_release_their_seats_and_queue_positions() {
     let fairness = with_seats(2);
     assert!(timeout(Duration::from_millis(1500), flood(&fairness, "/a", 9, 1)).await.is_err());
-    assert!(crate::metrics::encode(&fairness.metrics()).contains("\"cancelled\"} 5"));
+    assert!(api_base::metrics::encode(&fairness.metrics()).contains("\"cancelled\"} 5"));
     assert_eq!(flood(&fairness, "/a", 3, 1).await, [Some(0), Some(0), Some(1)]);
 }
 

@@ -8,17 +8,17 @@ mod usage;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use api_base::status::Status;
+use api_base::tables::columns::{Column, NAME, Printer};
+use api_base::tables::read::{items, text};
+use api_storage::cache::{ListPage, Object, ObjectShape};
+use api_storage::storage::StoredValue;
 use async_trait::async_trait;
+use registry::{Behaviour, GetOptions, Kind, ListOptions, Registry, Target, VerbResponse};
+use resources::core::simulated::{is_simulated, is_stopped};
 use schema::Value;
 use serde_json::json;
 
-use crate::cache::{ListPage, Object, ObjectShape};
-use crate::registry::{Behaviour, GetOptions, Kind, ListOptions, Registry, Target, VerbResponse};
-use crate::resources::core::simulated::{is_simulated, is_stopped};
-use crate::status::Status;
-use crate::storage::StoredValue;
-use crate::tables::columns::{Column, NAME, Printer};
-use crate::tables::read::{items, text};
 use usage::ResourceUsage;
 
 const GROUP: &str = "metrics.k8s.io";

@@ -1,11 +1,10 @@
 //! The resource usage of a simulated pod. It comes from the pod's annotations, and is close to zero
 //! without them.
 
+use api_base::tables::read::items;
 use schema::Value;
 use serde_json::json;
 use values::quantity::Amount;
-
-use crate::tables::read::items;
 
 const KIB: i128 = 1024 * 1000;
 /// The usage of a container whose pod has no valid usage annotation.

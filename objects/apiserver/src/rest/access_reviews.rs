@@ -2,14 +2,13 @@
 //!
 //! Must not know: which resource a review was sent to.
 
+use api_base::access::action::{ActedOn, Action, ActionObject};
+use api_base::access::authz::{Authorizers, Verdict};
+use api_base::access::user::User;
+use api_base::selector::{FieldSelector, FieldTerm, LabelSelector};
+use api_base::status::{BadValue, FieldErrors, FieldPath, Status};
 use schema::Value;
 use serde_json::json;
-
-use crate::access::action::{ActedOn, Action, ActionObject};
-use crate::access::authz::{Authorizers, Verdict};
-use crate::access::user::User;
-use crate::selector::{FieldSelector, FieldTerm, LabelSelector};
-use crate::status::{BadValue, FieldErrors, FieldPath, Status};
 
 const ONE_OF: &str = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
 
@@ -54,8 +53,8 @@ pub(super) fn rules(authorizers: &Authorizers, user: &User, namespace: &str) -> 
     let known = authorizers.rules(user, namespace);
     let (objects, pages): (Vec<_>, Vec<_>) =
         known.rules.iter().partition(|rule| !rule.resources.is_empty());
-    let values = |rules: Vec<&crate::access::rule::PolicyRule>| -> Vec<Value> {
-        rules.into_iter().map(crate::access::rule::PolicyRule::to_value).collect()
+    let values = |rules: Vec<&api_base::access::rule::PolicyRule>| -> Vec<Value> {
+        rules.into_iter().map(api_base::access::rule::PolicyRule::to_value).collect()
     };
     let mut status = json!({
         "resourceRules": values(objects),

@@ -1,11 +1,11 @@
 //! Records a request and its response in the audit log.
 
+use api_base::access::path::Path;
+use api_base::access::user::User;
 use http::header::CONTENT_TYPE;
 
 use super::request_info::RequestInfo;
 use super::response::{AuditedJson, HttpResponse};
-use crate::access::path::Path;
-use crate::access::user::User;
 use crate::audit::{AuditLog, AuditSubject, AuditedObject, AuditedResponse, Record, RequestHead};
 
 /// Starts the audit record of a request. `user` is `None` if the credential was invalid.

@@ -3,19 +3,17 @@
 //! Invariants: no more than the size limit is ever buffered; errors have kube-apiserver's messages,
 //! and no input causes a panic. Must not know: what is done with the object.
 
+use api_base::calls::CallBody;
+use api_base::status::{Reason, Status, UnregisteredKind};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use registry::{BodyType, CustomRules, Input, errors, fields};
 use schema::decode::{self, Limits, TypeMeta};
-use schema::protobuf;
 use schema::types::Schema;
-use schema::{Value, typed};
+use schema::{Value, protobuf, typed};
 
 use super::limits::BODY_BYTES_MAX;
 use crate::audit::AuditedBody;
-use crate::calls::CallBody;
-use crate::registry::{BodyType, CustomRules, Input, errors, fields};
-use crate::status::UnregisteredKind;
-use crate::status::{Reason, Status};
 
 /// The body of a request that has passed the filters.
 pub(super) type RequestBody<'a> = AuditedBody<&'a mut CallBody>;

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::metrics::{self, Family, MetricFamily};
 use credentials::reload::{Expiry, ExpirySource, Reloading};
-
-use crate::metrics::{Family, MetricFamily};
 
 /// The name of the expiry metric. The store exports the same metric, so one alert covers both.
 const METRIC: &str = "engram_certificate_expiration_timestamp_seconds";
@@ -35,7 +34,7 @@ impl CertificateExpiries {
 
     /// Returns the series in Prometheus' text format.
     pub fn metrics_text(&self) -> String {
-        crate::metrics::encode(&[self.metrics()])
+        metrics::encode(&[self.metrics()])
     }
 
     /// Returns the certificate expiry series for `/metrics`.

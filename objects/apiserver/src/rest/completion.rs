@@ -6,13 +6,13 @@
 //! the audit log gets its real result. It keeps its concurrency seat, which bounds the number of
 //! such requests.
 
+use api_storage::storage::WriteProgress;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 
 use super::limits::FINISH_TIMEOUT;
 use super::response::HttpResponse;
-use crate::storage::WriteProgress;
 
 /// A channel for sending the client a response while the handler continues.
 pub(super) type EarlyResponse = oneshot::Sender<HttpResponse>;

@@ -1,5 +1,7 @@
 //! Serves the ComponentStatus resource from the health checks of the server.
 
+use api_base::access::path::ResourcePath;
+use api_base::status::Status;
 use http::StatusCode;
 use serde_json::json;
 
@@ -7,8 +9,6 @@ use super::negotiate::ResponseForm;
 use super::response::{self, HttpResponse};
 use super::state::ApiState;
 use super::warnings::warn;
-use crate::access::path::ResourcePath;
-use crate::status::Status;
 
 /// Handles a get or list. Compat: the resource is deprecated since 1.19. The store is the only
 /// component reported.

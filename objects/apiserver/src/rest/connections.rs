@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use accept::AcceptLoop;
+use api_base::access::client_certificate::ClientCertificates;
+use api_base::calls::{CallBody, TCP_KEEPALIVE};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -25,8 +27,6 @@ use super::limits::{
 };
 use super::request_info::Peer;
 use super::state::ApiState;
-use crate::access::client_certificate::ClientCertificates;
-use crate::calls::{CallBody, TCP_KEEPALIVE};
 
 /// The interval between keepalive pings to an idle HTTP/2 peer, and the timeout for its reply.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);

@@ -5,17 +5,17 @@
 
 use std::sync::{Arc, OnceLock};
 
+use api_base::status::Status;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use credentials::digest::sha256_hex;
+use registry::{Catalogue, Registry, ServedResource};
 use schema::openapi::{DescribedResource, OpenApi, v2_in_protobuf};
 use tokio::sync::Mutex;
 
 use super::discovery::Discovery;
 use super::runtime_config::RuntimeConfig;
 use crate::aggregation::{Aggregator, Extensions, open_api};
-use crate::registry::{Catalogue, Registry, ServedResource};
-use crate::status::Status;
 
 /// A cache of the most recently built discovery and OpenAPI documents.
 #[derive(Debug)]
@@ -159,13 +159,13 @@ impl Documents {
 
 #[cfg(test)]
 mod tests {
+    use api_storage::storage::MemoryStorage;
+    use registry::RegistryOptions;
+    use resources::KINDS;
     use schema::Value;
     use schema::facts::parse_with_shared_types;
 
     use super::*;
-    use crate::registry::RegistryOptions;
-    use crate::resources::KINDS;
-    use crate::storage::MemoryStorage;
 
     const CRONTABS: &str = "\
 type shop/v1.CronTab com.example.shop.v1

@@ -8,6 +8,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api_base::access::client_certificate::ClientCertificates;
+use api_base::access::impersonation;
+use api_base::access::path::{self, Path};
+use api_base::access::user::User;
+use api_base::calls::CallBody;
+use api_base::status::Status;
+use api_storage::storage::WriteProgress;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::CatchUnwind;
@@ -25,16 +32,9 @@ use super::request_info::{self, RequestInfo};
 use super::response::{self, HttpResponse};
 use super::state::ApiState;
 use super::{auditing, pages, proxy, streams, verbs, websocket};
-use crate::access::client_certificate::ClientCertificates;
-use crate::access::impersonation;
-use crate::access::path::{self, Path};
-use crate::access::user::User;
 use crate::aggregation::Extension;
 use crate::audit::{AuditedBody, AuditedResponse, Record};
-use crate::calls::CallBody;
 use crate::fairness::RequestClass;
-use crate::status::Status;
-use crate::storage::WriteProgress;
 
 const TOO_LATE: &str = "request did not complete within the allotted timeout";
 

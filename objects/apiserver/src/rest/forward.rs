@@ -7,6 +7,8 @@
 use std::io;
 use std::time::Duration;
 
+use api_base::access::front_proxy::RequestHeaders;
+use api_base::access::headers::text;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -22,8 +24,6 @@ use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
 use super::request_info::RequestInfo;
 use super::response::{self, Body, HttpResponse};
 use super::state::ApiState;
-use crate::access::front_proxy::RequestHeaders;
-use crate::access::headers::text;
 
 /// The hop-by-hop headers, which are not forwarded. *Source*: RFC 9110, 7.6.1.
 const HOP_BY_HOP_HEADERS: [&str; 9] = [

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::access::Verb;
+use api_base::access::action::ActionObject;
 use http::{HeaderMap, HeaderName};
+use registry::Registry;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::request_info::RequestInfo;
-use crate::access::Verb;
-use crate::access::action::ActionObject;
 use crate::fairness::{Fairness, RequestClass, Ticket};
-use crate::registry::Registry;
 
 /// The number of response bytes for which a list takes one seat. Compat: kube-apiserver's value.
 const BYTES_PER_SEAT: usize = 100_000;

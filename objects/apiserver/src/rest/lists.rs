@@ -1,6 +1,8 @@
 //! Builds list responses. They concatenate the cached bytes of the objects, unless the client
 //! requested another format.
 
+use api_base::status::Status;
+use api_storage::cache::ListPage;
 use bytes::Bytes;
 use http::StatusCode;
 use schema::Value;
@@ -12,8 +14,6 @@ use super::resource_request::ResourceRequest;
 use super::response::{self, AuditedJson, HttpResponse};
 use super::shapes::Shaper;
 use super::yaml;
-use crate::cache::ListPage;
-use crate::status::Status;
 
 /// Returns how many bytes [`respond`] has to decode: zero if it sends the cached JSON unchanged.
 pub(super) fn decoded_bytes(

@@ -5,12 +5,11 @@
 
 use std::time::{Duration, Instant};
 
+use api_base::access::path::Path;
+use api_base::access::{Attributes, Verb};
+use api_base::metrics::{Family, Histogram, IntCounter, IntGauge, MetricFamily};
 use http::StatusCode;
 use schema::types::Name;
-
-use crate::access::path::Path;
-use crate::access::{Attributes, Verb};
-use crate::metrics::{Family, Histogram, IntCounter, IntGauge, MetricFamily};
 
 /// Upper bounds of the duration buckets, in seconds.
 const BUCKETS_SECONDS: [f64; 10] = [0.005, 0.025, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0, 20.0, 60.0];

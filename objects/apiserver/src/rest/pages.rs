@@ -1,5 +1,8 @@
 //! Non-resource paths: discovery, OpenAPI, version, health, metrics, the list of paths.
 
+use api_base::access::issuer::Issuer;
+use api_base::metrics;
+use api_base::status::Status;
 use bytes::Bytes;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, LOCATION, VARY};
 use http::{HeaderValue, Method, StatusCode};
@@ -12,9 +15,6 @@ use super::negotiate::{Offer, ResponseShape};
 use super::request_info::RequestInfo;
 use super::response::{self, HttpResponse};
 use super::state::ApiState;
-use crate::access::issuer::Issuer;
-use crate::metrics;
-use crate::status::Status;
 
 /// The Kubernetes version whose API is served.
 pub const KUBERNETES_VERSION: &str = "v1.37.0";

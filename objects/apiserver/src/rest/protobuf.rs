@@ -10,8 +10,12 @@
 
 use std::sync::Arc;
 
+use api_base::status::Status;
+use api_base::tables::Headers;
+use api_storage::cache::{EncodedPart, Object};
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use registry::ServedResource;
 use schema::Value;
 use schema::protobuf::{MAGIC, encode_message};
 use schema::types::{Schema, TypeId};
@@ -19,10 +23,6 @@ use schema::types::{Schema, TypeId};
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::resource_request::ResourceRequest;
 use super::shapes::Shaper;
-use crate::cache::{EncodedPart, Object};
-use crate::registry::ServedResource;
-use crate::status::Status;
-use crate::tables::Headers;
 
 /// The size of the length prefix before each event in a watch stream.
 pub(super) const LENGTH_BYTES: usize = 4;

@@ -5,10 +5,13 @@
 //! client's credential. If the extension server aborts its response, the response to the client is
 //! aborted too.
 
+use api_base::access::front_proxy::set_user_headers;
+use api_base::calls::{CallBody, CallError};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http::header::LOCATION;
 use http::{Request, StatusCode};
+use resources::core::service::resolver::ServiceResolver;
 use tokio::time::{Instant, timeout_at};
 
 use super::forward;
@@ -16,10 +19,7 @@ use super::limits::REQUEST_TIMEOUT;
 use super::request_info::RequestInfo;
 use super::response::{self, HttpResponse};
 use super::state::ApiState;
-use crate::access::front_proxy::set_user_headers;
 use crate::aggregation::Extension;
-use crate::calls::{CallBody, CallError};
-use crate::resources::core::service::resolver::ServiceResolver;
 
 /// The reason why a request got no response from its extension server.
 #[derive(Debug, thiserror::Error)]

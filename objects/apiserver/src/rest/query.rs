@@ -2,10 +2,9 @@
 //!
 //! Must not know: what a parameter is for.
 
+use api_base::access::path::decode_bytes;
+use api_base::status::Status;
 use url::form_urlencoded::Serializer;
-
-use crate::access::path::decode_bytes;
-use crate::status::Status;
 
 /// The maximum number of query parameters. Compat: Go ignores the whole query if it has more.
 const PARAMETERS_MAX: usize = 10_000;

@@ -5,19 +5,19 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use api_base::access::path::{BadEscape, Path};
+use api_base::access::user::User;
+use api_base::access::{Attributes, QuerySelection, Verb};
+use api_base::status::{Reason, Status};
 use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, Method, Uri, request};
 use hyper::upgrade::OnUpgrade;
+use registry::Catalogue;
 
 use super::negotiate::{self, NegotiationError, Offer, ResponseForm};
 use super::query::Query;
 use super::verbs;
-use crate::access::path::{BadEscape, Path};
-use crate::access::user::User;
-use crate::access::{Attributes, QuerySelection, Verb};
 use crate::audit::Annotations;
-use crate::registry::Catalogue;
-use crate::status::{Reason, Status};
 
 /// The media types available for objects, as listed in a 406 error.
 const OBJECT_TYPES: &str =
@@ -146,7 +146,7 @@ pub(crate) fn error_form(headers: &HeaderMap, pretty: Option<&str>) -> ResponseF
 /// Returns a header's first value, or an empty string. A value that is not UTF-8 becomes the
 /// replacement character, so that it is never taken for a missing header.
 pub(crate) fn header(headers: &HeaderMap, name: http::HeaderName) -> &str {
-    crate::access::headers::first(headers, name.as_str()).unwrap_or("\u{fffd}")
+    api_base::access::headers::first(headers, name.as_str()).unwrap_or("\u{fffd}")
 }
 
 /// Builds the 406 error for a failed negotiation, with kube-apiserver's message.

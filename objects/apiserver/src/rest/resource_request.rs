@@ -4,8 +4,15 @@
 
 use std::sync::Arc;
 
+use api_base::access::Verb;
+use api_base::status::Status;
+use api_storage::cache::ListPage;
 use http::StatusCode;
 use http::header::USER_AGENT;
+use registry::{
+    self, CreateOptions, DeleteOptions, FieldValidation, GetOptions, ListOptions, PatchKind,
+    PatchOptions, RequestContext, ServedResource, Target, UpdateOptions, options,
+};
 
 use super::body::{self, Media, RequestBody};
 use super::lists;
@@ -16,14 +23,6 @@ use super::response::{self, HttpResponse};
 use super::shapes::Shaper;
 use super::state::ApiState;
 use super::warnings::warn;
-use crate::access::Verb;
-use crate::cache::ListPage;
-use crate::registry::options;
-use crate::registry::{
-    self, CreateOptions, DeleteOptions, FieldValidation, GetOptions, ListOptions, PatchKind,
-    PatchOptions, RequestContext, ServedResource, Target, UpdateOptions,
-};
-use crate::status::Status;
 
 /// A resource request with its context and target, ready to be passed to its verb.
 pub(crate) struct ResourceRequest<'a> {

@@ -8,6 +8,8 @@ use std::io::{self, Write as _};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use api_base::status::Status;
+use api_storage::cache::ListJson;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -20,8 +22,6 @@ use schema::Value;
 
 use super::negotiate::{Encoding, ResponseForm};
 use super::{protobuf, yaml};
-use crate::cache::ListJson;
-use crate::status::Status;
 
 /// The size in bytes above which a response is compressed. Compat: the same as in kube-apiserver.
 const COMPRESS_FROM_BYTES: u64 = 128 * 1024;

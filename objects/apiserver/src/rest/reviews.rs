@@ -2,7 +2,11 @@
 //!
 //! Invariant: the result of a review is the decision that the server enforces for real requests.
 
+use api_base::access::authz::Authorizers;
+use api_base::access::user::User;
+use api_base::status::Status;
 use http::StatusCode;
+use registry::CreateOptions;
 use schema::Value;
 use serde_json::json;
 
@@ -12,10 +16,6 @@ use super::negotiate::ResponseForm;
 use super::resource_request::ResourceRequest;
 use super::response::{self, HttpResponse};
 use super::token_review;
-use crate::access::authz::Authorizers;
-use crate::access::user::User;
-use crate::registry::CreateOptions;
-use crate::status::Status;
 
 /// Returns whether a resource is an authentication or access review.
 pub(crate) fn is_review(group: &str, plural: &str) -> bool {

@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use registry::ServedResource;
 use schema::types::Schema;
-
-use crate::registry::ServedResource;
 
 /// The enabled or disabled state of APIs, keyed by a wildcard, `group/version` or
 /// `group/version/resource`.

@@ -3,8 +3,11 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use api_base::status::{Reason, Status};
+use api_base::tables::{self, Columns, Headers, IncludeObject};
 use bytes::Bytes;
 use http::StatusCode;
+use registry::{CustomRules, Kinds};
 use schema::Value;
 use schema::types::ResourceFacts;
 use serde_json::json;
@@ -12,9 +15,6 @@ use serde_json::json;
 use super::negotiate::{ResponseForm, ResponseShape};
 use super::resource_request::ResourceRequest;
 use super::response::{self, HttpResponse};
-use crate::registry::{CustomRules, Kinds};
-use crate::status::{Reason, Status};
-use crate::tables::{self, Columns, Headers, IncludeObject};
 
 /// Converts the objects of one resource to the requested representation.
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ pub(crate) struct Shaper {
     /// The rules that define how a custom resource is displayed, if this is one.
     custom: Option<Arc<CustomRules>>,
     /// The annotation that is hidden from tables and metadata; see
-    /// [`crate::registry::ResourceRule::internal_annotation`].
+    /// [`registry::ResourceRule::internal_annotation`].
     internal_annotation: Option<&'static str>,
     include: IncludeObject,
 }

@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use api_base::access::authn::Authenticator;
+use api_base::access::authz::Authorizers;
+use api_base::calls::NodeCaller;
+use registry::Registry;
 use tokio_util::sync::CancellationToken;
 
 use super::completion::RunningWrites;
@@ -11,12 +15,8 @@ use super::inflight::InflightLimits;
 use super::metrics::ApiMetrics;
 use super::runtime_config::RuntimeConfig;
 use super::watch_turns::WatchTurns;
-use crate::access::authn::Authenticator;
-use crate::access::authz::Authorizers;
 use crate::aggregation::Aggregator;
 use crate::audit::AuditLog;
-use crate::calls::NodeCaller;
-use crate::registry::Registry;
 
 /// The components that handle the requests of one API server.
 pub(crate) struct ApiState {

@@ -3,11 +3,11 @@
 //! Invariant: the result is the same as if this server authenticated the token itself, for the
 //! requested audiences. Nothing is stored.
 
+use api_base::status::Status;
 use schema::Value;
 use serde_json::json;
 
 use super::state::ApiState;
-use crate::status::Status;
 
 /// Evaluates a TokenReview and returns the same object with its status filled in.
 pub(crate) async fn evaluate(state: &ApiState, mut review: Value) -> Result<Value, Status> {

@@ -5,6 +5,10 @@
 
 use std::sync::Arc;
 
+use api_base::access::Verb;
+use api_base::access::path::{ResourcePath, path_segment_error};
+use api_base::status::{Reason, Status};
+use registry::{PatchKind, Target};
 use schema::types::ResourceFacts;
 
 use super::body::{self, RequestBody};
@@ -15,10 +19,6 @@ use super::response::{self, HttpResponse};
 use super::state::ApiState;
 use super::warnings::warn_of_version;
 use super::{component_statuses, reviews, watches};
-use crate::access::Verb;
-use crate::access::path::{ResourcePath, path_segment_error};
-use crate::registry::{PatchKind, Target};
-use crate::status::{Reason, Status};
 
 /// Handles a request for a resource.
 pub(crate) async fn handle(

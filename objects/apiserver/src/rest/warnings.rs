@@ -6,9 +6,9 @@
 use std::collections::HashSet;
 
 use http::header::WARNING;
+use registry::ServedResource;
 
 use super::response::{self, HttpResponse};
-use crate::registry::ServedResource;
 
 const TOTAL_CHARS_MAX: usize = 4096;
 const CUT_CHARS: usize = 256;

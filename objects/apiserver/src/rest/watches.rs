@@ -6,9 +6,13 @@
 
 use std::sync::Arc;
 
+use api_base::status::{Reason, Status};
+use api_base::tables::Headers;
+use api_storage::cache::{WatchEvent, WatchedObject, Watcher};
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use http::StatusCode;
+use registry::{self, ListOptions, ServedResource};
 use schema::Value;
 use schema::typed::normalize;
 use serde_json::json;
@@ -22,10 +26,6 @@ use super::response::{self, Body, HttpResponse};
 use super::shapes::Shaper;
 use super::state::ApiState;
 use super::websocket;
-use crate::cache::{WatchEvent, WatchedObject, Watcher};
-use crate::registry::{self, ListOptions, ServedResource};
-use crate::status::{Reason, Status};
-use crate::tables::Headers;
 
 /// The size in bytes at which a batch of events is sent.
 const BATCH_BYTES: usize = 64 * 1024;

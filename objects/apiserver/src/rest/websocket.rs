@@ -4,6 +4,8 @@
 
 use std::io;
 
+use api_base::access::headers::text;
+use api_base::status::Status;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -29,8 +31,6 @@ use super::negotiate::Encoding;
 use super::protobuf::LENGTH_BYTES;
 use super::request_info::{self, RequestInfo};
 use super::response::{self, HttpResponse};
-use crate::access::headers::text;
-use crate::status::Status;
 
 /// The prefix of the subprotocol in which browsers send their token, because they cannot set
 /// headers.

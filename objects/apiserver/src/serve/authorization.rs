@@ -3,13 +3,12 @@
 use std::future::Future;
 use std::sync::Arc;
 
+use api_base::access::abac::AbacPolicies;
+use api_base::access::authz::{AlwaysAllow, AlwaysDeny, Authorizer, Authorizers};
 use futures::future::{BoxFuture, FutureExt as _, join_all};
+use registry::Registry;
 
-use crate::access::abac::AbacPolicies;
-use crate::access::authz::{AlwaysAllow, AlwaysDeny, Authorizer, Authorizers};
-use crate::authorizers::NodeAuthorizer;
-use crate::authorizers::Rbac;
-use crate::registry::Registry;
+use crate::authorizers::{NodeAuthorizer, Rbac};
 
 /// An authorization mode, as named in `--authorization-mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_storage::storage::{Compactor, Storage};
+use registry::Registry;
+
 use super::bootstrap;
 use super::readiness::StartupSteps;
 use crate::controllers::{api_services, custom_resources, flow_control, service_leaks};
-use crate::registry::Registry;
 use crate::rest::{ApiState, StartupStep};
-use crate::storage::{Compactor, Storage};
 
 /// The interval and the timeout of the store's health probe.
 const STORE_PROBE_INTERVAL: Duration = Duration::from_secs(2);

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use api_storage::encryption::{EncryptedStorage, EncryptionConfiguration, StoreFolder};
+use api_storage::storage::Storage;
+use registry::Catalogue;
+use resources::KINDS;
 use schema::types::Schema;
 
-use crate::encryption::{EncryptedStorage, EncryptionConfiguration, StoreFolder};
-use crate::registry::Catalogue;
-use crate::resources::KINDS;
 use crate::rest::HealthCheck;
-use crate::storage::Storage;
 
 /// Wraps a storage so that its objects are encrypted as configured. `prefix` is the prefix of its
 /// keys in the store.

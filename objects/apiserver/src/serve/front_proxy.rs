@@ -3,11 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
+use api_base::access::front_proxy::RequestHeaders;
+use api_base::access::user::User;
 use credentials::reload::PairFiles;
 
 use super::pki::{self, Pki, PkiError};
-use crate::access::front_proxy::RequestHeaders;
-use crate::access::user::User;
 
 /// The name of the front proxy's CA. It is separate from the users' CA, which signs any approved
 /// request and whose certificates must not be able to assert other users.

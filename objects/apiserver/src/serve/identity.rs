@@ -7,6 +7,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use api_base::access::authn::Authenticator;
+use api_base::access::client_certificate::ClientCaFiles;
+use api_base::access::tokens::Tokens;
+use api_base::calls::NodeCaller;
 use credentials::TrustedCertificates;
 use credentials::reload::{FileError, PairFiles, Reloading};
 use rustls::sign::CertifiedKey;
@@ -16,11 +20,7 @@ use super::issuance::{FolderContent, Issuance};
 use super::options::Options;
 use super::server::ServeError;
 use super::{pki, private_file};
-use crate::access::authn::Authenticator;
-use crate::access::client_certificate::ClientCaFiles;
-use crate::access::tokens::Tokens;
 use crate::aggregation::Aggregator;
-use crate::calls::NodeCaller;
 use crate::rest::CertificateExpiries;
 
 /// The credentials of the server and of its first clients.

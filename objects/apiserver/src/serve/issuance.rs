@@ -9,7 +9,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use api_base::access::client_certificate::ClientCaFiles;
+use api_base::access::user::{MASTERS, User};
 use credentials::reload::{CHECK_INTERVAL, FileReader, Reloading};
+use registry::Cidr;
 use rustls::sign::CertifiedKey;
 
 use super::kubeconfig::Kubeconfig;
@@ -17,9 +20,6 @@ use super::options::Options;
 use super::pki::{self, Pki, PkiError};
 use super::server::{ServeError, url_of};
 use super::{front_proxy, kubelets};
-use crate::access::client_certificate::ClientCaFiles;
-use crate::access::user::{MASTERS, User};
-use crate::registry::Cidr;
 
 /// The delay before retrying a renewal that failed or was not possible. *Units*: seconds.
 const RETRY_SECONDS: i64 = 3600;

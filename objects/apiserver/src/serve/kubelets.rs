@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use api_base::access::user::{MASTERS, User};
+use api_base::calls::NodeCaller;
 use credentials::reload::{FileError, PairFiles};
 
 use super::pki::{self, Pki, PkiError};
-use crate::access::user::{MASTERS, User};
-use crate::calls::NodeCaller;
 
 /// The name of the kubelet client certificate's files. Compat: the name that kubeadm uses.
 const CLIENT: &str = "apiserver-kubelet-client";

@@ -2,11 +2,10 @@
 
 use std::convert::Infallible;
 
+use api_storage::storage::{GrpcService, ServiceError};
 use http::{Request, Response};
 use tonic::body::Body;
 use tower::ServiceExt as _;
-
-use crate::storage::{GrpcService, ServiceError};
 
 /// Wraps the gRPC services of an in-process store in the type that the storage layer expects.
 pub fn in_process<S>(service: S) -> GrpcService

@@ -25,10 +25,10 @@ mod server;
 mod tls;
 mod tls_limits;
 
-pub use crate::access::abac::AbacPolicies;
-pub use crate::access::front_proxy::RequestHeaders;
-pub use crate::access::issuer::{KeyFileError, TokenOptions};
 pub use crate::rest::RuntimeConfig;
+pub use api_base::access::abac::AbacPolicies;
+pub use api_base::access::front_proxy::RequestHeaders;
+pub use api_base::access::issuer::{KeyFileError, TokenOptions};
 pub use authorization::AuthorizationMode;
 pub use encryption::encrypted;
 pub use front_proxy::FrontProxyOptions;

@@ -5,17 +5,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admission::AdmissionOptions;
+use api_base::access::abac::AbacPolicies;
+use api_base::access::issuer::TokenOptions;
+use api_storage::encryption::EncryptedStorage;
+use api_storage::storage::EtcdTls;
+
 use super::authorization::AuthorizationMode;
 use super::front_proxy::FrontProxyOptions;
 use super::kubelets::KubeletOptions;
 use super::tls_limits::TlsLimits;
-use crate::access::abac::AbacPolicies;
-use crate::access::issuer::TokenOptions;
-use crate::admission::AdmissionOptions;
 use crate::audit::AuditLog;
-use crate::encryption::EncryptedStorage;
 use crate::rest::{Health, RuntimeConfig};
-use crate::storage::EtcdTls;
 
 /// The configuration of an API server.
 #[derive(Debug, Clone)]

@@ -15,6 +15,7 @@ use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use api_base::access::user::User;
 use credentials::authority::AuthorityError;
 use credentials::names::AlternativeName;
 use credentials::pem::{self, PemError};
@@ -25,7 +26,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha2::{Digest as _, Sha256};
 
 use super::private_file;
-use crate::access::user::User;
 
 const DAY_SECONDS: i64 = 24 * 3600;
 const CA_SECONDS: i64 = 3652 * DAY_SECONDS;

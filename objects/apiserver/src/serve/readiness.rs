@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use api_storage::encryption::EncryptedStorage;
+
 use super::authorization::AuthorizationMode;
-use crate::encryption::EncryptedStorage;
 use crate::rest::{Health, HealthCheck, Ping, StartupStep};
 
 /// The startup steps that must complete before the server is ready.

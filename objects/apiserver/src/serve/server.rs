@@ -3,8 +3,15 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use admission;
+use api_base::access::authn::TokenCheck;
+use api_base::access::issuer::{Issuer, KeyFileError};
+use api_base::access::tokens::TokensError;
+use api_storage::storage::Storage;
 use futures::FutureExt as _;
 use futures::future::{join, join5};
+use registry::{Cidr, InvalidCidr, Registry, RegistryOptions};
+use resources::KINDS;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -17,18 +24,12 @@ use super::pki::{PkiError, token_key_file};
 use super::readiness::StartupSteps;
 use super::tls::ServingTls;
 use super::{authorization, background};
-use crate::access::authn::TokenCheck;
-use crate::access::issuer::{Issuer, KeyFileError};
-use crate::access::tokens::TokensError;
 use crate::authenticators::{AccountTokenCheck, BootstrapTokenCheck, LegacyTokenCheck};
 use crate::controllers::flow_control;
-use crate::registry::{Cidr, InvalidCidr, Registry, RegistryOptions};
-use crate::resources::KINDS;
+use crate::resource_metrics;
 use crate::rest::{
     self, ApiMetrics, ApiState, Documents, Health, InflightLimits, RunningWrites, WatchTurns,
 };
-use crate::storage::Storage;
-use crate::{admission, resource_metrics};
 
 /// An error that prevents the server from starting.
 #[derive(Debug, thiserror::Error)]

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
+use api_base::access::client_certificate::{AnyCertificate, ClientCas};
 use credentials::reload::Reloading;
 use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 use rustls::{ConfigBuilder, ServerConfig, WantsVerifier};
 
 use super::tls_limits::TlsLimits;
-use crate::access::client_certificate::{AnyCertificate, ClientCas};
 
 /// Provides the TLS configuration for each new connection.
 #[derive(Debug)]

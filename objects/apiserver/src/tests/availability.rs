@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use api_storage::cache::WatchEvent;
+
 use super::*;
-use crate::cache::WatchEvent;
 use crate::controllers::api_services::extensions;
 
 const PATH: &str = "apiregistration.k8s.io/v1/apiservices";

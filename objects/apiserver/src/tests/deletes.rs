@@ -1,10 +1,10 @@
 //! Tests of deletion: responses, preconditions, finalizers, propagation, grace periods, collections
 //! and namespaces.
 
+use api_storage::storage::testing::Breakable;
 use futures::FutureExt as _;
 
 use super::*;
-use crate::storage::testing::Breakable;
 
 fn delete_options(f: impl FnOnce(&mut DeleteOptions)) -> DeleteOptions {
     let mut options = DeleteOptions::default();

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use api_base::calls::{FindEndpoint as _, ServicePort};
+use api_storage::storage::Storage as _;
+use resources::core::service::resolver::ServiceResolver;
+
 use super::*;
-use crate::calls::{FindEndpoint as _, ServicePort};
-use crate::resources::core::service::resolver::ServiceResolver;
 use crate::serve::bootstrap::endpoints::{announce, withdraw};
-use crate::storage::Storage as _;
 
 async fn endpoint_ips(api: &Api) -> Vec<String> {
     let endpoints = api.get("endpoints kubernetes").await.expect("the endpoints exist");

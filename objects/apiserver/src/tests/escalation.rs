@@ -1,9 +1,9 @@
 //! Users cannot grant permissions that they do not have.
 
+use api_base::access::authz::{AlwaysDeny, Authorizers};
 use serde_json::json;
 
 use super::*;
-use crate::access::authz::{AlwaysDeny, Authorizers};
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 

@@ -11,19 +11,18 @@
 //! the warnings, or for `show` the object. `# differs:` before a case skips it and gives the
 //! reason.
 
+use admission::{
+    default_toleration_seconds, storage_object_in_use_protection, taint_nodes_by_condition,
+};
+use api_base::status::FieldErrors;
+use api_base::validation::at::At;
+use api_base::validation::edit;
+use registry::empty_parts::SentEmptyParts;
+use registry::kind::Hooks;
+use resources::KINDS;
 use schema::Value;
 use schema::types::{Schema, TypeId};
 use serde_json::json;
-
-use crate::admission::{
-    default_toleration_seconds, storage_object_in_use_protection, taint_nodes_by_condition,
-};
-use crate::registry::empty_parts::SentEmptyParts;
-use crate::registry::kind::Hooks;
-use crate::resources::KINDS;
-use crate::status::FieldErrors;
-use crate::validation::at::At;
-use crate::validation::edit;
 
 const UID: &str = "uid-0";
 

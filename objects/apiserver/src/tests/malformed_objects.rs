@@ -3,14 +3,13 @@
 //! A kind must not rely on its caller: for input of any shape it reports an error or ignores the
 //! input.
 
+use api_base::status::FieldErrors;
+use api_base::validation::at::At;
+use registry::Catalogue;
+use resources::KINDS;
 use schema::Value;
 use schema::types::{Schema, Shape};
 use serde_json::json;
-
-use crate::registry::Catalogue;
-use crate::resources::KINDS;
-use crate::status::FieldErrors;
-use crate::validation::at::At;
 
 /// Returns the group, kind and content of every base object in the golden files.
 fn objects() -> impl Iterator<Item = (String, String, Value)> {

@@ -2,9 +2,9 @@
 //! in-memory storage. The expected messages are those that kube-apiserver 1.37.0 returned for the
 //! same requests.
 
-mod admission;
 mod admission_order;
 mod availability;
+mod built_in_plugins;
 mod deletes;
 mod endpoints;
 mod escalation;
@@ -29,18 +29,16 @@ mod writes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use ::admission::{AdmissionOptions, install};
+use api_base::access::user::{MASTERS, User};
+use api_base::status::Status;
+use api_storage::storage::{MemoryStorage, Storage};
 use jiff::Timestamp;
-use schema::Value;
-use schema::typed;
+use registry::*;
+use resources::KINDS;
 use schema::types::Schema;
+use schema::{Value, typed};
 use serde_json::json;
-
-use crate::access::user::{MASTERS, User};
-use crate::admission::AdmissionOptions;
-use crate::registry::*;
-use crate::resources::KINDS;
-use crate::status::Status;
-use crate::storage::{MemoryStorage, Storage};
 
 /// A clock that moves only when the test advances it.
 struct ManualClock(AtomicI64);
@@ -92,7 +90,7 @@ impl Api {
         };
         let registry =
             Registry::from_schema(schema, KINDS, storage, options).expect("the CIDR is valid");
-        crate::admission::install(&registry, &admission);
+        install(&registry, &admission);
         let mut api = Self { registry, clock, context: RequestContext::default() };
         api.set_user(User::named("tester", MASTERS));
         api

@@ -1,9 +1,9 @@
 //! Tests of creates and updates in a namespace that has ResourceQuotas.
 
+use api_storage::storage::testing::Breakable;
 use futures::future::join_all;
 
 use super::*;
-use crate::storage::testing::Breakable;
 
 const QUOTAS: &str = "resourcequotas";
 

@@ -84,11 +84,11 @@ async fn eviction_respects_the_pod_disruption_budget() {
         rejected.message,
         "Cannot evict pod as it would violate the pod's disruption budget."
     );
-    assert!(!crate::registry::object::is_deleting(&api.get("pods p").await.expect("there")));
+    assert!(!registry::object::is_deleting(&api.get("pods p").await.expect("there")));
 
     api.merge(path, status(1)).await.expect("a status");
     api.create("pods p eviction", eviction).await.expect("it is evicted");
-    assert!(crate::registry::object::is_deleting(&api.get("pods p").await.expect("there")));
+    assert!(registry::object::is_deleting(&api.get("pods p").await.expect("there")));
     let updated_budget = api.get("policy/poddisruptionbudgets b").await.expect("the object exists");
     assert_eq!(updated_budget["status"]["disruptionsAllowed"], 0);
     assert!(updated_budget["status"]["disruptedPods"]["p"].is_string());

@@ -1,8 +1,9 @@
 //! Tests of writes whose outcome is unknown because the storage response was lost. Such a write is
 //! reported as successful if it was applied, and is never applied twice.
 
+use api_storage::storage::testing::{Breakable, LostWrite};
+
 use super::*;
-use crate::storage::testing::{Breakable, LostWrite};
 
 #[tokio::test]
 async fn write_with_a_lost_storage_response_reports_its_actual_outcome() {

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use api_base::access::authz::{AlwaysDeny, Authorizers};
+use api_storage::cache::{WatchEvent, Watcher};
+use api_storage::encryption::{EncryptedStorage, EncryptionConfiguration};
+
 use super::stored::store;
 use super::*;
-use crate::access::authz::{AlwaysDeny, Authorizers};
-use crate::cache::{WatchEvent, Watcher};
-use crate::encryption::{EncryptedStorage, EncryptionConfiguration};
 
 const BAD: &str = "/configmaps/default/bad";
 const VALUES: [&[u8]; 7] = [

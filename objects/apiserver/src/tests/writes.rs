@@ -1,7 +1,8 @@
 //! Tests of create, update and patch, including the fields that these verbs must leave unchanged.
 
+use api_base::status::Reason;
+
 use super::*;
-use crate::status::Reason;
 
 #[tokio::test]
 async fn create_sets_system_metadata_and_get_returns_the_same_object() {

@@ -12,8 +12,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api_storage::storage::{MemoryStorage, Storage};
 use apiserver::serve::{Options, Server, TlsLimits, serve};
-use apiserver::storage::{MemoryStorage, Storage};
 use bytes::Bytes;
 use engram_apiserver as apiserver;
 use http_body_util::{BodyExt as _, Full};

@@ -1,6 +1,6 @@
 //! A panic in a handler fails its own request and no other.
 
-use apiserver::storage::{
+use api_storage::storage::{
     CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage, StorageError,
     StorageWatch, WatchFrom, WriteOutcome,
 };

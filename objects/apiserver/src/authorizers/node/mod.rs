@@ -13,20 +13,20 @@ mod tests;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use api_base::access::action::{ActedOn, Action, ActionObject};
+use api_base::access::authz::{Authorizer, KnownRules};
+use api_base::access::rule::PolicyRule;
+use api_base::access::user::{User, node_of};
+use api_storage::cache::{FollowEvent, Object};
 use async_trait::async_trait;
 use parking_lot::RwLock;
+use registry::Registry;
+use resources::coordination::lease::NODE_LEASE_NAMESPACE;
+use resources::core::references::{self, RelatedObject};
 use schema::{Value, roles};
 use tokio::sync::watch;
 
 use self::relations::{RelationEnd, Relations};
-use crate::access::action::{ActedOn, Action, ActionObject};
-use crate::access::authz::{Authorizer, KnownRules};
-use crate::access::rule::PolicyRule;
-use crate::access::user::{User, node_of};
-use crate::cache::{FollowEvent, Object};
-use crate::registry::Registry;
-use crate::resources::coordination::lease::NODE_LEASE_NAMESPACE;
-use crate::resources::core::references::{self, RelatedObject};
 
 /// The resources that are watched to relate objects to nodes, as (group, resource).
 const FOLLOWED: [(&str, &str); 5] = [
@@ -328,7 +328,7 @@ impl Authorizer for NodeAuthorizer {
         match node_of(action.user) {
             None => String::new(),
             Some("") => {
-                format!("unknown node for user {}", crate::status::quoted(&action.user.name))
+                format!("unknown node for user {}", api_base::status::quoted(&action.user.name))
             }
             Some(node) => self.decide(node, action).err().unwrap_or_default().into_owned(),
         }

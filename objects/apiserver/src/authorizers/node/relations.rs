@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 
-use crate::resources::core::references::RelatedObject;
+use resources::core::references::RelatedObject;
 
 /// The outgoing edges of an object. Each edge is counted, because several objects can add the same
 /// edge.

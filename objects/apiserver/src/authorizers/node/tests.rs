@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use api_base::access::action::{ActedOn, Action};
+use api_base::access::authz::Authorizer as _;
+use api_base::access::user::User;
+use api_base::selector::FieldTerm;
+use api_storage::cache::{FollowEvent, Object, ObjectShape};
+use api_storage::storage::{Revision, StoredValue};
 use schema::Value;
 use serde_json::json;
 
 use super::NodeAuthorizer;
-use crate::access::action::{ActedOn, Action};
-use crate::access::authz::Authorizer as _;
-use crate::access::user::User;
-use crate::cache::{FollowEvent, Object, ObjectShape};
-use crate::selector::FieldTerm;
-use crate::storage::{Revision, StoredValue};
 
 fn object(place: &str, value: Value) -> Arc<Object> {
     let shape = ObjectShape {

@@ -7,18 +7,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::calls::ServicePort;
+use api_base::status::quoted;
+use api_base::tables::read::{items, text};
+use registry::Registry;
+use registry::system_objects::{SystemObjects, SystemWrite};
+use resources::core::service::resolver::ServiceResolver;
 use schema::Value;
 use serde_json::json;
 use tokio::sync::Notify;
 
 use crate::aggregation::priorities::REGISTRATION_GROUP;
 use crate::aggregation::{Aggregator, Extension, ExtensionFindings, ExtensionServer};
-use crate::calls::ServicePort;
-use crate::registry::Registry;
-use crate::registry::system_objects::{SystemObjects, SystemWrite};
-use crate::resources::core::service::resolver::ServiceResolver;
-use crate::status::quoted;
-use crate::tables::read::{items, text};
 
 pub(super) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 /// The interval between checks of a healthy extension server.

@@ -7,9 +7,14 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use api_base::calls::{Relay, ServicePort};
+use api_base::tables::read::{integer, is_condition_true, text};
+use api_storage::cache::{FollowEvent, Object};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
+use registry::Registry;
+use registry::system_objects::SystemObjects;
 use schema::Value;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
@@ -17,11 +22,6 @@ use tokio::task::JoinHandle;
 use super::availability::{self, SERVICE_LABEL};
 use crate::aggregation::priorities::{Priorities, REGISTRATION_GROUP};
 use crate::aggregation::{Aggregator, Extension, ExtensionFindings, ExtensionServer};
-use crate::cache::{FollowEvent, Object};
-use crate::calls::{Relay, ServicePort};
-use crate::registry::Registry;
-use crate::registry::system_objects::SystemObjects;
-use crate::tables::read::{integer, is_condition_true, text};
 
 /// The task that checks one extension server. Dropping this value aborts the task.
 struct CheckTask {

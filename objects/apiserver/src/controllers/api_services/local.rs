@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_storage::cache::{ByName, Mirror};
+use registry::Registry;
+use registry::system_objects::{SystemObjects, SystemWrite};
+use resources::apiregistration::api_service::local_condition;
 use schema::Value;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::Notify;
 
 use crate::aggregation::priorities::{BUILT_IN, CUSTOM, REGISTRATION_GROUP};
-use crate::cache::{ByName, Mirror};
-use crate::registry::Registry;
-use crate::registry::system_objects::{SystemObjects, SystemWrite};
-use crate::resources::apiregistration::api_service::local_condition;
 
 /// The label of automatically managed APIServices. Its value is `onstart` for built-in groups and
 /// `true` for the groups of custom resources.

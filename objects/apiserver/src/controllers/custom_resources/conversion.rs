@@ -6,20 +6,19 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use api_base::calls::{CallError, CallLimits, CallResponse, Caller, Destination};
+use api_base::status::{FieldErrors, quoted};
+use api_base::tables::read::{text, texts};
+use api_base::validation::at::At;
+use api_base::validation::{checks, metadata};
 use async_trait::async_trait;
+use registry::custom::{ConversionError, VersionConverter};
+use registry::{Registry, object};
+use resources::admissionregistration::webhook_client::{destination, error_message};
+use resources::core::service::resolver::ServiceResolver;
 use schema::Value;
 use schema::decode::{self, DecodeError, Limits};
 use serde_json::json;
-
-use crate::calls::{CallError, CallLimits, CallResponse, Caller, Destination};
-use crate::registry::custom::{ConversionError, VersionConverter};
-use crate::registry::{Registry, object};
-use crate::resources::admissionregistration::webhook_client::{destination, error_message};
-use crate::resources::core::service::resolver::ServiceResolver;
-use crate::status::{FieldErrors, quoted};
-use crate::tables::read::{text, texts};
-use crate::validation::at::At;
-use crate::validation::{checks, metadata};
 
 const KIND: &str = "ConversionReview";
 const V1: &str = "apiextensions.k8s.io/v1";

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::status::{Reason, Status};
+use api_base::tables::read::{is_condition_true, text};
+use registry::{DeleteOptions, ListOptions, Registry, ServedResource, Target, object};
+use resources::apiextensions::conditions::{self, Condition, FINALIZER};
 use schema::Value;
 use tokio::sync::Notify;
 
 use super::{definitions_resource, system_context, write_status};
-use crate::registry::{DeleteOptions, ListOptions, Registry, ServedResource, Target, object};
-use crate::resources::apiextensions::conditions::{self, Condition, FINALIZER};
-use crate::status::{Reason, Status};
-use crate::tables::read::{is_condition_true, text};
 
 /// The delay before the cleanup is retried after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

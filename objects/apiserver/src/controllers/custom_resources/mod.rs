@@ -15,23 +15,22 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::access::user::{MASTERS, User};
+use api_base::status::{Reason, Status};
+use api_base::tables::read::{is_condition_true, text};
+use api_storage::cache::{FollowEvent, Object};
 use futures::StreamExt as _;
 use parking_lot::Mutex;
+use registry::{
+    CustomResource, Input, Registry, RequestContext, ServedResource, Target, UpdateOptions, object,
+};
+use resources::apiextensions::conditions;
+use resources::apiextensions::names::TakenNames;
 use schema::Value;
 use schema::types::Schema;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
-
-use crate::access::user::{MASTERS, User};
-use crate::cache::{FollowEvent, Object};
-use crate::registry::{
-    CustomResource, Input, Registry, RequestContext, ServedResource, Target, UpdateOptions, object,
-};
-use crate::resources::apiextensions::conditions;
-use crate::resources::apiextensions::names::TakenNames;
-use crate::status::{Reason, Status};
-use crate::tables::read::{is_condition_true, text};
 
 /// The maximum number of concurrent CRD status writes.
 const CONCURRENT_WRITES_MAX: usize = 16;

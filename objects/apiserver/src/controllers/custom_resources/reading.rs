@@ -4,9 +4,15 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use api_base::tables::CustomColumn;
+use api_base::tables::read::{items, text, texts};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cel_rules::definition::SchemaRules;
+use registry::custom::{CustomRules, CustomVersions, ScalePaths};
+use registry::{CustomResource, Registry};
+use resources::apiextensions::conditions::is_terminating;
+use resources::apiextensions::versions::{has_schema, preserves_unknown_fields};
 use schema::Value;
 use schema::structural::StructuralSchema;
 use schema::types::{CustomVersion, Name, ResourceFacts, Schema, SubresourceFacts};
@@ -15,12 +21,6 @@ use sha2::{Digest as _, Sha256};
 use values::versions::priority;
 
 use super::conversion::ConversionWebhook;
-use crate::registry::custom::{CustomRules, CustomVersions, ScalePaths};
-use crate::registry::{CustomResource, Registry};
-use crate::resources::apiextensions::conditions::is_terminating;
-use crate::resources::apiextensions::versions::{has_schema, preserves_unknown_fields};
-use crate::tables::CustomColumn;
-use crate::tables::read::{items, text, texts};
 
 /// The verbs of a custom resource, as listed in discovery.
 const VERBS: [&str; 8] =

@@ -6,21 +6,20 @@ mod stored;
 use std::sync::Arc;
 use std::time::Duration;
 
-use schema::Value;
-use schema::typed;
+use api_base::status::Status;
+use api_base::tables::read::is_condition_true;
+use api_storage::storage::{MemoryStorage, Storage};
+use registry::{
+    CreateOptions, DeleteOptions, GetOptions, Input, PatchKind, PatchOptions, Registry,
+    RegistryOptions, Target, object,
+};
+use resources::KINDS;
+use schema::{Value, typed};
 use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::{definitions_resource, run_controller, system_context};
-use crate::registry::{
-    CreateOptions, DeleteOptions, GetOptions, Input, PatchKind, PatchOptions, Registry,
-    RegistryOptions, Target, object,
-};
-use crate::resources::KINDS;
-use crate::status::Status;
-use crate::storage::{MemoryStorage, Storage};
-use crate::tables::read::is_condition_true;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -122,7 +121,7 @@ impl Server {
 
 const DEFINITIONS: &str = "apiextensions.k8s.io/v1/customresourcedefinitions";
 
-fn response_json(response: &crate::registry::VerbResponse) -> Result<Value, Status> {
+fn response_json(response: &registry::VerbResponse) -> Result<Value, Status> {
     Ok(serde_json::from_slice(response.body.bytes()).expect("JSON"))
 }
 

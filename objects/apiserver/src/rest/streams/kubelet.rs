@@ -4,19 +4,19 @@
 
 use std::net::IpAddr;
 
+use api_base::calls::{Backend, CallBody, host_and_port};
+use api_base::status::{Reason, Status, quoted};
+use api_base::tables::read::{integer, items, text};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
+use resources::core::simulated::is_simulated;
 use schema::Value;
 
 use super::options::{self, LogOptions};
 use super::{StreamRequest, simulated};
-use crate::calls::{Backend, CallBody, host_and_port};
-use crate::resources::core::simulated::is_simulated;
 use crate::rest::response::{self, Body, HttpResponse};
 use crate::rest::{forward, websocket};
-use crate::status::{Reason, Status, quoted};
-use crate::tables::read::{integer, items, text};
 
 const DEFAULT_PORT: u16 = 10250;
 /// The maximum size of a kubelet error body that is included in the response. A longer body is

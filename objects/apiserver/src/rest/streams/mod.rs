@@ -18,20 +18,19 @@ mod simulated;
 use std::io;
 use std::sync::Arc;
 
+use api_base::access::action::Action;
+use api_base::access::path::{Path, ResourcePath};
+use api_base::calls::CallBody;
+use api_base::status::Status;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use http::Method;
+use registry::{RequestContext, Target};
 use schema::Value;
 
-use crate::access::action::Action;
-use crate::access::path::{Path, ResourcePath};
-use crate::calls::CallBody;
-use crate::registry::{RequestContext, Target};
-use crate::rest::ApiState;
 use crate::rest::request_info::RequestInfo;
 use crate::rest::response::{self, HttpResponse};
-use crate::rest::{resource_request, verbs, warnings};
-use crate::status::Status;
+use crate::rest::{ApiState, resource_request, verbs, warnings};
 
 const STOPPING: &str = "the API server is stopping";
 

@@ -1,17 +1,17 @@
 //! Parses the options of log and streaming requests from the client's query, and builds the query
 //! for the kubelet.
 
+use api_base::status::{FieldErrors, FieldPath, Status, quoted};
+use api_base::tables::read::{items, texts};
 use jiff::Timestamp;
+use registry::options::integer;
 use schema::Value;
 use serde_json::json;
 use url::form_urlencoded::Serializer;
 use values::time::Time;
 
 use super::StreamRequest;
-use crate::registry::options::integer;
 use crate::rest::query::Query;
-use crate::status::{FieldErrors, FieldPath, Status, quoted};
-use crate::tables::read::{items, texts};
 
 /// The boolean options of `exec` and `attach`, as (client's name, kubelet's name).
 const SWITCHES: [(&str, &str); 4] =

@@ -6,19 +6,19 @@
 
 use std::net::IpAddr;
 
+use api_base::calls::{Backend, CallBody, host_and_port};
+use api_base::status::{Status, quoted};
+use api_base::tables::read::{integer, items, text};
 use http::header::{self, HOST, LOCATION};
 use http::{HeaderName, Method, Request, StatusCode};
+use resources::core::service::resolver::{no_endpoints, port_name, ready_endpoints};
+use resources::core::simulated::{is_simulated, is_simulated_pod};
 use schema::Value;
 
 use super::links::LinkPrefix;
 use super::{StreamRequest, kubelet, options, simulated};
-use crate::calls::{Backend, CallBody, host_and_port};
-use crate::resources::core::service::resolver::{no_endpoints, port_name, ready_endpoints};
-use crate::resources::core::simulated::{is_simulated, is_simulated_pod};
 use crate::rest::forward;
 use crate::rest::response::{self, HttpResponse};
-use crate::status::{Status, quoted};
-use crate::tables::read::{integer, items, text};
 
 /// The CORS headers that are removed from proxied responses, so that a pod cannot decide which web
 /// pages may use this server.

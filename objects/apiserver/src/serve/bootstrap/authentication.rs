@@ -4,15 +4,15 @@
 //! Invariant: a server adds its own entries and removes only expired certificates, so that servers
 //! with different CAs can share a cluster during a CA rotation.
 
+use api_base::status::Status;
 use credentials::certificate::validity;
 use credentials::pem;
+use registry::Registry;
+use registry::system_objects::{SystemObjects, SystemWrite};
 use schema::Value;
 use serde_json::json;
 
 use super::ClusterAssumptions;
-use crate::registry::Registry;
-use crate::registry::system_objects::{SystemObjects, SystemWrite};
-use crate::status::Status;
 
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "extension-apiserver-authentication";

@@ -11,13 +11,13 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::status::{Reason, Status};
+use api_storage::storage::{PageRequest, Revision};
+use registry::{CreateOptions, GetOptions, Input, Registry, Target, UpdateOptions};
 use schema::{Value, typed};
 use serde_json::json;
 
 use super::{BootstrapObject, context};
-use crate::registry::{CreateOptions, GetOptions, Input, Registry, Target, UpdateOptions};
-use crate::status::{Reason, Status};
-use crate::storage::{PageRequest, Revision};
 
 const KEYS: &str = "/masterleases/";
 /// How long a server counts as alive after it renewed its key.
@@ -51,7 +51,7 @@ pub(crate) async fn withdraw(registry: &Registry, ip: Ipv4Addr, port: u16) -> Re
     reconcile_endpoints(registry, port).await
 }
 
-fn failed(error: crate::storage::StorageError) -> Status {
+fn failed(error: api_storage::storage::StorageError) -> Status {
     Status::unavailable(format!("the API servers of this cluster are not known: {error}"))
 }
 

@@ -12,16 +12,16 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::access::client_certificate::ClientCaFiles;
+use api_base::access::front_proxy::RequestHeaders;
+use api_base::access::user::{MASTERS, User};
+use api_base::status::{Reason, Status};
+use registry::{CreateOptions, GetOptions, Input, Registry, RequestContext, Target};
 use schema::{Value, typed};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::client_certificate::ClientCaFiles;
-use crate::access::front_proxy::RequestHeaders;
-use crate::access::user::{MASTERS, User};
-use crate::registry::{CreateOptions, GetOptions, Input, Registry, RequestContext, Target};
 use crate::rest::StartupStep;
-use crate::status::{Reason, Status};
 
 /// The interval between checks of the system objects: `AGAIN` after a success, `SOON` after a
 /// failure.

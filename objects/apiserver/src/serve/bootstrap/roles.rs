@@ -13,15 +13,16 @@
 
 use std::sync::Arc;
 
-use super::{SOON, context};
-use crate::access::rule::{self, PolicyRule};
-use crate::registry::{
+use api_base::access::rule::{self, PolicyRule};
+use api_base::status::{Reason, Status};
+use registry::{
     CreateOptions, DeleteOptions, GetOptions, Input, Preconditions, Registry, Target, UpdateOptions,
 };
-use crate::rest::StartupStep;
-use crate::status::{Reason, Status};
 use schema::{Value, roles, typed};
 use serde_json::json;
+
+use super::{SOON, context};
+use crate::rest::StartupStep;
 
 /// Engram's own bindings, as (binding name, service account in `kube-system`, ClusterRole).
 const OWN_ACCOUNTS: [(&str, &str, &str); 3] = [

@@ -2,14 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
+use api_base::calls::testing::{HttpsServer, Reply};
+use api_storage::cache::WatchEvent;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use registry::ListOptions;
 
 use super::*;
-use crate::cache::WatchEvent;
-use crate::calls::testing::{HttpsServer, Reply};
-use crate::registry::ListOptions;
 
 const V1: &str = "example.com/v1/tabs";
 const V2: &str = "example.com/v2/tabs";

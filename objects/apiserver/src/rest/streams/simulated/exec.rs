@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use api_base::status::{Status, quoted};
+use api_base::tables::read::{text, texts};
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use schema::Value;
@@ -13,8 +15,6 @@ use super::{NOT_RUN, not_simulated_error, simulate_command, status_of};
 use crate::rest::request_info::RequestInfo;
 use crate::rest::response::HttpResponse;
 use crate::rest::websocket;
-use crate::status::{Status, quoted};
-use crate::tables::read::{text, texts};
 
 const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
 const STDOUT: u8 = 1;

@@ -5,19 +5,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_base::status::{Status, quoted};
+use api_base::tables::read::{at, items, text, texts};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
+use registry::Registry;
 use schema::Value;
 use values::shell::ScriptEnd;
 use values::time::parse_saturating;
 
 use super::{NOT_RUN, simulate_command, status_of};
-use crate::registry::Registry;
 use crate::rest::forward::ByteChunks;
 use crate::rest::streams::options::LogOptions;
-use crate::status::{Status, quoted};
-use crate::tables::read::{at, items, text, texts};
 
 /// How often a followed log polls its pod.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -12,9 +12,9 @@ use values::shell::{self, ScriptRun};
 
 pub(super) use self::exec::exec;
 pub(super) use self::log::log;
-use crate::resources::core::simulated::is_stopped;
-use crate::status::{Reason, Status, quoted};
-use crate::tables::read::{items, text, text_or};
+use api_base::status::{Reason, Status, quoted};
+use api_base::tables::read::{items, text, text_or};
+use resources::core::simulated::is_stopped;
 
 /// The message printed in place of the output of an unknown command.
 const NOT_RUN: &str = "engram: this node is simulated: it runs no programs, and follows only \

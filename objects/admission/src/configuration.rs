@@ -1,0 +1,232 @@
+//! The admission configuration file, which holds the settings of admission plugins.
+//!
+//! Compat: the file is that of `--admission-control-config-file`, and errors in it are reported
+//! with kube-apiserver's messages.
+
+use std::path::{Path, PathBuf};
+
+use api_base::status::{UnregisteredKind, quoted};
+use schema::Value;
+use schema::decode::{self, DecodeError, Limits};
+
+use super::pod_security::configuration::{
+    self as pod_security, InvalidPodSecurity, PodSecurityConfiguration,
+};
+
+const KIND: &str = "AdmissionConfiguration";
+const VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
+const MEMBERS: [(&str, &[&str]); 1] = [("", &["apiVersion", "kind", "plugins"])];
+const PLUGIN_FIELDS: [&str; 3] = ["name", "path", "configuration"];
+
+/// The parsed admission configuration file.
+#[derive(Debug, Clone, Default)]
+pub struct AdmissionConfiguration {
+    pub(super) pod_security: PodSecurityConfiguration,
+    /// The names of the plugins that the file configures but whose configuration Engram ignores.
+    pub ignored_plugins: Vec<String>,
+}
+
+/// The admission configuration cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum AdmissionFileError {
+    #[error("failed to read plugin config: {0}")]
+    File(InvalidDocument),
+    #[error("couldn't init admission plugin \"PodSecurity\": {0}")]
+    PodSecurityFile(InvalidDocument),
+    #[error("failed to initialize admission plugin \"PodSecurity\": {0}")]
+    PodSecurity(InvalidPodSecurity),
+}
+
+/// The main file, or the configuration of one plugin, cannot be read as its kind.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum InvalidDocument {
+    #[error(
+        "unable to read admission control configuration from {} [{error}]",
+        quoted(&.path.to_string_lossy())
+    )]
+    Open { path: PathBuf, error: std::io::Error },
+    #[error("cannot read {}: {error}", .path.display())]
+    OpenPluginFile { path: PathBuf, error: std::io::Error },
+    #[error(transparent)]
+    Syntax(#[from] DecodeError),
+    #[error("Object '{field}' is missing in '{text}'")]
+    MissingType { field: &'static str, text: String },
+    #[error(transparent)]
+    Kind(#[from] UnregisteredKind),
+    #[error("strict decoding error: unknown field {}", quoted(.0))]
+    UnknownField(String),
+    #[error("{0} must be a string: quote it")]
+    NotText(String),
+}
+
+impl AdmissionConfiguration {
+    /// Reads the file, and those that it names.
+    pub fn read(path: &Path) -> Result<Self, AdmissionFileError> {
+        let in_file = AdmissionFileError::File;
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| in_file(InvalidDocument::Open { path: path.to_owned(), error }))?;
+        let value = decode_yaml(&text).map_err(in_file)?;
+        check_type(&value, &text, &VERSIONS, KIND).map_err(in_file)?;
+        reject_unknown_fields(&value, &MEMBERS).map_err(in_file)?;
+        let mut read = Self::default();
+        let mut seen: Vec<&str> = Vec::new();
+        for (at, plugin) in value["plugins"].as_array().into_iter().flatten().enumerate() {
+            let mut fields = plugin.as_object().into_iter().flat_map(|map| map.keys());
+            if let Some(field) = fields.find(|name| !PLUGIN_FIELDS.contains(&name.as_str())) {
+                return Err(in_file(InvalidDocument::UnknownField(format!(
+                    "plugins[{at}].{field}"
+                ))));
+            }
+            let is_text = |member: &&str| plugin[*member].is_null() || plugin[*member].is_string();
+            if let Some(field) = ["name", "path"].iter().find(|member| !is_text(member)) {
+                return Err(in_file(InvalidDocument::NotText(format!("plugins[{at}].{field}"))));
+            }
+            let name = plugin["name"].as_str().unwrap_or_default();
+            // Compat: if a plugin has several entries, only the first is used.
+            if !seen.contains(&name) {
+                seen.push(name);
+                read.read_plugin(name, plugin, path)?;
+            }
+        }
+        Ok(read)
+    }
+
+    fn read_plugin(
+        &mut self,
+        name: &str,
+        plugin: &Value,
+        file: &Path,
+    ) -> Result<(), AdmissionFileError> {
+        let (inline, path) =
+            (&plugin["configuration"], plugin["path"].as_str().unwrap_or_default());
+        if inline.is_null() && path.is_empty() {
+            return Ok(());
+        }
+        if name != super::pod_security::NAME {
+            self.ignored_plugins.push(name.to_owned());
+            return Ok(());
+        }
+        let failed = AdmissionFileError::PodSecurityFile;
+        let (value, text) = if inline.is_null() {
+            let path = file.parent().unwrap_or(Path::new("")).join(path);
+            let text = std::fs::read_to_string(&path)
+                .map_err(|error| failed(InvalidDocument::OpenPluginFile { path, error }))?;
+            (decode_yaml(&text).map_err(failed)?, text)
+        } else {
+            (inline.clone(), inline.to_string())
+        };
+        let versions = ["v1", "v1beta1", "v1alpha1"];
+        let versions = versions.map(|version| format!("{}/{version}", pod_security::GROUP));
+        let versions = versions.each_ref().map(String::as_str);
+        check_type(&value, &text, &versions, pod_security::KIND).map_err(failed)?;
+        reject_unknown_fields(&value, &pod_security::MEMBERS).map_err(failed)?;
+        self.pod_security =
+            PodSecurityConfiguration::read(&value).map_err(AdmissionFileError::PodSecurity)?;
+        Ok(())
+    }
+}
+
+fn decode_yaml(text: &str) -> Result<Value, InvalidDocument> {
+    Ok(decode::yaml(text.as_bytes(), Limits::default())?.value)
+}
+
+fn check_type(
+    value: &Value,
+    text: &str,
+    versions: &[&str],
+    kind: &str,
+) -> Result<(), InvalidDocument> {
+    let given = |name: &str| value[name].as_str().unwrap_or_default();
+    let (its_version, its_kind) = (given("apiVersion"), given("kind"));
+    for (what, given) in [("Kind", its_kind), ("apiVersion", its_version)] {
+        if given.is_empty() {
+            return Err(InvalidDocument::MissingType {
+                field: what,
+                text: text.trim_end().to_owned(),
+            });
+        }
+    }
+    if its_kind == kind && versions.contains(&its_version) {
+        return Ok(());
+    }
+    Err(UnregisteredKind::new(its_kind, its_version).into())
+}
+
+/// Rejects unknown fields, because a misspelled field would silently disable a protection.
+fn reject_unknown_fields(value: &Value, known: &[(&str, &[&str])]) -> Result<(), InvalidDocument> {
+    for (place, names) in known {
+        let (object, dot) = if place.is_empty() { (value, "") } else { (&value[*place], ".") };
+        let mut fields = object.as_object().into_iter().flat_map(|map| map.keys());
+        if let Some(field) = fields.find(|name| !names.contains(&name.as_str())) {
+            return Err(InvalidDocument::UnknownField(format!("{place}{dot}{field}")));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEAD: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\n";
+
+    fn read(text: &str) -> Result<AdmissionConfiguration, AdmissionFileError> {
+        let folder = tempfile::tempdir().expect("a folder");
+        let own = "{apiVersion: pod-security.admission.config.k8s.io/v1, kind: \
+                   PodSecurityConfiguration, exemptions: {namespaces: [a]}}";
+        std::fs::write(folder.path().join("own"), own).expect("written");
+        let path = folder.path().join("file");
+        std::fs::write(&path, text).expect("written");
+        AdmissionConfiguration::read(&path)
+    }
+
+    #[test]
+    fn plugin_configuration_is_read_from_a_referenced_file() {
+        let text =
+            format!("{HEAD}plugins: [{{name: PodSecurity, path: own}}, {{name: X, path: z}}]");
+        let read = read(&text).expect("valid");
+        assert_eq!(read.ignored_plugins, ["X"]);
+        assert!(format!("{:?}", read.pod_security).contains("namespaces: [\"a\"]"));
+    }
+
+    #[test]
+    fn invalid_configuration_is_rejected_with_kube_apiserver_messages() {
+        let own =
+            |text: &str| format!("{HEAD}plugins: [{{name: PodSecurity, configuration: {text}}}]");
+        let version = "apiVersion: pod-security.admission.config.k8s.io/v1";
+        let kind = "kind: PodSecurityConfiguration";
+        let plugin = "couldn't init admission plugin \"PodSecurity\": ";
+        let table = [
+            (
+                format!("{HEAD}plugin: []"),
+                "failed to read plugin config: strict decoding error: unknown field \"plugin\""
+                    .to_owned(),
+            ),
+            (
+                format!("{HEAD}plugins: [{{name: X, path: yes}}]"),
+                "failed to read plugin config: plugins[0].path must be a string: quote it"
+                    .to_owned(),
+            ),
+            (
+                own(&format!("{{{version}, {kind}, defaults: {{enforc: baseline}}}}")),
+                format!("{plugin}strict decoding error: unknown field \"defaults.enforc\""),
+            ),
+            (
+                own(&format!("{{apiVersion: a/v1, {kind}}}")),
+                format!(
+                    "{plugin}no kind \"PodSecurityConfiguration\" is registered for version \
+                     \"a/v1\" in scheme \"pkg/runtime/scheme.go:111\""
+                ),
+            ),
+            (
+                own("{defaults: {}}"),
+                format!("{plugin}Object 'Kind' is missing in '{{\"defaults\":{{}}}}'"),
+            ),
+        ];
+        for (text, expected) in table {
+            assert_eq!(read(&text).expect_err("it is wrong").to_string(), expected);
+        }
+    }
+}

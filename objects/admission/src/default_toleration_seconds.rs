@@ -1,0 +1,51 @@
+//! The DefaultTolerationSeconds admission plugin: on create and on every update, adds tolerations
+//! that let a pod stay on a not-ready or unreachable node for five minutes.
+
+use api_base::status::Status;
+use api_base::validation::edit::{self, set};
+use async_trait::async_trait;
+use registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
+use schema::Value;
+use serde_json::json;
+
+/// The DefaultTolerationSeconds admission plugin.
+#[derive(Debug)]
+pub(super) struct DefaultTolerationSeconds;
+
+#[async_trait]
+impl Plugin for DefaultTolerationSeconds {
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        phase == Phase::Mutating && request.writes("", "pods")
+    }
+
+    async fn mutate(
+        &self,
+        _cluster: ClusterView<'_>,
+        _request: &AdmissionAttributes<'_>,
+        pod: &mut Value,
+    ) -> Result<(), Status> {
+        edit::with(pod, "spec", add_default_tolerations);
+        Ok(())
+    }
+}
+
+/// Adds the default tolerations that a pod's spec does not already cover.
+pub fn add_default_tolerations(spec: &mut Value) {
+    for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
+        let covered = |toleration: &Value| {
+            let toleration_key = edit::text(toleration, "key");
+            let toleration_effect = edit::text(toleration, "effect");
+            (toleration_key == key || toleration_key.is_empty())
+                && (toleration_effect == "NoExecute" || toleration_effect.is_empty())
+        };
+        let tolerations = spec.get("tolerations").and_then(Value::as_array);
+        if tolerations.is_some_and(|list| list.iter().any(covered)) {
+            continue;
+        }
+        let mut list = tolerations.cloned().unwrap_or_default();
+        list.push(json!({
+            "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300,
+        }));
+        set(spec, "tolerations", list);
+    }
+}

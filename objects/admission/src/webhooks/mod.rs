@@ -1,0 +1,139 @@
+//! The admission plugins MutatingAdmissionWebhook and ValidatingAdmissionWebhook, which let
+//! external services mutate or reject writes.
+//!
+//! `webhook` parses one webhook of a configuration, `review` builds the AdmissionReview request and
+//! parses the response, `call` makes the network call, and `mutating` and `validating` act on the
+//! result.
+//!
+//! Invariants: webhook configurations and admission policies are never sent to a webhook, so that a
+//! broken configuration can always be removed. An unresponsive webhook delays only the requests
+//! that call it, not other concurrent requests.
+
+mod call;
+mod metrics;
+mod mutating;
+mod review;
+#[cfg(test)]
+mod tests;
+mod validating;
+mod webhook;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use schema::Value;
+
+pub(super) use self::call::WebhookCaller;
+use api_base::metrics::MetricFamily;
+use api_base::status::Status;
+use registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
+use resources::admissionregistration::GROUP;
+
+use self::webhook::Webhook;
+use super::request::AdmissionRequest;
+use super::request::configured::Configurations;
+
+/// The MutatingAdmissionWebhook admission plugin.
+#[derive(Debug)]
+pub(super) struct MutatingAdmissionWebhook {
+    known: KnownWebhooks,
+    calls: Arc<WebhookCaller>,
+}
+
+/// The ValidatingAdmissionWebhook admission plugin.
+#[derive(Debug)]
+pub(super) struct ValidatingAdmissionWebhook {
+    known: KnownWebhooks,
+    calls: Arc<WebhookCaller>,
+}
+
+impl MutatingAdmissionWebhook {
+    pub(super) fn new(calls: &Arc<WebhookCaller>) -> Self {
+        let known = KnownWebhooks::new("mutatingwebhookconfigurations");
+        Self { known, calls: Arc::clone(calls) }
+    }
+}
+
+impl ValidatingAdmissionWebhook {
+    pub(super) fn new(calls: &Arc<WebhookCaller>) -> Self {
+        let known = KnownWebhooks::new("validatingwebhookconfigurations");
+        Self { known, calls: Arc::clone(calls) }
+    }
+}
+
+/// The webhooks from all mutating, or from all validating, webhook configurations.
+#[derive(Debug)]
+struct KnownWebhooks(Configurations<Vec<Arc<Webhook>>>);
+
+impl KnownWebhooks {
+    fn new(plural: &'static str) -> Self {
+        Self(Configurations::new(plural, Webhook::from_configuration))
+    }
+
+    /// Returns whether any webhook may have to see the request.
+    fn may_match(&self, request: &AdmissionAttributes<'_>, cluster: ClusterView<'_>) -> bool {
+        !request.context.is_admitted
+            && request.target.resource.group() != GROUP
+            && self.0.may_exist(cluster)
+    }
+
+    /// Returns the webhooks in the order in which they are called.
+    async fn all(&self, cluster: ClusterView<'_>) -> Result<Vec<Arc<Webhook>>, Status> {
+        let configurations = self.0.all(cluster).await?;
+        Ok(configurations.iter().flat_map(|webhooks| webhooks.iter().cloned()).collect())
+    }
+}
+
+#[async_trait]
+impl Plugin for MutatingAdmissionWebhook {
+    fn handles(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        phase: Phase,
+    ) -> bool {
+        phase == Phase::Mutating && self.known.may_match(request, cluster)
+    }
+
+    async fn mutate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &mut Value,
+    ) -> Result<(), Status> {
+        self.calls.mutate(&self.known, cluster, request, object).await
+    }
+
+    /// Returns the shared metrics only if the validating plugin, which normally reports them, is
+    /// disabled.
+    fn metrics(&self) -> Vec<MetricFamily> {
+        let is_alone = Arc::strong_count(&self.calls) == 1;
+        if is_alone { self.calls.metrics.collect() } else { Vec::new() }
+    }
+}
+
+#[async_trait]
+impl Plugin for ValidatingAdmissionWebhook {
+    fn handles(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        phase: Phase,
+    ) -> bool {
+        phase == Phase::Validating && self.known.may_match(request, cluster)
+    }
+
+    async fn validate(
+        &self,
+        cluster: ClusterView<'_>,
+        request: &AdmissionAttributes<'_>,
+        object: &Value,
+    ) -> Result<(), Status> {
+        let request = AdmissionRequest::new(cluster, request, object, Phase::Validating);
+        self.calls.validate(&self.known, &request).await
+    }
+
+    fn metrics(&self) -> Vec<MetricFamily> {
+        self.calls.metrics.collect()
+    }
+}

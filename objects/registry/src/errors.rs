@@ -1,0 +1,157 @@
+//! Converts storage, cache and patch errors to API `Status` errors.
+
+use api_base::status::{Details, FieldErrors, FieldPath, Reason, Status};
+use api_storage::cache::CacheError;
+use api_storage::storage::StorageError;
+use schema::patch::{PatchError, PatchErrorClass};
+
+use super::served_resource::{BodyType, ServedResource};
+
+/// Converts a storage error that occurred during a verb, such as `get` or `update`, on a resource.
+pub fn from_storage_error(resource: &ServedResource, verb: &str, error: &StorageError) -> Status {
+    match error {
+        StorageError::Unavailable { .. } => {
+            let mut status = Status::server_timeout(resource.group(), resource.plural(), verb);
+            status.details.get_or_insert_default().retry_after_seconds = 2;
+            status
+        }
+        StorageError::Overloaded { reason } => Status::too_many_requests(reason.clone(), 1),
+        StorageError::TooLarge { reason } => Status::unknown(reason.clone()),
+        StorageError::Unreadable(values) => unreadable_error(resource, verb, values),
+        StorageError::NoKey { .. } => Status::internal(error),
+        StorageError::Conversion(_) if verb == "get" => Status::internal(error),
+        StorageError::NoSpace => Status::unknown("etcdserver: mvcc: database space exceeded"),
+        other => Status::unknown(other.to_string()),
+    }
+}
+
+/// Returns whether the store rejected a write as too large, judging by the message of etcd or of
+/// gRPC.
+pub(crate) fn is_too_large(status: &Status) -> bool {
+    let patterns = ["etcdserver: request is too large", "message larger than max"];
+    status.code == 500 && patterns.iter().any(|patterns| status.message.contains(patterns))
+}
+
+/// Converts a cache error that occurred during a verb on a resource.
+pub fn from_cache_error(resource: &ServedResource, verb: &str, error: CacheError) -> Status {
+    let text = error.to_string();
+    match error {
+        CacheError::BadRequest(message) => Status::bad_request(message),
+        CacheError::InvalidResourceVersion { .. } if verb != "list" => Status::unknown(text),
+        CacheError::InvalidResourceVersion { .. } => {
+            Status::bad_request(format!("invalid resource version: {text}"))
+        }
+        CacheError::Expired { message, continue_token } => {
+            let status = Status::expired(message);
+            match continue_token {
+                Some(token) => status.with_continue(token),
+                None => status,
+            }
+        }
+        CacheError::TooLargeResourceVersion { requested, current, retry_after_seconds } => {
+            Status::too_large_resource_version(requested.0, current.0, retry_after_seconds)
+        }
+        CacheError::Deadline => Status::plain(500, Reason::InternalError, text),
+        CacheError::NotReady => Status::too_many_requests(text, 1),
+        CacheError::Corrupt { message } => Status::internal(message),
+        CacheError::Storage(error) => from_storage_error(resource, verb, &error),
+    }
+}
+
+/// Converts the cache error that ended a watch.
+#[must_use]
+pub fn from_watch_error(resource: &ServedResource, error: CacheError) -> Status {
+    from_cache_error(resource, "watch", error)
+}
+
+/// Converts the error from a patch that could not be parsed or applied.
+pub(crate) fn from_patch_error(error: PatchError) -> Status {
+    match error.class {
+        PatchErrorClass::BadRequest => Status::bad_request(error.message),
+        PatchErrorClass::Unprocessable => Status {
+            details: Some(Box::<Details>::default()),
+            ..Status::plain(422, Reason::Invalid, error.message)
+        },
+        PatchErrorClass::Invalid { value } => invalid_patch(&value, &error.message),
+        PatchErrorClass::TooLarge => {
+            Status::plain(413, Reason::RequestEntityTooLarge, error.message)
+        }
+        PatchErrorClass::Internal => Status::unknown(error.message),
+    }
+}
+
+/// Builds the error for an invalid patch result. The error quotes `value`.
+pub(crate) fn invalid_patch(value: &str, detail: &str) -> Status {
+    let mut errors = FieldErrors::new();
+    errors.invalid(&FieldPath::new("patch"), value, detail);
+    Status::invalid("", "", "", errors)
+}
+
+/// Builds the error for an unsupported patch media type.
+pub(crate) fn unsupported_patch() -> Status {
+    Status {
+        details: Some(Box::<Details>::default()),
+        ..Status::plain(415, Reason::UnsupportedMediaType, "415: Unsupported Media Type")
+    }
+}
+
+/// Builds the 422 error for a custom object whose kind does not match its resource.
+pub fn custom_kind_mismatch(wanted: &BodyType, kind: &str, name: &str) -> Status {
+    let mut errors = FieldErrors::new();
+    errors.invalid(&FieldPath::new("kind"), kind, format!("must be {}", wanted.kind));
+    Status::invalid(wanted.group, kind, name, errors)
+}
+
+/// The start of the message of [`unknown_outcome`].
+const UNKNOWN_OUTCOME: &str = "the outcome of the ";
+
+/// Returns the error for a write that the store may still apply. It has no retry delay, because
+/// clients would then repeat the request, and a create with `generateName` would be applied twice.
+pub(crate) fn unknown_outcome(verb: &str, cause: impl std::fmt::Display) -> Status {
+    Status::unknown(format!("{UNKNOWN_OUTCOME}{verb} is not known: {cause}"))
+}
+
+/// Returns whether a write was stored, given its result. After a timeout the outcome is unknown
+/// (`None`), and the object's reservations must be kept.
+pub fn is_stored<T>(result: &Result<T, Status>) -> Option<bool> {
+    match result {
+        Ok(_) => Some(true),
+        Err(status) if status.reason == Reason::Timeout => None,
+        Err(status) if status.message.starts_with(UNKNOWN_OUTCOME) => None,
+        Err(_) => Some(false),
+    }
+}
+
+/// Builds the error for objects that cannot be decrypted. For a list, the error has one cause per
+/// object.
+fn unreadable_error(served: &ServedResource, verb: &str, values: &[(String, String)]) -> Status {
+    let describe = |(key, reason): &(String, String)| {
+        format!(
+            "StorageError: corrupt object, Code: 7, Key: {key}, ResourceVersion: 0, \
+             AdditionalErrorMsg: data from the storage is not transformable revision=0: {reason}"
+        )
+    };
+    let first = values.first().map(describe).unwrap_or_default();
+    if verb != "list" {
+        return Status::internal(first);
+    }
+    let resource = api_base::status::qualified(served.group(), served.plural());
+    let mut message = format!("failed to read one or more {resource} from the storage: {first}");
+    if values.len() > 1 {
+        message += &format!(" (and {} more)", values.len() - 1);
+    }
+    let [name, group, kind] = [verb, served.group(), served.plural()].map(str::to_owned);
+    let mut status = Status {
+        own_reason: "StorageReadError".to_owned(),
+        details: Some(Box::new(Details { name, group, kind, ..Details::default() })),
+        ..Status::unknown(message)
+    };
+    for value in values {
+        status = status.with_cause("UnexpectedServerResponse", describe(value), &value.0);
+    }
+    if values.len() == StorageError::UNREADABLE_MAX {
+        status =
+            status.with_cause("FieldValueTooMany", "too many errors, the list is truncated", "");
+    }
+    status
+}

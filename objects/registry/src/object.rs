@@ -1,0 +1,164 @@
+//! Reads and writes the metadata that every object has.
+//!
+//! Invariant: absent, null and empty values read the same, like Go's zero values.
+
+use api_storage::storage::Revision;
+use bytes::Bytes;
+use schema::Value;
+use serde_json::Map;
+
+/// Returns the metadata of an object, creating it if it is missing.
+pub fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
+    if !object.is_object() {
+        *object = Value::Object(Map::new());
+    }
+    let top = object.as_object_mut().expect("made an object just above");
+    if !top.get("metadata").is_some_and(Value::is_object) {
+        top.insert("metadata".to_owned(), Value::Object(Map::new()));
+    }
+    top.get_mut("metadata").and_then(Value::as_object_mut).expect("made an object just above")
+}
+
+/// Returns a string field of the metadata, or an empty string if the field is absent.
+pub fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+    object["metadata"][field].as_str().unwrap_or_default()
+}
+
+/// Returns an integer field of the metadata.
+pub fn integer(object: &Value, field: &str) -> Option<i64> {
+    object["metadata"][field].as_i64()
+}
+
+/// Sets a field of the metadata. A null value removes the field.
+pub fn set(object: &mut Value, field: &str, value: Value) {
+    let metadata = metadata_mut(object);
+    if value.is_null() {
+        metadata.remove(field);
+    } else {
+        metadata.insert(field.to_owned(), value);
+    }
+}
+
+/// Copies a metadata field from `old` to `object`.
+pub fn keep(object: &mut Value, old: &Value, field: &str) {
+    set(object, field, old["metadata"][field].clone());
+}
+
+/// Copies a top-level field from `old` to `object`, or removes the field if `old` lacks it.
+pub fn keep_top(object: &mut Value, old: &Value, field: &str) {
+    if !object.is_object() {
+        return;
+    }
+    let top = object.as_object_mut().expect("checked just above");
+    match old.get(field) {
+        Some(value) => top.insert(field.to_owned(), value.clone()),
+        None => top.remove(field),
+    };
+}
+
+/// Removes `managedFields`, and returns whether the object had that field.
+pub(crate) fn drop_managed_fields(object: &mut Value) -> bool {
+    metadata_mut(object).remove("managedFields").is_some()
+}
+
+/// Returns whether the object has a deletion timestamp.
+pub fn is_deleting(object: &Value) -> bool {
+    !text(object, "deletionTimestamp").is_empty()
+}
+
+/// Returns the finalizers, in order.
+pub fn finalizers(object: &Value) -> Vec<&str> {
+    let list = object["metadata"]["finalizers"].as_array();
+    list.into_iter().flatten().filter_map(Value::as_str).collect()
+}
+
+/// Replaces the finalizers.
+pub fn set_finalizers(object: &mut Value, finalizers: Vec<String>) {
+    let value = if finalizers.is_empty() { Value::Null } else { Value::from(finalizers) };
+    set(object, "finalizers", value);
+}
+
+/// Replaces the condition of the same type, or appends the condition. If the condition's status is
+/// unchanged, the transition time is kept.
+pub fn set_condition(object: &mut Value, condition: Value) {
+    let mut conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
+    match conditions.iter_mut().find(|known| known["type"] == condition["type"]) {
+        Some(known) => {
+            let since = known["lastTransitionTime"].clone();
+            let same = known["status"] == condition["status"] && !since.is_null();
+            *known = condition;
+            if same {
+                known["lastTransitionTime"] = since;
+            }
+        }
+        None => conditions.push(condition),
+    }
+    object["status"]["conditions"] = Value::from(conditions);
+}
+
+/// Removes the metadata fields that are never stored: `resourceVersion` and `selfLink`.
+pub(crate) fn to_stored(object: &mut Value) {
+    let metadata = metadata_mut(object);
+    metadata.remove("resourceVersion");
+    metadata.remove("selfLink");
+}
+
+/// Returns the bytes to store for an object's JSON.
+pub(crate) fn escape_for_storage(rule: &super::rules::ResourceRule, json: Bytes) -> Bytes {
+    if !rule.needs_go_escapes {
+        return json;
+    }
+    values::quote::html_safe(&String::from_utf8_lossy(&json)).into()
+}
+
+/// Serializes an object for a response, with `kind` and `apiVersion` first, as kube-apiserver does.
+pub fn to_response_json(
+    object: &Value,
+    kind: &str,
+    api_version: &str,
+    revision: Revision,
+) -> Bytes {
+    let mut out = Vec::with_capacity(1024);
+    out.extend_from_slice(b"{\"kind\":");
+    put(&mut out, kind);
+    out.extend_from_slice(b",\"apiVersion\":");
+    put(&mut out, api_version);
+    out.extend_from_slice(b",\"metadata\":{");
+    let mut first = true;
+    if revision != Revision::NONE {
+        out.extend_from_slice(format!("\"resourceVersion\":\"{revision}\"").as_bytes());
+        first = false;
+    }
+    if let Some(metadata) = object["metadata"].as_object() {
+        let rest = metadata.iter().filter(|(key, _)| *key != "resourceVersion");
+        put_members(&mut out, rest, first);
+    }
+    out.push(b'}');
+    if let Some(top) = object.as_object() {
+        let known = ["kind", "apiVersion", "metadata"];
+        let rest = top.iter().filter(|(key, _)| !known.contains(&key.as_str()));
+        put_members(&mut out, rest, false);
+    }
+    out.push(b'}');
+    out.into()
+}
+
+fn put_members<'a>(
+    out: &mut Vec<u8>,
+    members: impl Iterator<Item = (&'a String, &'a Value)>,
+    mut first: bool,
+) {
+    for (key, value) in members {
+        if !first {
+            out.push(b',');
+        }
+        first = false;
+        put(out, key);
+        out.push(b':');
+        put(out, value);
+    }
+}
+
+fn put(out: &mut Vec<u8>, value: &(impl serde::Serialize + ?Sized)) {
+    serde_json::to_writer(out, value).expect("a value tree always serialises");
+}

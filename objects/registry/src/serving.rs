@@ -1,0 +1,429 @@
+//! The registry type: its resources, storage and caches, and the verbs that the HTTP handlers call.
+//!
+//! Invariant: a request is handled with the resources that were served when it arrived, even if
+//! they change in the meantime.
+
+use std::sync::{Arc, OnceLock};
+
+use api_base::access::issuer::Issuer;
+use api_base::status::Status;
+use api_storage::cache::{Cache, ListPage, ObjectShape, Restores, StoredReader, Watcher};
+use api_storage::storage::{Revision, Storage};
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use schema::types::Schema;
+
+use super::admission::{AdmissionAttributes, AdmissionOperation, Plugin};
+use super::catalogue::{Catalogue, PathTaken};
+use super::cidr::{Cidr, InvalidCidr};
+use super::custom::{CustomResource, VersionStorage};
+use super::fields::{self, Author};
+use super::kind::Kinds;
+use super::options::{
+    CreateOptions, DeleteOptions, GetOptions, ListOptions, PatchOptions, UpdateOptions,
+};
+use super::request::{Creation, Input, PatchKind, RequestContext, Target, VerbResponse};
+use super::seams::Seams;
+use super::served_resource::{BodyType, ResourceOrigin, ServedResource};
+use super::stored::BuiltInReader;
+use super::update::UpdatePart;
+
+/// The configuration of a registry.
+#[derive(Debug, Clone, Default)]
+pub struct RegistryOptions {
+    /// The range for Service cluster IPs, such as `10.0.0.0/24`. If empty, Services get no cluster
+    /// IP.
+    pub service_cidr: String,
+    /// The clock and the random source.
+    pub seams: Seams,
+    /// The issuer of service account tokens. `None` if no tokens are issued.
+    pub issuer: Option<Arc<Issuer>>,
+}
+
+/// The implementation of all API resources on top of one storage.
+pub struct Registry {
+    kinds: Kinds,
+    storage: Arc<dyn Storage>,
+    seams: Seams,
+    addresses: Option<Cidr>,
+    plugins: OnceLock<Vec<Box<dyn Plugin>>>,
+    issuer: Option<Arc<Issuer>>,
+    catalogue: ArcSwap<Catalogue>,
+    /// A lock that serializes changes to the catalogue.
+    changing: Mutex<()>,
+    restores: Restores,
+}
+
+/// A registry cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub enum RegistryError {
+    /// Two resources of the schema have the same path.
+    #[error(transparent)]
+    Path(#[from] PathTaken),
+    /// The service address range is invalid.
+    #[error(transparent)]
+    ServiceRange(#[from] InvalidCidr),
+}
+
+impl std::fmt::Debug for Registry {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Registry").field("catalogue", &self.catalogue).finish_non_exhaustive()
+    }
+}
+
+impl Registry {
+    /// Creates a registry of the built-in resources.
+    ///
+    /// *Errors*: the service address range is invalid.
+    pub fn new(
+        kinds: Kinds,
+        storage: Arc<dyn Storage>,
+        options: RegistryOptions,
+    ) -> Result<Arc<Self>, RegistryError> {
+        Self::from_schema(Schema::builtin(), kinds, storage, options)
+    }
+
+    /// Creates a registry of the resources in `schema`.
+    ///
+    /// *Errors*: the service address range is invalid.
+    pub fn from_schema(
+        schema: &Arc<Schema>,
+        kinds: Kinds,
+        storage: Arc<dyn Storage>,
+        options: RegistryOptions,
+    ) -> Result<Arc<Self>, RegistryError> {
+        let catalogue = Catalogue::built_in(schema, kinds)?;
+        let addresses = match options.service_cidr.as_str() {
+            "" => None,
+            cidr => Some(Cidr::parse(cidr)?),
+        };
+        let RegistryOptions { seams, issuer, .. } = options;
+        Ok(Arc::new(Self {
+            kinds,
+            storage,
+            seams,
+            addresses,
+            plugins: OnceLock::new(),
+            issuer,
+            catalogue: ArcSwap::from_pointee(catalogue),
+            changing: Mutex::default(),
+            restores: Restores::default(),
+        }))
+    }
+
+    /// Starts the caches of all resources and waits until they are filled.
+    pub async fn ready(&self) {
+        let catalogue = self.catalogue();
+        let caches: Vec<_> =
+            catalogue.resources().iter().map(|resource| self.cache(resource)).collect();
+        for cache in caches {
+            // Each wait times out after a few seconds, but the store may need longer.
+            while cache.ready().await.is_err() {}
+            // A rolling restart with a wrong key must stop at the first server.
+            while cache.decrypts_nothing() {
+                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            }
+        }
+    }
+
+    /// Starts serving the resources of `schema` in addition to the current resources.
+    ///
+    /// *Errors*: one of the new paths is already in use, in which case no resource is added.
+    pub fn add(&self, schema: &Arc<Schema>) -> Result<(), PathTaken> {
+        let _changing = self.changing.lock();
+        let catalogue = self.catalogue.load().with(schema, self.kinds, ResourceOrigin::Added)?;
+        self.catalogue.store(Arc::new(catalogue));
+        Ok(())
+    }
+
+    /// Stops serving the resources of a schema and closes their watches. Stored objects are kept.
+    pub fn remove(&self, schema: &Arc<Schema>) {
+        let _changing = self.changing.lock();
+        let (catalogue, removed) = self.catalogue.load().without(schema);
+        self.catalogue.store(Arc::new(catalogue));
+        removed.iter().filter_map(|resource| resource.slot.get()).for_each(|cache| cache.stop());
+    }
+
+    /// Atomically replaces the custom resources of the `old` schemas with `new`, however many there
+    /// are. Closes the watches of resources whose objects are decoded differently afterwards.
+    /// Stored objects are kept.
+    pub fn replace_custom(&self, old: &[Arc<Schema>], new: &[CustomResource]) {
+        let _changing = self.changing.lock();
+        let (catalogue, removed) = self.catalogue.load().replace_custom(old, new);
+        self.catalogue.store(Arc::new(catalogue));
+        removed.iter().filter_map(|resource| resource.slot.get()).for_each(|cache| cache.stop());
+    }
+
+    /// Returns the current catalogue of served resources.
+    #[must_use]
+    pub fn catalogue(&self) -> Arc<Catalogue> {
+        self.catalogue.load_full()
+    }
+
+    /// Returns the table of kinds that have logic beyond their schema.
+    #[must_use]
+    pub fn kinds(&self) -> Kinds {
+        self.kinds
+    }
+
+    /// Returns the resource with the given group, version and plural name, if it is currently
+    /// served.
+    #[must_use]
+    pub fn resource(
+        &self,
+        group: &str,
+        version: &str,
+        plural: &str,
+    ) -> Option<Arc<ServedResource>> {
+        self.catalogue.load().resource(group, version, plural).cloned()
+    }
+
+    /// Returns the cache of a resource, starting the cache on first use.
+    pub fn cache<'r>(&self, resource: &'r ServedResource) -> &'r Arc<Cache> {
+        resource.slot.get_or_init(|| {
+            let shape = ObjectShape {
+                prefix: resource.folder.clone(),
+                namespaced: resource.namespaced(),
+                reader: Some(match &resource.custom {
+                    Some(rules) => Arc::clone(rules) as Arc<dyn StoredReader>,
+                    None => Arc::new(BuiltInReader::new(resource, self.kinds)),
+                }),
+                fields: None,
+            };
+            Cache::start_in_group(self.storage_of(resource), shape, self.restores.clone())
+        })
+    }
+
+    /// Notifies all caches that the history has been compacted up to `revision`.
+    pub fn record_compaction(&self, revision: Revision) {
+        for resource in self.catalogue.load().resources() {
+            if let Some(cache) = resource.slot.get() {
+                cache.record_compaction(revision);
+            }
+        }
+    }
+
+    /// Returns the storage, for data that is not an API object.
+    pub fn storage(&self) -> &dyn Storage {
+        self.storage.as_ref()
+    }
+
+    /// Returns the storage that presents a resource's objects in that resource's stored version.
+    pub(crate) fn storage_of(&self, resource: &ServedResource) -> Arc<dyn Storage> {
+        let inner = Arc::clone(&self.storage);
+        match resource.custom.as_ref().filter(|rules| rules.versions.has_several_versions()) {
+            Some(rules) => Arc::new(VersionStorage { inner, rules: Arc::clone(rules) }),
+            None => inner,
+        }
+    }
+
+    /// Returns the clock and the random source.
+    pub fn seams(&self) -> &Seams {
+        &self.seams
+    }
+
+    /// Returns the range of Service cluster IPs, if one is configured.
+    pub fn addresses(&self) -> Option<Cidr> {
+        self.addresses
+    }
+
+    /// Sets the admission plugins, in the order in which they run. Some plugins need a handle on
+    /// the registry, so they are created after it. Call this once, before the first request.
+    pub fn set_plugins(&self, plugins: Vec<Box<dyn Plugin>>) {
+        assert!(self.plugins.set(plugins).is_ok(), "the admission plugins are already set");
+    }
+
+    pub(super) fn plugins(&self) -> &[Box<dyn Plugin>] {
+        self.plugins.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the issuer of service account tokens, if there is one.
+    pub fn issuer(&self) -> Option<&Issuer> {
+        self.issuer.as_deref()
+    }
+
+    /// Returns the `namespaces` resource.
+    pub fn namespaces(&self) -> Option<Arc<ServedResource>> {
+        let catalogue = self.catalogue.load();
+        catalogue.resources().iter().find(|resource| resource.rule.is_namespace).cloned()
+    }
+
+    /// Returns the expected type of a request's body.
+    pub fn body_type<'a>(&self, target: &'a Target) -> Result<BodyType<'a>, Status> {
+        let body_type = target.resource.body_type(target.subresource.as_deref());
+        body_type.ok_or_else(Status::no_such_path)
+    }
+
+    /// Handles a POST to a resource or to a subresource.
+    pub async fn create(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        mut input: Input,
+        options: &CreateOptions,
+    ) -> Result<VerbResponse, Status> {
+        target.check_namespace()?;
+        if !target.is_stored() {
+            let resource = fields::scale::body_resource(target, target.subresource.as_deref())?;
+            let now = self.seams().now_text();
+            let author = Author::from_request(context, target, &options.field_manager, now);
+            self.track(&resource, &author, None, &mut input.value);
+            super::prepare::check_namespace(&target.resource, &target.namespace, &mut input.value)?;
+            let (operation, dry_run) = (AdmissionOperation::Create, options.dry_run);
+            let request = AdmissionAttributes::new(context, target, operation, None, dry_run);
+            self.admit_unstored(request, &mut input.value).await?;
+        }
+        let creation = Creation { context, target, input, options };
+        target.resource.behaviour.create(self, creation).await
+    }
+
+    /// Handles a GET of an object or of a readable subresource.
+    pub async fn get(
+        &self,
+        _context: &RequestContext,
+        target: &Target,
+        options: &GetOptions,
+    ) -> Result<VerbResponse, Status> {
+        target.check_namespace()?;
+        match target.subresource.as_deref() {
+            Some("scale") => self.get_scale(target, options).await,
+            // Every other readable subresource is a view of the whole object.
+            _ => target.resource.behaviour.get(self, target, options).await,
+        }
+    }
+
+    /// Handles a GET of a collection. A name in the target restricts the list to that object.
+    pub async fn list(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        options: &ListOptions,
+    ) -> Result<ListPage, Status> {
+        let listed = target.resource.behaviour.list(self, target, options).await?;
+        // Do not name unreadable objects under a field selector, because the user may be authorized
+        // only for the selected objects.
+        if options.field_selector.is_empty() && target.name.is_empty() && !options.is_metadata_only
+        {
+            self.warn_about_unreadable(context, target);
+        }
+        Ok(listed)
+    }
+
+    /// Opens a watch on a collection.
+    pub async fn watch(
+        &self,
+        _context: &RequestContext,
+        target: &Target,
+        options: &ListOptions,
+    ) -> Result<Watcher, Status> {
+        self.watch_objects(target, options).await
+    }
+
+    /// Handles a PUT of an object or of a subresource.
+    pub async fn update(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        input: Input,
+        options: &UpdateOptions,
+    ) -> Result<VerbResponse, Status> {
+        target.check_namespace()?;
+        let omits_version = super::object::text(&input.value, "resourceVersion").is_empty();
+        let marked = omits_version.then(|| RequestContext { omits_version, ..context.clone() });
+        let context = marked.as_ref().unwrap_or(context);
+        match target.subresource.as_deref() {
+            Some("scale") => self.put_scale(context, target, input, options).await,
+            other => {
+                let part = update_part(&target.resource, other);
+                let part = part.ok_or_else(|| self.not_implemented(target, "update"))?;
+                self.update_object(context, target, part, input, options).await
+            }
+        }
+    }
+
+    /// Handles a PATCH of an object or of a subresource.
+    pub async fn patch(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        kind: PatchKind,
+        patch: &[u8],
+        options: &PatchOptions,
+    ) -> Result<VerbResponse, Status> {
+        if kind == PatchKind::ApplyYaml {
+            return self.server_side_apply(context, target, patch, options).await;
+        }
+        let request = self.read_patch(target, kind, patch, options)?;
+        target.check_namespace()?;
+        match target.subresource.as_deref() {
+            Some("scale") => self.patch_scale(context, target, &request, options).await,
+            other => {
+                let part = update_part(&target.resource, other);
+                let part = part.ok_or_else(|| self.not_implemented(target, "patch"))?;
+                self.patch_object(context, target, part, &request, options).await
+            }
+        }
+    }
+
+    /// Handles a PATCH that uses server-side apply.
+    async fn server_side_apply(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        patch: &[u8],
+        options: &PatchOptions,
+    ) -> Result<VerbResponse, Status> {
+        target.check_namespace()?;
+        match target.subresource.as_deref() {
+            Some("scale") => self.apply_scale(context, target, patch, options).await,
+            other => {
+                let part = update_part(&target.resource, other);
+                let part = part.ok_or_else(|| self.not_implemented(target, "patch"))?;
+                self.apply(context, target, part, patch, options).await
+            }
+        }
+    }
+
+    /// Handles a DELETE of an object.
+    pub async fn delete(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        options: &DeleteOptions,
+    ) -> Result<VerbResponse, Status> {
+        self.delete_object(context, target, options).await
+    }
+
+    /// Handles a DELETE of a collection, and returns the objects that were selected for deletion.
+    pub async fn delete_collection(
+        &self,
+        context: &RequestContext,
+        target: &Target,
+        options: &DeleteOptions,
+        list: &ListOptions,
+    ) -> Result<ListPage, Status> {
+        self.delete_all(context, target, options, list).await
+    }
+
+    /// Returns the 501 error for a subresource that is not implemented.
+    pub fn not_implemented(&self, target: &Target, verb: &str) -> Status {
+        let resource = &target.resource;
+        let sub = target.subresource.as_deref().unwrap_or(verb);
+        Status::plain(
+            501,
+            api_base::status::Reason::Unknown,
+            format!("{}/{sub} is not served yet", resource.plural()),
+        )
+    }
+}
+
+fn update_part(resource: &ServedResource, subresource: Option<&str>) -> Option<UpdatePart> {
+    match subresource {
+        None => Some(UpdatePart::Whole),
+        Some("status") => Some(UpdatePart::Status),
+        Some("finalize") => Some(UpdatePart::Finalizers),
+        Some(name) => {
+            resource.parts.iter().find(|part| part.name == name).map(UpdatePart::KindSpecific)
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! The stages that an object passes on its way to the store. `run_stages` runs them for
+//! every create, update, patch and apply, under the names that kube-apiserver uses.
+//!
+//! A deletion ([`super::delete`]) has no new object, so only admission runs for it. A binding or an
+//! eviction passes admission as the `Binding` or `Eviction` that the client sent, and the resulting
+//! update of the pod is not admitted again.
+//!
+//! Invariant: the allocations and quota charges of an object are undone if the object is known not
+//! to have been stored.
+//!
+//! Must not know: how the store is reached.
+
+use std::sync::Arc;
+
+use api_base::status::Status;
+use api_storage::storage::Revision;
+use schema::Value;
+
+use super::admission::{AdmissionAttributes, AdmissionChain, AdmissionOperation};
+use super::empty_parts::SentEmptyParts;
+use super::fields::{self, Author};
+use super::request::{RequestContext, Target};
+use super::serving::Registry;
+use super::state::{Attempt, Current, PendingWrite};
+use super::update::{self, UpdatePart};
+use super::{create, errors, object, prepare};
+
+/// The parameters of a write.
+pub struct WriteSpec<'a> {
+    pub(super) target: &'a Target,
+    pub(super) part: UpdatePart,
+    pub(super) source: ObjectSource<'a>,
+    pub(super) dry_run: bool,
+    /// Whether the write may create the object if it does not exist.
+    pub(super) may_create: bool,
+    /// The parts of the object that the client sent as empty. `None` if the new object was not sent
+    /// by a client.
+    pub(super) empty_parts: Option<&'a SentEmptyParts>,
+}
+
+impl std::fmt::Debug for WriteSpec<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WriteSpec").field("target", self.target).finish_non_exhaustive()
+    }
+}
+
+impl<'a> WriteSpec<'a> {
+    /// Describes an update in which a subresource such as `scale` edits the stored object.
+    pub fn for_subresource(target: &'a Target, part: UpdatePart, dry_run: bool) -> Self {
+        let source = ObjectSource::Stored;
+        Self { target, part, source, dry_run, may_create: false, empty_parts: None }
+    }
+}
+
+/// The origin of the new object, which decides whether it needs the first two stages.
+#[derive(Clone, Copy)]
+pub(super) enum ObjectSource<'a> {
+    /// The body of a request, or the result of a patch, by this author.
+    Request(&'a Author),
+    /// The result of server-side apply, which has already tracked the managed fields.
+    Apply,
+    /// An edited copy of the stored object, which needs no conversion and no tracking.
+    Stored,
+}
+
+/// A function that returns the new object, given the current object. The new object's
+/// `resourceVersion`, if set, is a precondition of an update.
+pub(super) type BuildObject<'a> = dyn FnMut(Option<&Current>) -> Result<Value, Status> + Send + 'a;
+
+/// The place where the new object is stored.
+pub(super) enum WriteSlot<'a, 'w> {
+    /// A key that must not exist yet. `has_version` is true if the client set a `resourceVersion`.
+    NewKey { has_version: bool },
+    /// The key of an object whose current state has been read.
+    Read(&'a mut PendingWrite<'w>),
+}
+
+/// The result of a successful write.
+#[derive(Debug)]
+pub struct WrittenObject {
+    pub(super) object: Value,
+    /// The revision of the object in the store.
+    pub revision: Revision,
+    pub(super) created: bool,
+}
+
+impl Registry {
+    /// Runs the stages of a write. Returns `None` if another writer changed the object first.
+    ///
+    /// Order: the same as in kube-apiserver, and as listed in `docs/ARCHITECTURE.md`.
+    pub(super) async fn run_stages(
+        &self,
+        context: &RequestContext,
+        spec: &WriteSpec<'_>,
+        mut slot: WriteSlot<'_, '_>,
+        build: &mut BuildObject<'_>,
+    ) -> Result<Option<WrittenObject>, Status> {
+        let (resource, current) = (&*spec.target.resource, slot.current());
+        let old = current.as_deref().map(|current| &current.value);
+        let admission = self.start_admission(context, spec, old);
+
+        let decode = || {
+            let mut new = self.convert_and_default(context, spec, build(current.as_deref())?)?;
+            self.track_managed_fields(spec, &mut new, old);
+            Ok::<_, Status>(new)
+        };
+        let mut new = resource.with_conversions(decode).await?;
+        update::enforce_preconditions(spec, &mut new, current.as_deref())?;
+        admission.mutate(&mut new).await?;
+        self.authorize(context, spec, &new, old).await?;
+
+        // The loop repeats only if a generated name is already in use.
+        let mut names = create::NameRetries::new(matches!(slot, WriteSlot::NewKey { .. }), &new);
+        loop {
+            match old {
+                None => self.prepare_for_create(context, resource, &mut new)?,
+                Some(old) => self.prepare_for_update(spec, &mut new, old)?,
+            }
+            self.allocate(spec, &mut new, old).await?;
+            let mut is_stored = Some(false);
+            let stored = async {
+                self.validate(context, spec, &new, old).await?;
+                admission.validate(&new).await?;
+                self.store(spec, &mut slot, &mut new, old, &mut is_stored).await
+            };
+            let stored = stored.await;
+            self.finish_write(spec, &admission, &new, old, is_stored).await;
+            match stored {
+                Ok(Attempt::Done(revision)) => {
+                    let object = resource.read_back(new).await?;
+                    return Ok(Some(WrittenObject { object, revision, created: old.is_none() }));
+                }
+                Ok(Attempt::Retry) => return Ok(None),
+                Err(error) => new = names.retry(resource, &new, error)?,
+            }
+        }
+    }
+
+    fn start_admission<'a>(
+        &'a self,
+        context: &'a RequestContext,
+        spec: &WriteSpec<'a>,
+        old: Option<&'a Value>,
+    ) -> AdmissionChain<'a> {
+        let operation = old.map_or(AdmissionOperation::Create, |_| AdmissionOperation::Update);
+        let request = AdmissionAttributes::new(context, spec.target, operation, old, spec.dry_run);
+        let plugins = if matches!(spec.part, UpdatePart::Prepared) { &[] } else { self.plugins() };
+        AdmissionChain::new(self, plugins, request)
+    }
+
+    /// Converts a request body or a patch result to the stored version and applies the defaults.
+    fn convert_and_default(
+        &self,
+        context: &RequestContext,
+        spec: &WriteSpec<'_>,
+        mut new: Value,
+    ) -> Result<Value, Status> {
+        if matches!(spec.source, ObjectSource::Stored) {
+            return Ok(new);
+        }
+        let resource = &spec.target.resource;
+        let duplicates = prepare::dedup_owner_references(&mut new);
+        prepare::check_identity(spec.target, &mut new)?;
+        let mut new = self.convert_to_stored(resource, new)?;
+        (resource.hooks.default)(&mut new);
+        context.warnings.add(duplicates.as_slice());
+        Ok(new)
+    }
+
+    /// Records the author as the manager of the fields that the write changes.
+    fn track_managed_fields(&self, spec: &WriteSpec<'_>, new: &mut Value, old: Option<&Value>) {
+        if let ObjectSource::Request(author) = spec.source {
+            self.track(&spec.target.resource, author, old, new);
+        }
+    }
+
+    /// Lets the kind reject content that the user may not write, such as a role that escalates the
+    /// user's permissions.
+    async fn authorize(
+        &self,
+        context: &RequestContext,
+        spec: &WriteSpec<'_>,
+        new: &Value,
+        old: Option<&Value>,
+    ) -> Result<(), Status> {
+        if !matches!(spec.part, UpdatePart::Whole) {
+            return Ok(());
+        }
+        spec.target.resource.behaviour.authorize(self, context, spec.target, new, old).await
+    }
+
+    /// Allocates what the object needs outside itself, such as the addresses of a Service.
+    async fn allocate(
+        &self,
+        spec: &WriteSpec<'_>,
+        new: &mut Value,
+        old: Option<&Value>,
+    ) -> Result<(), Status> {
+        if !matches!(spec.part, UpdatePart::Whole) {
+            return Ok(());
+        }
+        let resource = &*spec.target.resource;
+        resource.behaviour.allocate(self, resource, new, old, spec.dry_run).await
+    }
+
+    /// Stores the object, or deletes it if the update removes its last finalizer. Sets `is_stored`
+    /// to whether the write took effect, or to `None` if that is unknown.
+    async fn store(
+        &self,
+        spec: &WriteSpec<'_>,
+        slot: &mut WriteSlot<'_, '_>,
+        new: &mut Value,
+        old: Option<&Value>,
+        is_stored: &mut Option<bool>,
+    ) -> Result<Attempt, Status> {
+        object::to_stored(new);
+        if let Some(old) = old {
+            fields::keep_times(new, old);
+        }
+        loop {
+            let stored = match slot {
+                WriteSlot::NewKey { has_version } => {
+                    self.store_new(spec, new, *has_version).await.map(Attempt::Done)
+                }
+                WriteSlot::Read(write) => update::store_update(spec, write, new).await,
+            };
+            // An object that is too large is stored without `managedFields`. Server-side apply
+            // cannot use this fallback, because it needs them.
+            if stored.as_ref().is_err_and(errors::is_too_large)
+                && matches!(spec.source, ObjectSource::Request(_))
+                && object::drop_managed_fields(new)
+            {
+                continue;
+            }
+            *is_stored = match &stored {
+                Ok(Attempt::Retry) => Some(false),
+                other => errors::is_stored(other),
+            };
+            return stored;
+        }
+    }
+
+    /// Releases the allocations that the stored object does not hold, and rolls back admission if
+    /// the write failed. Does nothing if the outcome is unknown, because the store may still apply
+    /// the write.
+    async fn finish_write(
+        &self,
+        spec: &WriteSpec<'_>,
+        admission: &AdmissionChain<'_>,
+        new: &Value,
+        old: Option<&Value>,
+        is_stored: Option<bool>,
+    ) {
+        let resource = &*spec.target.resource;
+        match (is_stored.filter(|_| !spec.dry_run), old) {
+            (Some(true), Some(old)) => {
+                let stays = (!update::completes_deletion(resource, new, old)).then_some(new);
+                resource.behaviour.release(self, old, stays).await;
+            }
+            (Some(false), _) => {
+                admission.roll_back().await;
+                resource.behaviour.release(self, new, old).await;
+            }
+            _ => {}
+        }
+    }
+}
+
+impl WriteSlot<'_, '_> {
+    fn current(&self) -> Option<Arc<Current>> {
+        match self {
+            Self::NewKey { .. } => None,
+            Self::Read(write) => write.current.clone(),
+        }
+    }
+}

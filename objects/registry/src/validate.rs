@@ -1,0 +1,97 @@
+//! The validation stage of a write, which applies the rules of the object's kind.
+
+use api_base::status::{FieldErrors, Status};
+use api_base::validation::at::At;
+use schema::Value;
+
+use super::object;
+use super::request::RequestContext;
+use super::served_resource::ServedResource;
+use super::serving::Registry;
+use super::stages::WriteSpec;
+use super::update::UpdatePart;
+
+/// The maximum number of warnings to keep, which is already more than the headers of a response can
+/// hold.
+const WARNINGS_MAX: usize = 1000;
+
+impl Registry {
+    /// Validates a prepared object, first on its own and then with the kind's behaviour, and adds
+    /// the kind's warnings to the request.
+    pub(super) async fn validate(
+        &self,
+        context: &RequestContext,
+        spec: &WriteSpec<'_>,
+        new: &Value,
+        old: Option<&Value>,
+    ) -> Result<(), Status> {
+        self.validate_fields(context, spec, new, old)?;
+        let (target, resource) = (spec.target, &*spec.target.resource);
+        if matches!(spec.part, UpdatePart::Whole) {
+            let mut warnings = (resource.hooks.warnings)(new, old);
+            warnings.truncate(WARNINGS_MAX);
+            context.warnings.add(&warnings);
+        }
+        match (spec.part, old) {
+            (UpdatePart::Status, Some(old)) => {
+                resource.behaviour.validate_status(self, context, target, new, old).await
+            }
+            (UpdatePart::Whole | UpdatePart::KindSpecific(_), _) => {
+                resource.behaviour.validate(self, context, target, new, old).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn validate_fields(
+        &self,
+        context: &RequestContext,
+        spec: &WriteSpec<'_>,
+        new: &Value,
+        old: Option<&Value>,
+    ) -> Result<(), Status> {
+        let resource = &*spec.target.resource;
+        let (hooks, namespaced) = (resource.hooks, resource.namespaced());
+        let mut errors = FieldErrors::new();
+        let root = &At::root(new);
+        match (spec.part, &old.map(At::root)) {
+            (_, None) => hooks.validate_create(root, namespaced, &mut errors),
+            (UpdatePart::Whole, Some(old)) => {
+                hooks.validate_update(root, old, namespaced, &mut errors);
+            }
+            (UpdatePart::Status | UpdatePart::Finalizers, Some(old)) => {
+                hooks.validate_status_update(root, old, namespaced, &mut errors);
+            }
+            (UpdatePart::KindSpecific(part), Some(old)) => {
+                hooks.validate_part(part, root, old, namespaced, &mut errors);
+            }
+            (UpdatePart::Prepared, Some(_)) => {}
+        }
+        if let (UpdatePart::Whole, Some(parts)) = (spec.part, spec.empty_parts) {
+            parts.reject_empty(resource.rule.non_empty_lists, &mut errors);
+        }
+        if let (Some(rules), false) = (&resource.custom, matches!(spec.part, UpdatePart::Prepared))
+        {
+            let is_status = matches!(spec.part, UpdatePart::Status);
+            context.warnings.add(&rules.validate(new, old, is_status, &mut errors));
+        }
+        if !errors.is_empty() {
+            if let Some(parts) = spec.empty_parts {
+                parts.restore_in_errors(&mut errors);
+            }
+            return Err(self.invalid(resource, new, errors));
+        }
+        Ok(())
+    }
+
+    /// Builds the 422 error for validation errors.
+    pub fn invalid(
+        &self,
+        resource: &ServedResource,
+        object: &Value,
+        errors: FieldErrors,
+    ) -> Status {
+        // Compat: the error names the group of the stored version.
+        Status::invalid(&resource.stored.0, resource.kind(), object::text(object, "name"), errors)
+    }
+}

@@ -1,0 +1,60 @@
+//! Validates updates of a pod that has scheduling gates: the set of nodes that the pod can run on
+//! may shrink, but never grow.
+//!
+//! Admission may have confined the pod to certain nodes when it was created, for example through a
+//! RuntimeClass.
+
+use api_base::status::FieldErrors;
+use api_base::validation::at::At;
+use api_base::validation::edit;
+use schema::Value;
+
+const TERMS: &str =
+    "affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms";
+
+/// Rejects a new spec that removes or changes a node selector entry or a node affinity requirement.
+pub(super) fn validate(spec: &At, old: &At, errors: &mut FieldErrors) {
+    let selector = spec.at("nodeSelector");
+    if old
+        .at("nodeSelector")
+        .entries()
+        .any(|(key, old_entry)| selector.key(key).value != old_entry.value)
+    {
+        let message = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
+        selector.invalid_as(errors, selector.value, message);
+    }
+    // Node selector terms are ORed, so an additional term would allow additional nodes.
+    let (terms, before) = (spec.at(TERMS), old.at(TERMS));
+    if !before.is_empty() && terms.len() != before.len() {
+        let message = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
+        return terms.invalid_as(errors, terms.value, message);
+    }
+    for (term, old_entry) in terms.items().zip(before.items()) {
+        if !narrows(term.value, old_entry.value) {
+            term.invalid(errors, "only additions are allowed (no mutations or deletions)");
+        }
+    }
+}
+
+/// Returns whether a term differs from the old term only by appended requirements. An empty term
+/// matches no node, so it must stay empty.
+fn narrows(term: &Value, old: &Value) -> bool {
+    fn requirements(term: &Value) -> [&[Value]; 2] {
+        ["matchExpressions", "matchFields"]
+            .map(|field| term[field].as_array().map(Vec::as_slice).unwrap_or_default())
+    }
+    let (new, old) = (requirements(term), requirements(old));
+    if old.iter().all(|list| list.is_empty()) {
+        return new == old;
+    }
+    new.iter().zip(old).all(|(new, old)| new.starts_with(old))
+}
+
+/// Restores the fields that [`validate`] has checked, so that the rest of the spec can be compared.
+pub(super) fn restore_checked_fields(spec: &mut Value, old: &Value) {
+    edit::take_from(spec, old, "nodeSelector");
+    let others = ["podAffinity", "podAntiAffinity"];
+    if others.iter().all(|field| spec["affinity"][*field] == old["affinity"][*field]) {
+        edit::take_from(spec, old, "affinity");
+    }
+}

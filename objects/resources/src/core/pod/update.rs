@@ -1,0 +1,278 @@
+//! Validation of pod updates, which may change images, tolerations, the active deadline and little
+//! else.
+
+use std::collections::HashSet;
+
+use api_base::status::{BadValue, FieldErrors};
+use api_base::validation::at::At;
+use api_base::validation::checks::{self, IMMUTABLE};
+use api_base::validation::{edit, ip};
+use registry::object;
+use schema::Value;
+use values::formats;
+
+use super::{apparmor, gated};
+
+const MUTABLE_FIELDS: &str = "`spec.containers[*].image`,`spec.initContainers[*].image`,\
+    `spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),\
+    `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
+
+/// Validates an update of a pod.
+pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
+    super::validate_pod(new, errors);
+    apparmor::validate_immutable_annotations(
+        &new.at("metadata.annotations"),
+        &old.at("metadata.annotations"),
+        errors,
+    );
+    let (spec, previous) = (new.at("spec"), old.at("spec"));
+    for list in ["containers", "initContainers"] {
+        let (list, before) = (spec.at(list), previous.at(list));
+        if list.len() != before.len() {
+            return list.forbidden(errors, "pod updates may not add or remove containers");
+        }
+        for container in list.items() {
+            checks::required(&container.at("image"), errors);
+            super::container::validate_image_whitespace(&container, errors);
+        }
+    }
+    if !validate_deadline_update(
+        &spec.at("activeDeadlineSeconds"),
+        &previous.at("activeDeadlineSeconds"),
+        errors,
+    ) {
+        return;
+    }
+    validate_tolerations_update(&spec.at("tolerations"), &previous.at("tolerations"), errors);
+    validate_gates_update(&spec.at("schedulingGates"), &previous.at("schedulingGates"), errors);
+    if !previous.at("schedulingGates").is_empty() {
+        gated::validate(&spec, &previous, errors);
+    }
+    if spec.value != previous.value && !only_mutable_fields_differ(spec.value, previous.value) {
+        let message = format!("pod updates may not change fields other than {MUTABLE_FIELDS}\n");
+        spec.forbidden(errors, message + &format_diff(previous.value, spec.value));
+    }
+}
+
+fn validate_deadline_update(new: &At, old: &At, errors: &mut FieldErrors) -> bool {
+    if !new.is_set() {
+        if old.is_set() {
+            new.invalid(errors, "must not update from a positive integer to nil value");
+        }
+        return true;
+    }
+    if !(0..=i64::from(i32::MAX)).contains(&new.int()) {
+        checks::in_range(new, errors, 0, i64::from(i32::MAX));
+        return false;
+    }
+    if old.is_set() && old.int() < new.int() {
+        new.invalid(errors, "must be less than or equal to previous value");
+        return false;
+    }
+    true
+}
+
+fn validate_tolerations_update(new: &At, old: &At, errors: &mut FieldErrors) {
+    let without_seconds = |toleration: &At| {
+        let mut value = toleration.value.clone();
+        edit::remove(&mut value, "tolerationSeconds");
+        value
+    };
+    let kept: HashSet<Value> = new.items().map(|it| without_seconds(&it)).collect();
+    if old.items().any(|toleration| !kept.contains(&without_seconds(&toleration))) {
+        let message = "existing toleration can not be modified except its tolerationSeconds";
+        return new.forbidden(errors, message);
+    }
+    super::scheduling::validate_tolerations(new, errors);
+}
+
+fn validate_gates_update(new: &At, old: &At, errors: &mut FieldErrors) {
+    let known = old.texts_of("name");
+    for gate in new.items() {
+        let name = gate.text_of("name");
+        if !known.contains(name) {
+            let message =
+                format!("only deletion is allowed, but found new scheduling gate '{name}'");
+            gate.at("name").forbidden(errors, message);
+        }
+    }
+}
+
+fn only_mutable_fields_differ(new: &Value, old: &Value) -> bool {
+    let mut new = new.clone();
+    for list in ["containers", "initContainers"] {
+        let before = old.get(list).and_then(Value::as_array).cloned().unwrap_or_default();
+        let mut before = before.iter();
+        edit::each(&mut new, list, |container| {
+            if let Some(previous) = before.next() {
+                edit::take_from(container, previous, "image");
+            }
+        });
+    }
+    if !edit::is_zero(old.get("schedulingGates")) {
+        gated::restore_checked_fields(&mut new, old);
+    }
+    for field in ["activeDeadlineSeconds", "schedulingGates", "tolerations"] {
+        edit::take_from(&mut new, old, field);
+    }
+    let previous = old.get("terminationGracePeriodSeconds").and_then(Value::as_i64);
+    if previous.is_some_and(|seconds| seconds < 0) && new["terminationGracePeriodSeconds"] == 1 {
+        edit::take_from(&mut new, old, "terminationGracePeriodSeconds");
+    }
+    new == *old
+}
+
+/// Returns one line for each field that differs, with its old and its new value.
+fn format_diff(old: &Value, new: &Value) -> String {
+    let mut lines = Vec::new();
+    collect_diff(old, new, "", &mut lines);
+    lines.join("\n") + "\n"
+}
+
+fn collect_diff(old: &Value, new: &Value, path: &str, lines: &mut Vec<String>) {
+    match (old, new) {
+        (Value::Object(one), Value::Object(other)) => {
+            let added = other.keys().filter(|key| !one.contains_key(*key));
+            for key in one.keys().chain(added) {
+                collect_diff(
+                    &old[key.as_str()],
+                    &new[key.as_str()],
+                    &format!("{path}.{key}"),
+                    lines,
+                );
+            }
+        }
+        (Value::Array(one), Value::Array(other)) if one.len() == other.len() => {
+            for (index, (old_item, new_item)) in one.iter().zip(other).enumerate() {
+                collect_diff(old_item, new_item, &format!("{path}[{index}]"), lines);
+            }
+        }
+        _ if old == new => {}
+        _ => lines.push(format!("  {}: {old} -> {new}", path.trim_start_matches('.'))),
+    }
+}
+
+/// Validates an update of a pod's status.
+pub(super) fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
+    apparmor::validate_immutable_annotations(
+        &new.at("metadata.annotations"),
+        &old.at("metadata.annotations"),
+        errors,
+    );
+    let (status, previous) = (new.at("status"), old.at("status"));
+    for condition in status.at("conditions").items() {
+        let kind = condition.at("type");
+        // Compat: the error's field path uses the Go field name `Type`.
+        checks::format(
+            &condition.reported_as("Type").with(kind.value),
+            errors,
+            formats::qualified_name,
+        );
+    }
+    let nominated = status.at("nominatedNodeName");
+    if nominated.text() != previous.text_of("nominatedNodeName") {
+        checks::optional_format(&nominated, errors, formats::dns_subdomain);
+    }
+    if status.at("observedGeneration").int() < 0 {
+        status.at("observedGeneration").invalid(errors, "must be a non-negative integer");
+    }
+    let class = status.at("qosClass");
+    if class.text() != previous.text_of("qosClass") {
+        class.invalid_as(errors, class.text(), IMMUTABLE);
+    }
+    validate_claim_statuses(
+        &status.at("resourceClaimStatuses"),
+        &new.at("spec.resourceClaims"),
+        errors,
+    );
+    validate_pod_ips(&status, errors);
+}
+
+/// Validates `resourceClaimStatuses`. The pod's node is authorized to read the claims that this
+/// list names.
+fn validate_claim_statuses(statuses: &At, claims: &At, errors: &mut FieldErrors) {
+    let known: HashSet<&str> = claims.items().map(|claim| claim.text_of("name")).collect();
+    let mut seen = HashSet::new();
+    for status in statuses.items() {
+        let name = status.at("name");
+        if !known.contains(name.text()) {
+            name.invalid(errors, "must match the name of an entry in `spec.resourceClaims`");
+        }
+        if !seen.insert(name.text()) {
+            name.duplicate(errors);
+        }
+        checks::optional_format(&status.at("resourceClaimName"), errors, formats::dns_subdomain);
+    }
+}
+
+fn validate_pod_ips(status: &At, errors: &mut FieldErrors) {
+    let list = status.at("podIPs");
+    for entry in list.items() {
+        let address = entry.text_of("ip");
+        if ip::parse(address).is_none() {
+            ip::legacy(&entry.with(entry.at("ip").value), errors);
+        }
+    }
+    let (single, first) = (status.text_of("podIP"), list.index(0));
+    let first = first.at("ip");
+    if single.is_empty() != (list.is_empty()) {
+        list.invalid(errors, "podIP and podIPs must either both be set or both be unset");
+    } else if !list.is_empty() && first.text() != single {
+        first.invalid(errors, "must be equal to `podIP`");
+    }
+    let families: Vec<bool> =
+        list.items().filter_map(|it| ip::parse(it.text_of("ip"))).map(|ip| ip.is_ipv4()).collect();
+    if families.len() > 2 || (families.len() == 2 && families[0] == families[1]) {
+        let formatted: Vec<String> =
+            list.items().map(|it| format!("{{\"IP\":{}}}", it.at("ip").value)).collect();
+        let formatted = BadValue::Raw(format!("[{}]", formatted.join(",")));
+        list.invalid_as(errors, formatted, "may specify no more than one IP for each IP family");
+    }
+}
+
+/// Restores everything from the old pod except its ephemeral containers.
+pub(super) fn keep_all_but_ephemeral(new: &mut Value, old: &Value) {
+    let mut updated = old.clone();
+    for field in ["resourceVersion", "managedFields"] {
+        object::keep(&mut updated, new, field);
+    }
+    updated["spec"]["ephemeralContainers"] = new["spec"]["ephemeralContainers"].take();
+    *new = updated;
+}
+
+/// Returns whether a pod is a mirror pod, which only represents a static pod that a kubelet runs on
+/// its own.
+pub(super) fn is_static(pod: &At) -> bool {
+    pod.at("metadata.annotations").value.get("kubernetes.io/config.mirror").is_some()
+}
+
+/// Validates an update through `pods/ephemeralcontainers`: containers may be added, but never
+/// changed or removed.
+pub(super) fn validate_ephemeral(new: &At, old: &At, errors: &mut FieldErrors) {
+    if is_static(old) {
+        return new.forbidden(errors, "static pods do not support ephemeral containers");
+    }
+    super::validate_pod(new, errors);
+    apparmor::validate_immutable_annotations(
+        &new.at("metadata.annotations"),
+        &old.at("metadata.annotations"),
+        errors,
+    );
+    let (list, previous) = (new.at("spec.ephemeralContainers"), old.at("spec.ephemeralContainers"));
+    let by_name = list.by_name();
+    for before in previous.items() {
+        let name = before.text_of("name");
+        match by_name.get(name) {
+            None => list.forbidden(
+                errors,
+                format!("existing ephemeral containers \"{name}\" may not be removed\n"),
+            ),
+            Some(after) if after.value != before.value => {
+                let message =
+                    format!("existing ephemeral containers \"{name}\" may not be changed\n");
+                list.forbidden(errors, message + &format_diff(before.value, after.value));
+            }
+            Some(_) => {}
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Validation of FlowSchema rules, and of the mandatory objects that cannot be changed.
+
+use api_base::status::FieldErrors;
+use api_base::validation::at::At;
+use api_base::validation::checks;
+use api_storage::cache::ByName;
+use schema::Value;
+use values::formats;
+
+use super::defaults::{self, EXEMPT, MANDATORY};
+
+const VERBS: [&str; 9] =
+    ["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
+/// Each kind of subject, with the field that holds its details.
+const SUBJECTS: [(&str, &str); 3] =
+    [("Group", "group"), ("ServiceAccount", "serviceAccount"), ("User", "user")];
+
+/// Rejects a mandatory object whose spec differs from the default.
+pub(super) fn mandatory(object: &At, defaults: &ByName<Value>, errors: &mut FieldErrors) {
+    let name = object.text_of("metadata.name");
+    let Some(default) = defaults.get(name).filter(|_| MANDATORY.contains(&name)) else { return };
+    if defaults::spec_for(default, object.value) != object.value["spec"] {
+        let free = default["spec"].get(EXEMPT).map_or("", |_| " except the 'spec.exempt' field");
+        let message = format!("spec of '{name}'{free} must equal the fixed value");
+        object.at("spec").invalid(errors, message);
+    }
+}
+
+/// Validates the subjects, resource rules and non-resource rules of one policy rule.
+pub(super) fn rule(rule: &At, errors: &mut FieldErrors) {
+    rule.at("subjects").items().for_each(|it| subject(&it, errors));
+    rule.at("resourceRules").items().for_each(|it| resources(&it, errors));
+    rule.at("nonResourceRules").items().for_each(|it| paths(&it, errors));
+}
+
+fn subject(subject: &At, errors: &mut FieldErrors) {
+    let own = subject.at("kind");
+    if SUBJECTS.iter().all(|(kind, _)| *kind != own.text()) {
+        return own.not_supported(errors, &SUBJECTS.map(|(kind, _)| kind));
+    }
+    for (kind, field) in SUBJECTS {
+        let part = subject.at(field);
+        let message =
+            |is: &str, not: &str| format!("{field} is {is} when subject kind is {not}'{kind}'");
+        match (kind == own.text(), part.is_set()) {
+            (false, false) => {}
+            (false, true) => part.forbidden(errors, message("forbidden", "not ")),
+            (true, false) => part.required(errors, message("required", "")),
+            (true, true) if kind == "ServiceAccount" => account(&part, errors),
+            (true, true) => _ = checks::required(&part.at("name"), errors),
+        }
+    }
+}
+
+fn account(account: &At, errors: &mut FieldErrors) {
+    let (name, namespace) = (account.at("name"), account.at("namespace"));
+    if name.text() != "*" {
+        checks::required_format(&name, errors, formats::dns_subdomain);
+    }
+    if namespace.is_empty() {
+        namespace.required(errors, "must specify namespace for service account");
+    }
+    checks::optional_format(&namespace, errors, formats::dns_label);
+}
+
+/// Validates a list that holds either only `*` or specific names. Returns true if the list has no
+/// `*`.
+fn names(list: &At, plural: &str, if_empty: Option<&str>, errors: &mut FieldErrors) -> bool {
+    let has_star = list.items().any(|item| item.text() == "*");
+    if let Some(message) = if_empty.filter(|_| list.is_empty()) {
+        list.required(errors, message);
+    } else if has_star && list.len() > 1 {
+        list.invalid(errors, format!("if '*' is present, must not specify other {plural}"));
+    }
+    !has_star
+}
+
+fn verbs(list: &At, errors: &mut FieldErrors) {
+    if names(list, "verbs", Some("verbs must contain at least one value"), errors)
+        && list.items().any(|verb| !VERBS.contains(&verb.text()))
+    {
+        list.not_supported(errors, &VERBS);
+    }
+}
+
+fn resources(pattern: &At, errors: &mut FieldErrors) {
+    verbs(&pattern.at("verbs"), errors);
+    for (field, one) in [("apiGroups", "api group"), ("resources", "resource")] {
+        let if_empty = format!("resource rules must supply at least one {one}");
+        names(&pattern.at(field), &format!("{one}s"), Some(&if_empty), errors);
+    }
+    let if_empty = "resource rules that are not cluster scoped must supply at least one namespace";
+    let if_empty = (!pattern.at("clusterScope").flag()).then_some(if_empty);
+    let list = pattern.at("namespaces");
+    if names(&list, "namespaces", if_empty, errors) {
+        for namespace in list.items() {
+            for fault in formats::dns_label(namespace.text()) {
+                let rule = "each member of this list must be '*' or a DNS-1123 label";
+                namespace.invalid(errors, format!("{rule}; {fault}"));
+            }
+        }
+    }
+}
+
+fn paths(pattern: &At, errors: &mut FieldErrors) {
+    verbs(&pattern.at("verbs"), errors);
+    let list = pattern.at("nonResourceURLs");
+    let if_empty = Some("nonResourceURLs must contain at least one value");
+    if !names(&list, "non-resource URLs", if_empty, errors) {
+        return;
+    }
+    for path in list.items() {
+        let fault = match path.text() {
+            "" => "must not be empty",
+            text if !text.starts_with('/') => "must start with slash",
+            text if text.contains(' ') => "must not contain white-space",
+            text if text.contains("//") => "must not contain double slash",
+            text if text.strip_suffix("/*").unwrap_or(text).contains('*') => {
+                "wildcard can only do suffix matching"
+            }
+            _ => continue,
+        };
+        path.invalid(errors, fault);
+    }
+}

@@ -1,0 +1,34 @@
+//! DeviceClass: a category of devices that pods can claim.
+
+use api_base::status::FieldErrors;
+use api_base::tables::columns::{AGE, NAME, Printer};
+use api_base::validation::at::At;
+use api_base::validation::metadata::NameRule;
+use registry::kind::{GENERIC, Hooks, Kind};
+use registry::rules::{Generation, ResourceRule};
+
+use super::devices;
+
+/// The validation, storage rules and table columns of DeviceClass.
+pub(crate) const KIND: Kind = Kind {
+    hooks: Hooks {
+        name: NameRule::LongName,
+        create: |class, errors| self::class(&class.at("spec"), errors),
+        update: |class, _, errors| self::class(&class.at("spec"), errors),
+        ..GENERIC
+    },
+    rule: ResourceRule {
+        generation: Generation::Content,
+        returns_deleted: true,
+        ..ResourceRule::BASE
+    },
+    printer: COLUMNS,
+    ..Kind::of("resource.k8s.io", "DeviceClass")
+};
+
+fn class(spec: &At, errors: &mut FieldErrors) {
+    devices::selectors(&spec.at("selectors"), errors);
+    spec.at("config").items().for_each(|config| devices::config(&config, errors));
+}
+
+pub(super) const COLUMNS: Printer = Printer::of(&[NAME, AGE]);
