@@ -13,11 +13,9 @@ use super::fields::{Author, scale};
 use super::options::{FieldValidation, PatchOptions};
 use super::request::{RequestContext, Target, VerbResponse};
 use super::served_resource::BodyType;
-use super::serving::Registry;
-use super::stages::{ObjectSource, WriteSpec};
 use super::state::Current;
-use super::update::UpdatePart;
-use super::{object, strict};
+use super::write::{ObjectSource, UpdatePart, WriteSpec};
+use super::{Registry, object, strict};
 
 /// A parsed server-side apply request.
 struct ApplyRequest<'a> {

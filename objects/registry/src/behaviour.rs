@@ -10,10 +10,9 @@ use api_storage::cache::ListPage;
 use async_trait::async_trait;
 use schema::Value;
 
+use super::Registry;
 use super::options::{GetOptions, ListOptions};
 use super::request::{Creation, RequestContext, Target, VerbResponse};
-use super::served_resource::ServedResource;
-use super::serving::Registry;
 
 /// The kind-specific logic that needs access to the registry.
 #[async_trait]
@@ -71,7 +70,7 @@ pub trait Behaviour: Send + Sync {
     async fn allocate(
         &self,
         _registry: &Registry,
-        _resource: &ServedResource,
+        _target: &Target,
         _new: &mut Value,
         _old: Option<&Value>,
         _dry_run: bool,

@@ -9,11 +9,9 @@ use super::empty_parts::SentEmptyParts;
 use super::fields::Author;
 use super::request::{Creation, VerbResponse};
 use super::served_resource::ServedResource;
-use super::serving::Registry;
-use super::stages::{ObjectSource, WriteSlot, WriteSpec};
 use super::state::Current;
-use super::update::UpdatePart;
-use super::{errors, object, prepare, strict};
+use super::write::{ObjectSource, UpdatePart, WriteSlot, WriteSpec};
+use super::{Registry, errors, object, prepare, strict};
 
 /// The maximum number of names to try for a `generateName`.
 const NAMES_MAX: usize = 8;

@@ -6,7 +6,6 @@
 //! is written or stored.
 
 mod behaviour;
-mod conversions;
 mod reading;
 mod replicas;
 mod storage;

@@ -13,13 +13,12 @@ use schema::Value;
 
 use super::admission::{AdmissionAttributes, AdmissionChain, AdmissionOperation};
 use super::deletion::DeletionStep;
-use super::object;
 use super::options::{DeleteOptions, ListOptions};
 use super::request::{RequestContext, Target, VerbResponse};
 use super::rules::Grace;
 use super::served_resource::ServedResource;
-use super::serving::Registry;
 use super::state::{Attempt, Current, PendingWrite};
+use super::{Registry, object};
 
 /// The state of a deletion in progress.
 struct PendingDeletion<'a> {

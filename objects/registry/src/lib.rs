@@ -17,8 +17,9 @@
 pub mod admission;
 mod apply;
 mod behaviour;
-pub(crate) mod catalogue;
+mod catalogue;
 mod cidr;
+mod conversions;
 mod create;
 pub mod custom;
 mod delete;
@@ -39,8 +40,8 @@ mod scale;
 mod seams;
 pub mod selectable;
 pub mod served_resource;
-pub mod serving;
-pub mod stages;
+mod serving;
+mod stages;
 pub mod state;
 mod stored;
 pub mod strict;
@@ -48,7 +49,17 @@ pub mod system_objects;
 mod unreadable;
 pub mod update;
 mod validate;
+mod verbs;
 mod versions;
+pub mod write;
+
+use std::sync::{Arc, OnceLock};
+
+use api_base::access::issuer::Issuer;
+use api_storage::cache::Restores;
+use api_storage::storage::Storage;
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 pub use behaviour::Behaviour;
 pub use catalogue::{Catalogue, PathTaken};
@@ -64,4 +75,19 @@ pub use request::{Body, Creation, Input, PatchKind, RequestContext, Target, Verb
 pub use rules::{DefaultPropagation, Generation, Grace, ResourceRule, Scale, StatusMetadata};
 pub use seams::{Clock, Entropy, Seams, SystemClock, SystemEntropy};
 pub use served_resource::{BodyType, ServedResource};
-pub use serving::{Registry, RegistryError, RegistryOptions};
+pub use serving::{RegistryError, RegistryOptions};
+
+/// The implementation of all API resources on top of one storage. `serving` creates it, and `verbs`
+/// has its entry points.
+pub struct Registry {
+    kinds: Kinds,
+    storage: Arc<dyn Storage>,
+    seams: Seams,
+    addresses: Option<Cidr>,
+    plugins: OnceLock<Vec<Box<dyn admission::Plugin>>>,
+    issuer: Option<Arc<Issuer>>,
+    catalogue: ArcSwap<Catalogue>,
+    /// A lock that serializes changes to the catalogue.
+    changing: Mutex<()>,
+    restores: Restores,
+}

@@ -15,11 +15,9 @@ use super::fields::{self, Author};
 use super::options::{FieldValidation, PatchOptions};
 use super::request::{PatchKind, RequestContext, Target, VerbResponse};
 use super::served_resource::BodyType;
-use super::serving::Registry;
-use super::stages::{ObjectSource, WriteSpec};
 use super::state::Current;
-use super::update::UpdatePart;
-use super::{errors, prepare, strict};
+use super::write::{ObjectSource, UpdatePart, WriteSpec};
+use super::{Registry, errors, prepare, strict};
 
 /// The patch media types that custom resources accept. Strategic merge patch is excluded because
 /// custom resources have no merge metadata.

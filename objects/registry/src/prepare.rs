@@ -11,14 +11,12 @@ use schema::Value;
 use serde_json::Map;
 
 use super::kind::Requester;
-use super::object;
 use super::request::{RequestContext, Target};
 use super::rules::{Generation, StatusMetadata};
 use super::seams::Seams;
 use super::served_resource::ServedResource;
-use super::serving::Registry;
-use super::stages::WriteSpec;
-use super::update::UpdatePart;
+use super::write::{UpdatePart, WriteSpec};
+use super::{Registry, object};
 
 /// Checks the namespace in the body against the namespace of the request, and fills it in if it is
 /// missing.

@@ -6,11 +6,10 @@ use api_base::selector::{FieldLabels, Lookup, Selector};
 use api_base::status::Status;
 use api_storage::cache::{ListPage, ListQuery, Match, Object, Selection, WatchQuery, Watcher};
 
-use super::errors;
 use super::options::{GetOptions, ListOptions};
 use super::request::{Target, VerbResponse};
 use super::served_resource::ServedResource;
-use super::serving::Registry;
+use super::{Registry, errors};
 
 /// The minimum duration of a watch for which the client sets no timeout. The actual duration is
 /// random, up to twice this value.

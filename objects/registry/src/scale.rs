@@ -15,11 +15,9 @@ use super::options::{GetOptions, PatchOptions, UpdateOptions};
 use super::patch::ParsedPatch;
 use super::request::{Input, RequestContext, Target, VerbResponse};
 use super::rules::Scale;
-use super::serving::Registry;
-use super::stages::WriteSpec;
 use super::state::Current;
-use super::update::UpdatePart;
-use super::{errors, object, prepare, strict};
+use super::write::{UpdatePart, WriteSpec};
+use super::{Registry, errors, object, prepare, strict};
 
 const KIND: &str = "Scale";
 const API_VERSION: &str = "autoscaling/v1";

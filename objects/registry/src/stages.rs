@@ -10,79 +10,14 @@
 //!
 //! Must not know: how the store is reached.
 
-use std::sync::Arc;
-
 use api_base::status::Status;
-use api_storage::storage::Revision;
 use schema::Value;
 
 use super::admission::{AdmissionAttributes, AdmissionChain, AdmissionOperation};
-use super::empty_parts::SentEmptyParts;
-use super::fields::{self, Author};
-use super::request::{RequestContext, Target};
-use super::serving::Registry;
-use super::state::{Attempt, Current, PendingWrite};
-use super::update::{self, UpdatePart};
-use super::{create, errors, object, prepare};
-
-/// The parameters of a write.
-pub struct WriteSpec<'a> {
-    pub(super) target: &'a Target,
-    pub(super) part: UpdatePart,
-    pub(super) source: ObjectSource<'a>,
-    pub(super) dry_run: bool,
-    /// Whether the write may create the object if it does not exist.
-    pub(super) may_create: bool,
-    /// The parts of the object that the client sent as empty. `None` if the new object was not sent
-    /// by a client.
-    pub(super) empty_parts: Option<&'a SentEmptyParts>,
-}
-
-impl std::fmt::Debug for WriteSpec<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("WriteSpec").field("target", self.target).finish_non_exhaustive()
-    }
-}
-
-impl<'a> WriteSpec<'a> {
-    /// Describes an update in which a subresource such as `scale` edits the stored object.
-    pub fn for_subresource(target: &'a Target, part: UpdatePart, dry_run: bool) -> Self {
-        let source = ObjectSource::Stored;
-        Self { target, part, source, dry_run, may_create: false, empty_parts: None }
-    }
-}
-
-/// The origin of the new object, which decides whether it needs the first two stages.
-#[derive(Clone, Copy)]
-pub(super) enum ObjectSource<'a> {
-    /// The body of a request, or the result of a patch, by this author.
-    Request(&'a Author),
-    /// The result of server-side apply, which has already tracked the managed fields.
-    Apply,
-    /// An edited copy of the stored object, which needs no conversion and no tracking.
-    Stored,
-}
-
-/// A function that returns the new object, given the current object. The new object's
-/// `resourceVersion`, if set, is a precondition of an update.
-pub(super) type BuildObject<'a> = dyn FnMut(Option<&Current>) -> Result<Value, Status> + Send + 'a;
-
-/// The place where the new object is stored.
-pub(super) enum WriteSlot<'a, 'w> {
-    /// A key that must not exist yet. `has_version` is true if the client set a `resourceVersion`.
-    NewKey { has_version: bool },
-    /// The key of an object whose current state has been read.
-    Read(&'a mut PendingWrite<'w>),
-}
-
-/// The result of a successful write.
-#[derive(Debug)]
-pub struct WrittenObject {
-    pub(super) object: Value,
-    /// The revision of the object in the store.
-    pub revision: Revision,
-    pub(super) created: bool,
-}
+use super::request::RequestContext;
+use super::state::Attempt;
+use super::write::{BuildObject, ObjectSource, UpdatePart, WriteSlot, WriteSpec, WrittenObject};
+use super::{Registry, create, errors, fields, object, prepare, update};
 
 impl Registry {
     /// Runs the stages of a write. Returns `None` if another writer changed the object first.
@@ -199,8 +134,7 @@ impl Registry {
         if !matches!(spec.part, UpdatePart::Whole) {
             return Ok(());
         }
-        let resource = &*spec.target.resource;
-        resource.behaviour.allocate(self, resource, new, old, spec.dry_run).await
+        spec.target.resource.behaviour.allocate(self, spec.target, new, old, spec.dry_run).await
     }
 
     /// Stores the object, or deletes it if the update removes its last finalizer. Sets `is_stored`
@@ -262,15 +196,6 @@ impl Registry {
                 resource.behaviour.release(self, new, old).await;
             }
             _ => {}
-        }
-    }
-}
-
-impl WriteSlot<'_, '_> {
-    fn current(&self) -> Option<Arc<Current>> {
-        match self {
-            Self::NewKey { .. } => None,
-            Self::Read(write) => write.current.clone(),
         }
     }
 }

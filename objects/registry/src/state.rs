@@ -19,8 +19,7 @@ use bytes::Bytes;
 use schema::Value;
 
 use super::served_resource::ServedResource;
-use super::serving::Registry;
-use super::{errors, object};
+use super::{Registry, errors, object};
 
 /// The maximum number of attempts for a write that conflicts with concurrent writers.
 const ATTEMPTS_MAX: usize = 1000;

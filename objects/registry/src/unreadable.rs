@@ -7,11 +7,10 @@ use api_base::access::action::{ActedOn, Action};
 use api_base::status::{Details, Status, success};
 use api_storage::storage::{PageRequest, Revision, StoredValue, WriteOutcome};
 
-use super::errors;
 use super::options::{DeleteOptions, IGNORE_READ_ERRORS};
 use super::request::{RequestContext, Target, VerbResponse};
 use super::served_resource::ServedResource;
-use super::serving::Registry;
+use super::{Registry, errors};
 
 /// The verb that Kubernetes requires for deleting an object without reading it.
 const UNSAFE_DELETE: &str = "unsafe-delete-ignore-read-errors";

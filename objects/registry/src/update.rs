@@ -10,29 +10,12 @@ use schema::Value;
 
 use super::empty_parts::SentEmptyParts;
 use super::fields::Author;
-use super::kind::ObjectPart;
 use super::options::UpdateOptions;
 use super::request::{Input, RequestContext, Target, VerbResponse};
 use super::served_resource::ServedResource;
-use super::serving::Registry;
-use super::stages::{ObjectSource, WriteSlot, WriteSpec, WrittenObject};
 use super::state::{Attempt, Current, PendingWrite};
-use super::{object, prepare, strict};
-
-/// The part of an object that an update may change.
-#[derive(Debug, Clone, Copy)]
-pub enum UpdatePart {
-    /// The whole object except its status.
-    Whole,
-    /// The object's status.
-    Status,
-    /// The `spec.finalizers` field of a namespace.
-    Finalizers,
-    /// An update built by a subresource handler. The object is already admitted and prepared.
-    Prepared,
-    /// The part that a kind-specific subresource, such as `pods/resize`, changes.
-    KindSpecific(&'static ObjectPart),
-}
+use super::write::{ObjectSource, UpdatePart, WriteSlot, WriteSpec, WrittenObject};
+use super::{Registry, object, prepare, strict};
 
 impl Registry {
     pub(crate) async fn update_object(

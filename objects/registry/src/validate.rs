@@ -4,12 +4,10 @@ use api_base::status::{FieldErrors, Status};
 use api_base::validation::at::At;
 use schema::Value;
 
-use super::object;
 use super::request::RequestContext;
 use super::served_resource::ServedResource;
-use super::serving::Registry;
-use super::stages::WriteSpec;
-use super::update::UpdatePart;
+use super::write::{UpdatePart, WriteSpec};
+use super::{Registry, object};
 
 /// The maximum number of warnings to keep, which is already more than the headers of a response can
 /// hold.

@@ -10,9 +10,8 @@ use api_storage::storage::Revision;
 use bytes::Bytes;
 use schema::{Value, typed};
 
-use super::object;
 use super::served_resource::ServedResource;
-use super::serving::Registry;
+use super::{Registry, object};
 
 impl ServedResource {
     /// Returns the JSON of a cached object in this resource's API version.

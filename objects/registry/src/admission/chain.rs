@@ -7,8 +7,8 @@ use api_base::status::Status;
 use schema::Value;
 
 use super::{AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin};
+use crate::Registry;
 use crate::request::{RequestContext, Target};
-use crate::serving::Registry;
 
 /// The admission of one request.
 pub(crate) struct AdmissionChain<'a> {

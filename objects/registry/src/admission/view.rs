@@ -9,10 +9,9 @@ use api_storage::cache::{Cache, ListQuery, Object};
 use schema::Value;
 
 use crate::catalogue::Catalogue;
-use crate::errors;
 use crate::seams::Seams;
 use crate::served_resource::ServedResource;
-use crate::serving::Registry;
+use crate::{Registry, errors};
 
 /// The API group, the version and the plural name of a resource.
 pub type ResourceId<'a> = (&'a str, &'a str, &'a str);

@@ -113,7 +113,7 @@ impl CustomVersions {
 
     /// Converts objects to version `wanted` but keeps their nulls, which mark cleared fields during
     /// an apply.
-    pub(super) async fn convert_keeping_nulls(
+    pub(crate) async fn convert_keeping_nulls(
         &self,
         objects: &mut [Value],
         wanted: &str,

@@ -15,10 +15,9 @@ use super::owners::{Owners, Ownership};
 use super::track::{owners_before_first_apply, remove_unowned};
 use super::{Author, last_applied, mask};
 use crate::custom::ConversionError;
-use crate::object;
 use crate::served_resource::ServedResource;
-use crate::serving::Registry;
 use crate::state::Current;
+use crate::{Registry, object};
 
 /// The maximum total size of the conflicting paths listed in one response, in bytes.
 const CONFLICT_BYTES_MAX: usize = 1 << 20;

@@ -15,9 +15,8 @@ use serde_json::json;
 use super::mask;
 use super::owners::Owners;
 use crate::custom::ConversionError;
-use crate::object;
 use crate::served_resource::ServedResource;
-use crate::serving::Registry;
+use crate::{Registry, object};
 
 /// The changes of one write in each relevant API version that is served.
 pub(super) struct Comparisons(Vec<(String, Arc<Changes>)>);

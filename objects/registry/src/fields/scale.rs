@@ -13,12 +13,12 @@ use schema::apply::FieldSet;
 use schema::types::ResourceFacts;
 
 use super::owners::{FieldOwner, Owners, Ownership};
+use crate::Registry;
 use crate::behaviour::Generic;
 use crate::kind::GENERIC;
 use crate::request::Target;
 use crate::rules::ResourceRule;
 use crate::served_resource::ServedResource;
-use crate::serving::Registry;
 
 const REPLICAS: &[&str] = &["spec", "replicas"];
 

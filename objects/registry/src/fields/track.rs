@@ -10,11 +10,10 @@ use serde_json::json;
 use super::Author;
 use super::comparison::Comparisons;
 use super::owners::{FieldOwner, Owners, Ownership};
-use crate::object;
 use crate::options::CreateOptions;
 use crate::request::{RequestContext, Target};
 use crate::served_resource::ServedResource;
-use crate::serving::Registry;
+use crate::{Registry, object};
 
 /// The fields that never have an owner.
 static UNOWNED_FIELDS: LazyLock<FieldSet> = LazyLock::new(|| {

@@ -5,11 +5,10 @@
 use api_base::status::{FieldErrors, FieldPath, Status, success};
 use registry::object::{self, set_condition};
 use registry::request::{Creation, Input, Target, VerbResponse};
-use registry::serving::Registry;
-use registry::stages::WriteSpec;
 use registry::state::Current;
-use registry::update::{UpdatePart, check_uid};
-use registry::{prepare, strict};
+use registry::update::check_uid;
+use registry::write::{UpdatePart, WriteSpec};
+use registry::{Registry, prepare, strict};
 use schema::Value;
 use serde_json::json;
 

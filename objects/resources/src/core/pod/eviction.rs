@@ -9,11 +9,9 @@ use registry::deletion::check_preconditions;
 use registry::object::{self, set_condition};
 use registry::options::DeleteOptions;
 use registry::request::{Creation, RequestContext, Target, VerbResponse};
-use registry::serving::Registry;
-use registry::stages::WriteSpec;
 use registry::state::Attempt;
-use registry::strict;
-use registry::update::UpdatePart;
+use registry::write::{UpdatePart, WriteSpec};
+use registry::{Registry, strict};
 use schema::Value;
 use serde_json::{Map, json};
 

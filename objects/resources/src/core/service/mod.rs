@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
 use registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalars};
-use registry::{Behaviour, Registry, ServedResource};
+use registry::{Behaviour, Registry, Target};
 use schema::Value;
 use serde_json::json;
 
@@ -69,12 +69,12 @@ impl Behaviour for Services {
     async fn allocate(
         &self,
         registry: &Registry,
-        resource: &ServedResource,
+        target: &Target,
         new: &mut Value,
         old: Option<&Value>,
         dry_run: bool,
     ) -> Result<(), Status> {
-        Allocator { registry, resource, dry_run }.take(new, old).await
+        Allocator { registry, resource: &target.resource, dry_run }.take(new, old).await
     }
 
     async fn release(&self, registry: &Registry, gone: &Value, stays: Option<&Value>) {

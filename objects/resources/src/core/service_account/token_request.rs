@@ -10,8 +10,7 @@ use api_storage::storage::Revision;
 use jiff::Timestamp;
 use registry::object::{self, set};
 use registry::request::{Body, Creation, Target, VerbResponse};
-use registry::serving::Registry;
-use registry::{names, prepare, strict};
+use registry::{Registry, names, prepare, strict};
 use schema::Value;
 use serde_json::{Map, json};
 

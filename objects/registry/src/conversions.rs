@@ -13,7 +13,7 @@ use std::cell::RefCell;
 use api_base::status::Status;
 use schema::Value;
 
-use super::ConversionError;
+use crate::custom::ConversionError;
 use crate::served_resource::ServedResource;
 
 /// The maximum number of conversions for one step of a write. A write needs four conversions for
