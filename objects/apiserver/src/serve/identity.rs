@@ -133,10 +133,10 @@ fn follow_cas(
 #[cfg(test)]
 mod tests {
     use credentials::{Purpose, pem};
+    use registry::Cidr;
     use rustls::pki_types::UnixTime;
 
     use super::*;
-    use crate::registry::Cidr;
 
     async fn wait_until(claim: &str, is_true: impl Fn() -> bool) {
         let began = std::time::Instant::now();
