@@ -6,6 +6,7 @@
 //! Must not know: the meaning of commands, or its callers.
 
 pub(crate) mod election;
+mod install;
 pub(crate) mod membership;
 pub(crate) mod metrics;
 mod peer_handler;

@@ -22,7 +22,7 @@ use store::{LogId, MemberId};
 
 use super::Core;
 use super::election::raft_clock::wins_tie;
-use crate::apply::machine::SnapshotData;
+use super::install::install_snapshot;
 use crate::errors::{PeerError, ProposeError, ReadIndexError};
 use crate::network::acknowledgements::rollback_message;
 use crate::peer::{PeerFuture, PeerHandler, PeerResponseStream, convert};
@@ -192,18 +192,8 @@ impl Handler {
             blocking: self.core.blocking,
         };
         let received = receiver.receive(&turn, begin, chunks).await?;
-        // A delayed append may have delivered the snapshot's entries and later ones. openraft would
-        // then assume that its log ends at the snapshot. Marking the entries as committed first
-        // makes it keep the log.
-        let (vote, last) = (received.vote, received.meta.last_log_id);
-        let probe =
-            AppendEntriesRequest { vote, prev_log_id: last, entries: vec![], leader_commit: last };
-        self.core.raft.append_entries(probe).await.map_err(stopped)?;
-        let snapshot = SnapshotData::Received(received.sink, received.files);
-        let snapshot = openraft::Snapshot { meta: received.meta, snapshot };
-        let installed = self.core.raft.install_full_snapshot(received.vote, snapshot).await;
-        let response = installed.map_err(|error| PeerError::Rejected(error.to_string()))?;
-        let vote = Some(convert::vote_to_message(&response.vote));
+        let vote = install_snapshot(&self.core.raft, received).await?;
+        let vote = Some(convert::vote_to_message(&vote));
         Ok(peer::SnapshotResponse { vote, held_bytes: Vec::new() })
     }
 
@@ -427,7 +417,7 @@ fn respond(
     response
 }
 
-fn stopped(error: impl std::fmt::Display) -> PeerError {
+pub(super) fn stopped(error: impl std::fmt::Display) -> PeerError {
     PeerError::Rejected(format!("the member stops: {error}"))
 }
 

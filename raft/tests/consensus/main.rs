@@ -1,6 +1,7 @@
 //! Tests of in-process clusters with one, three or five members on an in-memory network.
 
 mod cluster;
+mod delayed_appends;
 mod far_apart;
 mod force_once;
 mod identities;

@@ -7,7 +7,7 @@ use crate::wire::TransferRecord;
 
 /// Starts a cluster that flushes and purges its log early, so that a member needs a snapshot after
 /// a short downtime.
-async fn start_with_short_log(size: usize) -> TestCluster {
+pub(crate) async fn start_with_short_log(size: usize) -> TestCluster {
     let mut cluster = TestCluster::new(size);
     for node in &mut cluster.nodes {
         node.config.retention.flush_bytes = 2000;
@@ -19,7 +19,7 @@ async fn start_with_short_log(size: usize) -> TestCluster {
     cluster
 }
 
-async fn write_until_purged(cluster: &TestCluster, leader: usize, beyond: u64) {
+pub(crate) async fn write_until_purged(cluster: &TestCluster, leader: usize, beyond: u64) {
     let mut number = 0;
     while cluster.consensus(leader).metrics().cut_index <= beyond {
         assert!(number < 10_000, "the log is never purged");

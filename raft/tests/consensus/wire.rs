@@ -3,6 +3,7 @@
 //!
 //! All other traffic passes through unchanged. Must not know: how members respond.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,8 +31,18 @@ pub(crate) struct TransferRecord {
     pub(crate) whole: bool,
 }
 
+/// Messages of the leader that a test delivers by itself.
+#[derive(Clone, Default)]
+pub(crate) struct Recording {
+    /// The entries that were sent to any member, by index.
+    pub(crate) entries: BTreeMap<u64, proto::log::Entry>,
+    /// The chunks of the snapshot that was held back, if any.
+    pub(crate) snapshot: Vec<peer::SnapshotChunk>,
+}
+
 #[derive(Default)]
 struct WireState {
+    recording: Option<Recording>,
     sent: Vec<TransferRecord>,
     /// The number of snapshot chunks to pass before the connection breaks. Triggers once.
     breaks_after: Option<u64>,
@@ -144,6 +155,16 @@ impl TestWire {
         self.state.lock().alters_at = Some(number);
     }
 
+    /// Starts to record log entries and snapshots. A recorded snapshot is never delivered.
+    pub(crate) fn start_recording(&self) {
+        self.state.lock().recording = Some(Recording::default());
+    }
+
+    /// Returns the messages that were recorded so far.
+    pub(crate) fn recording(&self) -> Recording {
+        self.state.lock().recording.clone().expect("the recording was started")
+    }
+
     /// Returns how often a snapshot was offered or sent. Each offer implies a new checkpoint.
     pub(crate) fn snapshot_calls(&self) -> u64 {
         self.state.lock().snapshot_calls
@@ -227,6 +248,20 @@ impl WireState {
     }
 }
 
+/// Responds to an offer as a member that has no files does, and holds back the snapshot itself.
+async fn record_snapshot(
+    state: Arc<Mutex<WireState>>,
+    chunks: BoxStream<'static, peer::SnapshotChunk>,
+) -> Result<peer::SnapshotResponse, PeerError> {
+    let chunks: Vec<_> = chunks.collect().await;
+    let is_offer = chunks.len() == 1;
+    if is_offer {
+        return Ok(peer::SnapshotResponse::default());
+    }
+    state.lock().recording.get_or_insert_default().snapshot = chunks;
+    std::future::pending().await
+}
+
 /// Decrements a countdown. Returns true once when it has reached zero, and false afterwards.
 fn is_due(left: &mut Option<u64>) -> bool {
     match left {
@@ -306,6 +341,10 @@ impl PeerHandler for WatchedPeer {
         });
         let (to, state) = (self.to, Arc::clone(&self.state));
         let requests = requests.then(move |request| {
+            if let Some(recording) = &mut state.lock().recording {
+                let entries = request.entries.iter().map(|entry| (entry.index, entry.clone()));
+                recording.entries.extend(entries);
+            }
             let throttle = state.lock().throttle.filter(|(member, _)| *member == to);
             let bytes = request.encoded_len() as u64;
             async move {
@@ -325,6 +364,9 @@ impl PeerHandler for WatchedPeer {
     ) -> PeerFuture<'_, peer::SnapshotResponse> {
         let state = Arc::clone(&self.state);
         state.lock().snapshot_calls += 1;
+        if state.lock().recording.is_some() {
+            return record_snapshot(state, chunks).boxed();
+        }
         let chunks = chunks.scan((), move |(), chunk| {
             let passed = state.lock().pass(chunk);
             async move { passed }
