@@ -182,13 +182,19 @@ impl<E: LogEntry> Log<E> {
     /// Returns whether it did.
     ///
     /// The state may be flushed further than the log is synced, because an entry is applied once
-    /// *other* members hold it durably. After a crash, the log can then end in entries of an older
-    /// leader that the state has superseded. An entry with a different term at the applied index
+    /// *other* members hold it durably, and a snapshot is installed before the log is purged. After
+    /// a crash, the log can then end in entries of another leader that the state has superseded. An
+    /// entry with a different term at the applied index, or with a later term before that index,
     /// proves that this entry and all later ones were never committed. The start of the conflict is
     /// unknown, so all entries are dropped.
     pub fn drop_conflicting(&self, applied: LogPosition) -> io::Result<bool> {
-        let term = self.shared.front().state.term_at(applied.index);
-        if term.is_none_or(|term| term == applied.term) {
+        let front = self.shared.front();
+        let (term, last) = (front.state.term_at(applied.index), front.state.last());
+        drop(front);
+        let differs = term.is_some_and(|term| term != applied.term);
+        let ends_in_later_term =
+            last.is_some_and(|last| last.index < applied.index && last.term > applied.term);
+        if !differs && !ends_in_later_term {
             return Ok(false);
         }
         self.truncate_after(None)?;

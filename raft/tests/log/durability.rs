@@ -327,3 +327,18 @@ fn log_entries_that_conflict_with_the_applied_state_are_dropped() {
     assert_eq!(manual_log.all(), [entry(8, 7, 10)]);
     assert_eq!(manual_log.log.ends().0, Some(applied(8, 6)));
 }
+
+#[test]
+fn log_that_ends_before_the_applied_state_in_a_later_term_is_dropped() {
+    let files = MemoryLogFiles::new();
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
+    manual_log.append(vec![entry(6, 1, 10), entry(8, 2, 10)]);
+    manual_log.sync();
+    // The leader of term 9 committed the entries of term 7, and sent them as a snapshot.
+    let applied = LogPosition { term: 7, index: 5 };
+    assert!(manual_log.log.drop_conflicting(applied).expect("a log that works"));
+    manual_log.append(vec![entry(9, 6, 10)]);
+    manual_log.sync();
+    assert_eq!(manual_log.all(), [entry(9, 6, 10)]);
+    assert_eq!(manual_log.log.ends().0, Some(applied));
+}
