@@ -129,9 +129,9 @@ pub(super) fn resolve(
             (Some(false), GateSupport::Always) => {
                 warnings.push(format!("feature gate {}=false: it is always on here", gate.name));
             }
-            (Some(true), GateSupport::Nothing(reason)) if !gate.default => {
-                warnings
-                    .push(format!("feature gate {}=true has no effect here: {reason}", gate.name));
+            (Some(&on), GateSupport::Nothing(reason)) if on != gate.default => {
+                let name = gate.name;
+                warnings.push(format!("feature gate {name}={on} has no effect here: {reason}"));
             }
             _ => {}
         }
@@ -185,6 +185,17 @@ mod tests {
         assert_eq!(resolve("InitialCorruptCheck=true"), Ok(Vec::new()));
         let notes = resolve("CompactHashCheck=false,SetMemberLocalAddr=true,PriorityRequest=true");
         assert_eq!(notes.map(|notes| notes.len()), Ok(1), "only the always-on gate warns");
+    }
+
+    #[test]
+    fn changing_a_gate_that_has_no_effect_causes_a_warning() {
+        let mut warnings = Vec::new();
+        resolve("TxnModeWriteWithSharedBuffer=true", &mut warnings).expect("valid");
+        assert!(warnings.is_empty(), "the default needs no warning: {warnings:?}");
+        resolve("TxnModeWriteWithSharedBuffer=false", &mut warnings).expect("valid");
+        let expected = "feature gate TxnModeWriteWithSharedBuffer=false has no effect here: there \
+                        is no bbolt file";
+        assert_eq!(warnings, [expected]);
     }
 
     #[test]
