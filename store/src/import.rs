@@ -22,6 +22,7 @@ use crate::format::records::{
 };
 use crate::format::{codec, key_value};
 use crate::leases::LeaseInfo;
+use crate::open;
 use crate::root::Root;
 use crate::store::{Store, StoreOptions};
 use crate::types::{Digest, LogId, MemberId, Revision};
@@ -43,8 +44,8 @@ pub struct ImportedHead {
     pub auth_revision: u64,
 }
 
-/// An import in progress. If it is dropped unfinished, the engine is left incomplete and must not
-/// be opened.
+/// An import in progress. If it is not finished, the engine lacks the state row, and
+/// [`Store::open`] rejects it.
 pub struct Import {
     engine: Arc<dyn Engine>,
     root: Root,
@@ -57,14 +58,14 @@ impl Import {
     /// Starts an import into an empty engine. The log entries up to `applied` count as already
     /// applied, and `membership` is the membership that resulted from them.
     ///
-    /// *Errors*: the engine already contains state.
+    /// *Errors*: the engine is not empty, or fails.
     pub fn new(
         engine: Arc<dyn Engine>,
         applied: LogId,
         membership: Bytes,
     ) -> Result<Self, StorageError> {
         let mut root = Root::empty(Arc::clone(&engine));
-        if engine.get(Space::Meta, STATE_NAME)?.is_some() {
+        if !open::is_empty(&*engine)? {
             return Err(StorageError::Engine("a state already exists".to_owned()));
         }
         root.applied = Some(applied);
@@ -74,6 +75,10 @@ impl Import {
         let LogId { term, index } = applied;
         let record = MembershipRecord { term, index, bytes: membership.to_vec() };
         import.batch.put(Space::Meta, MEMBERSHIP_NAME, codec::encode(&record));
+        // Order: make one row durable first, so that an unfinished import never looks like a new
+        // store.
+        import.write()?;
+        import.engine.flush()?;
         Ok(import)
     }
 

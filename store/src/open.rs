@@ -1,9 +1,9 @@
 //! Builds a root from an engine's rows. One ordered scan rebuilds the key index and the lease
 //! attachments.
 //!
-//! Invariants checked here: no change is above the stored revision, row names agree with their
-//! values, and every lease that a live key refers to exists. A store that violates any of these is
-//! corrupt and fails to open.
+//! Invariants checked here: only an empty engine lacks the state row, no change is above the stored
+//! revision, row names agree with their values, and every lease that a live key refers to exists. A
+//! store that violates any of these is corrupt and fails to open.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -39,6 +39,9 @@ pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
             )));
         }
         root.load_state_record(&record);
+    } else if !is_empty(&*engine)? {
+        let problem = "the state row is missing: a restore or import may not have finished";
+        return Err(StorageError::Damaged(problem.to_owned()));
     }
     if let Some(record) = read_record::<CompactionRecord>(&*engine, COMPACTION_NAME)? {
         root.finished = record.finished;
@@ -76,6 +79,18 @@ pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
     read_users(&mut root)?;
     read_history(&mut root)?;
     Ok(root)
+}
+
+/// Returns whether an engine has no rows in any space.
+pub(crate) fn is_empty(engine: &dyn Engine) -> Result<bool, StorageError> {
+    let mut is_empty = true;
+    for space in Space::ALL {
+        engine.scan(space, &[], None, Direction::Ascending, &mut |_, _| {
+            is_empty = false;
+            ControlFlow::Break(())
+        })?;
+    }
+    Ok(is_empty)
 }
 
 /// Returns the last applied position that would survive a crash at this moment.

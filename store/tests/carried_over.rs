@@ -170,6 +170,21 @@ fn import_into_a_non_empty_engine_fails() {
 }
 
 #[test]
+fn unfinished_import_can_be_neither_opened_nor_imported_into() {
+    // The longer name fills a batch, so the import writes it before it finishes.
+    for name_bytes in [1, 5 << 20] {
+        let engine = Arc::new(Memory::new());
+        let mut import = Import::new(engine.clone(), AT, Bytes::new()).expect("empty");
+        let user = User { name: vec![b'u'; name_bytes].into(), ..User::default() };
+        import.user(&user).expect("a valid user");
+        drop(import);
+        let opened = Store::open(engine.clone(), Default::default());
+        assert!(matches!(opened, Err(StorageError::Damaged(_))), "{name_bytes}");
+        assert!(Import::new(engine, AT, Bytes::new()).is_err(), "{name_bytes}");
+    }
+}
+
+#[test]
 fn export_excludes_concurrent_writes_and_equal_states_have_equal_hashes() {
     let (mut one, other) = (session(), session());
     assert_eq!(one.reader().hash().expect("kept"), other.reader().hash().expect("kept"));
