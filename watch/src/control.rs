@@ -18,7 +18,7 @@ use crate::queue::Item;
 use crate::registry::SharedHub;
 use crate::response;
 use crate::stream::Stream;
-use crate::watcher::{Mode, Recheck, Watcher};
+use crate::watcher::{Mode, Watcher};
 
 /// The request side of a watch stream. Clones refer to the same stream.
 ///
@@ -43,13 +43,11 @@ impl WatchControl {
     /// "from now", a future start revision is waited for, and a compacted start revision is
     /// canceled after `created`.
     pub async fn create(&self, request: WatchCreateRequest) {
-        self.create_with(request, None).await;
-    }
-
-    /// Creates a watcher like [`WatchControl::create`], with a permission check that
-    /// [`crate::Hub::recheck`] can run again later.
-    pub async fn create_checked(&self, request: WatchCreateRequest, recheck: Recheck) {
-        self.create_with(request, Some(recheck)).await;
+        let Some(permit) = self.permit().await else { return };
+        match Interest::from_request(&request) {
+            Ok(interest) => self.add(permit, &request, interest),
+            Err(reason) => self.push_rejection(permit, reason.to_owned()),
+        }
     }
 
     /// Responds to a create request that the caller has rejected. `reason` should use etcd's
@@ -65,7 +63,7 @@ impl WatchControl {
         let mut registry = self.shared.registry.lock();
         let mut state = self.stream.state.lock();
         if registry.remove(&self.stream, &mut state, watch_id) {
-            let reply = response::canceled(watch_id, String::new(), registry.published);
+            let reply = response::canceled(watch_id, registry.published);
             state.queue.push(Item::Response(reply));
             permit.forget();
         }
@@ -94,21 +92,7 @@ impl WatchControl {
         self.shared.tick_progress(&self.stream);
     }
 
-    async fn create_with(&self, request: WatchCreateRequest, recheck: Option<Recheck>) {
-        let Some(permit) = self.permit().await else { return };
-        match Interest::from_request(&request) {
-            Ok(interest) => self.add(permit, &request, interest, recheck),
-            Err(reason) => self.push_rejection(permit, reason.to_owned()),
-        }
-    }
-
-    fn add(
-        &self,
-        permit: SemaphorePermit<'_>,
-        request: &WatchCreateRequest,
-        interest: Interest,
-        recheck: Option<Recheck>,
-    ) {
+    fn add(&self, permit: SemaphorePermit<'_>, request: &WatchCreateRequest, interest: Interest) {
         let mut registry = self.shared.registry.lock();
         let mut state = self.stream.state.lock();
         let has_capacity = state.watchers.len() < self.shared.limits.watchers_per_stream_max;
@@ -133,7 +117,6 @@ impl WatchControl {
                     announced: false,
                     idle: true,
                     progress_queued: false,
-                    recheck,
                 };
                 registry.add(&self.stream, &mut state, id, watcher);
                 Item::Created(response::created(id, published), serial)

@@ -24,7 +24,6 @@ use crate::output::WatchOutput;
 use crate::registry::{Registry, SharedHub};
 use crate::scan::Scanner;
 use crate::stream::Stream;
-use crate::watcher::{Recheck, Serial};
 
 /// Sends applied events to watchers. Clones refer to the same hub.
 #[derive(Clone)]
@@ -138,25 +137,6 @@ impl Hub {
     pub fn tick_progress(&self) {
         for stream in self.streams() {
             self.shared.tick_progress(&stream);
-        }
-    }
-
-    /// Runs each watcher's [`Recheck`] and cancels the watchers that fail it, with the error as the
-    /// cancel reason.
-    pub fn recheck(&self) {
-        for stream in self.streams() {
-            let checks: Vec<(i64, Serial, Recheck)> = {
-                let state = stream.state.lock();
-                let with_recheck = state.watchers.iter().filter_map(|(id, watcher)| {
-                    Some((*id, watcher.serial, Arc::clone(watcher.recheck.as_ref()?)))
-                });
-                with_recheck.collect()
-            };
-            for (id, serial, recheck) in checks {
-                if let Err(reason) = recheck() {
-                    self.shared.revoke(&stream, id, serial, reason);
-                }
-            }
         }
     }
 

@@ -54,4 +54,3 @@ pub use history::History;
 pub use hub::Hub;
 pub use limits::Limits;
 pub use output::WatchOutput;
-pub use watcher::Recheck;

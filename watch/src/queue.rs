@@ -23,8 +23,6 @@ pub(crate) enum Item {
     Response(WatchResponse),
     /// The `created` response that announces a watcher.
     Created(WatchResponse, Serial),
-    /// A cancellation initiated by the hub. There is at most one per watcher.
-    Notice(WatchResponse),
     /// A batch of events for the stream's caught-up watchers in one group. A group consists of the
     /// watchers that have the same key range, event filters and previous-value option.
     Events(GroupId, Arc<EventBatch>),

@@ -13,8 +13,6 @@ use crate::counters;
 use crate::groups::{Group, Groups};
 use crate::history::History;
 use crate::limits::{CLOSE_SLICE, Limits};
-use crate::queue::Item;
-use crate::response;
 use crate::scan::Scanner;
 use crate::stream::{Push, Stream, StreamId, StreamState};
 use crate::watcher::{GroupId, Mode, Serial, Watcher};
@@ -43,23 +41,6 @@ impl SharedHub {
         let registry = self.registry.lock();
         stream.state.lock().tick_progress(registry.published, &self.limits);
         drop(registry);
-        stream.wake.notify_one();
-    }
-
-    /// Cancels a watcher whose client has lost permission to read its keys.
-    pub(crate) fn revoke(&self, stream: &Arc<Stream>, id: i64, serial: Serial, reason: String) {
-        let mut registry = self.registry.lock();
-        let mut state = stream.state.lock();
-        if state.watchers.get(&id).is_none_or(|watcher| watcher.serial != serial) {
-            return;
-        }
-        registry.remove(stream, &mut state, id);
-        // The watcher's queued events will not be delivered, so a queued progress notification
-        // would wrongly claim that they were.
-        state.drop_progress();
-        let notice = response::canceled(id, reason, registry.published);
-        state.queue.push(Item::Notice(notice));
-        drop(state);
         stream.wake.notify_one();
     }
 

@@ -29,10 +29,9 @@ pub(crate) fn rejected(reason: String, revision: Revision) -> WatchResponse {
     }
 }
 
-/// Returns the response for a canceled watcher. The reason is empty if the client requested the
-/// cancellation.
-pub(crate) fn canceled(watch_id: i64, reason: String, revision: Revision) -> WatchResponse {
-    WatchResponse { canceled: true, cancel_reason: reason, ..empty(watch_id, revision) }
+/// Returns the response for a watcher that its client has canceled.
+pub(crate) fn canceled(watch_id: i64, revision: Revision) -> WatchResponse {
+    WatchResponse { canceled: true, ..empty(watch_id, revision) }
 }
 
 /// Returns the response that cancels a watcher whose next revision is compacted. Compat: etcd sends

@@ -247,7 +247,7 @@ impl StreamState {
                 Item::Events(group, batch) => left.extend(self.fall_behind(*group, batch.first)),
                 Item::WatcherProgress(id, serial, _) => self.clear_progress_queued(*id, *serial),
                 Item::StreamProgress(_) => {}
-                Item::Response(_) | Item::Created(..) | Item::Notice(_) => {
+                Item::Response(_) | Item::Created(..) => {
                     self.queue.restore(item);
                     continue;
                 }
@@ -334,7 +334,7 @@ impl StreamState {
         }
         while let Some(item) = self.queue.pop() {
             match item {
-                Item::Response(reply) | Item::Notice(reply) => return OutputStep::Respond(reply),
+                Item::Response(reply) => return OutputStep::Respond(reply),
                 Item::Created(reply, serial) => {
                     self.announce(reply.watch_id, serial);
                     return OutputStep::Respond(reply);

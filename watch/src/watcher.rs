@@ -12,10 +12,6 @@ use store::Revision;
 use crate::interest::Interest;
 use crate::interval::GroupSlot;
 
-/// A callback that checks whether a watcher's client may still read its range. The error becomes
-/// the cancel reason.
-pub type Recheck = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
-
 /// The source of a watcher's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -48,7 +44,6 @@ pub(crate) struct Watcher {
     pub(crate) idle: bool,
     /// Whether a periodic progress notification for this watcher is in the queue.
     pub(crate) progress_queued: bool,
-    pub(crate) recheck: Option<Recheck>,
 }
 
 /// A group's id, never reused; the slot locates the group while it exists.

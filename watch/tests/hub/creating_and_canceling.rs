@@ -1,8 +1,5 @@
 //! Tests that the responses to create and cancel requests match etcd's messages and order.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use crate::support::{
     self, Op, TestHub, all_from, event_keys, header, key, poll_until_blocked, range,
 };
@@ -295,34 +292,6 @@ fn rejection_carries_the_reason_given_by_the_caller() {
     let response = client.read().expect("a response");
     assert!(response.created && response.canceled && response.watch_id == -1);
     assert_eq!(response.cancel_reason, reason);
-}
-
-#[test]
-fn recheck_cancels_watchers_that_lost_permission() {
-    let world = TestHub::default();
-    let mut client = world.client();
-    let allowed = Arc::new(AtomicBool::new(true));
-    let still_allowed = Arc::clone(&allowed);
-    let recheck: engram_watch::Recheck =
-        Arc::new(move || match still_allowed.load(Ordering::SeqCst) {
-            true => Ok(()),
-            false => Err("no more".to_owned()),
-        });
-    poll_until_blocked(client.control.create_checked(key("a"), recheck)).expect("a free permit");
-    client.create(key("a"));
-    client.read_all();
-    world.hub.recheck();
-    assert!(client.read().is_none());
-    world.put("a", "2");
-    allowed.store(false, Ordering::SeqCst);
-    client.progress();
-    world.hub.recheck();
-    let responses = client.read_all();
-    assert_eq!(event_keys(&responses[0]), [(2, "a".into())]);
-    assert_eq!(responses[0].watch_id, 1);
-    assert!(responses[1].canceled && responses[1].watch_id == 0);
-    assert_eq!(responses[1].cancel_reason, "no more");
-    assert_eq!(responses.len(), 2, "progress would claim that the canceled watcher got revision 2");
 }
 
 #[test]

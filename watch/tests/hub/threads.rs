@@ -61,7 +61,6 @@ fn churn_streams(hub: &Hub) -> thread::JoinHandle<()> {
             control.progress().await;
             control.cancel(2).await;
             hub.tick_progress();
-            hub.recheck();
         }
     })
 }
