@@ -92,12 +92,6 @@ pub fn is_serializable(request: &TxnRequest) -> bool {
     request.success.iter().all(serializable) && request.failure.iter().all(serializable)
 }
 
-/// Returns whether a range requests ascending key order, which needs no sorting.
-pub fn is_key_order(request: &RangeRequest) -> bool {
-    request.sort_target == i32::from(SortTarget::Key)
-        && request.sort_order != i32::from(SortOrder::Descend)
-}
-
 fn check_key(key: &[u8]) -> Result<(), EtcdError> {
     if key.is_empty() { Err(EtcdError::EmptyKey) } else { Ok(()) }
 }

@@ -93,13 +93,6 @@ fn value_at_fails_if_its_revision_is_compacted_during_the_read() {
 }
 
 #[test]
-fn range_page_fails_if_its_revision_is_compacted_during_the_read() {
-    let reader = reader(7);
-    let mut cursor = reader.range_cursor(&both(0)).expect("it needs no row");
-    assert!(is_compacted(reader.range_page(&mut cursor, 1), 7));
-}
-
-#[test]
 fn read_txn_fails_if_its_revision_is_compacted_during_the_read() {
     let operation = RequestOp { request: Some(Operation::RequestRange(both(3))) };
     let txn = TxnRequest { success: vec![operation], ..TxnRequest::default() };

@@ -78,7 +78,6 @@ scripts! {
     range_revision
     range_sort
     range_sort_without_order
-    stream_pages
     txn_branches
     txn_checks_before_it_writes
     txn_compare_missing

@@ -12,12 +12,10 @@ mod select;
 
 use proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use proto::spliced;
-use proto::spliced::EncodedKeyValue;
 
 pub(crate) use bounds::KeyRange;
 
 use crate::index::At;
-use crate::validate;
 use crate::view::{View, ViewError};
 use order::{Filter, Order};
 use select::RangeQuery;
@@ -39,18 +37,6 @@ pub(crate) fn range(
     Ok(spliced::RangeResponse { header, kvs: page.kvs, more: page.more, count })
 }
 
-/// Evaluates a range request without counting. Returns the key-values, and whether more keys exist
-/// beyond the limit.
-pub(crate) fn read_page(
-    view: &View<'_>,
-    request: &RangeRequest,
-) -> Result<(Vec<EncodedKeyValue>, bool), ViewError> {
-    let (_, at) = view.resolve_revision(request.revision)?;
-    let keys = KeyRange::new(&request.key, &request.range_end);
-    let page = select::select(view, &build_query(request, keys, at))?;
-    Ok((page.kvs, page.more))
-}
-
 fn build_query<'a>(request: &RangeRequest, keys: KeyRange<'a>, at: At) -> RangeQuery<'a> {
     RangeQuery {
         keys,
@@ -59,12 +45,6 @@ fn build_query<'a>(request: &RangeRequest, keys: KeyRange<'a>, at: At) -> RangeQ
         filter: Filter::from_request(request),
         keys_only: request.keys_only,
     }
-}
-
-/// Counts the keys in a request's range at the requested revision.
-pub(crate) fn count(view: &View<'_>, request: &RangeRequest) -> Result<i64, ViewError> {
-    let (_, at) = view.resolve_revision(request.revision)?;
-    Ok(count_keys(view, &KeyRange::new(&request.key, &request.range_end), at))
 }
 
 fn count_keys(view: &View<'_>, keys: &KeyRange<'_>, at: At) -> i64 {
@@ -78,11 +58,4 @@ fn count_keys(view: &View<'_>, keys: &KeyRange<'_>, at: At) -> i64 {
 /// Returns a header with only the revision set. The gRPC service fills in the other fields.
 pub(crate) fn header(revision: i64) -> ResponseHeader {
     ResponseHeader { revision, ..ResponseHeader::default() }
-}
-
-/// Returns whether a request can be paginated, which requires key order and no revision filters.
-///
-/// Compat: etcd rejects other requests with `Unimplemented`.
-pub fn can_be_paged(request: &RangeRequest) -> bool {
-    validate::is_key_order(request) && !Filter::from_request(request).is_active()
 }

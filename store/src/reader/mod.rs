@@ -4,7 +4,6 @@
 //! root still refers to, so a read checks the newest root afterwards. If it may have missed rows,
 //! it is retried on that root, or fails as compacted if it requested a specific revision.
 
-pub(crate) mod cursor;
 pub(crate) mod export;
 mod history;
 mod read_txn;

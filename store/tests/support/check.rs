@@ -9,7 +9,7 @@ use proto::spliced::RangeResponse;
 use store::engine::Engine;
 use store::{
     CompactProgress, Event, EventKind, EventLimits, LeaseId, LogId, ReadError, ResponseMode,
-    Revision, RevisionEvents, can_be_paged,
+    Revision, RevisionEvents,
 };
 
 use super::model::Model;
@@ -64,7 +64,6 @@ impl ModelRun {
         match action {
             TestAction::Entry(requests) => self.entry(requests),
             TestAction::Range(request) => self.range(request),
-            TestAction::Stream(request, page) => self.stream(request, *page),
             TestAction::ReadTxn(txn) => {
                 let mut model = self.model.clone();
                 let expected = model.apply(&Request::Txn(txn.clone())).result;
@@ -111,31 +110,6 @@ impl ModelRun {
 
     fn range(&self, request: &RangeRequest) {
         compare(self.session.reader().range(request), self.model.range(request));
-    }
-
-    fn stream(&self, request: &RangeRequest, page: usize) {
-        let request = RangeRequest {
-            sort_order: 0,
-            sort_target: 0,
-            min_mod_revision: 0,
-            max_mod_revision: 0,
-            min_create_revision: 0,
-            max_create_revision: 0,
-            ..request.clone()
-        };
-        assert!(can_be_paged(&request));
-        let reader = self.session.reader();
-        let merged = reader.range_cursor(&request).and_then(|mut cursor| {
-            let mut merged = RangeResponse::default();
-            while !cursor.is_done() {
-                let next = reader.range_page(&mut cursor, page)?;
-                assert!(next.kvs.len() <= page && next.header.is_some() == cursor.is_done());
-                merged.kvs.extend(next.kvs);
-                merged = RangeResponse { kvs: merged.kvs, ..next };
-            }
-            Ok(merged)
-        });
-        compare(merged, self.model.range(&request));
     }
 
     fn events(&self, from: i64) {

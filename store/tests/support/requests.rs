@@ -18,8 +18,6 @@ pub enum TestAction {
     Entry(Vec<Request>),
     /// Runs a range request.
     Range(RangeRequest),
-    /// Runs a range request in pages of the given size.
-    Stream(RangeRequest, usize),
     /// Runs a read-only transaction.
     ReadTxn(TxnRequest),
     /// Reads events, starting this many revisions before the current revision.
@@ -41,7 +39,6 @@ pub fn action() -> impl Strategy<Value = TestAction> {
     prop_oneof![
         12 => prop::collection::vec(request(), 1..4).prop_map(TestAction::Entry),
         6 => range().prop_map(TestAction::Range),
-        2 => (range(), 1..4usize).prop_map(|(range, page)| TestAction::Stream(range, page)),
         1 => read_txn().prop_map(TestAction::ReadTxn),
         1 => (0..6i64).prop_map(TestAction::Events),
         1 => (0..6i64).prop_map(TestAction::HashKv),

@@ -9,8 +9,7 @@
 //! - `batch`, followed by commands up to `end`, which are applied as one entry
 //! - `compact REV`, `step [ROWS]`, `grant ID TTL`, `revoke ID`, `checkpoint ID SECONDS`, `alarm
 //!   ACTION [KIND] [MEMBER]`
-//! - `leases`, `events FROM [TO] [revisions=]`, `hashkv [REV]`, `value KEY REV`, `stream KEY [END]
-//!   [page=] …`, `state`
+//! - `leases`, `events FROM [TO] [revisions=]`, `hashkv [REV]`, `value KEY REV`, `state`
 //! - `auth-on`, `auth-off`, `token NAME`, `user-add NAME [nopassword]`, `user-delete NAME`,
 //!   `user-password NAME [HASH]`, `user-grant NAME ROLE`, `user-revoke NAME ROLE`, `role-add ROLE`,
 //!   `role-delete ROLE`, `role-grant ROLE KIND KEY [END]`, `role-revoke ROLE KEY [END]`, `users`
@@ -91,7 +90,7 @@ impl Runner {
             "end" => self.end(checked),
             "get" => self.get(&mut args, checked),
             "users" => Ok(script_auth::users(&self.session.reader())),
-            "leases" | "events" | "hashkv" | "value" | "stream" | "state" => {
+            "leases" | "events" | "hashkv" | "value" | "state" => {
                 self.read(&command.name, &mut args)
             }
             "step" | "flush" | "restart" | "crash" => {
@@ -235,7 +234,6 @@ impl Runner {
                     }
                 })
             }
-            "stream" => stream(&reader, args),
             _ => Ok(format!(
                 "revision={} compacted={} physically={} keys={} applied={}\n",
                 reader.revision(),
@@ -303,26 +301,6 @@ impl goldenscript::Runner for Runner {
         assert_eq!(contents(&self.session.store), contents(&self.session.twin));
         Ok(())
     }
-}
-
-fn stream(reader: &store::Reader, args: &mut ArgumentConsumer<'_>) -> Out {
-    let page = match number::<usize>(args, "page")? {
-        0 => usize::MAX,
-        page => page,
-    };
-    let request = range_request(args)?;
-    let mut cursor = match reader.range_cursor(&request) {
-        Ok(cursor) => cursor,
-        Err(error) => return format_read_error(error),
-    };
-    let mut out = String::new();
-    while !cursor.is_done() {
-        match reader.range_page(&mut cursor, page) {
-            Ok(page) => show_range(&mut out, page)?,
-            Err(error) => return format_read_error(error),
-        }
-    }
-    Ok(out)
 }
 
 fn format_error(error: EtcdError) -> String {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use proto::log::command::Request;
-use proto::log::{Batch, Command, CommandHeader};
+use proto::log::{Batch, Command};
 use store::engine::{Engine, Memory};
 use store::{
     AppliedBatch, CompactProgress, LogId, Outcome, Reader, Response, ResponseMode, Store,
@@ -38,11 +38,6 @@ impl Session {
     pub fn apply(&mut self, requests: Vec<Request>) -> AppliedBatch {
         let command = |request| Command { header: None, request: Some(request) };
         self.apply_commands(requests.into_iter().map(command).collect())
-    }
-
-    /// Applies one entry with a single request and the given header.
-    pub fn apply_with(&mut self, header: CommandHeader, request: Request) -> AppliedBatch {
-        self.apply_commands(vec![Command { header: Some(header), request: Some(request) }])
     }
 
     /// Applies one entry with these commands.
