@@ -2,11 +2,9 @@
 //!
 //! Must not know: metric names, or who scrapes them.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use store::MemberId;
 use tokio::time::Instant;
 
 use super::Consensus;
@@ -48,8 +46,6 @@ pub struct RaftMetrics {
     pub sync_total_ns: u64,
     /// The durations of apply rounds. Empty if entries are applied inline by the caller.
     pub apply: crate::apply::latency::ApplyTimes,
-    /// The highest log index replicated to each other member. Only set on the leader.
-    pub replicated_index: BTreeMap<MemberId, u64>,
     /// Whether the Raft core is running. It stops after a storage error, and the process must then
     /// exit.
     pub is_running: bool,
@@ -78,7 +74,6 @@ impl Consensus {
         let metrics = core.metrics.borrow_watched();
         let index =
             |id: &Option<crate::types::RaftLogId>| id.as_ref().map_or(0, |id| to_store(id).index);
-        let replication = metrics.replication.iter().flatten();
         RaftMetrics {
             term: metrics.current_term,
             last_log_index: metrics.last_log_index.map_or(0, |index| index + 1),
@@ -95,10 +90,6 @@ impl Consensus {
             sync_counts: core.log.latency().counts(),
             sync_total_ns: u64::try_from(core.log.latency().total().as_nanos()).unwrap_or(u64::MAX),
             apply: core.counters.latency.times(),
-            replicated_index: replication
-                .filter(|(member, _)| **member != metrics.id)
-                .map(|(member, matched)| (MemberId(*member), index(matched)))
-                .collect(),
             is_running: metrics.running_state.is_ok(),
         }
     }

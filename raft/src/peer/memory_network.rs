@@ -93,13 +93,6 @@ impl MemoryNetwork {
         });
     }
 
-    /// Restores the link from `from` to `to`.
-    pub fn restore_link(&self, from: MemberId, to: MemberId) {
-        self.state.send_modify(|state| {
-            state.cut.remove(&(from.0, to.0));
-        });
-    }
-
     /// Cuts `member` off from all of `others`, both ways.
     pub fn isolate(&self, member: MemberId, others: impl IntoIterator<Item = MemberId>) {
         for other in others {
