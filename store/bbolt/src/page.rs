@@ -91,22 +91,37 @@ pub(crate) struct Meta {
     pub(crate) transaction: u64,
 }
 
+/// The reason why a meta page is invalid.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MetaError {
+    #[error("it has {0} bytes")]
+    FileTooShort(u64),
+    #[error("the magic number is missing")]
+    NoMagic,
+    #[error("file format {0} instead of {VERSION}")]
+    Version(u32),
+    #[error("the meta page's checksum differs")]
+    Checksum,
+    #[error("pages of {0} bytes")]
+    PageSize(u32),
+}
+
 impl Meta {
-    /// Decodes the start of a meta page. *Errors*: the reason why the page is invalid.
-    pub(crate) fn decode(page: &[u8; META_PAGE_BYTES]) -> Result<Self, String> {
+    /// Decodes the start of a meta page.
+    pub(crate) fn decode(page: &[u8; META_PAGE_BYTES]) -> Result<Self, MetaError> {
         let meta = &page[HEADER_BYTES..];
         if !Self::has_magic(page) {
-            return Err("the magic number is missing".to_owned());
+            return Err(MetaError::NoMagic);
         }
         if u32_at(meta, 4) != VERSION {
-            return Err(format!("file format {} instead of {VERSION}", u32_at(meta, 4)));
+            return Err(MetaError::Version(u32_at(meta, 4)));
         }
         if u64_at(meta, 56) != fnv1a(&meta[..56]) {
-            return Err("the meta page's checksum differs".to_owned());
+            return Err(MetaError::Checksum);
         }
         let page_bytes = u32_at(meta, 8);
         if !PAGE_BYTES.contains(&page_bytes) || !page_bytes.is_power_of_two() {
-            return Err(format!("pages of {page_bytes} bytes"));
+            return Err(MetaError::PageSize(page_bytes));
         }
         let [root, freelist, pages] = [u64_at(meta, 16), u64_at(meta, 32), u64_at(meta, 40)];
         Ok(Self { page_bytes, root, freelist, pages, transaction: u64_at(meta, 48) })
@@ -221,7 +236,7 @@ mod tests {
         assert_eq!(Meta::decode(&page), Ok(meta));
         let mut altered = page;
         altered[40] ^= 1;
-        assert!(Meta::decode(&altered).is_err_and(|reason| reason.contains("checksum")));
+        assert_eq!(Meta::decode(&altered), Err(MetaError::Checksum));
         Meta::seal(&mut altered);
         assert_eq!(Meta::decode(&altered), Ok(meta), "the sequence is ignored");
     }

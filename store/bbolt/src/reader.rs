@@ -8,7 +8,7 @@
 use crate::error::BboltError;
 use crate::page::{
     self, BRANCH, BUCKET_BYTES, FREELIST, HEADER_BYTES, Header, LEAF, META_PAGE_BYTES, Meta,
-    NO_FREELIST,
+    MetaError, NO_FREELIST,
 };
 use crate::pages::Pages;
 use crate::source::ByteSource;
@@ -62,13 +62,13 @@ impl<S: ByteSource> Database<S> {
         let length = source.length()?;
         let first = meta_at(&source, 0, length)?;
         let second = match &first {
-            Ok(meta) => meta_at(&source, u64::from(meta.page_bytes), length)?,
+            Ok(meta) => meta_at(&source, u64::from(meta.page_bytes), length)?.ok(),
             Err(_) => second_meta(&source, length)?,
         };
         let meta = match (first, second) {
-            (Ok(first), Ok(second)) if second.transaction > first.transaction => second,
-            (Ok(meta), _) | (Err(_), Ok(meta)) => meta,
-            (Err(reason), Err(_)) => return Err(BboltError::NotADatabase(reason)),
+            (Ok(first), Some(second)) if second.transaction > first.transaction => second,
+            (Ok(meta), _) | (Err(_), Some(meta)) => meta,
+            (Err(reason), None) => return Err(BboltError::NotADatabase(reason.to_string())),
         };
         let needed = u128::from(meta.pages) * u128::from(meta.page_bytes);
         if needed > u128::from(length) {
@@ -192,9 +192,9 @@ fn meta_at(
     source: &impl ByteSource,
     offset: u64,
     length: u64,
-) -> Result<Result<Meta, String>, BboltError> {
+) -> Result<Result<Meta, MetaError>, BboltError> {
     if length.saturating_sub(offset) < META_PAGE_BYTES as u64 {
-        return Ok(Err(format!("it has {length} bytes")));
+        return Ok(Err(MetaError::FileTooShort(length)));
     }
     let mut page = [0; META_PAGE_BYTES];
     source.read_at(offset, &mut page)?;
@@ -202,15 +202,15 @@ fn meta_at(
 }
 
 /// Searches for the second meta page when the first cannot provide its offset.
-fn second_meta(source: &impl ByteSource, length: u64) -> Result<Result<Meta, String>, BboltError> {
+fn second_meta(source: &impl ByteSource, length: u64) -> Result<Option<Meta>, BboltError> {
     for offset in SECOND_META {
         if let Ok(meta) = meta_at(source, offset, length)?
             && u64::from(meta.page_bytes) == offset
         {
-            return Ok(Ok(meta));
+            return Ok(Some(meta));
         }
     }
-    Ok(Err("neither meta page is valid".to_owned()))
+    Ok(None)
 }
 
 fn inline_header(page: &[u8]) -> Option<Header> {

@@ -28,3 +28,36 @@ pub enum WalError {
     #[error("{0}")]
     Entries(String),
 }
+
+/// The reason why one record is corrupt, or does not fit the records before it.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RecordError {
+    #[error("the last record's length is cut off")]
+    LengthCutOff,
+    #[error("the record's length is overwritten")]
+    LengthOverwritten,
+    #[error("a record of {record_bytes} bytes, where {left} are left")]
+    TooLong { record_bytes: u64, left: u64 },
+    #[error("the last record is cut off")]
+    CutOff,
+    #[error("no record: {0}")]
+    InvalidRecord(prost::DecodeError),
+    #[error("cannot be read: {0}")]
+    InvalidData(prost::DecodeError),
+    #[error("the file does not continue the previous one")]
+    BrokenChain,
+    #[error("the record's checksum differs")]
+    Checksum,
+    #[error("a record of the unknown kind {0}")]
+    UnknownKind(i64),
+    #[error("the log's files belong to different members")]
+    OtherMember,
+    #[error("the member's term falls to {0}, which no member's does")]
+    TermDecreases(u64),
+    #[error("entry {0} comes again, though it was applied long ago")]
+    AppliedEntryReplaced(u64),
+    #[error("entry {index} comes where {missing} is missing")]
+    Gap { index: u64, missing: u64 },
+    #[error("entry {0} has an earlier term than the one before")]
+    EntryTermDecreases(u64),
+}

@@ -15,6 +15,7 @@ use std::io::{ErrorKind, Read};
 use bytes::Bytes;
 use prost::Message as _;
 
+use crate::error::RecordError;
 use crate::record::{Record, record_kind as kind};
 
 /// The size of a disk sector, which is written atomically. *Units*: bytes. Source: etcd.
@@ -31,7 +32,7 @@ pub(crate) enum Next {
     End,
     /// A torn record. It marks the end of the log in the last file, and is corruption in any other
     /// file.
-    Torn(String),
+    Torn(RecordError),
 }
 
 /// The reason why a record cannot be read.
@@ -39,7 +40,7 @@ pub(crate) enum FrameError {
     /// Reading failed.
     Io(std::io::Error),
     /// The record is corrupt.
-    Damaged(String),
+    Damaged(RecordError),
 }
 
 /// Reads the records of one file. The rolling checksum continues from the previous file into the
@@ -68,7 +69,7 @@ impl<R: Read> Frames<R> {
         match self.fill(&mut length)? {
             0 => return Ok(Next::End),
             8 => {}
-            _ => return Ok(Next::Torn("the last record's length is cut off".to_owned())),
+            _ => return Ok(Next::Torn(RecordError::LengthCutOff)),
         }
         let length = u64::from_le_bytes(length);
         if length == 0 {
@@ -78,14 +79,12 @@ impl<R: Read> Frames<R> {
         let record_bytes = length & !(0xff << 56);
         let left = self.bytes.saturating_sub(self.offset + LENGTH_BYTES);
         if record_bytes + padding > left {
-            return Ok(Next::Torn(format!(
-                "a record of {record_bytes} bytes, where {left} are left"
-            )));
+            return Ok(Next::Torn(RecordError::TooLong { record_bytes, left }));
         }
         let mut framed =
             vec![0; usize::try_from(record_bytes + padding).expect("shorter than the file")];
         if self.fill(&mut framed)? != framed.len() {
-            return Ok(Next::Torn("the last record is cut off".to_owned()));
+            return Ok(Next::Torn(RecordError::CutOff));
         }
         let framed = Bytes::from(framed);
         let end = usize::try_from(record_bytes).expect("shorter than the file");
@@ -95,10 +94,10 @@ impl<R: Read> Frames<R> {
                 self.offset += LENGTH_BYTES + record_bytes + padding;
                 Ok(Next::Record(record))
             }
-            Err(what) if self.is_last && has_empty_sector(&framed, self.offset + LENGTH_BYTES) => {
-                Ok(Next::Torn(what))
+            Err(error) if self.is_last && has_empty_sector(&framed, self.offset + LENGTH_BYTES) => {
+                Ok(Next::Torn(error))
             }
-            Err(what) => Err(FrameError::Damaged(what)),
+            Err(error) => Err(FrameError::Damaged(error)),
         }
     }
 
@@ -110,7 +109,7 @@ impl<R: Read> Frames<R> {
         let filled = self.fill(&mut rest)?;
         match rest[..filled].iter().all(|byte| *byte == 0) {
             true => Ok(Next::End),
-            false => Err(FrameError::Damaged("the record's length is overwritten".to_owned())),
+            false => Err(FrameError::Damaged(RecordError::LengthOverwritten)),
         }
     }
 
@@ -130,18 +129,18 @@ impl<R: Read> Frames<R> {
 }
 
 /// Decodes a record and verifies it against the rolling checksum.
-fn decode_record(bytes: Bytes, crc: u32) -> Result<Record, String> {
-    let record = Record::decode(bytes).map_err(|error| format!("no record: {error}"))?;
+fn decode_record(bytes: Bytes, crc: u32) -> Result<Record, RecordError> {
+    let record = Record::decode(bytes).map_err(RecordError::InvalidRecord)?;
     if record.kind == kind::CHECKSUM {
         // Compat: the first file that is read has no previous checksum to compare with.
         if crc != 0 && record.crc != crc {
-            return Err("the file does not continue the previous one".to_owned());
+            return Err(RecordError::BrokenChain);
         }
         return Ok(record);
     }
     match crc32c::crc32c_append(crc, &record.data) == record.crc {
         true => Ok(record),
-        false => Err("the record's checksum differs".to_owned()),
+        false => Err(RecordError::Checksum),
     }
 }
 

@@ -10,7 +10,7 @@ use std::io::{BufReader, Read, Seek};
 use bytes::Bytes;
 use prost::Message;
 
-use crate::error::WalError;
+use crate::error::{RecordError, WalError};
 use crate::frame::{FrameError, Frames, Next};
 use crate::record::{HardState, Metadata, Record, SnapshotMark, WalEntry, record_kind as kind};
 use crate::segment::{Segment, sort_segments};
@@ -70,7 +70,7 @@ pub fn survey<S: Read + Seek>(segments: &mut [Segment<S>]) -> Result<Survey, Wal
                 let new: Metadata = decode_message(&record)?;
                 match &metadata {
                     Some((known, _)) if *known != record.data => {
-                        return Err("the log's files belong to different members".to_owned());
+                        return Err(RecordError::OtherMember);
                     }
                     _ => metadata = Some((record.data, new)),
                 }
@@ -79,7 +79,7 @@ pub fn survey<S: Read + Seek>(segments: &mut [Segment<S>]) -> Result<Survey, Wal
             kind::SNAPSHOT => marks.push(decode_message::<SnapshotMark>(&record)?),
             kind::ENTRY => entry_term = entry_term.max(decode_message::<WalEntry>(&record)?.term),
             kind::CHECKSUM => {}
-            other => return Err(format!("a record of the unknown kind {other}")),
+            other => return Err(RecordError::UnknownKind(other)),
         }
         Ok(())
     })?;
@@ -96,10 +96,9 @@ pub fn survey<S: Read + Seek>(segments: &mut [Segment<S>]) -> Result<Survey, Wal
 impl Survey {
     /// Records a hard state. No checksum covers a record's kind, so a decreasing term, which a
     /// member never writes, is treated as corruption.
-    fn set_hard_state(&mut self, state: HardState, entry_term: u64) -> Result<(), String> {
+    fn set_hard_state(&mut self, state: HardState, entry_term: u64) -> Result<(), RecordError> {
         if state.term < self.hard_state.term || state.term < entry_term {
-            let term = state.term;
-            return Err(format!("the member's term falls to {term}, which no member's does"));
+            return Err(RecordError::TermDecreases(state.term));
         }
         self.hard_state = state;
         Ok(())
@@ -119,13 +118,12 @@ pub fn entries<S: Read + Seek>(segments: &mut [Segment<S>], after: u64) -> Resul
 }
 
 impl Tail {
-    fn add_entry(&mut self, entry: WalEntry, after: u64) -> Result<(), String> {
+    fn add_entry(&mut self, entry: WalEntry, after: u64) -> Result<(), RecordError> {
         self.last_index = entry.index;
         let Some(place) = entry.index.checked_sub(after).and_then(|place| place.checked_sub(1))
         else {
             if !self.entries.is_empty() {
-                let index = entry.index;
-                return Err(format!("entry {index} comes again, though it was applied long ago"));
+                return Err(RecordError::AppliedEntryReplaced(entry.index));
             }
             if entry.index == after {
                 self.term_before = Some(entry.term);
@@ -134,12 +132,11 @@ impl Tail {
         };
         let missing = after.saturating_add(1).saturating_add(self.entries.len() as u64);
         let place = usize::try_from(place).ok().filter(|place| *place <= self.entries.len());
-        let place = place
-            .ok_or_else(|| format!("entry {} comes where {missing} is missing", entry.index))?;
+        let place = place.ok_or(RecordError::Gap { index: entry.index, missing })?;
         self.entries.truncate(place);
         let term = self.entries.last().map_or(self.term_before, |last| Some(last.term));
         if term.is_some_and(|term| entry.term < term) {
-            return Err(format!("entry {} has an earlier term than the one before", entry.index));
+            return Err(RecordError::EntryTermDecreases(entry.index));
         }
         self.entries.push(entry);
         Ok(())
@@ -149,7 +146,7 @@ impl Tail {
 /// Visits every record, and returns the torn write at the end of the log, if any.
 fn walk<S: Read + Seek>(
     segments: &mut [Segment<S>],
-    visit: &mut dyn FnMut(Record) -> Result<(), String>,
+    visit: &mut dyn FnMut(Record) -> Result<(), RecordError>,
 ) -> Result<Option<TornWrite>, WalError> {
     sort_segments(segments)?;
     let files = segments.len();
@@ -164,15 +161,20 @@ fn walk<S: Read + Seek>(
         let mut frames = Frames::new(content, segment.bytes, is_last);
         loop {
             let offset = frames.offset();
-            let damaged = |what| WalError::Record { file: display_name.clone(), offset, what };
+            let damaged = |error: RecordError| WalError::Record {
+                file: display_name.clone(),
+                offset,
+                what: error.to_string(),
+            };
             match frames.next(&mut crc) {
                 Ok(Next::Record(record)) => visit(record).map_err(damaged)?,
                 Ok(Next::End) => break,
-                Ok(Next::Torn(what)) if is_last => {
+                Ok(Next::Torn(error)) if is_last => {
+                    let what = error.to_string();
                     return Ok(Some(TornWrite { file: display_name.clone(), offset, what }));
                 }
-                Ok(Next::Torn(what)) | Err(FrameError::Damaged(what)) => {
-                    return Err(damaged(what));
+                Ok(Next::Torn(error)) | Err(FrameError::Damaged(error)) => {
+                    return Err(damaged(error));
                 }
                 Err(FrameError::Io(error)) => return Err(io(error)),
             }
@@ -181,6 +183,6 @@ fn walk<S: Read + Seek>(
     Ok(None)
 }
 
-fn decode_message<M: Message + Default>(record: &Record) -> Result<M, String> {
-    M::decode(record.data.clone()).map_err(|error| format!("cannot be read: {error}"))
+fn decode_message<M: Message + Default>(record: &Record) -> Result<M, RecordError> {
+    M::decode(record.data.clone()).map_err(RecordError::InvalidData)
 }
