@@ -1,4 +1,4 @@
-//! Makes text from clients, such as keys and user names, safe for the log.
+//! Prepares text for the log: keys and user names from clients, and the causes of errors.
 
 /// The maximum length of client text in a log line. *Units*: bytes.
 const LOGGED_BYTES_MAX: usize = 128;
@@ -10,4 +10,13 @@ pub(crate) fn escape_for_log(text: impl AsRef<[u8]>) -> String {
         Some((start, [_, ..])) => format!("{}... ({} bytes)", start.escape_ascii(), text.len()),
         _ => text.escape_ascii().to_string(),
     }
+}
+
+/// Returns the message of an error's root cause, because the outer errors add no information.
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut innermost = error;
+    while let Some(source) = innermost.source() {
+        innermost = source;
+    }
+    innermost.to_string()
 }

@@ -136,8 +136,9 @@ impl tower::Service<Request<Body>> for Dispatch {
         }
         match grpc_go::timeout(request.headers()) {
             Ok(timeout) => targets.grpc.route(request, timeout),
-            Err(text) => {
-                let malformed = grpc_go::malformed(targets.server_flavor(&request), &text);
+            Err(error) => {
+                let malformed =
+                    grpc_go::malformed(targets.server_flavor(&request), &error.to_string());
                 DispatchFuture::Rejected(Some(malformed))
             }
         }

@@ -13,7 +13,7 @@ use proto::etcdserverpb::{
 };
 use proto::key_range::prefix_end;
 use proto::mvccpb::KeyValue;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use services::etcdserverpb::auth_client::AuthClient;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::watch_client::WatchClient;
@@ -25,16 +25,38 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Status};
 
 use crate::config::DiscoverySettings;
-use crate::tls::client_config;
+use crate::log_text::root_cause;
+use crate::tls::{TlsError, client_config};
 
-/// A failed discovery request that may succeed on retry. The string is the message for the log.
-#[derive(Debug)]
-pub(super) struct DiscoveryFailure(pub(super) String);
+/// A failed discovery request that may succeed on retry.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DiscoveryFailure {
+    #[error("there is no endpoint")]
+    NoEndpoint,
+    #[error("{endpoint}: {error}")]
+    Dial { endpoint: String, error: DialError },
+    #[error("the token is not valid text")]
+    InvalidToken,
+    #[error("{}", .0.message())]
+    Status(#[from] Status),
+    /// The service canceled the watch, with this reason.
+    #[error("{0}")]
+    WatchCanceled(String),
+    #[error("the watch ended")]
+    WatchEnded,
+}
 
-impl From<Status> for DiscoveryFailure {
-    fn from(status: Status) -> Self {
-        DiscoveryFailure(status.message().to_owned())
-    }
+/// The reason why no connection to an endpoint was established.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DialError {
+    #[error("URL scheme must be http, https, unix, or unixs")]
+    UnknownScheme,
+    #[error(transparent)]
+    InvalidName(#[from] InvalidDnsNameError),
+    #[error("{}", root_cause(.0))]
+    Connect(tonic::transport::Error),
+    #[error("context deadline exceeded")]
+    TimedOut,
 }
 
 /// The minimum interval between pings. *Source*: grpc-go.
@@ -61,12 +83,12 @@ enum EndpointAddress {
 
 impl DiscoveryClient {
     /// Creates a client without connecting. *Errors*: a TLS file cannot be used.
-    pub(super) fn new(settings: DiscoverySettings) -> Result<Self, String> {
+    pub(super) fn new(settings: DiscoverySettings) -> Result<Self, TlsError> {
         let certificate =
             settings.certificate.as_ref().map(|(cert, key)| (cert.as_path(), key.as_path()));
         let trusted = settings.trusted_ca.as_deref();
         let skip_verify = settings.insecure_skip_verify;
-        let tls = client_config(trusted, certificate, skip_verify).map_err(|e| e.to_string())?;
+        let tls = client_config(trusted, certificate, skip_verify)?;
         Ok(DiscoveryClient { settings, tls: Arc::new(tls), open: None })
     }
 
@@ -126,11 +148,11 @@ impl DiscoveryClient {
             let next = responses.message().await;
             match self.check_response(next.map(tonic::Response::new))? {
                 Some(response) if response.canceled => {
-                    return Err(DiscoveryFailure(response.cancel_reason));
+                    return Err(DiscoveryFailure::WatchCanceled(response.cancel_reason));
                 }
                 Some(response) if !response.events.is_empty() => return Ok(()),
                 Some(_) => {}
-                None => return Err(DiscoveryFailure("the watch ended".to_owned())),
+                None => return Err(DiscoveryFailure::WatchEnded),
             }
         }
     }
@@ -159,24 +181,22 @@ impl DiscoveryClient {
         request.set_timeout(self.settings.request_timeout);
         if let Some(token) = token {
             let token = MetadataValue::try_from(token);
-            let token =
-                token.map_err(|_| DiscoveryFailure("the token is not valid text".to_owned()))?;
+            let token = token.map_err(|_| DiscoveryFailure::InvalidToken)?;
             request.metadata_mut().insert("token", token);
         }
         Ok((channel, request))
     }
 
     async fn connect(&self) -> Result<(Channel, Option<String>), DiscoveryFailure> {
-        let mut last = DiscoveryFailure("there is no endpoint".to_owned());
+        let mut last = DiscoveryFailure::NoEndpoint;
         for endpoint in &self.settings.endpoints {
             let dialling = tokio::time::timeout(self.settings.dial_timeout, self.dial(endpoint));
-            match dialling.await {
-                Ok(Ok(channel)) => {
+            match dialling.await.unwrap_or(Err(DialError::TimedOut)) {
+                Ok(channel) => {
                     let token = self.login(channel.clone()).await?;
                     return Ok((channel, token));
                 }
-                Ok(Err(error)) => last = DiscoveryFailure(format!("{endpoint}: {error}")),
-                Err(_) => last = DiscoveryFailure(format!("{endpoint}: context deadline exceeded")),
+                Err(error) => last = DiscoveryFailure::Dial { endpoint: endpoint.clone(), error },
             }
         }
         Err(last)
@@ -195,7 +215,7 @@ impl DiscoveryClient {
         }
     }
 
-    async fn dial(&self, endpoint: &str) -> Result<Channel, String> {
+    async fn dial(&self, endpoint: &str) -> Result<Channel, DialError> {
         let (place, server_name) = self.address(endpoint)?;
         let tls = Arc::clone(&self.tls);
         let connector = tower::service_fn(move |_: Uri| {
@@ -208,14 +228,14 @@ impl DiscoveryClient {
             .keep_alive_timeout(self.settings.keepalive_timeout)
             .connect_with_connector(connector)
             .await
-            .map_err(|error| root_cause(&error))
+            .map_err(DialError::Connect)
     }
 
     /// Returns an endpoint's address and, with TLS, the name required in its certificate.
     fn address(
         &self,
         endpoint: &str,
-    ) -> Result<(EndpointAddress, Option<ServerName<'static>>), String> {
+    ) -> Result<(EndpointAddress, Option<ServerName<'static>>), DialError> {
         let settings = &self.settings;
         let by_default = settings.certificate.is_some()
             || settings.trusted_ca.is_some()
@@ -229,14 +249,14 @@ impl DiscoveryClient {
             }
             Some(("http", rest)) => (false, rest),
             Some(("https", rest)) => (true, rest),
-            Some(_) => return Err("URL scheme must be http, https, unix, or unixs".to_owned()),
+            Some(_) => return Err(DialError::UnknownScheme),
             None => (by_default, endpoint),
         };
         let authority = rest.trim_end_matches('/').to_owned();
         let host = authority.rsplit_once(':').map_or(authority.as_str(), |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = secure.then(|| ServerName::try_from(host)).transpose();
-        Ok((EndpointAddress::Tcp(authority), name.map_err(|error| error.to_string())?))
+        Ok((EndpointAddress::Tcp(authority), name?))
     }
 }
 
@@ -253,13 +273,4 @@ async fn open(
         None => Ok(stream),
         Some(name) => Ok(Box::new(TlsConnector::from(tls).connect(name, stream).await?)),
     }
-}
-
-/// Returns the message of an error's root cause, because the outer errors are uninformative.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
 }

@@ -9,6 +9,8 @@
 //! without such a record the member does not start. *Source*: etcd, for the record names, error
 //! messages and log lines. Must not know: DNS, the data directory.
 
+use std::fmt::Display;
+use std::io;
 use std::net::SocketAddr;
 
 use futures::future::BoxFuture;
@@ -19,30 +21,46 @@ use crate::config::{ConfigError, Endpoint, InitialCluster, ServerConfig};
 /// The URL schemes and the SRV service name for each.
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
 
-/// Looks up the hosts and ports of a service in a domain's SRV records. The error is a
-/// human-readable message.
-pub type FindServers =
-    fn(service: String, domain: String) -> BoxFuture<'static, Result<Vec<(String, u16)>, String>>;
+/// Looks up the hosts and ports of a service in a domain's SRV records.
+pub type FindServers<E> =
+    fn(service: String, domain: String) -> BoxFuture<'static, Result<Vec<(String, u16)>, E>>;
+
+/// The reason why SRV records name no usable member.
+#[derive(Debug, thiserror::Error)]
+enum RecordError {
+    #[error("lookup {host}: {error}")]
+    Lookup { host: String, error: io::Error },
+    #[error("has scheme mismatch with expected peer {0}")]
+    SchemeMismatch(String),
+    /// The last record that could not be used.
+    #[error("{url}: {error}")]
+    Unusable { url: String, error: Box<RecordError> },
+    #[error("")]
+    NoRecords,
+}
 
 /// Sets the initial cluster in `config` from the domain's SRV records. Does nothing if no domain is
 /// configured.
 ///
 /// *Errors*: etcd's messages, including when a name server does not respond. `config` is then
 /// unchanged.
-pub async fn discover_by_domain(
+pub async fn discover_by_domain<E: Display>(
     config: &mut ServerConfig,
-    find_servers: FindServers,
+    find_servers: FindServers<E>,
 ) -> Result<(), ConfigError> {
     let Some(domain) = &config.discovery_domain else { return Ok(()) };
-    let failed =
-        |reason| ConfigError::unusable(format!("error setting up initial cluster: {reason}"));
-    let mut search = SrvSearch::begin(config).await.map_err(failed)?;
+    let failed = |reason: String| {
+        ConfigError::unusable(format!("error setting up initial cluster: {reason}"))
+    };
+    let mut search = SrvSearch::begin(config).await.map_err(|error| failed(error.to_string()))?;
     let mut failures = Vec::new();
     for (scheme, service) in SERVICES {
         let service = domain.service(service);
         let found = match find_servers(service.clone(), domain.name.clone()).await {
-            Ok(servers) => search.add_members(scheme, servers).await,
-            Err(reason) => Err(reason),
+            Ok(servers) => {
+                search.add_members(scheme, servers).await.map_err(|error| error.to_string())
+            }
+            Err(error) => Err(error.to_string()),
         };
         tracing::info!(
             "service-scheme" = scheme,
@@ -80,7 +98,7 @@ struct SrvSearch {
 }
 
 impl SrvSearch {
-    async fn begin(config: &ServerConfig) -> Result<Self, String> {
+    async fn begin(config: &ServerConfig) -> Result<Self, RecordError> {
         let mut own_addresses = Vec::new();
         for url in config.advertise_peer_urls.iter().filter(|url| !url.is_unix()) {
             let addresses = addresses(&url.host, url.port).await?;
@@ -95,13 +113,13 @@ impl SrvSearch {
         &mut self,
         scheme: &str,
         servers: Vec<(String, u16)>,
-    ) -> Result<usize, String> {
-        let (before, mut last_problem) = (self.found.len(), String::new());
+    ) -> Result<usize, RecordError> {
+        let (before, mut last_problem) = (self.found.len(), RecordError::NoRecords);
         for (host, port) in servers {
             let url = format!("{scheme}://{host}:{port}");
             match self.name_of(&host, port, scheme).await {
                 Ok(name) => self.found.push(format!("{name}={url}")),
-                Err(reason) => last_problem = format!("{url}: {reason}"),
+                Err(error) => last_problem = RecordError::Unusable { url, error: Box::new(error) },
             }
         }
         match self.found.len() - before {
@@ -112,12 +130,17 @@ impl SrvSearch {
 
     /// Returns this member's name if the server is this member. Other members get a number as a
     /// placeholder name, since their names do not matter here.
-    async fn name_of(&mut self, host: &str, port: u16, scheme: &str) -> Result<String, String> {
+    async fn name_of(
+        &mut self,
+        host: &str,
+        port: u16,
+        scheme: &str,
+    ) -> Result<String, RecordError> {
         let addresses = addresses(host, port).await?;
         let own = self.own_addresses.iter().find(|(address, _)| addresses.contains(address));
         if let Some((_, advertised)) = own {
             if advertised.is_secure() != (scheme == "https") {
-                return Err(format!("has scheme mismatch with expected peer {advertised}"));
+                return Err(RecordError::SchemeMismatch(advertised.to_string()));
             }
             self.has_own = true;
             return Ok(self.own_name.clone());
@@ -129,7 +152,9 @@ impl SrvSearch {
     }
 }
 
-async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, RecordError> {
     let found = lookup_host((host, port)).await;
-    found.map(Iterator::collect).map_err(|error| format!("lookup {host}: {error}"))
+    found
+        .map(Iterator::collect)
+        .map_err(|error| RecordError::Lookup { host: host.to_owned(), error })
 }

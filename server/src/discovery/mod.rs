@@ -23,6 +23,7 @@ use proto::mvccpb::KeyValue;
 use client::{DiscoveryClient, DiscoveryFailure};
 
 use crate::config::{ClusterState, InitialCluster, ServerConfig};
+use crate::tls::TlsError;
 
 const REGISTRY: &str = "/_etcd/registry";
 /// The retry delay stops growing after this many failures. *Source*: etcd.
@@ -47,8 +48,8 @@ pub enum DiscoveryError {
     #[error("discovery cluster {0} has duplicate url")]
     DuplicateUrl(String),
     /// The discovery settings are unusable, for example because of an invalid certificate.
-    #[error("{0}")]
-    Unusable(String),
+    #[error(transparent)]
+    Unusable(TlsError),
 }
 
 /// Registers this member, waits for the other members, and stores the full list in `config`. Does
@@ -190,7 +191,7 @@ impl JoiningMember {
         tracing::warn!(
             reason,
             ?backoff,
-            error = failure.0,
+            error = %failure,
             "retry connecting to discovery service"
         );
         tokio::time::sleep(backoff).await;

@@ -144,7 +144,7 @@ impl Member {
         let publishing = Arc::new(MemberPublisher::new(clock, config.auth_token_ttl, tuning));
         let publisher = Arc::clone(&publishing) as Arc<dyn raft::Publisher>;
         let spans = config.spans.as_ref().map(Spans::open).transpose();
-        let spans = spans.map_err(raft::StartError::Config)?;
+        let spans = spans.map_err(|error| raft::StartError::Config(error.to_string()))?;
         let single_threaded = matches!(parts.runtime, raft::RuntimeChoice::Caller { .. })
             && Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
         let raft_parts = raft::ConsensusParts {

@@ -13,6 +13,7 @@ use super::call::{CallRecord, string_attribute};
 use super::wire::{ExportRequest, ExportResponse, Resource, ResourceSpans, Scope, ScopeSpans};
 use super::{SCOPE, SHUTDOWN_TIMEOUT, wire};
 use crate::config::SpanSettings;
+use crate::log_text::root_cause;
 use crate::version::ENGRAM_VERSION;
 
 /// The maximum number of spans in one export request. *Source*: OpenTelemetry's default.
@@ -21,6 +22,19 @@ const BATCH_MAX: usize = 512;
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// The timeout for sending one batch of spans. *Source*: OpenTelemetry's default.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The reason why spans cannot be exported.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExportError {
+    #[error("--distributed-tracing-address {address:?}: {error}")]
+    InvalidAddress { address: String, error: tonic::transport::Error },
+    #[error("{}", root_cause(.0))]
+    Connect(tonic::transport::Error),
+    #[error("no response within {0:?}")]
+    TimedOut(Duration),
+    #[error("{}", .0.message())]
+    Rejected(tonic::Status),
+}
 
 /// The state of the single task that exports spans.
 pub(super) struct Export {
@@ -39,10 +53,10 @@ impl Export {
         settings: &SpanSettings,
         queue: mpsc::Receiver<Box<CallRecord>>,
         stop: watch::Receiver<bool>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ExportError> {
         let address = settings.address.clone();
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|error| format!("--distributed-tracing-address {address:?}: {error}"))?;
+            .map_err(|error| ExportError::InvalidAddress { address: address.clone(), error })?;
         let channel = endpoint.connect_timeout(EXPORT_TIMEOUT).connect_lazy();
         let mut attributes = vec![string_attribute("service.name", settings.service_name.clone())];
         attributes.extend(
@@ -90,14 +104,14 @@ impl Export {
         let count = batch.len();
         let spans = batch.drain(..).map(|done| done.into_wire()).collect();
         let sent = timeout(limit, self.export(spans)).await;
-        let sent = sent.unwrap_or_else(|_| Err(format!("no response within {limit:?}")));
+        let sent = sent.unwrap_or_else(|_| Err(ExportError::TimedOut(limit)));
         let (address, failed_before) = (&self.address, self.is_failing);
         self.is_failing = sent.is_err();
         match sent {
             Err(error) if !failed_before => tracing::warn!(
                 address,
                 spans = count,
-                error,
+                %error,
                 "spans cannot be sent to the collector; they are dropped until it takes them"
             ),
             Ok(()) if failed_before => {
@@ -107,26 +121,17 @@ impl Export {
         }
     }
 
-    async fn export(&self, spans: Vec<wire::Span>) -> Result<(), String> {
+    async fn export(&self, spans: Vec<wire::Span>) -> Result<(), ExportError> {
         let scope = Scope { name: SCOPE.to_owned(), version: ENGRAM_VERSION.to_owned() };
         let scope_spans = vec![ScopeSpans { scope: Some(scope), spans }];
         let resource = Some(self.resource.clone());
         let request =
             ExportRequest { resource_spans: vec![ResourceSpans { resource, scope_spans }] };
         let mut grpc = tonic::client::Grpc::new(self.channel.clone());
-        grpc.ready().await.map_err(|error| root_cause(&error))?;
+        grpc.ready().await.map_err(ExportError::Connect)?;
         let codec = ProstCodec::<ExportRequest, ExportResponse>::default();
         let path = PathAndQuery::from_static(wire::EXPORT);
         let response = grpc.unary(tonic::Request::new(request), path, codec).await;
-        response.map(drop).map_err(|status| status.message().to_owned())
+        response.map(drop).map_err(ExportError::Rejected)
     }
-}
-
-/// Returns the message of an error's root cause, because the outer errors add no information.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
 }

@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 
 use call::CallRecord;
 pub(crate) use call::CallSpan;
-use export::Export;
+use export::{Export, ExportError};
 use parent::Parent;
 
 use crate::clock::{Stopwatch, since_1970};
@@ -52,7 +52,7 @@ impl Spans {
     /// Starts the exporter. Must be called on a tokio runtime, which then runs the export task.
     ///
     /// *Errors*: the address is invalid. An unreachable collector is not an error.
-    pub(crate) fn open(settings: &SpanSettings) -> Result<Self, String> {
+    pub(crate) fn open(settings: &SpanSettings) -> Result<Self, ExportError> {
         let (queue, queued) = mpsc::channel(QUEUED_MAX);
         let (stop, stopped) = watch::channel(false);
         let export = Export::new(settings, queued, stopped)?;

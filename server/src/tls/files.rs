@@ -43,8 +43,7 @@ pub(super) fn metadata(path: &Path) -> Option<std::fs::Metadata> {
 
 /// Loads a certificate chain and its private key.
 pub(super) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
-    let chain = certificates(&read(cert)?)
-        .map_err(|reason| TlsError(format!("{}: {reason}", cert.display())))?;
+    let chain = read_certificates(cert)?;
     if chain.is_empty() {
         let text = "tls: failed to find any PEM data in certificate input";
         return Err(TlsError(format!("{}: {text}", cert.display())));
@@ -65,21 +64,21 @@ pub(super) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, Tls
     })
 }
 
-fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    pem::certificates(file).map_err(|error| format!("it is not valid PEM: {error}"))
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    pem::certificates(&read(path)?)
+        .map_err(|error| TlsError(format!("{}: it is not valid PEM: {error}", path.display())))
 }
 
 /// Returns the certificates of a file; none if it cannot be read.
 pub(super) fn certificates_in(path: &Path) -> Vec<CertificateDer<'static>> {
-    read(path).ok().and_then(|file| certificates(&file).ok()).unwrap_or_default()
+    read_certificates(path).unwrap_or_default()
 }
 
 /// Loads the CAs from a file, or the system's CAs if no file is given. *Errors*: the file contains
 /// no CA certificate.
 pub(super) fn load_trusted_cas(file: Option<&Path>) -> Result<TrustedCertificates, TlsError> {
     let path = file.map(Path::to_owned).unwrap_or_else(system_cas);
-    let found = certificates(&read(&path)?)
-        .map_err(|reason| TlsError(format!("{}: {reason}", path.display())))?;
+    let found = read_certificates(&path)?;
     // Compat: unusable certificates are skipped. Go also does this for the system's CAs.
     let roots = match file {
         Some(path) => TrustedCertificates::from_file(path, &found),

@@ -70,9 +70,10 @@ where
     let certificate = PeerCertificate::read(leaf).map(Arc::new);
     if side.compares_addresses()
         && let (Some(certificate), Some(remote)) = (&certificate, remote)
-        && let Err(message) = check_remote_address(certificate, leaf, remote.ip()).await
+        && let Err(error) = check_remote_address(certificate, leaf, remote.ip()).await
     {
         let certificate = Some(Arc::clone(certificate));
+        let message = error.to_string();
         return Err((RejectionReason { server_name, certificate, message }, None));
     }
     Ok((stream, certificate))
@@ -90,6 +91,15 @@ pub(crate) async fn close_after_alert<S: AsyncRead + AsyncWrite + Unpin>(mut str
     drop(tokio::time::timeout(LINGER_TIMEOUT, linger).await);
 }
 
+/// The names of a certificate, none of which matches the remote address.
+#[derive(Debug, thiserror::Error)]
+enum AddressMismatch {
+    #[error("x509: certificate is valid for {}, not {host}", valid.join(", "))]
+    IpAddresses { host: String, valid: Vec<String> },
+    #[error("tls: {host:?} does not match any of DNSNames [{}]", quoted.join(" "))]
+    DnsNames { host: String, quoted: Vec<String> },
+}
+
 /// Checks that the remote address matches a subject alternative name of the certificate. *Source*:
 /// etcd `checkCertSAN`; but Engram does only forward DNS lookups, so a wildcard name matches
 /// nothing.
@@ -97,7 +107,7 @@ async fn check_remote_address(
     certificate: &PeerCertificate,
     leaf: &rustls::pki_types::CertificateDer<'_>,
     address: IpAddr,
-) -> Result<(), String> {
+) -> Result<(), AddressMismatch> {
     let (names, addresses) = (&certificate.dns_names, &certificate.ip_addresses);
     if names.is_empty() && addresses.is_empty() || addresses.contains(&address.to_canonical()) {
         return Ok(());
@@ -108,7 +118,7 @@ async fn check_remote_address(
     }
     if names.is_empty() {
         let valid: Vec<_> = addresses.iter().map(IpAddr::to_string).collect();
-        return Err(format!("x509: certificate is valid for {}, not {host}", valid.join(", ")));
+        return Err(AddressMismatch::IpAddresses { host, valid });
     }
     for name in names.iter().filter(|name| !name.starts_with("*.")) {
         let found = tokio::net::lookup_host((name.as_str(), 0));
@@ -120,7 +130,7 @@ async fn check_remote_address(
         }
     }
     let quoted: Vec<_> = names.iter().map(|name| format!("{name:?}")).collect();
-    Err(format!("tls: {host:?} does not match any of DNSNames [{}]", quoted.join(" ")))
+    Err(AddressMismatch::DnsNames { host, quoted })
 }
 
 /// Converts a handshake error to Go's message for it, because operators search logs for those

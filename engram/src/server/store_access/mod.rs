@@ -8,6 +8,7 @@
 mod socket_owner;
 
 use std::fs;
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -41,7 +42,7 @@ impl OwnerFilter {
     pub(crate) fn probe(&self) -> Result<()> {
         let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let client = TcpStream::connect(server.local_addr()?)?;
-        self.check(client.local_addr()?, server.local_addr()?).map_err(anyhow::Error::msg).context(
+        self.check(client.local_addr()?, server.local_addr()?).context(
             "cannot identify local users on this system; --store-access=everyone admits them all",
         )
     }
@@ -59,17 +60,20 @@ impl OwnerFilter {
 }
 
 impl ConnectionFilter for OwnerFilter {
-    fn check(&self, remote: SocketAddr, local: SocketAddr) -> Result<(), String> {
-        let SocketOwner { uid, inode } = SocketOwner::find(remote, local)
-            .map_err(|error| format!("cannot find the client's socket on this machine: {error}"))?;
+    fn check(&self, remote: SocketAddr, local: SocketAddr) -> io::Result<()> {
+        let SocketOwner { uid, inode } = SocketOwner::find(remote, local).map_err(|error| {
+            io::Error::other(format!("cannot find the client's socket on this machine: {error}"))
+        })?;
         if !self.uids.contains(&uid) {
-            return Err(format!("user {uid} did not start this member; see --store-access"));
+            let reason = format!("user {uid} did not start this member; see --store-access");
+            return Err(io::Error::other(reason));
         }
         // A pod on the host's network shares the loopback interface and may run as any user, so the
         // user ID is not enough. Only root can inspect other users' processes.
         let is_node = geteuid().is_root() && Path::new(RUN_FOLDER).exists();
         if is_node && !is_held_outside_pods("/proc", inode) {
-            return Err("the client runs in a pod, or has exited; see --store-access".to_owned());
+            let reason = "the client runs in a pod, or has exited; see --store-access";
+            return Err(io::Error::other(reason));
         }
         Ok(())
     }

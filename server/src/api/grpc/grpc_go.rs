@@ -54,11 +54,22 @@ pub(crate) fn is_call_path(path: &str) -> bool {
     path.split('/').nth(1).is_some_and(|service| service.contains('.'))
 }
 
+/// A malformed `grpc-timeout` value. Compat: the messages are grpc-go's.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum TimeoutError {
+    #[error("malformed grpc-timeout: transport: timeout string is too short: {0:?}")]
+    TooShort(String),
+    #[error("malformed grpc-timeout: transport: timeout string is too long: {0:?}")]
+    TooLong(String),
+    #[error("malformed grpc-timeout: transport: timeout unit is not recognized: {0:?}")]
+    UnknownUnit(String),
+    #[error("malformed grpc-timeout: strconv.ParseUint: parsing {0:?}: invalid syntax")]
+    NotANumber(String),
+}
+
 /// Returns the timeout of a call, or `None` if it has no timeout header. With several headers the
 /// first is used, but all must be valid.
-///
-/// *Errors*: a value is malformed; the message is grpc-go's.
-pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, String> {
+pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, TimeoutError> {
     let mut first = None;
     for value in headers.get_all(GRPC_TIMEOUT) {
         let read = duration(value.as_bytes())?;
@@ -69,15 +80,12 @@ pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, String> {
 
 /// Parses a `grpc-timeout` value. *Source*: gRPC over HTTP/2, which allows at most eight digits and
 /// a unit.
-fn duration(value: &[u8]) -> Result<Duration, String> {
-    let wrong = |what: &str| {
-        let printable = String::from_utf8_lossy(value);
-        Err(format!("malformed grpc-timeout: transport: timeout {what}: {printable:?}"))
-    };
+fn duration(value: &[u8]) -> Result<Duration, TimeoutError> {
+    let printable = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (digits, unit) = match value {
-        [] | [_] => return wrong("string is too short"),
+        [] | [_] => return Err(TimeoutError::TooShort(printable(value))),
         [digits @ .., unit] if digits.len() <= 8 => (digits, unit),
-        _ => return wrong("string is too long"),
+        _ => return Err(TimeoutError::TooLong(printable(value))),
     };
     let nanoseconds: u64 = match unit {
         b'H' => 3_600_000_000_000,
@@ -86,14 +94,12 @@ fn duration(value: &[u8]) -> Result<Duration, String> {
         b'm' => 1_000_000,
         b'u' => 1_000,
         b'n' => 1,
-        _ => return wrong("unit is not recognized"),
+        _ => return Err(TimeoutError::UnknownUnit(printable(value))),
     };
     let mut count = 0;
     for digit in digits {
         if !digit.is_ascii_digit() {
-            let printable = String::from_utf8_lossy(digits);
-            let what = format!("strconv.ParseUint: parsing {printable:?}: invalid syntax");
-            return Err(format!("malformed grpc-timeout: {what}"));
+            return Err(TimeoutError::NotANumber(printable(digits)));
         }
         count = count * 10 + u64::from(digit - b'0');
     }
@@ -147,7 +153,7 @@ pub(crate) fn reject_non_grpc<B>(flavor: ServerFlavor, request: &Request<B>) -> 
         }
         ServerFlavor::Status if !is_grpc_type(headers) => unsupported(),
         ServerFlavor::Status => match timeout(headers) {
-            Err(text) => malformed(flavor, &text),
+            Err(error) => malformed(flavor, &error.to_string()),
             Ok(_) => not_allowed(&format!(
                 "Received a HEADERS frame with :method {printable:?} which should be POST"
             )),
@@ -294,13 +300,14 @@ mod tests {
             ("1_0S", wrong("strconv.ParseUint: parsing \"1_0\": invalid syntax")),
         ];
         for (value, expected) in cases {
-            assert_eq!(duration(value.as_bytes()), expected, "{value}");
+            let parsed = duration(value.as_bytes()).map_err(|error| error.to_string());
+            assert_eq!(parsed, expected, "{value}");
         }
         let mut headers = HeaderMap::new();
         assert_eq!(timeout(&headers), Ok(None));
         headers.append(GRPC_TIMEOUT, HeaderValue::from_static("1H"));
         headers.append(GRPC_TIMEOUT, HeaderValue::from_static("2H"));
-        assert_eq!(timeout(&headers), hours(1).map(Some));
+        assert_eq!(timeout(&headers), Ok(Some(Duration::from_secs(3600))));
         headers.append(GRPC_TIMEOUT, HeaderValue::from_static("x"));
         assert!(timeout(&headers).is_err());
     }

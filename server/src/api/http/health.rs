@@ -5,6 +5,7 @@ use proto::etcdserverpb::{AlarmType, RangeRequest};
 
 use crate::member::Member;
 use crate::member::auth::Caller;
+use crate::member::error::ServeError;
 
 /// A check of `/livez` or `/readyz`. The variants are in the order in which the response lists
 /// them.
@@ -41,32 +42,51 @@ impl ProbeCheck {
         }
     }
 
-    async fn run(self, member: &Member) -> Result<(), String> {
+    async fn run(self, member: &Member) -> Result<(), CheckError> {
         match self {
             ProbeCheck::DataCorruption => {
                 let corrupt = AlarmType::Corrupt as i32;
                 match member.reader().alarms().iter().any(|alarm| alarm.alarm == corrupt) {
-                    true => Err("alarm activated: CORRUPT".to_owned()),
-                    false => member.reader().damage().map_or(Ok(()), Err),
+                    true => Err(CheckError::CorruptAlarm),
+                    false => member
+                        .reader()
+                        .damage()
+                        .map_or(Ok(()), |damage| Err(CheckError::Damaged(damage))),
                 }
             }
-            ProbeCheck::SerializableRead => probe_read(member, true).await,
+            ProbeCheck::SerializableRead => Ok(probe_read(member, true).await?),
             // Compat: this is the check that fails in etcd when the disk hangs.
             ProbeCheck::LinearizableRead => match member.disk_stall() {
-                Some(stall) => Err(stall.to_owned()),
-                None => probe_read(member, false).await,
+                Some(stall) => Err(CheckError::DiskStalled(stall)),
+                None => Ok(probe_read(member, false).await?),
             },
             ProbeCheck::NonLearner => match member.is_learner() {
-                true => Err("not supported for learner".to_owned()),
+                true => Err(CheckError::Learner),
                 false => Ok(()),
             },
         }
     }
 }
 
+/// The reason why a check failed. The message is part of the response.
+#[derive(Debug, thiserror::Error)]
+enum CheckError {
+    #[error("alarm activated: CORRUPT")]
+    CorruptAlarm,
+    /// A read found corrupt data, which the store describes.
+    #[error("{0}")]
+    Damaged(String),
+    #[error("{0}")]
+    DiskStalled(&'static str),
+    #[error("not supported for learner")]
+    Learner,
+    #[error(transparent)]
+    Read(#[from] ServeError),
+}
+
 /// Checks that the member can serve a read. Compat: this is the range request that etcd sends to
 /// itself, limited to one key and without values.
-async fn probe_read(member: &Member, serializable: bool) -> Result<(), String> {
+async fn probe_read(member: &Member, serializable: bool) -> Result<(), ServeError> {
     let range = RangeRequest {
         key: vec![0].into(),
         keys_only: true,
@@ -74,7 +94,7 @@ async fn probe_read(member: &Member, serializable: bool) -> Result<(), String> {
         serializable,
         ..Default::default()
     };
-    member.range(&Caller::member(), range).await.map(drop).map_err(|error| error.to_string())
+    member.range(&Caller::member(), range).await.map(drop)
 }
 
 /// The outcome of a group of checks.

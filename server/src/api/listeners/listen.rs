@@ -27,7 +27,7 @@ pub trait ConnectionFilter: std::fmt::Debug + Send + Sync {
     /// Checks the connection from `remote` to `local`. May block.
     ///
     /// *Errors*: the reason for the rejection, for the log.
-    fn check(&self, remote: SocketAddr, local: SocketAddr) -> Result<(), String>;
+    fn check(&self, remote: SocketAddr, local: SocketAddr) -> io::Result<()>;
 }
 
 /// A bound address that does not listen yet: clients are refused at once instead of hanging.
@@ -255,8 +255,7 @@ impl Listener {
     async fn check(&self, stream: &TcpStream, remote: SocketAddr) -> io::Result<()> {
         let Some(filter) = self.filter.clone() else { return Ok(()) };
         let local = stream.local_addr()?;
-        let verdict = tokio::task::spawn_blocking(move || filter.check(remote, local)).await?;
-        verdict.map_err(io::Error::other)?;
+        tokio::task::spawn_blocking(move || filter.check(remote, local)).await??;
         // Order: check that the connection is still open after the filter has run. If it was reset
         // in the meantime, the filter may have checked a new connection between the same addresses.
         stream.peer_addr().map(drop)

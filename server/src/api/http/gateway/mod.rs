@@ -10,6 +10,7 @@ mod fuzz;
 mod number;
 mod paths;
 mod read;
+mod read_error;
 mod responses;
 mod scan;
 mod schema;
@@ -216,7 +217,7 @@ impl GatewayCall<'_> {
         if rest == TrailingBytes::Drained {
             while let Some(Ok(_)) = body.next().await {}
         }
-        message.map_err(Status::invalid_argument)
+        message.map_err(|error| Status::invalid_argument(error.to_string()))
     }
 
     fn request(&self, body: tonic::body::Body) -> Request<tonic::body::Body> {

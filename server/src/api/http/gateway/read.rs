@@ -13,19 +13,14 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::number;
+use super::read_error::{Position, ReadError};
 use super::schema::{FieldKind, MessageField, MessageIndex, Schema};
 
 /// The maximum nesting depth of messages. It matches the limit of the services' protobuf decoder.
 const DEPTH_MAX: usize = 100;
 
 /// Parses a complete JSON value as a message and returns its protobuf encoding.
-///
-/// *Errors*: the error message for the client.
-pub(super) fn message(
-    schema: &Schema,
-    index: MessageIndex,
-    text: &[u8],
-) -> Result<Vec<u8>, String> {
+pub(super) fn message(schema: &Schema, index: MessageIndex, text: &[u8]) -> ReadResult<Vec<u8>> {
     let mut reader = RequestReader { schema, text, at: 0 };
     let mut encoded = Vec::with_capacity(text.len());
     reader.message(index, DEPTH_MAX, &mut encoded)?;
@@ -38,12 +33,12 @@ struct RequestReader<'a> {
     at: usize,
 }
 
-type ReadResult<T> = Result<T, String>;
+type ReadResult<T> = Result<T, ReadError>;
 
 impl<'a> RequestReader<'a> {
     fn message(&mut self, index: MessageIndex, depth: usize, out: &mut Vec<u8>) -> ReadResult<()> {
         if depth == 0 {
-            return Err("proto: exceeded max recursion depth".to_owned());
+            return Err(ReadError::TooDeep);
         }
         if self.peek() != b'{' {
             return Err(self.unexpected_token());
@@ -61,7 +56,7 @@ impl<'a> RequestReader<'a> {
             match after {
                 b',' => {}
                 b'}' => return Ok(()),
-                _ => return Err(UNEXPECTED_EOF.to_owned()),
+                _ => return Err(ReadError::UnexpectedEof),
             }
         }
     }
@@ -79,7 +74,7 @@ impl<'a> RequestReader<'a> {
         let name = self.string()?;
         let raw = &self.text[start..self.at];
         if self.peek() != b':' {
-            return Err(UNEXPECTED_EOF.to_owned());
+            return Err(ReadError::UnexpectedEof);
         }
         self.at += 1;
         let schema = self.schema;
@@ -87,8 +82,8 @@ impl<'a> RequestReader<'a> {
             return self.skip_value();
         };
         if !insert_if_new(&mut seen.numbers, field.number) {
-            let raw = String::from_utf8_lossy(raw);
-            return Err(self.error_at(start, &format!("duplicate field {raw}")));
+            let (at, name) = (Position::new(self.text, start), printable(raw));
+            return Err(ReadError::DuplicateField { at, name });
         }
         if self.peek() == b'n' {
             self.at += self.token_len();
@@ -100,9 +95,8 @@ impl<'a> RequestReader<'a> {
         if let Some(oneof) = &field.oneof
             && !insert_if_new(&mut seen.oneofs, oneof.clone())
         {
-            let raw = String::from_utf8_lossy(raw);
-            let text = format!("error parsing {raw}, oneof {oneof} is already set");
-            return Err(self.error_at(start, &text));
+            let (at, name) = (Position::new(self.text, start), printable(raw));
+            return Err(ReadError::OneofAlreadySet { at, name, oneof: oneof.clone() });
         }
         self.single(field, depth, field.presence, out)
     }
@@ -123,7 +117,7 @@ impl<'a> RequestReader<'a> {
             match after {
                 b',' => {}
                 b']' => return Ok(()),
-                _ => return Err(UNEXPECTED_EOF.to_owned()),
+                _ => return Err(ReadError::UnexpectedEof),
             }
         }
     }
@@ -225,7 +219,7 @@ impl<'a> RequestReader<'a> {
                 }
                 b'"' => drop(self.string()?),
                 b',' | b':' => self.at += 1,
-                0 => return Err(UNEXPECTED_EOF.to_owned()),
+                0 => return Err(ReadError::UnexpectedEof),
                 _ => self.at += self.token_len().max(1),
             }
             if depth == 0 {
@@ -257,7 +251,7 @@ impl<'a> RequestReader<'a> {
         let start = self.at;
         let rest = self.text.get(start + 1..).unwrap_or_default();
         let end = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
-        let end = end.ok_or_else(|| UNEXPECTED_EOF.to_owned())?;
+        let end = end.ok_or(ReadError::UnexpectedEof)?;
         if rest[end] == b'"' {
             self.at = start + 1 + end + 1;
             let text = std::str::from_utf8(&rest[..end]);
@@ -272,7 +266,7 @@ impl<'a> RequestReader<'a> {
         loop {
             let rest = &self.text[self.at..];
             let end = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
-            let end = end.ok_or_else(|| UNEXPECTED_EOF.to_owned())?;
+            let end = end.ok_or(ReadError::UnexpectedEof)?;
             let plain = std::str::from_utf8(&rest[..end]).map_err(|_| self.invalid_utf8(start))?;
             text.push_str(plain);
             self.at += end;
@@ -295,20 +289,20 @@ impl<'a> RequestReader<'a> {
             Some(b't') => '\t',
             Some(b'u') => return self.unicode(start),
             Some(other) => char::from(*other),
-            None => return Err(UNEXPECTED_EOF.to_owned()),
+            None => return Err(ReadError::UnexpectedEof),
         };
         self.at += 2;
         Ok(simple)
     }
 
     fn unicode(&mut self, start: usize) -> ReadResult<char> {
-        let first = self.hex(self.at).ok_or_else(|| UNEXPECTED_EOF.to_owned())?;
+        let first = self.hex(self.at).ok_or(ReadError::UnexpectedEof)?;
         self.at += 6;
         if !(0xd800..0xe000).contains(&first) {
             return char::from_u32(first).ok_or_else(|| self.bad_escape(start));
         }
         if self.text.len() < self.at + 6 {
-            return Err(UNEXPECTED_EOF.to_owned());
+            return Err(ReadError::UnexpectedEof);
         }
         let second = match &self.text[self.at..self.at + 2] {
             b"\\u" => self.hex(self.at).filter(|second| (0xdc00..0xe000).contains(second)),
@@ -327,22 +321,22 @@ impl<'a> RequestReader<'a> {
         u32::from_str_radix(digits, 16).ok()
     }
 
-    fn bad_escape(&self, start: usize) -> String {
+    fn bad_escape(&self, start: usize) -> ReadError {
         let end = self.text.len().min(self.at + 6);
-        let code = String::from_utf8_lossy(&self.text[self.at..end]);
-        self.syntax_error_at(start, &format!("invalid escape code {code:?} in string"))
+        let code = printable(&self.text[self.at..end]);
+        ReadError::InvalidEscape { at: Position::new(self.text, start), code }
     }
 
-    fn invalid_utf8(&self, start: usize) -> String {
-        self.syntax_error_at(start, "invalid UTF-8 in string")
+    fn invalid_utf8(&self, start: usize) -> ReadError {
+        ReadError::InvalidUtf8 { at: Position::new(self.text, start) }
     }
 
-    fn unexpected_token(&self) -> String {
-        let token = String::from_utf8_lossy(self.token());
-        self.syntax_error_at(self.at, &format!("unexpected token {token}"))
+    fn unexpected_token(&self) -> ReadError {
+        let token = printable(self.token());
+        ReadError::UnexpectedToken { at: Position::new(self.text, self.at), token }
     }
 
-    fn invalid_value(&mut self, field: &MessageField) -> String {
+    fn invalid_value(&mut self, field: &MessageField) -> ReadError {
         self.skip_spaces();
         let start = self.at;
         if self.peek() == b'"'
@@ -351,9 +345,9 @@ impl<'a> RequestReader<'a> {
             return error;
         }
         self.at = start;
-        let (kind, name) = (field.kind.name(), &field.json_name);
-        let token = String::from_utf8_lossy(self.token());
-        self.error_at(start, &format!("invalid value for {kind} field {name}: {token}"))
+        let (kind, name) = (field.kind.name(), field.json_name.clone());
+        let token = printable(self.token());
+        ReadError::InvalidValue { at: Position::new(self.text, start), kind, name, token }
     }
 
     /// Returns the raw text of the token at the current position.
@@ -366,27 +360,7 @@ impl<'a> RequestReader<'a> {
         };
         &rest[..bytes]
     }
-
-    fn error_at(&self, at: usize, text: &str) -> String {
-        let (line, column) = self.position(at);
-        format!("proto: (line {line}:{column}): {text}")
-    }
-
-    fn syntax_error_at(&self, at: usize, text: &str) -> String {
-        let (line, column) = self.position(at);
-        format!("proto: syntax error (line {line}:{column}): {text}")
-    }
-
-    /// Returns the 1-based line and column of an offset. Columns count characters, not bytes.
-    fn position(&self, at: usize) -> (usize, usize) {
-        let before = &self.text[..at.min(self.text.len())];
-        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        let last = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        (line, String::from_utf8_lossy(&before[last..]).chars().count() + 1)
-    }
 }
-
-const UNEXPECTED_EOF: &str = "proto: unexpected EOF";
 
 /// The fields and oneofs of a message that were already parsed. Vectors suffice because etcd's
 /// messages are small.
@@ -394,6 +368,10 @@ const UNEXPECTED_EOF: &str = "proto: unexpected EOF";
 struct SeenFields {
     numbers: Vec<u32>,
     oneofs: Vec<String>,
+}
+
+fn printable(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Adds `value` to `seen`, and returns whether it was not there before.
@@ -466,14 +444,14 @@ mod tests {
     use prost_reflect::DescriptorPool;
     use proto::etcdserverpb as pb;
 
-    fn read(method: (&str, &str), text: &str) -> Result<Vec<u8>, String> {
+    fn read(method: (&str, &str), text: &str) -> ReadResult<Vec<u8>> {
         let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
         let (input, _) = schema.add_method(&pool, method.0, method.1).expect("a known method");
         message(&schema, input, text.as_bytes())
     }
 
-    fn range(text: &str) -> Result<pb::RangeRequest, String> {
+    fn range(text: &str) -> ReadResult<pb::RangeRequest> {
         let bytes = read(("etcdserverpb.KV", "Range"), text)?;
         Ok(pb::RangeRequest::decode(bytes.as_slice()).expect("a valid message"))
     }
@@ -537,14 +515,14 @@ mod tests {
             ),
         ];
         for (text, error) in rows {
-            assert_eq!(range(text), Err(error), "{text}");
+            assert_eq!(range(text).expect_err(text).to_string(), error, "{text}");
         }
         let bytes = [b"{\"\xff\":1}".as_slice()].concat();
         let pool = DescriptorPool::decode(services::DESCRIPTORS).expect("valid descriptors");
         let mut schema = Schema::default();
         let (input, _) = schema.add_method(&pool, "etcdserverpb.KV", "Put").expect("described");
         let text = "proto: syntax error (line 1:2): invalid UTF-8 in string";
-        assert_eq!(message(&schema, input, &bytes), Err(text.to_owned()));
+        assert_eq!(message(&schema, input, &bytes).expect_err(text).to_string(), text);
     }
 
     #[test]
@@ -552,11 +530,11 @@ mod tests {
         let two = r#"{"success":[{"request_put":{},"request_range":{}}]}"#;
         let text = "proto: (line 1:31): error parsing \"request_range\", oneof \
                     etcdserverpb.RequestOp.request is already set";
-        assert_eq!(read(("etcdserverpb.KV", "Txn"), two), Err(text.to_owned()));
+        assert_eq!(read(("etcdserverpb.KV", "Txn"), two).expect_err(text).to_string(), text);
         let deep = r#"{"success":[{"request_txn":"#.repeat(60);
         let deep = format!("{deep}{{}}{}", "}]}".repeat(60));
         let text = "proto: exceeded max recursion depth";
-        assert_eq!(read(("etcdserverpb.KV", "Txn"), &deep), Err(text.to_owned()));
+        assert_eq!(read(("etcdserverpb.KV", "Txn"), &deep).expect_err(text).to_string(), text);
     }
 
     #[test]
