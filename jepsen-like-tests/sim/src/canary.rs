@@ -5,6 +5,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use anyhow::{Result, anyhow};
+
 /// A bug that is injected on purpose, to verify that the simulation's checks detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Canary {
@@ -78,11 +80,11 @@ impl fmt::Display for Canary {
 }
 
 impl FromStr for Canary {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(name: &str) -> Result<Self, String> {
+    fn from_str(name: &str) -> Result<Self> {
         let found = Self::ALL.into_iter().find(|canary| canary.name() == name);
         let known = Self::ALL.map(Canary::name).join(", ");
-        found.ok_or_else(|| format!("no canary is called {name:?}; there are {known}"))
+        found.ok_or_else(|| anyhow!("no canary is called {name:?}; there are {known}"))
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anyhow::{Result, anyhow, bail};
 use parking_lot::Mutex;
 use raft::log::{MemoryLogFiles, RecordKind, SyncTime, inspect_files, voted_term};
 use store::LogId;
@@ -51,34 +52,34 @@ impl Disks {
     /// `voters` is the number of voters known to the member that applied the entry. The quorum may
     /// have been based on one fewer, because a voter may have been added since or a removed voter
     /// may still be counted.
-    pub(crate) fn check(&self, log_id: LogId, voters: usize) -> Result<(), String> {
+    pub(crate) fn check(&self, log_id: LogId, voters: usize) -> Result<()> {
         let mut holders = 0;
         for (member, disk) in self.0.iter().enumerate() {
             let left = disk.files.lock().fork(|| false);
             let held = holds(&left, log_id);
             let held =
-                held.map_err(|error| format!("a power cut would ruin m{member}'s log: {error}"))?;
+                held.map_err(|error| anyhow!("a power cut would ruin m{member}'s log: {error}"))?;
             holders += usize::from(held);
         }
         if holders <= voters.saturating_sub(1) / 2 {
-            return Err(format!("entry {log_id} was applied but is durable on {holders} members"));
+            bail!("entry {log_id} was applied but is durable on {holders} members");
         }
         Ok(())
     }
 
     /// Checks that the member's vote in `term` would survive if the member lost power now.
-    pub(crate) fn check_vote(&self, member: usize, term: u64) -> Result<(), String> {
+    pub(crate) fn check_vote(&self, member: usize, term: u64) -> Result<()> {
         let left = self.0[member].files.lock().fork(|| false);
         let known = voted_term(&left);
-        let known = known.map_err(|error| format!("a power cut would ruin its log: {error}"))?;
+        let known = known.map_err(|error| anyhow!("a power cut would ruin its log: {error}"))?;
         match known >= Some(term) {
             true => Ok(()),
-            false => Err(format!("voted in term {term}; a power cut would leave {known:?}")),
+            false => Err(anyhow!("voted in term {term}; a power cut would leave {known:?}")),
         }
     }
 }
 
-fn holds(files: &MemoryLogFiles, log_id: LogId) -> Result<bool, String> {
+fn holds(files: &MemoryLogFiles, log_id: LogId) -> Result<bool> {
     // Log files number their entries from 0, while `LogId` starts at 1.
     let index = log_id.index - 1;
     let mut terms = BTreeMap::new();
@@ -89,7 +90,7 @@ fn holds(files: &MemoryLogFiles, log_id: LogId) -> Result<bool, String> {
             terms.insert(position.index, position.term);
         }
     });
-    let report = report.map_err(|error| error.to_string())?;
+    let report = report?;
     let purged = report.purged.is_some_and(|purged| purged.index >= index);
     let kept = report.entries.contains(&index) && terms.get(&index) == Some(&log_id.term);
     Ok(purged || kept)

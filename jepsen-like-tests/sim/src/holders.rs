@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use anyhow::{Result, anyhow};
 use futures::stream;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest};
 use proto::log::command::Request;
@@ -127,7 +128,7 @@ impl Holder {
         self.world().note(format_args!("h{} {} {what}", self.number, process.observer.process));
     }
 
-    fn check(&self, process: &SimProcess, outcome: Result<(), String>) {
+    fn check(&self, process: &SimProcess, outcome: Result<()>) {
         self.world().check(process.observer.process, outcome);
     }
 
@@ -227,7 +228,7 @@ impl Holder {
         let most = held.ttl + EXTENSION_MAX;
         if Duration::from_secs(rest.unsigned_abs()) > most {
             let id = held.id;
-            self.check(&process, Err(format!("lease {id} has {rest} s of at most {most:?}")));
+            self.check(&process, Err(anyhow!("lease {id} has {rest} s of at most {most:?}")));
         }
     }
 }

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use anyhow::{Result, anyhow, bail};
 use bytes::Bytes;
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
@@ -57,20 +58,20 @@ impl LeaseBook {
     }
 
     /// Records and checks a renewal that was sent at `sent` and acknowledged with `ttl`.
-    pub(crate) fn renewed(&mut self, id: i64, sent: Instant, ttl: Duration) -> Result<(), String> {
+    pub(crate) fn renewed(&mut self, id: i64, sent: Instant, ttl: Duration) -> Result<()> {
         let Some(noted) = self.leases.get_mut(&id) else { return Ok(()) };
         if ttl != noted.ttl {
-            return Err(format!("lease {id} was renewed for {ttl:?}, but granted {:?}", noted.ttl));
+            bail!("lease {id} was renewed for {ttl:?}, but granted {:?}", noted.ttl);
         }
         let promised = sent + ttl;
         if let Some(ended) = noted.ended {
             if ended < sent {
                 let late = sent - ended;
-                return Err(format!("lease {id} was renewed {late:?} after its end"));
+                bail!("lease {id} was renewed {late:?} after its end");
             }
             if !noted.revoke_requested && ended < promised {
                 let early = promised - ended;
-                return Err(format!("lease {id} was renewed, and ended {early:?} early"));
+                bail!("lease {id} was renewed, and ended {early:?} early");
             }
         }
         noted.promised = noted.promised.max(promised);
@@ -78,10 +79,10 @@ impl LeaseBook {
     }
 
     /// Checks that a lease has really ended, after a member reported to a client that it is gone.
-    pub(crate) fn reported_gone(&self, id: i64) -> Result<(), String> {
+    pub(crate) fn reported_gone(&self, id: i64) -> Result<()> {
         match self.leases.get(&id) {
             Some(noted) if noted.seen && noted.ended.is_none() => {
-                Err(format!("lease {id} lives, but is gone"))
+                Err(anyhow!("lease {id} lives, but is gone"))
             }
             _ => Ok(()),
         }
@@ -89,7 +90,7 @@ impl LeaseBook {
 
     /// Follows new revisions to track which lease holds which key. Revisions that were already seen
     /// are skipped.
-    pub(crate) fn follow(&mut self, events: &[RevisionEvents]) -> Result<(), String> {
+    pub(crate) fn follow(&mut self, events: &[RevisionEvents]) -> Result<()> {
         for made in events {
             if made.revision.0 > self.revision {
                 self.revision = made.revision.0;
@@ -99,7 +100,7 @@ impl LeaseBook {
         Ok(())
     }
 
-    fn follow_one(&mut self, made: &RevisionEvents) -> Result<(), String> {
+    fn follow_one(&mut self, made: &RevisionEvents) -> Result<()> {
         let mut freed = BTreeSet::new();
         for event in made.events.iter() {
             let lease = match event.kind {
@@ -125,7 +126,7 @@ impl LeaseBook {
     /// skipped.
     ///
     /// The keys of the leases in the book are deleted only together with their lease.
-    pub(crate) fn state(&mut self, index: u64, living: &BTreeSet<i64>) -> Result<(), String> {
+    pub(crate) fn state(&mut self, index: u64, living: &BTreeSet<i64>) -> Result<()> {
         if index <= self.index {
             return Ok(());
         }
@@ -139,17 +140,15 @@ impl LeaseBook {
             }
             noted.ended = Some(now);
             if let Some((key, _)) = self.attached.iter().find(|(_, lease)| *lease == id) {
-                return Err(format!("lease {id} is gone, but its key {key:?} stays"));
+                bail!("lease {id} is gone, but its key {key:?} stays");
             }
             if noted.freed.len() > 1 || noted.freed.values().any(|alone| !alone) {
                 let freed = &noted.freed;
-                return Err(format!(
-                    "the keys of lease {id} did not go alone and at once: {freed:?}"
-                ));
+                bail!("the keys of lease {id} did not go alone and at once: {freed:?}");
             }
             if !noted.revoke_requested && now < noted.promised {
                 let early = noted.promised - now;
-                return Err(format!("lease {id} of {:?} ended {early:?} early", noted.ttl));
+                bail!("lease {id} of {:?} ended {early:?} early", noted.ttl);
             }
         }
         Ok(())
@@ -175,9 +174,9 @@ pub(crate) fn ids(leases: Vec<store::LeaseInfo>) -> BTreeSet<i64> {
     leases.into_iter().map(|store::LeaseInfo { id: LeaseId(id), .. }| id).collect()
 }
 
-fn lease_of(kv: &Bytes) -> Result<i64, String> {
+fn lease_of(kv: &Bytes) -> Result<i64> {
     let kv = KeyValue::decode(kv.clone());
-    kv.map(|kv| kv.lease).map_err(|error| format!("an event that is no key-value: {error}"))
+    kv.map(|kv| kv.lease).map_err(|error| anyhow!("an event that is no key-value: {error}"))
 }
 
 #[cfg(test)]
@@ -210,7 +209,7 @@ mod tests {
     async fn a_lease_ends_no_earlier_than_promised() {
         let mut book = granted(7);
         tokio::time::advance(TTL).await;
-        assert_eq!(book.state(2, &BTreeSet::new()), Ok(()));
+        book.state(2, &BTreeSet::new()).expect("no violation");
         let mut book = granted(7);
         let sent = Instant::now();
         tokio::time::advance(TTL / 2).await;
@@ -223,11 +222,11 @@ mod tests {
     async fn renewal_extends_the_lease_and_is_invalid_after_expiry() {
         let mut book = granted(7);
         tokio::time::advance(TTL / 2).await;
-        assert_eq!(book.renewed(7, Instant::now(), TTL), Ok(()));
+        book.renewed(7, Instant::now(), TTL).expect("no violation");
         assert!(book.reported_gone(7).is_err());
         tokio::time::advance(TTL).await;
-        assert_eq!(book.state(2, &BTreeSet::new()), Ok(()));
-        assert_eq!(book.reported_gone(7), Ok(()));
+        book.state(2, &BTreeSet::new()).expect("no violation");
+        book.reported_gone(7).expect("no violation");
         tokio::time::advance(Duration::from_millis(1)).await;
         assert!(book.renewed(7, Instant::now(), TTL).is_err());
     }
@@ -236,7 +235,7 @@ mod tests {
     async fn revoked_lease_may_end_before_its_ttl() {
         let mut book = granted(7);
         book.record_revoke_request(7);
-        assert_eq!(book.state(2, &BTreeSet::new()), Ok(()));
+        book.state(2, &BTreeSet::new()).expect("no violation");
     }
 
     #[tokio::test(start_paused = true)]
@@ -254,7 +253,7 @@ mod tests {
             book.state(2, &BTreeSet::new())
         };
         let together = revision(5, &[delete("a"), delete("b")]);
-        assert_eq!(ends_with(&[together]), Ok(()));
+        ends_with(&[together]).expect("no violation");
         let apart = [revision(5, &[delete("a")]), revision(6, &[delete("b")])];
         assert!(ends_with(&apart).is_err());
         assert!(ends_with(&[]).is_err(), "both stay");

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Result, anyhow};
 use checkers::history::StoreChange;
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
@@ -35,43 +36,44 @@ const FIRST_REVISION: i64 = 2;
 
 impl Ledger {
     /// Records or checks an applied entry. Returns true if the entry is new.
-    pub(crate) fn applied(&mut self, log_id: LogId, digest: Digest) -> Result<bool, String> {
+    pub(crate) fn applied(&mut self, log_id: LogId, digest: Digest) -> Result<bool> {
         match self.entries.get(&log_id.index) {
             None => {
                 self.entries.insert(log_id.index, (log_id, digest));
                 Ok(true)
             }
             Some(known) if *known == (log_id, digest) => Ok(false),
-            Some((known, right)) => Err(format!(
+            Some((known, right)) => Err(anyhow!(
                 "entry {log_id} was applied with digest {digest}, but it was {known} with {right}"
             )),
         }
     }
 
     /// Records a published revision, or checks it against the earlier record.
-    pub(crate) fn published(&mut self, events: &RevisionEvents) -> Result<(), String> {
+    pub(crate) fn published(&mut self, events: &RevisionEvents) -> Result<()> {
         let revision = events.revision.0;
         let written = written(events)?;
         match self.revisions.get(&revision) {
             Some(known) if *known == written => Ok(()),
-            Some(known) => Err(format!(
+            Some(known) => Err(anyhow!(
                 "revision {revision} changed {:?}, but it had changed {:?}",
-                written.changes, known.changes
+                written.changes,
+                known.changes
             )),
             None if revision == self.newest() + 1 => {
                 self.revisions.insert(revision, written);
                 Ok(())
             }
-            None => Err(format!("revision {revision} was made after {}", self.newest())),
+            None => Err(anyhow!("revision {revision} was made after {}", self.newest())),
         }
     }
 
     /// Records or checks the leader of a term. Returns true if the term is new.
-    pub(crate) fn leads(&mut self, term: u64, leader: u64) -> Result<bool, String> {
+    pub(crate) fn leads(&mut self, term: u64, leader: u64) -> Result<bool> {
         match self.leaders.insert(term, leader) {
             None => Ok(true),
             Some(known) if known == leader => Ok(false),
-            Some(known) => Err(format!("term {term} is led by {leader:x} and by {known:x}")),
+            Some(known) => Err(anyhow!("term {term} is led by {leader:x} and by {known:x}")),
         }
     }
 
@@ -112,11 +114,11 @@ impl Ledger {
     }
 }
 
-fn written(events: &RevisionEvents) -> Result<RevisionChanges, String> {
+fn written(events: &RevisionEvents) -> Result<RevisionChanges> {
     let mut changes = Vec::with_capacity(events.events.len());
     for event in events.events.iter() {
         let kv = KeyValue::decode(event.kv.clone())
-            .map_err(|error| format!("an event that is no key-value: {error}"))?;
+            .map_err(|error| anyhow!("an event that is no key-value: {error}"))?;
         changes.push(change(&kv, event.kind == EventKind::Delete));
     }
     let encoded = events.events.iter().map(|event| event.kv.clone()).collect();
@@ -163,8 +165,8 @@ mod tests {
     #[test]
     fn a_position_has_one_digest_and_one_term() {
         let mut ledger = Ledger::default();
-        assert_eq!(ledger.applied(at(1, 1), Digest(7)), Ok(true));
-        assert_eq!(ledger.applied(at(1, 1), Digest(7)), Ok(false));
+        assert_eq!(ledger.applied(at(1, 1), Digest(7)).ok(), Some(true));
+        assert_eq!(ledger.applied(at(1, 1), Digest(7)).ok(), Some(false));
         assert!(ledger.applied(at(1, 1), Digest(8)).is_err());
         assert!(ledger.applied(at(2, 1), Digest(7)).is_err());
     }
@@ -173,10 +175,10 @@ mod tests {
     fn revisions_follow_one_another_and_never_change() {
         let mut ledger = Ledger::default();
         assert!(ledger.published(&put(3, "a")).is_err());
-        assert_eq!(ledger.published(&put(2, "a")), Ok(()));
-        assert_eq!(ledger.published(&put(2, "a")), Ok(()));
+        ledger.published(&put(2, "a")).expect("no violation");
+        ledger.published(&put(2, "a")).expect("no violation");
         assert!(ledger.published(&put(2, "b")).is_err());
-        assert_eq!(ledger.published(&put(3, "b")), Ok(()));
+        ledger.published(&put(3, "b")).expect("no violation");
         assert_eq!(ledger.value("k", 2), Some((2, "a")));
         assert_eq!(ledger.value("k", 9), Some((3, "b")));
         assert_eq!(ledger.value("k", 1), None);
@@ -185,8 +187,8 @@ mod tests {
     #[test]
     fn a_term_has_one_leader() {
         let mut ledger = Ledger::default();
-        assert_eq!(ledger.leads(1, 5), Ok(true));
-        assert_eq!(ledger.leads(1, 5), Ok(false));
+        assert_eq!(ledger.leads(1, 5).ok(), Some(true));
+        assert_eq!(ledger.leads(1, 5).ok(), Some(false));
         assert!(ledger.leads(1, 6).is_err());
     }
 }

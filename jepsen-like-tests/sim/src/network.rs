@@ -290,7 +290,7 @@ impl SharedNetwork {
     pub(crate) fn inspect(&self, to: usize, request: &mut peer::AppendRequest) {
         if let Some(vote) = request.vote.as_ref().filter(|vote| vote.committed) {
             let noted = self.world.ledger.lock().leads(vote.term, vote.voted_for);
-            if noted == Ok(true) {
+            if matches!(noted, Ok(true)) {
                 self.world.note(format_args!("term {} led by {:x}", vote.term, vote.voted_for));
             }
             self.world.check("network", noted.map(drop));

@@ -2,6 +2,7 @@
 //!
 //! Must not know: members, or which client caused a prohibition.
 
+use anyhow::{Result, bail};
 use proto::etcdserverpb::AlarmType;
 use store::{EventKind, Reader, RevisionEvents};
 
@@ -35,16 +36,14 @@ impl Prohibitions {
     }
 
     /// Checks that none of the events violates these prohibitions.
-    pub(crate) fn check(self, events: &[RevisionEvents]) -> Result<(), String> {
+    pub(crate) fn check(self, events: &[RevisionEvents]) -> Result<()> {
         for batch in events {
             let revision = batch.revision;
             if self.adding && batch.events.iter().any(|event| event.kind == EventKind::Put) {
-                return Err(format!(
-                    "revision {revision} sets a key, but the NOSPACE alarm is active"
-                ));
+                bail!("revision {revision} sets a key, but the NOSPACE alarm is active");
             }
             if self.strangers && batch.events.iter().any(|event| event.key == STRANGERS_KEY) {
-                return Err(format!("revision {revision} was made by a stranger"));
+                bail!("revision {revision} was made by a stranger");
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 //! Invariant: an error that leaves the outcome of a request unknown is classified as unknown. Must
 //! not know: the history.
 
+use anyhow::Result;
 use bytes::Bytes;
 use checkers::history::ReadValue;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -180,11 +181,8 @@ pub(crate) fn failed_swap_value(response: &TxnResponse) -> Option<ReadValue> {
 }
 
 /// Reads a key directly from a member's state.
-pub(crate) fn read_from_state(
-    reader: &store::Reader,
-    key: &str,
-) -> Result<Option<ReadValue>, String> {
-    let response = reader.range(&range(key)).map_err(|error| error.to_string())?;
+pub(crate) fn read_from_state(reader: &store::Reader, key: &str) -> Result<Option<ReadValue>> {
+    let response = reader.range(&range(key))?;
     let first = response.kvs.first().map(|kv| kv.decode()).transpose();
-    Ok(first.map_err(|error| error.to_string())?.as_ref().map(to_read_value))
+    Ok(first?.as_ref().map(to_read_value))
 }

@@ -13,6 +13,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use anyhow::{Result, anyhow, bail};
 use futures::stream;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
@@ -120,7 +121,7 @@ impl SimWatcher {
     /// decides to reconnect.
     ///
     /// *Errors*: a description of the first incorrect response.
-    async fn watch(&mut self, process: &SimProcess) -> Result<(), String> {
+    async fn watch(&mut self, process: &SimProcess) -> Result<()> {
         let (control, requests) = mpsc::unbounded_channel();
         control.send(self.request()).expect("the receiver is alive");
         let requests = stream::unfold(requests, |mut requests| async move {
@@ -152,7 +153,7 @@ impl SimWatcher {
                         return Ok(());
                     }
                 }
-                Ok(None) => return Err("a watch ended without a status".to_owned()),
+                Ok(None) => bail!("a watch ended without a status"),
                 Err(status) => return self.handle_stream_error(&status).await,
             }
             self.pause_between_reads(&control).await;
@@ -161,10 +162,10 @@ impl SimWatcher {
 
     /// Checks the error that ended a watch stream. An error is acceptable only if the member is
     /// stopping or is still a learner.
-    async fn handle_stream_error(&mut self, status: &tonic::Status) -> Result<(), String> {
+    async fn handle_stream_error(&mut self, status: &tonic::Status) -> Result<()> {
         let transient = [EtcdError::Stopped, EtcdError::NotSupportedForLearner];
         if transient.iter().all(|error| status.message() != error.message()) {
-            return Err(format!("a watch failed: {status}"));
+            bail!("a watch failed: {status}");
         }
         clock::pass(self.dice.millis(1, 100)).await;
         Ok(())
@@ -195,7 +196,7 @@ impl SimWatcher {
         }
     }
 
-    fn report(&self, process: &SimProcess, problem: &str) {
+    fn report(&self, process: &SimProcess, problem: &anyhow::Error) {
         let observer = &process.observer;
         if !observer.is_disregarded() {
             let process = observer.process;
@@ -206,11 +207,7 @@ impl SimWatcher {
     }
 
     /// Checks a watch response. Returns false if the stream has ended.
-    fn handle_response(
-        &mut self,
-        process: &SimProcess,
-        response: WatchResponse,
-    ) -> Result<bool, String> {
+    fn handle_response(&mut self, process: &SimProcess, response: WatchResponse) -> Result<bool> {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if response.canceled {
             return self.handle_canceled(&response);
@@ -232,7 +229,7 @@ impl SimWatcher {
         Ok(true)
     }
 
-    fn handle_canceled(&mut self, response: &WatchResponse) -> Result<bool, String> {
+    fn handle_canceled(&mut self, response: &WatchResponse) -> Result<bool> {
         let compacted = response.compact_revision;
         match self.next {
             Some(next) if compacted > next => {
@@ -240,30 +237,30 @@ impl SimWatcher {
                 self.reached.fetch_max(compacted - 1, Ordering::Relaxed);
                 Ok(false)
             }
-            next => Err(format!(
+            next => Err(anyhow!(
                 "canceled at {next:?}: compacted {compacted}, reason {:?}",
                 response.cancel_reason
             )),
         }
     }
 
-    fn handle_progress(&self, revision: i64) -> Result<bool, String> {
+    fn handle_progress(&self, revision: i64) -> Result<bool> {
         match self.next {
             Some(next) if revision < next => Ok(true),
             // A new store has no event at its first revision.
             Some(1) if revision == 1 => Ok(true),
-            next => Err(format!("progress {revision}, but the next expected revision is {next:?}")),
+            next => Err(anyhow!("progress {revision}, but the next expected revision is {next:?}")),
         }
     }
 
-    fn handle_events(&mut self, process: &SimProcess, events: &[Event]) -> Result<(), String> {
+    fn handle_events(&mut self, process: &SimProcess, events: &[Event]) -> Result<()> {
         let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         for events in events.chunk_by(|one, other| revision_of(one) == revision_of(other)) {
             let revision = revision_of(&events[0]);
             // A new store starts at revision 1, which no write created.
             let next = self.next.map(|next| next.max(2));
             if next != Some(revision) {
-                return Err(format!("received revision {revision}, but {next:?} is next"));
+                bail!("received revision {revision}, but {next:?} is next");
             }
             self.compare(process, revision, events)?;
             self.next = Some(revision + 1);
@@ -274,7 +271,7 @@ impl SimWatcher {
         Ok(())
     }
 
-    fn compare(&self, process: &SimProcess, revision: i64, events: &[Event]) -> Result<(), String> {
+    fn compare(&self, process: &SimProcess, revision: i64, events: &[Event]) -> Result<()> {
         let ledger = self.cluster.world.ledger.lock();
         let is_delete = |event: &Event| event.r#type == i32::from(EventType::Delete);
         let actual =
@@ -282,9 +279,7 @@ impl SimWatcher {
         let actual: Vec<_> = actual.collect();
         let expected = ledger.at(revision).map(|written| &written.changes);
         if expected != Some(&actual) {
-            return Err(format!(
-                "revision {revision} arrived as {actual:?}, expected {expected:?}"
-            ));
+            bail!("revision {revision} arrived as {actual:?}, expected {expected:?}");
         }
         let compacted = process.reader().compacted_revision().0;
         for (event, change) in events.iter().zip(&actual).filter(|_| self.prev_kv) {
@@ -293,7 +288,7 @@ impl SimWatcher {
             let expected = before.map(|(at, value)| (at, value.as_bytes()));
             // The previous value may have been removed by a compaction.
             if previous != expected && !(previous.is_none() && compacted >= revision) {
-                return Err(format!("previous value of {change:?} arrived as {previous:?}"));
+                bail!("previous value of {change:?} arrived as {previous:?}");
             }
         }
         Ok(())

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use anyhow::Result;
 use parking_lot::Mutex;
 
 use crate::canary::Canary;
@@ -67,7 +68,7 @@ impl SimWorld {
     }
 
     /// Records a finding if `outcome` is an error.
-    pub(crate) fn check(&self, source: impl fmt::Display, outcome: Result<(), String>) {
+    pub(crate) fn check(&self, source: impl fmt::Display, outcome: Result<()>) {
         if let Err(message) = outcome {
             self.report(format_args!("{source}: {message}"));
         }
