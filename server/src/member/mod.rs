@@ -13,27 +13,21 @@ pub(crate) mod health;
 mod large_reads;
 mod lease;
 pub(crate) mod membership;
+mod propose;
 mod publish;
 mod quota;
+mod read;
+mod start;
 mod tasks;
 mod traffic;
 pub(crate) mod tuning;
 
-use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use prost::Message as _;
-use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, RangeRequest, TxnRequest};
-use proto::log::{Command, CommandHeader, MemberAttributes, command};
-use proto::spliced;
 use proto::status::EtcdError;
-use raft::{Consensus, Leadership, ReadIndexError};
-use store::auth::Call;
-use store::{LeaseId, Reader, Response, Revision, StorageError, validate};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use raft::{Consensus, Leadership};
+use store::{LeaseId, Reader, Revision};
 use tokio::sync::{Semaphore, watch as channel};
 
 use crate::clock::Clock;
@@ -41,20 +35,19 @@ use crate::config::ServerConfig;
 use crate::metrics::ServerMetrics;
 use crate::metrics::calls::Calls;
 use crate::metrics::counts::AppliedCounts;
-use crate::metrics::peers::{MeteredHandler, MeteredTransport, PeerMeters};
+use crate::metrics::peers::{MeteredHandler, PeerMeters};
 use crate::random::SeededNumbers;
 use crate::spans::Spans;
 use crate::tls::Tls;
-use auth::{Auth, Caller, CallerIdentity, SimpleTokens};
+use auth::{Auth, SimpleTokens};
 use disk_space::Volumes;
 use error::ServeError;
 use health::StorageHealth;
 use large_reads::ListQueues;
-use lease::{LeaderCallHandler, LeaseExpiry, run_expiry};
+use lease::LeaseExpiry;
 use publish::MemberPublisher;
-use quota::cost_bytes;
+pub use start::{MemberParts, PublisherWrapper};
 use traffic::Traffic;
-use tuning::Tuning;
 
 /// The IDs in the header of every response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,32 +57,6 @@ pub struct Ids {
     /// The ID of this member.
     pub member_id: u64,
 }
-
-/// The dependencies that the caller provides to start a member.
-pub struct MemberParts {
-    /// The storage engines for the state.
-    pub engines: Arc<dyn store::engine::Engines>,
-    /// The files of the Raft log.
-    pub log_files: Arc<dyn raft::log::LogFiles>,
-    /// A directory for snapshots in progress, on the same file system as the engines.
-    pub snapshot_dir: PathBuf,
-    /// The transport to the other members.
-    pub transport: Arc<dyn raft::Transport>,
-    /// The runtime on which consensus runs.
-    pub runtime: raft::RuntimeChoice,
-    /// The clock for lease expiry and auto-compaction.
-    pub clock: Arc<dyn Clock>,
-    /// The seed for all randomness of this member.
-    pub seed: u64,
-    /// Internal settings that have no command-line flag.
-    pub tuning: Tuning,
-    /// An optional wrapper around the publisher; only the simulation sets it.
-    pub publisher_wrapper: Option<PublisherWrapper>,
-}
-
-/// Takes a member's publisher and returns the one that consensus calls instead.
-pub type PublisherWrapper =
-    Box<dyn FnOnce(Arc<dyn raft::Publisher>) -> Arc<dyn raft::Publisher> + Send>;
 
 /// A running cluster member.
 pub struct Member {
@@ -122,116 +89,7 @@ pub struct Member {
     pub(crate) leaderless: channel::Sender<bool>,
 }
 
-/// The result of an applied command.
-pub(crate) struct CommandReply {
-    pub(crate) response: Response,
-    pub(crate) revision: Revision,
-}
-
 impl Member {
-    /// Starts a member's consensus and background tasks on the current runtime.
-    ///
-    /// *Durability*: on return the member takes part in the cluster; it may not know a leader yet.
-    /// *Errors*: consensus failed to start; nothing is left running.
-    pub async fn start(
-        config: ServerConfig,
-        parts: MemberParts,
-    ) -> Result<Arc<Self>, raft::StartError> {
-        let peers = Arc::new(PeerMeters::default());
-        let auth =
-            Auth::open(&config).map_err(|error| raft::StartError::Config(error.to_string()))?;
-        let (clock, tuning) = (Arc::clone(&parts.clock), &parts.tuning);
-        let publishing = Arc::new(MemberPublisher::new(clock, config.auth_token_ttl, tuning));
-        let publisher = Arc::clone(&publishing) as Arc<dyn raft::Publisher>;
-        let spans = config.spans.as_ref().map(Spans::open).transpose();
-        let spans = spans.map_err(|error| raft::StartError::Config(error.to_string()))?;
-        let single_threaded = matches!(parts.runtime, raft::RuntimeChoice::Caller { .. })
-            && Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
-        let raft_parts = raft::ConsensusParts {
-            engines: parts.engines,
-            log_files: parts.log_files,
-            snapshot_dir: parts.snapshot_dir,
-            transport: Arc::new(MeteredTransport::new(parts.transport, Arc::clone(&peers))),
-            publisher: match parts.publisher_wrapper {
-                Some(wrapper) => wrapper(publisher),
-                None => publisher,
-            },
-            runtime: parts.runtime,
-        };
-        let raft_config = raft_config(&config, &parts.tuning, parts.seed);
-        let (consensus, reader) = Consensus::start(raft_config, raft_parts).await?;
-        publishing.open(&reader, parts.tuning.watch_limits_for(&config));
-        consensus
-            .set_pending_limits(config.limits.pending_writes, config.limits.pending_write_bytes);
-        let (cluster_id, member_id) = consensus.ids();
-        let member = Arc::new(Member {
-            ids: Ids { cluster_id: cluster_id.0, member_id: member_id.0 },
-            metrics: ServerMetrics::new(reader.applied_index()),
-            peers,
-            traffic: Arc::default(),
-            list_queues: ListQueues::new(config.limits.concurrent_lists),
-            snapshot_slots: Arc::new(Semaphore::new(config.limits.concurrent_snapshots)),
-            health: StorageHealth::default(),
-            volumes: Volumes::new(),
-            tls: OnceLock::new(),
-            single_threaded,
-            auth,
-            spans,
-            numbers: SeededNumbers::new(parts.seed),
-            clock: parts.clock,
-            stop: channel::Sender::new(false),
-            serves_grpc: channel::Sender::new(true),
-            leaderless: channel::Sender::new(false),
-            config,
-            consensus,
-            reader,
-            publishing,
-        });
-        member.consensus.serve_leader_calls(Arc::new(LeaderCallHandler(Arc::downgrade(&member))));
-        tokio::spawn(run_expiry(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::count_leader_changes(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::monitor_leader_loss(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::run_auto_compaction(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::raise_corruption_alarms(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::time_compactions(Arc::clone(&member)));
-        tokio::spawn(crate::member::health::monitor_storage(Arc::clone(&member)));
-        tokio::spawn(crate::member::publish::scan_history(Arc::clone(&member)));
-        Ok(member)
-    }
-
-    /// Waits until there is a leader and this member's own name and URLs are in the state.
-    ///
-    /// *Errors*: the member was stopped.
-    pub async fn ready(&self) -> Result<(), ServeError> {
-        let attributes = MemberAttributes {
-            member_id: self.ids.member_id,
-            name: self.config.name.clone(),
-            client_urls: self.config.advertise_client_urls.iter().map(|u| u.text.clone()).collect(),
-        };
-        loop {
-            let confirmed = self.read_index().await;
-            if confirmed == Err(ReadIndexError::Stopped) {
-                return Err(EtcdError::Stopped.into());
-            }
-            if confirmed.is_ok() {
-                if self.reader.members().contains(&attributes) {
-                    return Ok(());
-                }
-                let publish_request = command::Request::MemberAttributes(attributes.clone());
-                match self.propose(&Caller::member(), publish_request).await {
-                    Ok(_) => return Ok(()),
-                    Err(ServeError::Etcd(EtcdError::Stopped)) => {
-                        return Err(EtcdError::Stopped.into());
-                    }
-                    Err(error) => tracing::debug!(%error, "own attributes are not published yet"),
-                }
-            }
-            if *self.stop.borrow() {
-                return Err(EtcdError::Stopped.into());
-            }
-        }
-    }
-
     /// Stops the member gracefully: ends the streams, finishes the calls in flight and transfers
     /// leadership.
     ///
@@ -369,183 +227,6 @@ impl Member {
         period + Duration::from_millis(self.numbers.next_positive().unsigned_abs() % tenth)
     }
 
-    /// Waits until a local read sees everything that was committed before the call.
-    pub(crate) async fn read_index(&self) -> Result<(), ReadIndexError> {
-        let confirmed = self.consensus.read_index().await;
-        if let Err(error) = &confirmed {
-            let slow = matches!(error, ReadIndexError::TimedOut);
-            self.metrics.read_indexes_failed.fetch_add(1, Ordering::Relaxed);
-            self.metrics.read_indexes_slow.fetch_add(u64::from(slow), Ordering::Relaxed);
-        }
-        confirmed
-    }
-
-    /// Authorizes and proposes a command, and waits until this member has applied it.
-    ///
-    /// *Errors*: those of [`Member::authorize`] and `RequestTooLarge` mean that nothing was
-    /// proposed; see `ServeError` for the rest.
-    pub(crate) async fn propose(
-        &self,
-        caller: &Caller,
-        request: command::Request,
-    ) -> Result<CommandReply, ServeError> {
-        caller.update_record(|record| record.set_command(&request));
-        let identity = match self.authorize_proposal(caller, Call::from_command(&request)).await {
-            Err(ServeError::Etcd(error)) => {
-                return Err(self.rejection_error(error, &request).into());
-            }
-            result => result?,
-        };
-        self.check_space(cost_bytes(&request)).await?;
-        let reply = self.propose_as(&identity, request, 0).await?;
-        if let (Some(record), Response::DeleteRange(response)) = (caller.record(), &reply.response)
-        {
-            record.set_response_count(response.deleted);
-        }
-        Ok(reply)
-    }
-
-    /// Rejects a write that would exceed the quota or fill the disk, and raises the NOSPACE alarm.
-    /// All members then reject writes until an operator has freed space and cleared the alarm.
-    async fn check_space(&self, cost_bytes: u64) -> Result<(), ServeError> {
-        if cost_bytes == 0 {
-            return Ok(());
-        }
-        let quota_bytes = self.config.quota_backend_bytes;
-        let over_quota = self.reader.sizes().in_use_bytes.saturating_add(cost_bytes) >= quota_bytes;
-        if !over_quota && !self.would_fill_disk(cost_bytes) {
-            return Ok(());
-        }
-        if !self.has_alarm(self.ids.member_id, AlarmType::Nospace) {
-            match over_quota {
-                true => tracing::warn!(quota_bytes, "the quota is used up"),
-                false => self.log_low_disk_space(),
-            }
-            self.raise_alarm(self.ids.member_id, AlarmType::Nospace).await?;
-        }
-        Err(EtcdError::NoSpace.into())
-    }
-
-    /// Returns whether an alarm of this type is active for a member.
-    pub(crate) fn has_alarm(&self, member_id: u64, kind: AlarmType) -> bool {
-        self.reader.alarms().contains(&AlarmMember { member_id, alarm: kind as i32 })
-    }
-
-    /// Raises an alarm for a member by proposing it to the Raft log.
-    pub(crate) async fn raise_alarm(
-        &self,
-        member_id: u64,
-        kind: AlarmType,
-    ) -> Result<(), ServeError> {
-        let alarm = kind as i32;
-        let action = AlarmAction::Activate as i32;
-        let request = AlarmRequest { action, member_id, alarm };
-        self.propose_fenced(command::Request::Alarm(request), 0).await.map(drop)
-    }
-
-    /// Proposes an internal command that takes effect only in `fence_term`, or in any term if that
-    /// is 0.
-    pub(crate) async fn propose_fenced(
-        &self,
-        request: command::Request,
-        fence_term: u64,
-    ) -> Result<CommandReply, ServeError> {
-        self.propose_as(&CallerIdentity::default(), request, fence_term).await
-    }
-
-    /// Proposes a command on behalf of `identity`. This is the only place that sets a command's
-    /// header; a follower forwards it unchanged.
-    pub(crate) async fn propose_as(
-        &self,
-        identity: &CallerIdentity,
-        request: command::Request,
-        fence_term: u64,
-    ) -> Result<CommandReply, ServeError> {
-        let mut command = Command { header: None, request: Some(request) };
-        // Compat: count the size of etcd's header instead of Engram's, so that the size limit is
-        // exactly etcd's.
-        if command.encoded_len() + RAFT_HEADER_BYTES > self.config.max_request_bytes {
-            return Err(EtcdError::RequestTooLarge.into());
-        }
-        command.header = Some(CommandHeader {
-            id: 0,
-            username: identity.username.as_ref().to_owned(),
-            auth_revision: identity.auth_revision,
-            fence_term,
-        });
-        let outcome = self.consensus.propose(command).await.inspect_err(|_| {
-            self.metrics.proposals_failed.fetch_add(1, Ordering::Relaxed);
-        })?;
-        self.publishing.assert_published(outcome.revision);
-        Ok(CommandReply { response: outcome.result?, revision: outcome.revision })
-    }
-
-    /// Authorizes and executes a range request that has already been validated.
-    pub(crate) async fn range(
-        &self,
-        caller: &Caller,
-        request: RangeRequest,
-    ) -> Result<spliced::RangeResponse, ServeError> {
-        caller.update_record(|record| record.set_keys(&request.key, &request.range_end));
-        if !request.serializable {
-            self.read_index().await?;
-        }
-        // Order: authorize after the read index, so that permission changes acknowledged before
-        // this read apply to it.
-        let identity = self.authorize(caller, Call::Range(&request)).await?;
-        let response = if let Some(queue) = self.list_queues.for_range(&self.reader, &request) {
-            let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
-            self.read_blocking(move |reader| reader.range(&request)).await?
-        } else {
-            self.reader.range(&request)?
-        };
-        caller.update_record(|record| record.set_response_count(response.count));
-        self.check_auth_revision(&identity)?;
-        Ok(response)
-    }
-
-    /// Executes a read-only transaction, if the caller may read all of its keys.
-    pub(crate) async fn read_txn(
-        &self,
-        caller: &Caller,
-        request: TxnRequest,
-    ) -> Result<spliced::TxnResponse, ServeError> {
-        caller.update_record(|record| record.set_txn(&request));
-        if !validate::is_serializable(&request) {
-            self.read_index().await?;
-        }
-        let identity = self.authorize(caller, Call::Txn(&request)).await?;
-        let response = if let Some(queue) = self.list_queues.for_txn(&self.reader, &request) {
-            let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
-            self.read_blocking(move |reader| reader.read_txn(&request)).await?
-        } else {
-            self.reader.read_txn(&request)?
-        };
-        self.check_auth_revision(&identity)?;
-        Ok(response)
-    }
-
-    /// Runs a long read on a blocking thread, or in place if there is only one thread.
-    pub(crate) async fn read_blocking<T, E>(
-        &self,
-        read: impl FnOnce(&Reader) -> Result<T, E> + Send + 'static,
-    ) -> Result<T, E>
-    where
-        T: Send + 'static,
-        E: From<StorageError> + Send + 'static,
-    {
-        if self.single_threaded {
-            return read(&self.reader);
-        }
-        let reader = self.reader.clone();
-        match tokio::task::spawn_blocking(move || read(&reader)).await {
-            Ok(response) => response,
-            Err(error) => {
-                Err(StorageError::Engine(format!("a read did not complete: {error}")).into())
-            }
-        }
-    }
-
     /// Waits until this member has physically deleted the key versions that a compaction made
     /// obsolete.
     pub(crate) async fn wait_physically_compacted(
@@ -568,42 +249,3 @@ impl Member {
 
 /// The minimum interval between watch progress notifications. *Source*: etcd.
 const PROGRESS_PERIOD_MIN: Duration = Duration::from_millis(100);
-
-/// The bytes that etcd's envelope adds to a request beyond Engram's encoding, so that both reject
-/// requests from the same size on. Compat: etcd measures its marshalled `InternalRaftRequest`.
-const RAFT_HEADER_BYTES: usize = 13;
-
-fn raft_config(config: &ServerConfig, tuning: &Tuning, seed: u64) -> raft::MemberConfig {
-    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    let initial_cluster = config
-        .initial_cluster
-        .members
-        .iter()
-        .map(|member| raft::InitialMember {
-            name: member.name.clone(),
-            peer_urls: member.peer_urls.iter().map(|url| url.text.clone()).collect(),
-        })
-        .collect();
-    raft::MemberConfig {
-        name: config.name.clone(),
-        cluster_token: config.initial_cluster_token.clone(),
-        initial_cluster,
-        bootstrap: match config.initial_cluster_state {
-            crate::config::ClusterState::New => raft::Bootstrap::New,
-            crate::config::ClusterState::Existing => raft::Bootstrap::Existing,
-        },
-        rules: raft::MembershipRules {
-            strict: config.strict_reconfig_check,
-            learners_max: config.max_learners,
-        },
-        force_new_cluster: config.force_new_cluster,
-        timing: raft::Timing {
-            heartbeat_ms: millis(config.heartbeat_interval),
-            election_ms: millis(config.election_timeout),
-        },
-        retention: raft::Retention { keep_entries: config.snapshot_count, ..tuning.retention },
-        log_limits: tuning.log_limits,
-        bootstrap_timeout: config.election_timeout,
-        seed,
-    }
-}

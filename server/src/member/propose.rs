@@ -1,0 +1,131 @@
+//! The write path of a member: authorizes a command, checks its size and the quota, and proposes
+//! it.
+//!
+//! Invariant: a proposal returns only after its events are published. Must not know: gRPC and HTTP.
+
+use std::sync::atomic::Ordering;
+
+use prost::Message as _;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use proto::log::{Command, CommandHeader, command};
+use proto::status::EtcdError;
+use store::auth::Call;
+use store::{Response, Revision};
+
+use super::Member;
+use super::auth::{Caller, CallerIdentity};
+use super::error::ServeError;
+use super::quota::cost_bytes;
+
+/// The bytes that etcd's envelope adds to a request beyond Engram's encoding, so that both reject
+/// requests from the same size on. Compat: etcd measures its marshalled `InternalRaftRequest`.
+const RAFT_HEADER_BYTES: usize = 13;
+
+/// The result of an applied command.
+pub(crate) struct CommandReply {
+    pub(crate) response: Response,
+    pub(crate) revision: Revision,
+}
+
+impl Member {
+    /// Authorizes and proposes a command, and waits until this member has applied it.
+    ///
+    /// *Errors*: those of [`Member::authorize`] and `RequestTooLarge` mean that nothing was
+    /// proposed; see `ServeError` for the rest.
+    pub(crate) async fn propose(
+        &self,
+        caller: &Caller,
+        request: command::Request,
+    ) -> Result<CommandReply, ServeError> {
+        caller.update_record(|record| record.set_command(&request));
+        let identity = match self.authorize_proposal(caller, Call::from_command(&request)).await {
+            Err(ServeError::Etcd(error)) => {
+                return Err(self.rejection_error(error, &request).into());
+            }
+            result => result?,
+        };
+        self.check_space(cost_bytes(&request)).await?;
+        let reply = self.propose_as(&identity, request, 0).await?;
+        if let (Some(record), Response::DeleteRange(response)) = (caller.record(), &reply.response)
+        {
+            record.set_response_count(response.deleted);
+        }
+        Ok(reply)
+    }
+
+    /// Rejects a write that would exceed the quota or fill the disk, and raises the NOSPACE alarm.
+    /// All members then reject writes until an operator has freed space and cleared the alarm.
+    async fn check_space(&self, cost_bytes: u64) -> Result<(), ServeError> {
+        if cost_bytes == 0 {
+            return Ok(());
+        }
+        let quota_bytes = self.config.quota_backend_bytes;
+        let over_quota = self.reader.sizes().in_use_bytes.saturating_add(cost_bytes) >= quota_bytes;
+        if !over_quota && !self.would_fill_disk(cost_bytes) {
+            return Ok(());
+        }
+        if !self.has_alarm(self.ids.member_id, AlarmType::Nospace) {
+            match over_quota {
+                true => tracing::warn!(quota_bytes, "the quota is used up"),
+                false => self.log_low_disk_space(),
+            }
+            self.raise_alarm(self.ids.member_id, AlarmType::Nospace).await?;
+        }
+        Err(EtcdError::NoSpace.into())
+    }
+
+    /// Returns whether an alarm of this type is active for a member.
+    pub(crate) fn has_alarm(&self, member_id: u64, kind: AlarmType) -> bool {
+        self.reader.alarms().contains(&AlarmMember { member_id, alarm: kind as i32 })
+    }
+
+    /// Raises an alarm for a member by proposing it to the Raft log.
+    pub(crate) async fn raise_alarm(
+        &self,
+        member_id: u64,
+        kind: AlarmType,
+    ) -> Result<(), ServeError> {
+        let alarm = kind as i32;
+        let action = AlarmAction::Activate as i32;
+        let request = AlarmRequest { action, member_id, alarm };
+        self.propose_fenced(command::Request::Alarm(request), 0).await.map(drop)
+    }
+
+    /// Proposes an internal command that takes effect only in `fence_term`, or in any term if that
+    /// is 0.
+    pub(crate) async fn propose_fenced(
+        &self,
+        request: command::Request,
+        fence_term: u64,
+    ) -> Result<CommandReply, ServeError> {
+        self.propose_as(&CallerIdentity::default(), request, fence_term).await
+    }
+
+    /// Proposes a command on behalf of `identity`. This is the only place that sets a command's
+    /// header; a follower forwards it unchanged.
+    pub(crate) async fn propose_as(
+        &self,
+        identity: &CallerIdentity,
+        request: command::Request,
+        fence_term: u64,
+    ) -> Result<CommandReply, ServeError> {
+        let mut command = Command { header: None, request: Some(request) };
+        // Compat: count the size of etcd's header instead of Engram's, so that the size limit is
+        // exactly etcd's.
+        if command.encoded_len() + RAFT_HEADER_BYTES > self.config.max_request_bytes {
+            return Err(EtcdError::RequestTooLarge.into());
+        }
+        command.header = Some(CommandHeader {
+            id: 0,
+            username: identity.username.as_ref().to_owned(),
+            auth_revision: identity.auth_revision,
+            fence_term,
+        });
+        let outcome = self.consensus.propose(command).await.inspect_err(|_| {
+            self.metrics.proposals_failed.fetch_add(1, Ordering::Relaxed);
+        })?;
+        self.publishing.assert_published(outcome.revision);
+        Ok(CommandReply { response: outcome.result?, revision: outcome.revision })
+    }
+}

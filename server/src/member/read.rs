@@ -1,0 +1,96 @@
+//! The read path of a member: ranges and read-only transactions, served from the local state.
+//!
+//! Invariant: a linearizable read waits for the read index before it is authorized. Must not know:
+//! gRPC and HTTP.
+
+use std::sync::atomic::Ordering;
+
+use proto::etcdserverpb::{RangeRequest, TxnRequest};
+use proto::spliced;
+use proto::status::EtcdError;
+use raft::ReadIndexError;
+use store::auth::Call;
+use store::{Reader, StorageError, validate};
+
+use super::Member;
+use super::auth::Caller;
+use super::error::ServeError;
+
+impl Member {
+    /// Waits until a local read sees everything that was committed before the call.
+    pub(crate) async fn read_index(&self) -> Result<(), ReadIndexError> {
+        let confirmed = self.consensus.read_index().await;
+        if let Err(error) = &confirmed {
+            let slow = matches!(error, ReadIndexError::TimedOut);
+            self.metrics.read_indexes_failed.fetch_add(1, Ordering::Relaxed);
+            self.metrics.read_indexes_slow.fetch_add(u64::from(slow), Ordering::Relaxed);
+        }
+        confirmed
+    }
+
+    /// Authorizes and executes a range request that has already been validated.
+    pub(crate) async fn range(
+        &self,
+        caller: &Caller,
+        request: RangeRequest,
+    ) -> Result<spliced::RangeResponse, ServeError> {
+        caller.update_record(|record| record.set_keys(&request.key, &request.range_end));
+        if !request.serializable {
+            self.read_index().await?;
+        }
+        // Order: authorize after the read index, so that permission changes acknowledged before
+        // this read apply to it.
+        let identity = self.authorize(caller, Call::Range(&request)).await?;
+        let response = if let Some(queue) = self.list_queues.for_range(&self.reader, &request) {
+            let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
+            self.read_blocking(move |reader| reader.range(&request)).await?
+        } else {
+            self.reader.range(&request)?
+        };
+        caller.update_record(|record| record.set_response_count(response.count));
+        self.check_auth_revision(&identity)?;
+        Ok(response)
+    }
+
+    /// Executes a read-only transaction, if the caller may read all of its keys.
+    pub(crate) async fn read_txn(
+        &self,
+        caller: &Caller,
+        request: TxnRequest,
+    ) -> Result<spliced::TxnResponse, ServeError> {
+        caller.update_record(|record| record.set_txn(&request));
+        if !validate::is_serializable(&request) {
+            self.read_index().await?;
+        }
+        let identity = self.authorize(caller, Call::Txn(&request)).await?;
+        let response = if let Some(queue) = self.list_queues.for_txn(&self.reader, &request) {
+            let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
+            self.read_blocking(move |reader| reader.read_txn(&request)).await?
+        } else {
+            self.reader.read_txn(&request)?
+        };
+        self.check_auth_revision(&identity)?;
+        Ok(response)
+    }
+
+    /// Runs a long read on a blocking thread, or in place if there is only one thread.
+    pub(crate) async fn read_blocking<T, E>(
+        &self,
+        read: impl FnOnce(&Reader) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, E>
+    where
+        T: Send + 'static,
+        E: From<StorageError> + Send + 'static,
+    {
+        if self.single_threaded {
+            return read(&self.reader);
+        }
+        let reader = self.reader.clone();
+        match tokio::task::spawn_blocking(move || read(&reader)).await {
+            Ok(response) => response,
+            Err(error) => {
+                Err(StorageError::Engine(format!("a read did not complete: {error}")).into())
+            }
+        }
+    }
+}
