@@ -2,13 +2,13 @@
 
 mod cluster;
 mod delayed_appends;
-mod far_apart;
+mod disk_rollback;
 mod force_once;
+mod high_latency;
 mod identities;
 mod membership;
 mod partitions;
 mod pending_voters;
-mod set_back;
 mod single;
 mod snapshots;
 mod three;

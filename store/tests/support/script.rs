@@ -33,9 +33,11 @@ use proto::status::EtcdError;
 use store::engine::{Engine, Memory};
 use store::{CompactProgress, EventLimits, ReadError, ResponseMode, Revision, validate};
 
+use super::script_arguments::{
+    check, compare, number, operation, position, range_request, request,
+};
 use super::script_auth;
-use super::script_show::{contents, leases, show_events, show_kv, show_outcome, show_range};
-use super::script_words::{check, compare, number, operation, position, range_request, request};
+use super::script_output::{contents, leases, show_events, show_kv, show_outcome, show_range};
 use super::session::{Session, open};
 
 type Out = Result<String, Box<dyn Error>>;

@@ -31,7 +31,7 @@ const FILES_ALLOWED_TO_SLEEP: &[&str] = &[
     // These files simulate network links with latency between members.
     "engram/tests/binary/slow_link.rs",
     "raft/tests/consensus/wire.rs",
-    "raft/transport/tests/sockets/line.rs",
+    "raft/transport/tests/sockets/slow_link.rs",
     // These files poll a condition until it holds.
     "raft/transport/tests/sockets/members.rs",
     "store/rocks/tests/engine_rocks.rs",

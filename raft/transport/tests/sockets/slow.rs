@@ -8,8 +8,8 @@ use std::time::Duration;
 use raft::Retention;
 use raft::log::{LogFile, LogFiles, LogLimits, MemoryLogFiles};
 
-use crate::line::PeerProxy;
 use crate::members::{MemberDisk, cluster_of, eventually, leader, listeners, put, start, started};
+use crate::slow_link::PeerProxy;
 
 /// Returns pseudo-random bytes, which cannot be compressed.
 fn noise(bytes: usize, seed: u64) -> Vec<u8> {
