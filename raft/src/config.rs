@@ -175,7 +175,7 @@ impl MemberConfig {
         let mut found = None;
         for (position, member) in self.initial_cluster.iter().enumerate() {
             if self.initial_cluster[..position].iter().any(|other| other.name == member.name) {
-                let text = format!("member {:?} is twice in the initial cluster", member.name);
+                let text = format!("member {:?} appears twice in the initial cluster", member.name);
                 return Err(StartError::Config(text));
             }
             if member.peer_urls.is_empty() {

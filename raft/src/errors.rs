@@ -93,7 +93,7 @@ impl ProposeError {
     }
 }
 
-/// Why a linearizable read cannot be served. Retrying is always safe.
+/// The reason why a linearizable read cannot be served. Retrying is always safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadIndexError {
     /// There is no known leader with a quorum.
@@ -226,13 +226,13 @@ pub enum PeerError {
     #[error("peer is unreachable: {0}")]
     Unreachable(String),
     /// The connection broke or the deadline passed: the call may have been handled.
-    #[error("no answer from peer: {0}")]
+    #[error("no response from peer: {0}")]
     NoResponse(String),
     /// The peer belongs to another cluster, is another member, or does not know the caller.
-    #[error("peer refused the identity: {0}")]
+    #[error("peer rejected the identity: {0}")]
     Identity(String),
     /// The peer is stopping or temporarily cannot handle the call. The call was not handled.
-    #[error("peer refused: {0}")]
+    #[error("peer rejected the request: {0}")]
     Rejected(String),
 }
 

@@ -29,7 +29,7 @@ pub enum StorageError {
     Damaged(String),
     /// A received checkpoint is incomplete or does not match its file list. Retrying the transfer
     /// may help.
-    #[error("received checkpoint refused: {0}")]
+    #[error("received checkpoint rejected: {0}")]
     Received(String),
     /// The log or the stored state needs a newer release than this one.
     #[error("unsupported: {0}")]

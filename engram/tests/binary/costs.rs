@@ -84,5 +84,5 @@ async fn threads_for_large_responses_have_lower_priority_than_client_threads() {
         fields.split(' ').nth(16).and_then(|field| field.parse::<i32>().ok()).expect("a number")
     };
     let stats: Vec<_> = stats.collect();
-    assert!(niceness("long-answers", &stats) > niceness("clients", &stats));
+    assert!(niceness("large-responses", &stats) > niceness("clients", &stats));
 }

@@ -102,7 +102,7 @@ async fn members_with_unsuitable_certificates_start_but_clients_reject_them_like
                 "expired" => "own certificate has expired",
                 "early" => "own certificate is not valid yet",
                 // This test's key file is world-readable.
-                _ => "everybody on this machine may read this key",
+                _ => "every local user can read this key file",
             };
             wait_for_log_line(&both.log, warned).await;
         }
@@ -176,11 +176,11 @@ async fn world_readable_keys_are_accepted_like_etcd_with_a_warning() {
     mode(0o644).expect("set");
     let both = MisfitServers::start(folder.path(), "open", &peers, &server_flags(&server)).await;
     both.put("an open key", &ca.file(), None, 0).await;
-    let line = wait_for_log_line(&both.log, "everybody on this machine may read this key").await;
+    let line = wait_for_log_line(&both.log, "every local user can read this key file").await;
     assert!(line.contains(r#""mode":"644""#), "{line}");
     mode(0o600).expect("set");
     let both = MisfitServers::start(folder.path(), "closed", &peers, &server_flags(&server)).await;
     both.put("a key of its own", &ca.file(), None, 0).await;
     let log = std::fs::read_to_string(&both.log).expect("read");
-    assert!(!log.contains("may read this key"), "{log}");
+    assert!(!log.contains("can read this key file"), "{log}");
 }

@@ -41,8 +41,8 @@ pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> OperatorTask<A
             let on_since = OnSince::default();
             let stranger = OperatorClient::new(&cluster, "stranger");
             tokio::spawn(intrude(stranger, pause.clone(), on_since.clone()));
-            let desk = OperatorClient::new(&cluster, "administrator");
-            Administrator { desk, on_since }.work(pause, between_ms)
+            let operator = OperatorClient::new(&cluster, "administrator");
+            Administrator { operator, on_since }.work(pause, between_ms)
         }
     }))
 }
@@ -56,36 +56,36 @@ pub(crate) async fn finish(work: OperatorTask<Administrator>) {
 
 /// A simulated administrator who repeatedly enables and disables authentication.
 pub(crate) struct Administrator {
-    desk: OperatorClient,
+    operator: OperatorClient,
     on_since: OnSince,
 }
 
 impl Administrator {
     async fn work(mut self, pause: Pause, (low, high): (u64, u64)) -> Self {
         for name in [ROOT, WORKER] {
-            self.desk.make_user(name).await;
+            self.operator.make_user(name).await;
         }
         loop {
-            clock::pass(self.desk.dice.millis(low, high)).await;
+            clock::pass(self.operator.dice.millis(low, high)).await;
             if pause.is_on() {
                 return self;
             }
-            let response = self.desk.call("switch authentication on", |process| {
+            let response = self.operator.call("switch authentication on", |process| {
                 let mut client = process.auth();
                 async move { client.auth_enable(pb::AuthEnableRequest {}).await }
             });
             if let Some(Ok(_)) = response.await {
-                let now = self.desk.cluster.world.moment() + 1;
+                let now = self.operator.cluster.world.moment() + 1;
                 self.on_since.0.store(now, Ordering::Relaxed);
             }
-            clock::pass(self.desk.dice.millis(500, 6_000)).await;
+            clock::pass(self.operator.dice.millis(500, 6_000)).await;
             self.switch_off().await;
         }
     }
 
     async fn switch_off(&mut self) {
         self.on_since.0.store(0, Ordering::Relaxed);
-        let off = self.desk.until_done("switch authentication off", |mut client| async move {
+        let off = self.operator.until_done("switch authentication off", |mut client| async move {
             client.auth_disable(pb::AuthDisableRequest {}).await
         });
         off.await;
@@ -94,19 +94,20 @@ impl Administrator {
 
 /// Reads and writes as an unauthenticated client. The observers check its writes, and its reads
 /// must be rejected while authentication is definitely enabled.
-async fn intrude(mut desk: OperatorClient, pause: Pause, on_since: OnSince) {
+async fn intrude(mut operator: OperatorClient, pause: Pause, on_since: OnSince) {
     let mut written = 0;
     while !pause.is_on() {
-        clock::pass(desk.dice.millis(20, 600)).await;
+        clock::pass(operator.dice.millis(20, 600)).await;
         let before = on_since.0.load(Ordering::Relaxed);
-        if desk.dice.chance(500) {
-            let response = desk.call("read of a stranger", |process| {
+        if operator.dice.chance(500) {
+            let response = operator.call("read of a stranger", |process| {
                 let mut client = process.kv_of_stranger();
                 async move { client.range(requests::range(STRANGERS_KEY)).await }
             });
-            let is_answered = matches!(response.await, Some(Ok(_)));
-            if is_answered && before != 0 && before == on_since.0.load(Ordering::Relaxed) {
-                desk.cluster
+            let succeeded = matches!(response.await, Some(Ok(_)));
+            if succeeded && before != 0 && before == on_since.0.load(Ordering::Relaxed) {
+                operator
+                    .cluster
                     .world
                     .report(format_args!("a stranger read while authentication was on"));
             }
@@ -114,7 +115,7 @@ async fn intrude(mut desk: OperatorClient, pause: Pause, on_since: OnSince) {
         }
         written += 1;
         let put = requests::put(STRANGERS_KEY, &format!("stranger-{written}"), 0);
-        let response = desk.call("put of a stranger", |process| {
+        let response = operator.call("put of a stranger", |process| {
             let mut client = process.kv_of_stranger();
             async move { client.put(put).await }
         });
@@ -159,7 +160,7 @@ impl OperatorClient {
         .await;
     }
 
-    /// Retries until a member confirms the change, even if an earlier, unanswered request made it.
+    /// Retries until a member confirms the change, even if an earlier request already made it.
     async fn until_done<T, F>(&mut self, what: &str, call: impl Fn(AuthClient<ClientService>) -> F)
     where
         F: Future<Output = Result<Response<T>, Status>>,

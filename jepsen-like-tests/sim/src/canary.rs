@@ -33,7 +33,7 @@ pub enum Canary {
     /// A paused clock jumps to the current time when it resumes, so leases expire early.
     LeapingClock,
     /// Members treat an unauthenticated client as a known user.
-    OpenDoor,
+    SkippedAuthentication,
 }
 
 impl Canary {
@@ -50,7 +50,7 @@ impl Canary {
         Canary::LostAlarm,
         Canary::HastyHeartbeat,
         Canary::LeapingClock,
-        Canary::OpenDoor,
+        Canary::SkippedAuthentication,
     ];
 
     /// Returns the canary's name on the command line.
@@ -68,7 +68,7 @@ impl Canary {
             Canary::LostAlarm => "lost-alarm",
             Canary::HastyHeartbeat => "hasty-heartbeat",
             Canary::LeapingClock => "leaping-clock",
-            Canary::OpenDoor => "open-door",
+            Canary::SkippedAuthentication => "skipped-authentication",
         }
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct SimLoad {
     stopped: AtomicBool,
     operations: Mutex<Vec<Operation>>,
     /// The values of writes that were definitely rejected, which must never be observed.
-    refused: Mutex<Vec<String>>,
+    rejected: Mutex<Vec<String>>,
 }
 
 impl SimLoad {
@@ -39,7 +39,7 @@ impl SimLoad {
             cluster: Arc::clone(cluster),
             stopped: AtomicBool::new(false),
             operations: Mutex::default(),
-            refused: Mutex::default(),
+            rejected: Mutex::default(),
         })
     }
 
@@ -77,8 +77,8 @@ impl SimLoad {
     }
 
     /// Returns the values of rejected writes, which must never be observed.
-    pub(crate) fn refused(&self) -> Vec<String> {
-        self.refused.lock().clone()
+    pub(crate) fn rejected(&self) -> Vec<String> {
+        self.rejected.lock().clone()
     }
 }
 
@@ -95,11 +95,11 @@ struct SimClient {
 
 /// The outcome of a request.
 enum RequestOutcome {
-    Answer(SimResponse),
+    Completed(SimResponse),
     /// The request may have taken effect, or may still do so.
     Unknown,
     /// The request definitely had no effect.
-    Refused,
+    Rejected,
 }
 
 impl SimClient {
@@ -144,17 +144,17 @@ impl SimClient {
         let reply = self.await_response(process, reply).await;
         let (result, text) = match reply {
             None => (RequestOutcome::Unknown, "unknown".to_owned()),
-            Some(Ok(answered)) => {
-                self.check_published(process, answered.0);
-                let text = format!("ok at revision {}", answered.0);
-                (RequestOutcome::Answer(answered), text)
+            Some(Ok(response)) => {
+                self.check_published(process, response.0);
+                let text = format!("ok at revision {}", response.0);
+                (RequestOutcome::Completed(response), text)
             }
             Some(Err(status)) => {
                 let error_class = requests::classify_error(&status);
                 let result = if error_class == ErrorClass::Unknown {
                     RequestOutcome::Unknown
                 } else {
-                    RequestOutcome::Refused
+                    RequestOutcome::Rejected
                 };
                 (result, format!("{error_class:?}: {}", status.message()))
             }
@@ -178,7 +178,7 @@ impl SimClient {
         if published < revision {
             let process = process.observer.process;
             self.world().report(format_args!(
-                "{process} answered with revision {revision}, but has published {published}"
+                "{process} responded with revision {revision}, but has published {published}"
             ));
         }
     }
@@ -224,9 +224,9 @@ impl SimClient {
         let invoked = self.world().moment();
         let result = self.propose(process, Request::Put(requests::put(&key, &value, 0))).await;
         let revision = match result {
-            RequestOutcome::Answer((revision, _)) => Some(revision),
+            RequestOutcome::Completed((revision, _)) => Some(revision),
             RequestOutcome::Unknown => None,
-            RequestOutcome::Refused => return self.load.refused.lock().push(value),
+            RequestOutcome::Rejected => return self.load.rejected.lock().push(value),
         };
         if revision.is_some() {
             self.saw(&key, Some(value.clone()));
@@ -242,11 +242,11 @@ impl SimClient {
         let invoked = self.world().moment();
         let result = self.propose(process, requests::swap(&key, expected.as_deref(), &value)).await;
         let (revision, outcome) = match result {
-            RequestOutcome::Answer((revision, reply)) => {
+            RequestOutcome::Completed((revision, reply)) => {
                 (Some(revision), Some(self.swapped(reply)))
             }
             RequestOutcome::Unknown => (None, None),
-            RequestOutcome::Refused => return self.load.refused.lock().push(value),
+            RequestOutcome::Rejected => return self.load.rejected.lock().push(value),
         };
         match &outcome {
             Some(SwapOutcome::Done) => self.saw(&key, Some(value.clone())),
@@ -265,7 +265,7 @@ impl SimClient {
                 SwapOutcome::Mismatch(requests::failed_swap_value(&response))
             }
             other => {
-                self.world().report(format_args!("a swap was answered with {other:?}"));
+                self.world().report(format_args!("a swap returned {other:?}"));
                 SwapOutcome::Mismatch(None)
             }
         }
@@ -275,14 +275,14 @@ impl SimClient {
         let invoked = self.world().moment();
         let result = self.propose(process, requests::delete(&key)).await;
         let (revision, existed) = match result {
-            RequestOutcome::Answer((revision, ResponsePayload::Deleted(deleted))) => {
+            RequestOutcome::Completed((revision, ResponsePayload::Deleted(deleted))) => {
                 (Some(revision), Some(deleted > 0))
             }
-            RequestOutcome::Answer(other) => {
-                return self.world().report(format_args!("a delete was answered {other:?}"));
+            RequestOutcome::Completed(other) => {
+                return self.world().report(format_args!("a delete returned {other:?}"));
             }
             RequestOutcome::Unknown => (None, None),
-            RequestOutcome::Refused => return,
+            RequestOutcome::Rejected => return,
         };
         self.note(key, invoked, revision, ClientAction::Delete { existed });
     }
@@ -307,7 +307,7 @@ impl SimClient {
             }
             None => {
                 let lease = self.dice.between(1, 1_000_000) as i64;
-                if let RequestOutcome::Answer(_) =
+                if let RequestOutcome::Completed(_) =
                     self.propose(process, requests::grant(lease, 3600)).await
                 {
                     self.lease = Some(lease);

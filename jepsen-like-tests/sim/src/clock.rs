@@ -50,7 +50,7 @@ struct ProcessClock {
     began: Instant,
     origin: Duration,
     /// The seconds that the clock advances for every two seconds of virtual time.
-    shown_of_two: u32,
+    seconds_per_two: u32,
     /// The clock's pauses, in order and without overlap.
     standstills: Vec<Standstill>,
 }
@@ -66,15 +66,15 @@ impl Clock for ProcessClock {
                 made_up += *jump;
             }
         }
-        Moment(self.origin + (elapsed - lost + made_up) * self.shown_of_two / 2)
+        Moment(self.origin + (elapsed - lost + made_up) * self.seconds_per_two / 2)
     }
 }
 
 /// Creates a process clock that starts at `origin`.
 pub(crate) fn of_process(origin: Duration, faults: ClockFaults, dice: &mut Dice) -> Arc<dyn Clock> {
-    let shown_of_two = if faults.run_fast { 3 } else { 2 };
+    let seconds_per_two = if faults.run_fast { 3 } else { 2 };
     let standstills = if faults.stand_still { standstills(faults.leap, dice) } else { Vec::new() };
-    Arc::new(ProcessClock { began: Instant::now(), origin, shown_of_two, standstills })
+    Arc::new(ProcessClock { began: Instant::now(), origin, seconds_per_two, standstills })
 }
 
 fn standstills(leap: bool, dice: &mut Dice) -> Vec<Standstill> {
@@ -103,17 +103,17 @@ mod tests {
         let clock = ProcessClock {
             began: Instant::now(),
             origin: Duration::ZERO,
-            shown_of_two: 2,
+            seconds_per_two: 2,
             standstills: vec![
                 standstill(second, 2 * second),
                 standstill(5 * second, Duration::ZERO),
             ],
         };
-        let mut shown = Vec::new();
+        let mut readings = Vec::new();
         for _ in 0..9 {
-            shown.push(clock.now().0.as_secs());
+            readings.push(clock.now().0.as_secs());
             tokio::time::advance(second).await;
         }
-        assert_eq!(shown, [0, 1, 1, 3, 4, 5, 5, 5, 6]);
+        assert_eq!(readings, [0, 1, 1, 3, 4, 5, 5, 5, 6]);
     }
 }

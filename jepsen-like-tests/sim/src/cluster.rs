@@ -304,7 +304,7 @@ impl SimCluster {
         });
         let anonymous = server::client_service(&member);
         let (worker, root) = (anonymous.as_user(WORKER), anonymous.as_user(ROOT));
-        let is_open = self.world.is_planted(Canary::OpenDoor);
+        let is_open = self.world.is_planted(Canary::SkippedAuthentication);
         let stranger = if is_open { worker.clone() } else { anonymous };
         let running = Arc::new(SimProcess { member, stranger, worker, root, observer });
         *slot.process.lock() = Some(Arc::clone(&running));
@@ -415,7 +415,7 @@ impl SimCluster {
 
     /// Restores the normal sync duration of a member's disk after a slow-disk fault.
     pub(crate) fn recover_disk(&self, member: usize) {
-        self.world.note(format_args!("disk of m{member} is well"));
+        self.world.note(format_args!("disk of m{member} has recovered"));
         self.disks.0[member].recover();
     }
 
@@ -457,6 +457,6 @@ fn config(member: usize, others: &[usize], state: &str, plan: &SimPlan) -> Serve
         plan.retention.keep_entries,
         plan.progress_interval.as_millis(),
     );
-    let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    config::read(&words, &BTreeMap::new()).expect("these flags are valid").config
+    let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+    config::read(&args, &BTreeMap::new()).expect("these flags are valid").config
 }

@@ -186,7 +186,7 @@ impl Holder {
             }
             let response = self.await_response(&process, responses.message()).await;
             let Some(Ok(Some(response))) = response else {
-                self.trace(&process, format_args!("renewal of {} has no answer", held.id));
+                self.trace(&process, format_args!("renewal of {} got no response", held.id));
                 return After::Renew;
             };
             self.trace(&process, format_args!("renewed {} for {} s", held.id, response.ttl));
@@ -238,7 +238,7 @@ const EXTENSION_MAX: Duration = Duration::from_secs(1);
 
 fn text(response: &Option<Result<requests::SimResponse, tonic::Status>>) -> String {
     match response {
-        None => "no answer".to_owned(),
+        None => "no response".to_owned(),
         Some(Ok((revision, _))) => format!("ok at {revision}"),
         Some(Err(status)) => status.message().to_owned(),
     }

@@ -82,7 +82,7 @@ impl LeaseBook {
     pub(crate) fn reported_gone(&self, id: i64) -> Result<()> {
         match self.leases.get(&id) {
             Some(noted) if noted.seen && noted.ended.is_none() => {
-                Err(anyhow!("lease {id} lives, but is gone"))
+                Err(anyhow!("lease {id} is live, but was reported as expired"))
             }
             _ => Ok(()),
         }
@@ -140,11 +140,11 @@ impl LeaseBook {
             }
             noted.ended = Some(now);
             if let Some((key, _)) = self.attached.iter().find(|(_, lease)| *lease == id) {
-                bail!("lease {id} is gone, but its key {key:?} stays");
+                bail!("lease {id} has ended, but its key {key:?} still exists");
             }
             if noted.freed.len() > 1 || noted.freed.values().any(|alone| !alone) {
                 let freed = &noted.freed;
-                bail!("the keys of lease {id} did not go alone and at once: {freed:?}");
+                bail!("the keys of lease {id} were not deleted together and alone: {freed:?}");
             }
             if !noted.revoke_requested && now < noted.promised {
                 let early = noted.promised - now;
@@ -176,7 +176,7 @@ pub(crate) fn ids(leases: Vec<store::LeaseInfo>) -> BTreeSet<i64> {
 
 fn lease_of(kv: &Bytes) -> Result<i64> {
     let kv = KeyValue::decode(kv.clone());
-    kv.map(|kv| kv.lease).map_err(|error| anyhow!("an event that is no key-value: {error}"))
+    kv.map(|kv| kv.lease).map_err(|error| anyhow!("an event is not a valid key-value: {error}"))
 }
 
 #[cfg(test)]

@@ -118,7 +118,7 @@ fn written(events: &RevisionEvents) -> Result<RevisionChanges> {
     let mut changes = Vec::with_capacity(events.events.len());
     for event in events.events.iter() {
         let kv = KeyValue::decode(event.kv.clone())
-            .map_err(|error| anyhow!("an event that is no key-value: {error}"))?;
+            .map_err(|error| anyhow!("an event is not a valid key-value: {error}"))?;
         changes.push(change(&kv, event.kind == EventKind::Delete));
     }
     let encoded = events.events.iter().map(|event| event.kv.clone()).collect();

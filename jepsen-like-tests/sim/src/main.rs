@@ -2,7 +2,7 @@
 //! them.
 //!
 //! This file handles only threads and terminal output; the library implements the runs.
-#![expect(clippy::print_stdout, reason = "a program for terminals: what it says, it prints")]
+#![expect(clippy::print_stdout, reason = "a command-line program prints its results")]
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -122,12 +122,10 @@ fn print(arguments: &SimArguments, outcome: &RunOutcome) {
     }
     let seed = outcome.seed;
     if arguments.verbose || !outcome.findings.is_empty() {
-        let RunOutcome {
-            operations, completed: answered, entries, revisions, terms, leases, ..
-        } = outcome;
+        let RunOutcome { operations, completed, entries, revisions, terms, leases, .. } = outcome;
         let (hash, count) = (outcome.trace.hash(), outcome.trace.count());
         println!(
-            "seed {seed}: {answered} of {operations} operations answered, {entries} entries, \
+            "seed {seed}: {completed} of {operations} operations completed, {entries} entries, \
              {revisions} revisions, {terms} terms, {} leases of which {} expired, \
              trace {hash:016x} of {count} lines",
             leases.0, leases.1

@@ -18,8 +18,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::peer;
-use proto::peer::ask_leader_request::Request as Question;
-use proto::peer::ask_leader_response::Response as Answered;
+use proto::peer::ask_leader_request::Request as LeaderRequest;
+use proto::peer::ask_leader_response::Response as LeaderResponse;
 use raft::{Lane, PeerAddress, PeerError, PeerHandler, Transport};
 use tokio::sync::Notify;
 
@@ -146,7 +146,7 @@ impl Network {
     pub(crate) fn set_cut(&self, from: usize, to: usize, is_cut: bool) {
         self.shared
             .world
-            .note(format_args!("link m{from}>m{to} {}", if is_cut { "cut" } else { "mended" }));
+            .note(format_args!("link m{from}>m{to} {}", if is_cut { "cut" } else { "restored" }));
         self.change(|state| match is_cut {
             true => drop(state.cut.insert((from, to))),
             false => drop(state.cut.remove(&(from, to))),
@@ -164,7 +164,7 @@ impl Network {
 
     /// Restores every link.
     pub(crate) fn restore_all_links(&self) {
-        self.shared.world.note(format_args!("all links mended"));
+        self.shared.world.note(format_args!("all links restored"));
         self.change(|state| {
             state.cut.clear();
             state.blocked.clear();
@@ -272,14 +272,14 @@ impl SharedNetwork {
         if !self.world.is_planted(Canary::RememberedRenewal) {
             return None;
         }
-        let Some(Question::LeaseKeepAlive(renewal)) = &request.request else { return None };
+        let Some(LeaderRequest::LeaseKeepAlive(renewal)) = &request.request else { return None };
         self.state.lock().renewals.get(&renewal.id).cloned()
     }
 
     /// Caches the response to a renewal, if the `RememberedRenewal` canary is planted.
     pub(crate) fn remember(&self, response: &peer::AskLeaderResponse) {
         if self.world.is_planted(Canary::RememberedRenewal)
-            && let Some(Answered::LeaseKeepAlive(renewal)) = &response.response
+            && let Some(LeaderResponse::LeaseKeepAlive(renewal)) = &response.response
         {
             self.state.lock().renewals.insert(renewal.id, response.clone());
         }
@@ -376,11 +376,11 @@ impl Link {
         if may_repeat && there.is_repeated {
             self.repeat(number, name, &listening, &call);
         }
-        let answering = tokio::spawn(call(listening.clone()));
+        let handling = tokio::spawn(call(listening.clone()));
         let response = tokio::select! {
             biased;
             () = listening.observer.died() => None,
-            response = answering => response.ok(),
+            response = handling => response.ok(),
         };
         self.bring_back(number, name, response).await
     }
@@ -417,9 +417,9 @@ impl Link {
             return Err(PeerError::NoResponse(format!("m{to} died")));
         };
         if self.observer.is_dead() || back.is_lost || self.shared.is_cut(to, from) {
-            self.shared.world.note(format_args!("n{number} m{to}>m{from} {name} answer lost"));
+            self.shared.world.note(format_args!("n{number} m{to}>m{from} {name} response lost"));
             clock::pass(back.timeout).await;
-            return Err(PeerError::NoResponse("the answer was lost".to_owned()));
+            return Err(PeerError::NoResponse("the response was lost".to_owned()));
         }
         match &response {
             Ok(message) => self.shared.note(number, to, from, name, &message.encode_to_vec()),

@@ -141,10 +141,10 @@ impl Observer {
     }
 
     /// Reports a finding if the member returned an `Internal` error. After an internal failure a
-    /// member must stop, and its clients must only be told that it has stopped.
+    /// member must stop, and its clients must only learn that it has stopped.
     pub(crate) fn check_error(&self, error: &Status) {
         if error.code() == Code::Internal && !self.is_disregarded() {
-            self.found(format_args!("answered with a failure within: {}", error.message()));
+            self.found(format_args!("returned an internal error: {}", error.message()));
         }
     }
 
@@ -275,8 +275,10 @@ impl Publisher for ObservingPublisher {
         if let Some(visible) = observer.reader.get().map(Reader::revision)
             && visible < batch.revision
         {
-            observer
-                .found(format_args!("revision {} is published, {visible} shown", batch.revision));
+            observer.found(format_args!(
+                "revision {} is published, but only {visible} is visible",
+                batch.revision
+            ));
         }
         observer.forward(&**inner, batch);
     }

@@ -157,7 +157,7 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     trial::check_leader_is_stable(cluster, plan.trial).await;
     partitions::check_majority_serves(cluster, plan.partition).await;
     if !cluster.world.findings.is_any() {
-        verdict::check_history(cluster, &load.operations(), &load.refused());
+        verdict::check_history(cluster, &load.operations(), &load.rejected());
     }
     if plan.trial == Trial::CorruptMember && !cluster.world.findings.is_any() {
         trial::check_corruption_is_detected(cluster).await;

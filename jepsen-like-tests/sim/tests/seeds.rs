@@ -99,6 +99,6 @@ fn detects_a_clock_jump_that_expires_leases_early() {
 
 #[test]
 fn detects_an_unauthenticated_client_that_is_granted_access() {
-    let found = first_finding(Canary::OpenDoor, 20);
+    let found = first_finding(Canary::SkippedAuthentication, 20);
     assert!(found.contains("stranger"), "{found}");
 }

@@ -480,7 +480,9 @@ impl ProposalAttempt<'_> {
             );
         let result = match call.await {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) | Err(_) => Err(PeerError::NoResponse("no answer in time".to_owned())),
+            Ok(Err(_)) | Err(_) => {
+                Err(PeerError::NoResponse("timed out waiting for a response".to_owned()))
+            }
         };
         match result {
             Ok(response) => classify_response(&response),

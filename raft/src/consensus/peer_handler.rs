@@ -114,7 +114,8 @@ impl Handler {
             AppendEntriesResponse::Success => Ok(last),
             AppendEntriesResponse::PartialSuccess(matched) => Ok(matched),
             AppendEntriesResponse::Conflict => {
-                let at = prev.ok_or_else(|| convert::malformed("a conflict before the log"))?;
+                let at =
+                    prev.ok_or_else(|| convert::malformed("a conflict without a previous log ID"))?;
                 if is_heartbeat {
                     // A heartbeat refers to an entry that this member has acknowledged to the same
                     // leader, so a conflict means lost data.
@@ -161,7 +162,9 @@ impl Handler {
         let term = convert::vote_from_message(vote)?.leader_id.term;
         let newest = self.core.metrics.borrow_watched().current_term;
         if term < newest {
-            return Err(PeerError::Rejected(format!("a leader of term {newest} is known")));
+            return Err(PeerError::Rejected(format!(
+                "the sender's term is older than the current term {newest}"
+            )));
         }
         Ok(())
     }
@@ -173,7 +176,7 @@ impl Handler {
         let Some(peer::snapshot_chunk::Part::Begin(begin)) =
             chunks.next().await.and_then(|chunk| chunk.part)
         else {
-            return Err(convert::malformed("a snapshot without a beginning"));
+            return Err(convert::malformed("a snapshot without a header"));
         };
         let from = self.check(begin.header.as_ref()).await?;
         self.check_term(begin.vote.as_ref())?;

@@ -26,7 +26,7 @@ impl Consensus {
         } else {
             let handed = self.transfer_within(None, limits::TRANSFER_ON_SHUTDOWN).await;
             if let Err(error) = handed {
-                tracing::warn!(%error, "stopping without handing the leadership over");
+                tracing::warn!(%error, "stopping without transferring the leadership");
             }
         }
         // Stop only after the transfer: the next leader needs this member's vote and must be able

@@ -128,7 +128,7 @@ impl LocalIdentity {
     ) -> Result<(), PeerError> {
         if response.cluster_id != self.identity.cluster_id.0 {
             let text = format!(
-                "member of cluster {:x} answers for cluster {}",
+                "a member of cluster {:x} responded as a member of cluster {}",
                 response.cluster_id, self.identity.cluster_id
             );
             return Err(PeerError::Identity(text));
@@ -196,8 +196,8 @@ impl LocalIdentity {
             return self.check_mark(from, mark);
         }
         if marks.len() >= limits::KNOWN_PEERS_MAX {
-            tracing::error!(peer = %from, "too many peers were seen: rejecting a new peer");
-            return Err(PeerError::Rejected("too many peers were seen".to_owned()));
+            tracing::error!(peer = %from, "the list of known peers is full; rejecting a new peer");
+            return Err(PeerError::Rejected("the list of known peers is full".to_owned()));
         }
         marks.insert(from.0, mark);
         files.write_file(KNOWN_PEERS_FILE, &encode_marks(&marks)).map_err(|error| {

@@ -20,7 +20,7 @@ pub(crate) const IDENTITY_FILE: &str = "identity";
 const MAGIC: [u8; 4] = *b"EGID";
 const VERSION: u8 = 1;
 
-/// The id of a cluster, shown as hexadecimal like a member id.
+/// The id of a cluster, printed in hexadecimal like a member id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ClusterId(pub u64);
 

@@ -70,7 +70,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) chain: u32,
 }
 
-/// Why a segment header is invalid.
+/// The reason why a segment header is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BadSegment {
     /// The header is all zeros: the segment was created but never started.
@@ -331,11 +331,11 @@ pub(crate) fn position_of(payload: &[u8]) -> Option<(u64, u64)> {
 }
 
 pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes are four bytes"))
+    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("the slice has four bytes"))
 }
 
 pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes are eight bytes"))
+    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("the slice has eight bytes"))
 }
 
 /// Returns the name of the segment file with this number.

@@ -1,6 +1,6 @@
 //! Lists or verifies the records of a stopped member's log. Read-only.
 //!
-//! Must not know: how results are shown.
+//! Must not know: how results are printed.
 
 use std::path::Path;
 

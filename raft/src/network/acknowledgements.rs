@@ -73,8 +73,8 @@ pub(crate) fn rollback_message(member: MemberId, missing: RaftLogId) -> String {
     let index = to_store(&missing).index;
     format!(
         "member {member} lacks entry {index} of the raft log, which it had acknowledged: its data \
-         directory was put back to an older state, or its disk lost what it had synced. Remove the \
-         member from the cluster and add it again with an empty data directory"
+         directory was rolled back to an older state, or its disk lost what it had synced. Remove \
+         the member from the cluster and add it again with an empty data directory"
     )
 }
 

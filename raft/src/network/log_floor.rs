@@ -1,4 +1,4 @@
-//! Tells the replication streams which log entries the leader no longer keeps.
+//! The first log entry that the leader keeps, which the replication streams check.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

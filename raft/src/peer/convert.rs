@@ -85,7 +85,7 @@ pub(crate) fn append_from_message(
     let first = prev_log_id.as_ref().map_or(0, |id| id.index + 1);
     let follow = message.entries.iter().zip(first..).all(|(entry, index)| entry.index == index);
     if !follow {
-        return Err(malformed("entries that do not follow one another"));
+        return Err(malformed("entries with non-consecutive indexes"));
     }
     message.entries.iter().try_for_each(|entry| check_term(entry.term))?;
     let entries = message.entries.into_iter().map(entry_from_message);

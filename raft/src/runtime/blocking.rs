@@ -42,7 +42,7 @@ impl<T: Send + 'static> BackgroundDrop<T> {
 
     /// Unwraps the value, for use on a blocking thread.
     pub(crate) fn into_inner(mut self) -> T {
-        self.value.take().expect("it is taken once")
+        self.value.take().expect("the value is taken only once")
     }
 }
 
@@ -50,7 +50,7 @@ impl<T: Send + 'static> std::ops::Deref for BackgroundDrop<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        self.value.as_ref().expect("it is there until it is taken")
+        self.value.as_ref().expect("the value is present until it is taken")
     }
 }
 

@@ -176,7 +176,9 @@ impl Receiver {
                 () = turn.superseded() => return Err(abandoned_error()),
                 chunk = chunks.next() => chunk.and_then(|chunk| chunk.part),
             };
-            match chunk.ok_or_else(|| PeerError::Rejected("snapshot broken off".to_owned()))? {
+            match chunk
+                .ok_or_else(|| PeerError::Rejected("the snapshot stream ended early".to_owned()))?
+            {
                 Part::Begin(_) => return Err(convert::malformed("a duplicate snapshot header")),
                 Part::Data(piece) => {
                     let receiving = Arc::clone(&self.receiving);

@@ -87,9 +87,9 @@ impl SnapshotReceiver {
         let committed =
             self.metrics.as_ref().and_then(|metrics| metrics.borrow_watched().local_committed);
         match (last, committed) {
-            (Some(last), Some(committed)) if contradict(last, committed) => {
-                Err(convert::malformed("a snapshot of another history than this member's"))
-            }
+            (Some(last), Some(committed)) if contradict(last, committed) => Err(
+                convert::malformed("a snapshot that contradicts this member's committed entries"),
+            ),
             _ => Ok(()),
         }
     }
@@ -140,7 +140,9 @@ impl SnapshotReceiver {
     /// failed.
     pub(crate) fn write(&self, attempt: u64, piece: &peer::SnapshotData) -> Result<(), PeerError> {
         if crc32c::crc32c(&piece.data) != piece.crc32c {
-            return Err(PeerError::Rejected("a piece was altered on its way".to_owned()));
+            return Err(PeerError::Rejected(
+                "a snapshot chunk does not match its checksum".to_owned(),
+            ));
         }
         let mut incoming = self.incoming.lock();
         let current = incoming.as_mut().filter(|incoming| incoming.attempt == attempt);
@@ -209,7 +211,8 @@ impl PartialSnapshot {
     fn file_index_of(&self, piece: &peer::SnapshotData) -> Result<usize, PeerError> {
         let file_index = piece.file as usize;
         let arriving = self.files.get(file_index);
-        let arriving = arriving.ok_or_else(|| convert::malformed("a piece of no file"))?;
+        let arriving =
+            arriving.ok_or_else(|| convert::malformed("a snapshot chunk of an unknown file"))?;
         let remaining_bytes = arriving.file.bytes - arriving.received_bytes;
         if piece.offset_bytes != arriving.received_bytes
             || piece.data.len() as u64 > remaining_bytes

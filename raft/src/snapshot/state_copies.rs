@@ -124,7 +124,7 @@ impl StateCopies {
 
 fn meta_of(applied: AppliedState) -> io::Result<SnapshotMeta> {
     let stored =
-        applied.membership.ok_or_else(|| io::Error::other("a state without membership"))?;
+        applied.membership.ok_or_else(|| io::Error::other("the state has no membership"))?;
     let membership = decode_membership(&stored.bytes)
         .ok_or_else(|| io::Error::other("the stored membership is damaged"))?;
     Ok(SnapshotMeta {

@@ -24,7 +24,7 @@ use membership::{decode_membership, encode_membership};
 
 /// openraft's runtime: tokio, with randomness that flows from the member's seed.
 ///
-/// Tasks that openraft spawns must be born in a scope of it: see `DeterministicRng::scope`.
+/// Tasks that openraft spawns must be created in a scope of it: see `DeterministicRng::scope`.
 pub type Runtime = DeterministicRng<TokioRuntime>;
 
 /// The openraft type configuration for Engram.

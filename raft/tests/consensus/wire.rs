@@ -283,9 +283,9 @@ macro_rules! forward {
             async move {
                 self.wait_in_lane().await;
                 simulate_latency(&self.distance).await;
-                let answer = self.inner.$name(request).await;
+                let response = self.inner.$name(request).await;
                 simulate_latency(&self.distance).await;
-                answer
+                response
             }
             .boxed()
         }

@@ -70,7 +70,7 @@ pub(crate) async fn connect(
     dialer: PeerDialer,
 ) -> Result<TokioIo<GatheredWrites<Box<dyn PeerSocket>>>, ConnectError> {
     let mut last = ConnectError {
-        address: "a peer without address".to_owned(),
+        address: "a peer that has no address".to_owned(),
         source: io::ErrorKind::AddrNotAvailable.into(),
     };
     for address in addresses.iter() {

@@ -96,7 +96,7 @@ fn accept_stream(listener: TcpListener) -> BoxStream<'static, io::Result<TcpStre
                 Ok((stream, _)) => match connect::prepare(&stream) {
                     Ok(()) => return Some((Ok(stream), listener)),
                     // The peer has already disconnected.
-                    Err(error) => tracing::debug!(%error, "a peer's connection broke at once"),
+                    Err(error) => tracing::debug!(%error, "failed to set up a peer connection"),
                 },
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a peer's connection");
@@ -123,8 +123,8 @@ macro_rules! handle {
             Self: 'call,
         {
             async move {
-                let answer = self.handler.$name(request.into_inner()).await;
-                answer.map(Response::new).map_err(to_status)
+                let response = self.handler.$name(request.into_inner()).await;
+                response.map(Response::new).map_err(to_status)
             }
             .boxed()
         }
@@ -169,7 +169,7 @@ impl Peer for PeerService {
 fn until_error<T: Send + 'static>(messages: Streaming<T>) -> BoxStream<'static, T> {
     let good = messages.take_while(|message| {
         if let Err(status) = message {
-            tracing::debug!(%status, "a peer's stream broke");
+            tracing::debug!(%status, "a peer stream failed");
         }
         std::future::ready(message.is_ok())
     });

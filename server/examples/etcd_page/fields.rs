@@ -39,7 +39,7 @@ pub(super) const ROWS: &[MessageFields] = &[
     row("WatchCreateRequest", &["fragment"], same(&[FRAGMENTS])),
     row("WatchResponse", &["fragment"], same(&[FRAGMENTS])),
     row("WatchResponse", &["events"], noted(
-        "several revisions that were committed together may come in one answer",
+        "several revisions that were committed together may come in one response",
         &["suite diff", "hub/previous_and_fragments::revisions_of_one_log_entry_arrive_in_one_response"])),
     row("LeaseGrantResponse", &["error"], noted("never set, as in etcd", &["suite diff"])),
     row("HashKVResponse", &["hash", "compact_revision"], partly(

@@ -39,8 +39,8 @@ writes this page from the service descriptors and from tables in `server/`.
 - **same**: as in etcd. **better**, **partly**: as in etcd, except for the note.
 - *Shown by*: `suite NAME` is a suite of `jepsen-like-tests/harness` (`engram-harness NAME`):
   `diff`, `auth`, `gateway`, `bad-input` and `etcdctl` send the same requests to the real etcd
-  3.7.3 and compare the answers whole. `folder/file::test` is a test of `cargo test`. `cargo xtask
-  tidy` refuses a name that is not there. *as X* means the tests of the RPC X.
+  3.7.3 and compare the responses whole. `folder/file::test` is a test of `cargo test`. `cargo xtask
+  tidy` rejects a name that is not there. *as X* means the tests of the RPC X.
 
 ";
 
@@ -55,7 +55,7 @@ fn etcd_page() -> String {
         flags.add(match flag.treatment {
             Treatment::Honoured(_) => SupportLevel::Same,
             Treatment::Ignored(_) => SupportLevel::Ignored,
-            Treatment::Refused(_) => SupportLevel::Refused,
+            Treatment::Rejected(_) => SupportLevel::Rejected,
         });
     }
     let mut page = HEAD.to_owned();

@@ -31,7 +31,7 @@ const LOCKED: &str = "services/coordination::a_lock_is_held_by_one_client_at_a_t
 const LED: &str = "services/coordination::an_election_leader_can_proclaim_a_value_and_resign";
 const LEARNED: &str =
     "services/members::a_learner_added_through_a_follower_serves_only_local_reads_until_promoted";
-const REFUSED: &str = "services/members::membership_errors_have_etcd_messages_and_codes";
+const REJECTED: &str = "services/members::membership_errors_have_etcd_messages_and_codes";
 
 /// All RPCs. The tests of each are listed with the strongest evidence first.
 #[rustfmt::skip]
@@ -62,16 +62,16 @@ pub(crate) const RPCS: &[RpcSupport] = &[
         &[DIFF, GATEWAY, ETCDCTL, AUTH,
           "services/lease::a_leases_remaining_ttl_survives_a_leader_change"])),
     rpc(Service::Lease, "LeaseLeases", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
-    rpc(Service::Cluster, "MemberAdd", same(&[LEARNED, REFUSED, DRILLS, ETCDCTL])),
+    rpc(Service::Cluster, "MemberAdd", same(&[LEARNED, REJECTED, DRILLS, ETCDCTL])),
     rpc(Service::Cluster, "MemberRemove", same(&[
         "services/members::a_removed_leader_transfers_leadership_first_and_its_attributes_are_deleted",
         "services/members::a_follower_can_remove_itself_and_is_notified", DRILLS, ETCDCTL])),
     rpc(Service::Cluster, "MemberUpdate", better(
         "invalid or missing peer URLs are rejected",
-        &[REFUSED, ETCDCTL, "suite ctl"])),
+        &[REJECTED, ETCDCTL, "suite ctl"])),
     rpc(Service::Cluster, "MemberList",
         same(&[ETCDCTL, "services/maintenance::the_member_list_names_this_member", LEARNED])),
-    rpc(Service::Cluster, "MemberPromote", same(&[LEARNED, REFUSED, DRILLS, ETCDCTL])),
+    rpc(Service::Cluster, "MemberPromote", same(&[LEARNED, REJECTED, DRILLS, ETCDCTL])),
     rpc(Service::Maintenance, "Alarm", better(
         "CORRUPT is raised within an election timeout, by continuous comparison",
         &["services/maintenance::alarms_are_set_listed_and_cleared", AUTH, GATEWAY, ETCDCTL,

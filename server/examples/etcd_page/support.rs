@@ -14,7 +14,7 @@ pub(crate) enum SupportLevel {
     /// The feature is accepted but has no effect.
     Ignored,
     /// The feature is rejected with an explanation.
-    Refused,
+    Rejected,
     /// The feature is not implemented.
     Missing,
 }
@@ -25,7 +25,7 @@ impl SupportLevel {
         SupportLevel::Better,
         SupportLevel::Partly,
         SupportLevel::Ignored,
-        SupportLevel::Refused,
+        SupportLevel::Rejected,
         SupportLevel::Missing,
     ];
 
@@ -36,7 +36,7 @@ impl SupportLevel {
             SupportLevel::Better => "better",
             SupportLevel::Partly => "partly",
             SupportLevel::Ignored => "ignored",
-            SupportLevel::Refused => "refused",
+            SupportLevel::Rejected => "refused",
             SupportLevel::Missing => "missing",
         }
     }

@@ -25,7 +25,7 @@ fn flags_page() -> String {
         let (state, note) = match flag.treatment {
             Treatment::Honoured(help) => ("honoured", help),
             Treatment::Ignored(reason) => ("ignored", reason),
-            Treatment::Refused(reason) => ("refused", reason),
+            Treatment::Rejected(reason) => ("refused", reason),
         };
         let default = match flag.default {
             "" => String::new(),

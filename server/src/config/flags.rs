@@ -34,7 +34,7 @@ pub enum Treatment {
     Ignored(&'static str),
     /// The flag is an unsupported bootstrap option. A non-default value fails the member's first
     /// start with this reason. As in etcd, it has no effect on an existing member.
-    Refused(&'static str),
+    Rejected(&'static str),
 }
 
 /// The definition of one command-line flag.
@@ -86,7 +86,7 @@ const fn rejected(
     default: &'static str,
     reason: &'static str,
 ) -> Flag {
-    Flag { name, kind, default, treatment: Treatment::Refused(reason) }
+    Flag { name, kind, default, treatment: Treatment::Rejected(reason) }
 }
 
 /// Defines an obsolete flag that is ignored. Compat: etcd accepts these flags with any value or

@@ -158,8 +158,8 @@ fn check_unsupported_flags(given: &FlagValues, warnings: &mut Vec<String>) -> Op
             Treatment::Ignored(reason) => {
                 warnings.push(format!("--{} has no effect here: {reason}", flag.name));
             }
-            Treatment::Refused(reason) => {
-                let text = format!("--{} is refused: {reason}", flag.name);
+            Treatment::Rejected(reason) => {
+                let text = format!("--{} is not supported: {reason}", flag.name);
                 rejection.get_or_insert(ConfigError::unusable(text));
             }
         }

@@ -133,7 +133,7 @@ pub struct ServerConfig {
 impl ServerConfig {
     /// Returns a flag's value or its default, with numbers in decimal.
     pub fn flag(&self, name: &str) -> &str {
-        self.given.or_default(Flag::find(name).expect("the name is a row of the table"))
+        self.given.or_default(Flag::find(name).expect("the name is in the flag table"))
     }
 
     /// Returns whether a boolean flag is true, either explicitly or by default.

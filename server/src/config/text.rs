@@ -1,7 +1,7 @@
 //! Parses single values as Go's flag package does, and suggests the closest known name for a typo.
 //! Must not know: which flag a value belongs to.
 
-/// Why a flag's number is invalid.
+/// The reason why a flag's number is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NumberProblem {
     /// The value is not an integer.

@@ -264,7 +264,7 @@ fn cipher_suites(
             suites.push(whole);
         } else if SUITES_WEAK.iter().chain(&SUITES_WEAK_TOO).any(|weak| *weak == whole) {
             rejected.push(format!(
-                "TLS cipher suite {name:?} is refused: without forward secrecy or authenticated \
+                "TLS cipher suite {name:?} is rejected: it lacks forward secrecy or authenticated \
                  encryption; offered are {}",
                 CIPHER_SUITES.join(",")
             ));

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use proto::etcdserverpb as pb;
 use proto::log::MemberAttributes;
-use proto::peer::ask_leader_request::Request as Question;
-use proto::peer::ask_leader_response::Response as Answered;
+use proto::peer::ask_leader_request::Request as LeaderRequest;
+use proto::peer::ask_leader_response::Response as LeaderResponse;
 use proto::peer::refusal::Reason;
 use proto::peer::{AskLeaderResponse, LogId, Refusal};
 use proto::status::EtcdError;
@@ -97,8 +97,8 @@ fn published_attributes(member: &Member) -> HashMap<u64, MemberAttributes> {
 /// *Errors*: etcd's errors; only after a timeout is the outcome unknown.
 pub(crate) async fn change(
     member: &Member,
-    change_request: Question,
-) -> Result<Answered, ServeError> {
+    change_request: LeaderRequest,
+) -> Result<LeaderResponse, ServeError> {
     // Whether a leader may be processing the change at this moment.
     let is_in_flight = AtomicBool::new(false);
     let attempts = async {
@@ -130,19 +130,19 @@ pub(crate) async fn change(
 /// may be retried.
 async fn forward_to_leader(
     member: &Member,
-    change_request: Question,
-) -> Result<Option<Answered>, ServeError> {
+    change_request: LeaderRequest,
+) -> Result<Option<LeaderResponse>, ServeError> {
     let response = match member.consensus().call_leader(change_request).await {
         Ok(AskLeaderResponse { response, .. }) => response,
         Err(PeerError::NoResponse(_)) => return Err(EtcdError::TimeoutDueToConnectionLost.into()),
         Err(_) => return Ok(None),
     };
     match response {
-        Some(Answered::Error(text)) => match EtcdError::from_message(&text) {
+        Some(LeaderResponse::Error(text)) => match EtcdError::from_message(&text) {
             Some(error) => Err(error.into()),
             None => Err(ServeError::Storage(text)),
         },
-        Some(Answered::Refusal(_)) | None => Ok(None),
+        Some(LeaderResponse::Refusal(_)) | None => Ok(None),
         reply => Ok(reply),
     }
 }
@@ -150,14 +150,16 @@ async fn forward_to_leader(
 /// Applies a membership change that a follower forwarded to the leader, and builds the response.
 pub(crate) async fn handle_forwarded(
     member: &Member,
-    change_request: &Question,
+    change_request: &LeaderRequest,
 ) -> AskLeaderResponse {
     let (log_id, response) = match apply_on_leader(member, change_request).await {
         Ok((log_id, reply)) => (Some(log_id), reply),
-        Err(MemberChangeFailure::Rejected(error)) => (None, Answered::Error(error.to_string())),
+        Err(MemberChangeFailure::Rejected(error)) => {
+            (None, LeaderResponse::Error(error.to_string()))
+        }
         Err(MemberChangeFailure::NotLeading) => {
             let reason = Reason::NotLeader.into();
-            (None, Answered::Refusal(Refusal { reason, ..Default::default() }))
+            (None, LeaderResponse::Refusal(Refusal { reason, ..Default::default() }))
         }
     };
     AskLeaderResponse { log_id, response: Some(response) }
@@ -166,31 +168,31 @@ pub(crate) async fn handle_forwarded(
 /// Validates and applies a membership change on the leader.
 async fn apply_on_leader(
     member: &Member,
-    change_request: &Question,
-) -> Result<(LogId, Answered), MemberChangeFailure> {
+    change_request: &LeaderRequest,
+) -> Result<(LogId, LeaderResponse), MemberChangeFailure> {
     match change_request {
-        Question::MemberAdd(request) => add(member, request).await,
-        Question::MemberRemove(request) => {
+        LeaderRequest::MemberAdd(request) => add(member, request).await,
+        LeaderRequest::MemberRemove(request) => {
             let log_id = remove(member, MemberId(request.id)).await?;
             let members = list(member);
             let response = pb::MemberRemoveResponse { header: None, members };
-            Ok((log_id, Answered::MemberRemove(response)))
+            Ok((log_id, LeaderResponse::MemberRemove(response)))
         }
-        Question::MemberUpdate(request) => {
+        LeaderRequest::MemberUpdate(request) => {
             let peer_urls = parse_peer_urls(&request.peer_urls)?;
             let change = MemberChange::UpdatePeerUrls { id: MemberId(request.id), peer_urls };
             let log_id = commit_change(member, change).await?;
             let members = list(member);
             let response = pb::MemberUpdateResponse { header: None, members };
-            Ok((log_id, Answered::MemberUpdate(response)))
+            Ok((log_id, LeaderResponse::MemberUpdate(response)))
         }
-        Question::MemberPromote(request) => {
+        LeaderRequest::MemberPromote(request) => {
             let log_id = promote(member, MemberId(request.id)).await?;
             let members = list(member);
             let response = pb::MemberPromoteResponse { header: None, members };
-            Ok((log_id, Answered::MemberPromote(response)))
+            Ok((log_id, LeaderResponse::MemberPromote(response)))
         }
-        Question::LeaseKeepAlive(_) | Question::LeaseTimeToLive(_) => {
+        LeaderRequest::LeaseKeepAlive(_) | LeaderRequest::LeaseTimeToLive(_) => {
             unreachable!("lease requests are handled by the lease module")
         }
     }
@@ -199,7 +201,7 @@ async fn apply_on_leader(
 async fn add(
     member: &Member,
     request: &pb::MemberAddRequest,
-) -> Result<(LogId, Answered), MemberChangeFailure> {
+) -> Result<(LogId, LeaderResponse), MemberChangeFailure> {
     let peer_urls = parse_peer_urls(&request.peer_urls)?;
     if !request.is_learner {
         check_started(member, FutureVoters::WithOneMore)?;
@@ -216,7 +218,7 @@ async fn add(
     let members = list(member);
     let added = members.iter().find(|member| member.id == id.0).cloned();
     let response = pb::MemberAddResponse { header: None, member: added, members };
-    Ok((log_id, Answered::MemberAdd(response)))
+    Ok((log_id, LeaderResponse::MemberAdd(response)))
 }
 
 async fn remove(member: &Member, id: MemberId) -> Result<LogId, MemberChangeFailure> {

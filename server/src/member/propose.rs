@@ -67,7 +67,7 @@ impl Member {
         }
         if !self.has_alarm(self.ids.member_id, AlarmType::Nospace) {
             match over_quota {
-                true => tracing::warn!(quota_bytes, "the quota is used up"),
+                true => tracing::warn!(quota_bytes, "the storage quota is exceeded"),
                 false => self.log_low_disk_space(),
             }
             self.raise_alarm(self.ids.member_id, AlarmType::Nospace).await?;

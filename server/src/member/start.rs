@@ -149,7 +149,9 @@ impl Member {
                     Err(ServeError::Etcd(EtcdError::Stopped)) => {
                         return Err(EtcdError::Stopped.into());
                     }
-                    Err(error) => tracing::debug!(%error, "own attributes are not published yet"),
+                    Err(error) => {
+                        tracing::debug!(%error, "this member's attributes are not published yet")
+                    }
                 }
             }
             if *self.stop.borrow() {

@@ -139,12 +139,12 @@ macro_rules! sent {
             async move {
                 self.meter.record_sent(&request);
                 let call = MeteredCall::begin(&self.meter);
-                let answer = self.inner.$name(request).await;
-                call.finish(&answer);
-                if let Ok(answer) = &answer {
-                    self.meter.record_received(answer);
+                let response = self.inner.$name(request).await;
+                call.finish(&response);
+                if let Ok(response) = &response {
+                    self.meter.record_received(response);
                 }
-                answer
+                response
             }
             .boxed()
         }
@@ -281,7 +281,7 @@ impl MeteredHandler {
     }
 }
 
-macro_rules! answered {
+macro_rules! meter_incoming {
     ($($name:ident: $request:ident => $response:ident;)*) => {$(
         fn $name(&self, request: peer::$request) -> PeerFuture<'_, peer::$response> {
             async move {
@@ -289,11 +289,11 @@ macro_rules! answered {
                 if let Some(meter) = &meter {
                     meter.record_received(&request);
                 }
-                let answer = self.inner.$name(request).await;
-                if let (Some(meter), Ok(answer)) = (&meter, &answer) {
-                    meter.record_sent(answer);
+                let response = self.inner.$name(request).await;
+                if let (Some(meter), Ok(response)) = (&meter, &response) {
+                    meter.record_sent(response);
                 }
-                answer
+                response
             }
             .boxed()
         }
@@ -301,7 +301,7 @@ macro_rules! answered {
 }
 
 impl PeerHandler for MeteredHandler {
-    answered! {
+    meter_incoming! {
         heartbeat: AppendRequest => AppendResponse;
         vote: VoteRequest => VoteResponse;
         pre_vote: VoteRequest => VoteResponse;

@@ -112,7 +112,7 @@ impl Export {
                 address,
                 spans = count,
                 %error,
-                "spans cannot be sent to the collector; they are dropped until it takes them"
+                "spans cannot be sent to the collector; they are dropped until it accepts them"
             ),
             Ok(()) if failed_before => {
                 tracing::info!(address, spans = count, "spans are sent to the collector again");

@@ -114,6 +114,6 @@ pub(super) fn warn_if_world_readable(key: &Path) {
     let mode = found.permissions().mode() & 0o777;
     if mode & 0o007 != 0 {
         let mode = format!("{mode:o}");
-        tracing::warn!(path = %key.display(), mode, "everybody on this machine may read this key");
+        tracing::warn!(path = %key.display(), mode, "every local user can read this key file");
     }
 }

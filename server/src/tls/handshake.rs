@@ -18,7 +18,7 @@ use super::side::TlsSide;
 /// The timeout for resolving a DNS name from a certificate.
 const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a connection was rejected, for the log.
+/// The reason why a connection was rejected, for the log.
 #[derive(Debug, Default)]
 pub(crate) struct RejectionReason {
     /// The server name that the client requested (SNI).

@@ -155,7 +155,7 @@ impl<S: ByteSource> Database<S> {
         };
         match count.and_then(|count| usize::try_from(count).ok()) {
             Some(count) if count <= numbers.len() => Ok(Some(numbers.take(count).collect())),
-            _ => Err(BboltError::damaged(id, "lists more free pages than it has room for")),
+            _ => Err(BboltError::damaged(id, "lists more free pages than fit into it")),
         }
     }
 

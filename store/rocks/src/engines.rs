@@ -88,7 +88,7 @@ impl Engines for RocksEngines {
     fn receive(&self) -> Result<Box<dyn CheckpointSink>, StorageError> {
         let mut receiving = self.shared.receiving.lock().expect("the lock is not poisoned");
         if receiving.strong_count() > 0 {
-            return Err(StorageError::Received("another one is being received".into()));
+            return Err(StorageError::Received("another checkpoint is being received".into()));
         }
         let guard = Arc::new(());
         *receiving = Arc::downgrade(&guard);

@@ -105,7 +105,7 @@ pub(crate) fn describe(path: &Path) -> Result<CheckpointFile, StorageError> {
     let name = path
         .file_name()
         .and_then(|name| name.to_str())
-        .ok_or_else(|| StorageError::Engine(format!("odd file name {}", path.display())))?;
+        .ok_or_else(|| StorageError::Engine(format!("invalid file name {}", path.display())))?;
     let mut file = File::open(path).map_err(io_error)?;
     let mut part = vec![0; READ_BYTES];
     let (mut bytes, mut crc32c) = (0, 0);

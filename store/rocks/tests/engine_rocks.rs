@@ -164,7 +164,7 @@ mod mirrored {
 
     store::engine_conformance!(BothEngines { rocks: RocksMember::new() };
         batch_applies_in_order, batch_spans_spaces, reads_see_the_last_write,
-        scan_is_ordered_both_ways, scan_respects_its_bounds, scan_stops_when_told,
+        scan_is_ordered_both_ways, scan_respects_its_bounds, scan_stops_when_the_visitor_breaks,
         delete_range_is_half_open, empty_keys_and_values_are_rows,
         persisted_lags_behind_until_a_flush, checkpoint_holds_the_state_of_its_moment,
         reclaim_keeps_every_row,

@@ -318,7 +318,7 @@ fn check_version(version: u32) -> Result<(), StorageError> {
     match version <= STATE_MACHINE_VERSION {
         true => Ok(()),
         false => Err(unsupported(&format!(
-            "the log asks for state machine version {version}, \
+            "the log requires state machine version {version}, \
              this release has {STATE_MACHINE_VERSION}"
         ))),
     }

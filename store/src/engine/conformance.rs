@@ -34,13 +34,13 @@ macro_rules! engine_conformance {
     ($subject:expr) => {
         $crate::engine_conformance!($subject;
             batch_applies_in_order, batch_spans_spaces, reads_see_the_last_write,
-            scan_is_ordered_both_ways, scan_respects_its_bounds, scan_stops_when_told,
+            scan_is_ordered_both_ways, scan_respects_its_bounds, scan_stops_when_the_visitor_breaks,
             scan_sees_one_moment, scan_visitor_may_use_the_engine, delete_range_is_half_open,
             empty_keys_and_values_are_rows, persisted_lags_behind_until_a_flush,
             crash_keeps_what_was_flushed, crash_never_splits_a_batch,
             checkpoint_holds_the_state_of_its_moment, checkpoint_reads_in_pieces,
-            checkpoint_is_received_elsewhere, altered_checkpoint_is_refused,
-            incomplete_checkpoint_is_refused, discarded_file_is_not_received,
+            checkpoint_is_received_elsewhere, altered_checkpoint_is_rejected,
+            incomplete_checkpoint_is_rejected, discarded_file_is_not_received,
             unfinished_sink_changes_nothing,
             install_replaces_and_old_readers_go_on, install_survives_a_crash,
             reclaim_keeps_every_row, sizes_follow_the_rows, a_snapshot_keeps_its_rows,
@@ -175,7 +175,7 @@ pub fn scan_respects_its_bounds(subject: &mut dyn EngineUnderTest) {
 }
 
 /// Checks that a scan stops once the visitor returns `Break`.
-pub fn scan_stops_when_told(subject: &mut dyn EngineUnderTest) {
+pub fn scan_stops_when_the_visitor_breaks(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::KeyValues, &[("a", "1"), ("b", "1"), ("c", "1")]);
     let mut seen = 0;
@@ -396,7 +396,7 @@ pub fn checkpoint_is_received_elsewhere(subject: &mut dyn EngineUnderTest) {
 
 /// Checks that a file with the wrong checksum is rejected and leaves the current generation in
 /// place.
-pub fn altered_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
+pub fn altered_checkpoint_is_rejected(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     put(&*engine, Space::Meta, &[("a", "1")]);
     let result = pass_through_a_checkpoint(subject, &*engine, |files| files[0].crc32c ^= 1);
@@ -407,7 +407,7 @@ pub fn altered_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
 }
 
 /// Checks that a checkpoint with a missing file is rejected.
-pub fn incomplete_checkpoint_is_refused(subject: &mut dyn EngineUnderTest) {
+pub fn incomplete_checkpoint_is_rejected(subject: &mut dyn EngineUnderTest) {
     let engine = open(subject);
     let missing = CheckpointFile { name: "zzz".to_owned(), bytes: 0, crc32c: 0 };
     let result = pass_through_a_checkpoint(subject, &*engine, |files| files.push(missing));

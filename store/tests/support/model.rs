@@ -14,7 +14,7 @@ use proto::etcdserverpb::{
 };
 use proto::log::command::Request;
 use proto::mvccpb::KeyValue;
-use proto::spliced::response_op::Response as Answer;
+use proto::spliced::response_op::Response as OperationResponse;
 use proto::spliced::{self, EncodedKeyValue};
 use proto::status::EtcdError;
 use store::{ApplyError, LeaseId, Outcome, Response, Revision};
@@ -198,14 +198,16 @@ impl Model {
         for operation in branch(txn, before) {
             let response = match &operation.request {
                 Some(Operation::RequestRange(range)) => {
-                    Some(Answer::ResponseRange(self.range_in(range, work)?))
+                    Some(OperationResponse::ResponseRange(self.range_in(range, work)?))
                 }
-                Some(Operation::RequestPut(put)) => Some(Answer::ResponsePut(work.put(put))),
+                Some(Operation::RequestPut(put)) => {
+                    Some(OperationResponse::ResponsePut(work.put(put)))
+                }
                 Some(Operation::RequestDeleteRange(delete)) => {
-                    Some(Answer::ResponseDeleteRange(work.delete(delete)))
+                    Some(OperationResponse::ResponseDeleteRange(work.delete(delete)))
                 }
                 Some(Operation::RequestTxn(txn)) => {
-                    Some(Answer::ResponseTxn(self.txn(txn, before, work)?))
+                    Some(OperationResponse::ResponseTxn(self.txn(txn, before, work)?))
                 }
                 None => None,
             };

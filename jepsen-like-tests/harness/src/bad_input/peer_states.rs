@@ -38,7 +38,7 @@ const SNAPSHOTS: &[(&str, u64, u64, u64, Option<&str>)] = &[
         1,
         1,
         2,
-        Some("malformed message: a snapshot of another history than this member's"),
+        Some("malformed message: a snapshot that contradicts this member's committed entries"),
     ),
     (
         "a snapshot beyond its leader",

@@ -96,12 +96,12 @@ const CASES: &[(&str, InvalidPeerRequest, &str)] = &[
     (
         "an entry at the maximum index",
         InvalidPeerRequest::EntryOfLastIndex,
-        "Aborted: *malformed message: entries that do not follow one another",
+        "Aborted: *malformed message: entries with non-consecutive indexes",
     ),
     (
         "entries with a gap",
         InvalidPeerRequest::EntriesWithGap,
-        "Aborted: *malformed message: entries that do not follow one another",
+        "Aborted: *malformed message: entries with non-consecutive indexes",
     ),
     (
         "an entry of an unknown kind",
@@ -112,7 +112,7 @@ const CASES: &[(&str, InvalidPeerRequest, &str)] = &[
     (
         "a snapshot without a beginning",
         InvalidPeerRequest::SnapshotWithoutBegin,
-        "Aborted: *malformed message: a snapshot without a beginning",
+        "Aborted: *malformed message: a snapshot without a header",
     ),
     (
         "a snapshot with a file outside of its folder",
@@ -122,17 +122,17 @@ const CASES: &[(&str, InvalidPeerRequest, &str)] = &[
     (
         "a snapshot chunk that belongs to no file",
         InvalidPeerRequest::SnapshotOfNoFile,
-        "Aborted: *malformed message: a piece of no file",
+        "Aborted: *malformed message: a snapshot chunk of an unknown file",
     ),
     (
         "a snapshot with an altered chunk",
         InvalidPeerRequest::SnapshotAltered,
-        "Aborted: *a piece was altered on its way",
+        "Aborted: *a snapshot chunk does not match its checksum",
     ),
     (
         "a truncated snapshot stream",
         InvalidPeerRequest::SnapshotBrokenOff,
-        "Aborted: *snapshot broken off",
+        "Aborted: *the snapshot stream ended early",
     ),
     (
         "a proposal without a command",

@@ -50,7 +50,7 @@ async fn transfer_when_needed(core: &Core) {
             tracing::warn!(reason, "trying to transfer the leadership");
         }
         if let Err(error) = step_down_for(core, successors, timing.election()).await {
-            tracing::debug!(%error, "no voter took over the leadership");
+            tracing::debug!(%error, "no voter accepted the leadership transfer");
             tokio::time::sleep(RETRY_ELECTIONS * timing.election()).await;
         }
     }

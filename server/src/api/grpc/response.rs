@@ -24,7 +24,7 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = Result<T, Infallible>> + Send>>;
 pub(crate) enum DispatchFuture {
     Rejected(Option<Response<Body>>),
     Grpc {
-        answer: BoxFuture<Response<Body>>,
+        response_future: BoxFuture<Response<Body>>,
         call: Option<CallInProgress>,
         /// The deadline by which the call must respond, or at which its stream ends.
         deadline: Option<Instant>,
@@ -66,7 +66,7 @@ impl Future for DispatchFuture {
             DispatchFuture::Http(response_future) => {
                 plain(std::task::ready!(response_future.as_mut().poll(context))?)
             }
-            DispatchFuture::Grpc { answer: response_future, call, deadline } => {
+            DispatchFuture::Grpc { response_future, call, deadline } => {
                 let response = match response_future.as_mut().poll(context) {
                     Poll::Ready(response) => response?,
                     Poll::Pending if deadline.is_some_and(|by| by <= Instant::now()) => {

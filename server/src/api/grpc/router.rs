@@ -111,7 +111,7 @@ impl Grpc {
             request.extensions_mut().insert(caller);
         }
         let response_future = self.services.call(counts.method.service, request);
-        DispatchFuture::Grpc { answer: response_future, call: Some(call), deadline }
+        DispatchFuture::Grpc { response_future, call: Some(call), deadline }
     }
 
     /// Returns the common name of the client certificate if `--client-cert-auth` makes it a user

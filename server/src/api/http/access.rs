@@ -31,7 +31,7 @@ pub(crate) struct Access {
     rejects_foreign: bool,
 }
 
-/// Why a request is rejected.
+/// The reason why a request is rejected.
 #[derive(Debug, PartialEq, Eq)]
 enum Foreign {
     Host(String),

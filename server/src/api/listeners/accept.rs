@@ -162,7 +162,7 @@ impl Acceptor {
         if let SocketStream::Tcp(tcp) = &stream
             && let Err(error) = (self.prepare)(tcp)
         {
-            return tracing::debug!(%error, "a connection broke at once");
+            return tracing::debug!(%error, "failed to set up a connection");
         }
         let remote = stream.remote();
         let deadline = Instant::now() + CLIENT_HANDSHAKE_TIMEOUT;
@@ -202,28 +202,28 @@ impl Acceptor {
     /// that disconnects is logged at debug level.
     fn log_rejection(&self, remote: Option<SocketAddr>, rejected: RejectionReason) {
         let remote = remote.map(|remote| remote.to_string()).unwrap_or_default();
-        let RejectionReason { server_name, certificate, message: why } = rejected;
+        let RejectionReason { server_name, certificate, message: reason } = rejected;
         let names =
             certificate.as_ref().map_or(&[][..], |presented| presented.dns_names.as_slice());
         let addresses =
             certificate.as_ref().map_or(&[][..], |presented| presented.ip_addresses.as_slice());
-        macro_rules! say {
+        macro_rules! log {
             ($level:ident, $message:literal) => {
                 tracing::$level!(
                     "remote-addr" = remote,
                     "server-name" = server_name,
                     "ip-addresses" = ?addresses,
                     "dns-names" = ?names,
-                    error = why,
+                    error = reason,
                     $message
                 )
             };
         }
-        match (self.role, why.as_str()) {
-            (ListenerRole::Clients, "EOF") => say!(debug, "rejected connection on client endpoint"),
-            (ListenerRole::Clients, _) => say!(warn, "rejected connection on client endpoint"),
-            (ListenerRole::Peers, "EOF") => say!(debug, "rejected connection on peer endpoint"),
-            (ListenerRole::Peers, _) => say!(warn, "rejected connection on peer endpoint"),
+        match (self.role, reason.as_str()) {
+            (ListenerRole::Clients, "EOF") => log!(debug, "rejected connection on client endpoint"),
+            (ListenerRole::Clients, _) => log!(warn, "rejected connection on client endpoint"),
+            (ListenerRole::Peers, "EOF") => log!(debug, "rejected connection on peer endpoint"),
+            (ListenerRole::Peers, _) => log!(warn, "rejected connection on peer endpoint"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Tells HTTP/2 from HTTP/1 by the first bytes of a connection.
+//! Distinguishes HTTP/2 from HTTP/1 by the first bytes of a connection.
 //!
 //! Invariant: the bytes read to detect the protocol are replayed to its server.
 

@@ -20,7 +20,7 @@ const THREADS_MAX: usize = 8;
 const EVENT_INTERVAL: u32 = 8;
 
 /// The name of the thread that writes large responses.
-const LARGE_RESPONSE_THREAD: &str = "long-answers";
+const LARGE_RESPONSE_THREAD: &str = "large-responses";
 /// The nice value of threads that do long-running work. When they compete with other threads for a
 /// CPU, they get a third of the time that the others get (sched(7)).
 #[cfg(target_os = "linux")]

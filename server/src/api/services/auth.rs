@@ -10,7 +10,7 @@ use proto::log::command::Request as Command;
 use proto::status::EtcdError;
 use services::etcdserverpb::auth_server::Auth;
 use store::auth::{AuthState, Call, ROOT};
-use tonic::{Request, Response as Answer, Status};
+use tonic::{Request, Response, Status};
 
 use crate::member::Member;
 use crate::member::auth::{AuthChange, Caller, log_failed_login};
@@ -53,10 +53,10 @@ macro_rules! auth_service {
             $(async fn $method(
                 &self,
                 request: Request<pb::$request>,
-            ) -> Result<Answer<pb::$response>, Status> {
+            ) -> Result<Response<pb::$response>, Status> {
                 let (caller, request) = (Caller::from_request(&request), request.into_inner());
                 let header = self.change(&caller, Command::$command(request)).await?;
-                Ok(Answer::new(pb::$response { header }))
+                Ok(Response::new(pb::$response { header }))
             })+
 
             $($rest)+
@@ -80,33 +80,33 @@ auth_service! {
     async fn user_add(
         &self,
         request: Request<pb::AuthUserAddRequest>,
-    ) -> Result<Answer<pb::AuthUserAddResponse>, Status> {
+    ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
         let (caller, mut request) = (Caller::from_request(&request), request.into_inner());
         // Order: authorize first, because password hashing is expensive and only root may trigger
         // it.
         self.0.authorize_proposal(&caller, Call::Administration).await?;
         self.0.hash_new_user(&mut request).await?;
         let header = self.change(&caller, Command::AuthUserAdd(request)).await?;
-        Ok(Answer::new(pb::AuthUserAddResponse { header }))
+        Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
     async fn user_change_password(
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
-    ) -> Result<Answer<pb::AuthUserChangePasswordResponse>, Status> {
+    ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
         let (caller, mut request) = (Caller::from_request(&request), request.into_inner());
         self.0.authorize_proposal(&caller, Call::Administration).await?;
         self.0.hash_new_password(&mut request).await?;
         let header = self.change(&caller, Command::AuthUserChangePassword(request)).await?;
-        Ok(Answer::new(pb::AuthUserChangePasswordResponse { header }))
+        Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
     async fn auth_status(
         &self,
         request: Request<pb::AuthStatusRequest>,
-    ) -> Result<Answer<pb::AuthStatusResponse>, Status> {
+    ) -> Result<Response<pb::AuthStatusResponse>, Status> {
         let state = self.read(&Caller::from_request(&request), Call::AuthStatus).await?;
-        Ok(Answer::new(pb::AuthStatusResponse {
+        Ok(Response::new(pb::AuthStatusResponse {
             header: Some(self.0.header()),
             enabled: state.enabled(),
             auth_revision: state.revision(),
@@ -116,38 +116,38 @@ auth_service! {
     async fn authenticate(
         &self,
         request: Request<pb::AuthenticateRequest>,
-    ) -> Result<Answer<pb::AuthenticateResponse>, Status> {
+    ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         let caller = Caller::from_request(&request);
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         let token = self.0.authenticate(name.clone(), password).await;
         let token = token.inspect_err(|error| log_failed_login(&caller, &name, error))?;
-        Ok(Answer::new(pb::AuthenticateResponse { header: Some(self.0.header()), token }))
+        Ok(Response::new(pb::AuthenticateResponse { header: Some(self.0.header()), token }))
     }
 
     async fn user_get(
         &self,
         request: Request<pb::AuthUserGetRequest>,
-    ) -> Result<Answer<pb::AuthUserGetResponse>, Status> {
+    ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let state = self.read(&caller, Call::UserGet(&request.name)).await?;
         let user = state.user(&request.name).ok_or(ServeError::Etcd(EtcdError::UserNotFound))?;
         let roles = user.roles.clone();
-        Ok(Answer::new(pb::AuthUserGetResponse { header: Some(self.0.header()), roles }))
+        Ok(Response::new(pb::AuthUserGetResponse { header: Some(self.0.header()), roles }))
     }
 
     async fn user_list(
         &self,
         request: Request<pb::AuthUserListRequest>,
-    ) -> Result<Answer<pb::AuthUserListResponse>, Status> {
+    ) -> Result<Response<pb::AuthUserListResponse>, Status> {
         let state = self.read(&Caller::from_request(&request), Call::Administration).await?;
         let users = state.users().map(|user| name_to_string(&user.name)).collect();
-        Ok(Answer::new(pb::AuthUserListResponse { header: Some(self.0.header()), users }))
+        Ok(Response::new(pb::AuthUserListResponse { header: Some(self.0.header()), users }))
     }
 
     async fn role_get(
         &self,
         request: Request<pb::AuthRoleGetRequest>,
-    ) -> Result<Answer<pb::AuthRoleGetResponse>, Status> {
+    ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let state = self.read(&caller, Call::RoleGet(&request.role)).await?;
         let role = state.role(&request.role).ok_or(ServeError::Etcd(EtcdError::RoleNotFound))?;
@@ -157,16 +157,16 @@ auth_service! {
             true => vec![full_access_permission()],
             false => role.key_permission.clone(),
         };
-        Ok(Answer::new(pb::AuthRoleGetResponse { header: Some(self.0.header()), perm }))
+        Ok(Response::new(pb::AuthRoleGetResponse { header: Some(self.0.header()), perm }))
     }
 
     async fn role_list(
         &self,
         request: Request<pb::AuthRoleListRequest>,
-    ) -> Result<Answer<pb::AuthRoleListResponse>, Status> {
+    ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
         let state = self.read(&Caller::from_request(&request), Call::Administration).await?;
         let roles = state.roles().map(|role| name_to_string(&role.name)).collect();
-        Ok(Answer::new(pb::AuthRoleListResponse { header: Some(self.0.header()), roles }))
+        Ok(Response::new(pb::AuthRoleListResponse { header: Some(self.0.header()), roles }))
     }
 }
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use proto::etcdserverpb as pb;
-use proto::peer::ask_leader_request::Request as Question;
-use proto::peer::ask_leader_response::Response as Answered;
+use proto::peer::ask_leader_request::Request as LeaderRequest;
+use proto::peer::ask_leader_response::Response as LeaderResponse;
 use proto::status::EtcdError;
 use services::etcdserverpb::cluster_server::Cluster;
 use store::auth::Call;
-use tonic::{Request, Response as Answer, Status};
+use tonic::{Request, Response, Status};
 
 use super::kv::mismatched_response;
 use super::status::status;
@@ -23,8 +23,8 @@ impl ClusterService {
     async fn change<T>(
         &self,
         request: Request<T>,
-        wrap: fn(T) -> Question,
-    ) -> Result<Answered, Status> {
+        wrap: fn(T) -> LeaderRequest,
+    ) -> Result<LeaderResponse, Status> {
         self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         membership::change(&self.0, wrap(request.into_inner())).await.map_err(membership_status)
     }
@@ -50,12 +50,12 @@ impl Cluster for ClusterService {
     async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,
-    ) -> Result<Answer<pb::MemberAddResponse>, Status> {
+    ) -> Result<Response<pb::MemberAddResponse>, Status> {
         // Compat: etcd parses the peer URLs before it checks permissions.
         membership::parse_peer_urls(&request.get_ref().peer_urls).map_err(status)?;
-        match self.change(request, Question::MemberAdd).await? {
-            Answered::MemberAdd(response) => {
-                Ok(Answer::new(pb::MemberAddResponse { header: self.header(), ..response }))
+        match self.change(request, LeaderRequest::MemberAdd).await? {
+            LeaderResponse::MemberAdd(response) => {
+                Ok(Response::new(pb::MemberAddResponse { header: self.header(), ..response }))
             }
             _ => Err(mismatched_response()),
         }
@@ -64,10 +64,10 @@ impl Cluster for ClusterService {
     async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
-    ) -> Result<Answer<pb::MemberRemoveResponse>, Status> {
-        match self.change(request, Question::MemberRemove).await? {
-            Answered::MemberRemove(response) => {
-                Ok(Answer::new(pb::MemberRemoveResponse { header: self.header(), ..response }))
+    ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
+        match self.change(request, LeaderRequest::MemberRemove).await? {
+            LeaderResponse::MemberRemove(response) => {
+                Ok(Response::new(pb::MemberRemoveResponse { header: self.header(), ..response }))
             }
             _ => Err(mismatched_response()),
         }
@@ -76,10 +76,10 @@ impl Cluster for ClusterService {
     async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
-    ) -> Result<Answer<pb::MemberUpdateResponse>, Status> {
-        match self.change(request, Question::MemberUpdate).await? {
-            Answered::MemberUpdate(response) => {
-                Ok(Answer::new(pb::MemberUpdateResponse { header: self.header(), ..response }))
+    ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
+        match self.change(request, LeaderRequest::MemberUpdate).await? {
+            LeaderResponse::MemberUpdate(response) => {
+                Ok(Response::new(pb::MemberUpdateResponse { header: self.header(), ..response }))
             }
             _ => Err(mismatched_response()),
         }
@@ -88,23 +88,23 @@ impl Cluster for ClusterService {
     async fn member_list(
         &self,
         request: Request<pb::MemberListRequest>,
-    ) -> Result<Answer<pb::MemberListResponse>, Status> {
+    ) -> Result<Response<pb::MemberListResponse>, Status> {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         if request.linearizable {
             self.0.read_index().await.map_err(ServeError::from)?;
         }
         self.0.authorize(&caller, Call::MemberList).await?;
         let members = membership::list(&self.0);
-        Ok(Answer::new(pb::MemberListResponse { header: self.header(), members }))
+        Ok(Response::new(pb::MemberListResponse { header: self.header(), members }))
     }
 
     async fn member_promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
-    ) -> Result<Answer<pb::MemberPromoteResponse>, Status> {
-        match self.change(request, Question::MemberPromote).await? {
-            Answered::MemberPromote(response) => {
-                Ok(Answer::new(pb::MemberPromoteResponse { header: self.header(), ..response }))
+    ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
+        match self.change(request, LeaderRequest::MemberPromote).await? {
+            LeaderResponse::MemberPromote(response) => {
+                Ok(Response::new(pb::MemberPromoteResponse { header: self.header(), ..response }))
             }
             _ => Err(mismatched_response()),
         }

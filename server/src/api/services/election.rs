@@ -11,7 +11,7 @@ use proto::v3electionpb::{
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 use services::v3electionpb::election_server::Election;
-use tonic::{Request, Response as Answer, Status};
+use tonic::{Request, Response, Status};
 
 use super::coordination::{OwnClient, OwnWatch, QueuePlace, prefix_of};
 use super::stream_end::StreamEnd;
@@ -28,32 +28,32 @@ impl Election for ElectionService {
     async fn campaign(
         &self,
         request: Request<CampaignRequest>,
-    ) -> Result<Answer<CampaignResponse>, Status> {
-        campaign(&self.0, request).await.map(Answer::new).map_err(with_unknown_code)
+    ) -> Result<Response<CampaignResponse>, Status> {
+        campaign(&self.0, request).await.map(Response::new).map_err(with_unknown_code)
     }
 
     async fn proclaim(
         &self,
         request: Request<ProclaimRequest>,
-    ) -> Result<Answer<ProclaimResponse>, Status> {
-        proclaim(&self.0, request).await.map(Answer::new).map_err(with_unknown_code)
+    ) -> Result<Response<ProclaimResponse>, Status> {
+        proclaim(&self.0, request).await.map(Response::new).map_err(with_unknown_code)
     }
 
     async fn leader(
         &self,
         request: Request<LeaderRequest>,
-    ) -> Result<Answer<LeaderResponse>, Status> {
+    ) -> Result<Response<LeaderResponse>, Status> {
         let (client, request) = OwnClient::from_request(&self.0, request);
         let found = QueuePlace::head(&client, &prefix_of(&request.name))
             .await
             .map_err(with_unknown_code)?;
         let Some(kv) = found.first else { return Err(Status::unknown("election: no leader")) };
-        Ok(Answer::new(LeaderResponse { header: Some(found.header), kv: Some(kv) }))
+        Ok(Response::new(LeaderResponse { header: Some(found.header), kv: Some(kv) }))
     }
 
     type ObserveStream = Leaders;
 
-    async fn observe(&self, request: Request<LeaderRequest>) -> Result<Answer<Leaders>, Status> {
+    async fn observe(&self, request: Request<LeaderRequest>) -> Result<Response<Leaders>, Status> {
         let (client, request) = OwnClient::from_request(&self.0, request);
         let end = client.end();
         let observer = LeaderObserver {
@@ -62,14 +62,14 @@ impl Election for ElectionService {
             state: ObserverState::Unknown,
         };
         let observing = LeaderStream { end, observer };
-        Ok(Answer::new(Box::pin(futures::stream::unfold(Some(observing), LeaderStream::step))))
+        Ok(Response::new(Box::pin(futures::stream::unfold(Some(observing), LeaderStream::step))))
     }
 
     async fn resign(
         &self,
         request: Request<ResignRequest>,
-    ) -> Result<Answer<ResignResponse>, Status> {
-        resign(&self.0, request).await.map(Answer::new).map_err(with_unknown_code)
+    ) -> Result<Response<ResignResponse>, Status> {
+        resign(&self.0, request).await.map(Response::new).map_err(with_unknown_code)
     }
 }
 

@@ -11,8 +11,8 @@ use proto::spliced;
 use proto::status::EtcdError;
 use services::etcdserverpb::kv_server::Kv;
 use store::auth::Call;
-use store::{Response, Revision, validate};
-use tonic::{Request, Response as Answer, Status};
+use store::{Revision, validate};
+use tonic::{Request, Response, Status};
 
 use super::long_response;
 use super::range_stream::{PagedRange, RangeStream, check_streamable, needs_sorting, split};
@@ -24,7 +24,7 @@ use crate::member::error::ServeError;
 /// The KV service of one member.
 pub(crate) struct KvService(pub(crate) Arc<Member>);
 
-type RpcResult<T> = Result<Answer<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl Kv for KvService {
@@ -49,24 +49,24 @@ impl Kv for KvService {
         if needs_sorting(&request) {
             let mut sorted = self.0.range(&caller, request).await?;
             self.0.fill_header(&mut sorted.header);
-            return Ok(Answer::new(split(sorted, self.0.config().max_request_bytes)));
+            return Ok(Response::new(split(sorted, self.0.config().max_request_bytes)));
         }
         if !request.serializable {
             self.0.read_index().await.map_err(ServeError::from)?;
         }
         let identity = self.0.authorize(&caller, Call::Range(&request)).await?;
-        Ok(Answer::new(Box::pin(PagedRange::open(Arc::clone(&self.0), identity, request))))
+        Ok(Response::new(Box::pin(PagedRange::open(Arc::clone(&self.0), identity, request))))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> RpcResult<spliced::PutResponse> {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         validate::check_put(&request).map_err(status)?;
         let outcome = self.0.propose(&caller, command::Request::Put(request)).await?;
-        let Response::Put(mut response) = outcome.response else {
+        let store::Response::Put(mut response) = outcome.response else {
             return Err(mismatched_response());
         };
         self.0.fill_header(&mut response.header);
-        Ok(Answer::new(response))
+        Ok(Response::new(response))
     }
 
     async fn delete_range(
@@ -76,11 +76,11 @@ impl Kv for KvService {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         validate::check_delete(&request).map_err(status)?;
         let outcome = self.0.propose(&caller, command::Request::DeleteRange(request)).await?;
-        let Response::DeleteRange(mut response) = outcome.response else {
+        let store::Response::DeleteRange(mut response) = outcome.response else {
             return Err(mismatched_response());
         };
         self.0.fill_header(&mut response.header);
-        Ok(Answer::new(response))
+        Ok(Response::new(response))
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> RpcResult<spliced::TxnResponse> {
@@ -90,13 +90,13 @@ impl Kv for KvService {
             self.0.read_txn(&caller, request).await?
         } else {
             let outcome = self.0.propose(&caller, command::Request::Txn(request)).await?;
-            let Response::Txn(response) = outcome.response else {
+            let store::Response::Txn(response) = outcome.response else {
                 return Err(mismatched_response());
             };
             response
         };
         self.0.fill_header(&mut response.header);
-        Ok(Answer::new(response))
+        Ok(Response::new(response))
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> RpcResult<CompactionResponse> {
@@ -106,7 +106,7 @@ impl Kv for KvService {
         if physical {
             self.0.wait_physically_compacted(revision).await?;
         }
-        Ok(Answer::new(CompactionResponse { header: Some(self.0.header()) }))
+        Ok(Response::new(CompactionResponse { header: Some(self.0.header()) }))
     }
 }
 

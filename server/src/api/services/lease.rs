@@ -14,8 +14,8 @@ use proto::log::command;
 use proto::status::EtcdError;
 use services::etcdserverpb::lease_server::Lease;
 use store::auth::Call;
-use store::{LeaseId, Response, validate};
-use tonic::{Request, Response as Answer, Status, Streaming};
+use store::{LeaseId, validate};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::kv::mismatched_response;
 use super::status::status;
@@ -33,7 +33,7 @@ impl Lease for LeaseService {
     async fn lease_grant(
         &self,
         request: Request<LeaseGrantRequest>,
-    ) -> Result<Answer<LeaseGrantResponse>, Status> {
+    ) -> Result<Response<LeaseGrantResponse>, Status> {
         let (caller, mut request) = (Caller::from_request(&request), request.into_inner());
         if let Err(invalid) = validate::check_lease_grant(&request) {
             // Compat: etcd checks the caller before the quota.
@@ -46,10 +46,10 @@ impl Lease for LeaseService {
             request.id = self.0.new_lease_id().0;
         }
         let outcome = self.0.propose(&caller, command::Request::LeaseGrant(request)).await?;
-        let Response::LeaseGrant { id, ttl } = outcome.response else {
+        let store::Response::LeaseGrant { id, ttl } = outcome.response else {
             return Err(mismatched_response());
         };
-        Ok(Answer::new(LeaseGrantResponse {
+        Ok(Response::new(LeaseGrantResponse {
             header: Some(self.0.header_at(outcome.revision)),
             id: id.0,
             ttl,
@@ -60,10 +60,10 @@ impl Lease for LeaseService {
     async fn lease_revoke(
         &self,
         request: Request<LeaseRevokeRequest>,
-    ) -> Result<Answer<LeaseRevokeResponse>, Status> {
+    ) -> Result<Response<LeaseRevokeResponse>, Status> {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let outcome = self.0.propose(&caller, command::Request::LeaseRevoke(request)).await?;
-        Ok(Answer::new(LeaseRevokeResponse { header: Some(self.0.header_at(outcome.revision)) }))
+        Ok(Response::new(LeaseRevokeResponse { header: Some(self.0.header_at(outcome.revision)) }))
     }
 
     type LeaseKeepAliveStream = KeepAlives;
@@ -71,7 +71,7 @@ impl Lease for LeaseService {
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
-    ) -> Result<Answer<KeepAlives>, Status> {
+    ) -> Result<Response<KeepAlives>, Status> {
         let (member, caller) = (Arc::clone(&self.0), Caller::from_request(&request));
         let end = StreamEnd::new(&self.0, request.metadata());
         let responses = request.into_inner().map(move |request| {
@@ -80,13 +80,13 @@ impl Lease for LeaseService {
         });
         let stream =
             OpenKeepAlive { end, responses: responses.buffered(CONCURRENT_RENEWALS_MAX).boxed() };
-        Ok(Answer::new(Box::pin(futures::stream::unfold(Some(stream), OpenKeepAlive::step))))
+        Ok(Response::new(Box::pin(futures::stream::unfold(Some(stream), OpenKeepAlive::step))))
     }
 
     async fn lease_time_to_live(
         &self,
         request: Request<LeaseTimeToLiveRequest>,
-    ) -> Result<Answer<LeaseTimeToLiveResponse>, Status> {
+    ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let call = Call::LeaseTimeToLive { id: LeaseId(request.id), keys: request.keys };
         let auth_revision = self.0.reader().auth_revision();
@@ -99,17 +99,17 @@ impl Lease for LeaseService {
             return Err(status(EtcdError::AuthOldRevision));
         }
         response.header = Some(self.0.header());
-        Ok(Answer::new(response))
+        Ok(Response::new(response))
     }
 
     async fn lease_leases(
         &self,
         request: Request<LeaseLeasesRequest>,
-    ) -> Result<Answer<LeaseLeasesResponse>, Status> {
+    ) -> Result<Response<LeaseLeasesResponse>, Status> {
         self.0.authorize(&Caller::from_request(&request), Call::LeaseLeases).await?;
         let ids = self.0.leases().in_order_of_expiry(self.0.reader());
         let leases = ids.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
-        Ok(Answer::new(LeaseLeasesResponse { header: Some(self.0.header()), leases }))
+        Ok(Response::new(LeaseLeasesResponse { header: Some(self.0.header()), leases }))
     }
 }
 

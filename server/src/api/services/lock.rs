@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use services::v3lockpb::lock_server::Lock;
-use tonic::{Request, Response as Answer, Status};
+use tonic::{Request, Response, Status};
 
 use super::coordination::{OwnClient, prefix_of};
 use super::waiting::{QueueGuard, enqueue, with_unknown_code};
@@ -19,17 +19,17 @@ pub(crate) struct LockService(pub(crate) Arc<Member>);
 
 #[tonic::async_trait]
 impl Lock for LockService {
-    async fn lock(&self, request: Request<LockRequest>) -> Result<Answer<LockResponse>, Status> {
-        lock(&self.0, request).await.map(Answer::new).map_err(with_unknown_code)
+    async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
+        lock(&self.0, request).await.map(Response::new).map_err(with_unknown_code)
     }
 
     async fn unlock(
         &self,
         request: Request<UnlockRequest>,
-    ) -> Result<Answer<UnlockResponse>, Status> {
+    ) -> Result<Response<UnlockResponse>, Status> {
         let (client, request) = OwnClient::from_request(&self.0, request);
         let header = client.delete(request.key).await.map_err(with_unknown_code)?;
-        Ok(Answer::new(UnlockResponse { header }))
+        Ok(Response::new(UnlockResponse { header }))
     }
 }
 

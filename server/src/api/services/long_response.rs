@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
 use proto::spliced::{RangePieces, RangeResponse};
-use tonic::{Request, Response as Answer};
+use tonic::{Request, Response};
 
 use crate::api::connection_info::{ConnectionInfo, LongResponseGuard, LongResponses};
 
@@ -54,18 +54,18 @@ impl ResponseDelivery {
 pub(super) fn build_response(
     range: RangeResponse,
     delivery: &ResponseDelivery,
-) -> Answer<RangeResponse> {
+) -> Response<RangeResponse> {
     let is_long = || range.kvs.iter().map(|kv| kv.0.len()).sum::<usize>() >= CHUNKED_BYTES_MIN;
     if !delivery.allows_chunks || !is_long() {
-        return Answer::new(range);
+        return Response::new(range);
     }
     // A response that is too large for a gRPC message takes the normal path, where the encoder
     // rejects it.
-    let Ok(length) = u32::try_from(range.encoded_len()) else { return Answer::new(range) };
+    let Ok(length) = u32::try_from(range.encoded_len()) else { return Response::new(range) };
     let mut head = BytesMut::with_capacity(5);
     head.put_u8(0);
     head.put_u32(length);
-    let mut response = Answer::new(RangeResponse::default());
+    let mut response = Response::new(RangeResponse::default());
     let pieces = RangePieces::from(range);
     let large_responses = delivery.large_responses.as_ref().filter(|_| length > PAGE_BYTES_MAX);
     let _in_flight = large_responses.map(|tracker| Arc::new(tracker.begin()));

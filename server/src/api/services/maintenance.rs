@@ -10,8 +10,8 @@ use proto::status::EtcdError;
 use raft::TransferError;
 use services::etcdserverpb::maintenance_server::Maintenance;
 use store::auth::Call;
-use store::{MemberId, Response, Revision};
-use tonic::{Request, Response as Answer, Status};
+use store::{MemberId, Revision};
+use tonic::{Request, Response, Status};
 
 use super::kv::mismatched_response;
 use super::snapshot;
@@ -32,28 +32,28 @@ impl Maintenance for MaintenanceService {
     async fn alarm(
         &self,
         request: Request<pb::AlarmRequest>,
-    ) -> Result<Answer<pb::AlarmResponse>, Status> {
+    ) -> Result<Response<pb::AlarmResponse>, Status> {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let outcome = self.0.propose(&caller, command::Request::Alarm(request)).await?;
-        let Response::Alarm(mut response) = outcome.response else {
+        let store::Response::Alarm(mut response) = outcome.response else {
             return Err(mismatched_response());
         };
         self.0.fill_header(&mut response.header);
-        Ok(Answer::new(response))
+        Ok(Response::new(response))
     }
 
     async fn status(
         &self,
         request: Request<pb::StatusRequest>,
-    ) -> Result<Answer<pb::StatusResponse>, Status> {
+    ) -> Result<Response<pb::StatusResponse>, Status> {
         self.0.authorize(&Caller::from_request(&request), Call::Status).await?;
-        Ok(Answer::new(member_status(&self.0)))
+        Ok(Response::new(member_status(&self.0)))
     }
 
     async fn defragment(
         &self,
         request: Request<pb::DefragmentRequest>,
-    ) -> Result<Answer<pb::DefragmentResponse>, Status> {
+    ) -> Result<Response<pb::DefragmentResponse>, Status> {
         self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         tracing::info!("starting defragment");
         let stops_grpc = self.0.config().gates.stops_grpc_on_defrag();
@@ -61,29 +61,29 @@ impl Maintenance for MaintenanceService {
         self.0.read_blocking(|reader| reader.reclaim()).await.map_err(ServeError::from)?;
         tracing::info!("finished defragment");
         // Compat: etcd's response has no header.
-        Ok(Answer::new(pb::DefragmentResponse { header: None }))
+        Ok(Response::new(pb::DefragmentResponse { header: None }))
     }
 
     async fn hash(
         &self,
         request: Request<pb::HashRequest>,
-    ) -> Result<Answer<pb::HashResponse>, Status> {
+    ) -> Result<Response<pb::HashResponse>, Status> {
         self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         let revision = self.0.reader().revision();
         let hash = self.0.read_blocking(|reader| reader.hash()).await.map_err(ServeError::from)?;
-        Ok(Answer::new(pb::HashResponse { header: Some(self.0.header_at(revision)), hash }))
+        Ok(Response::new(pb::HashResponse { header: Some(self.0.header_at(revision)), hash }))
     }
 
     async fn hash_kv(
         &self,
         request: Request<pb::HashKvRequest>,
-    ) -> Result<Answer<pb::HashKvResponse>, Status> {
+    ) -> Result<Response<pb::HashKvResponse>, Status> {
         self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         let revision = Revision(request.into_inner().revision);
         let current = self.0.reader().revision();
         let response = self.0.read_blocking(move |reader| reader.hash_kv(revision)).await;
         let response = response.map_err(ServeError::from)?;
-        Ok(Answer::new(pb::HashKvResponse {
+        Ok(Response::new(pb::HashKvResponse {
             header: Some(self.0.header_at(current)),
             hash: response.hash,
             compact_revision: response.compact_revision.0,
@@ -96,7 +96,7 @@ impl Maintenance for MaintenanceService {
     async fn snapshot(
         &self,
         request: Request<pb::SnapshotRequest>,
-    ) -> Result<Answer<Snapshots>, Status> {
+    ) -> Result<Response<Snapshots>, Status> {
         self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         let info = request.extensions().get::<ConnectionInfo>();
         let in_flight = info.map(|info| info.large_responses.begin());
@@ -104,13 +104,13 @@ impl Maintenance for MaintenanceService {
             let _keep_alive = &in_flight;
             piece
         });
-        Ok(Answer::new(Box::pin(pieces)))
+        Ok(Response::new(Box::pin(pieces)))
     }
 
     async fn move_leader(
         &self,
         request: Request<pb::MoveLeaderRequest>,
-    ) -> Result<Answer<pb::MoveLeaderResponse>, Status> {
+    ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
         self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
         let target = MemberId(request.into_inner().target_id);
         if !self.0.leadership().is_leader {
@@ -127,15 +127,15 @@ impl Maintenance for MaintenanceService {
             consensus.transfer_leader(Some(target)).await.map_err(transfer_error_status)?;
         }
         // Compat: etcd's response has no header.
-        Ok(Answer::new(pb::MoveLeaderResponse { header: None }))
+        Ok(Response::new(pb::MoveLeaderResponse { header: None }))
     }
 
     async fn downgrade(
         &self,
         request: Request<pb::DowngradeRequest>,
-    ) -> Result<Answer<pb::DowngradeResponse>, Status> {
+    ) -> Result<Response<pb::DowngradeResponse>, Status> {
         self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
-        super::downgrade::downgrade(&self.0, request.get_ref()).await.map(Answer::new)
+        super::downgrade::downgrade(&self.0, request.get_ref()).await.map(Response::new)
     }
 }
 

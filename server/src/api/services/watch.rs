@@ -15,7 +15,7 @@ use proto::spliced::WatchResponse;
 use proto::status::EtcdError;
 use services::etcdserverpb::watch_server::Watch;
 use tokio::sync::watch as channel;
-use tonic::{Request, Response as Answer, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::status::status;
 use super::stream_end::StreamEnd;
@@ -39,7 +39,7 @@ impl Watch for WatchService {
     async fn watch(
         &self,
         request: Request<Streaming<WatchRequest>>,
-    ) -> Result<Answer<WatchResponses>, Status> {
+    ) -> Result<Response<WatchResponses>, Status> {
         let end = StreamEnd::new(&self.0, request.metadata());
         let (control, output) = self.0.hub().open_stream();
         let period = self.0.progress_period();
@@ -60,7 +60,7 @@ impl Watch for WatchService {
         };
         // Boxed, because the stream state is moved for each response.
         let stream = Some(Box::new(stream));
-        Ok(Answer::new(Box::pin(futures::stream::unfold(stream, OpenWatch::step))))
+        Ok(Response::new(Box::pin(futures::stream::unfold(stream, OpenWatch::step))))
     }
 }
 

@@ -11,8 +11,8 @@ use proto::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use proto::log::command;
-use proto::peer::ask_leader_request::Request as Question;
-use proto::peer::ask_leader_response::Response as Answered;
+use proto::peer::ask_leader_request::Request as LeaderRequest;
+use proto::peer::ask_leader_response::Response as LeaderResponse;
 use proto::peer::refusal::Reason;
 use proto::peer::{AskLeaderRequest, AskLeaderResponse, Refusal};
 use proto::status::EtcdError;
@@ -53,8 +53,8 @@ impl LeaseExpiry {
                     Err(LeaseRequestError::Failed(error)) => return Err(error),
                     Err(LeaseRequestError::NotLeading) => {}
                 }
-                let forwarded = Question::LeaseKeepAlive(LeaseKeepAliveRequest { id: id.0 });
-                if let Some(Answered::LeaseKeepAlive(result)) =
+                let forwarded = LeaderRequest::LeaseKeepAlive(LeaseKeepAliveRequest { id: id.0 });
+                if let Some(LeaderResponse::LeaseKeepAlive(result)) =
                     forward_to_leader(member, forwarded).await?
                 {
                     return Ok(result.ttl);
@@ -79,8 +79,8 @@ impl LeaseExpiry {
                     Err(LeaseRequestError::Failed(error)) => return Err(error),
                     Err(LeaseRequestError::NotLeading) => {}
                 }
-                let forwarded = Question::LeaseTimeToLive(request);
-                if let Some(Answered::LeaseTimeToLive(result)) =
+                let forwarded = LeaderRequest::LeaseTimeToLive(request);
+                if let Some(LeaderResponse::LeaseTimeToLive(result)) =
                     forward_to_leader(member, forwarded).await?
                 {
                     return Ok(result);
@@ -179,8 +179,8 @@ async fn clear_checkpoint(member: &Member, id: LeaseId, term: u64) -> Result<(),
 /// retry.
 async fn forward_to_leader(
     member: &Member,
-    forwarded: Question,
-) -> Result<Option<Answered>, ServeError> {
+    forwarded: LeaderRequest,
+) -> Result<Option<LeaderResponse>, ServeError> {
     if member.leadership().is_leader {
         return Ok(None);
     }
@@ -189,11 +189,11 @@ async fn forward_to_leader(
         return Ok(None);
     };
     match response {
-        Some(Answered::Error(text)) => match EtcdError::from_message(&text) {
+        Some(LeaderResponse::Error(text)) => match EtcdError::from_message(&text) {
             Some(error) => Err(error.into()),
             None => Err(ServeError::Storage(text)),
         },
-        Some(Answered::Refusal(_)) | None => Ok(None),
+        Some(LeaderResponse::Refusal(_)) | None => Ok(None),
         other => Ok(other),
     }
 }
@@ -224,10 +224,10 @@ impl raft::LeaderCalls for LeaderCallHandler {
             };
             let response = match request.request {
                 Some(
-                    forwarded @ (Question::MemberAdd(_)
-                    | Question::MemberRemove(_)
-                    | Question::MemberUpdate(_)
-                    | Question::MemberPromote(_)),
+                    forwarded @ (LeaderRequest::MemberAdd(_)
+                    | LeaderRequest::MemberRemove(_)
+                    | LeaderRequest::MemberUpdate(_)
+                    | LeaderRequest::MemberPromote(_)),
                 ) => return crate::member::membership::handle_forwarded(&member, &forwarded).await,
                 forwarded => respond(&member, forwarded).await.unwrap_or_else(error_response),
             };
@@ -238,30 +238,34 @@ impl raft::LeaderCalls for LeaderCallHandler {
 
 async fn respond(
     member: &Member,
-    forwarded: Option<Question>,
-) -> Result<Answered, LeaseRequestError> {
+    forwarded: Option<LeaderRequest>,
+) -> Result<LeaderResponse, LeaseRequestError> {
     match forwarded {
-        Some(Question::LeaseKeepAlive(request)) => {
+        Some(LeaderRequest::LeaseKeepAlive(request)) => {
             let ttl = member.leases().renew_locally(member, LeaseId(request.id)).await?;
             let header = None;
-            Ok(Answered::LeaseKeepAlive(LeaseKeepAliveResponse { header, id: request.id, ttl }))
+            Ok(LeaderResponse::LeaseKeepAlive(LeaseKeepAliveResponse {
+                header,
+                id: request.id,
+                ttl,
+            }))
         }
-        Some(Question::LeaseTimeToLive(request)) => {
+        Some(LeaderRequest::LeaseTimeToLive(request)) => {
             let result = member.leases().time_to_live_locally(member, &request).await?;
-            Ok(Answered::LeaseTimeToLive(result))
+            Ok(LeaderResponse::LeaseTimeToLive(result))
         }
         _ => Ok(rejection(Reason::Unspecified, "unknown type of forwarded request")),
     }
 }
 
-fn error_response(failure: LeaseRequestError) -> Answered {
+fn error_response(failure: LeaseRequestError) -> LeaderResponse {
     match failure {
         LeaseRequestError::NotLeading => rejection(Reason::NotLeader, "does not lead"),
-        LeaseRequestError::Failed(error) => Answered::Error(error.to_string()),
+        LeaseRequestError::Failed(error) => LeaderResponse::Error(error.to_string()),
     }
 }
 
-fn rejection(reason: Reason, detail: &str) -> Answered {
+fn rejection(reason: Reason, detail: &str) -> LeaderResponse {
     let detail = detail.to_owned();
-    Answered::Refusal(Refusal { reason: reason.into(), detail, ..Default::default() })
+    LeaderResponse::Refusal(Refusal { reason: reason.into(), detail, ..Default::default() })
 }

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Gateway, TrailingBytes};
 
-/// Returns whether the request headers ask for a WebSocket upgrade.
+/// Returns whether the request headers request a WebSocket upgrade.
 pub(super) fn is_upgrade_request(headers: &HeaderMap) -> bool {
     let has = |name: header::HeaderName, word: &str| {
         let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());

@@ -106,7 +106,7 @@ async fn accept_requests<I: AsyncRead + AsyncWrite + Unpin>(
                 sending.as_mut().poll(context)
             });
             if let Err(error) = sent.await {
-                tracing::trace!(%error, "a response was not sent to its end");
+                tracing::trace!(%error, "a response was not sent completely");
             }
         });
     }
