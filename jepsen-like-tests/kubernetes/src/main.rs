@@ -54,6 +54,7 @@ enum Suite {
     },
     /// Compare extension servers, protobuf, WebSocket, and priority and fairness on both API
     /// servers.
+    #[command(alias = "door")]
     FrontEnd {
         /// The seed for the random schemas and requests.
         #[arg(long, default_value_t = 1)]
@@ -207,7 +208,9 @@ struct Against {
 
 #[derive(Debug, Clone, Copy, ValueEnum, PartialEq, Eq)]
 enum ServerChoice {
+    #[value(alias = "real")]
     Upstream,
+    #[value(alias = "ours")]
     Engram,
 }
 
@@ -221,6 +224,7 @@ enum StoreChoice {
 enum Controllers {
     /// Run no controllers, and skip the sections that need them.
     None,
+    #[value(alias = "ours")]
     Engram,
 }
 

@@ -68,7 +68,7 @@ pub struct ScenarioFlags {
     #[arg(long)]
     show_ignored: bool,
     /// Timeout in seconds for each wait or comparison.
-    #[arg(long, default_value_t = 90)]
+    #[arg(long, alias = "patience", default_value_t = 90)]
     timeout: u64,
     /// Number of scenarios that run concurrently in the shared cluster.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
