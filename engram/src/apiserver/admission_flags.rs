@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use admission::{AdmissionConfiguration, Enablement};
+use anyhow::{Result, anyhow};
 use apiserver::serve::Options;
 
 use crate::component::flags::{Flag, GivenFlags, supported};
@@ -26,7 +27,7 @@ pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
 /// support produces a warning.
 ///
 /// *Errors*: the admission configuration file is invalid.
-pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), String> {
+pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> {
     let admission = &mut options.admission;
     admission.enabled = given.list("enable-admission-plugins");
     admission.disabled = given.list("disable-admission-plugins");
@@ -44,7 +45,7 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), 
     if let Some(path) = given.last("admission-control-config-file").filter(|it| !it.is_empty()) {
         let read = AdmissionConfiguration::read(Path::new(path));
         admission.configuration =
-            read.map_err(|reason| format!("failed to apply admission: {reason}"))?;
+            read.map_err(|reason| anyhow!("failed to apply admission: {reason}"))?;
     }
     given.warnings.extend(admission.configuration.ignored_plugins.iter().map(|name| {
         format!("--admission-control-config-file: the configuration of {name} is NOT ENFORCED")

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::{Result, anyhow, bail};
 use apiserver::audit::{AuditLog, AuditMode, AuditPolicy};
 use server::config::LogRotation;
 
@@ -40,12 +41,10 @@ pub(crate) const AUDIT_FLAGS: &[Flag] = &[
 const MEGABYTE: u64 = 1024 * 1024;
 
 /// Opens the audit log that the flags describe. *Errors*: a message for the user.
-pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>, String> {
+pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>> {
     for (name, only) in [("audit-log-format", "json"), ("audit-log-version", "audit.k8s.io/v1")] {
         if let Some(other) = given.last(name).filter(|value| *value != only) {
-            return Err(format!(
-                "invalid argument {other:?} for --{name}: only {only} is supported"
-            ));
+            bail!("invalid argument {other:?} for --{name}: only {only} is supported");
         }
     }
     let mode = match given.last("audit-log-mode") {
@@ -54,19 +53,15 @@ pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>, Stri
         Some("batch") => AuditMode::Batch,
         Some(other) => {
             let all = "\"batch,blocking,blocking-strict\"";
-            return Err(format!("invalid audit log mode {other}, allowed modes are {all}"));
+            bail!("invalid audit log mode {other}, allowed modes are {all}");
         }
     };
     let rotation = rotation(given)?;
     let policy = match given.last("audit-policy-file") {
         None => None,
         Some(path) => {
-            let read = std::fs::read_to_string(path)
-                .map_err(|error| format!("failed to read file path {path:?}: {error}"));
-            let read = read.and_then(|text| {
-                AuditPolicy::parse(&text).map_err(|error| format!("{error}: from file {path}"))
-            });
-            Some(read.map_err(|error| format!("loading audit policy file: {error}"))?)
+            let policy = read_policy(path);
+            Some(policy.map_err(|error| anyhow!("loading audit policy file: {error}"))?)
         }
     };
     let path = given.last("audit-log-path").filter(|path| !path.is_empty());
@@ -81,10 +76,10 @@ pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>, Stri
         path => LogFile::open(Path::new(path), Some(rotation)).map(|file| Box::new(file) as _),
     };
     let log = file.and_then(|file| AuditLog::start(policy, mode, file));
-    log.map(|log| Some(Arc::new(log))).map_err(|error| format!("--audit-log-path={path}: {error}"))
+    log.map(|log| Some(Arc::new(log))).map_err(|error| anyhow!("--audit-log-path={path}: {error}"))
 }
 
-fn rotation(given: &GivenFlags) -> Result<LogRotation, String> {
+fn rotation(given: &GivenFlags) -> Result<LogRotation> {
     let megabytes = given.parsed::<u64>("audit-log-maxsize")?.unwrap_or(100);
     Ok(LogRotation {
         bytes_max: if megabytes > 0 { megabytes.saturating_mul(MEGABYTE) } else { u64::MAX },
@@ -95,11 +90,17 @@ fn rotation(given: &GivenFlags) -> Result<LogRotation, String> {
     })
 }
 
+fn read_policy(path: &str) -> Result<AuditPolicy> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| anyhow!("failed to read file path {path:?}: {error}"))?;
+    AuditPolicy::parse(&text).map_err(|error| anyhow!("{error}: from file {path}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn open_with_flags(line: &str) -> Result<(bool, Vec<String>), String> {
+    fn open_with_flags(line: &str) -> Result<(bool, Vec<String>)> {
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let mut given = GivenFlags::read(&args, &[AUDIT_FLAGS])?;
         let log = open(&mut given)?;
@@ -114,10 +115,10 @@ mod tests {
         std::fs::write(&policy, text).expect("written");
         let policy = format!("--audit-policy-file={}", policy.display());
         let log = format!("--audit-log-path={}", log.display());
-        assert_eq!(open_with_flags(&format!("{policy} {log}")), Ok((true, Vec::new())));
-        assert_eq!(open_with_flags(&policy), Ok((false, Vec::new())));
+        assert_eq!(open_with_flags(&format!("{policy} {log}")).expect("valid"), (true, Vec::new()));
+        assert_eq!(open_with_flags(&policy).expect("valid"), (false, Vec::new()));
         let warning = "no --audit-policy-file is given: nothing is recorded".to_owned();
-        assert_eq!(open_with_flags(&log), Ok((false, vec![warning])));
+        assert_eq!(open_with_flags(&log).expect("valid"), (false, vec![warning]));
     }
 
     #[test]

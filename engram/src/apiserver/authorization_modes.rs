@@ -3,6 +3,7 @@
 //!
 //! Must not know: how a mode makes its decisions.
 
+use anyhow::{Result, bail};
 use apiserver::serve::AuthorizationMode;
 
 /// Parses all values of the flag, each of which is a comma-separated list. No value means
@@ -10,10 +11,7 @@ use apiserver::serve::AuthorizationMode;
 ///
 /// *Errors*: all problems in one message, with kube-apiserver's wording where it has the same
 /// check.
-pub(crate) fn read(
-    values: &[String],
-    policy_file: Option<&str>,
-) -> Result<Vec<AuthorizationMode>, String> {
+pub(crate) fn read(values: &[String], policy_file: Option<&str>) -> Result<Vec<AuthorizationMode>> {
     // Compat: an empty value is an empty list, but an empty element of a list is an invalid mode.
     let given = values.iter().filter(|value| !value.is_empty());
     let names: Vec<&str> = given.flat_map(|value| value.split(',')).collect();
@@ -52,8 +50,8 @@ pub(crate) fn read(
     }
     match errors.as_slice() {
         [] => Ok(modes),
-        [one] => Err(one.clone()),
-        several => Err(format!("[{}]", several.join(", "))),
+        [one] => bail!("{one}"),
+        several => bail!("[{}]", several.join(", ")),
     }
 }
 
@@ -64,6 +62,10 @@ mod tests {
     use super::*;
 
     type ModesRead = Result<Vec<AuthorizationMode>, String>;
+
+    fn read(values: &[String], policy_file: Option<&str>) -> ModesRead {
+        super::read(values, policy_file).map_err(|error| error.to_string())
+    }
 
     #[test]
     fn authorization_modes_are_validated_like_kube_apiserver() {

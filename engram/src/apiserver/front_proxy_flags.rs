@@ -1,5 +1,6 @@
 //! The flags of `engram apiserver` for extension API servers and authenticating proxies.
 
+use anyhow::{Result, bail};
 use apiserver::serve::{FrontProxyOptions, RequestHeaders};
 use credentials::reload::PairFiles;
 
@@ -44,7 +45,7 @@ pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the front proxy options from the flags. *Errors*: a message for the user.
-pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions, String> {
+pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions> {
     let client = match (
         given.existing_file("proxy-client-cert-file")?,
         given.existing_file("proxy-client-key-file")?,
@@ -52,15 +53,14 @@ pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions, String> {
         (Some(certificate), Some(key)) => Some(PairFiles { certificate, key }),
         (None, None) => None,
         _ => {
-            return Err(
+            bail!(
                 "--proxy-client-cert-file and --proxy-client-key-file must be specified together"
-                    .into(),
             );
         }
     };
     let uid = given.list("requestheader-uid-headers");
     if !uid.is_empty() && !uid.iter().any(|name| name.eq_ignore_ascii_case("X-Remote-Uid")) {
-        return Err("--requestheader-uid-headers must contain X-Remote-Uid".to_owned());
+        bail!("--requestheader-uid-headers must contain X-Remote-Uid");
     }
     let headers = given.existing_file("requestheader-client-ca-file")?.map(|ca| RequestHeaders {
         ca,
@@ -74,7 +74,7 @@ pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions, String> {
     let generates = given.is_on("generate-front-proxy-certs", false);
     if generates && (client.is_some() || headers.is_some()) {
         let files = "--proxy-client-cert-file or --requestheader-client-ca-file";
-        return Err(format!("--generate-front-proxy-certs cannot be used with {files}"));
+        bail!("--generate-front-proxy-certs cannot be used with {files}");
     }
     Ok(FrontProxyOptions { generates, client, headers, forwards_redirects })
 }

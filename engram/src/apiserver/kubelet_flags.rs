@@ -1,5 +1,6 @@
 //! The flags of `engram apiserver` for connecting to kubelets.
 
+use anyhow::{Result, anyhow, bail};
 use apiserver::serve::KubeletOptions;
 use credentials::reload::PairFiles;
 use go_text::duration;
@@ -27,7 +28,7 @@ pub(crate) const KUBELET_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the kubelet connection options from the flags. *Errors*: a message for the user.
-pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
+pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions> {
     let client = match (
         given.existing_file("kubelet-client-certificate")?,
         given.existing_file("kubelet-client-key")?,
@@ -35,9 +36,8 @@ pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
         (Some(certificate), Some(key)) => Some(PairFiles { certificate, key }),
         (None, None) => None,
         _ => {
-            return Err(
+            bail!(
                 "--kubelet-client-certificate and --kubelet-client-key must be specified together"
-                    .into(),
             );
         }
     };
@@ -46,7 +46,7 @@ pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
     if given.is_on("generate-kubelet-certs", false) {
         if options.client.is_some() || options.ca.is_some() {
             let files = "--kubelet-client-certificate or --kubelet-certificate-authority";
-            return Err(format!("--generate-kubelet-certs cannot be used with {files}"));
+            bail!("--generate-kubelet-certs cannot be used with {files}");
         }
         (options.generates_client, options.trusts_own_ca) = (true, true);
     }
@@ -55,7 +55,7 @@ pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions, String> {
         options.address_types = types;
     }
     if let Some(text) = given.last("kubelet-timeout") {
-        let invalid = || format!("invalid argument {text:?} for --kubelet-timeout: not a duration");
+        let invalid = || anyhow!("invalid argument {text:?} for --kubelet-timeout: not a duration");
         let timeout = duration::parse_unsigned(text).ok().ok_or_else(invalid)?;
         options.timeout = if timeout.is_zero() { std::time::Duration::MAX } else { timeout };
     }

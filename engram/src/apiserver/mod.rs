@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow, bail};
 use api_storage::encryption::EncryptionConfiguration;
 use api_storage::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
 use apiserver::serve::{self, AbacPolicies, Options, RuntimeConfig, TlsLimits};
@@ -55,17 +55,16 @@ struct Encryption {
 }
 
 impl Encryption {
-    fn read(given: &GivenFlags) -> Result<Option<Self>, String> {
+    fn read(given: &GivenFlags) -> Result<Option<Self>> {
         let reload = "encryption-provider-config-automatic-reload";
         let path = given.last("encryption-provider-config").filter(|path| !path.is_empty());
         let Some(path) = path.map(PathBuf::from) else {
             return match given.is_on(reload, false) {
-                true => Err(format!("--{reload} must be set with --encryption-provider-config")),
+                true => Err(anyhow!("--{reload} must be set with --encryption-provider-config")),
                 false => Ok(None),
             };
         };
-        let configuration =
-            EncryptionConfiguration::read(&path).map_err(|error| error.to_string())?;
+        let configuration = EncryptionConfiguration::read(&path)?;
         let reload_path = given.is_on(reload, false).then_some(path);
         Ok(Some(Encryption { configuration, reload_path }))
     }
@@ -89,7 +88,7 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let setup = match ApiServerSetup::read(&args) {
         Ok(setup) => setup,
         Err(error) => {
-            help::print_error(&error);
+            help::print_error(&error.to_string());
             return ExitCode::from(EXIT_INVALID_FLAG);
         }
     };
@@ -105,11 +104,11 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 impl ApiServerSetup {
-    fn read(args: &[String]) -> Result<Self, String> {
+    fn read(args: &[String]) -> Result<Self> {
         let mut given = GivenFlags::read(args, &TABLES)?;
         let endpoints = given.list("etcd-servers");
         if endpoints.is_empty() {
-            return Err("--etcd-servers must be specified".to_owned());
+            bail!("--etcd-servers must be specified");
         }
         let ip: IpAddr = given.parsed("bind-address")?.unwrap_or_else(|| [0, 0, 0, 0].into());
         let port: u16 = given.parsed("secure-port")?.unwrap_or(6443);
@@ -120,13 +119,11 @@ impl ApiServerSetup {
             (Some(certificate), Some(key)) => Some((certificate.into(), key.into())),
             (None, None) => None,
             _ => {
-                let text = "--tls-cert-file and --tls-private-key-file must be specified together";
-                return Err(text.to_owned());
+                bail!("--tls-cert-file and --tls-private-key-file must be specified together");
             }
         };
         let version_min = given.last("tls-min-version").unwrap_or_default();
-        options.tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))
-            .map_err(|error| error.to_string())?;
+        options.tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?;
         read_connections_and_apis(&mut given, &mut options)?;
         options.simulated_metrics = given.is_on("simulated-metrics", false);
         options.anonymous = given.is_on("anonymous-auth", true);
@@ -134,8 +131,7 @@ impl ApiServerSetup {
         options.authorization =
             authorization_modes::read(given.all("authorization-mode"), policies)?;
         if let Some(path) = policies {
-            options.policies =
-                Arc::new(AbacPolicies::read(Path::new(path)).map_err(|error| error.to_string())?);
+            options.policies = Arc::new(AbacPolicies::read(Path::new(path))?);
         }
         admission_flags::read(&mut given, &mut options)?;
         options.client_ca = given.last("client-ca-file").map(PathBuf::from);
@@ -151,7 +147,7 @@ impl ApiServerSetup {
         options.writes_max = writes_max.unwrap_or(options.writes_max);
         if let Some(text) = given.last("etcd-compaction-interval") {
             let interval = duration::parse_unsigned(text).map_err(|_| {
-                format!("invalid argument {text:?} for --etcd-compaction-interval: not a duration")
+                anyhow!("invalid argument {text:?} for --etcd-compaction-interval: not a duration")
             })?;
             options.compaction_interval = Some(interval).filter(|interval| !interval.is_zero());
         }
@@ -170,12 +166,12 @@ impl ApiServerSetup {
     }
 }
 
-fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> Result<(), String> {
+fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> Result<()> {
     if let Some(count) = given.parsed::<NonZeroUsize>("max-connections")? {
         options.connections_max = count.get();
     }
     let apis = RuntimeConfig::parse(&given.list("runtime-config"));
-    options.apis = Arc::new(apis.map_err(|error| error.to_string())?);
+    options.apis = Arc::new(apis?);
     for key in options.apis.unknown_keys() {
         given.warnings.push(format!("--runtime-config={key} has no effect: there is no such API"));
     }
@@ -197,15 +193,14 @@ fn read_service_range(given: &mut GivenFlags, options: &mut Options) {
     }
 }
 
-fn store_options(given: &GivenFlags) -> Result<EtcdOptions, String> {
+fn store_options(given: &GivenFlags) -> Result<EtcdOptions> {
     let file = |flag: &str| given.last(flag).filter(|path| !path.is_empty()).map(PathBuf::from);
     let (certificate, key) = (file("etcd-certfile"), file("etcd-keyfile"));
     if certificate.is_some() != key.is_some() {
-        return Err("--etcd-certfile and --etcd-keyfile must be specified together".to_owned());
+        bail!("--etcd-certfile and --etcd-keyfile must be specified together");
     }
     let client = certificate.zip(key).map(|(certificate, key)| PairFiles { certificate, key });
-    let tls =
-        EtcdTls::from_files(file("etcd-cafile"), client).map_err(|error| error.to_string())?;
+    let tls = EtcdTls::from_files(file("etcd-cafile"), client)?;
     let mut store = EtcdOptions { tls, ..EtcdOptions::default() };
     if let Some(prefix) = given.last("etcd-prefix") {
         store.prefix = prefix.to_owned();
@@ -270,7 +265,7 @@ async fn serve_until_signal(
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Result<ApiServerSetup, String> {
+    fn read(line: &str) -> Result<ApiServerSetup> {
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         ApiServerSetup::read(&args)
     }
@@ -315,7 +310,7 @@ mod tests {
         assert!(read("").is_err());
         let line = "--etcd-servers=a --encryption-provider-config=/no/such/file";
         let message = "error opening encryption provider configuration file \"/no/such/file\"";
-        assert!(read(line).expect_err("rejected").contains(message));
+        assert!(read(line).expect_err("rejected").to_string().contains(message));
         assert!(read("--etcd-servers=a --tls-cert-file=x").is_err());
         assert!(read("--etcd-servers=a --secure-port=x").is_err());
     }

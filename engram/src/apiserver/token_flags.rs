@@ -1,6 +1,7 @@
 //! The flags of `engram apiserver` for service account tokens and the bootstrap tokens of new
 //! nodes.
 
+use anyhow::{Result, anyhow, bail};
 use apiserver::serve::{Options, TokenOptions};
 use go_text::duration;
 
@@ -49,7 +50,7 @@ pub(crate) const TOKEN_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the token flags into `options`. *Errors*: a message for the user.
-pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), String> {
+pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> {
     options.tokens = TokenOptions {
         issuers: given.all("service-account-issuer").to_vec(),
         audiences: given.list("api-audiences"),
@@ -62,21 +63,21 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<(), 
     };
     if let Some(url) = options.tokens.keys_url.as_ref().filter(|url| !url.starts_with("https://")) {
         let text = "service-account-jwks-uri requires https scheme, parsed as";
-        return Err(format!("{text}: {url}"));
+        bail!("{text}: {url}");
     }
     options.bootstrap_tokens = given.is_on("enable-bootstrap-token-auth", false);
     Ok(())
 }
 
-fn seconds_max(given: &GivenFlags) -> Result<Option<i64>, String> {
+fn seconds_max(given: &GivenFlags) -> Result<Option<i64>> {
     const NAME: &str = "service-account-max-token-expiration";
     let Some(text) = given.last(NAME) else { return Ok(None) };
     let duration = duration::parse_unsigned(text)
-        .map_err(|_| format!("invalid argument {text:?} for --{NAME}: not a duration"))?;
+        .map_err(|_| anyhow!("invalid argument {text:?} for --{NAME}: not a duration"))?;
     match i64::try_from(duration.as_secs()) {
         Ok(0) => Ok(None),
         Ok(seconds @ 3600..=0x1_0000_0000) => Ok(Some(seconds)),
-        _ => Err(format!("the {NAME} must be between 1 hour and 2^32 seconds")),
+        _ => Err(anyhow!("the {NAME} must be between 1 hour and 2^32 seconds")),
     }
 }
 
@@ -84,7 +85,7 @@ fn seconds_max(given: &GivenFlags) -> Result<Option<i64>, String> {
 mod tests {
     use super::*;
 
-    fn options(line: &str) -> Result<(Options, Vec<String>), String> {
+    fn options(line: &str) -> Result<(Options, Vec<String>)> {
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let mut given = GivenFlags::read(&args, &[TOKEN_FLAGS])?;
         let mut options = Options::new(([127, 0, 0, 1], 0).into(), "x".into());
@@ -109,8 +110,8 @@ mod tests {
             let line = format!("--service-account-max-token-expiration={text}");
             options(&line).map(|(options, _)| options.tokens.seconds_max)
         };
-        assert_eq!(max_expiration("0"), Ok(None));
-        assert_eq!(max_expiration("1h"), Ok(Some(3600)));
+        assert_eq!(max_expiration("0").expect("valid"), None);
+        assert_eq!(max_expiration("1h").expect("valid"), Some(3600));
         for text in ["59m", "5000000000s", "x"] {
             assert!(max_expiration(text).is_err(), "{text}");
         }

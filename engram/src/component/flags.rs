@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use anyhow::{Result, anyhow, bail};
 use server::config::nearest;
 
 /// The way in which Engram treats a flag of a Kubernetes component.
@@ -79,12 +80,12 @@ pub(crate) struct GivenFlags {
 
 impl GivenFlags {
     /// Parses `--name=value`, `--name value` and `--switch`. *Errors*: a message for the user.
-    pub(crate) fn read(args: &[String], tables: &[&'static [Flag]]) -> Result<Self, String> {
+    pub(crate) fn read(args: &[String], tables: &[&'static [Flag]]) -> Result<Self> {
         let mut given = GivenFlags::default();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             let stripped = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-'));
-            let Some(arg) = stripped else { return Err(format!("{arg:?} is not a flag")) };
+            let Some(arg) = stripped else { bail!("{arg:?} is not a flag") };
             let (name, value) = match arg.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (arg, None),
@@ -93,14 +94,14 @@ impl GivenFlags {
             let Some(flag) = all().find(|flag| flag.name == name) else {
                 let hint = nearest(name, all().map(|flag| flag.name));
                 let hint = hint.map(|near| format!("; did you mean --{near}?"));
-                return Err(format!("unknown flag: --{name}{}", hint.unwrap_or_default()));
+                bail!("unknown flag: --{name}{}", hint.unwrap_or_default());
             };
             let value = match value {
                 Some(value) => value,
                 None if flag.is_switch => "true".to_owned(),
                 None => match args.next() {
                     Some(value) => value.clone(),
-                    None => return Err(format!("flag needs an argument: --{name}")),
+                    None => bail!("flag needs an argument: --{name}"),
                 },
             };
             given.record(flag, value)?;
@@ -108,7 +109,7 @@ impl GivenFlags {
         Ok(given)
     }
 
-    fn record(&mut self, flag: &Flag, value: String) -> Result<(), String> {
+    fn record(&mut self, flag: &Flag, value: String) -> Result<()> {
         let name = flag.name;
         let value = match flag.is_switch {
             false => value,
@@ -116,14 +117,14 @@ impl GivenFlags {
                 // Compat: these are the spellings that Go accepts for a boolean.
                 "1" | "t" | "T" | "TRUE" | "true" | "True" => "true".to_owned(),
                 "0" | "f" | "F" | "FALSE" | "false" | "False" => "false".to_owned(),
-                _ => return Err(format!("invalid argument {value:?} for --{name}: true or false")),
+                _ => bail!("invalid argument {value:?} for --{name}: true or false"),
             },
         };
         match flag.treatment {
             Treatment::Honoured(_) => self.values.entry(name).or_default().push(value),
             Treatment::Rejected(_) if flag.is_switch && value == "false" => {}
             Treatment::Rejected(reason) => {
-                return Err(format!("--{name} cannot be used: {reason}"));
+                bail!("--{name} cannot be used: {reason}");
             }
             Treatment::Ignored(reason) => {
                 self.warnings.push(format!("--{name} has no effect: {reason}"));
@@ -145,9 +146,9 @@ impl GivenFlags {
 
     /// Returns the path that a flag names, without reading the file. *Errors*: the file does not
     /// exist.
-    pub(crate) fn existing_file(&self, name: &str) -> Result<Option<PathBuf>, String> {
+    pub(crate) fn existing_file(&self, name: &str) -> Result<Option<PathBuf>> {
         let Some(path) = self.last(name).filter(|path| !path.is_empty()) else { return Ok(None) };
-        std::fs::metadata(path).map_err(|error| format!("--{name}={path}: {error}"))?;
+        std::fs::metadata(path).map_err(|error| anyhow!("--{name}={path}: {error}"))?;
         Ok(Some(path.into()))
     }
 
@@ -168,13 +169,13 @@ impl GivenFlags {
     }
 
     /// Parses the last value of a flag as a `T`. *Errors*: a message for the user.
-    pub(crate) fn parsed<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String>
+    pub(crate) fn parsed<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>>
     where
         T::Err: std::fmt::Display,
     {
         let Some(text) = self.last(name) else { return Ok(None) };
         let parsed = text.parse::<T>();
-        parsed.map(Some).map_err(|error| format!("invalid argument {text:?} for --{name}: {error}"))
+        parsed.map(Some).map_err(|error| anyhow!("invalid argument {text:?} for --{name}: {error}"))
     }
 }
 
@@ -253,7 +254,7 @@ mod tests {
         not_enforced("alarm", "false", "no alert is sent").switch(),
     ];
 
-    fn read(line: &str) -> Result<GivenFlags, String> {
+    fn read(line: &str) -> Result<GivenFlags> {
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         GivenFlags::read(&args, &[TABLE])
     }
@@ -289,7 +290,7 @@ mod tests {
             ("--secret=x", "--secret cannot be used: it would not be kept"),
         ];
         for (line, wanted) in table {
-            assert_eq!(read(line), Err(wanted.to_owned()), "{line}");
+            assert_eq!(read(line).expect_err(line).to_string(), wanted, "{line}");
         }
     }
 }

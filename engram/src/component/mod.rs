@@ -6,7 +6,7 @@ pub(crate) mod flags;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use server::config::LogFormat;
 
 use self::flags::GivenFlags;
@@ -31,12 +31,12 @@ pub(crate) struct Component {
 
 impl Component {
     /// Reads the flags that all components share. *Errors*: a message for the user.
-    pub(crate) fn read(name: &'static str, given: GivenFlags) -> Result<Self, String> {
+    pub(crate) fn read(name: &'static str, given: GivenFlags) -> Result<Self> {
         let format = match given.last("logging-format") {
             Some("json") => LogFormat::Json,
             None | Some("text") => LogFormat::Console,
             Some(other) => {
-                return Err(format!("--logging-format must be text or json, not {other:?}"));
+                bail!("--logging-format must be text or json, not {other:?}");
             }
         };
         let level = match given.parsed::<u8>("v")? {

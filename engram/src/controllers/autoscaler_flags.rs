@@ -1,5 +1,6 @@
 //! The flags of kube-controller-manager for the horizontal pod autoscaler.
 
+use anyhow::{Result, anyhow};
 use controllers::autoscaling::AutoscalerSettings;
 
 use super::node_flags::duration;
@@ -29,7 +30,7 @@ pub(crate) const AUTOSCALER_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the autoscaler's settings from the flags. *Errors*: a message for the user.
-pub(crate) fn read_autoscaler_settings(given: &GivenFlags) -> Result<AutoscalerSettings, String> {
+pub(crate) fn read_autoscaler_settings(given: &GivenFlags) -> Result<AutoscalerSettings> {
     let defaults = AutoscalerSettings::default();
     let settings = AutoscalerSettings {
         sync_period: duration(given, PERIOD)?.unwrap_or(defaults.sync_period),
@@ -43,11 +44,11 @@ pub(crate) fn read_autoscaler_settings(given: &GivenFlags) -> Result<AutoscalerS
             .unwrap_or(defaults.initial_readiness_delay),
     };
     if settings.sync_period.is_zero() {
-        Err(format!("--{PERIOD} must be longer than 0s"))
+        Err(anyhow!("--{PERIOD} must be longer than 0s"))
     } else if settings.workers == 0 {
-        Err(format!("--{WORKERS} must be greater than 0"))
+        Err(anyhow!("--{WORKERS} must be greater than 0"))
     } else if !(0.0..).contains(&settings.tolerance) {
-        Err(format!("--{TOLERANCE} must be 0 or more"))
+        Err(anyhow!("--{TOLERANCE} must be 0 or more"))
     } else {
         Ok(settings)
     }
@@ -65,7 +66,7 @@ mod tests {
                 &[AUTOSCALER_FLAGS],
             )?)
         };
-        assert_eq!(read(PERIOD, "1m").map(|it| it.sync_period.as_secs()), Ok(60));
+        assert_eq!(read(PERIOD, "1m").map(|it| it.sync_period.as_secs()).expect("valid"), 60);
         for (flag, value) in [(PERIOD, "0"), (WORKERS, "0"), (TOLERANCE, "-1"), (TOLERANCE, "NaN")]
         {
             assert!(read(flag, value).is_err(), "{flag}={value}");

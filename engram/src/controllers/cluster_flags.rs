@@ -1,6 +1,7 @@
 //! The flags of kube-controller-manager for address ranges, endpoint slices, volumes and legacy
 //! service account tokens.
 
+use anyhow::{Result, anyhow, bail};
 use controllers::Options;
 use controllers::network::ip_range::IpRange;
 use controllers::node::ranges::NodeRangeSettings;
@@ -42,7 +43,7 @@ pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the flags of this table into `options`. *Errors*: a message for the user.
-pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), String> {
+pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
     if given.is_on("allocate-node-cidrs", false)
         && options.controllers.contains("node-ipam-controller")
     {
@@ -51,11 +52,11 @@ pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), Stri
     options.load_balancer_ranges = ranges(given, "load-balancer-range")?;
     if let Some(range) = options.load_balancer_ranges.iter().find(|it| it.hosts().next().is_none())
     {
-        return Err(format!("--load-balancer-range: {range} has no address for a host"));
+        bail!("--load-balancer-range: {range} has no address for a host");
     }
     match given.parsed("max-endpoints-per-slice")? {
         Some(size @ 1..=1000) => options.slice_endpoints_max = size,
-        Some(_) => return Err("--max-endpoints-per-slice must be from 1 to 1000".to_owned()),
+        Some(_) => bail!("--max-endpoints-per-slice must be from 1 to 1000"),
         None => {}
     }
     options.volumes.provisions = given.is_on("enable-dynamic-provisioning", true);
@@ -66,28 +67,27 @@ pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), Stri
     ] {
         *period = duration(given, flag)?.unwrap_or(*period);
         if period.is_zero() {
-            return Err(format!("--{flag} must be longer than 0s"));
+            bail!("--{flag} must be longer than 0s");
         }
     }
     Ok(())
 }
 
-fn node_ranges(given: &GivenFlags) -> Result<NodeRangeSettings, String> {
+fn node_ranges(given: &GivenFlags) -> Result<NodeRangeSettings> {
     if given.last("cidr-allocator-type").is_some_and(|name| name != "RangeAllocator") {
-        return Err("--cidr-allocator-type must be RangeAllocator".to_owned());
+        bail!("--cidr-allocator-type must be RangeAllocator");
     }
     let cluster = ranges(given, "cluster-cidr")?;
     if cluster.is_empty() {
-        return Err("--allocate-node-cidrs needs --cluster-cidr".to_owned());
+        bail!("--allocate-node-cidrs needs --cluster-cidr");
     }
     let size = |flag| given.parsed::<u32>(flag).map(|size| size.filter(|size| *size != 0));
     let any = size("node-cidr-mask-size")?;
     let (v4, v6) = (size("node-cidr-mask-size-ipv4")?, size("node-cidr-mask-size-ipv6")?);
     if any.is_some() && (cluster.len() > 1 || v4.or(v6).is_some()) {
-        return Err(
+        bail!(
             "--node-cidr-mask-size is not allowed with dual-stack clusters, or together with the \
                     flags for IPv4 and IPv6"
-                .to_owned(),
         );
     }
     let cluster = cluster.into_iter().map(|range| {
@@ -95,7 +95,7 @@ fn node_ranges(given: &GivenFlags) -> Result<NodeRangeSettings, String> {
         match (range.prefix()..=range.prefix_max()).contains(&prefix) {
             true => Ok((range, prefix)),
             false => {
-                Err(format!("--cluster-cidr: {range} cannot be split into ranges of /{prefix}"))
+                Err(anyhow!("--cluster-cidr: {range} cannot be split into ranges of /{prefix}"))
             }
         }
     });
@@ -103,14 +103,14 @@ fn node_ranges(given: &GivenFlags) -> Result<NodeRangeSettings, String> {
     Ok(NodeRangeSettings { cluster: cluster.collect::<Result<_, _>>()?, services })
 }
 
-fn ranges(given: &GivenFlags, flag: &str) -> Result<Vec<IpRange>, String> {
+fn ranges(given: &GivenFlags, flag: &str) -> Result<Vec<IpRange>> {
     let texts = given.last(flag).unwrap_or_default().split_terminator(',');
     let ranges: Result<Vec<IpRange>, _> = texts.map(str::parse).collect();
-    let ranges = ranges.map_err(|error| format!("--{flag}: {error}"))?;
+    let ranges = ranges.map_err(|error| anyhow!("--{flag}: {error}"))?;
     match ranges[..] {
         [] | [_] => Ok(ranges),
         [first, second] if first.is_v6() != second.is_v6() => Ok(ranges),
-        _ => Err(format!("--{flag} takes at most one range of each IP family")),
+        _ => Err(anyhow!("--{flag} takes at most one range of each IP family")),
     }
 }
 
@@ -118,7 +118,7 @@ fn ranges(given: &GivenFlags, flag: &str) -> Result<Vec<IpRange>, String> {
 mod tests {
     use super::*;
 
-    fn prefixes(line: &str) -> Result<Vec<u32>, String> {
+    fn prefixes(line: &str) -> Result<Vec<u32>> {
         let args = line.split(' ').chain(["--allocate-node-cidrs"]).map(str::to_owned);
         let mut options = Options::default();
         read(&GivenFlags::read(&args.collect::<Vec<_>>(), &[CLUSTER_FLAGS])?, &mut options)?;
@@ -127,8 +127,11 @@ mod tests {
 
     #[test]
     fn cluster_cidrs_that_cannot_be_split_into_node_ranges_are_rejected() {
-        assert_eq!(prefixes("--cluster-cidr=fd00::/56,10.0.0.0/16"), Ok(vec![64, 24]));
-        assert_eq!(prefixes("--cluster-cidr=10.0.0.0/16 --node-cidr-mask-size=26"), Ok(vec![26]));
+        assert_eq!(prefixes("--cluster-cidr=fd00::/56,10.0.0.0/16").expect("valid"), vec![64, 24]);
+        assert_eq!(
+            prefixes("--cluster-cidr=10.0.0.0/16 --node-cidr-mask-size=26").expect("valid"),
+            vec![26]
+        );
         for rest in [
             "",
             "10.0.0.0",

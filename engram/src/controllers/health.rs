@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use accept::AcceptLoop;
-use anyhow::{Context as _, Error, Result, bail};
+use anyhow::{Context as _, Result, bail};
 use apiserver::rest::{CertificateExpiries, HealthCheck};
 use controller_runtime::Client;
 use controller_runtime::api::reviews::authorize_path;
@@ -119,8 +119,8 @@ impl HealthSettings {
             Some(_) => given.list("authorization-always-allow-paths"),
             None => ["/healthz", "/readyz", "/livez"].map(str::to_owned).into(),
         };
-        let address = given.parsed("bind-address").map_err(Error::msg)?;
-        let port = given.parsed("secure-port").map_err(Error::msg)?;
+        let address = given.parsed("bind-address")?;
+        let port = given.parsed("secure-port")?;
         // Without a port, the files are not used and need not exist.
         let certificate = certificate.filter(|_| port != Some(0)).map(|(certificate, key)| {
             let files = PairFiles { certificate: certificate.into(), key: key.into() };

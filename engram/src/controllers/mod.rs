@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow, bail};
 use apiserver::rest::CertificateExpiries;
 use controller_runtime::Client;
 use controller_runtime::connect::{self, AnonymousClient};
@@ -136,7 +136,7 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>, invoked_as: CalledAs) ->
     let setup = match ControllersSetup::read(&args, invoked_as) {
         Ok(setup) => setup,
         Err(error) => {
-            help::print_error(&error);
+            help::print_error(&error.to_string());
             return ExitCode::from(EXIT_INVALID_FLAG);
         }
     };
@@ -195,7 +195,7 @@ fn list_certificates(options: &Options, serving: &HealthSettings) -> Certificate
 }
 
 impl ControllersSetup {
-    fn read(args: &[String], invoked_as: CalledAs) -> Result<Self, String> {
+    fn read(args: &[String], invoked_as: CalledAs) -> Result<Self> {
         let given = GivenFlags::read(args, &TABLES)?;
         let mut options = Options::default();
         let mut selected = given.list("controllers");
@@ -212,7 +212,7 @@ impl ControllersSetup {
             }
         }
         if !selected.is_empty() {
-            options.select(&selected).map_err(|error| format!("--controllers: {error}"))?;
+            options.select(&selected).map_err(|error| anyhow!("--controllers: {error}"))?;
         }
         options.autoscaler = read_autoscaler_settings(&given)?;
         options.sim_nodes = given.parsed("sim-nodes")?.unwrap_or(options.sim_nodes);
@@ -232,27 +232,27 @@ impl ControllersSetup {
         }
         let read = |path: &str| {
             std::fs::read_to_string(Path::new(path))
-                .map_err(|error| format!("cannot read {path}: {error}"))
+                .map_err(|error| anyhow!("cannot read {path}: {error}"))
         };
         options.node_lifecycle = read_node_lifecycle_settings(&given)?;
         if let Some(path) = given.last("root-ca-file").map(PathBuf::from) {
             let root_ca = Reloading::new(move |reader| reader.read_ca_text(&path));
-            options.root_ca_pem = Some(root_ca.map_err(|error| error.to_string())?);
+            options.root_ca_pem = Some(root_ca?);
         }
         cluster_flags::read(&given, &mut options)?;
         signing_flags::read(&given, &mut options)?;
         if let Some(path) = given.last("scheduler-config") {
             options.scheduler = SchedulerConfig::parse(&read(path)?)
-                .map_err(|error| format!("--scheduler-config: {path}: {error}"))?;
+                .map_err(|error| anyhow!("--scheduler-config: {path}: {error}"))?;
         }
         let kubeconfig = given.last("kubeconfig");
         let kubeconfig = kubeconfig.map(|it| read(it).map(|text| (it.into(), text))).transpose()?;
         let master = given.last("master").map(str::to_owned);
         if kubeconfig.is_none() && master.is_none() {
-            return Err("--kubeconfig or --master must be specified".to_owned());
+            bail!("--kubeconfig or --master must be specified");
         }
         let serving =
-            HealthSettings::read(&given, invoked_as).map_err(|error| format!("{error:#}"))?;
+            HealthSettings::read(&given, invoked_as).map_err(|error| anyhow!("{error:#}"))?;
         let component = Component::read("controllers", given)?;
         Ok(ControllersSetup { options, kubeconfig, master, own_accounts, serving, component })
     }
@@ -266,7 +266,7 @@ async fn run_until_signal(client: Client, options: Options) -> Result<()> {
     let shutdown = CancellationToken::new();
     let mut running = std::pin::pin!(controllers::run(client, options, shutdown.clone()));
     let signal = tokio::select! {
-        () = &mut running => anyhow::bail!("the leadership was lost"),
+        () = &mut running => bail!("the leadership was lost"),
         signal = signals.next() => signal,
     };
     tracing::info!(signal, "stopping");
@@ -294,7 +294,7 @@ async fn notify_when_connected(client: Client) {
 mod tests {
     use super::*;
 
-    fn read(line: &str, invoked_as: CalledAs) -> Result<ControllersSetup, String> {
+    fn read(line: &str, invoked_as: CalledAs) -> Result<ControllersSetup> {
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         ControllersSetup::read(&args, invoked_as)
     }

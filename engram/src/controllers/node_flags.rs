@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Result, anyhow, bail};
 use controllers::node::lifecycle::NodeLifecycleSettings;
 use go_text::duration;
 
@@ -32,9 +33,7 @@ pub(crate) const NODE_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the node lifecycle settings from the flags. *Errors*: a message for the user.
-pub(crate) fn read_node_lifecycle_settings(
-    given: &GivenFlags,
-) -> Result<NodeLifecycleSettings, String> {
+pub(crate) fn read_node_lifecycle_settings(given: &GivenFlags) -> Result<NodeLifecycleSettings> {
     let defaults = NodeLifecycleSettings::default();
     let settings = NodeLifecycleSettings {
         monitor_period: duration(given, "node-monitor-period")?.unwrap_or(defaults.monitor_period),
@@ -54,16 +53,16 @@ pub(crate) fn read_node_lifecycle_settings(
             .unwrap_or(defaults.unhealthy_zone_threshold),
     };
     if settings.monitor_period.is_zero() {
-        return Err("--node-monitor-period must be longer than 0s".to_owned());
+        bail!("--node-monitor-period must be longer than 0s");
     }
     Ok(settings)
 }
 
-pub(crate) fn duration(given: &GivenFlags, name: &str) -> Result<Option<Duration>, String> {
+pub(crate) fn duration(given: &GivenFlags, name: &str) -> Result<Option<Duration>> {
     let Some(text) = given.last(name) else { return Ok(None) };
     let duration = duration::parse_unsigned(text).ok().map(Some);
     duration.ok_or_else(|| {
-        format!("invalid argument {text:?} for --{name}: expected a duration like 50s")
+        anyhow!("invalid argument {text:?} for --{name}: expected a duration like 50s")
     })
 }
 
@@ -71,14 +70,14 @@ pub(crate) fn duration(given: &GivenFlags, name: &str) -> Result<Option<Duration
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Result<NodeLifecycleSettings, String> {
+    fn read(line: &str) -> Result<NodeLifecycleSettings> {
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         read_node_lifecycle_settings(&GivenFlags::read(&args, &[NODE_FLAGS])?)
     }
 
     #[test]
     fn node_lifecycle_flags_are_parsed_and_invalid_values_are_rejected() {
-        assert_eq!(read(""), Ok(NodeLifecycleSettings::default()));
+        assert_eq!(read("").expect("valid"), NodeLifecycleSettings::default());
         let some =
             read("--node-monitor-grace-period=1m30s --node-eviction-rate 0.5").expect("valid");
         assert_eq!((some.grace_period.as_secs(), some.eviction_rate), (90, 0.5));

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Result, anyhow};
 use controllers::Options;
 use controllers::access::certificates::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING, Signers};
 use credentials::reload::{PairFiles, Reloading};
@@ -46,10 +47,10 @@ const SIGNERS_WITH_OWN_CA: [(&str, &str); 3] = [
 ];
 
 /// Reads the signing flags into `options`. *Errors*: a message for the user.
-pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), String> {
+pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
     if let Some(path) = given.last("service-account-private-key-file").map(PathBuf::from) {
         let key = Reloading::new(move |reader| reader.read_signing_key(&path));
-        options.token_key = Some(key.map_err(|error| error.to_string())?);
+        options.token_key = Some(key?);
     }
     let authority = |middle: &str| {
         let flag = |end: &str| format!("cluster-signing-{middle}{end}-file");
@@ -59,9 +60,9 @@ pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), Stri
             (Some(certificate), Some(key)) => {
                 let files = PairFiles { certificate: certificate.into(), key: key.into() };
                 let read = Reloading::new(move |reader| reader.read_authority(&files));
-                read.map(Some).map_err(|error| error.to_string())
+                Ok(Some(read?))
             }
-            _ => Err(format!("--{certificate} and --{key} must be specified together")),
+            _ => Err(anyhow!("--{certificate} and --{key} must be specified together")),
         }
     };
     if let Some(authority) = authority("")? {
@@ -76,7 +77,7 @@ pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), Stri
         let duration =
             duration::parse_unsigned(text).ok().filter(|duration| duration.as_secs() > 0);
         let duration = duration.ok_or_else(|| {
-            format!("invalid argument {text:?} for --cluster-signing-duration: not a duration")
+            anyhow!("invalid argument {text:?} for --cluster-signing-duration: not a duration")
         })?;
         options.signers.seconds_max = i64::try_from(duration.as_secs()).unwrap_or(i64::MAX);
     }
@@ -87,7 +88,7 @@ pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<(), Stri
 mod tests {
     use super::*;
 
-    fn options(line: &str) -> Result<Options, String> {
+    fn options(line: &str) -> Result<Options> {
         let key = rcgen::KeyPair::generate().expect("made");
         let params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
         let certificate = params.self_signed(&key).expect("signed").pem();
