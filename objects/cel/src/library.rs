@@ -78,27 +78,27 @@ impl<'v, 'a> Arguments<'v, 'a> {
     }
 
     fn get(&self, at: usize) -> Result<&'v Value<'a>, Failure> {
-        self.values.get(at).ok_or_else(Failure::no_overload)
+        self.values.get(at).ok_or(Failure::NoOverload)
     }
 
     fn text(&self, at: usize) -> Result<&'v Text<'a>, Failure> {
         match self.get(at)? {
             Value::String(text) => Ok(text),
-            _ => Err(Failure::no_overload()),
+            _ => Err(Failure::NoOverload),
         }
     }
 
     fn int(&self, at: usize) -> Result<i64, Failure> {
         match self.get(at)? {
             Value::Int(value) => Ok(*value),
-            _ => Err(Failure::no_overload()),
+            _ => Err(Failure::NoOverload),
         }
     }
 
     fn list(&self, at: usize) -> Result<&'v List<'a>, Failure> {
         match self.get(at)? {
             Value::List(list) => Ok(list),
-            _ => Err(Failure::no_overload()),
+            _ => Err(Failure::NoOverload),
         }
     }
 }

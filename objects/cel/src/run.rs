@@ -89,7 +89,7 @@ impl<'a> Run<'a, '_> {
             match self.node(term) {
                 Ok(Value::Bool(value)) if value == decisive => return Ok(Value::Bool(decisive)),
                 Ok(Value::Bool(_)) => {}
-                Ok(_) => failure = failure.or_else(|| Some(Failure::no_overload())),
+                Ok(_) => failure = failure.or(Some(Failure::NoOverload)),
                 Err(Failure::TooExpensive) => return Err(Failure::TooExpensive),
                 Err(error) => failure = failure.or(Some(error)),
             }
@@ -110,7 +110,7 @@ impl<'a> Run<'a, '_> {
             Value::Optional(None) => self.node(&parts[1]),
             value @ Value::Optional(_) if is_optional => Ok(value),
             Value::Optional(Some(inner)) => Ok(Arc::unwrap_or_clone(inner)),
-            _ => Err(Failure::no_overload()),
+            _ => Err(Failure::NoOverload),
         }
     }
 
@@ -168,9 +168,9 @@ impl<'a> Run<'a, '_> {
         let place = match call.args.first() {
             Some(PlanNode::Attribute(attribute)) => match attribute.root {
                 crate::plan::Root::Local(place) => place,
-                _ => return Err(Failure::no_overload()),
+                _ => return Err(Failure::NoOverload),
             },
-            _ => return Err(Failure::no_overload()),
+            _ => return Err(Failure::NoOverload),
         };
         if !self.locals.get(place).is_some_and(has_parts) {
             return (call.function)(&Arguments::from(values.as_slice()));
@@ -180,7 +180,7 @@ impl<'a> Run<'a, '_> {
         match (first, values.as_slice()) {
             (Value::List(list), [Value::List(other)]) => Ok(list.concat(other)),
             (Value::Map(map), entries) => with_entries(map, entries),
-            _ => Err(Failure::no_overload()),
+            _ => Err(Failure::NoOverload),
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use engram_cel::authorizer::{
     AuthorizationCheck, Authorizer, CheckPrincipal, Decision, authorizer_value,
 };
-use engram_cel::{Bindings, Environment, Failure, Program, Type, limits};
+use engram_cel::{Bindings, Environment, Program, Type, limits};
 
 const HOLDS: &str = include_str!("functions.txt");
 
@@ -19,7 +19,7 @@ fn library_functions_return_the_expected_values_and_errors() {
         let program = program.unwrap_or_else(|error| panic!("{row}: {error}"));
         match program.evaluate(&Bindings::new(), limits::CALL_COST_MAX).outcome {
             Ok(value) => assert!(error.is_empty() && value.as_bool() == Some(true), "{row}"),
-            Err(failure) => assert_eq!(failure, Failure::Error(error.to_owned()), "{row}"),
+            Err(failure) => assert_eq!(failure.to_string(), error, "{row}"),
         }
     }
 }

@@ -36,6 +36,21 @@ struct Before<'j> {
 /// Stops the evaluation because the budget is exhausted or a rule does not compile.
 struct Stopped;
 
+/// The cost limit that a rule's `messageExpression` exceeded.
+#[derive(Debug, thiserror::Error)]
+enum MessageCostError {
+    #[error(
+        "messageExpression evaluation failed due to running out of cost budget, no further \
+         validation rules will be run"
+    )]
+    Budget,
+    #[error(
+        "no further validation rules will be run due to call cost exceeds limit for \
+         messageExpression"
+    )]
+    CallLimit,
+}
+
 struct RuleRun<'r> {
     budget: u64,
     faults: &'r mut Vec<RuleFault>,
@@ -173,8 +188,8 @@ impl RuleRun<'_> {
                     rule.name
                 ),
             )),
-            Err(Failure::Error(error)) => {
-                let detail = if error.starts_with("no such overload") {
+            Err(error) => {
+                let detail = if matches!(error, Failure::NoOverload | Failure::NoOverloadFor(_)) {
                     format!(
                         "'{error}': call arguments did not match a supported operator, function or \
                          macro signature for rule: {}",
@@ -227,14 +242,14 @@ impl RuleRun<'_> {
             join_path(path, &rule.field_path)
         };
         let is_unchanged = before.is_unchanged && !rule.uses_old;
-        let (detail, spent) = match message {
-            Ok(detail) => (detail, None),
-            Err(detail) => {
+        let detail = match message {
+            Ok(detail) => detail,
+            Err(error) => {
                 let fault = RuleFault {
                     path,
                     reason: FaultReason::Invalid,
                     value: Some(FaultValue::Json(json!(node.kind))),
-                    detail,
+                    detail: error.to_string(),
                     is_unchanged,
                 };
                 self.report(fault);
@@ -247,26 +262,22 @@ impl RuleRun<'_> {
         // Compat: a Duplicate error has no detail message.
         let detail = if rule.reason == FaultReason::Duplicate { String::new() } else { detail };
         self.report(RuleFault { path, reason: rule.reason, value, detail, is_unchanged });
-        spent.map_or(Ok(()), Err)
+        Ok(())
     }
 
     /// Returns the message for a violation of the rule.
-    ///
-    /// *Errors*: the rule's `messageExpression` exceeded a cost limit.
-    fn message(&mut self, rule: &CompiledRule, bindings: &Bindings<'_>) -> Result<String, String> {
+    fn message(
+        &mut self,
+        rule: &CompiledRule,
+        bindings: &Bindings<'_>,
+    ) -> Result<String, MessageCostError> {
         let Some(program) = &rule.message_program else { return Ok(rule.message.clone()) };
         let evaluation = program.evaluate(bindings, CALL_COST_MAX);
         let Some(budget) = self.budget.checked_sub(evaluation.cost) else {
-            return Err(
-                "messageExpression evaluation failed due to running out of cost budget, no \
-                        further validation rules will be run"
-                    .to_owned(),
-            );
+            return Err(MessageCostError::Budget);
         };
         if evaluation.outcome.as_ref().err() == Some(&Failure::TooExpensive) {
-            return Err("no further validation rules will be run due to call cost exceeds limit \
-                        for messageExpression"
-                .to_owned());
+            return Err(MessageCostError::CallLimit);
         }
         self.budget = budget;
         let text =

@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: Functions = &[
         let other = match a.get(1)? {
             Value::Extended(ExtensionValue::Ip(address)) => *address,
             // Compat: this is the only message for an invalid address.
-            _ => parse_ip(a.text(1)?).map_err(|_| Failure::no_overload())?,
+            _ => parse_ip(a.text(1)?).map_err(|_| Failure::NoOverload)?,
         };
         Ok(Value::Bool(cidr(a, 0)?.contains(&other)))
     }),
@@ -50,14 +50,14 @@ pub(super) const FUNCTIONS: Functions = &[
 fn address(arguments: &Arguments<'_, '_>) -> Result<IpAddr, Failure> {
     match arguments.get(0)? {
         Value::Extended(ExtensionValue::Ip(address)) => Ok(*address),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
 fn cidr(arguments: &Arguments<'_, '_>, at: usize) -> Result<IpNet, Failure> {
     match arguments.get(at)? {
         Value::Extended(ExtensionValue::Cidr(cidr)) => Ok(*cidr),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 

@@ -74,14 +74,14 @@ pub(super) const FUNCTIONS: Functions = &[
 fn access<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v Access, Failure> {
     match arguments.get(0)? {
         Value::Extended(ExtensionValue::Access(access)) => Ok(access),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
 fn decision<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v Decision, Failure> {
     match &access(arguments)?.stage {
         Stage::Decided(decision) => Ok(decision),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 

@@ -36,7 +36,7 @@ fn to_bool<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Value::Bool(false)),
             _ => Err(no_conversion(value, &Type::Bool)),
         },
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -44,7 +44,7 @@ fn to_bytes<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::Bytes(bytes) => Ok(Value::Bytes(bytes.clone())),
         Value::String(text) => Ok(Value::Bytes(text.as_bytes().into())),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -57,7 +57,7 @@ fn to_double<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
             let parsed = text.parse().map(Value::Double);
             parsed.map_err(|_| no_conversion(value, &Type::Double))
         }
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -75,7 +75,7 @@ fn to_int<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         }
         Value::Duration(nanos) => Ok(Value::Int(*nanos)),
         Value::Timestamp(moment) => Ok(Value::Int(moment.nanos.div_euclid(1_000_000_000) as i64)),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -91,7 +91,7 @@ fn to_uint<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         value @ Value::String(text) => {
             text.parse().map(Value::Uint).map_err(|_| no_conversion(value, &Type::Uint))
         }
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -111,8 +111,8 @@ pub(super) fn to_string<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         },
         Value::Extended(extended) => match extended.text() {
             Some(text) => Ok(Value::text(text)),
-            None => Err(Failure::no_overload()),
+            None => Err(Failure::NoOverload),
         },
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }

@@ -21,7 +21,7 @@ fn ordering(arguments: &Arguments<'_, '_>) -> Result<std::cmp::Ordering, Failure
             Value::Extended(ExtensionValue::Semver(one)),
             Value::Extended(ExtensionValue::Semver(other)),
         ) => Ok(one.cmp(other)),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 

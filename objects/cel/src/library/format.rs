@@ -58,7 +58,7 @@ fn named(name: &str) -> Option<ExtensionValue> {
 }
 
 fn known<'a>(name: &str) -> EvalResult<'a> {
-    named(name).map_or_else(|| Err(Failure::no_overload()), outcome)
+    named(name).map_or(Err(Failure::NoOverload), outcome)
 }
 
 /// Appends a letter in place of a trailing dash, because a `generateName` prefix may end with a
@@ -93,7 +93,7 @@ fn is_time(text: &str) -> bool {
 /// valid.
 fn validate<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let Value::Extended(ExtensionValue::Format(format)) = arguments.get(0)? else {
-        return Err(Failure::no_overload());
+        return Err(Failure::NoOverload);
     };
     let faults = (format.0.1)(arguments.text(1)?);
     let faults: Vec<Value<'a>> = faults.into_iter().map(Value::text).collect();

@@ -58,7 +58,7 @@ fn ordering(one: &Value<'_>, other: &Value<'_>) -> Result<Ordering, Failure> {
     match compare(one, other) {
         Some(Some(order)) => Ok(order),
         Some(None) => Err(Failure::error("NaN values cannot be ordered")),
-        None => Err(Failure::no_overload()),
+        None => Err(Failure::NoOverload),
     }
 }
 
@@ -83,7 +83,7 @@ fn sum<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
             Value::Int(_) | Value::Uint(_) | Value::Double(_) | Value::Duration(_)
         );
         if !is_number {
-            return Err(Failure::no_overload());
+            return Err(Failure::NoOverload);
         }
         sum = Some(match sum {
             Some(sum) => operators::add(&Arguments::from([sum, element].as_slice()))?,

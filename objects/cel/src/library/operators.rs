@@ -53,7 +53,7 @@ pub(super) fn add<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         | (Value::Duration(nanos), Value::Timestamp(moment)) => {
             time::add_nanos(moment, (*nanos).into())
         }
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -74,7 +74,7 @@ fn subtract<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         (Value::Timestamp(moment), Value::Duration(nanos)) => {
             time::add_nanos(moment, -i128::from(*nanos))
         }
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -85,7 +85,7 @@ fn multiply<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
             checked(one.checked_mul(*other), Value::Uint, UINT)
         }
         (Value::Double(one), Value::Double(other)) => Ok(Value::Double(one * other)),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -97,7 +97,7 @@ fn divide<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         (Value::Int(one), Value::Int(other)) => checked(one.checked_div(*other), Value::Int, INT),
         (Value::Uint(one), Value::Uint(other)) => Ok(Value::Uint(one / other)),
         (Value::Double(one), Value::Double(other)) => Ok(Value::Double(one / other)),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -108,7 +108,7 @@ fn modulo<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         }
         (Value::Int(one), Value::Int(other)) => checked(one.checked_rem(*other), Value::Int, INT),
         (Value::Uint(one), Value::Uint(other)) => Ok(Value::Uint(one % other)),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -116,14 +116,14 @@ fn negate<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::Int(value) => checked(value.checked_neg(), Value::Int, INT),
         Value::Double(value) => Ok(Value::Double(-value)),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
 fn not<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(0)? {
         Value::Bool(value) => Ok(Value::Bool(!value)),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -131,7 +131,7 @@ fn ordered<'a>(arguments: &Arguments<'_, 'a>, accepts: fn(Ordering) -> bool) -> 
     match compare(arguments.get(0)?, arguments.get(1)?) {
         Some(Some(order)) => Ok(Value::Bool(accepts(order))),
         Some(None) => Err(Failure::error("NaN values cannot be ordered")),
-        None => Err(Failure::no_overload()),
+        None => Err(Failure::NoOverload),
     }
 }
 
@@ -140,7 +140,7 @@ fn is_in<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     match arguments.get(1)? {
         Value::List(list) => Ok(Value::Bool(list.iter().any(|element| equal(value, &element)))),
         Value::Map(map) => Ok(Value::Bool(map.get(value).is_some())),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -149,12 +149,12 @@ fn size<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
         value @ (Value::String(_) | Value::Bytes(_) | Value::List(_) | Value::Map(_)) => {
             Ok(Value::Int(i64::try_from(value.cost_size()).unwrap_or(i64::MAX)))
         }
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
 /// Inserts entries into a map. `transformMap` and `transformMapEntry` build their results with it.
 fn insert<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
-    let Value::Map(map) = arguments.get(0)? else { return Err(Failure::no_overload()) };
+    let Value::Map(map) = arguments.get(0)? else { return Err(Failure::NoOverload) };
     with_entries(map.clone(), &arguments.values[1..])
 }

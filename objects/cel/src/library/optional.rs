@@ -12,22 +12,22 @@ pub(super) const FUNCTIONS: Functions = &[
     }),
     ("hasValue", |a| match a.get(0)? {
         Value::Optional(inner) => Ok(Value::Bool(inner.is_some())),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }),
     ("value", |a| match a.get(0)? {
         Value::Optional(Some(inner)) => Ok((**inner).clone()),
         Value::Optional(None) => Err(Failure::error("optional.none() dereference")),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }),
     ("or", |a| match a.get(0)? {
         value @ Value::Optional(Some(_)) => Ok(value.clone()),
         Value::Optional(None) => Ok(a.get(1)?.clone()),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }),
     ("orValue", |a| match a.get(0)? {
         Value::Optional(Some(inner)) => Ok((**inner).clone()),
         Value::Optional(None) => Ok(a.get(1)?.clone()),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }),
     ("optional.unwrap", unwrap),
     ("unwrapOpt", unwrap),

@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: Functions = &[
 fn of<'v>(arguments: &Arguments<'v, '_>, at: usize) -> Result<&'v Quantity, Failure> {
     match arguments.get(at)? {
         Value::Extended(ExtensionValue::Quantity(quantity)) => Ok(quantity),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -62,7 +62,7 @@ fn combine<'a>(
     let mut result = of(arguments, 0)?.clone();
     match arguments.get(1)? {
         Value::Int(value) => {
-            let other = Quantity::parse(&value.to_string()).map_err(|_| Failure::no_overload())?;
+            let other = Quantity::parse(&value.to_string()).map_err(|_| Failure::NoOverload)?;
             change(&mut result, &other);
         }
         _ => change(&mut result, of(arguments, 1)?),

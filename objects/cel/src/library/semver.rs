@@ -25,7 +25,7 @@ fn number<'a>(value: u64) -> Value<'a> {
 fn version<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v SemanticVersion, Failure> {
     match arguments.get(0)? {
         Value::Extended(ExtensionValue::Semver(version)) => Ok(version),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -38,7 +38,7 @@ fn parse_argument(
     let lenient = match arguments.values.get(1) {
         None | Some(Value::Bool(false)) => false,
         Some(Value::Bool(true)) => true,
-        Some(_) => return Err(Failure::no_overload()),
+        Some(_) => return Err(Failure::NoOverload),
     };
     Ok(if lenient { normalize(text).and_then(|text| parse(&text)) } else { parse(text) })
 }

@@ -147,7 +147,7 @@ fn join<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     let separator = if arguments.len() == 2 { &**arguments.text(1)? } else { "" };
     let mut joined = String::new();
     for (index, element) in list.iter().enumerate() {
-        let Value::String(text) = element else { return Err(Failure::no_overload()) };
+        let Value::String(text) = element else { return Err(Failure::NoOverload) };
         if index > 0 {
             joined.push_str(separator);
         }

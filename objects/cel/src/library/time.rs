@@ -36,7 +36,7 @@ pub(super) fn to_duration<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
             let parsed = duration::parse(text).map(Value::Duration);
             parsed.map_err(|_| no_conversion(value, &Type::Duration))
         }
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 
@@ -47,7 +47,7 @@ pub(super) fn to_timestamp<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> 
         value @ Value::String(text) => {
             parse_moment(text).map_err(|_| no_conversion(value, &Type::Timestamp))?
         }
-        _ => return Err(Failure::no_overload()),
+        _ => return Err(Failure::NoOverload),
     };
     if is_in_range(&moment) {
         Ok(Value::Timestamp(moment))
@@ -87,7 +87,7 @@ pub(super) fn add_nanos<'a>(moment: &Moment, nanos: i128) -> EvalResult<'a> {
 /// Returns the local time in the zone that the second argument gives by name or offset. The default
 /// is UTC.
 fn local(arguments: &Arguments<'_, '_>) -> Result<DateTime, Failure> {
-    let Value::Timestamp(moment) = arguments.get(0)? else { return Err(Failure::no_overload()) };
+    let Value::Timestamp(moment) = arguments.get(0)? else { return Err(Failure::NoOverload) };
     if arguments.len() == 1 {
         return Ok(civil(moment, 0));
     }

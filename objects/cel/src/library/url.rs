@@ -28,7 +28,7 @@ pub(super) const FUNCTIONS: Functions = &[
 fn url<'v>(arguments: &Arguments<'v, '_>) -> Result<&'v Url, Failure> {
     match arguments.get(0)? {
         Value::Extended(ExtensionValue::Url(url)) => Ok(url),
-        _ => Err(Failure::no_overload()),
+        _ => Err(Failure::NoOverload),
     }
 }
 

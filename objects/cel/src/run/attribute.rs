@@ -48,7 +48,7 @@ impl<'a> Run<'a, '_> {
             Root::Choice(parts) => match self.node(&parts.0)? {
                 Value::Bool(true) => self.attribute(&parts.1),
                 Value::Bool(false) => self.attribute(&parts.2),
-                _ => Err(Failure::no_overload()),
+                _ => Err(Failure::NoOverload),
             },
         }
     }
@@ -120,20 +120,20 @@ impl<'a> Run<'a, '_> {
 
 /// Looks up a key in a map or an index in a list.
 fn look_up<'a>(of: &Value<'a>, key: &Value<'a>, optional: bool) -> StepResult<'a> {
-    let missing = |message: String| if optional { Ok(None) } else { Err(Failure::error(message)) };
+    let missing = |failure: Failure| if optional { Ok(None) } else { Err(failure) };
     match of {
         Value::Map(map) => match map.get(key).or_else(|| map.fallback()) {
             Some(found) => Ok(Some(found)),
-            None => missing(format!("no such key: {key}")),
+            None => missing(Failure::NoSuchKey(key.to_string().into())),
         },
         Value::List(list) => {
             let found = usize::try_from(index(key)?).ok().and_then(|index| list.get(index));
             match found {
                 Some(found) => Ok(Some(found)),
-                None => missing(format!("index out of bounds: {key}")),
+                None => missing(Failure::error(format!("index out of bounds: {key}"))),
             }
         }
-        _ => missing(format!("no such key: {key}")),
+        _ => missing(Failure::NoSuchKey(key.to_string().into())),
     }
 }
 

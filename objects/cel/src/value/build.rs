@@ -48,7 +48,7 @@ pub(crate) fn with_entries<'a>(mut map: Map<'a>, entries: &[Value<'a>]) -> EvalR
     let more: Vec<(Value<'a>, Value<'a>)> = match entries {
         [key, value] => vec![(key.clone(), value.clone())],
         [Value::Map(others)] => others.iter().collect(),
-        _ => return Err(Failure::no_overload()),
+        _ => return Err(Failure::NoOverload),
     };
     for (key, value) in more {
         let exists = || Failure::error(format!("insert failed: key {key} already exists"));
