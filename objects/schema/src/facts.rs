@@ -76,16 +76,35 @@ impl Schema {
 
 /// A syntax error in a facts file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {what}")]
+#[error("line {line}: {reason}")]
 pub struct FactError {
     /// The line number, starting at 1.
     pub line: usize,
-    /// The description of the error.
-    pub what: String,
+    reason: LineError,
 }
 
 /// The reason why a line is invalid.
-type LineError = String;
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum LineError {
+    #[error("no {0}")]
+    Missing(&'static str),
+    #[error("unknown {role} {text:?}")]
+    Unknown { role: &'static str, text: String },
+    #[error("{0} is defined twice")]
+    Duplicate(String),
+    #[error("too many {0}")]
+    TooMany(&'static str),
+    #[error("outside a type")]
+    OutsideType,
+    #[error("the default value is not JSON")]
+    InvalidDefault,
+}
+
+impl LineError {
+    fn unknown(role: &'static str, text: &str) -> Self {
+        Self::Unknown { role, text: text.to_owned() }
+    }
+}
 
 /// Parses a facts file.
 ///
@@ -93,9 +112,9 @@ type LineError = String;
 pub fn parse(text: &str) -> Result<Schema, FactError> {
     let mut reader = FactsReader::new(text);
     for (index, line) in text.lines().enumerate() {
-        reader.line(line).map_err(|what| FactError { line: index + 1, what })?;
+        reader.line(line).map_err(|reason| FactError { line: index + 1, reason })?;
     }
-    reader.end().map_err(|what| FactError { line: text.lines().count(), what })
+    reader.end().map_err(|reason| FactError { line: text.lines().count(), reason })
 }
 
 /// Parses the facts of kinds that are added at run time. The types common to all objects are
@@ -144,7 +163,7 @@ impl FactsReader {
 
     fn line(&mut self, line: &str) -> Result<(), LineError> {
         if let Some(field) = line.strip_prefix(' ') {
-            let reader = self.type_being_read.as_mut().ok_or("a field outside a type")?;
+            let reader = self.type_being_read.as_mut().ok_or(LineError::OutsideType)?;
             return reader.field(field, &self.schema.by_name);
         }
         let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
@@ -162,28 +181,33 @@ impl FactsReader {
                 Ok(())
             }
             "sub" => {
-                let resource = self.schema.resources.last_mut().ok_or("no resource before")?;
+                let resource = self
+                    .schema
+                    .resources
+                    .last_mut()
+                    .ok_or(LineError::Missing("resource before"))?;
                 Arc::make_mut(resource).subresources.push(resources::subresource(rest)?);
                 Ok(())
             }
-            other => Err(format!("unknown word {other:?}")),
+            other => Err(LineError::unknown("word", other)),
         }
     }
 
     fn current(&mut self) -> Result<&mut fields::TypeReader, LineError> {
-        self.type_being_read.as_mut().ok_or_else(|| "outside a type".to_owned())
+        self.type_being_read.as_mut().ok_or(LineError::OutsideType)
     }
 
     fn begin_type(&mut self, rest: &str) -> Result<(), LineError> {
         self.end_type()?;
         let mut words = rest.split(' ');
-        let (name, package) = words.next().zip(words.next()).ok_or("no name and package")?;
+        let (name, package) =
+            words.next().zip(words.next()).ok_or(LineError::Missing("name and package"))?;
         let mut read = fields::TypeReader::new(name, package)?;
         for word in words {
             match word.split_once('=') {
                 None if word == "published" => read.result.published = true,
                 Some(("map", value)) => read.result.map = map_type(value)?,
-                _ => return Err(format!("unknown word {word:?}")),
+                _ => return Err(LineError::unknown("word", word)),
             }
         }
         self.type_being_read = Some(read);
@@ -192,11 +216,14 @@ impl FactsReader {
 
     fn kind(&mut self, rest: &str) -> Result<(), LineError> {
         let mut words = rest.split(' ');
-        let (group_version, kind) = words.next().zip(words.next()).ok_or("no version and kind")?;
+        let (group_version, kind) =
+            words.next().zip(words.next()).ok_or(LineError::Missing("version and kind"))?;
         let (group, version) = split_group_version(group_version);
-        let id = TypeId(u32::try_from(self.schema.types.len()).map_err(|_| "too many types")?);
+        let id = TypeId(
+            u32::try_from(self.schema.types.len()).map_err(|_| LineError::TooMany("types"))?,
+        );
         if !self.schema.kinds.add(group, version, kind, id) {
-            return Err(format!("{group_version} {kind} is defined twice"));
+            return Err(LineError::Duplicate(format!("{group_version} {kind}")));
         }
         if let Some(deprecation) = resources::deprecation(words)? {
             self.schema.deprecations.add(group, version, kind, deprecation);
@@ -224,7 +251,7 @@ impl FactsReader {
         if self.schema.types().all(in_place) {
             Ok(self.schema)
         } else {
-            Err("a type is defined twice".to_owned())
+            Err(LineError::Duplicate("a type".to_owned()))
         }
     }
 }
@@ -238,7 +265,7 @@ fn map_type(word: &str) -> Result<MapType, LineError> {
     match word {
         "atomic" => Ok(MapType::Atomic),
         "granular" => Ok(MapType::Granular),
-        other => Err(format!("unknown map type {other:?}")),
+        other => Err(LineError::unknown("map type", other)),
     }
 }
 
@@ -247,7 +274,7 @@ fn union(rest: &str) -> Result<Union, LineError> {
     let discriminator = words.next().filter(|word| *word != "-").map(Name::from);
     let field = |word: &str| word.split_once('=').map(|(name, value)| (name.into(), value.into()));
     let fields: Option<Vec<_>> = words.map(field).collect();
-    Ok(Union { discriminator, fields: fields.ok_or("a field of a union without its value")? })
+    Ok(Union { discriminator, fields: fields.ok_or(LineError::Missing("value of a union field"))? })
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 
 mod go_text;
 mod json;
+mod json_errors;
 mod merge;
 mod order;
 mod restore;

@@ -28,7 +28,7 @@ struct Inline {
 
 impl TypeReader {
     pub(super) fn new(name: &str, openapi: &str) -> Result<Self, LineError> {
-        let (package, short) = name.rsplit_once('.').ok_or("a type without a package")?;
+        let (package, short) = name.rsplit_once('.').ok_or(LineError::Missing("package"))?;
         let result = Type {
             name: name.into(),
             openapi: format!("{openapi}.{short}"),
@@ -51,16 +51,16 @@ impl TypeReader {
     }
 
     pub(super) fn begin_inline(&mut self, rest: &str) -> Result<(), LineError> {
-        let (name, tag) = rest.split_once(' ').ok_or("no name and tag")?;
+        let (name, tag) = rest.split_once(' ').ok_or(LineError::Missing("name and tag"))?;
         let (pointer, tag) = tag.strip_prefix('*').map_or((false, tag), |tag| (true, tag));
-        let tag = tag.parse().map_err(|_| "no tag")?;
+        let tag = tag.parse().map_err(|_| LineError::Missing("tag"))?;
         self.inlines.push(Inline { name: name.into(), tag, pointer, members: Vec::new() });
         Ok(())
     }
 
     pub(super) fn end_inline(&mut self) -> Result<(), LineError> {
         let Inline { tag, pointer, mut members, .. } =
-            self.inlines.pop().ok_or("no inline before")?;
+            self.inlines.pop().ok_or(LineError::Missing("inline before"))?;
         if tag != 0 {
             sort_by_tag(&mut members, &self.result.fields);
             self.add(WireMember::Inline { tag, pointer, members });
@@ -84,7 +84,8 @@ impl TypeReader {
         if !carried {
             field.tag = 0;
         }
-        let index = u16::try_from(self.result.fields.len()).map_err(|_| "too many fields")?;
+        let index =
+            u16::try_from(self.result.fields.len()).map_err(|_| LineError::TooMany("fields"))?;
         if field.tag != 0 {
             self.add(WireMember::Field(index));
         }
@@ -94,17 +95,17 @@ impl TypeReader {
 
     pub(super) fn end(mut self) -> Result<Type, LineError> {
         if !self.inlines.is_empty() {
-            return Err("an inline has no matching end".to_owned());
+            return Err(LineError::Missing("end of an inline"));
         }
         let result = &mut self.result;
         sort_by_tag(&mut result.wire, &result.fields);
-        let count = u16::try_from(result.fields.len()).map_err(|_| "too many fields")?;
+        let count = u16::try_from(result.fields.len()).map_err(|_| LineError::TooMany("fields"))?;
         result.by_json = (0..count).collect();
         let json = |index: u16| result.fields[usize::from(index)].json.as_str();
         result.by_json.sort_by(|one, other| json(*one).cmp(json(*other)));
         let names = result.by_json.windows(2);
         if names.into_iter().any(|pair| json(pair[0]) == json(pair[1])) {
-            return Err("duplicate field name".to_owned());
+            return Err(LineError::Duplicate("a field".to_owned()));
         }
         result.always = (0..count)
             .filter(|index| is_always_written(&result.fields[usize::from(*index)]))
@@ -136,12 +137,13 @@ fn field(line: &str, package: &str, types: &HashMap<Name, TypeId>) -> Result<Fie
     let (line, enumeration) = cut(line, " enum=");
     let mut words = line.split(' ');
     let json = words.next().unwrap_or_default();
-    let (shape_word, tag) = words.next().zip(words.next()).ok_or("no shape and tag")?;
+    let (shape_word, tag) =
+        words.next().zip(words.next()).ok_or(LineError::Missing("shape and tag"))?;
     let (pointer, shape_word) =
         shape_word.strip_prefix('*').map_or((false, shape_word), |rest| (true, rest));
     let mut field = Field {
         json: json.into(),
-        tag: tag.parse().map_err(|_| "no tag")?,
+        tag: tag.parse().map_err(|_| LineError::Missing("tag"))?,
         shape: shape(shape_word, package, types)?,
         pointer,
         omit: Omit::Never,
@@ -154,7 +156,7 @@ fn field(line: &str, package: &str, types: &HashMap<Name, TypeId>) -> Result<Fie
         default: default
             .map(serde_json::from_str)
             .transpose()
-            .map_err(|error| error.to_string())?,
+            .map_err(|_| LineError::InvalidDefault)?,
         go_type: None,
         embedded: Vec::new(),
     };
@@ -180,7 +182,7 @@ fn option(field: &mut Field, word: &str) -> Result<(), LineError> {
         "patch" => field.patch = patch_strategy(value)?,
         "key" => field.merge_key = Some(value.into()),
         "go" => field.go_type = Some(value.into()),
-        _ => return Err(format!("unknown word {word:?}")),
+        _ => return Err(LineError::unknown("word", word)),
     }
     Ok(())
 }
@@ -195,7 +197,7 @@ fn list_type(word: &str) -> Result<ListType, LineError> {
         "atomic" => Ok(ListType::Atomic),
         "set" => Ok(ListType::Set),
         "map" => Ok(ListType::Map(Vec::new())),
-        other => Err(format!("unknown list type {other:?}")),
+        other => Err(LineError::unknown("list type", other)),
     }
 }
 
@@ -205,7 +207,7 @@ fn patch_strategy(word: &str) -> Result<PatchStrategy, LineError> {
         "merge" => Ok(PatchStrategy::Merge),
         "retainKeys" => Ok(PatchStrategy::RetainKeys),
         "merge+retainKeys" => Ok(PatchStrategy::MergeRetainKeys),
-        other => Err(format!("unknown patch strategy {other:?}")),
+        other => Err(LineError::unknown("patch strategy", other)),
     }
 }
 
@@ -237,9 +239,16 @@ fn shape(word: &str, package: &str, types: &HashMap<Name, TypeId>) -> Result<Sha
         "json" => Shape::Raw(RawForm::Json),
         "fieldsv1" => Shape::Raw(RawForm::FieldsV1),
         "any" => Shape::Raw(RawForm::Any),
-        "orarray" => Shape::SchemaOr(definition().ok_or("no definition")?, SchemaOr::Array),
-        "orbool" => Shape::SchemaOr(definition().ok_or("no definition")?, SchemaOr::Bool),
-        "orstrings" => Shape::SchemaOr(definition().ok_or("no definition")?, SchemaOr::StringArray),
+        "orarray" => {
+            Shape::SchemaOr(definition().ok_or(LineError::Missing("definition"))?, SchemaOr::Array)
+        }
+        "orbool" => {
+            Shape::SchemaOr(definition().ok_or(LineError::Missing("definition"))?, SchemaOr::Bool)
+        }
+        "orstrings" => Shape::SchemaOr(
+            definition().ok_or(LineError::Missing("definition"))?,
+            SchemaOr::StringArray,
+        ),
         name => Shape::Object(object(name, package, types)?),
     })
 }
@@ -249,5 +258,5 @@ fn object(name: &str, package: &str, types: &HashMap<Name, TypeId>) -> Result<Ty
         Some(_) => types.get(format!("{package}{name}").as_str()),
         None => types.get(name),
     };
-    found.copied().ok_or_else(|| format!("unknown shape {name:?}"))
+    found.copied().ok_or_else(|| LineError::unknown("shape", name))
 }

@@ -8,7 +8,7 @@ use crate::types::{Deprecation, Name, ResourceFacts, Schema, SubresourceFacts};
 pub(super) fn resource(rest: &str, schema: &Schema) -> Result<ResourceFacts, LineError> {
     let words: Vec<&str> = rest.split(' ').collect();
     let [group_version, plural, singular, kind, scope, options @ ..] = words.as_slice() else {
-        return Err("a resource line needs at least five words".to_owned());
+        return Err(LineError::Missing("version, plural, singular, kind and scope"));
     };
     let (group, version) = split_group_version(group_version);
     let mut resource = ResourceFacts {
@@ -20,7 +20,7 @@ pub(super) fn resource(rest: &str, schema: &Schema) -> Result<ResourceFacts, Lin
         namespaced: match *scope {
             "namespaced" => true,
             "cluster" => false,
-            other => return Err(format!("unknown scope {other:?}")),
+            other => return Err(LineError::unknown("scope", other)),
         },
         short_names: Vec::new(),
         categories: Vec::new(),
@@ -32,14 +32,15 @@ pub(super) fn resource(rest: &str, schema: &Schema) -> Result<ResourceFacts, Lin
     };
     for option in options {
         // Split at the first `=`, because a base64 hash itself ends in `=`.
-        let (name, value) = option.split_once('=').ok_or("an option without its value")?;
+        let (name, value) =
+            option.split_once('=').ok_or(LineError::Missing("value of an option"))?;
         match name {
             "verbs" => resource.verbs = names(value),
             "short" => resource.short_names = names(value),
             "categories" => resource.categories = names(value),
             "hash" => resource.storage_version_hash = value.into(),
             "deletion" if value == "object" => resource.returns_deleted = true,
-            other => return Err(format!("unknown word {other:?}")),
+            other => return Err(LineError::unknown("word", other)),
         }
     }
     Ok(resource)
@@ -48,7 +49,7 @@ pub(super) fn resource(rest: &str, schema: &Schema) -> Result<ResourceFacts, Lin
 pub(super) fn subresource(rest: &str) -> Result<SubresourceFacts, LineError> {
     let words: Vec<&str> = rest.split(' ').collect();
     let [name, group_version, kind, verbs] = words.as_slice() else {
-        return Err("a subresource line needs four words".to_owned());
+        return Err(LineError::Missing("name, version, kind and verbs"));
     };
     let (group, version) = split_group_version(group_version);
     Ok(SubresourceFacts {
@@ -56,7 +57,7 @@ pub(super) fn subresource(rest: &str) -> Result<SubresourceFacts, LineError> {
         kind: (*kind).into(),
         group: group.into(),
         version: version.into(),
-        verbs: names(verbs.strip_prefix("verbs=").ok_or("no verbs")?),
+        verbs: names(verbs.strip_prefix("verbs=").ok_or(LineError::Missing("verbs"))?),
     })
 }
 
@@ -70,7 +71,7 @@ pub(super) fn deprecation<'text>(
 ) -> Result<Option<Deprecation>, LineError> {
     let mut found = None;
     for word in words {
-        let (name, value) = word.split_once('=').ok_or("an option without its value")?;
+        let (name, value) = word.split_once('=').ok_or(LineError::Missing("value of an option"))?;
         let deprecation = found.get_or_insert_with(|| Deprecation {
             since: Name::default(),
             removed_in: None,
@@ -84,7 +85,7 @@ pub(super) fn deprecation<'text>(
                 deprecation.replacement =
                     named.map(|(version, kind)| (version.into(), kind.into()));
             }
-            other => return Err(format!("unknown word {other:?}")),
+            other => return Err(LineError::unknown("word", other)),
         }
     }
     Ok(found)

@@ -11,6 +11,7 @@ use crate::Value;
 use crate::decode::{Limits, type_name};
 use crate::size::{VALUE_BYTES, memory_bytes};
 
+use super::json_errors::OperationError;
 use super::{JSON_PATCH_COPY_BYTES_MAX, PatchError};
 
 /// The maximum memory that the `copy` operations of one patch may use, in bytes.
@@ -102,7 +103,8 @@ fn undecodable(value: &Value, target: &str) -> PatchError {
 pub(super) fn apply(mut document: Value, operations: &[Operation]) -> Result<Value, PatchError> {
     let mut cost = PatchCost::default();
     for operation in operations {
-        apply_operation(&mut document, operation, &mut cost).map_err(PatchError::unprocessable)?;
+        apply_operation(&mut document, operation, &mut cost)
+            .map_err(|error| PatchError::unprocessable(error.to_string()))?;
         if cost.touched_bytes > TOUCHED_BYTES_MAX {
             return Err(PatchError::too_large("the JSON patch moves too much data"));
         }
@@ -114,24 +116,21 @@ fn apply_operation(
     document: &mut Value,
     operation: &Operation,
     cost: &mut PatchCost,
-) -> Result<(), String> {
+) -> Result<(), OperationError> {
     let op = operation.op.as_deref().unwrap_or_default();
-    let path = || operation.path.as_deref().ok_or("operation without a path");
-    let from = || operation.from.as_deref().ok_or("operation without a from");
+    let path = || operation.path.as_deref().ok_or(OperationError::MissingField { field: "path" });
+    let from = || operation.from.as_deref().ok_or(OperationError::MissingField { field: "from" });
     match op {
         "add" => {
             check_depth(path()?, &operation.value)?;
             add(document, path()?, operation.value.clone(), cost)
         }
-        "remove" => {
-            let context = format!("error in remove for path: '{}'", path()?);
-            take(document, path()?, &context, cost).map(drop)
-        }
+        "remove" => take(document, path()?, ("remove", path()?), cost).map(drop),
         "replace" => replace(document, path()?, operation.value.clone()),
         "test" => test(document, path()?, &operation.value),
         "move" => {
             let key = require_parent(document, op, "doc is missing from path", from()?)?;
-            let value = take(document, from()?, &format!("error in move for path: '{key}'"), cost)?;
+            let value = take(document, from()?, ("move", &key), cost)?;
             require_parent(document, op, "doc is missing destination path", path()?)?;
             if level(path()?) > level(from()?) {
                 cost.touched_bytes += memory_bytes(&value);
@@ -146,26 +145,28 @@ fn apply_operation(
             cost.copied_json_bytes += value.map_or(0, |value| value.to_string().len());
             cost.copied_memory_bytes += value.map_or(0, memory_bytes);
             if cost.copied_json_bytes > JSON_PATCH_COPY_BYTES_MAX {
-                return Err(format!("copied values are over {JSON_PATCH_COPY_BYTES_MAX} bytes"));
+                return Err(OperationError::CopiesTooLarge {
+                    bytes_max: JSON_PATCH_COPY_BYTES_MAX,
+                });
             }
             if cost.copied_memory_bytes > COPIED_MEMORY_BYTES_MAX {
-                return Err("copied values have too many parts".to_owned());
+                return Err(OperationError::CopiesTooComplex);
             }
             let value = value.cloned().unwrap_or_default();
             check_depth(path()?, &value)?;
             add(document, path()?, value, cost)
         }
-        other => Err(format!("Unexpected kind: {other}")),
+        other => Err(OperationError::UnknownOperation(other.to_owned())),
     }
 }
 
 /// Rejects a value that would make the document deeper than the decoder allows. Copying a value
 /// into itself doubles its depth with each operation, and a very deep document cannot even be
 /// dropped safely.
-fn check_depth(path: &str, value: &Value) -> Result<(), String> {
+fn check_depth(path: &str, value: &Value) -> Result<(), OperationError> {
     let depth = level(path) + depth(value);
     let depth_max = Limits::default().depth_max;
-    if depth > depth_max { Err(format!("exceeded max depth of {depth_max}")) } else { Ok(()) }
+    if depth > depth_max { Err(OperationError::TooDeep { depth_max }) } else { Ok(()) }
 }
 
 fn level(path: &str) -> usize {
@@ -180,13 +181,17 @@ fn depth(value: &Value) -> usize {
     }
 }
 
-/// Returns the error for a missing path. Compat: clients see this message when a webhook's patch
-/// does not apply.
-fn missing(operation: &str, path: &str) -> String {
-    format!("{operation} operation does not apply: doc is missing path: {path}: missing value")
+fn missing(op: &str, path: &str) -> OperationError {
+    let problem = "doc is missing path";
+    OperationError::MissingPath { op: op.to_owned(), problem, path: path.to_owned() }
 }
 
-fn add(document: &mut Value, path: &str, value: Value, cost: &mut PatchCost) -> Result<(), String> {
+fn add(
+    document: &mut Value,
+    path: &str,
+    value: Value,
+    cost: &mut PatchCost,
+) -> Result<(), OperationError> {
     match resolve_parent(document, path).map_err(|_| missing("add", &quoted(path)))? {
         (Value::Object(object), key) => {
             object.insert(key, value);
@@ -195,13 +200,11 @@ fn add(document: &mut Value, path: &str, value: Value, cost: &mut PatchCost) -> 
         (Value::Array(items), key) => {
             // The index refers to the list after the insertion, so it may be one past the current
             // end.
-            let index = index(&key, items.len() + 1);
-            let index =
-                index.map_err(|reason| format!("error in add for path: '{path}': {reason}"))?;
+            let index = index(&key, items.len() + 1).map_err(|error| error.at("add", path))?;
             cost.touched_bytes += (items.len() - index) * VALUE_BYTES;
             items.insert(index, value);
         }
-        _ => return Err(format!("no object or list at the parent of {path}")),
+        _ => return Err(OperationError::ScalarParent(path.to_owned())),
     }
     Ok(())
 }
@@ -210,39 +213,40 @@ fn add(document: &mut Value, path: &str, value: Value, cost: &mut PatchCost) -> 
 fn require_parent(
     document: &mut Value,
     op: &str,
-    what: &str,
+    problem: &'static str,
     path: &str,
-) -> Result<String, String> {
-    let missing = |_| format!("{op} operation does not apply: {what}: {path}: missing value");
+) -> Result<String, OperationError> {
+    let missing =
+        |_| OperationError::MissingPath { op: op.to_owned(), problem, path: path.to_owned() };
     resolve_parent(document, path).map(|(_, key)| key).map_err(missing)
 }
 
-/// Removes a value; errors begin with `context`.
+/// Removes a value. `context` holds the operation and the path that errors name.
 fn take(
     document: &mut Value,
     path: &str,
-    context: &str,
+    context: (&'static str, &str),
     cost: &mut PatchCost,
-) -> Result<Value, String> {
-    let failed = |reason: String| format!("{context}: {reason}");
+) -> Result<Value, OperationError> {
+    let failed = |error: OperationError| error.at(context.0, context.1);
     match resolve_parent(document, path).map_err(|_| missing("remove", &quoted(path)))? {
-        (Value::Object(object), key) => object.remove(&key).ok_or_else(|| {
-            failed(format!("Unable to remove nonexistent key: {key}: missing value"))
-        }),
+        (Value::Object(object), key) => {
+            object.remove(&key).ok_or_else(|| failed(OperationError::MissingKey(key)))
+        }
         (Value::Array(items), key) => {
             let index = index(&key, items.len()).map_err(failed)?;
             cost.touched_bytes += (items.len() - index) * VALUE_BYTES;
             Ok(items.remove(index))
         }
-        _ => Err(format!("no object or list at the parent of {path}")),
+        _ => Err(OperationError::ScalarParent(path.to_owned())),
     }
 }
 
-fn replace(document: &mut Value, path: &str, value: Value) -> Result<(), String> {
+fn replace(document: &mut Value, path: &str, value: Value) -> Result<(), OperationError> {
     check_depth(path, &value)?;
     if path.is_empty() {
         if !(value.is_object() || value.is_array()) {
-            return Err("a document must be an object or a list".to_owned());
+            return Err(OperationError::ScalarDocument);
         }
         *document = value;
         return Ok(());
@@ -255,12 +259,12 @@ fn replace(document: &mut Value, path: &str, value: Value) -> Result<(), String>
             let index = index(&key, items.len())?;
             items[index] = value;
         }
-        _ => return Err(format!("no object or list at the parent of {path}")),
+        _ => return Err(OperationError::ScalarParent(path.to_owned())),
     }
     Ok(())
 }
 
-fn test(document: &mut Value, path: &str, expected: &Value) -> Result<(), String> {
+fn test(document: &mut Value, path: &str, expected: &Value) -> Result<(), OperationError> {
     let equal = match path {
         "" => document == expected,
         path => {
@@ -268,19 +272,19 @@ fn test(document: &mut Value, path: &str, expected: &Value) -> Result<(), String
             get(document, path)?.unwrap_or(&Value::Null) == expected
         }
     };
-    if equal { Ok(()) } else { Err(format!("testing value {path} failed: test failed")) }
+    if equal { Ok(()) } else { Err(OperationError::TestFailed(path.to_owned())) }
 }
 
 /// Returns the value at a path. A missing object member is `None`; anything else that is missing is
 /// an error.
-fn get<'a>(document: &'a mut Value, path: &str) -> Result<Option<&'a Value>, String> {
+fn get<'a>(document: &'a mut Value, path: &str) -> Result<Option<&'a Value>, OperationError> {
     match resolve_parent(document, path)? {
         (Value::Object(object), key) => Ok(object.get(&key)),
         (Value::Array(items), key) => {
             let index = index(&key, items.len())?;
             Ok(items.get(index))
         }
-        _ => Err(format!("no object or list at the parent of {path}")),
+        _ => Err(OperationError::ScalarParent(path.to_owned())),
     }
 }
 
@@ -288,12 +292,12 @@ fn get<'a>(document: &'a mut Value, path: &str) -> Result<Option<&'a Value>, Str
 fn resolve_parent<'a>(
     document: &'a mut Value,
     path: &str,
-) -> Result<(&'a mut Value, String), String> {
+) -> Result<(&'a mut Value, String), OperationError> {
     let mut parts = path.split('/').skip(1).map(unescaped).peekable();
     let mut container = document;
     loop {
         let Some(part) = parts.next() else {
-            return Err(format!("path {} has no segments", quoted(path)));
+            return Err(OperationError::NoSegments(path.to_owned()));
         };
         if parts.peek().is_none() {
             return Ok((container, part));
@@ -306,7 +310,7 @@ fn resolve_parent<'a>(
             }
             _ => None,
         };
-        container = next.ok_or_else(|| format!("a parent of {path} is missing"))?;
+        container = next.ok_or_else(|| OperationError::MissingParent(path.to_owned()))?;
     }
 }
 
@@ -315,8 +319,8 @@ fn unescaped(part: &str) -> String {
 }
 
 /// Parses a list index that must be below `length`. A negative index counts from the end.
-fn index(text: &str, length: usize) -> Result<usize, String> {
-    let outside = || format!("Unable to access invalid index: {text}: invalid index referenced");
+fn index(text: &str, length: usize) -> Result<usize, OperationError> {
+    let outside = || OperationError::InvalidIndex(text.to_owned());
     let number: i64 = text.parse().map_err(|_| outside())?;
     let length_signed = i64::try_from(length).map_err(|_| outside())?;
     let index = if number < 0 { number + length_signed } else { number };

@@ -1,0 +1,47 @@
+//! The reasons why an operation of a JSON patch does not apply.
+//!
+//! Compat: clients see these messages when a webhook's patch does not apply, so the common ones are
+//! those of kube-apiserver's library.
+
+use values::quote::quoted;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OperationError {
+    #[error("operation without a {field}")]
+    MissingField { field: &'static str },
+    #[error("Unexpected kind: {0}")]
+    UnknownOperation(String),
+    /// The parent of a path cannot be resolved. `problem` is the library's phrase for the path.
+    #[error("{op} operation does not apply: {problem}: {path}: missing value")]
+    MissingPath { op: String, problem: &'static str, path: String },
+    /// The last segment of a path is not a valid key or index.
+    #[error("error in {op} for path: '{path}': {cause}")]
+    AtPath { op: &'static str, path: String, cause: Box<OperationError> },
+    #[error("Unable to remove nonexistent key: {0}: missing value")]
+    MissingKey(String),
+    #[error("Unable to access invalid index: {0}: invalid index referenced")]
+    InvalidIndex(String),
+    #[error("path {} has no segments", quoted(.0))]
+    NoSegments(String),
+    #[error("a parent of {0} is missing")]
+    MissingParent(String),
+    #[error("no object or list at the parent of {0}")]
+    ScalarParent(String),
+    #[error("a document must be an object or a list")]
+    ScalarDocument,
+    #[error("testing value {0} failed: test failed")]
+    TestFailed(String),
+    #[error("exceeded max depth of {depth_max}")]
+    TooDeep { depth_max: usize },
+    #[error("copied values are over {bytes_max} bytes")]
+    CopiesTooLarge { bytes_max: usize },
+    #[error("copied values have too many parts")]
+    CopiesTooComplex,
+}
+
+impl OperationError {
+    /// Adds the operation and the path at which the error occurred.
+    pub(super) fn at(self, op: &'static str, path: &str) -> Self {
+        Self::AtPath { op, path: path.to_owned(), cause: Box::new(self) }
+    }
+}
