@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use controller_runtime::api::disrupt::delete_with_condition;
-use controller_runtime::error::message_of;
 use controller_runtime::health::TaskHealth;
 use controller_runtime::objects::pods;
 use jiff::Timestamp;
@@ -20,6 +19,7 @@ use crate::framework::cycle::SchedulingFailure;
 use crate::framework::plugins::default_preemption::VICTIM_REASON;
 use crate::snapshot::{PodInfo, nominated_node};
 use crate::watches::SchedulerInput;
+use crate::write_error::WriteError;
 use crate::writer::SchedulerWriter;
 
 pub(super) struct FailureReport {
@@ -35,14 +35,14 @@ pub(super) struct FailureReport {
 impl FailureReport {
     pub(super) async fn write(mut self, writer: Arc<SchedulerWriter>, health: Arc<TaskHealth>) {
         let result = health.guard_async(&self.pod.key, self.try_write(&writer)).await;
-        if let Err(error) = result.unwrap_or_else(|| Err("the report panicked".to_owned())) {
-            tracing::info!(controller = "scheduler", key = %self.pod.key, error, "requeuing");
+        if let Err(error) = result.unwrap_or(Err(WriteError::ReportPanicked)) {
+            tracing::info!(controller = "scheduler", key = %self.pod.key, %error, "requeuing");
             self.failure.triggers.clear();
         }
         writer.send(SchedulerInput::Park(self.pod.uid.clone(), self.failure.triggers));
     }
 
-    async fn try_write(&self, writer: &SchedulerWriter) -> Result<(), String> {
+    async fn try_write(&self, writer: &SchedulerWriter) -> Result<(), WriteError> {
         let pod = &*self.pod;
         let stored = writer
             .edit(writer.api(pod), &*pod.object, &|it| {
@@ -102,7 +102,7 @@ impl FailureReport {
         writer: &SchedulerWriter,
         victim: &PodInfo,
         node: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), WriteError> {
         let _permit = writer.calls.acquire().await;
         let profile = self.pod.scheduler_name();
         let cause = json!({
@@ -117,7 +117,7 @@ impl FailureReport {
             writer.context.clock.now(),
         )
         .await;
-        if deleted.map_err(|error| message_of(&error))? {
+        if deleted? {
             let note = format!("Preempted by pod {} on node {node}", self.pod.uid);
             let event = PodEvent::new(victim, "Preempted", "Preempting", note);
             writer.events.record(event.caused_by(&self.pod));

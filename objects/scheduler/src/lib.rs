@@ -21,6 +21,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 mod watches;
+mod write_error;
 mod writer;
 
 use std::collections::HashMap;
@@ -40,8 +41,10 @@ use failure::FailureReport;
 use queue::{PodQueue, Trigger};
 use snapshot::{PodInfo, Snapshot};
 use watches::SchedulerInput;
+use write_error::BindingError;
 use writer::SchedulerWriter;
 
+pub use framework::config::error::ConfigFieldError;
 pub use framework::config::{SchedulerConfig, SchedulerConfigError};
 
 /// Runs the scheduler until shutdown.
@@ -159,7 +162,7 @@ impl Scheduler {
         }
         let node = cycle.decide(&mut self.search_start).await?;
         let placement = Placement::new(&cycle, pod.clone(), profile.clone(), node);
-        Ok(Some(placement.map_err(|rejection| rejection.text())?))
+        Ok(Some(placement?))
     }
 
     fn start_binding(&mut self, placement: Arc<Placement>) {
@@ -178,12 +181,12 @@ impl Scheduler {
         let health = supervise::current();
         self.writer.spawn(|writer| async move {
             let outcome = health.guard_async(&placement.pod.key, placement.write(&writer)).await;
-            let outcome = outcome.unwrap_or_else(|| Err("the binding panicked".to_owned()));
+            let outcome = outcome.unwrap_or(Err(BindingError::Panicked));
             writer.send(SchedulerInput::BindingEnd(placement, outcome));
         });
     }
 
-    fn end_binding(&mut self, placement: &Placement, outcome: Result<(), String>) {
+    fn end_binding(&mut self, placement: &Placement, outcome: Result<(), BindingError>) {
         let uid = &placement.pod.uid;
         self.slow_bindings.remove(uid);
         for choice in &placement.volumes {

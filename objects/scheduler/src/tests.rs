@@ -122,7 +122,7 @@ async fn assumed_pod_holds_node_capacity_until_its_binding_fails() {
     let placement = Arc::new(it.decide(&pod).await.unwrap().unwrap());
     it.start_binding(placement.clone());
     assert!(it.try_pod("q", &web(3, "")).await.contains("1 Insufficient cpu."));
-    it.end_binding(&placement, Err("refused".to_owned()));
+    it.end_binding(&placement, Err(BindingError::Panicked));
     assert_eq!(it.try_pod("r", &web(3, "")).await, "a");
 }
 
@@ -206,6 +206,10 @@ fn invalid_configuration_is_rejected_with_a_specific_error() {
         ("profiles: [{plugins: {score: {enabled: [{name: NodePorts}]}}}]", "does not extend"),
         ("profiles: [{plugins: {bind: {disabled: [{name: '*'}]}}}]", "one plugin is required"),
         ("profiles: [{pluginConfig: [{name: VolumeBinding, args: {a: 1}}]}]", "unknown field `a`"),
+        (
+            "profiles: [{pluginConfig: [{name: DynamicResources, args: {bindingTimeout: 0s}}]}]",
+            "profiles[0].pluginConfig[DynamicResources]: bindingTimeout: must be positive",
+        ),
         ("extenders: [{urlPrefix: nowhere}]", "extenders[0].urlPrefix"),
     ] {
         let found = SchedulerConfig::parse(&format!("{HEAD}{config}")).unwrap_err();

@@ -12,6 +12,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use crate::framework::objects::ClusterObjects;
 use crate::framework::placement::Placement;
 use crate::queue::Trigger;
+use crate::write_error::BindingError;
 
 /// The channel to the scheduler loop. It is unbounded, because informers must not block. The loop
 /// drains it before each scheduling decision.
@@ -29,7 +30,7 @@ pub(super) enum SchedulerInput {
     DevicesComplete,
     /// An object that plugins read directly from its informer has changed.
     Wake(Trigger),
-    BindingEnd(Arc<Placement>, Result<(), String>),
+    BindingEnd(Arc<Placement>, Result<(), BindingError>),
     /// The scheduling failure of the pod with this UID has been written, so the pod can be parked.
     Park(String, Vec<Trigger>),
 }

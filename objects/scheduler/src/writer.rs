@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use controller_runtime::api::Api;
 use controller_runtime::context::Context;
-use controller_runtime::error::{is_conflict, message_of};
+use controller_runtime::error::is_conflict;
 use controller_runtime::informer::InformerKind;
 use controller_runtime::objects::pods;
 use k8s_openapi::NamespaceResourceScope;
@@ -23,6 +23,7 @@ use crate::framework::extender::Extender;
 use crate::framework::objects::ClusterObjects;
 use crate::snapshot::{PodInfo, nominated_node};
 use crate::watches::{SchedulerInbox, SchedulerInput};
+use crate::write_error::WriteError;
 
 /// The maximum number of concurrent API calls. It is large enough for the store to commit many
 /// bindings with each sync.
@@ -33,7 +34,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A function that returns the strategic merge patch for an object, or `None` if no change is
 /// needed.
-type PatchBuilder<'a, K> = &'a (dyn Fn(&K) -> Result<Option<Value>, String> + Sync);
+type PatchBuilder<'a, K> = &'a (dyn Fn(&K) -> Result<Option<Value>, WriteError> + Sync);
 
 pub(super) struct SchedulerWriter {
     pub(super) context: Context,
@@ -87,7 +88,7 @@ impl SchedulerWriter {
         api: Api<K>,
         cached: &K,
         build_patch: PatchBuilder<'_, K>,
-    ) -> Result<Box<K>, String> {
+    ) -> Result<Box<K>, WriteError> {
         let _permit = self.calls.acquire().await;
         // The future is boxed, so that the many tasks that wait for a permit stay small.
         Box::pin(async {
@@ -101,14 +102,14 @@ impl SchedulerWriter {
                     None => api.patch(&name, &params, &Patch::Strategic(patch)).await,
                 };
                 if !outcome.as_ref().is_err_and(is_conflict) {
-                    return outcome.map(Box::new).map_err(|error| message_of(&error));
+                    return Ok(Box::new(outcome?));
                 }
-                object = api.get(&name).await.map_err(|error| message_of(&error))?;
+                object = api.get(&name).await?;
                 if object.meta().uid != cached.meta().uid {
                     break;
                 }
             }
-            Err(format!("{} {name:?} has been modified in the meantime", K::kind(&())))
+            Err(WriteError::Modified { kind: K::kind(&()).into_owned(), name })
         })
         .await
     }
@@ -124,7 +125,7 @@ impl SchedulerWriter {
         if let Some(newest) = newest
             && let Err(error) = self.edit(self.api(pod), &*newest, &build_patch).await
         {
-            tracing::debug!(key = %pod.key, error, "cannot write the nominated node");
+            tracing::debug!(key = %pod.key, %error, "cannot write the nominated node");
         }
     }
 
@@ -136,8 +137,8 @@ impl SchedulerWriter {
     pub(super) async fn wait_until(
         &self,
         timeout: Duration,
-        is_done: &(dyn Fn() -> Result<bool, String> + Sync),
-    ) -> Result<(), String> {
+        is_done: &(dyn Fn() -> Result<bool, WriteError> + Sync),
+    ) -> Result<(), WriteError> {
         let mut changes = self.changes.subscribe();
         let wait = async {
             while !is_done()? {
@@ -146,7 +147,7 @@ impl SchedulerWriter {
             Ok(())
         };
         let outcome = tokio::time::timeout(timeout, wait).await;
-        outcome.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
+        outcome.unwrap_or(Err(WriteError::Timeout))
     }
 }
 

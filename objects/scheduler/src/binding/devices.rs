@@ -2,7 +2,7 @@
 //!
 //! Order: a claim gets its finalizer before its allocation, so it cannot vanish while allocated.
 
-use controller_runtime::error::{ignore_not_found, message_of};
+use controller_runtime::error::ignore_not_found;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::claims;
 use controller_runtime::objects::ownership::is_being_deleted;
@@ -16,11 +16,15 @@ use crate::devices::extended;
 use crate::events::PodEvent;
 use crate::framework::placement::Placement;
 use crate::snapshot::PodInfo;
+use crate::write_error::WriteError;
 use crate::writer::{SchedulerWriter, version};
 
 /// Reserves the pod's claims, then waits until the cache shows the reservations and the drivers
 /// report the devices ready.
-pub(super) async fn reserve(writer: &SchedulerWriter, placement: &Placement) -> Result<(), String> {
+pub(super) async fn reserve(
+    writer: &SchedulerWriter,
+    placement: &Placement,
+) -> Result<(), WriteError> {
     let (pod, timeout) = (&*placement.pod, placement.profile.args.devices.binding_timeout.0);
     let mut written = Vec::new();
     for (claim, allocation) in &placement.devices.claims {
@@ -49,11 +53,10 @@ pub(super) async fn reserve(writer: &SchedulerWriter, placement: &Placement) -> 
             let cached = writer.objects.resource_claims.get(&key);
             match cached.filter(|cached| version(&**cached) >= version(&**claim)) {
                 Some(cached) if claims::allocation(&cached).is_none() => {
-                    Err(format!("claim {key} got deallocated elsewhere in the meantime"))
+                    Err(WriteError::ClaimDeallocated(key))
                 }
                 Some(cached) => {
-                    Ok(claims::devices_are_ready(&cached, timeout, writer.context.clock.now())
-                        .map_err(|it| it.to_string())?
+                    Ok(claims::devices_are_ready(&cached, timeout, writer.context.clock.now())?
                         && all)
                 }
                 None => Ok(false),
@@ -68,12 +71,12 @@ async fn create(
     writer: &SchedulerWriter,
     placement: &Placement,
     claim: &ResourceClaim,
-) -> Result<ResourceClaim, String> {
+) -> Result<ResourceClaim, WriteError> {
     let pod = &*placement.pod;
     let permit = writer.calls.acquire().await;
     let created = writer.api(pod).create(&PostParams::default(), claim).await;
     drop(permit);
-    let created = created.map_err(|error| message_of(&error))?;
+    let created = created?;
     let patch = json!({ "status": { "extendedResourceClaimStatus": {
         "resourceClaimName": claim.metadata.name,
         "requestMappings": placement.devices.mappings,
@@ -88,18 +91,18 @@ fn reservation_patch(
     new: Option<&AllocationResult>,
     pod: &PodInfo,
     time: Timestamp,
-) -> Result<Option<Value>, String> {
-    let changed = |how| Err(format!("claim {} got {how} in the meantime", ObjectKey::of(claim)));
+) -> Result<Option<Value>, WriteError> {
+    let key = ObjectKey::of(claim);
     let mut patch = json!({ "status": { "reservedFor": [claims::consumer(&pod.object)] } });
     match (new, claims::allocation(claim)) {
-        _ if is_being_deleted(&claim.metadata) => return changed("deleted"),
-        (Some(_), Some(_)) => return changed("allocated elsewhere"),
+        _ if is_being_deleted(&claim.metadata) => return Err(WriteError::ClaimDeleted(key)),
+        (Some(_), Some(_)) => return Err(WriteError::ClaimAllocated(key)),
         (None, current) if current != claims::allocation(before) => {
-            return changed("deallocated elsewhere");
+            return Err(WriteError::ClaimDeallocated(key));
         }
         (None, _) => {}
         (Some(_), None) if !claims::has_finalizer(claim) => {
-            return changed("deallocated elsewhere");
+            return Err(WriteError::ClaimDeallocated(key));
         }
         (Some(new), None) => {
             let allocation = &mut patch["status"]["allocation"];
@@ -134,7 +137,7 @@ pub(crate) async fn free_claim(
     writer: &SchedulerWriter,
     pod: &PodInfo,
     claim: &ResourceClaim,
-) -> Result<(), String> {
+) -> Result<(), WriteError> {
     let build_patch = |claim: &ResourceClaim| {
         let is_unused = claims::consumers(claim).iter().all(|consumer| consumer.uid == pod.uid);
         let status = json!({ "allocation": null, "reservedFor": null, "devices": null });
@@ -145,7 +148,7 @@ pub(crate) async fn free_claim(
         let _permit = writer.calls.acquire().await;
         let api = writer.api::<ResourceClaim>(pod);
         let deleted = api.delete(&claim.name_any(), &DeleteParams::default()).await;
-        ignore_not_found(deleted).map_err(|error| message_of(&error))?;
+        ignore_not_found(deleted)?;
     }
     Ok(())
 }

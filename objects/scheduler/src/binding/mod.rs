@@ -8,7 +8,6 @@ mod devices;
 mod volumes;
 
 use controller_runtime::api::body;
-use controller_runtime::error::message_of;
 use controller_runtime::key::ObjectKey;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::PostParams;
@@ -16,12 +15,13 @@ use serde_json::json;
 
 use crate::events::PodEvent;
 use crate::framework::placement::Placement;
+use crate::write_error::{BindingError, WriteError};
 use crate::writer::SchedulerWriter;
 
 pub(super) use devices::free_claim;
 
 impl Placement {
-    pub(super) async fn write(&self, writer: &SchedulerWriter) -> Result<(), String> {
+    pub(super) async fn write(&self, writer: &SchedulerWriter) -> Result<(), BindingError> {
         if self.is_slow() {
             Box::pin(self.prepare(writer)).await?;
         }
@@ -34,26 +34,24 @@ impl Placement {
         Ok(())
     }
 
-    async fn prepare(&self, writer: &SchedulerWriter) -> Result<(), String> {
+    async fn prepare(&self, writer: &SchedulerWriter) -> Result<(), BindingError> {
         writer.write_nomination(&self.pod, Some(&self.node)).await;
-        let failed = |plugin, error| format!("running PreBind plugin {plugin:?}: {error}");
-        volumes::bind(writer, self).await.map_err(|error| failed("VolumeBinding", error))?;
+        volumes::bind(writer, self).await?;
         if let Err(error) = devices::reserve(writer, self).await {
             devices::unreserve(writer, self).await;
-            return Err(failed("DynamicResources", error));
+            return Err(BindingError::Devices(error));
         }
         Ok(())
     }
 
     async fn unless_aborted(
         &self,
-        wait: impl Future<Output = Result<(), String>>,
-    ) -> Result<(), String> {
-        let outcome = self.abort.run_until_cancelled(wait).await;
-        outcome.unwrap_or_else(|| Err("preempted by DefaultPreemption".to_owned()))
+        wait: impl Future<Output = Result<(), WriteError>>,
+    ) -> Result<(), WriteError> {
+        self.abort.run_until_cancelled(wait).await.unwrap_or(Err(WriteError::Aborted))
     }
 
-    async fn bind(&self, writer: &SchedulerWriter) -> Result<(), String> {
+    async fn bind(&self, writer: &SchedulerWriter) -> Result<(), BindingError> {
         let mut extenders = writer.extenders.iter();
         if let Some(extender) = extenders.find(|it| it.binds() && it.is_interested_in(&self.pod)) {
             match extender.bind(&self.pod, &self.node).await {
@@ -72,7 +70,6 @@ impl Placement {
         let (pods, params) = (writer.api::<Pod>(&self.pod), PostParams::default());
         let outcome =
             pods.call(|to| to.create_subresource("binding", name, &params, body(&binding))).await;
-        outcome
-            .map_err(|why| format!("running Bind plugin \"DefaultBinder\": {}", message_of(&why)))
+        outcome.map_err(BindingError::Bind)
     }
 }

@@ -12,18 +12,25 @@ use crate::framework::placement::Placement;
 use crate::framework::plugins::volume_binding::{
     SELECTED_NODE, VolumeChoice, is_bound, is_reachable, refers_to, volume_key,
 };
+use crate::write_error::{BindingError, WriteError};
 use crate::writer::{SchedulerWriter, version};
 
-pub(super) async fn bind(writer: &SchedulerWriter, placement: &Placement) -> Result<(), String> {
+pub(super) async fn bind(
+    writer: &SchedulerWriter,
+    placement: &Placement,
+) -> Result<(), BindingError> {
     let (node, mut versions) = (placement.node.as_str(), Vec::new());
     for VolumeChoice { claim, volume, .. } in &placement.volumes {
-        versions.push(if let Some(volume) = volume {
+        let written = if let Some(volume) = volume {
             let api = Api::all(writer.context.client.clone());
-            version(&*writer.edit(api, &**volume, &|volume| prebind_patch(volume, claim)).await?)
+            let build_patch = |volume: &PersistentVolume| prebind_patch(volume, claim);
+            writer.edit(api, &**volume, &build_patch).await.map(|it| version(&*it))
         } else {
             let api = writer.api(&placement.pod);
-            version(&*writer.edit(api, &**claim, &|claim| select_node(claim, node)).await?)
-        });
+            let build_patch = |claim: &PersistentVolumeClaim| select_node(claim, node);
+            writer.edit(api, &**claim, &build_patch).await.map(|it| version(&*it))
+        };
+        versions.push(written.map_err(BindingError::VolumeWrite)?);
     }
     let all_bound = || {
         placement.volumes.iter().zip(&versions).try_fold(true, |all, (choice, written)| {
@@ -31,13 +38,13 @@ pub(super) async fn bind(writer: &SchedulerWriter, placement: &Placement) -> Res
         })
     };
     let wait = writer.wait_until(placement.profile.args.volume_binding.timeout(), &all_bound);
-    placement.unless_aborted(wait).await.map_err(|error| format!("binding volumes: {error}"))
+    placement.unless_aborted(wait).await.map_err(BindingError::VolumeWait)
 }
 
 fn prebind_patch(
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,
-) -> Result<Option<Value>, String> {
+) -> Result<Option<Value>, WriteError> {
     let mut patch = json!({ "spec": { "claimRef": reference_to(claim) } });
     match volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()) {
         None => {
@@ -45,16 +52,18 @@ fn prebind_patch(
         }
         Some(reference) if reference.uid == claim.metadata.uid => return Ok(None),
         Some(_) if refers_to(volume, claim) => {}
-        Some(_) => return Err(format!("pv {:?} is bound to another claim", volume.name_any())),
+        Some(_) => return Err(WriteError::VolumeTaken { volume: volume.name_any() }),
     }
     Ok(Some(patch))
 }
 
-fn select_node(claim: &PersistentVolumeClaim, node: &str) -> Result<Option<Value>, String> {
+fn select_node(claim: &PersistentVolumeClaim, node: &str) -> Result<Option<Value>, WriteError> {
     match claim.annotations().get(SELECTED_NODE) {
         None => Ok(Some(json!({ "metadata": { "annotations": { SELECTED_NODE: node } } }))),
         Some(selected) if selected == node => Ok(None),
-        Some(other) => Err(format!("PVC {:?} is provisioned for node {other:?}", claim.name_any())),
+        Some(other) => {
+            Err(WriteError::OtherNodeSelected { claim: claim.name_any(), node: other.clone() })
+        }
     }
 }
 
@@ -65,9 +74,8 @@ fn is_complete(
     choice: &VolumeChoice,
     node_name: &str,
     written: u64,
-) -> Result<bool, String> {
-    let missing =
-        |kind: &str, name: &str| format!("failed to check binding: {kind} {name:?} not found");
+) -> Result<bool, WriteError> {
+    let missing = |kind, name: &str| WriteError::NotFound { kind, name: name.to_owned() };
     let node = objects.nodes.get(&ObjectKey::new("", node_name));
     let node = node.ok_or_else(|| missing("node", node_name))?;
     let key = ObjectKey::of(&*choice.claim);
@@ -78,19 +86,19 @@ fn is_complete(
         if version(&*volume) < written {
             return Ok(false);
         } else if !refers_to(&volume, &claim) {
-            return Err(format!("ClaimRef got reset for pv {:?}", key.name));
+            return Err(WriteError::ClaimRefReset { volume: key.name });
         }
     } else if version(&*claim) < written {
         return Ok(false);
     } else if claim.annotations().get(SELECTED_NODE).is_none_or(|selected| selected != node_name) {
         // A provisioner removes the annotation to request another node.
-        return Err(format!("provisioning failed for PVC {:?}", key.name));
+        return Err(WriteError::ProvisioningFailed { claim: key.name });
     }
     match volume_key(&claim).and_then(|key| objects.volumes.get(&key)) {
-        Some(volume) if !is_reachable(&volume, &node) => Err(format!(
-            "pv {:?} node affinity doesn't match node {node_name:?}: no matching NodeSelectorTerms",
-            volume.name_any()
-        )),
+        Some(volume) if !is_reachable(&volume, &node) => Err(WriteError::VolumeUnreachable {
+            volume: volume.name_any(),
+            node: node_name.to_owned(),
+        }),
         volume => Ok(volume.is_some() && is_bound(&claim)),
     }
 }

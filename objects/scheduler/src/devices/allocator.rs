@@ -15,28 +15,10 @@ use kube::ResourceExt;
 
 use super::allocation::describe;
 use super::capacity::{CapacityShare, has_capacity, share_of};
+use super::error::{AllocationError, CLAIM_DEVICES_MAX, POD_DEVICES_MAX};
 use super::inventory::DeviceInventory;
 use super::pool::{DevicePool, PoolDevice};
 use super::requests::{ClaimRequests, RequestAlternative};
-
-/// The API's limit on the number of devices per claim.
-const CLAIM_DEVICES_MAX: usize = 32;
-/// The maximum number of devices per pod, which limits the recursion depth.
-const POD_DEVICES_MAX: usize = 512;
-
-#[derive(Debug)]
-pub(crate) enum AllocationError {
-    /// This node has no suitable devices, but another node may.
-    NoDevices(&'static str),
-    /// A claim or class is faulty, or the search took too long.
-    Failure(String),
-}
-
-impl From<String> for AllocationError {
-    fn from(error: String) -> Self {
-        Self::Failure(error)
-    }
-}
 
 /// A device that matches a request.
 pub(super) struct DeviceCandidate<'a> {
@@ -53,7 +35,7 @@ struct DeviceOffer<'a> {
     candidates: Vec<DeviceCandidate<'a>>,
     /// The error of a selector that failed on the next device. It is reported only if the
     /// candidates found so far do not suffice.
-    error: Option<String>,
+    error: Option<AllocationError>,
 }
 
 struct DeviceSearch<'a> {
@@ -84,12 +66,8 @@ pub(crate) fn allocate(
             requests.push(offers);
         }
         if fewest > CLAIM_DEVICES_MAX {
-            let limit = format!("exceeds the claim limit of {CLAIM_DEVICES_MAX}");
-            return Err(format!(
-                "claim {}: number of requested devices {fewest} {limit}",
-                claim.key
-            )
-            .into());
+            let claim = claim.key.clone();
+            return Err(AllocationError::TooManyForClaim { claim, count: fewest });
         }
     }
     let is_hopeless =
@@ -98,13 +76,12 @@ pub(crate) fn allocate(
     if requests.iter().any(|offers| offers.iter().all(is_hopeless))
         || !search.satisfy(&requests, &mut picks)?
     {
-        return Err(AllocationError::NoDevices(
-            if search.pools.iter().any(|pool| pool.is_invalid) {
-                "invalid resource pools were encountered"
-            } else {
-                "cannot allocate all claims"
-            },
-        ));
+        let has_invalid_pool = search.pools.iter().any(|pool| pool.is_invalid);
+        return Err(if has_invalid_pool {
+            AllocationError::InvalidPools
+        } else {
+            AllocationError::NoDevices
+        });
     }
     Ok(claims.iter().map(|claim| describe(claim, &picks_for_claim(&picks, claim), node)).collect())
 }
@@ -114,7 +91,7 @@ impl<'a> DeviceSearch<'a> {
         &self,
         claim: &'a ClaimRequests,
         request: &'a RequestAlternative,
-    ) -> Result<DeviceOffer<'a>, String> {
+    ) -> Result<DeviceOffer<'a>, AllocationError> {
         let wants_all = request.count().is_none();
         let mut offer = DeviceOffer {
             count: request.count().unwrap_or(0),
@@ -126,11 +103,12 @@ impl<'a> DeviceSearch<'a> {
             self.check_time()?;
             let is_unusable = pool.is_incomplete || pool.is_invalid;
             if is_unusable && wants_all {
-                let state = if pool.is_invalid { "invalid" } else { "being updated" };
-                return Err(format!(
-                    "claim {}, request {}: asks for all devices, but resource pool {}/{} is currently {state}",
-                    claim.key, request.name, device.id.driver, device.id.pool
-                ));
+                return Err(AllocationError::UnusablePool {
+                    claim: claim.key.clone(),
+                    request: request.name.clone(),
+                    pool: format!("{}/{}", device.id.driver, device.id.pool),
+                    is_invalid: pool.is_invalid,
+                });
             }
             let Some(share) = share_of(device.spec(), &request.spec) else { continue };
             let candidate = DeviceCandidate { claim, pool, request, device, share };
@@ -158,7 +136,7 @@ impl<'a> DeviceSearch<'a> {
         &self,
         requests: &'a [Vec<DeviceOffer<'a>>],
         picks: &mut DevicePicks<'a>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, AllocationError> {
         let Some((offers, later)) = requests.split_first() else { return Ok(true) };
         for offer in offers {
             if self.pick(offer.count, &offer.candidates, later, picks)? {
@@ -177,12 +155,12 @@ impl<'a> DeviceSearch<'a> {
         mut candidates: &'a [DeviceCandidate<'a>],
         later: &'a [Vec<DeviceOffer<'a>>],
         picks: &mut DevicePicks<'a>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, AllocationError> {
         if count == 0 {
             return self.satisfy(later, picks);
         }
         if picks.len() == POD_DEVICES_MAX {
-            return Err(format!("a pod can get at most {POD_DEVICES_MAX} devices"));
+            return Err(AllocationError::TooManyForPod);
         }
         while candidates.len() >= count
             && let Some(candidate) = candidates.split_off_first()
@@ -242,12 +220,9 @@ impl<'a> DeviceSearch<'a> {
         })
     }
 
-    fn check_time(&self) -> Result<(), String> {
+    fn check_time(&self) -> Result<(), AllocationError> {
         if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
-            return Err(format!(
-                "node {}: timed out trying to allocate devices",
-                self.node.name_any()
-            ));
+            return Err(AllocationError::Timeout { node: self.node.name_any() });
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 mod allocation;
 pub(crate) mod allocator;
 mod capacity;
+pub(crate) mod error;
 pub(crate) mod extended;
 pub(crate) mod inventory;
 mod pool;

@@ -2,18 +2,17 @@
 
 use std::sync::{Arc, LazyLock};
 
-use cel_rules::{Bindings, Environment, Program, device, limits};
+use cel_rules::{Bindings, CompileError, Environment, Program, device, limits};
 use controller_runtime::key::ObjectKey;
 use k8s_openapi::api::resource::v1::{
     DeviceClaim, DeviceClass, DeviceSubRequest, ExactDeviceRequest, ResourceClaim,
 };
 
+use super::error::AllocationError;
 use super::inventory::DeviceInventory;
 use super::pool::PoolDevice;
 
 static ENVIRONMENT: LazyLock<Environment> = LazyLock::new(device::environment);
-const MISSING_KEY_HINT: &str = ". consider using CEL optional chaining (.? followed by orValue()) \
-                                or guarding the check with has() for optional fields";
 
 pub(crate) struct ClaimRequests {
     pub(crate) claim: Arc<ResourceClaim>,
@@ -30,7 +29,7 @@ pub(crate) struct RequestAlternative {
     pub(super) spec: ExactDeviceRequest,
     pub(super) class: Arc<DeviceClass>,
     /// The compiled selectors, each with the label that identifies it in error messages.
-    selectors: Vec<(String, Result<Program, String>)>,
+    selectors: Vec<(String, Result<Program, CompileError>)>,
 }
 
 impl ClaimRequests {
@@ -39,7 +38,7 @@ impl ClaimRequests {
     pub(crate) fn new(
         claim: Arc<ResourceClaim>,
         inventory: &DeviceInventory,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, AllocationError> {
         let key = ObjectKey::of(&*claim);
         let spec = claim.spec.as_ref().and_then(|spec| spec.devices.clone()).unwrap_or_default();
         let mut requests = Vec::new();
@@ -61,10 +60,10 @@ impl RequestAlternative {
         spec: ExactDeviceRequest,
         claim: &ObjectKey,
         inventory: &DeviceInventory,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, AllocationError> {
         let class_name = &spec.device_class_name;
         let Some(class) = inventory.classes.get(class_name).cloned() else {
-            return Err(format!("request {name}: device class {class_name} does not exist"));
+            return Err(AllocationError::UnknownClass { request: name, class: class_name.clone() });
         };
         let of_class = class.spec.as_ref().and_then(|spec| spec.selectors.as_ref());
         let mut selectors = Vec::new();
@@ -74,8 +73,7 @@ impl RequestAlternative {
         ] {
             for (at, selector) in list.into_iter().flatten().enumerate() {
                 let text = selector.cel.as_ref().map_or("", |cel| &cel.expression);
-                let program =
-                    Program::compile(text, &ENVIRONMENT).map_err(|cause| cause.to_string());
+                let program = Program::compile(text, &ENVIRONMENT);
                 selectors.push((format!("{source}: selector #{at}"), program));
             }
         }
@@ -100,25 +98,28 @@ impl RequestAlternative {
         names.is_empty() || names.iter().any(|name| *name == self.name || parent == Some(name))
     }
 
-    pub(super) fn selects(&self, device: &PoolDevice) -> Result<bool, String> {
-        for (source, program) in &self.selectors {
-            let program = program
-                .as_ref()
-                .map_err(|cause| format!("{source}: CEL compile error: {cause}"))?;
+    pub(super) fn selects(&self, device: &PoolDevice) -> Result<bool, AllocationError> {
+        for (label, program) in &self.selectors {
+            let program = program.as_ref().map_err(|cause| AllocationError::InvalidSelector {
+                selector: label.clone(),
+                cause: cause.clone(),
+            })?;
             let bindings = Bindings::new().value("device", device.cel_value());
-            let cause = match program.evaluate(&bindings, limits::CALL_COST_MAX).outcome {
-                Ok(value) => match value.as_bool() {
-                    Some(true) => continue,
-                    Some(false) => return Ok(false),
-                    None => format!("CEL result {value} could not be converted to bool"),
+            let outcome = program.evaluate(&bindings, limits::CALL_COST_MAX).outcome;
+            match outcome.as_ref().ok().and_then(|value| value.as_bool()) {
+                Some(true) => continue,
+                Some(false) => return Ok(false),
+                None => {}
+            }
+            let (selector, device) = (label.clone(), Box::new(device.id.clone()));
+            return Err(match outcome {
+                Ok(value) => AllocationError::SelectorNotBoolean {
+                    selector,
+                    device,
+                    value: value.to_string(),
                 },
-                Err(failure) => failure.to_string(),
-            };
-            let hint = if cause.contains("no such key:") { MISSING_KEY_HINT } else { "" };
-            return Err(format!(
-                "{source} on device {}: CEL runtime error: {cause}{hint}",
-                device.id
-            ));
+                Err(cause) => AllocationError::SelectorFailed { selector, device, cause },
+            });
         }
         Ok(true)
     }

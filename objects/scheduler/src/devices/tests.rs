@@ -46,7 +46,7 @@ fn allocate_claim_within(
             inventory.set_allocation(ObjectKey::new("", &name), found.first());
             results(found.first()).iter().map(|it| it.device.as_str()).collect()
         }
-        Err(error) => format!("{error:?}"),
+        Err(error) => error.to_string(),
     }
 }
 
@@ -79,6 +79,7 @@ fn selectors_see_attributes_versions_and_quantities() {
         ("has(device.attributes['x.test'].k)", "b"),
         ("'x.test' in device.attributes", "b"),
         ("device.attributes['x.test'].k == 1", "gpu.test/p/a: CEL runtime error: no such key: k"),
+        ("device.attributes['x.test'].k == 1", "k. consider using CEL optional chaining"),
         ("device.colour", "CEL compile error"),
     ] {
         let selectors = format!("selectors: [{{cel: {{expression: {expression:?}}}}}]");

@@ -11,12 +11,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 
 use super::config::SchedulerProfile;
-use super::extender::Extender;
+use super::extender::{Extender, ExtenderError};
 use super::objects::ClusterObjects;
 use super::plugins::default_preemption::{self, Preemption};
 use super::plugins::volume_binding::VolumeReservations;
 use super::plugins::{NodeFilter, SchedulerPlugin, dynamic_resources, node_affinity};
-use super::rejection::{Rejection, RejectionKind, summary};
+use super::rejection::{Rejection, RejectionKind, RejectionReason, summary};
 use crate::devices::inventory::DeviceInventory;
 use crate::queue::Trigger;
 use crate::snapshot::{NodeInfo, NodeView, PodInfo, Snapshot};
@@ -50,10 +50,21 @@ pub(crate) struct SchedulingFailure {
     pub(crate) claim_to_free: Option<Arc<ResourceClaim>>,
 }
 
-impl From<String> for SchedulingFailure {
-    fn from(error: String) -> Self {
-        Self { message: error, ..Self::default() }
+impl<E: std::error::Error> From<E> for SchedulingFailure {
+    fn from(error: E) -> Self {
+        Self { message: error.to_string(), ..Self::default() }
     }
+}
+
+/// An error that ends the search for feasible nodes.
+#[derive(Debug, thiserror::Error)]
+enum SearchError {
+    #[error("no nodes available to schedule pods")]
+    NoNodes,
+    #[error("running {plugin:?} filter plugin: {rejection}")]
+    Filter { plugin: &'static str, rejection: Rejection },
+    #[error(transparent)]
+    Extender(#[from] ExtenderError),
 }
 
 /// The filters that have something to check for a pod.
@@ -79,8 +90,8 @@ impl<'a> Cycle<'a> {
     ) -> Result<&'a NodeInfo, SchedulingFailure> {
         let total = self.snapshot.node_count();
         if total == 0 {
-            let message = "no nodes available to schedule pods".to_owned();
-            return Err(SchedulingFailure { triggers: vec![Trigger::Node], ..message.into() });
+            let triggers = vec![Trigger::Node];
+            return Err(SchedulingFailure { triggers, ..SearchError::NoNodes.into() });
         }
         let mut chain = FilterChain { pod: self.pod, filters: Vec::new() };
         for plugin in &self.profile.filters {
@@ -99,9 +110,9 @@ impl<'a> Cycle<'a> {
             match names.filter(|_| self.profile.filters_by("NodeAffinity")) {
                 Some(names) => (
                     names.iter().filter_map(|name| self.snapshot.node(name)).collect(),
-                    "node(s) didn't satisfy plugin(s) [NodeAffinity]",
+                    Some(RejectionReason::NodeNotNamed),
                 ),
-                None => (self.snapshot.nodes_from(*start).collect(), ""),
+                None => (self.snapshot.nodes_from(*start).collect(), None),
             };
         let search = self.search(&chain, nodes).await?;
         *start = (*start + search.feasible.len() + search.rejections.len()) % total;
@@ -120,7 +131,7 @@ impl<'a> Cycle<'a> {
         &self,
         chain: &FilterChain<'_>,
         nodes: Vec<&'a NodeInfo>,
-    ) -> Result<NodeSearch<'a>, String> {
+    ) -> Result<NodeSearch<'a>, SearchError> {
         let percentage = match self.profile.percentage_to_score {
             0 => 50_usize.saturating_sub(nodes.len() / 125).max(5),
             given => given,
@@ -131,11 +142,7 @@ impl<'a> Cycle<'a> {
             match chain.check(node, &[]) {
                 Ok(()) => search.feasible.push(node),
                 Err((plugin, rejection)) if rejection.kind == RejectionKind::Error => {
-                    return Err(format!(
-                        "running {:?} filter plugin: {}",
-                        plugin.name,
-                        rejection.text()
-                    ));
+                    return Err(SearchError::Filter { plugin: plugin.name, rejection });
                 }
                 Err((plugin, rejection)) => {
                     search.triggers.extend(plugin.triggers);
@@ -183,7 +190,7 @@ impl<'a> Cycle<'a> {
         chain: &FilterChain<'_>,
     ) -> SchedulingFailure {
         let total = self.snapshot.node_count();
-        let message = format!("0/{total} nodes are available: {}.", rejection.text());
+        let message = format!("0/{total} nodes are available: {rejection}.");
         let mut search = NodeSearch::default();
         search.triggers.extend(plugin.triggers);
         let mut failure = self.failure(message.clone(), chain, search).await;

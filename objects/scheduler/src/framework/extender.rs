@@ -13,10 +13,11 @@ use serde_json::{Map, Value, json};
 use tokio::sync::OnceCell;
 
 use super::config::args::ConfigDuration;
-use super::config::require;
+use super::config::error::FieldProblem::{MustBe, Rule};
+use super::config::error::{ConfigFieldError, require};
 use super::cycle::{Cycle, NodeSearch};
 use super::plugins::default_preemption::Preemption;
-use super::rejection::Rejection;
+use super::rejection::{Rejection, RejectionReason};
 use crate::queue::Trigger;
 use crate::snapshot::{NodeInfo, PodInfo};
 
@@ -63,6 +64,20 @@ struct ManagedResource {
     ignored_by_scheduler: bool,
 }
 
+/// The reason why a call to an extender failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExtenderError {
+    #[error("Post {url:?}: {cause}")]
+    Transport { url: String, cause: tower::BoxError },
+    #[error("failed {verb} with extender at URL {url}, code {code}")]
+    Status { verb: String, url: String, code: u16 },
+    #[error("Post {url:?}: {cause}")]
+    InvalidResponse { url: String, cause: serde_json::Error },
+    /// The response has this message in its `Error` field.
+    #[error("{0}")]
+    Reported(String),
+}
+
 /// Prints only the URL, so that the TLS private key is never logged.
 impl std::fmt::Debug for Extender {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -71,14 +86,14 @@ impl std::fmt::Debug for Extender {
 }
 
 impl Extender {
-    pub(crate) fn validate(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), ConfigFieldError> {
         let url = self.url_prefix.parse::<Uri>().unwrap_or_default();
         let is_http = matches!(url.scheme_str(), Some("http" | "https"));
-        require(is_http, "urlPrefix: must be an http or https URL")?;
+        require(is_http, "urlPrefix", MustBe("an http or https URL"))?;
         let has_weight = self.prioritize_verb.is_empty() || self.weight > 0;
-        require(has_weight, "weight: must have a positive weight applied to it")?;
+        require(has_weight, "weight", Rule("must have a positive weight applied to it"))?;
         let valid = self.managed_resources.iter().all(|it| values::usage::is_extended(&it.name));
-        require(valid, "managedResources: must be names of extended resources")
+        require(valid, "managedResources", MustBe("names of extended resources"))
     }
 
     pub(crate) fn binds(&self) -> bool {
@@ -100,7 +115,7 @@ impl Extender {
         &self,
         pod: &PodInfo,
         search: &mut NodeSearch<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ExtenderError> {
         if self.filter_verb.is_empty() || search.feasible.is_empty() {
             return Ok(());
         }
@@ -120,8 +135,10 @@ impl Extender {
         for node in search.feasible.extract_if(.., |node| !passed.contains(node.name.as_str())) {
             let reason = |list| field(&response, list)[&node.name].as_str().map(str::to_owned);
             let rejection = match (reason("FailedAndUnresolvableNodes"), reason("FailedNodes")) {
-                (None, Some(reason)) => Rejection::occupied(reason),
-                (reason, _) => Rejection::unsuitable(reason.unwrap_or_default()),
+                (None, Some(reason)) => Rejection::occupied(RejectionReason::Extender(reason)),
+                (reason, _) => {
+                    Rejection::unsuitable(RejectionReason::Extender(reason.unwrap_or_default()))
+                }
             };
             search.rejections.push((node, rejection));
             // The scheduler cannot know which change the extender waits for, so any change requeues
@@ -144,7 +161,7 @@ impl Extender {
         }
         let response = self.call(&self.prioritize_verb, self.build_args(pod, nodes)).await;
         let response = response
-            .inspect_err(|error| tracing::warn!(error, "no scores from an extender"))
+            .inspect_err(|error| tracing::warn!(%error, "no scores from an extender"))
             .ok()?;
         let scores: HashMap<_, _> = items(&response)
             .filter_map(|it| field(it, "Host").as_str().zip(field(it, "Score").as_i64()))
@@ -159,7 +176,7 @@ impl Extender {
         &self,
         cycle: &Cycle<'_>,
         candidates: &mut Vec<Preemption>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ExtenderError> {
         if self.preempt_verb.is_empty() || candidates.is_empty() {
             return Ok(());
         }
@@ -192,7 +209,7 @@ impl Extender {
         Ok(())
     }
 
-    pub(crate) async fn bind(&self, pod: &PodInfo, node: &str) -> Result<(), String> {
+    pub(crate) async fn bind(&self, pod: &PodInfo, node: &str) -> Result<(), ExtenderError> {
         let args = json!({
             "PodName": pod.key.name,
             "PodNamespace": pod.key.namespace,
@@ -202,9 +219,11 @@ impl Extender {
         self.call(&self.bind_verb, args).await.map(drop)
     }
 
-    pub(crate) fn fail_unless_ignorable(&self, error: String) -> Result<(), String> {
-        require(self.ignorable, &error)?;
-        tracing::warn!(error, "an ignorable extender failed");
+    pub(crate) fn fail_unless_ignorable(&self, error: ExtenderError) -> Result<(), ExtenderError> {
+        if !self.ignorable {
+            return Err(error);
+        }
+        tracing::warn!(%error, "an ignorable extender failed");
         Ok(())
     }
 
@@ -219,7 +238,7 @@ impl Extender {
         args
     }
 
-    async fn call(&self, verb: &str, args: Value) -> Result<Value, String> {
+    async fn call(&self, verb: &str, args: Value) -> Result<Value, ExtenderError> {
         let url = format!("{}/{verb}", self.url_prefix.trim_end_matches('/'));
         let exchange = async {
             let client = self.client.get_or_try_init(|| self.connect()).await?;
@@ -236,15 +255,20 @@ impl Extender {
         let (status, body) = tokio::time::timeout(timeout, exchange)
             .await
             .unwrap_or_else(|_| Err("context deadline exceeded".into()))
-            .map_err(|error| format!("Post {url:?}: {error}"))?;
+            .map_err(|cause| ExtenderError::Transport { url: url.clone(), cause })?;
         if status != StatusCode::OK {
-            let code = status.as_u16();
-            return Err(format!("failed {verb} with extender at URL {url}, code {code}"));
+            return Err(ExtenderError::Status {
+                verb: verb.to_owned(),
+                url,
+                code: status.as_u16(),
+            });
         }
-        let result = serde_json::from_slice(&body).map_err(|why| format!("Post {url:?}: {why}"))?;
-        let error = field(&result, "Error").as_str().unwrap_or_default();
-        require(error.is_empty(), error)?;
-        Ok(result)
+        let result: Value = serde_json::from_slice(&body)
+            .map_err(|cause| ExtenderError::InvalidResponse { url, cause })?;
+        match field(&result, "Error").as_str().unwrap_or_default() {
+            "" => Ok(result),
+            message => Err(ExtenderError::Reported(message.to_owned())),
+        }
     }
 
     async fn connect(&self) -> Result<Client, controller_runtime::connect::ConnectError> {
@@ -253,15 +277,15 @@ impl Extender {
         let lacks_ca = self.enable_https && tls.ca_file.is_none() && tls.ca_data.is_none();
         let kubeconfig = json!({
             "current-context": "extender",
-            "contexts": [{ "name": "extender", "context": { "cluster": "it", "user": "we" } }],
-            "clusters": [{ "name": "it", "cluster": {
+            "contexts": [{ "name": "extender", "context": { "cluster": "peer", "user": "self" } }],
+            "clusters": [{ "name": "peer", "cluster": {
                 "server": self.url_prefix,
                 "insecure-skip-tls-verify": tls.insecure || lacks_ca,
                 "tls-server-name": tls.server_name,
                 "certificate-authority": tls.ca_file,
                 "certificate-authority-data": tls.ca_data,
             } }],
-            "users": [{ "name": "we", "user": {
+            "users": [{ "name": "self", "user": {
                 "client-certificate": tls.cert_file,
                 "client-certificate-data": tls.cert_data,
                 "client-key": tls.key_file,

@@ -8,7 +8,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value, from_value};
 use values::selector::Operator;
 
-use super::{require, require_in_range};
+use super::error::FieldProblem::{self, MustBe, Rule};
+use super::error::{ConfigFieldError, require, require_in_range};
 
 pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
@@ -25,7 +26,11 @@ pub(crate) struct PluginArgs {
 }
 
 impl PluginArgs {
-    pub(super) fn set(&mut self, plugin: &str, mut args: Map<String, Value>) -> Result<(), String> {
+    pub(super) fn set(
+        &mut self,
+        plugin: &str,
+        mut args: Map<String, Value>,
+    ) -> Result<(), FieldProblem> {
         args.retain(|field, _| field != "apiVersion" && field != "kind");
         let args = Value::Object(args);
         let outcome = match plugin {
@@ -40,11 +45,11 @@ impl PluginArgs {
             // Compat: arguments for other plugins are ignored without an error.
             _ => Ok(()),
         };
-        outcome.map_err(|error| error.to_string())?;
-        self.validate()
+        outcome?;
+        self.validate().map_err(|error| FieldProblem::ArgsValue(Box::new(error)))
     }
 
-    fn validate(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), ConfigFieldError> {
         let strategy = &self.fit.scoring_strategy;
         for resource in strategy.resources.iter().chain(&self.balance.resources) {
             require_in_range("resources.weight", resource.weight, 0..=100)?;
@@ -59,9 +64,10 @@ impl PluginArgs {
         require_in_range("minCandidateNodesPercentage", percentage, 0..=100)?;
         require(
             self.preemption.candidates_among(100) > 0,
-            "minCandidateNodesPercentage: cannot be zero at the same time as minCandidateNodesAbsolute",
+            "minCandidateNodesPercentage",
+            Rule("cannot be zero at the same time as minCandidateNodesAbsolute"),
         )?;
-        require(!self.devices.binding_timeout.0.is_zero(), "bindingTimeout: must be positive")?;
+        require(!self.devices.binding_timeout.0.is_zero(), "bindingTimeout", MustBe("positive"))?;
         self.node_affinity.validate()?;
         self.spread.validate()
     }
@@ -103,12 +109,11 @@ impl Default for DeviceArgs {
 pub(crate) struct ConfigDuration(pub(crate) Duration);
 
 impl TryFrom<String> for ConfigDuration {
-    type Error = String;
+    type Error = FieldProblem;
 
-    fn try_from(text: String) -> Result<Self, String> {
-        let nanos =
-            u64::try_from(values::duration::parse(&text).map_err(|error| error.to_string())?);
-        Ok(Self(Duration::from_nanos(nanos.map_err(|_| format!("{text} must not be negative"))?)))
+    fn try_from(text: String) -> Result<Self, FieldProblem> {
+        let nanos = u64::try_from(values::duration::parse(&text)?);
+        Ok(Self(Duration::from_nanos(nanos.map_err(|_| FieldProblem::Negative(text))?)))
     }
 }
 
@@ -160,10 +165,10 @@ pub(crate) fn score_on_curve(curve: &[CurvePoint], percent: i64) -> i64 {
     }
 }
 
-fn validate_curve(curve: &[CurvePoint]) -> Result<(), String> {
-    require(!curve.is_empty(), "shape: at least one point must be specified")?;
+fn validate_curve(curve: &[CurvePoint]) -> Result<(), ConfigFieldError> {
+    require(!curve.is_empty(), "shape", Rule("at least one point must be specified"))?;
     let rises = curve.is_sorted_by(|one, next| one.utilization < next.utilization);
-    require(rises, "shape: utilization values must be sorted in increasing order")?;
+    require(rises, "shape", Rule("utilization values must be sorted in increasing order"))?;
     curve.iter().try_for_each(|point| {
         require_in_range("shape.utilization", point.utilization, 0..=100)?;
         require_in_range("shape.score", point.score, 0..=10)
@@ -177,7 +182,7 @@ pub(crate) struct NodeAffinityArgs {
 }
 
 impl NodeAffinityArgs {
-    fn validate(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), ConfigFieldError> {
         let Some(added) = &self.added_affinity else { return Ok(()) };
         let required = added.required_during_scheduling_ignored_during_execution.iter();
         let preferred = added.preferred_during_scheduling_ignored_during_execution.iter().flatten();
@@ -191,7 +196,7 @@ impl NodeAffinityArgs {
             .find(|it| Operator::from_node_selector_name(&it.operator).is_none())
         {
             Some(invalid) => {
-                Err(format!("addedAffinity: Unsupported value: {:?}", invalid.operator))
+                Err(FieldProblem::Unsupported(invalid.operator.clone()).at("addedAffinity"))
             }
             None => Ok(()),
         }
@@ -253,15 +258,15 @@ impl SpreadArgs {
         }
     }
 
-    fn validate(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), ConfigFieldError> {
         self.default_constraints.iter().try_for_each(|it| {
             let is_list = self.defaulting_type == SpreadDefaulting::List;
-            require(is_list, "defaultingType: must be List when defaultConstraints are given")?;
-            require(it.max_skew > 0, "maxSkew: must be greater than 0")?;
-            require(!it.topology_key.is_empty(), "topologyKey: Required value")?;
-            require(it.label_selector.is_none(), "labelSelector: Forbidden")?;
+            require(is_list, "defaultingType", MustBe("List when defaultConstraints are given"))?;
+            require(it.max_skew > 0, "maxSkew", MustBe("greater than 0"))?;
+            require(!it.topology_key.is_empty(), "topologyKey", FieldProblem::Required)?;
+            require(it.label_selector.is_none(), "labelSelector", FieldProblem::Forbidden)?;
             let is_known = matches!(&*it.when_unsatisfiable, "DoNotSchedule" | "ScheduleAnyway");
-            require(is_known, "whenUnsatisfiable: must be DoNotSchedule or ScheduleAnyway")
+            require(is_known, "whenUnsatisfiable", MustBe("DoNotSchedule or ScheduleAnyway"))
         })
     }
 }

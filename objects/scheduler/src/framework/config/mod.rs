@@ -4,10 +4,10 @@
 //! logged.
 
 pub(crate) mod args;
+pub(crate) mod error;
 mod profile;
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ use serde_json::Value;
 
 use super::extender::Extender;
 use crate::snapshot::DEFAULT_NAME;
+use error::FieldProblem::{self, MustBe, Rule};
+use error::{ConfigFieldError, require, require_in_range};
 use profile::ProfileEntry;
 
 pub(crate) use profile::SchedulerProfile;
@@ -42,9 +44,9 @@ pub enum SchedulerConfigError {
     /// A field is unknown or has the wrong type.
     #[error(transparent)]
     Schema(#[from] serde_json::Error),
-    /// A value is invalid. The message starts with the path of its field.
-    #[error("{0}")]
-    Invalid(String),
+    /// A value is invalid.
+    #[error(transparent)]
+    Invalid(#[from] ConfigFieldError),
 }
 
 /// The scheduler's profiles and extenders. The default matches kube-scheduler's default
@@ -86,27 +88,26 @@ impl SchedulerConfig {
         let mut take = |field: &str| tree.as_object_mut()?.remove(field);
         for (field, wanted) in [("apiVersion", API_VERSION), ("kind", KIND)] {
             let is_right = take(field).is_some_and(|given| given == wanted);
-            require(is_right, &format!("{field}: must be {wanted}"))
-                .map_err(SchedulerConfigError::Invalid)?;
+            require(is_right, field, MustBe(wanted))?;
         }
         let ignored_fields = PROCESS_FIELDS.into_iter().filter(|it| take(it).is_some()).collect();
         let file: SchedulerFile = serde_json::from_value(tree)?;
-        Ok(Self { ignored_fields, ..file.resolve().map_err(SchedulerConfigError::Invalid)? })
+        Ok(Self { ignored_fields, ..file.resolve()? })
     }
 }
 
 impl SchedulerFile {
-    fn resolve(mut self) -> Result<SchedulerConfig, String> {
+    fn resolve(mut self) -> Result<SchedulerConfig, ConfigFieldError> {
         require_in_range("percentageOfNodesToScore", self.percentage_of_nodes_to_score, 0..=100)?;
         let first = self.pod_initial_backoff_seconds.unwrap_or(1);
         let max = self.pod_max_backoff_seconds.unwrap_or(10);
-        require(first > 0, "podInitialBackoffSeconds: must be greater than 0")?;
-        require(max >= first, "podMaxBackoffSeconds: must be at least podInitialBackoffSeconds")?;
+        require(first > 0, "podInitialBackoffSeconds", MustBe("greater than 0"))?;
+        require(max >= first, "podMaxBackoffSeconds", MustBe("at least podInitialBackoffSeconds"))?;
         for (index, extender) in self.extenders.iter().enumerate() {
-            extender.validate().map_err(|reason| format!("extenders[{index}].{reason}"))?;
+            extender.validate().map_err(|error| error.within(&format!("extenders[{index}]")))?;
         }
         let binders = self.extenders.iter().filter(|extender| extender.binds()).count();
-        require(binders <= 1, "extenders: only one extender can implement bind")?;
+        require(binders <= 1, "extenders", Rule("only one extender can implement bind"))?;
         if self.profiles.is_empty() {
             self.profiles.push(ProfileEntry::default());
         }
@@ -117,10 +118,11 @@ impl SchedulerFile {
         for (index, entry) in self.profiles.into_iter().enumerate() {
             let name = entry.scheduler_name.clone().unwrap_or_default();
             let field = format!("profiles[{index}].schedulerName");
-            require(!name.is_empty(), &format!("{field}: Required value"))?;
-            require(!profiles.contains_key(&name), &format!("{field}: Duplicate value: {name:?}"))?;
+            require(!name.is_empty(), &field, FieldProblem::Required)?;
+            require(!profiles.contains_key(&name), &field, FieldProblem::Duplicate(name.clone()))?;
             let profile = entry.resolve(self.percentage_of_nodes_to_score);
-            let mut profile = profile.map_err(|reason| format!("profiles[{index}].{reason}"))?;
+            let mut profile =
+                profile.map_err(|error| error.within(&format!("profiles[{index}]")))?;
             let ignored = self.extenders.iter().flat_map(Extender::ignored_resources);
             profile.args.fit.ignored_resources.extend(ignored);
             profiles.insert(name, Arc::new(profile));
@@ -146,14 +148,4 @@ fn remove_nulls(tree: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(remove_nulls),
         _ => {}
     }
-}
-
-pub(crate) fn require(holds: bool, error: &str) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(error.to_owned()) }
-}
-
-fn require_in_range(field: &str, value: u32, range: RangeInclusive<u32>) -> Result<(), String> {
-    let (low, high) = (range.start(), range.end());
-    let error = format!("{field}: Invalid value: {value}: not in valid range [{low}, {high}]");
-    require(range.contains(&value), &error)
 }

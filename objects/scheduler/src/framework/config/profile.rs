@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::args::PluginArgs;
-use super::{require, require_in_range};
+use super::error::{ConfigFieldError, FieldProblem, require, require_in_range};
 use crate::framework::plugins::{PLUGINS, SchedulerPlugin};
 
 type WeightedPlugins = Vec<(&'static SchedulerPlugin, i64)>;
@@ -76,7 +76,7 @@ struct ArgsEntry {
 }
 
 impl ProfileEntry {
-    pub(super) fn resolve(mut self, percentage: u32) -> Result<SchedulerProfile, String> {
+    pub(super) fn resolve(mut self, percentage: u32) -> Result<SchedulerProfile, ConfigFieldError> {
         let percentage = self.percentage_of_nodes_to_score.unwrap_or(percentage);
         require_in_range("percentageOfNodesToScore", percentage, 0..=100)?;
         let defaults: Vec<_> = PLUGINS.iter().map(|plugin| (plugin, plugin.weight)).collect();
@@ -86,7 +86,8 @@ impl ProfileEntry {
         }
         for point in ["queueSort", "bind"] {
             let plugins = self.take_point(point, &all)?;
-            require(!plugins.is_empty(), &format!("plugins.{point}: one plugin is required"))?;
+            let problem = FieldProblem::Rule("one plugin is required");
+            require(!plugins.is_empty(), &format!("plugins.{point}"), problem)?;
         }
         let gates = self.take_point("preEnqueue", &all)?;
         let post_filters = self.take_point("postFilter", &all)?;
@@ -101,18 +102,14 @@ impl ProfileEntry {
             args: PluginArgs::default(),
         };
         if let Some(unknown) = self.plugins.keys().next() {
-            return Err(format!("plugins: unknown field `{unknown}`"));
+            return Err(FieldProblem::UnknownField(unknown.clone()).at("plugins"));
         }
         let mut names = BTreeSet::new();
         for ArgsEntry { name, args } in self.plugin_config {
-            require(
-                names.insert(name.clone()),
-                &format!("pluginConfig: Duplicate value: {name:?}"),
-            )?;
-            profile
-                .args
-                .set(&name, args)
-                .map_err(|reason| format!("pluginConfig[{name}]: {reason}"))?;
+            let is_new = names.insert(name.clone());
+            require(is_new, "pluginConfig", FieldProblem::Duplicate(name.clone()))?;
+            let path = format!("pluginConfig[{name}]");
+            profile.args.set(&name, args).map_err(|problem| problem.at(&path))?;
         }
         Ok(profile)
     }
@@ -123,7 +120,7 @@ impl ProfileEntry {
         &mut self,
         point: &str,
         inherited: &WeightedPlugins,
-    ) -> Result<WeightedPlugins, String> {
+    ) -> Result<WeightedPlugins, ConfigFieldError> {
         let PluginSwitches { enabled, disabled } = self.plugins.remove(point).unwrap_or_default();
         let mut plugins = inherited.clone();
         plugins.retain(|(plugin, _)| {
@@ -131,12 +128,14 @@ impl ProfileEntry {
                 && disabled.iter().all(|it| it.name != "*" && it.name != plugin.name)
         });
         let (mut first, mut names) = (Vec::new(), BTreeSet::new());
+        let path = format!("plugins.{point}");
         for PluginEntry { name, weight } in &enabled {
-            let error = |reason| format!("plugins.{point}: plugin {name:?} {reason}");
             let plugin = PLUGINS.iter().find(|plugin| plugin.name == name);
-            let plugin = plugin.ok_or_else(|| error("does not exist"))?;
-            require(extends(plugin, point), &error("does not extend this point"))?;
-            require(names.insert(name), &error("is already registered"))?;
+            let plugin =
+                plugin.ok_or_else(|| FieldProblem::UnknownPlugin(name.clone()).at(&path))?;
+            let is_extension = extends(plugin, point);
+            require(is_extension, &path, FieldProblem::WrongExtensionPoint(name.clone()))?;
+            require(names.insert(name), &path, FieldProblem::DuplicatePlugin(name.clone()))?;
             let entry = (plugin, i64::from(*weight.max(&1)));
             // Compat: an inherited plugin that is enabled again at a specific extension point runs
             // before the other plugins.

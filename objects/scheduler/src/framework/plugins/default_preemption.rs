@@ -12,7 +12,7 @@ use controller_runtime::objects::pods;
 use controller_runtime::objects::selector::{is_empty, selects};
 use jiff::Timestamp;
 
-use super::{Cycle, Rejection};
+use super::{Cycle, Rejection, RejectionReason};
 use crate::framework::cycle::{FilterChain, NodeSearch};
 use crate::framework::rejection::{RejectionKind, summary};
 use crate::snapshot::{NodeInfo, PodInfo};
@@ -66,12 +66,15 @@ pub(crate) async fn attempt(
         }
     }
     if candidates.is_empty() {
-        let default_reason = "Preemption is not helpful for scheduling";
-        return (None, summary(cycle.snapshot.node_count(), rejections.iter(), default_reason));
+        let default_reason = RejectionReason::PreemptionNotHelpful;
+        return (
+            None,
+            summary(cycle.snapshot.node_count(), rejections.iter(), Some(default_reason)),
+        );
     }
     for extender in &cycle.extenders {
         if let Err(error) = extender.review_preemption(cycle, &mut candidates).await {
-            return (unchanged, error);
+            return (unchanged, error.to_string());
         }
     }
     let Some(best) = candidates.into_iter().min_by_key(preemption_cost) else {
@@ -101,7 +104,7 @@ fn select_victims(
     let mut victims: Vec<_> =
         node.pods.iter().filter(|pod| pod.priority < cycle.pod.priority).collect();
     if victims.is_empty() {
-        return Err(Rejection::unsuitable("No preemption victims found for incoming pod"));
+        return Err(Rejection::unsuitable(RejectionReason::NoVictims));
     }
     chain.check(node, &victims).map_err(|(_, rejection)| rejection)?;
     victims.sort_by_key(|pod| Reverse(importance(pod)));

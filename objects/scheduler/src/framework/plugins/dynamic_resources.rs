@@ -12,13 +12,14 @@ use k8s_openapi::api::core::v1::ContainerExtendedResourceRequest;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 use kube::ResourceExt;
 
-use super::{Cycle, NodeInfo, PreFilter, Rejection, per_node, scale, unsuitable_if};
-use crate::devices::allocator::{AllocationError, allocate};
+use super::{
+    Cycle, NodeInfo, PreFilter, Rejection, RejectionReason, per_node, scale, unsuitable_if,
+};
+use crate::devices::allocator::allocate;
 use crate::devices::extended;
 use crate::devices::requests::ClaimRequests;
 use crate::framework::cycle::NodeSearch;
 
-const UNAVAILABLE: &str = "resourceclaim not available on the node";
 /// The most entries that the API allows in `firstAvailable`.
 const ALTERNATIVES_MAX: i64 = 8;
 
@@ -67,7 +68,7 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     }
     let has_leftover = leftover_claim(cycle).is_some();
     per_node(move |view| {
-        unsuitable_if(has_leftover, "cannot schedule extended resource claim")?;
+        unsuitable_if(has_leftover, RejectionReason::LeftoverResourceClaim)?;
         needs.choose(cycle, view.node).map(drop)
     })
 }
@@ -101,8 +102,9 @@ pub(crate) fn claim_to_free(
         return Some((claim, "deletion of ResourceClaim completed"));
     }
     let claim = claims_of(cycle)?.into_iter().find(|claim| {
-        let mut blocked =
-            search.rejections.iter().filter(|(_, rejection)| rejection.reasons == [UNAVAILABLE]);
+        let mut blocked = search.rejections.iter().filter(|(_, rejection)| {
+            matches!(rejection.reasons[..], [RejectionReason::ResourceClaimUnavailable])
+        });
         claims::consumers(claim).iter().all(|consumer| consumer.uid == cycle.pod.uid)
             && blocked.any(|(node, _)| !is_available(cycle, claim, node))
     })?;
@@ -118,19 +120,20 @@ fn leftover_claim(cycle: &Cycle<'_>) -> Option<Arc<ResourceClaim>> {
 impl<'a> DeviceNeeds<'a> {
     pub(crate) fn from_cycle(cycle: &Cycle<'a>) -> Result<Self, Rejection> {
         let mut needs = Self::default();
-        for claim in claims_of(cycle).ok_or_else(|| Rejection::unsuitable(UNAVAILABLE))? {
+        for claim in claims_of(cycle)
+            .ok_or_else(|| Rejection::unsuitable(RejectionReason::ResourceClaimUnavailable))?
+        {
             let key = ObjectKey::of(&*claim);
             if claims::allocation(&claim).is_some() {
                 let is_full = claims::consumers(&claim).len() >= claims::CONSUMERS_MAX;
                 let is_consumer = claims::is_reserved_for(&claim, &cycle.pod.object);
-                unsuitable_if(is_full && !is_consumer, "resourceclaim in use")?;
+                unsuitable_if(is_full && !is_consumer, RejectionReason::ResourceClaimInUse)?;
                 needs.allocated.push(claim);
             } else if cycle.devices.is_pending(&key) {
-                let reason = format!("resource claim {key} is in the process of being allocated");
+                let reason = RejectionReason::ResourceClaimPending { claim: key };
                 return Err(Rejection::unsuitable(reason));
             } else {
-                let requests = ClaimRequests::new(claim, cycle.devices);
-                needs.unallocated.push(requests.map_err(Rejection::unsuitable)?);
+                needs.unallocated.push(ClaimRequests::new(claim, cycle.devices)?);
             }
         }
         for (name, _) in cycle.pod.requests.iter() {
@@ -152,23 +155,21 @@ impl<'a> DeviceNeeds<'a> {
         resources.retain(|(name, _)| node.allocatable.get(name) == 0);
         if !resources.is_empty() {
             let (claim, mappings) = extended::claim_for(&cycle.pod.object, &resources);
-            let requests = ClaimRequests::new(Arc::new(claim), cycle.devices);
-            generated = Some(requests.map_err(Rejection::unsuitable)?);
+            generated = Some(ClaimRequests::new(Arc::new(claim), cycle.devices)?);
             plan.mappings = mappings;
         }
         let open: Vec<_> = self.unallocated.iter().chain(&generated).collect();
         if !open.is_empty() {
             let timeout = cycle.profile.args.devices.filter_timeout.0;
-            let found = allocate(cycle.devices, &node.object, &open, timeout);
-            let found = found.map_err(|error| match error {
-                AllocationError::NoDevices(reason) => Rejection::unsuitable(reason),
-                AllocationError::Failure(error) => Rejection::error(error),
-            })?;
+            let found = allocate(cycle.devices, &node.object, &open, timeout)?;
             plan.claims
                 .extend(open.iter().zip(found).map(|(it, new)| (it.claim.clone(), Some(new))));
         }
         for claim in &self.allocated {
-            unsuitable_if(!is_available(cycle, claim, node), UNAVAILABLE)?;
+            unsuitable_if(
+                !is_available(cycle, claim, node),
+                RejectionReason::ResourceClaimUnavailable,
+            )?;
             plan.claims.push((claim.clone(), None));
         }
         Ok(plan)

@@ -7,7 +7,7 @@ use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::selector::{Labels, selects};
 use k8s_openapi::api::core::v1::PodAffinityTerm;
 
-use super::{Cycle, PreFilter, SCORE_MAX, occupied_if, per_node, unsuitable_if};
+use super::{Cycle, PreFilter, RejectionReason, SCORE_MAX, occupied_if, per_node, unsuitable_if};
 use crate::snapshot::{AffinityEffect, NodeCounts, NodeInfo, NodeView, PodInfo};
 
 /// Weighted pod counts by topology key and value.
@@ -55,15 +55,15 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
                 .filter(|term| selects_pod(cycle, term, target))
                 .count() as i64
         };
-        unsuitable_if(!has_partners(view), "node(s) didn't match pod affinity rules")?;
+        unsuitable_if(!has_partners(view), RejectionReason::PodAffinity)?;
         occupied_if(
             unwanted.sum_for_node(view.node) + view.difference(&|other| objections(pod, other)) > 0,
-            "node(s) didn't match pod anti-affinity rules",
+            RejectionReason::PodAntiAffinity,
         )?;
         occupied_if(
             objectors.sum_for_node(view.node) + view.difference(&|other| objections(other, pod))
                 > 0,
-            "node(s) didn't satisfy existing pods anti-affinity rules",
+            RejectionReason::ExistingPodAntiAffinity,
         )
     })
 }

@@ -22,7 +22,7 @@ mod volume_restrictions;
 mod volume_zone;
 
 use super::cycle::Cycle;
-use super::rejection::Rejection;
+use super::rejection::{Rejection, RejectionReason};
 use crate::queue::Trigger::{self, Capacity, Devices, Storage, Topology};
 use crate::snapshot::{NodeInfo, NodeView};
 
@@ -99,11 +99,11 @@ fn per_node<'a>(check: impl Fn(&NodeView<'_>) -> Result<(), Rejection> + 'a) -> 
     Ok(Some(Box::new(check)))
 }
 
-fn unsuitable_if(condition: bool, reason: &'static str) -> Result<(), Rejection> {
+fn unsuitable_if(condition: bool, reason: RejectionReason) -> Result<(), Rejection> {
     if condition { Err(Rejection::unsuitable(reason)) } else { Ok(()) }
 }
 
-fn occupied_if(condition: bool, reason: &'static str) -> Result<(), Rejection> {
+fn occupied_if(condition: bool, reason: RejectionReason) -> Result<(), Rejection> {
     if condition { Err(Rejection::occupied(reason)) } else { Ok(()) }
 }
 

@@ -5,23 +5,20 @@ use std::collections::BTreeSet;
 use controller_runtime::objects::node_selector::{selects_node, term_selects_node};
 use k8s_openapi::api::core::v1::{NodeAffinity, NodeSelector};
 
-use super::{Cycle, PreFilter, Rejection, per_node, scale, unsuitable_if};
+use super::{Cycle, PreFilter, Rejection, RejectionReason, per_node, scale, unsuitable_if};
 use crate::snapshot::{NodeInfo, PodInfo};
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     if named_nodes(cycle.pod).is_some_and(|names| names.is_empty()) {
-        return Err(Rejection::unsuitable("pod affinity terms conflict"));
+        return Err(Rejection::unsuitable(RejectionReason::AffinityTermsConflict));
     }
     let added = required(cycle.profile.args.node_affinity.added_affinity.as_ref());
     per_node(move |view| {
         unsuitable_if(
             added.is_some_and(|selector| !selects_node(selector, &view.node.object)),
-            "node(s) didn't match scheduler-enforced node affinity",
+            RejectionReason::EnforcedNodeAffinity,
         )?;
-        unsuitable_if(
-            !admits(view.node, cycle.pod),
-            "node(s) didn't match Pod's node affinity/selector",
-        )
+        unsuitable_if(!admits(view.node, cycle.pod), RejectionReason::NodeAffinity)
     })
 }
 

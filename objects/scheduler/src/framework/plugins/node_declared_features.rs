@@ -1,6 +1,6 @@
 //! `NodeDeclaredFeatures`: a pod that uses a new feature needs a node that declares it.
 
-use super::{Cycle, PreFilter, per_node, unsuitable_if};
+use super::{Cycle, PreFilter, RejectionReason, per_node, unsuitable_if};
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     let (pod, mut needed) = (cycle.pod, Vec::new());
@@ -22,6 +22,6 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
         let status = view.node.object.status.as_ref();
         let declared = status.and_then(|it| it.declared_features.as_deref()).unwrap_or_default();
         let has_all = needed.iter().all(|feature| declared.iter().any(|name| name == feature));
-        unsuitable_if(!has_all, "node(s) didn't match Pod's required features")
+        unsuitable_if(!has_all, RejectionReason::MissingFeatures)
     })
 }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use k8s_openapi::api::core::v1::ContainerPort;
 
-use super::{Cycle, PreFilter, occupied_if, per_node};
+use super::{Cycle, PreFilter, RejectionReason, occupied_if, per_node};
 use crate::snapshot::{PodInfo, is_sidecar};
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
@@ -25,10 +25,7 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
             })
         };
         let mut taken = view.pods().flat_map(|pod| host_ports(pod));
-        occupied_if(
-            taken.any(collides),
-            "node(s) didn't have free ports for the requested pod ports",
-        )
+        occupied_if(taken.any(collides), RejectionReason::PortConflict)
     })
 }
 

@@ -3,7 +3,7 @@
 
 use values::usage::is_extended;
 
-use super::{Cycle, NodeInfo, PreFilter, Rejection, per_node};
+use super::{Cycle, NodeInfo, PreFilter, Rejection, RejectionReason, per_node};
 use crate::framework::config::args::{ResourceWeight, ScoringKind, score_on_curve};
 use crate::framework::rejection::RejectionKind;
 
@@ -19,13 +19,14 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     per_node(move |view| {
         let mut rejection = Rejection { kind: RejectionKind::Occupied, reasons: Vec::new() };
         if view.pod_count() as i128 >= view.node.allocatable.get("pods") {
-            rejection.reasons.push("Too many pods".into());
+            rejection.reasons.push(RejectionReason::TooManyPods);
         }
         for (name, amount) in &wanted {
             let allocatable = view.node.allocatable.get(name);
             let comes_from_devices = allocatable == 0 && cycle.devices.class_for(name).is_some();
             if !comes_from_devices && *amount > allocatable - view.requests(name) {
-                rejection.reasons.push(format!("Insufficient {name}").into());
+                let resource = (*name).to_owned();
+                rejection.reasons.push(RejectionReason::Insufficient { resource });
                 if *amount > allocatable {
                     rejection.kind = RejectionKind::Unsuitable;
                 }

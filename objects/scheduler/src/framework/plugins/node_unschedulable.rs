@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Taint;
 
-use super::{Cycle, PreFilter, per_node, unsuitable_if};
+use super::{Cycle, PreFilter, RejectionReason, per_node, unsuitable_if};
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     let key = "node.kubernetes.io/unschedulable".to_owned();
@@ -11,6 +11,6 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     }
     per_node(|view| {
         let cordon = view.node.object.spec.as_ref().and_then(|spec| spec.unschedulable);
-        unsuitable_if(cordon == Some(true), "node(s) were unschedulable")
+        unsuitable_if(cordon == Some(true), RejectionReason::NodeUnschedulable)
     })
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use controller_runtime::key::ObjectKey;
 
 use super::volume_binding::{class_name, volume_key};
-use super::{Cycle, PreFilter, Rejection, occupied_if, per_node};
+use super::{Cycle, PreFilter, Rejection, RejectionReason, occupied_if, per_node};
 use crate::snapshot::PodInfo;
 
 /// A CSI driver's name and the ID of a volume within that driver.
@@ -23,7 +23,7 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
             let installed =
                 csi_node.iter().flat_map(|it| &it.spec.drivers).find(|it| it.name == *driver);
             if installed.is_none() && must_be_installed(cycle, driver) {
-                let reason = format!("{driver} CSI driver is not installed on the node");
+                let reason = RejectionReason::DriverNotInstalled { driver: driver.clone() };
                 return Err(Rejection::occupied(reason));
             }
             let Some(limit) = installed.and_then(|it| it.allocatable.as_ref()?.count) else {
@@ -33,7 +33,7 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
             let new = wanted.difference(&used).filter(|volume| volume.0 == *driver).count();
             used.extend(attached_to(cycle, &view.node.name));
             let total = new + used.iter().filter(|volume| volume.0 == *driver).count();
-            occupied_if(new > 0 && total as i64 > limit.into(), "node(s) exceed max volume count")?;
+            occupied_if(new > 0 && total as i64 > limit.into(), RejectionReason::TooManyVolumes)?;
         }
         Ok(())
     })

@@ -12,14 +12,11 @@ use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::{
-    Cycle, PreFilter, Rejection, SCORE_MAX, node_affinity, occupied_if, per_node, taint_toleration,
+    Cycle, PreFilter, Rejection, RejectionReason, SCORE_MAX, node_affinity, occupied_if, per_node,
+    taint_toleration,
 };
 use crate::framework::config::args::{HOSTNAME_LABEL, SpreadDefaulting};
 use crate::snapshot::{NodeInfo, PodInfo};
-
-const SKEWED: &str = "node(s) didn't match pod topology spread constraints";
-const NO_LABEL: &str =
-    "node(s) didn't match pod topology spread constraints (missing required label)";
 
 struct SpreadRule<'a> {
     spec: &'a TopologySpreadConstraint,
@@ -80,7 +77,9 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     let emptiest: Vec<_> = counts.iter().map(two_emptiest).collect();
     per_node(move |view| {
         for ((rule, counts), emptiest) in rules.iter().zip(&counts).zip(&emptiest) {
-            let domain = rule.domain(view.node).ok_or_else(|| Rejection::unsuitable(NO_LABEL))?;
+            let domain = rule
+                .domain(view.node)
+                .ok_or_else(|| Rejection::unsuitable(RejectionReason::TopologyLabelMissing))?;
             let more = view.difference(&|other| {
                 let is_neighbour = other.key.namespace == cycle.pod.key.namespace;
                 (is_neighbour && !other.is_terminating() && rule.selects(other)).into()
@@ -92,7 +91,7 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
                 None => here,
             };
             let skew = here + i64::from(rule.selects(cycle.pod)) - fewest;
-            occupied_if(skew > rule.spec.max_skew.into(), SKEWED)?;
+            occupied_if(skew > rule.spec.max_skew.into(), RejectionReason::TopologySkew)?;
         }
         Ok(())
     })

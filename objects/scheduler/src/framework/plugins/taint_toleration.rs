@@ -1,14 +1,12 @@
 //! `TaintToleration`: taints keep pods away that do not tolerate them.
 
-use super::{Cycle, PreFilter, SCORE_MAX, per_node, scale, unsuitable_if};
+use super::{Cycle, PreFilter, RejectionReason, SCORE_MAX, per_node, scale, unsuitable_if};
 use crate::snapshot::{NodeInfo, PodInfo};
 
 const SOFT: &str = "PreferNoSchedule";
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
-    per_node(|view| {
-        unsuitable_if(!admits(view.node, cycle.pod), "node(s) had untolerated taint(s)")
-    })
+    per_node(|view| unsuitable_if(!admits(view.node, cycle.pod), RejectionReason::UntoleratedTaint))
 }
 
 pub(super) fn admits(node: &NodeInfo, pod: &PodInfo) -> bool {

@@ -12,16 +12,13 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::api::storage::v1::{CSIStorageCapacity, StorageClass};
 use kube::ResourceExt;
 
-use super::{Cycle, NodeInfo, PreFilter, Rejection, per_node, unsuitable_if};
+use super::{Cycle, NodeInfo, PreFilter, Rejection, RejectionReason, per_node, unsuitable_if};
 use crate::framework::config::args::score_on_curve;
 use crate::framework::rejection::RejectionKind;
 use crate::quantity::units;
 
 pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
-const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
-const UNREACHABLE: &str = "node(s) didn't match PersistentVolume's node affinity";
-const MISSING: &str = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)";
 
 /// The volume chosen for an unbound claim on a node.
 #[derive(Debug)]
@@ -128,7 +125,7 @@ impl VolumeNeeds {
                 _ => waits_for_binder = true,
             }
         }
-        unsuitable_if(waits_for_binder, "pod has unbound immediate PersistentVolumeClaims")?;
+        unsuitable_if(waits_for_binder, RejectionReason::UnboundImmediateClaim)?;
         needs.unbound.sort_by_key(|it| (it.size_bytes, it.claim.name_any()));
         needs.unbound.dedup_by_key(|it| it.claim.name_any());
         Ok(needs)
@@ -136,16 +133,17 @@ impl VolumeNeeds {
 
     pub(crate) fn choose(&self, node: &NodeInfo) -> Result<Vec<VolumeChoice>, Rejection> {
         let bound_failure = self.bound.iter().find_map(|volume| match volume {
-            Some(volume) => (!is_reachable(volume, &node.object)).then_some(UNREACHABLE),
-            None => Some(MISSING),
+            Some(volume) => {
+                (!is_reachable(volume, &node.object)).then_some(RejectionReason::VolumeNodeAffinity)
+            }
+            None => Some(RejectionReason::BoundVolumeMissing),
         });
         let mut choices = Vec::new();
         let unbound_result = self
             .unbound
             .iter()
             .try_for_each(|claim| claim.choose(node, &choices).map(|choice| choices.push(choice)));
-        let reasons: Vec<_> =
-            bound_failure.into_iter().chain(unbound_result.err()).map(Into::into).collect();
+        let reasons: Vec<_> = bound_failure.into_iter().chain(unbound_result.err()).collect();
         if reasons.is_empty() {
             return Ok(choices);
         }
@@ -175,7 +173,7 @@ impl UnboundClaim {
         &self,
         node: &NodeInfo,
         taken: &[VolumeChoice],
-    ) -> Result<VolumeChoice, &'static str> {
+    ) -> Result<VolumeChoice, RejectionReason> {
         let claim = self.claim.clone();
         let free = self.volumes.iter().find(|volume| {
             let mut taken = taken.iter().filter_map(|choice| choice.volume.as_ref());
@@ -189,13 +187,13 @@ impl UnboundClaim {
         if self.selected_node.as_ref().is_some_and(|selected| *selected != node.name)
             || !can_provision(&self.class, node)
         {
-            return Err(NO_VOLUME);
+            return Err(RejectionReason::NoVolumeToBind);
         }
         let mut capacity_bytes = None;
         if let Some(capacities) = &self.capacities {
             let is_here = |selector| selects(selector, Some(node.object.labels()));
             let here = capacities.iter().find(|it| it.node_topology.as_ref().is_some_and(is_here));
-            let here = here.ok_or("node(s) did not have enough free storage")?;
+            let here = here.ok_or(RejectionReason::NotEnoughStorage)?;
             capacity_bytes = here.capacity.as_ref().map(units);
         }
         Ok(VolumeChoice { claim, volume: None, capacity_bytes })
@@ -209,18 +207,18 @@ fn usable_claim(
 ) -> Result<Arc<PersistentVolumeClaim>, Rejection> {
     let (name, pod) = (&key.name, cycle.pod);
     let claim = find_claim(cycle, key).map_err(|missing| match volume.ephemeral {
-        Some(_) => Rejection::unsuitable(format!(
-            "waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"
-        )),
+        Some(_) => {
+            Rejection::unsuitable(RejectionReason::EphemeralClaimNotFound { claim: name.clone() })
+        }
         None => missing,
     })?;
     let reason = if claim.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Lost") {
-        let lost = volume_key(&claim).unwrap_or_default().name;
-        format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {lost:?}")
+        let volume = volume_key(&claim).unwrap_or_default().name;
+        RejectionReason::ClaimLost { claim: name.clone(), volume }
     } else if is_being_deleted(&claim.metadata) {
-        format!("persistentvolumeclaim {name:?} is being deleted")
+        RejectionReason::ClaimBeingDeleted { claim: name.clone() }
     } else if volume.ephemeral.is_some() && !is_controlled_by(&claim.metadata, &*pod.object) {
-        format!("PVC {key} was not created for pod {} (pod is not owner)", pod.key)
+        RejectionReason::ClaimNotOwned { claim: key.clone(), pod: pod.key.clone() }
     } else {
         return Ok(claim);
     };
@@ -278,7 +276,7 @@ pub(super) fn find_claim(
     key: &ObjectKey,
 ) -> Result<Arc<PersistentVolumeClaim>, Rejection> {
     let missing =
-        || Rejection::unsuitable(format!("persistentvolumeclaim {:?} not found", key.name));
+        || Rejection::unsuitable(RejectionReason::ClaimNotFound { claim: key.name.clone() });
     cycle.objects.claims.get(key).ok_or_else(missing)
 }
 

@@ -5,10 +5,7 @@ use std::collections::HashSet;
 use k8s_openapi::api::core::v1::Volume;
 
 use super::volume_binding::find_claim;
-use super::{Cycle, PreFilter, occupied_if, per_node};
-
-const IN_USE: &str = "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod \
-                      access mode already in-use by another pod";
+use super::{Cycle, PreFilter, RejectionReason, occupied_if, per_node};
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     let mut exclusive = HashSet::new();
@@ -29,11 +26,11 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
         let collides = mounted.any(|(disk, is_shared)| {
             disks.contains(&(disk.clone(), false)) || (!is_shared && disks.contains(&(disk, true)))
         });
-        occupied_if(collides, "node(s) had no available disk")?;
+        occupied_if(collides, RejectionReason::DiskConflict)?;
         let more = view.difference(&|pod| {
             pod.named_claims().filter(|key| exclusive.contains(key)).count() as i64
         });
-        occupied_if(users + more > 0, IN_USE)
+        occupied_if(users + more > 0, RejectionReason::ReadWriteOncePodConflict)
     })
 }
 

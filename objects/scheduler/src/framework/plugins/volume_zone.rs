@@ -3,7 +3,7 @@
 use kube::ResourceExt;
 
 use super::volume_binding::{find_claim, volume_key};
-use super::{Cycle, PreFilter, Rejection, per_node, unsuitable_if};
+use super::{Cycle, PreFilter, Rejection, RejectionReason, per_node, unsuitable_if};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const REGION: &str = "topology.kubernetes.io/region";
@@ -19,8 +19,9 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     let mut needs = Vec::new();
     for claim in cycle.pod.named_claims() {
         let Some(key) = volume_key(&*find_claim(cycle, &claim)?) else { continue };
-        let missing = || Rejection::unsuitable(format!("persistentvolume \"{key}\" not found"));
-        let volume = cycle.objects.volumes.get(&key).ok_or_else(missing)?;
+        let Some(volume) = cycle.objects.volumes.get(&key) else {
+            return Err(Rejection::unsuitable(RejectionReason::VolumeNotFound { volume: key }));
+        };
         for (label, successor) in LABELS {
             let places = volume.labels().get(label).filter(|places| !places.is_empty());
             needs.extend(places.map(|places| (label, successor, places.clone())));
@@ -35,6 +36,6 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
             let here = view.node.label(label).or_else(|| view.node.label(successor));
             places.split("__").any(|place| Some(place) == here)
         });
-        unsuitable_if(has_zones && !reaches_all, "node(s) had no available volume zone")
+        unsuitable_if(has_zones && !reaches_all, RejectionReason::VolumeZoneConflict)
     })
 }

@@ -1,0 +1,65 @@
+//! The errors that can occur while the scheduler writes a decision to the API server. Their
+//! messages appear in the pod's `PodScheduled` condition.
+
+use controller_runtime::error::message_of;
+use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::claims::DeviceBindingError;
+
+use crate::framework::extender::ExtenderError;
+
+/// The step at which the binding of a pod failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BindingError {
+    #[error("running PreBind plugin \"VolumeBinding\": {0}")]
+    VolumeWrite(WriteError),
+    #[error("running PreBind plugin \"VolumeBinding\": binding volumes: {0}")]
+    VolumeWait(WriteError),
+    #[error("running PreBind plugin \"DynamicResources\": {0}")]
+    Devices(WriteError),
+    #[error(transparent)]
+    Extender(#[from] ExtenderError),
+    #[error("running Bind plugin \"DefaultBinder\": {}", message_of(.0))]
+    Bind(kube::Error),
+    #[error("the binding panicked")]
+    Panicked,
+}
+
+/// The reason why a write failed, or why the wait for its effect ended.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WriteError {
+    #[error("{}", message_of(.0))]
+    Api(#[from] kube::Error),
+    /// The object was replaced, or every attempt to write it ended in a conflict.
+    #[error("{kind} {name:?} has been modified in the meantime")]
+    Modified { kind: String, name: String },
+    #[error("context deadline exceeded")]
+    Timeout,
+    #[error("preempted by DefaultPreemption")]
+    Aborted,
+    #[error("the report panicked")]
+    ReportPanicked,
+
+    #[error("pv {volume:?} is bound to another claim")]
+    VolumeTaken { volume: String },
+    #[error("PVC {claim:?} is provisioned for node {node:?}")]
+    OtherNodeSelected { claim: String, node: String },
+    #[error("failed to check binding: {kind} {name:?} not found")]
+    NotFound { kind: &'static str, name: String },
+    #[error("ClaimRef got reset for pv {volume:?}")]
+    ClaimRefReset { volume: String },
+    #[error("provisioning failed for PVC {claim:?}")]
+    ProvisioningFailed { claim: String },
+    #[error(
+        "pv {volume:?} node affinity doesn't match node {node:?}: no matching NodeSelectorTerms"
+    )]
+    VolumeUnreachable { volume: String, node: String },
+
+    #[error("claim {0} got deleted in the meantime")]
+    ClaimDeleted(ObjectKey),
+    #[error("claim {0} got allocated elsewhere in the meantime")]
+    ClaimAllocated(ObjectKey),
+    #[error("claim {0} got deallocated elsewhere in the meantime")]
+    ClaimDeallocated(ObjectKey),
+    #[error(transparent)]
+    DeviceBinding(#[from] DeviceBindingError),
+}
