@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use values::selector::LabelSelector;
 
 use super::behavior::ScalingHistory;
+use super::error::{EvaluationError, SourceError};
 use super::estimate::Estimator;
 use super::proposal::{MetricProposal, ScaleTarget};
 use super::{Autoscalers, CONFLICTS_MAX};
@@ -49,7 +50,7 @@ impl<'a> AutoscalerEvaluation<'a> {
         let (path, scale) = match self.read_scale().await {
             Ok(found) => found,
             Err(cause) => {
-                self.warn("FailedGetScale", &cause);
+                self.warn("FailedGetScale", &cause.to_string());
                 let message = "the HPA controller was unable to get the target's current scale";
                 self.set_condition(ABLE, false, "FailedGetScale", &format!("{message}: {cause}"));
                 return self.status;
@@ -63,23 +64,23 @@ impl<'a> AutoscalerEvaluation<'a> {
         self.status.current_replicas = Some(current).filter(|count| *count != 0);
         self.status.current_metrics = None;
         match self.decide(&scale).await {
-            Err(cause) => self.warn("FailedComputeMetricsReplicas", &cause),
+            Err(cause) => self.warn("FailedComputeMetricsReplicas", &cause.to_string()),
             Ok((size, _)) if size == current => self.status.desired_replicas = size,
             Ok((size, reason)) => self.rescale(&path, scale, size, &reason).await,
         }
         self.status
     }
 
-    async fn read_scale(&self) -> Result<(String, Scale), String> {
+    async fn read_scale(&self) -> Result<(String, Scale), SourceError> {
         let sources = &self.controller.sources;
         let path =
             sources.scale_path(&self.key.namespace, &self.autoscaler.spec.scale_target_ref).await?;
-        let scale = sources.get(&path).await.map_err(|error| message_of(&error))?;
+        let scale = sources.get(&path).await?;
         Ok((path, scale))
     }
 
     /// Returns the desired replica count and the reason to report in the event.
-    async fn decide(&mut self, scale: &Scale) -> Result<(i32, String), String> {
+    async fn decide(&mut self, scale: &Scale) -> Result<(i32, String), EvaluationError> {
         let (spec, current) = (&self.autoscaler.spec, replicas(scale));
         let min = spec.min_replicas.unwrap_or(1);
         if current == 0 && !self.may_leave_zero() {
@@ -118,7 +119,7 @@ impl<'a> AutoscalerEvaluation<'a> {
                 || self.metrics().iter().any(needs_no_pods))
     }
 
-    async fn highest_proposal(&mut self, scale: &Scale) -> Result<MetricProposal, String> {
+    async fn highest_proposal(&mut self, scale: &Scale) -> Result<MetricProposal, EvaluationError> {
         let observed = scale.status.clone().unwrap_or_default();
         let (selector, pods) = self.select_pods(&observed.selector.unwrap_or_default())?;
         let settings = &self.controller.settings;
@@ -142,7 +143,7 @@ impl<'a> AutoscalerEvaluation<'a> {
                     highest = highest.filter(|it| it.replicas >= new.replicas.max(1)).or(Some(new))
                 }
                 Err(failure) => {
-                    self.warn(&failure.reason, &failure.cause);
+                    self.warn(&failure.reason, &failure.cause.to_string());
                     failures.push(failure);
                 }
             }
@@ -159,40 +160,38 @@ impl<'a> AutoscalerEvaluation<'a> {
             );
             return Ok(highest);
         }
-        let first = failures.first().ok_or("the autoscaler has no metrics")?;
+        let (invalid, total) = (failures.len(), self.metrics().len());
+        let first = failures.into_iter().next().ok_or(EvaluationError::NoMetrics)?;
         let message = format!("the HPA was unable to compute the replica count: {}", first.cause);
         self.set_condition(ACTIVE, false, &first.reason, &message);
-        let counts = format!("{} invalid out of {}", failures.len(), self.metrics().len());
-        Err(format!(
-            "invalid metrics ({counts}), first error is: {}: {}",
-            first.context, first.cause
-        ))
+        Err(EvaluationError::InvalidMetrics { invalid, total, first: Box::new(first) })
     }
 
-    fn select_pods(&mut self, text: &str) -> Result<(LabelSelector, Vec<Arc<Pod>>), String> {
+    fn select_pods(
+        &mut self,
+        text: &str,
+    ) -> Result<(LabelSelector, Vec<Arc<Pod>>), EvaluationError> {
         if text.is_empty() {
-            let cause = "selector is required";
-            self.warn("SelectorRequired", cause);
+            let error = EvaluationError::NoSelector;
+            self.warn("SelectorRequired", &error.to_string());
             self.set_condition(
                 ACTIVE,
                 false,
                 "InvalidSelector",
                 "the HPA target's scale is missing a selector",
             );
-            return Err(cause.to_owned());
+            return Err(error);
         }
         let selector = LabelSelector::parse(text).map_err(|error| {
-            let cause = "couldn't convert selector into a corresponding internal selector object";
-            self.deactivate("InvalidSelector", format!("{cause}: {}", error.0))
+            self.deactivate("InvalidSelector", EvaluationError::InvalidSelector(error))
         })?;
-        let pods =
-            self.controller.exclusive_pods(&self.key, &selector).map_err(|other_autoscaler| {
-                let (first, second) =
-                    ((&self.key).min(&other_autoscaler), (&self.key).max(&other_autoscaler));
-                let cause =
-                    format!("are controlled by more than one HPA (e.g. [{first} {second}])");
-                self.deactivate("AmbiguousSelector", format!("pods by selector {text} {cause}"))
-            })?;
+        let pods = self.controller.exclusive_pods(&self.key, &selector).map_err(|other| {
+            let mut keys = [self.key.clone(), other];
+            keys.sort();
+            let ([first, second], selector) = (keys, text.to_owned());
+            let error = EvaluationError::AmbiguousSelector { selector, first, second };
+            self.deactivate("AmbiguousSelector", error)
+        })?;
         Ok((selector, pods))
     }
 
@@ -253,12 +252,12 @@ impl<'a> AutoscalerEvaluation<'a> {
         action(self.controller.histories.lock().entry(self.key.clone()).or_default())
     }
 
-    /// Reports in an event and a condition why no replica count can be computed, and returns the
-    /// message.
-    fn deactivate(&mut self, reason: &str, message: String) -> String {
+    /// Reports the error in an event and in the `ScalingActive` condition, and returns it.
+    fn deactivate(&mut self, reason: &str, error: EvaluationError) -> EvaluationError {
+        let message = error.to_string();
         self.warn(reason, &message);
         self.set_condition(ACTIVE, false, reason, &message);
-        message
+        error
     }
 
     fn warn(&self, reason: &str, message: &str) {

@@ -11,6 +11,7 @@
 //! scale-down but never speed it up.
 
 mod behavior;
+mod error;
 mod estimate;
 mod evaluation;
 mod proposal;

@@ -16,28 +16,16 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
 use super::AutoscalerSettings;
+use super::error::{MetricError, MetricFailure};
 use super::estimate::{Estimator, PodLoad, PodTarget};
 use super::samples::{self, PodSample, quantity, thousandths};
 use super::sources::MetricSources;
-
-const NO_PODS: &str = "no pods returned by selector while calculating replica count";
-const NO_SAMPLES: &str = "did not receive metrics for targeted pods (pods might be unready)";
-const NO_TARGET: &str = "neither a value target nor an average value target was set";
-const NO_RESOURCE_TARGET: &str = "invalid resource metric source: neither an average utilization \
-                                  target nor an average value (usage) target was set";
 
 pub(super) struct MetricProposal {
     pub(super) replicas: i32,
     /// The name of the metric as it appears in conditions and events.
     pub(super) description: String,
     pub(super) status: MetricStatus,
-}
-
-pub(super) struct MetricFailure {
-    pub(super) reason: String,
-    /// The text that identifies the metric in the event that summarizes all failures.
-    pub(super) context: String,
-    pub(super) cause: String,
 }
 
 /// The workload that an autoscaler scales.
@@ -54,7 +42,7 @@ pub(super) struct ScaleTarget<'a> {
 }
 
 /// A proposed replica count and the metric value from which it was computed.
-type Measurement = Result<(i32, MetricValueStatus), String>;
+type Measurement = Result<(i32, MetricValueStatus), MetricError>;
 
 impl ScaleTarget<'_> {
     pub(super) async fn propose(
@@ -73,7 +61,7 @@ impl ScaleTarget<'_> {
         } else if let Some(it) = &metric.external {
             (format!("{} external", it.metric.name), self.by_external(it).await)
         } else {
-            (metric.type_.clone(), Err(format!("unknown metric source type {:?}", metric.type_)))
+            (metric.type_.clone(), Err(MetricError::UnknownType(metric.type_.clone())))
         };
         let mut proposal = result.map_err(|cause| MetricFailure {
             reason: format!("FailedGet{}Metric", metric.type_),
@@ -89,7 +77,7 @@ impl ScaleTarget<'_> {
         name: &str,
         container: Option<&str>,
         target: &MetricTarget,
-    ) -> Result<MetricProposal, String> {
+    ) -> Result<MetricProposal, MetricError> {
         let value = target.average_value.as_ref().and_then(thousandths);
         let (target, measure, description) = match (value, target.average_utilization) {
             (Some(value), _) => (PodTarget::Value(value), "usage", format!("{name} resource")),
@@ -98,13 +86,17 @@ impl ScaleTarget<'_> {
                 let description = format!("{name} {scope} utilization (percentage of request)");
                 (PodTarget::Utilization(percent), "utilization", description)
             }
-            (None, None) => return Err(NO_RESOURCE_TARGET.to_owned()),
+            (None, None) => return Err(MetricError::NoResourceTarget),
         };
         let samples = self.sources.resource(self.namespace, &self.selector, name, container).await;
         let (replicas, current) = samples
-            .map_err(|cause| format!("unable to get metrics for resource {name}: {cause}"))
+            .map_err(|cause| cause.for_metric(format!("metrics for resource {name}")))
             .and_then(|samples| self.measure_pods(&samples, target, name, container))
-            .map_err(|cause| format!("failed to get {name} {measure}: {cause}"))?;
+            .map_err(|cause| MetricError::Resource {
+                resource: name.to_owned(),
+                measure,
+                cause: Box::new(cause),
+            })?;
         let (mut status, name) = (MetricStatus::default(), name.to_owned());
         match container.map(str::to_owned) {
             Some(container) => {
@@ -116,12 +108,13 @@ impl ScaleTarget<'_> {
         Ok(MetricProposal { replicas, description, status })
     }
 
-    async fn by_pods(&self, source: &PodsMetricSource) -> Result<MetricProposal, String> {
+    async fn by_pods(&self, source: &PodsMetricSource) -> Result<MetricProposal, MetricError> {
         let PodsMetricSource { metric, target } = source.clone();
-        let target = target.average_value.as_ref().and_then(thousandths).ok_or(NO_TARGET)?;
+        let target = target.average_value.as_ref().and_then(thousandths);
+        let target = target.ok_or(MetricError::NoPodsTarget)?;
         let samples = self.sources.pods_metric(self.namespace, &self.selector, &metric).await;
         let samples =
-            samples.map_err(|cause| format!("unable to get metric {}: {cause}", metric.name))?;
+            samples.map_err(|cause| cause.for_metric(format!("metric {}", metric.name)))?;
         let (replicas, current) =
             self.measure_pods(&samples, PodTarget::Value(target), "", None)?;
         let description = format!("pods metric {}", metric.name);
@@ -130,7 +123,7 @@ impl ScaleTarget<'_> {
         Ok(MetricProposal { replicas, description, status })
     }
 
-    async fn by_object(&self, source: &ObjectMetricSource) -> Result<MetricProposal, String> {
+    async fn by_object(&self, source: &ObjectMetricSource) -> Result<MetricProposal, MetricError> {
         let ObjectMetricSource { described_object, metric, target } = source.clone();
         let (namespace, kind) = (self.namespace, &described_object.kind);
         let is_shared = target.type_ == "AverageValue";
@@ -139,7 +132,7 @@ impl ScaleTarget<'_> {
             self.sources.object_metric(namespace, &described_object, &metric).await.map_err(
                 |cause| {
                     let object = format!("{kind} {namespace}/{}", described_object.name);
-                    format!("unable to get metric {} on {object}: {cause}", metric.name)
+                    cause.for_metric(format!("metric {} on {object}", metric.name))
                 },
             )?;
         let (replicas, current) = self.measure_total(value, goal, is_shared)?;
@@ -158,7 +151,10 @@ impl ScaleTarget<'_> {
         })
     }
 
-    async fn by_external(&self, source: &ExternalMetricSource) -> Result<MetricProposal, String> {
+    async fn by_external(
+        &self,
+        source: &ExternalMetricSource,
+    ) -> Result<MetricProposal, MetricError> {
         let ExternalMetricSource { metric, target } = source.clone();
         let is_shared = target.average_value.is_some();
         let goal = goal(&target, is_shared, "external")?;
@@ -169,7 +165,7 @@ impl ScaleTarget<'_> {
                 metric.name,
                 format_like_go(metric.selector.as_ref())
             );
-            format!("unable to get external metric {name}: {cause}")
+            cause.for_metric(format!("external metric {name}"))
         })?;
         let (replicas, current) = self.measure_total(value, goal, is_shared)?;
         let description = external_description(&metric);
@@ -191,7 +187,11 @@ impl ScaleTarget<'_> {
         let now = self.clock.now();
         let load = |pod: &Pod| samples::load(pod, samples.get(&pod.name_any()), self.settings, now);
         if !self.pods.iter().any(|pod| matches!(load(pod), Some(PodLoad::Value(_)))) {
-            return Err(if self.pods.is_empty() { NO_PODS } else { NO_SAMPLES }.to_owned());
+            return Err(if self.pods.is_empty() {
+                MetricError::NoPods
+            } else {
+                MetricError::NoSamples
+            });
         }
         let mut loads = Vec::new();
         for pod in &self.pods {
@@ -201,10 +201,8 @@ impl ScaleTarget<'_> {
             };
             loads.extend(load(pod).map(|load| (load, request)));
         }
-        let estimate = self
-            .estimator
-            .by_pods(&loads, target)
-            .ok_or("no metrics returned matched known pods")?;
+        let estimate =
+            self.estimator.by_pods(&loads, target).ok_or(MetricError::NoMatchingSamples)?;
         let current = MetricValueStatus {
             average_utilization: estimate.utilization,
             average_value: Some(quantity(estimate.average, resource == "memory")),
@@ -225,15 +223,13 @@ impl ScaleTarget<'_> {
             self.pods.iter().filter(|pod| pods::phase(pod) == "Running" && pods::is_ready(pod));
         let replicas =
             self.estimator.by_value(value, goal, (!self.pods.is_empty()).then(|| ready.count()));
-        Ok((replicas.ok_or_else(|| format!("unable to calculate ready pods: {NO_PODS}"))?, current))
+        Ok((replicas.ok_or(MetricError::NoReadyPods)?, current))
     }
 }
 
-fn goal(target: &MetricTarget, is_shared: bool, source: &str) -> Result<i64, String> {
+fn goal(target: &MetricTarget, is_shared: bool, kind: &'static str) -> Result<i64, MetricError> {
     let goal = if is_shared { &target.average_value } else { &target.value };
-    goal.as_ref()
-        .and_then(thousandths)
-        .ok_or_else(|| format!("invalid {source} metric source: {NO_TARGET}"))
+    goal.as_ref().and_then(thousandths).ok_or(MetricError::NoValueTarget { kind })
 }
 
 /// Returns the suffix for a metric's failure message. Compat: for some sources, Kubernetes repeats

@@ -14,6 +14,7 @@ use values::quantity::Amount;
 use values::usage::{ResourceSide, resources_of_spec};
 
 use super::AutoscalerSettings;
+use super::error::MetricError;
 use super::estimate::PodLoad;
 
 /// The value of a metric for one pod.
@@ -65,13 +66,17 @@ fn is_past_startup(
 
 /// Returns how much of a resource the pod, or one of its containers, requests. Sidecar containers
 /// are included.
-pub(super) fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<i64, String> {
+pub(super) fn request(
+    pod: &Pod,
+    resource: &str,
+    container: Option<&str>,
+) -> Result<i64, MetricError> {
     let (name, Some(spec)) = (pod.name_any(), &pod.spec) else { return Ok(0) };
     if container.is_none() && spec.resources.as_ref().is_some_and(|it| it.requests.is_some()) {
         let requests = resources_of_spec(&json!({"spec": spec}), ResourceSide::Requests);
         let request = requests.get(resource).map(|request| saturate(request.amount()));
         return request
-            .ok_or_else(|| format!("missing pod-level request for {resource} in Pod {name}"));
+            .ok_or_else(|| MetricError::NoPodRequest { resource: resource.to_owned(), pod: name });
     }
     let sidecars = spec
         .init_containers
@@ -83,16 +88,17 @@ pub(super) fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Res
     let mut sum = None;
     for one in spec.containers.iter().chain(sidecars) {
         if container.is_none_or(|wanted| wanted == one.name) {
-            let missing = || {
-                format!("missing request for {resource} in container {} of Pod {name}", one.name)
+            let missing = || MetricError::NoContainerRequest {
+                resource: resource.to_owned(),
+                container: one.name.clone(),
+                pod: name.clone(),
             };
             let request = one.resources.as_ref().and_then(request_in).ok_or_else(missing)?;
             sum = Some(request.saturating_add(sum.unwrap_or(0)));
         }
     }
-    sum.ok_or_else(|| {
-        format!("container {} not found in Pod {name}", container.unwrap_or_default())
-    })
+    let container = container.unwrap_or_default();
+    sum.ok_or_else(|| MetricError::NoContainer { container: container.to_owned(), pod: name })
 }
 
 /// Converts a quantity to thousandths. Returns `None` if the quantity is invalid.

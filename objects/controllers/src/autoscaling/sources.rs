@@ -1,7 +1,7 @@
 //! The autoscaler's API requests: the scale subresource of any kind, and the three metrics APIs.
 //!
-//! Invariant: a missing or invalid value is never treated as zero. Errors are strings that go into
-//! the autoscaler's status. *Units*: values are thousandths.
+//! Invariant: a missing or invalid value is never treated as zero.
+//! *Units*: values are thousandths.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use controller_runtime::api::paths::{escape, segment};
 use controller_runtime::api::{body, parse};
-use controller_runtime::error::{ignore_not_found, message_of, reason_of, status_of};
+use controller_runtime::error::{ignore_not_found, reason_of, status_of};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, MetricIdentifier};
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use values::quantity::Amount;
 use values::selector::LabelSelector;
 
+use super::error::SourceError;
 use super::samples::{PodSample, saturate};
 
 const CUSTOM_GROUP: &str = "custom.metrics.k8s.io";
@@ -35,7 +36,7 @@ pub(super) struct MetricSources {
 }
 
 /// The samples of one metric, keyed by pod name.
-type PodSamples = Result<HashMap<String, PodSample>, String>;
+type PodSamples = Result<HashMap<String, PodSample>, SourceError>;
 
 impl MetricSources {
     pub(super) fn new(client: Client) -> Self {
@@ -57,11 +58,11 @@ impl MetricSources {
         &self,
         namespace: &str,
         target: &CrossVersionObjectReference,
-    ) -> Result<String, String> {
+    ) -> Result<String, SourceError> {
         let (root, plural) = self.find_kind(target).await?;
         Ok(format!(
             "{root}/namespaces/{namespace}/{plural}/{}/scale",
-            segment("resource name", &target.name).map_err(|error| error.to_string())?
+            segment("resource name", &target.name)?
         ))
     }
 
@@ -103,11 +104,10 @@ impl MetricSources {
         namespace: &str,
         object: &CrossVersionObjectReference,
         metric: &MetricIdentifier,
-    ) -> Result<i64, String> {
+    ) -> Result<i64, SourceError> {
         let (root, series) = (self.custom_root().await?, series(metric, "metricLabelSelector")?);
-        let (_, plural) =
-            self.find_kind(object).await.map_err(|cause| fetch_error("custom", &cause))?;
-        let name = || segment("resource name", &object.name).map_err(|error| error.to_string());
+        let (_, plural) = self.find_kind(object).await.map_err(|cause| cause.in_api("custom"))?;
+        let name = || segment("resource name", &object.name);
         let place = match (group_of(object), plural.as_str()) {
             // Ignore the given name, because an autoscaler may only read the metrics of its own
             // namespace.
@@ -120,8 +120,7 @@ impl MetricSources {
             .items("custom", &path, &format!("{plural}.{CUSTOM_GROUP} {}", object.name))
             .await?;
         if items.len() > 1 {
-            let cause = format!("returned {} results when we asked for exactly one", items.len());
-            return Err(fetch_error("custom", &format!("the custom metrics API server {cause}")));
+            return Err(SourceError::TooManyResults(items.len()).in_api("custom"));
         }
         total("custom", &items)
     }
@@ -131,7 +130,7 @@ impl MetricSources {
         &self,
         namespace: &str,
         metric: &MetricIdentifier,
-    ) -> Result<i64, String> {
+    ) -> Result<i64, SourceError> {
         let (group, series) = ("external.metrics.k8s.io", series(metric, "labelSelector")?);
         let path = format!("/apis/{group}/v1beta1/namespaces/{namespace}/{series}");
         total(
@@ -142,25 +141,24 @@ impl MetricSources {
 
     /// Fetches a list of metrics and returns its items. An empty list is an error. `subject` names
     /// the request in error messages.
-    async fn items(&self, api: &str, path: &str, subject: &str) -> Result<Vec<Value>, String> {
-        let mut list: Value = self
-            .get(path)
-            .await
-            .map_err(|error| fetch_error(api, &error_message(&error, subject)))?;
+    async fn items(
+        &self,
+        api: &'static str,
+        path: &str,
+        subject: &str,
+    ) -> Result<Vec<Value>, SourceError> {
+        let mut list: Value =
+            self.get(path).await.map_err(|error| classify_error(error, subject).in_api(api))?;
         match list.get_mut("items").map(Value::take) {
             Some(Value::Array(items)) if !items.is_empty() => Ok(items),
-            _ => Err(format!("no metrics returned from {api} metrics API")),
+            _ => Err(SourceError::NoResults { api }),
         }
     }
 
-    async fn custom_root(&self) -> Result<String, String> {
-        let roots = self
-            .version_roots(CUSTOM_GROUP)
-            .await
-            .map_err(|cause| fetch_error("custom", &cause))?;
-        let missing =
-            || fetch_error("custom", &format!("no custom metrics API ({CUSTOM_GROUP}) registered"));
-        roots.into_iter().next().ok_or_else(missing)
+    async fn custom_root(&self) -> Result<String, SourceError> {
+        let roots =
+            self.version_roots(CUSTOM_GROUP).await.map_err(|cause| cause.in_api("custom"))?;
+        roots.into_iter().next().ok_or_else(|| SourceError::NoCustomApi.in_api("custom"))
     }
 
     /// Returns the path of an API version that serves the kind, and the kind's plural name. The
@@ -169,7 +167,7 @@ impl MetricSources {
     async fn find_kind(
         &self,
         object: &CrossVersionObjectReference,
-    ) -> Result<(String, String), String> {
+    ) -> Result<(String, String), SourceError> {
         let (group, kind) = (group_of(object), &object.kind);
         for root in self.version_roots(group).await? {
             let document = self.discover(&root).await?;
@@ -180,28 +178,27 @@ impl MetricSources {
                 return Ok((root, plural.to_owned()));
             }
         }
-        Err(format!("no matches for kind {kind:?} in group {group:?}"))
+        Err(SourceError::UnknownKind { kind: kind.clone(), group: group.to_owned() })
     }
 
     /// Returns the paths of an API group's versions, with the preferred version first.
-    async fn version_roots(&self, group: &str) -> Result<Vec<String>, String> {
+    async fn version_roots(&self, group: &str) -> Result<Vec<String>, SourceError> {
         if group.is_empty() {
             return Ok(vec!["/api/v1".to_owned()]);
         }
-        let group = segment("group", group).map_err(|error| error.to_string())?;
+        let group = segment("group", group)?;
         let document = self.discover(&format!("/apis/{group}")).await?;
         let versions = elements(&document["versions"]).filter_map(|it| it["groupVersion"].as_str());
         Ok(versions.map(|version| format!("/apis/{version}")).collect())
     }
 
     /// Returns the discovery document at this path, or JSON null if the server has none.
-    async fn discover(&self, path: &str) -> Result<Arc<Value>, String> {
+    async fn discover(&self, path: &str) -> Result<Arc<Value>, SourceError> {
         let cached = self.discovery.lock().get(path).cloned();
         if let Some((_, document)) = cached.filter(|(at, _)| at.elapsed() < DISCOVERY_LIFETIME) {
             return Ok(document);
         }
-        let found =
-            ignore_not_found(self.get::<Value>(path).await).map_err(|it| message_of(&it))?;
+        let found = ignore_not_found(self.get::<Value>(path).await)?;
         let Some(document) = found.map(Arc::new) else { return Ok(Arc::default()) };
         self.discovery.lock().insert(path.to_owned(), (Instant::now(), document.clone()));
         Ok(document)
@@ -225,9 +222,9 @@ fn resource_sample(
     Some((item["metadata"]["name"].as_str()?.to_owned(), PodSample { value, cpu_since }))
 }
 
-fn total(api: &str, items: &[Value]) -> Result<i64, String> {
+fn total(api: &'static str, items: &[Value]) -> Result<i64, SourceError> {
     sum(items.iter().map(|item| &item["value"]))
-        .ok_or_else(|| fetch_error(api, "a value is not a quantity"))
+        .ok_or_else(|| SourceError::InvalidValue.in_api(api))
 }
 
 /// Adds up quantities. Returns `None` if there are none or if any is invalid.
@@ -249,29 +246,24 @@ fn group_of(object: &CrossVersionObjectReference) -> &str {
 
 /// Returns the last part of a metric's URL: the metric's name, followed by its selector in the
 /// query parameter `parameter`.
-fn series(metric: &MetricIdentifier, parameter: &str) -> Result<String, String> {
+fn series(metric: &MetricIdentifier, parameter: &str) -> Result<String, SourceError> {
     let selector = json!(metric.selector.clone().unwrap_or_default());
-    let selector = LabelSelector::from_object(&selector).map_err(|error| error.0)?;
+    let selector = LabelSelector::from_object(&selector)?;
     Ok(format!(
         "{}?{parameter}={}",
-        segment("metric name", &metric.name).map_err(|error| error.to_string())?,
+        segment("metric name", &metric.name)?,
         escape(&selector.to_string())
     ))
 }
 
-fn fetch_error(api: &str, cause: &str) -> String {
-    format!("unable to fetch metrics from {api} metrics API: {cause}")
-}
-
-/// Formats the error of a metrics request. Compat: when an adapter is missing or down, the server
+/// Converts the error of a metrics request. Compat: when an adapter is missing or down, the server
 /// responds with plain text instead of a Status. Kubernetes' messages are used in that case,
 /// because users search for them.
-fn error_message(error: &kube::Error, subject: &str) -> String {
-    let message = match (status_of(error), reason_of(error)) {
-        (_, "NotFound" | "ServiceUnavailable") => return message_of(error),
-        (Some(404), _) => "the server could not find the requested resource",
-        (Some(503), _) => "the server is currently unable to handle the request",
-        _ => return message_of(error),
-    };
-    format!("{message} (get {subject})")
+fn classify_error(error: kube::Error, subject: &str) -> SourceError {
+    let has_status = matches!(reason_of(&error), "NotFound" | "ServiceUnavailable");
+    match status_of(&error).filter(|_| !has_status) {
+        Some(404) => SourceError::AdapterMissing { subject: subject.to_owned() },
+        Some(503) => SourceError::AdapterDown { subject: subject.to_owned() },
+        _ => SourceError::Api(error),
+    }
 }

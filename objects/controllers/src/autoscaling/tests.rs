@@ -135,6 +135,20 @@ async fn a_broken_metric_prevents_a_scale_down_but_not_a_scale_up() {
 }
 
 #[tokio::test]
+async fn the_condition_of_a_broken_metric_names_the_metric_and_the_cause() {
+    let fetch = "unable to fetch metrics from external metrics API";
+    let missing = "could not find the requested resource (get missing.external.metrics.k8s.io)";
+    for (name, cause) in
+        [("missing", &*format!("the server {missing}")), ("invalid", "a value is not a quantity")]
+    {
+        let (_, status) = evaluate(2, json!([external(name)]), &Value::Null).await;
+        let message = status["conditions"][1]["message"].as_str().unwrap();
+        assert!(message.contains(&format!(": unable to get external metric shop/{name}/")));
+        assert!(message.ends_with(&format!(": {fetch}: {cause}")), "{message}");
+    }
+}
+
+#[tokio::test]
 async fn target_scales_up_from_zero_only_if_the_autoscaler_scaled_it_to_zero() {
     let (written, status) = evaluate(2, json!([external("idle")]), &Value::Null).await;
     assert_eq!(written, Some(0));

@@ -54,6 +54,19 @@ struct LoadBalancers {
     queue: Queue<ObjectKey>,
 }
 
+/// The reason why a Service gets no address.
+#[derive(Debug, thiserror::Error)]
+enum AddressChoiceError {
+    #[error("--load-balancer-range has no {} addresses", .families.join(" or "))]
+    NoRange { families: Vec<String> },
+    #[error("loadBalancerIP {requested:?} is not an address of {range}")]
+    OutsideRange { requested: String, range: IpRange },
+    #[error("another Service has the loadBalancerIP {0}")]
+    Taken(IpAddr),
+    #[error("all addresses of {0} are in use")]
+    Exhausted(IpRange),
+}
+
 impl LoadBalancers {
     fn service_changed(&self, change: &Change<Service>) {
         // Order: queue this Service first, so that it releases its reservation before other
@@ -89,7 +102,7 @@ impl LoadBalancers {
         let chosen = match self.choose(key, spec, &present) {
             Ok(chosen) => chosen,
             Err(cause) => {
-                self.recorder.warning(&service, "SyncLoadBalancerFailed", cause);
+                self.recorder.warning(&service, "SyncLoadBalancerFailed", cause.to_string());
                 return Ok(None);
             }
         };
@@ -113,21 +126,21 @@ impl LoadBalancers {
         key: &ObjectKey,
         spec: &ServiceSpec,
         present: &[IpAddr],
-    ) -> Result<Vec<IpAddr>, String> {
+    ) -> Result<Vec<IpAddr>, AddressChoiceError> {
         let families = spec.ip_families.as_deref().unwrap_or_default();
         let range_of =
             |family: &String| self.ranges.iter().find(|it| it.is_v6() == (family == "IPv6"));
         let ranges: Vec<&IpRange> = families.iter().filter_map(range_of).collect();
         let Some(first) = ranges.first() else {
-            return Err(format!(
-                "--load-balancer-range has no {} addresses",
-                families.join(" or ")
-            ));
+            return Err(AddressChoiceError::NoRange { families: families.to_vec() });
         };
         let requested_ip =
             spec.load_balancer_ip.as_ref().filter(|text| !text.is_empty()).map(|text| {
                 let ip = text.parse().ok().filter(|ip| ranges.iter().any(|it| it.has_host(*ip)));
-                ip.ok_or_else(|| format!("loadBalancerIP {text:?} is not an address of {first}"))
+                ip.ok_or_else(|| AddressChoiceError::OutsideRange {
+                    requested: text.clone(),
+                    range: **first,
+                })
             });
         let requested_ip = requested_ip.transpose()?;
         let mut own = present.to_vec();
@@ -136,11 +149,11 @@ impl LoadBalancers {
             |range: &IpRange| match requested_ip.iter().chain(&own).find(|ip| range.has_host(**ip))
             {
                 Some(ip) if own.contains(ip) || !self.in_use().contains(ip) => Ok(*ip),
-                Some(ip) => Err(format!("another Service has the loadBalancerIP {ip}")),
+                Some(ip) => Err(AddressChoiceError::Taken(*ip)),
                 None => {
                     let in_use = self.in_use();
                     let free = range.hosts().find(|ip| !in_use.contains(ip));
-                    free.ok_or_else(|| format!("all addresses of {range} are in use"))
+                    free.ok_or(AddressChoiceError::Exhausted(*range))
                 }
             };
         ranges.into_iter().map(pick).collect()

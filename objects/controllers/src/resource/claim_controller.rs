@@ -90,6 +90,18 @@ struct OwnedClaims {
     by_entry: HashMap<String, String>,
 }
 
+/// The reason why no claim can be created from a template. The messages are those of Kubernetes.
+#[derive(Debug, thiserror::Error)]
+enum TemplateClaimError {
+    #[error(
+        "resource claim template {template:?}: resourceclaimtemplate.resource.k8s.io {template:?} \
+         not found"
+    )]
+    NoTemplate { template: String },
+    #[error("create ResourceClaim : {}", message_of(.0))]
+    Api(#[from] kube::Error),
+}
+
 impl ResourceClaimController {
     fn pod_changed(&self, change: &Change<Pod>) {
         if let Change::Updated { old, .. } | Change::Deleted(old) = change {
@@ -186,12 +198,15 @@ impl ResourceClaimController {
         Ok(owned.by_entry.get(&entry.name).cloned())
     }
 
-    async fn create(&self, pod: &Pod, entry: &PodResourceClaim) -> Result<String, String> {
+    async fn create(
+        &self,
+        pod: &Pod,
+        entry: &PodResourceClaim,
+    ) -> Result<String, TemplateClaimError> {
         let key = ObjectKey::of(pod);
         let name = entry.resource_claim_template_name.as_deref().unwrap_or_default();
         let Some(template) = self.templates.get(&ObjectKey::new(&key.namespace, name)) else {
-            let kind = "resourceclaimtemplate.resource.k8s.io";
-            return Err(format!("resource claim template {name:?}: {kind} {name:?} not found"));
+            return Err(TemplateClaimError::NoTemplate { template: name.to_owned() });
         };
         let template = template.spec.clone().unwrap_or_default();
         let given = template.metadata.unwrap_or_default();
@@ -199,10 +214,7 @@ impl ResourceClaimController {
         (metadata.labels, metadata.annotations) = (given.labels, given.annotations);
         let mut claim = ResourceClaim { metadata, spec: template.spec, status: None };
         claim.annotations_mut().insert(ENTRY_ANNOTATION.to_owned(), entry.name.clone());
-        let created = self.api(&key).create(&PostParams::default(), &claim).await;
-        let name = created
-            .map_err(|error| format!("create ResourceClaim : {}", message_of(&error)))?
-            .name_any();
+        let name = self.api(&key).create(&PostParams::default(), &claim).await?.name_any();
         self.created.lock().entry(key).or_default().insert(entry.name.clone(), name.clone());
         Ok(name)
     }

@@ -19,6 +19,15 @@ use kube::ResourceExt;
 use super::StatefulSets;
 use super::identity::{claim_name, claim_templates, ordinal, ordinals};
 
+/// The reason why a pod cannot get one of its claims.
+#[derive(Debug, thiserror::Error)]
+enum ClaimCreationError {
+    #[error("pvc {name} is being deleted")]
+    BeingDeleted { name: String },
+    #[error("failed to create PVC {name}: {}", message_of(.cause))]
+    Api { name: String, cause: kube::Error },
+}
+
 impl StatefulSets {
     /// Returns whether one of the pod's claims is owned by an earlier pod with the same name, and
     /// is therefore about to be garbage collected.
@@ -50,16 +59,17 @@ impl StatefulSets {
             let key = claim_key(template, pod);
             match self.claim(&key).await? {
                 Some(claim) if is_being_deleted(&claim.metadata) => {
-                    failures.push(format!("pvc {} is being deleted", key.name))
+                    failures.push(ClaimCreationError::BeingDeleted { name: key.name })
                 }
                 Some(_) => {}
                 None => failures.extend(self.create_claim(set, pod, template).await.err()),
             }
         }
-        match failures.len() {
+        let messages: Vec<_> = failures.iter().map(ToString::to_string).collect();
+        match messages.len() {
             0 => Ok(()),
-            1 => Err(Error::Object(failures.concat())),
-            _ => Err(Error::Object(format!("[{}]", failures.join(", ")))),
+            1 => Err(Error::Object(messages.concat())),
+            _ => Err(Error::Object(format!("[{}]", messages.join(", ")))),
         }
     }
 
@@ -68,7 +78,7 @@ impl StatefulSets {
         set: &StatefulSet,
         pod: &Pod,
         template: &PersistentVolumeClaim,
-    ) -> Result<(), String> {
+    ) -> Result<(), ClaimCreationError> {
         let (mut claim, name) = (template.clone(), claim_name(template, pod));
         claim.metadata.name = Some(name.clone());
         claim.metadata.namespace = set.namespace();
@@ -89,7 +99,7 @@ impl StatefulSets {
                 let message =
                     format!("Create Claim {name} for {member} failed error: {error_message}");
                 recorder.warning(set, "FailedCreate", message);
-                return Err(format!("failed to create PVC {name}: {error_message}"));
+                return Err(ClaimCreationError::Api { name, cause: error });
             }
         }
         Ok(())

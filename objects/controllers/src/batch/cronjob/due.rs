@@ -4,7 +4,7 @@ use std::iter::successors;
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec};
+use k8s_openapi::api::batch::v1::CronJob;
 use values::cron::Schedule;
 
 /// The number of missed start times above which the controller records a warning.
@@ -38,12 +38,6 @@ pub(super) fn due(cron_job: &CronJob, schedule: &Schedule, zone: &TimeZone, now:
     let missed = successors(schedule.next(since, zone), |time| schedule.next(*time, zone));
     let missed = missed.take_while(|missed| *missed <= now).take(MISSED_MAX + 1).count();
     Due::At { time, many_missed: missed > MISSED_MAX }
-}
-
-/// Returns the time zone of a CronJob, which defaults to UTC.
-pub(super) fn zone(spec: &CronJobSpec) -> Result<TimeZone, String> {
-    let name = spec.time_zone.as_deref().unwrap_or_default();
-    values::zone::find(name).map_err(|cause| format!("invalid timeZone: {name:?}: {cause}"))
 }
 
 /// Formats a time as RFC 3339 in the given time zone.

@@ -207,9 +207,12 @@ impl CronJobs {
     /// and returns `None`.
     fn schedule(&self, cron_job: &CronJob) -> Option<(Schedule, TimeZone)> {
         let line = &cron_job.spec.schedule;
-        let zone = due::zone(&cron_job.spec);
-        let zone =
-            zone.inspect_err(|cause| self.recorder.warning(cron_job, "UnknownTimeZone", cause));
+        // The empty name stands for UTC.
+        let name = cron_job.spec.time_zone.as_deref().unwrap_or_default();
+        let zone = values::zone::find(name).inspect_err(|cause| {
+            let message = format!("invalid timeZone: {name:?}: {cause}");
+            self.recorder.warning(cron_job, "UnknownTimeZone", message);
+        });
         let zone = zone.ok()?;
         if line.contains("TZ") {
             let message = format!(

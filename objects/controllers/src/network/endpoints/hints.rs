@@ -16,6 +16,24 @@ use values::quantity::Amount;
 /// The maximum load of an endpoint, as a multiple of the average load.
 const OVERLOAD_MAX: f64 = 1.2;
 
+/// The reason why endpoints cannot be balanced across zones. The messages are those of Kubernetes.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BalanceError {
+    #[error(
+        "Insufficient Node information: allocatable CPU or zone not specified on one or more nodes"
+    )]
+    IncompleteNodes,
+    #[error("One or more endpoints do not have a zone specified")]
+    EndpointWithoutZone,
+    #[error("Insufficient number of endpoints ({count} endpoints, {zones} zones)")]
+    TooFewEndpoints { count: usize, zones: usize },
+    #[error(
+        "Unable to allocate minimum required endpoints to each zone without exceeding overload \
+         threshold ({count} endpoints, {zones} zones)"
+    )]
+    Overload { count: usize, zones: usize },
+}
+
 pub(super) fn zone(node: &Node) -> Option<&String> {
     node.labels().get("topology.kubernetes.io/zone").filter(|zone| !zone.is_empty())
 }
@@ -75,12 +93,11 @@ impl ZoneCapacities {
         true
     }
 
-    /// Assigns each endpoint to a zone, preferably its own. *Errors*: the reason why no hints can
-    /// be set.
-    pub(super) fn balance(&self, ready: &mut [&mut Endpoint]) -> Result<(), String> {
+    /// Assigns each endpoint to a zone, preferably its own.
+    pub(super) fn balance(&self, ready: &mut [&mut Endpoint]) -> Result<(), BalanceError> {
         let mut lacking = self.shares(ready.len())?;
         let assigned: Option<Vec<String>> = ready.iter().map(|it| it.zone.clone()).collect();
-        let mut assigned = assigned.ok_or("One or more endpoints do not have a zone specified")?;
+        let mut assigned = assigned.ok_or(BalanceError::EndpointWithoutZone)?;
         for (zone, lack) in &mut lacking {
             *lack -= assigned.iter().filter(|it| it == zone).count() as f64;
         }
@@ -102,25 +119,19 @@ impl ZoneCapacities {
     }
 
     /// Returns how many of `count` endpoints each zone should have.
-    fn shares(&self, count: usize) -> Result<Vec<(&str, f64)>, String> {
+    fn shares(&self, count: usize) -> Result<Vec<(&str, f64)>, BalanceError> {
         let zones = self.by_zone.len();
         if zones < 2 || self.by_zone.contains_key("") {
-            return Err("Insufficient Node information: allocatable CPU or zone not specified on \
-                        one or more nodes"
-                .to_owned());
+            return Err(BalanceError::IncompleteNodes);
         }
-        let sizes = format!("({count} endpoints, {zones} zones)");
         if count < zones {
-            return Err(format!("Insufficient number of endpoints {sizes}"));
+            return Err(BalanceError::TooFewEndpoints { count, zones });
         }
         let total = self.by_zone.values().sum::<i128>() as f64;
         let fair = |cpu: &i128| *cpu as f64 / total * count as f64;
         let least = |cpu: &i128| (fair(cpu) * OVERLOAD_MAX.recip()).ceil();
         if self.by_zone.values().map(least).sum::<f64>() > count as f64 {
-            return Err(format!(
-                "Unable to allocate minimum required endpoints to each zone without exceeding \
-                 overload threshold {sizes}"
-            ));
+            return Err(BalanceError::Overload { count, zones });
         }
         Ok(self
             .by_zone
@@ -148,7 +159,7 @@ mod tests {
 
     /// Balances endpoints across two zones. Each letter of `zones` is one endpoint's zone, and each
     /// letter of the result is that endpoint's hint.
-    fn balance(cpus: [i128; 2], zones: &str) -> Result<String, String> {
+    fn balance(cpus: [i128; 2], zones: &str) -> Result<String, BalanceError> {
         let by_zone = ["a", "b"].map(str::to_owned).into_iter().zip(cpus).collect();
         let endpoint = |zone: char| Endpoint { zone: Some(zone.into()), ..Endpoint::default() };
         let mut endpoints: Vec<_> = zones.chars().map(endpoint).collect();
@@ -165,7 +176,7 @@ mod tests {
         assert_eq!(balance([4, 4], "abab").unwrap(), "abab");
         assert_eq!(balance([4, 4], "aaaa").unwrap(), "bbaa");
         assert_eq!(balance([12, 4], "aabb").unwrap(), "aaab");
-        assert!(balance([4, 4], "a").unwrap_err().starts_with("Insufficient number"));
-        assert!(balance([4, 4], "aab").unwrap_err().contains("overload"));
+        assert!(balance([4, 4], "a").unwrap_err().to_string().starts_with("Insufficient number"));
+        assert!(balance([4, 4], "aab").unwrap_err().to_string().contains("overload"));
     }
 }

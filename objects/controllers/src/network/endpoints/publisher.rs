@@ -150,7 +150,7 @@ impl SlicePublisher {
             }
         } else if let Err(cause) = self.zones.lock().balance(&mut ready) {
             self.with_balance.lock().remove(&key);
-            warn(&cause);
+            warn(&cause.to_string());
         } else if self.with_balance.lock().insert(key) {
             let text = message("Topology Aware Hints has been enabled");
             self.recorder.normal(service, "TopologyAwareHintsEnabled", text);

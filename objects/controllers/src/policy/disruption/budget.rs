@@ -34,6 +34,13 @@ pub(super) struct BudgetPodCounts {
     pub(super) desired_healthy: i32,
 }
 
+/// A value of `minAvailable` or `maxUnavailable` that is a string, but not a percentage.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("{text:?} is not a percentage")]
+pub(super) struct InvalidPercentage {
+    text: String,
+}
+
 /// Returns whether the budget is based on the desired replicas of its pods' owners, rather than on
 /// the number of existing pods.
 pub(super) fn is_based_on_scale(spec: &PodDisruptionBudgetSpec) -> bool {
@@ -42,12 +49,10 @@ pub(super) fn is_based_on_scale(spec: &PodDisruptionBudgetSpec) -> bool {
 
 /// Computes the required counts from `count`, which is the number of pods, or of replicas for a
 /// budget that is based on scale.
-///
-/// *Errors*: fails if a percentage is invalid.
 pub(super) fn numbers(
     spec: &PodDisruptionBudgetSpec,
     count: i32,
-) -> Result<BudgetPodCounts, String> {
+) -> Result<BudgetPodCounts, InvalidPercentage> {
     let desired_healthy = match (&spec.max_unavailable, &spec.min_available) {
         (Some(most), _) => count.saturating_sub(share(most, count)?).max(0),
         (None, Some(fewest)) => share(fewest, count)?,
@@ -57,13 +62,13 @@ pub(super) fn numbers(
 }
 
 /// Resolves an absolute number, or a percentage of `count` rounded up.
-fn share(value: &IntOrString, count: i32) -> Result<i32, String> {
+fn share(value: &IntOrString, count: i32) -> Result<i32, InvalidPercentage> {
     let text = match value {
         IntOrString::Int(number) => return Ok(*number),
         IntOrString::String(text) => text,
     };
     let percent = text.strip_suffix('%').and_then(|percent| percent.parse::<i32>().ok());
-    let percent = percent.ok_or_else(|| format!("{text:?} is not a percentage"))?;
+    let percent = percent.ok_or_else(|| InvalidPercentage { text: text.clone() })?;
     let hundredths = i64::from(percent) * i64::from(count);
     let rounded_up = hundredths.div_euclid(100) + i64::from(hundredths.rem_euclid(100) > 0);
     Ok(i32::try_from(rounded_up).unwrap_or(i32::MAX))
@@ -237,6 +242,7 @@ mod tests {
         for (spec, count, expected) in table {
             let of_spec = serde_json::from_value(spec.clone()).expect("a spec");
             let found = numbers(&of_spec, count).map(|n| (n.expected, n.desired_healthy));
+            let found = found.map_err(|error| error.to_string());
             assert_eq!(found, expected, "{spec}");
             let by_scale = spec["minAvailable"].is_string() || !spec["maxUnavailable"].is_null();
             assert_eq!(is_based_on_scale(&of_spec), by_scale, "{spec}");

@@ -171,7 +171,7 @@ impl Disruption {
         } else {
             i32::try_from(pods.len()).unwrap_or(i32::MAX)
         };
-        budget::numbers(&spec, count).map_err(Error::Object)
+        budget::numbers(&spec, count).map_err(|error| Error::Object(error.to_string()))
     }
 
     /// Reports the error and forbids evictions until the budget's counts can be computed again.

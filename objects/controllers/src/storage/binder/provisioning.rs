@@ -29,6 +29,19 @@ const PROVISIONER: [&str; 2] =
 /// consumer.
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
+/// The reason why a storage class has no usable provisioner. The messages are those of Kubernetes.
+#[derive(Debug, thiserror::Error)]
+enum ProvisionerError {
+    #[error("storageclass.storage.k8s.io {class:?} not found")]
+    NoClass { class: String },
+    #[error("Failed to create provisioner: provisioning in volume plugin {plugin:?} is disabled")]
+    Disabled { plugin: String },
+    #[error("no provisionable volume plugin matched")]
+    CannotProvision,
+    #[error("no volume plugin matched name: {plugin}")]
+    UnknownPlugin { plugin: String },
+}
+
 impl VolumeBinder {
     /// Takes the next step to provision a volume for the claim, or records an event that explains
     /// what the claim waits for.
@@ -54,7 +67,9 @@ impl VolumeBinder {
         } else if self.provisions {
             match self.provisioner_of(class) {
                 Ok(provisioner) => self.assign_provisioner(&provisioner, claim).await?,
-                Err(message) => self.recorder.warning(&claim, "ProvisioningFailed", message),
+                Err(error) => {
+                    self.recorder.warning(&claim, "ProvisioningFailed", error.to_string())
+                }
             }
         }
         Ok(())
@@ -80,17 +95,15 @@ impl VolumeBinder {
         self.recorder.normal(claim, "WaitForPodScheduled", message);
     }
 
-    fn provisioner_of(&self, class: &str) -> Result<String, String> {
-        let missing = || format!("storageclass.storage.k8s.io {class:?} not found");
+    fn provisioner_of(&self, class: &str) -> Result<String, ProvisionerError> {
+        let missing = || ProvisionerError::NoClass { class: class.to_owned() };
         let class = self.classes.get(&ObjectKey::new("", class)).ok_or_else(missing)?;
         let name = driver_for(&class.provisioner).unwrap_or(&class.provisioner);
         match name.strip_prefix(BUILT_IN) {
             None => Ok(name.to_owned()),
-            Some("host-path") => Err(format!(
-                "Failed to create provisioner: provisioning in volume plugin {name:?} is disabled"
-            )),
-            Some("nfs") => Err("no provisionable volume plugin matched".to_owned()),
-            Some(_) => Err(format!("no volume plugin matched name: {name}")),
+            Some("host-path") => Err(ProvisionerError::Disabled { plugin: name.to_owned() }),
+            Some("nfs") => Err(ProvisionerError::CannotProvision),
+            Some(_) => Err(ProvisionerError::UnknownPlugin { plugin: name.to_owned() }),
         }
     }
 

@@ -17,6 +17,23 @@ use crate::storage::fields::ClaimFields;
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
+/// The reason why no folder can be provisioned for a claim.
+#[derive(Debug, thiserror::Error)]
+enum FolderClaimError {
+    #[error("the claim's class does not exist, or has another provisioner")]
+    NoClass,
+    #[error("a folder on one node does not support {feature}")]
+    Unsupported { feature: &'static str },
+    #[error("the class needs volumeBindingMode: WaitForFirstConsumer")]
+    NoSelectedNode,
+    #[error("node {0:?} does not exist")]
+    UnknownNode(String),
+    #[error("node {0:?} cannot create folders: it does not run `engram node`")]
+    UnsuitableNode(String),
+    #[error(transparent)]
+    InvalidVolume(serde_json::Error),
+}
+
 pub(super) fn needs_folder(claim: &PersistentVolumeClaim) -> bool {
     let provisioner = claim.annotations().get("volume.kubernetes.io/storage-provisioner");
     provisioner.is_some_and(|name| name == PROVISIONER)
@@ -29,16 +46,16 @@ impl FolderProvisioner {
         let Some(claim) = self.claims.get(key).filter(|claim| needs_folder(claim)) else {
             return Ok(None);
         };
-        let message = match self.volume_for(&claim) {
+        let error = match self.volume_for(&claim) {
             Ok(volume) => {
                 return match create(&self.client, &volume).await {
                     Err(error) if !is_already_exists(&error) => Err(error.into()),
                     _ => Ok(None),
                 };
             }
-            Err(message) => message,
+            Err(error) => error,
         };
-        self.recorder.warning(&*claim, "ProvisioningFailed", message);
+        self.recorder.warning(&*claim, "ProvisioningFailed", error.to_string());
         let mut claim = PersistentVolumeClaim::clone(&claim);
         let node = claim.annotations_mut().remove(SELECTED_NODE);
         if node.is_some_and(|name| self.nodes.get(&ObjectKey::new("", name)).is_none()) {
@@ -48,22 +65,23 @@ impl FolderProvisioner {
         Ok(Some(RETRY_PERIOD))
     }
 
-    fn volume_for(&self, claim: &PersistentVolumeClaim) -> Result<PersistentVolume, String> {
+    fn volume_for(
+        &self,
+        claim: &PersistentVolumeClaim,
+    ) -> Result<PersistentVolume, FolderClaimError> {
         let class = self.classes.get(&ObjectKey::new("", claim.class().unwrap_or_default()));
         let class = class.filter(|class| class.provisioner == PROVISIONER);
-        let class = class.ok_or("the claim's class does not exist, or has another provisioner")?;
+        let class = class.ok_or(FolderClaimError::NoClass)?;
         if let Some(feature) = unsupported_feature(claim, &class) {
-            return Err(format!("a folder on one node does not support {feature}"));
+            return Err(FolderClaimError::Unsupported { feature });
         }
         let node_name = claim.annotations().get(SELECTED_NODE);
-        let node_name =
-            node_name.ok_or("the class needs volumeBindingMode: WaitForFirstConsumer")?;
+        let node_name = node_name.ok_or(FolderClaimError::NoSelectedNode)?;
         let node = self.nodes.get(&ObjectKey::new("", node_name));
-        let node = node.ok_or_else(|| format!("node {node_name:?} does not exist"))?;
+        let node = node.ok_or_else(|| FolderClaimError::UnknownNode(node_name.clone()))?;
         let place = node.annotations().get(ROOT).zip(node.labels().get(HOSTNAME));
-        let (root, host) = place.ok_or_else(|| {
-            format!("node {node_name:?} cannot create folders: it does not run `engram node`")
-        })?;
+        let (root, host) =
+            place.ok_or_else(|| FolderClaimError::UnsuitableNode(node_name.clone()))?;
         let name = format!("pvc-{}", claim.uid().unwrap_or_default());
         let spec = claim.spec.clone().unwrap_or_default();
         let size = spec.resources.and_then(|it| it.requests?.remove("storage"));
@@ -85,7 +103,7 @@ impl FolderProvisioner {
             },
         });
         // Parse from text, because the binary already contains that decoder.
-        serde_json::from_str(&volume.to_string()).map_err(|error| error.to_string())
+        serde_json::from_str(&volume.to_string()).map_err(FolderClaimError::InvalidVolume)
     }
 }
 
