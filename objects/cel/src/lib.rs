@@ -25,6 +25,7 @@
 pub mod admission;
 mod bindings;
 mod check;
+mod cost_units;
 pub mod definition;
 pub mod device;
 mod environment;
@@ -32,7 +33,6 @@ mod estimate;
 mod library;
 pub mod limits;
 mod plan;
-mod price;
 mod program;
 mod run;
 mod shape;

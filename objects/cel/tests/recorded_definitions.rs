@@ -1,11 +1,11 @@
 //! Compares CRD rule validation with responses recorded from kube-apiserver 1.37. Each line of
-//! `definition_answers.jsonl` holds a schema, the object, the old object, and the errors as listed
-//! in the causes of the rejection. Some lines also hold the warnings.
+//! `recorded_definitions.jsonl` holds a schema, the object, the old object, and the errors as
+//! listed in the causes of the rejection. Some lines also hold the warnings.
 
 use engram_cel::definition::{FaultReason, FaultValue, RuleFault, SchemaRules, check_rules};
 use serde_json::{Value as Json, json};
 
-const RECORDED_RESPONSES: &str = include_str!("definition_answers.jsonl");
+const RECORDED_RESPONSES: &str = include_str!("recorded_definitions.jsonl");
 
 /// Formats an error as `field|Invalid value: 1: detail`.
 fn format_fault(fault: &RuleFault) -> String {

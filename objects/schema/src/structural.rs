@@ -16,10 +16,10 @@ mod faults;
 mod formats;
 mod lists;
 mod numbers;
-mod place;
 mod prune;
 mod read;
 mod resources;
+mod schema_path;
 mod values;
 
 #[cfg(test)]
@@ -32,8 +32,8 @@ use ::values::regex::{Regex, RegexError};
 pub use self::checks::paths::FieldPathError;
 pub use self::faults::{Fault, FaultKind};
 pub use self::formats::is_known as is_known_format;
-pub use self::place::SchemaPath;
 pub use self::read::UnsupportedSchema;
+pub use self::schema_path::SchemaPath;
 use crate::Value;
 use crate::types::{ListType, MapType, Name};
 

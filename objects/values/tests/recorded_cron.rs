@@ -20,7 +20,7 @@ fn next_time_or_error(zone_name: &str, after: &str, line: &str) -> String {
 
 #[test]
 fn next_scheduled_times_match_the_kubernetes_cron_parser() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cron_answers.txt");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/recorded_cron.txt");
     let text = std::fs::read_to_string(path).expect("the golden file");
     let mut differences = Vec::new();
     for case in text.lines() {

@@ -4,7 +4,7 @@
 //! `pkg/cel/library/cost.go` of k8s.io/apiserver.
 
 use super::{Estimator, Into, Range, ValueOrigin, constant_int, size_of_place};
-use crate::price::{PATTERN_FACTOR, by_factor, selector_cost};
+use crate::cost_units::{PATTERN_FACTOR, by_factor, selector_cost};
 use crate::syntax::tree::{CallExpr, Expr};
 use crate::types::Type;
 

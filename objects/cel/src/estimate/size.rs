@@ -2,7 +2,7 @@
 
 use std::ops::{Add, Mul};
 
-use crate::price::by_factor;
+use crate::cost_units::by_factor;
 use crate::shape::{Shape, ShapeKind};
 use crate::syntax::tree::{Expr, ExprKind, Literal};
 
@@ -50,7 +50,7 @@ impl Range {
 
     /// Returns the cost of traversing a string of this size.
     pub(super) fn as_text(self) -> Range {
-        self.by(crate::price::TEXT_FACTOR)
+        self.by(crate::cost_units::TEXT_FACTOR)
     }
 }
 

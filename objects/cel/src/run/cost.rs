@@ -3,9 +3,9 @@
 //! *Source*: `interpreter/runtimecost.go` of cel-go, `CallCost` in `pkg/cel/library/cost.go` of
 //! k8s.io/apiserver.
 
+use crate::cost_units::{by_factor, regex_cost, selector_cost, text_cost};
 use crate::library::format::NAMED_REGEX_SIZE;
 use crate::plan::CallNode;
-use crate::price::{by_factor, regex_cost, selector_cost, text_cost};
 use crate::value::extension::ExtensionValue;
 use crate::value::{EvalResult, Value};
 

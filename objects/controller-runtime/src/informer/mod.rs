@@ -8,10 +8,10 @@
 //!
 //! Must not know: any controller. Handlers must not block; they only add keys to queues.
 
+mod backoff;
 pub mod cache;
 mod kinds;
 pub mod lookup;
-mod pauses;
 pub mod reflector;
 
 use std::any::Any;

@@ -32,7 +32,7 @@ use crate::api::json::{elements, member, parse, parse_identity};
 use crate::api::{Api, ResourceEndpoint};
 use crate::error::status_of;
 use crate::health::{TaskHealth, WorkerPool, supervise};
-use crate::informer::pauses::{PAUSE_MAX, Pauses};
+use crate::informer::backoff::{PAUSE_MAX, Pauses};
 
 /// The maximum backoff while the server is unreachable. It is short, because a retry costs the
 /// server nothing and the caller sees no changes until the server is back.

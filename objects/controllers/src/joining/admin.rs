@@ -25,7 +25,7 @@ use crate::network::ip_range::IpRange;
 
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The keys of `rights.json`. Order: each role comes before its binding.
+/// The keys of `rbac.json`. Order: each role comes before its binding.
 const RIGHTS: [&str; 4] = [
     "clusterroles",
     "clusterrolebindings",
@@ -54,7 +54,7 @@ impl ClusterAdmin {
 
     /// Creates the RBAC objects for nodes and the `cluster-info` ConfigMap, if they are missing.
     pub async fn prepare(&self) -> Result<(), JoinError> {
-        let rights: Value = include_str!("rights.json").parse().expect("the file is JSON");
+        let rights: Value = include_str!("rbac.json").parse().expect("the file is JSON");
         for collection in RIGHTS {
             let path = format!("/apis/rbac.authorization.k8s.io/v1/{collection}");
             for object in rights[collection].as_array().expect("the file has this list") {

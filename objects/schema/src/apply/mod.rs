@@ -12,22 +12,22 @@
 
 mod changes;
 mod element;
-mod fault;
 mod layout;
 mod merge;
 mod owned;
 mod prune;
 mod set;
+mod validate;
 
 pub use changes::{Changes, changes};
 pub use element::FieldSetError;
 pub use element::UnnamedElement;
-pub use fault::validation_error;
 pub use layout::{Layout, LayoutForm};
 pub use merge::merge;
 pub use owned::{fields_of, reconcile_with_schema, with_named_fields};
 pub use prune::prune;
 pub use set::{FieldSet, Mask};
+pub use validate::validation_error;
 
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 //! completions.
 //!
 //! One reconciliation classifies the Job's pods (`view`), decides whether the Job finishes
-//! (`ending`) or else which pods it needs (`plan`), applies that plan, and writes the status
+//! (`outcome`) or else which pods it needs (`plan`), applies that plan, and writes the status
 //! (`status`), which counts each pod exactly once.
 //!
 //! Invariants: the controller makes no decision until it has observed its own writes to the Job,
@@ -14,12 +14,12 @@
 //! either controller can continue a Job that the other started.
 
 mod backoff;
-mod calls;
-mod ending;
 mod failure_policy;
+mod finalizers;
 mod indexes;
 mod memory;
 mod orphans;
+mod outcome;
 mod plan;
 mod status;
 mod template;
@@ -50,7 +50,7 @@ use serde_json::json;
 
 use crate::pod_control::claim::claim_tracked;
 use crate::pod_control::{CreationRate, OwnedPods, PodOwners};
-use calls::{Precondition, add_finalizer, remove_finalizer};
+use finalizers::{Precondition, add_finalizer, remove_finalizer};
 use memory::JobMemory;
 use orphans::Orphans;
 use plan::PodChanges;
@@ -176,7 +176,7 @@ impl Jobs {
         let (now, job) = (self.clock.now(), view.job);
         let streak = self.memory.streak(job, || view.earlier_streak());
         let streak = streak.after(&view.newly_succeeded, &view.newly_failed);
-        let end = ending::decide(&view, now);
+        let end = outcome::decide(&view, now);
         let changes = plan::next(&view, end.as_ref(), is_current, streak, now);
         let requeue_after =
             if is_current { changes.requeue_after } else { Some(EXPECTATIONS_RECHECK) };

@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Client;
 
-use super::calls::{Precondition, remove_finalizer};
+use super::finalizers::{Precondition, remove_finalizer};
 use super::is_managed_elsewhere;
 use super::status::has_ended;
 use super::view::has_finalizer;

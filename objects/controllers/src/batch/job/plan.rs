@@ -17,8 +17,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::backoff::{FailureStreak, ended_at};
-use super::ending::{self, JobEnd};
 use super::indexes::IndexSet;
+use super::outcome::{self, JobEnd};
 use super::view::{
     FAILURES, IGNORED_FAILURES, IndexProgress, JobView, count_of, index_of, to_count,
 };
@@ -63,7 +63,7 @@ pub(super) fn next(
         return PodChanges { delete: view.active.clone(), ..PodChanges::default() };
     }
     let mut changes = scale(view, streak, now);
-    let deadline = ending::deadline_left(view, now).map(|left| left.unsigned_abs());
+    let deadline = outcome::deadline_left(view, now).map(|left| left.unsigned_abs());
     changes.requeue_after = changes.requeue_after.into_iter().chain(deadline).min();
     changes
 }

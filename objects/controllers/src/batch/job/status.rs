@@ -19,8 +19,8 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
-use super::ending::JobEnd;
 use super::failure_policy::PodFailure;
+use super::outcome::JobEnd;
 use super::view::{JobView, index_of, to_count};
 
 /// The maximum number of UIDs in `uncountedTerminatedPods`. The list is bounded because it is

@@ -70,7 +70,7 @@ fn reconcile_once(job: &Job, pods: &[Value], second: i64) -> SyncSummary {
     let spec = job.spec.as_ref().expect("a specification");
     let view = JobView::new(job, spec, &pods, &HashSet::new());
     let streak = view.earlier_streak().after(&view.newly_succeeded, &view.newly_failed);
-    let end = ending::decide(&view, now);
+    let end = outcome::decide(&view, now);
     let changes = plan::next(&view, end.as_ref(), true, streak, now);
     let names = |pods: &[Arc<Pod>]| pods.iter().map(|pod| pod.name_any()).collect();
     let index = |new: &plan::NewPod| new.index.map_or("-".to_owned(), |index| index.to_string());
@@ -403,7 +403,7 @@ impl JobWorld {
         let (job, pods, now) = (self.job.clone(), typed(&seen), at(self.second));
         let spec = job.spec.as_ref().expect("a specification");
         let view = JobView::new(&job, spec, &pods, &self.released);
-        let end = ending::decide(&view, now);
+        let end = outcome::decide(&view, now);
         let changes = plan::next(&view, end.as_ref(), true, FailureStreak::default(), now);
         let mut calls = std::iter::repeat_n((), calls);
         for _ in &changes.create {

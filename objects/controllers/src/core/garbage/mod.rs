@@ -9,10 +9,10 @@
 //! There is one metadata watch per resource that supports list, watch and delete. Watches that
 //! other controllers already run are shared.
 
-mod calls;
+mod decision;
 mod graph;
 mod monitors;
-mod verdict;
+mod requests;
 
 use std::collections::HashMap;
 use std::sync::Arc;

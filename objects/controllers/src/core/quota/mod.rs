@@ -11,7 +11,7 @@
 
 mod charges;
 mod ledger;
-mod numbers;
+mod object_counts;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ use values::usage::{Amounts, QuotaMeasure, charged_to_pod, pod_of_claim};
 
 use charges::{RecentCharges, UNTIL_SEEN};
 use ledger::UsageLedger;
-use numbers::ObjectCounts;
+use object_counts::ObjectCounts;
 
 /// The minimum interval between two recounts of a quota. It batches changes, because the objects of
 /// a namespace tend to change together.

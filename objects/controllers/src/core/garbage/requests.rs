@@ -12,8 +12,8 @@ use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPoli
 use serde_json::{Value, json};
 
 use super::Collector;
+use super::decision::{GarbageVerdict, OwnerState, decide};
 use super::graph::{FOREGROUND, ORPHAN, ObservedObject};
-use super::verdict::{GarbageVerdict, OwnerState, decide};
 use crate::pod_control::CALLS_MAX;
 
 /// The delay before rechecking an owner that exists but has not appeared in a watch, because its
