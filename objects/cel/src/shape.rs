@@ -120,17 +120,6 @@ impl Shape {
         Arc::new(Shape { kind: ShapeKind::Int, elements_max: 0, bytes_min: 1, fit: Fit::Unchecked })
     }
 
-    /// Returns the shape of a floating-point number.
-    #[must_use]
-    pub fn double() -> Arc<Shape> {
-        Arc::new(Shape {
-            kind: ShapeKind::Double,
-            elements_max: 0,
-            bytes_min: 1,
-            fit: Fit::Unchecked,
-        })
-    }
-
     /// Returns the shape of a list with at most `elements_max` elements.
     #[must_use]
     pub fn list(element: Arc<Shape>, elements_max: u64) -> Arc<Shape> {

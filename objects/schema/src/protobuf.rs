@@ -126,14 +126,6 @@ pub fn decode_request(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value,
     decode_enveloped(MessageDecoder::for_request(schema), schema, id, &envelope(data)?)
 }
 
-/// Decodes a message that has no envelope.
-///
-/// *Errors*: the same as for [`decode_as`].
-pub fn decode_message(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
-    let value = MessageDecoder::new(schema).message(id, data)?;
-    normalize_decoded(schema, id, value)
-}
-
 /// Encodes an object with its envelope, taking `apiVersion` and `kind` from the value.
 ///
 /// *Errors*: the value is not in the form that [`typed::normalize`] produces.

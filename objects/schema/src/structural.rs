@@ -145,11 +145,6 @@ impl StructuralSchema {
         self.default.as_ref()
     }
 
-    /// Returns the members that `properties` lists, sorted by name.
-    pub fn properties(&self) -> impl Iterator<Item = (&str, &Self)> {
-        self.properties.iter().map(|(name, schema)| (name.as_str(), schema))
-    }
-
     /// Returns the schema of the members that `properties` does not list.
     #[must_use]
     pub fn additional_properties(&self) -> Option<&Self> {
@@ -157,12 +152,6 @@ impl StructuralSchema {
             AdditionalProperties::Of(schema) => Some(schema),
             _ => None,
         }
-    }
-
-    /// Returns whether the value may be null.
-    #[must_use]
-    pub fn is_nullable(&self) -> bool {
-        self.is_nullable
     }
 
     /// Returns whether `x-kubernetes-int-or-string` is set.

@@ -171,7 +171,8 @@ impl<T: QueueKey> Queue<T> {
     }
 
     /// Returns the number of consecutive failures of the key.
-    pub fn failures(&self, key: &T) -> u32 {
+    #[cfg(test)]
+    pub(crate) fn failures(&self, key: &T) -> u32 {
         self.inner.state.lock().failures.get(key).copied().unwrap_or_default()
     }
 
@@ -219,7 +220,8 @@ impl<T: QueueKey> Queue<T> {
     }
 
     /// Returns the number of waiting keys, excluding delayed ones.
-    pub fn waiting(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn waiting(&self) -> usize {
         self.inner.state.lock().ready.len()
     }
 }

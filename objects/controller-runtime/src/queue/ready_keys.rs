@@ -26,6 +26,7 @@ impl<T: QueueKey> ReadyKeys<T> {
         Self { namespaces: HashMap::new(), turns: VecDeque::new(), taken_max: usize::MAX }
     }
 
+    #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.namespaces.values().map(|keys| keys.waiting.len()).sum()
     }

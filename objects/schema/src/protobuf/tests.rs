@@ -6,6 +6,11 @@ use serde_json::json;
 
 use super::*;
 
+/// Decodes a message that has no envelope.
+fn decode_message(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
+    normalize_decoded(schema, id, MessageDecoder::new(schema).message(id, data)?)
+}
+
 fn pod() -> (TypeId, Value) {
     let schema = Schema::builtin();
     let id = schema.kind("", "v1", "Pod").expect("a kind");
