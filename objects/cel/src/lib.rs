@@ -16,8 +16,8 @@
 //! assert_eq!(evaluation.outcome.expect("it has a value").as_bool(), Some(false));
 //! ```
 //!
-//! An expression goes from text to tokens and a tree (`syntax`), gets its types (`check`), a price
-//! (`estimate`) and a plan (`plan`), and is then evaluated (`run`) with the functions of `library`.
+//! An expression is parsed (`syntax`) and type-checked (`check`). Its cost is estimated
+//! (`estimate`), and its plan (`plan`) is evaluated (`run`) with the functions of `library`.
 //!
 //! Invariants: no text and no value make it panic; recursion is bounded; an evaluation ends within
 //! its budget. Pure: no clock, no files, no sockets. Must not know: HTTP, storage, kinds.

@@ -12,14 +12,14 @@ const HOLDS: &str = include_str!("functions.txt");
 
 #[test]
 fn library_functions_return_the_expected_values_and_errors() {
-    let rows = HOLDS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    for row in rows {
-        let (expression, error) = row.split_once(" !! ").unwrap_or((row, ""));
+    let cases = HOLDS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    for case in cases {
+        let (expression, error) = case.split_once(" !! ").unwrap_or((case, ""));
         let program = Program::compile(expression, &Environment::new());
-        let program = program.unwrap_or_else(|error| panic!("{row}: {error}"));
+        let program = program.unwrap_or_else(|error| panic!("{case}: {error}"));
         match program.evaluate(&Bindings::new(), limits::CALL_COST_MAX).outcome {
-            Ok(value) => assert!(error.is_empty() && value.as_bool() == Some(true), "{row}"),
-            Err(failure) => assert_eq!(failure.to_string(), error, "{row}"),
+            Ok(value) => assert!(error.is_empty() && value.as_bool() == Some(true), "{case}"),
+            Err(failure) => assert_eq!(failure.to_string(), error, "{case}"),
         }
     }
 }
@@ -29,9 +29,9 @@ fn library_functions_return_the_expected_values_and_errors() {
 struct Readers(Mutex<Vec<AuthorizationCheck>>);
 
 impl Authorizer for Readers {
-    fn decide(&self, question: &AuthorizationCheck) -> Decision {
-        self.0.lock().expect("nobody panics").push(question.clone());
-        let allowed = question.verb == "get";
+    fn decide(&self, check: &AuthorizationCheck) -> Decision {
+        self.0.lock().expect("the lock is not poisoned").push(check.clone());
+        let allowed = check.verb == "get";
         Decision { allowed, reason: "readers read".to_owned(), error: None }
     }
 }
@@ -67,5 +67,5 @@ fn the_authorizer_receives_the_attributes_that_the_expression_sets() {
         path: Some("/metrics".to_owned()),
         ..AuthorizationCheck::default()
     };
-    assert_eq!(*readers.0.lock().expect("nobody panics"), [of_robot, of_path]);
+    assert_eq!(*readers.0.lock().expect("the lock is not poisoned"), [of_robot, of_path]);
 }

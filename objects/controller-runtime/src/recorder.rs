@@ -366,7 +366,7 @@ mod tests {
     #[test]
     fn repeated_warnings_do_not_use_up_the_budget_of_normal_events() {
         let (mut correlator, now) = (Correlator::default(), Instant::now());
-        let warning = || EventReport { severity: Severity::Warning, ..event_report("refused") };
+        let warning = || EventReport { severity: Severity::Warning, ..event_report("rejected") };
         assert_eq!((0..40).filter_map(|_| correlator.correlate(warning(), now)).count(), 25);
         assert!(write(&mut correlator, "created", now).is_some());
     }

@@ -18,7 +18,7 @@ const MOVES: [[&str; 3]; 2] =
     [["9999-12-3", "9899-12-3", "9899-12-3"], ["9899-12-3", "-009899-12-3", "-9899-12-3"]];
 /// Go's zero time. Compat: Go serializes this time as `null`.
 const ZERO: &str = "0001-01-01T00:00:00Z";
-/// Maps whose keys users choose, so that a key says nothing about the type of its value.
+/// Maps whose keys users choose, so that a key does not imply the type of its value.
 const FREE_MAPS: [&str; 4] = ["annotations", "options", "parameters", "volumeAttributes"];
 
 /// Returns false if neither [`adapt`] nor [`restore`] would move a time in this JSON text.

@@ -9,10 +9,10 @@ use proptest::prelude::*;
 const OBSERVED: &str = include_str!("decode/json.json");
 
 fn observed() -> Vec<(Vec<u8>, Option<String>)> {
-    let rows: Vec<(String, Option<String>)> =
+    let cases: Vec<(String, Option<String>)> =
         serde_json::from_str(OBSERVED).expect("the golden file is JSON");
     let bytes = |text: String| text.chars().map(|c| c as u8).collect();
-    rows.into_iter().map(|(text, message)| (bytes(text), message)).collect()
+    cases.into_iter().map(|(text, message)| (bytes(text), message)).collect()
 }
 
 fn read(text: &str) -> Value {
@@ -29,10 +29,10 @@ fn duplicates(text: &str) -> Vec<String> {
 
 #[test]
 fn json_bodies_are_accepted_or_rejected_as_by_kube_apiserver() {
-    let rows = observed();
-    assert!(rows.len() >= 600);
+    let cases = observed();
+    assert!(cases.len() >= 600);
     let mut differences = Vec::new();
-    for (body, message) in rows {
+    for (body, message) in cases {
         let read = json(&body, Limits::default())
             .and_then(|decoded| type_meta(&decoded.value).map(|_| ()))
             .map_err(|error| format!("{} ({})", error.in_body(), body_summary(&body)));

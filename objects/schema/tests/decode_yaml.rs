@@ -79,7 +79,7 @@ fn yaml_documents_decode_to_the_same_values_as_in_kube_apiserver() {
                 let actual = (without_common_fields(&actual.value), json!(actual.duplicates));
                 if (&actual.0, &actual.1) != expected {
                     differences
-                        .push(format!("{text:?}\n  ours     {actual:?}\n  observed {expected:?}"));
+                        .push(format!("{text:?}\n  actual   {actual:?}\n  observed {expected:?}"));
                 }
             }
             Err(message) => differences.push(format!("{text:?} is rejected by Engram: {message}")),

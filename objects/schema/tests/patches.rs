@@ -51,13 +51,13 @@ fn difference(case: &Value, outcome: Result<Value, PatchError>) -> Option<String
     let observed = case["code"].as_u64().unwrap_or_default();
     match outcome {
         Ok(value) if observed < 300 => (value != case["result"])
-            .then(|| format!("{name}:\n  ours     {value}\n  observed {}", case["result"])),
+            .then(|| format!("{name}:\n  actual   {value}\n  observed {}", case["result"])),
         Ok(value) => Some(format!("{name}: got {value}, expected error: {}", case["message"])),
         Err(error) => {
             let actual = (u64::from(code(&error.class)), message(&error));
             let expected = (observed, text(case, "message").to_owned());
             (actual != expected)
-                .then(|| format!("{name}:\n  ours     {actual:?}\n  observed {expected:?}"))
+                .then(|| format!("{name}:\n  actual   {actual:?}\n  observed {expected:?}"))
         }
     }
 }

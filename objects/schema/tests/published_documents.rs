@@ -94,7 +94,7 @@ fn openapi_v3_schemas_match_the_published_documents() {
         for name in names(&upstream).intersection(&names(&actual)) {
             let (actual, upstream) = (comparable(&actual[name]), comparable(&upstream[name]));
             if actual != upstream {
-                different.push(format!("{path} {name}\n ours   {actual}\n theirs {upstream}"));
+                different.push(format!("{path} {name}\n Engram   {actual}\n upstream {upstream}"));
             }
         }
     }
@@ -143,7 +143,7 @@ fn openapi_v3_operations_match_the_published_documents() {
         for key in keys {
             let (actual, upstream) = (actual.get(key), upstream.get(key));
             if actual != upstream {
-                different.push(format!("{key:?}\n ours   {actual:?}\n theirs {upstream:?}"));
+                different.push(format!("{key:?}\n Engram   {actual:?}\n upstream {upstream:?}"));
             }
         }
     }
@@ -167,7 +167,7 @@ fn openapi_v2_definitions_and_operations_match_the_published_document() {
             schema.as_object_mut().map(|map| map.remove("x-kubernetes-group-version-kind"));
         }
         if actual != upstream {
-            different.push(format!("{name}\n ours   {actual}\n theirs {upstream}"));
+            different.push(format!("{name}\n Engram   {actual}\n upstream {upstream}"));
         }
     }
     for (path, item) in actual["paths"].as_object().expect("paths") {
@@ -179,7 +179,8 @@ fn openapi_v2_definitions_and_operations_match_the_published_document() {
                     || operation["responses"]["200"]["schema"]
                         != upstream["responses"]["200"]["schema"])
             {
-                different.push(format!("{path} {method}\n ours   {operation}\n theirs {upstream}"));
+                different
+                    .push(format!("{path} {method}\n Engram   {operation}\n upstream {upstream}"));
             }
         }
     }

@@ -235,12 +235,12 @@ fn conditions(node: &Node, now: Timestamp) -> Vec<Value> {
         let since = same.and_then(|it| it.last_transition_time.as_ref()).map(|time| time.0);
         time_text(since.unwrap_or(now))
     };
-    let rows = [
+    let kinds = [
         ("MemoryPressure", "False", "KubeletHasSufficientMemory", "sufficient memory available"),
         ("DiskPressure", "False", "KubeletHasNoDiskPressure", "no disk pressure"),
         ("PIDPressure", "False", "KubeletHasSufficientPID", "sufficient PID available"),
     ];
-    let pressures = rows
+    let pressures = kinds
         .map(|(name, state, reason, what)| (name, state, reason, format!("kubelet has {what}")));
     let ready = ("Ready", "True", "KubeletReady", "kubelet is posting ready status".to_owned());
     pressures

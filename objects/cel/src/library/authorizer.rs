@@ -42,27 +42,27 @@ pub fn resource_check_value<'a>(
 pub(super) const FUNCTIONS: Functions = &[
     ("path", |a| {
         let path = non_blank_text(a, 1)?;
-        next(a, Stage::Path, |question| question.path = Some(path))
+        next(a, Stage::Path, |check| check.path = Some(path))
     }),
     ("group", |a| {
         let group = a.text(1)?.to_string();
-        next(a, Stage::Group, |question| question.group = group)
+        next(a, Stage::Group, |check| check.group = group)
     }),
     ("resource", |a| {
         let resource = non_blank_text(a, 1)?;
-        next(a, Stage::Resource, |question| question.resource = resource)
+        next(a, Stage::Resource, |check| check.resource = resource)
     }),
-    ("subresource", |a| with(a, |question, text| question.subresource = text)),
-    ("namespace", |a| with(a, |question, text| question.namespace = text)),
-    ("name", |a| with(a, |question, text| question.name = text)),
-    ("fieldSelector", |a| with(a, |question, text| question.field_selector = text)),
-    ("labelSelector", |a| with(a, |question, text| question.label_selector = text)),
+    ("subresource", |a| with(a, |check, text| check.subresource = text)),
+    ("namespace", |a| with(a, |check, text| check.namespace = text)),
+    ("name", |a| with(a, |check, text| check.name = text)),
+    ("fieldSelector", |a| with(a, |check, text| check.field_selector = text)),
+    ("labelSelector", |a| with(a, |check, text| check.label_selector = text)),
     ("serviceAccount", service_account),
     ("check", |a| {
         let access = access(a)?;
-        let mut question = access.attributes.clone();
-        question.verb = a.text(1)?.to_string();
-        let decision = access.authorizer.decide(&question);
+        let mut check = access.attributes.clone();
+        check.verb = a.text(1)?.to_string();
+        let decision = access.authorizer.decide(&check);
         next(a, Stage::Decided(decision), |_| {})
     }),
     ("allowed", |a| Ok(Value::Bool(decision(a)?.allowed))),

@@ -12,8 +12,8 @@ use crate::value::{Entries, EvalResult, Failure, Key, Map, Text, Value};
 pub(super) const FUNCTIONS: Functions = &[
     ("url", |a| match parse(a.text(0)?) {
         Ok(url) => outcome(ExtensionValue::Url(Arc::new(url))),
-        Err(why) => {
-            Err(Failure::error(format!("URL parse error during conversion from string: {why}")))
+        Err(cause) => {
+            Err(Failure::error(format!("URL parse error during conversion from string: {cause}")))
         }
     }),
     ("isURL", |a| Ok(Value::Bool(parse(a.text(0)?).is_ok()))),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::token::{SyntaxToken, Word};
+use super::token::{SyntaxToken, TokenKind};
 
 /// The token names in grammar order. Error messages list them in this order.
 const ORDER: [&str; 37] = [
@@ -75,8 +75,8 @@ pub(crate) const FOLLOWING: ExpectedTokens = ExpectedTokens::of(&[
 ]);
 
 impl ExpectedTokens {
-    pub(crate) fn one(word: &'static str) -> ExpectedTokens {
-        ExpectedTokens::of(&[word])
+    pub(crate) fn one(name: &'static str) -> ExpectedTokens {
+        ExpectedTokens::of(&[name])
     }
 
     pub(crate) fn and(self, names: &[&'static str]) -> ExpectedTokens {
@@ -85,16 +85,16 @@ impl ExpectedTokens {
 
     pub(crate) const fn of(names: &[&'static str]) -> ExpectedTokens {
         let mut bits = 0;
-        let mut word = 0;
-        while word < names.len() {
+        let mut at = 0;
+        while at < names.len() {
             let mut place = 0;
             while place < ORDER.len() {
-                if equal(ORDER[place].as_bytes(), names[word].as_bytes()) {
+                if equal(ORDER[place].as_bytes(), names[at].as_bytes()) {
                     bits |= 1 << place;
                 }
                 place += 1;
             }
-            word += 1;
+            at += 1;
         }
         ExpectedTokens(bits)
     }
@@ -105,18 +105,18 @@ impl ExpectedTokens {
 
     /// Returns whether the token is in this set.
     pub(crate) fn accepts(self, token: SyntaxToken<'_>) -> bool {
-        self.names().any(|word| match token.word {
-            Word::Sign => {
-                word.strip_prefix('\'').and_then(|w| w.strip_suffix('\'')) == Some(token.text)
+        self.names().any(|name| match token.kind {
+            TokenKind::Sign => {
+                name.strip_prefix('\'').and_then(|w| w.strip_suffix('\'')) == Some(token.text)
             }
-            Word::Identifier => word == "IDENTIFIER",
-            Word::Escaped => word == "ESC_IDENTIFIER",
-            Word::Int => word == "NUM_INT",
-            Word::Uint => word == "NUM_UINT",
-            Word::Float => word == "NUM_FLOAT",
-            Word::String => word == "STRING",
-            Word::Bytes => word == "BYTES",
-            Word::End => word == "<EOF>",
+            TokenKind::Identifier => name == "IDENTIFIER",
+            TokenKind::Escaped => name == "ESC_IDENTIFIER",
+            TokenKind::Int => name == "NUM_INT",
+            TokenKind::Uint => name == "NUM_UINT",
+            TokenKind::Float => name == "NUM_FLOAT",
+            TokenKind::String => name == "STRING",
+            TokenKind::Bytes => name == "BYTES",
+            TokenKind::End => name == "<EOF>",
         })
     }
 }

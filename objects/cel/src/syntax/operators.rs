@@ -1,6 +1,6 @@
 //! Binary operators: their precedence, and how long chains of them become trees.
 
-use super::token::{SyntaxToken, Word};
+use super::token::{SyntaxToken, TokenKind};
 use super::tree::{CallExpr, Expr, ExprKind, Id};
 
 /// The highest precedence of the logical operators `||` and `&&`.
@@ -8,7 +8,7 @@ pub(super) const LOGIC: u8 = 2;
 
 /// Returns the function name and the precedence of an operator token.
 pub(super) fn operator(token: SyntaxToken<'_>) -> Option<(&'static str, u8)> {
-    if token.word != Word::Sign {
+    if token.kind != TokenKind::Sign {
         return None;
     }
     Some(match token.text {

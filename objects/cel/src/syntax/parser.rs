@@ -7,7 +7,7 @@
 use super::expected::{ExpectedTokens, FOLLOWING, PRIMARY};
 use super::operators::{LOGIC, build_balanced_tree, is_reserved, operator};
 use super::source::{CompileError, Problem, SourceText};
-use super::token::{SyntaxToken, Word, tokens};
+use super::token::{SyntaxToken, TokenKind, tokens};
 use super::tree::{
     CallExpr, Element, Expr, ExprKind, Id, Literal, MapEntry, Select, Struct, StructField,
 };
@@ -76,7 +76,7 @@ pub(crate) fn parse(text: &str, binds: bool) -> Result<ParsedExpression, Compile
 impl<'s> Parser<'s> {
     fn parse_root(&mut self) -> Parse<Expr> {
         let root = self.expr()?;
-        if self.peek().word != Word::End {
+        if self.peek().kind != TokenKind::End {
             self.unexpected(ExpectedTokens::one("<EOF>"));
         }
         if root.is_deeper_than(limits::TREE_DEPTH_MAX) {
@@ -106,7 +106,7 @@ impl<'s> Parser<'s> {
     }
 
     fn skip_to(&mut self, expected: ExpectedTokens) {
-        while self.peek().word != Word::End && !expected.accepts(self.peek()) {
+        while self.peek().kind != TokenKind::End && !expected.accepts(self.peek()) {
             self.skip();
         }
     }
@@ -158,7 +158,7 @@ impl<'s> Parser<'s> {
     /// current token and returns true.
     fn unexpected(&mut self, expected: ExpectedTokens) -> bool {
         let (token, after) = (self.peek(), self.after());
-        let passes = token.word != Word::End && expected.accepts(after);
+        let passes = token.kind != TokenKind::End && expected.accepts(after);
         let fault = if passes { "extraneous" } else { "mismatched" };
         self.syntax_error(token, format!("{fault} input '{}' expecting {expected}", token.text));
         if passes {
@@ -264,7 +264,7 @@ impl<'s> Parser<'s> {
         };
         // A minus before a number is part of the literal, because the smallest integer has no
         // positive counterpart.
-        if first.is("-") && matches!(self.after().word, Word::Int | Word::Float) {
+        if first.is("-") && matches!(self.after().kind, TokenKind::Int | TokenKind::Float) {
             return self.member();
         }
         let mut count = 0;
@@ -300,12 +300,12 @@ impl<'s> Parser<'s> {
     fn field_or_method(&mut self, target: Expr, dot: SyntaxToken<'s>) -> Parse<Expr> {
         let optional = self.accept("?").is_some();
         let name = self.peek();
-        if !matches!(name.word, Word::Identifier | Word::Escaped) {
+        if !matches!(name.kind, TokenKind::Identifier | TokenKind::Escaped) {
             self.no_field_name(dot, name);
             return Ok(target);
         }
         self.next();
-        let is_method = name.word == Word::Identifier;
+        let is_method = name.kind == TokenKind::Identifier;
         let name = SyntaxToken { text: name.text.trim_matches('`'), ..name };
         if optional {
             let id = self.id(dot.offset);
@@ -323,7 +323,7 @@ impl<'s> Parser<'s> {
     }
 
     fn no_field_name(&mut self, dot: SyntaxToken<'s>, name: SyntaxToken<'s>) {
-        let text = if name.word == Word::End { "" } else { name.text };
+        let text = if name.kind == TokenKind::End { "" } else { name.text };
         let message = if matches!(text, "true" | "false" | "null") {
             format!("mismatched input '{text}' expecting IDENTIFIER")
         } else {
@@ -373,9 +373,9 @@ impl<'s> Parser<'s> {
             return Ok(self.skip_invalid());
         }
         let token = self.next();
-        match token.word {
-            Word::Identifier => self.name(token, None),
-            Word::Sign => match token.text {
+        match token.kind {
+            TokenKind::Identifier => self.name(token, None),
+            TokenKind::Sign => match token.text {
                 "(" => {
                     let inner = self.expr()?;
                     self.expect(")", "')'", FOLLOWING);
@@ -396,11 +396,11 @@ impl<'s> Parser<'s> {
     /// Parses a negative number. Nothing else is allowed when one sign follows another.
     fn negative(&mut self, sign: SyntaxToken<'s>) -> Expr {
         let number = self.peek();
-        if sign.is("-") && matches!(number.word, Word::Int | Word::Float) {
+        if sign.is("-") && matches!(number.kind, TokenKind::Int | TokenKind::Float) {
             self.next();
             return self.constant(sign, number, true);
         }
-        let text = if number.word == Word::End { "" } else { number.text };
+        let text = if number.kind == TokenKind::End { "" } else { number.text };
         self.syntax_error(number, format!("no viable alternative at input '{}{text}'", sign.text));
         self.skip_invalid()
     }
@@ -408,17 +408,17 @@ impl<'s> Parser<'s> {
     /// Parses a number or quoted literal. `start` is the minus sign, if there is one.
     fn constant(&mut self, start: SyntaxToken<'s>, token: SyntaxToken<'s>, negative: bool) -> Expr {
         let text = token.text;
-        let value = match token.word {
-            Word::Int => {
+        let value = match token.kind {
+            TokenKind::Int => {
                 literal::int(text, negative).map(Literal::Int).ok_or("invalid int literal")
             }
-            Word::Uint => literal::uint(text).map(Literal::Uint).ok_or("invalid uint literal"),
-            Word::Float => {
+            TokenKind::Uint => literal::uint(text).map(Literal::Uint).ok_or("invalid uint literal"),
+            TokenKind::Float => {
                 let value = text.parse::<f64>().ok().filter(|value| value.is_finite());
                 let signed = value.map(|value| if negative { -value } else { value });
                 signed.map(Literal::Double).ok_or("invalid double literal")
             }
-            word => literal::unquote(text, word == Word::Bytes),
+            kind => literal::unquote(text, kind == TokenKind::Bytes),
         };
         match value {
             Ok(value) => self.node(start.offset, ExprKind::Literal(value)),
@@ -427,7 +427,7 @@ impl<'s> Parser<'s> {
     }
 
     fn rooted_name(&mut self, dot: SyntaxToken<'s>) -> Parse<Expr> {
-        if self.peek().word != Word::Identifier {
+        if self.peek().kind != TokenKind::Identifier {
             let name = self.peek();
             self.no_field_name(dot, name);
             return Ok(self.skip_invalid());
@@ -462,7 +462,7 @@ impl<'s> Parser<'s> {
     /// Returns the index of the `{` token if one follows the current dotted name.
     fn object_brace(&self) -> Option<usize> {
         let mut at = self.at;
-        while self.tokens[at].is(".") && self.tokens.get(at + 1)?.word == Word::Identifier {
+        while self.tokens[at].is(".") && self.tokens.get(at + 1)?.kind == TokenKind::Identifier {
             at += 2;
         }
         self.tokens[at].is("{").then_some(at)
@@ -483,8 +483,9 @@ impl<'s> Parser<'s> {
         let mut fields = Vec::new();
         while !self.peek().is("}") {
             let optional = self.accept("?").is_some();
-            let is_name =
-                |token: SyntaxToken<'_>| matches!(token.word, Word::Identifier | Word::Escaped);
+            let is_name = |token: SyntaxToken<'_>| {
+                matches!(token.kind, TokenKind::Identifier | TokenKind::Escaped)
+            };
             let names = ExpectedTokens::of(&["'}'", "','", "'?'", "IDENTIFIER", "ESC_IDENTIFIER"]);
             if !is_name(self.peek()) {
                 self.unexpected(names);

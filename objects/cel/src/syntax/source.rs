@@ -3,11 +3,11 @@
 
 use std::fmt::Write as _;
 
-/// The maximum length of a source line that is shown under an error message.
-const SHOWN_LINE_BYTES_MAX: usize = 16_384;
+/// The maximum length of a source line that is printed under an error message.
+const PRINTED_LINE_BYTES_MAX: usize = 16_384;
 
-/// The maximum number of errors shown. Further errors are only counted.
-const SHOWN_PROBLEMS_MAX: usize = 100;
+/// The maximum number of errors printed. Further errors are only counted.
+const PRINTED_PROBLEMS_MAX: usize = 100;
 
 /// The text of one expression.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct Problem {
     pub line: u32,
     /// The column in code points, from 0.
     pub column: u32,
-    /// The error message, as cel-go words it.
+    /// The error message, which matches cel-go's.
     pub message: String,
 }
 
@@ -82,9 +82,9 @@ impl SourceText {
     /// Combines the errors into one compile error, sorted by position.
     pub(crate) fn error(&self, mut problems: Vec<Problem>) -> CompileError {
         problems.sort_by_key(|problem| (problem.line, problem.column));
-        let hidden = problems.len().saturating_sub(SHOWN_PROBLEMS_MAX);
+        let hidden = problems.len().saturating_sub(PRINTED_PROBLEMS_MAX);
         let mut formatted: Vec<String> =
-            problems.iter().take(SHOWN_PROBLEMS_MAX).map(|problem| self.show(problem)).collect();
+            problems.iter().take(PRINTED_PROBLEMS_MAX).map(|problem| self.show(problem)).collect();
         if hidden > 0 {
             formatted.push(format!("{hidden} more errors were truncated"));
         }
@@ -98,7 +98,7 @@ impl SourceText {
         }
         let mut formatted = format!("ERROR: <input>:{line}:{}: {message}", column + 1);
         let text = self.text.split('\n').nth(*line as usize - 1).unwrap_or_default();
-        if text.len() <= SHOWN_LINE_BYTES_MAX {
+        if text.len() <= PRINTED_LINE_BYTES_MAX {
             let text = text.replace('\t', " ");
             let _ = write!(formatted, "\n | {text}\n | ");
             let mut characters = text.chars();

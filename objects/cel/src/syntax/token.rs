@@ -7,7 +7,7 @@ use super::source::{Problem, SourceText};
 
 /// The kind of a token. The names follow cel-go's error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Word {
+pub(crate) enum TokenKind {
     /// An operator, a bracket, or one of the keywords `in`, `true`, `false` and `null`.
     Sign,
     Identifier,
@@ -24,7 +24,7 @@ pub(crate) enum Word {
 /// A token with its source position.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SyntaxToken<'s> {
-    pub(crate) word: Word,
+    pub(crate) kind: TokenKind,
     pub(crate) text: &'s str,
     /// The token's offset in the source, in code points.
     pub(crate) offset: u32,
@@ -33,7 +33,7 @@ pub(crate) struct SyntaxToken<'s> {
 impl SyntaxToken<'_> {
     /// Returns whether this token is the operator, bracket or keyword `sign`.
     pub(crate) fn is(&self, sign: &str) -> bool {
-        self.word == Word::Sign && self.text == sign
+        self.kind == TokenKind::Sign && self.text == sign
     }
 }
 
@@ -42,7 +42,7 @@ const SIGNS: [&str; 25] = [
     "?", ":", "+", "*", "/", "%", "",
 ];
 
-/// Splits the source into tokens, ending with [`Word::End`], and records invalid input.
+/// Splits the source into tokens, ending with [`TokenKind::End`], and records invalid input.
 pub(crate) fn tokens<'s>(
     source: &'s SourceText,
     problems: &mut Vec<Problem>,
@@ -52,14 +52,14 @@ pub(crate) fn tokens<'s>(
     loop {
         lexer.skip_blanks();
         if lexer.rest.is_empty() {
-            tokens.push(SyntaxToken { word: Word::End, text: "<EOF>", offset: lexer.offset });
+            tokens.push(SyntaxToken { kind: TokenKind::End, text: "<EOF>", offset: lexer.offset });
             return tokens;
         }
         let offset = lexer.offset;
-        match lexer.word() {
-            Ok((word, bytes)) => {
+        match lexer.scan() {
+            Ok((kind, bytes)) => {
                 let text = lexer.take(bytes);
-                tokens.push(SyntaxToken { word, text, offset });
+                tokens.push(SyntaxToken { kind, text, offset });
             }
             Err(bytes) => {
                 let text = lexer.take(bytes);
@@ -99,7 +99,7 @@ impl<'s> Lexer<'s> {
 
     /// Returns the kind and byte length of the longest token here, or the byte length of the
     /// invalid input.
-    fn word(&self) -> Result<(Word, usize), usize> {
+    fn scan(&self) -> Result<(TokenKind, usize), usize> {
         let text = self.rest;
         let first = text.chars().next().unwrap_or(' ');
         if let Some(found) = literal_text(text) {
@@ -111,13 +111,13 @@ impl<'s> Lexer<'s> {
         if first.is_ascii_alphabetic() || first == '_' {
             let bytes = length_while(text, |c| c.is_ascii_alphanumeric() || c == '_');
             let keyword = matches!(&text[..bytes], "in" | "true" | "false" | "null");
-            return Ok((if keyword { Word::Sign } else { Word::Identifier }, bytes));
+            return Ok((if keyword { TokenKind::Sign } else { TokenKind::Identifier }, bytes));
         }
         if first == '`' {
             return escaped_name(text);
         }
         match SIGNS.iter().find(|sign| !sign.is_empty() && text.starts_with(**sign)) {
-            Some(sign) => Ok((Word::Sign, sign.len())),
+            Some(sign) => Ok((TokenKind::Sign, sign.len())),
             None => Err(unknown(text)),
         }
     }
@@ -139,17 +139,17 @@ fn starts_with_digit(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_digit())
 }
 
-fn escaped_name(text: &str) -> Result<(Word, usize), usize> {
+fn escaped_name(text: &str) -> Result<(TokenKind, usize), usize> {
     let accept = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-' | '/' | ' ');
     let inner = length_while(&text[1..], accept);
     if inner > 0 && text[1 + inner..].starts_with('`') {
-        return Ok((Word::Escaped, inner + 2));
+        return Ok((TokenKind::Escaped, inner + 2));
     }
     let wrong = text[1 + inner..].chars().next().map_or(0, char::len_utf8);
     Err(1 + inner + wrong)
 }
 
-fn number(text: &str) -> (Word, usize) {
+fn number(text: &str) -> (TokenKind, usize) {
     if let Some(digits) = text.strip_prefix("0x") {
         let count = length_while(digits, |c| c.is_ascii_hexdigit());
         if count > 0 {
@@ -162,12 +162,12 @@ fn number(text: &str) -> (Word, usize) {
         bytes += 1 + length_while(&text[bytes + 1..], |c| c.is_ascii_digit());
     }
     bytes += exponent(&text[bytes..]);
-    if bytes > whole { (Word::Float, bytes) } else { with_unsigned_mark(text, whole) }
+    if bytes > whole { (TokenKind::Float, bytes) } else { with_unsigned_mark(text, whole) }
 }
 
-fn with_unsigned_mark(text: &str, bytes: usize) -> (Word, usize) {
+fn with_unsigned_mark(text: &str, bytes: usize) -> (TokenKind, usize) {
     let marked = text[bytes..].starts_with(['u', 'U']);
-    if marked { (Word::Uint, bytes + 1) } else { (Word::Int, bytes) }
+    if marked { (TokenKind::Uint, bytes + 1) } else { (TokenKind::Int, bytes) }
 }
 
 /// Returns the byte length of an exponent such as `e+12` at the start of the text, or 0.
@@ -180,7 +180,7 @@ fn exponent(text: &str) -> usize {
 
 /// Scans a string or bytes literal at the start of the text. Returns `None` if no literal starts
 /// there.
-fn literal_text(text: &str) -> Option<Result<(Word, usize), usize>> {
+fn literal_text(text: &str) -> Option<Result<(TokenKind, usize), usize>> {
     let bytes = text.as_bytes();
     let mut at = 0;
     let is_bytes = matches!(bytes[0], b'b' | b'B');
@@ -188,16 +188,16 @@ fn literal_text(text: &str) -> Option<Result<(Word, usize), usize>> {
     let raw = matches!(bytes.get(at), Some(b'r' | b'R'));
     at += usize::from(raw);
     let quote = *bytes.get(at).filter(|b| matches!(b, b'"' | b'\''))?;
-    let word = if is_bytes { Word::Bytes } else { Word::String };
+    let kind = if is_bytes { TokenKind::Bytes } else { TokenKind::String };
     let triple = [quote; 3];
     let long = bytes[at..].starts_with(&triple);
     let body = at + if long { 3 } else { 1 };
     let end =
         if long { long_end(bytes, body, triple, raw) } else { short_end(bytes, body, quote, raw) };
     match end {
-        Ok(end) => Some(Ok((word, end))),
+        Ok(end) => Some(Ok((kind, end))),
         // An unterminated triple quote is read as the empty string `""`.
-        Err(_) if long => Some(Ok((word, at + 2))),
+        Err(_) if long => Some(Ok((kind, at + 2))),
         // A prefix letter is an identifier if no valid string follows it.
         Err(_) if at > 0 => None,
         Err(wrong) => Some(Err(char_end(text, wrong))),

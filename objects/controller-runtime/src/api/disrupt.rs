@@ -1,4 +1,4 @@
-//! Deletes a pod with a `DisruptionTarget` condition, so that its owner can tell that the pod did
+//! Deletes a pod with a `DisruptionTarget` condition, so that its owner can see that the pod did
 //! not fail by itself.
 
 use jiff::Timestamp;

@@ -128,7 +128,7 @@ where
         Ok(Response::from_parts(head, Either::Right(Body::from(body))))
     };
     let timeout_error = |_| {
-        let text = format!("the API server did not answer within {} s", CALL_MAX.as_secs());
+        let text = format!("the API server did not respond within {} s", CALL_MAX.as_secs());
         BoxError::from(io::Error::new(io::ErrorKind::TimedOut, text))
     };
     tokio::time::timeout(CALL_MAX, exchange).await.map_err(timeout_error)?

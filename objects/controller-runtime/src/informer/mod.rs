@@ -338,13 +338,13 @@ mod tests {
         let log = Arc::new(Mutex::new(Vec::new()));
         let to = log.clone();
         informer.subscribe(move |change| {
-            let word = match change {
+            let action = match change {
                 Change::Added(_) => "added",
                 Change::Updated { .. } => "updated",
                 Change::Deleted(_) => "deleted",
             };
             let name = change.object().metadata.name.clone().unwrap_or_default();
-            to.lock().push(format!("{word} {name}"));
+            to.lock().push(format!("{action} {name}"));
         });
         log
     }

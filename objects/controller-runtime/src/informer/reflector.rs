@@ -32,7 +32,7 @@ use crate::api::json::{elements, member, parse, parse_identity};
 use crate::api::{Api, ResourceEndpoint};
 use crate::error::status_of;
 use crate::health::{TaskHealth, WorkerPool, supervise};
-use crate::informer::backoff::{PAUSE_MAX, Pauses};
+use crate::informer::backoff::{DELAY_MAX, WatchBackoff};
 
 /// The maximum backoff while the server is unreachable. It is short, because a retry costs the
 /// server nothing and the caller sees no changes until the server is back.
@@ -108,7 +108,7 @@ pub(crate) async fn follow_with<K>(
 ) {
     let mut reflector = Reflector::new(reader, endpoint, selector, on_update);
     let health = supervise::current();
-    let mut pauses = Pauses::default();
+    let mut backoff = WatchBackoff::default();
     loop {
         let had_state = reflector.revision.is_some();
         let began = Instant::now();
@@ -126,14 +126,14 @@ pub(crate) async fn follow_with<K>(
                 health.watch_failing_since.lock().get_or_insert_with(Instant::now);
             }
         }
-        let pause_max = match end {
+        let delay_max = match end {
             WatchEnd::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => {
                 continue;
             }
-            WatchEnd::Closed => PAUSE_MAX,
+            WatchEnd::Closed => DELAY_MAX,
             WatchEnd::Expired => {
                 reflector.revision = None;
-                PAUSE_MAX
+                DELAY_MAX
             }
             WatchEnd::Failed(error) => {
                 if !had_state && reflector.streaming && is_streaming_unsupported(&error) {
@@ -146,12 +146,12 @@ pub(crate) async fn follow_with<K>(
                 } else {
                     tracing::debug!(url, %error, "watch broke off");
                 }
-                if status_of(&error).is_some() { PAUSE_MAX } else { UNREACHABLE_BACKOFF_MAX }
+                if status_of(&error).is_some() { DELAY_MAX } else { UNREACHABLE_BACKOFF_MAX }
             }
         };
         tokio::select! {
             () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(pauses.next_delay(pause_max)) => {}
+            () = tokio::time::sleep(backoff.next_delay(delay_max)) => {}
         }
     }
 }

@@ -31,7 +31,7 @@ pub struct ResolvedEntry<'a> {
     /// The key of the claim. For a template entry, this is `None` until the pod's status names the
     /// claim.
     pub key: Option<ObjectKey>,
-    /// Whether the pod's status says that the entry needs no claim.
+    /// Whether the pod's status reports that the entry needs no claim.
     pub is_unneeded: bool,
 }
 

@@ -26,7 +26,7 @@ use crate::network::ip_range::IpRange;
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The keys of `rbac.json`. Order: each role comes before its binding.
-const RIGHTS: [&str; 4] = [
+const RBAC_COLLECTIONS: [&str; 4] = [
     "clusterroles",
     "clusterrolebindings",
     "namespaces/kube-public/roles",
@@ -54,10 +54,10 @@ impl ClusterAdmin {
 
     /// Creates the RBAC objects for nodes and the `cluster-info` ConfigMap, if they are missing.
     pub async fn prepare(&self) -> Result<(), JoinError> {
-        let rights: Value = include_str!("rbac.json").parse().expect("the file is JSON");
-        for collection in RIGHTS {
+        let rbac: Value = include_str!("rbac.json").parse().expect("the file is JSON");
+        for collection in RBAC_COLLECTIONS {
             let path = format!("/apis/rbac.authorization.k8s.io/v1/{collection}");
-            for object in rights[collection].as_array().expect("the file has this list") {
+            for object in rbac[collection].as_array().expect("the file has this list") {
                 self.api.create(&path, object).await?;
             }
         }

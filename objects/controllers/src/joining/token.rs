@@ -20,8 +20,8 @@ pub struct JoinToken {
 impl JoinToken {
     pub(super) fn random() -> Self {
         let letter = |_| char::from(ALPHABET[rand::rng().random_range(0..ALPHABET.len())]);
-        let word = |length: usize| -> String { (0..length).map(letter).collect() };
-        Self { id: word(6), secret: word(16), ca_digest: None }
+        let generate = |length: usize| -> String { (0..length).map(letter).collect() };
+        Self { id: generate(6), secret: generate(16), ca_digest: None }
     }
 
     /// Returns the bearer token that the API server checks, which is `ID.SECRET` without the

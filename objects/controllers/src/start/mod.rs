@@ -62,7 +62,7 @@ async fn run_now(client: Client, options: Options, shutdown: CancellationToken) 
         clock: Clock::SYSTEM,
     };
     let (context, options) = (Context::new(client, shared, shutdown), Arc::new(options));
-    for controller in CONTROLLERS.iter().filter(|row| options.controllers.contains(row.name)) {
+    for controller in CONTROLLERS.iter().filter(|entry| options.controllers.contains(entry.name)) {
         let health = context.health.controller(controller.name);
         context.tasks.spawn(health.supervise(start(controller, context.clone(), options.clone())));
     }

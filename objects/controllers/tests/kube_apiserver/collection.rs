@@ -23,7 +23,7 @@ async fn config_map(world: &World, name: &str, owners: Value) -> String {
     created.uid().expect("the server gives a uid")
 }
 
-pub(crate) async fn a_background_deletion_takes_all_dependents(world: World) {
+pub(crate) async fn a_background_deletion_deletes_all_dependents(world: World) {
     world.deploy(2, Value::Null).await;
     world.rolled_out().await;
     let api = world.api::<Deployment>();
@@ -43,16 +43,20 @@ pub(crate) async fn a_foreground_deletion_ends_after_its_dependents(world: World
     config_map(&world, "free", owned_by(&owner, "owner", true)).await;
     let api = world.api::<ConfigMap>();
     api.delete("owner", &DeleteParams::foreground()).await.expect("the object exists");
-    world.until("the free one goes", || is_gone::<ConfigMap>(&world, "free")).await;
     world
-        .until("the held one is terminating", || async {
+        .until("the dependent without a finalizer is deleted", || {
+            is_gone::<ConfigMap>(&world, "free")
+        })
+        .await;
+    world
+        .until("the held dependent is terminating", || async {
             world.get::<ConfigMap>("held").await.meta().deletion_timestamp.is_some()
         })
         .await;
     let waits = world.get::<ConfigMap>("owner").await;
     assert_eq!(waits.finalizers(), ["foregroundDeletion"]);
     world.patch::<ConfigMap>("held", json!({"metadata": {"finalizers": null}})).await;
-    world.until("the owner goes last", || is_gone::<ConfigMap>(&world, "owner")).await;
+    world.until("the owner is deleted last", || is_gone::<ConfigMap>(&world, "owner")).await;
 }
 
 pub(crate) async fn an_orphaning_deletion_leaves_the_dependents(world: World) {
@@ -60,16 +64,16 @@ pub(crate) async fn an_orphaning_deletion_leaves_the_dependents(world: World) {
     world.rolled_out().await;
     let api = world.api::<Deployment>();
     api.delete("web", &DeleteParams::orphan()).await.expect("the object exists");
-    world.until("the owner goes", || is_gone::<Deployment>(&world, "web")).await;
+    world.until("the owner is deleted", || is_gone::<Deployment>(&world, "web")).await;
     let set: ReplicaSet = world.replica_sets().await.remove(0);
     assert!(set.owner_references().is_empty() && set.meta().deletion_timestamp.is_none());
     assert_eq!(world.active_pods().await.len(), 2);
 }
 
-pub(crate) async fn an_absent_owner_takes_its_dependent_along(world: World) {
+pub(crate) async fn the_dependent_of_an_absent_owner_is_deleted(world: World) {
     let never = "00000000-0000-0000-0000-000000000001";
     config_map(&world, "orphan", owned_by(never, "never", false)).await;
-    world.until("it goes", || is_gone::<ConfigMap>(&world, "orphan")).await;
+    world.until("the dependent is deleted", || is_gone::<ConfigMap>(&world, "orphan")).await;
 
     let there = config_map(&world, "there", Value::Null).await;
     let mut owners = owned_by(never, "never", false);
@@ -83,12 +87,12 @@ pub(crate) async fn an_absent_owner_takes_its_dependent_along(world: World) {
         .await;
 }
 
-pub(crate) async fn an_owner_of_another_namespace_does_not_hold(world: World) {
+pub(crate) async fn an_owner_in_another_namespace_is_absent(world: World) {
     let elsewhere = World { namespace: format!("{}-2", world.namespace), ..world.clone() };
     elsewhere.create_namespace(&elsewhere.namespace).await;
     let owner = config_map(&elsewhere, "owner", Value::Null).await;
     config_map(&world, "dependent", owned_by(&owner, "owner", false)).await;
-    world.until("it goes", || is_gone::<ConfigMap>(&world, "dependent")).await;
+    world.until("the dependent is deleted", || is_gone::<ConfigMap>(&world, "dependent")).await;
     assert!(!is_gone::<ConfigMap>(&elsewhere, "owner").await);
     world
         .until("a warning event", || async {
@@ -106,7 +110,7 @@ pub(crate) async fn a_cycle_of_owners_is_deleted_in_the_foreground(world: World)
     let api = world.api::<ConfigMap>();
     api.delete("a", &DeleteParams::foreground()).await.expect("the object exists");
     world
-        .until("both go", || async {
+        .until("both are deleted", || async {
             is_gone::<ConfigMap>(&world, "a").await && is_gone::<ConfigMap>(&world, "b").await
         })
         .await;
@@ -133,7 +137,7 @@ pub(crate) async fn a_deleted_namespace_is_emptied_and_waits_for_finalizers(worl
     assert!(world.list::<Pod>().await.is_empty() && world.replica_sets().await.is_empty());
     world.patch::<ConfigMap>("held", json!({"metadata": {"finalizers": null}})).await;
     world
-        .until("the namespace goes", || async {
+        .until("the namespace is deleted", || async {
             namespaces.get_opt(&world.namespace).await.expect("the request succeeds").is_none()
         })
         .await;

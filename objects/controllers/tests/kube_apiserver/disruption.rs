@@ -45,7 +45,7 @@ pub(crate) async fn a_budget_lets_all_pods_be_evicted_a_few_at_a_time(world: Wor
     world.deploy(4, Value::Null).await;
     world.rolled_out().await;
     budget(&world, json!({"maxUnavailable": "25%"})).await;
-    world.until("one may go", || async { counts(&world).await == [4, 3, 4, 1] }).await;
+    world.until("one eviction is allowed", || async { counts(&world).await == [4, 3, 4, 1] }).await;
     assert_eq!(reason(&world).await, "SufficientPods");
     let watch = world.watch_pods(|pods| {
         let serving = serving(pods);
@@ -98,7 +98,7 @@ pub(crate) async fn a_budget_over_pods_without_a_scale_allows_nothing(world: Wor
     assert_eq!(status.disruptions_allowed, Some(0));
 }
 
-pub(crate) async fn a_budget_asks_an_owner_of_any_kind_for_its_scale(world: World) {
+pub(crate) async fn a_budget_reads_the_scale_of_a_custom_owner(world: World) {
     let group = format!("{}.example.com", world.namespace);
     let definition = json!({
         "metadata": {"name": format!("fleets.{group}")},

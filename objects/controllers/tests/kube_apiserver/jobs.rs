@@ -104,9 +104,9 @@ pub(crate) async fn restarts_of_containers_count_towards_the_limit(world: World)
     assert_eq!(wait_for_end(&world, "migrate", "Failed").await, "BackoffLimitExceeded");
 }
 
-pub(crate) async fn a_pod_that_nobody_ends_is_replaced(world: World) {
+pub(crate) async fn a_pod_stuck_in_termination_is_replaced(world: World) {
     let mut lost = job("lost", "sleep 600", json!({}));
-    lost["spec"]["template"]["spec"]["nodeName"] = json!("nobody-answers-for-this");
+    lost["spec"]["template"]["spec"]["nodeName"] = json!("nonexistent-node");
     world.create_object::<Job>(lost).await;
     world.until("a pod", || async { world.list::<Pod>().await.len() == 1 }).await;
     let first = world.list::<Pod>().await.remove(0).name_any();
@@ -140,7 +140,7 @@ pub(crate) async fn a_suspension_longer_than_the_deadline_does_not_fail_a_job(wo
     assert_eq!(wait_for_end(&world, "later", "Failed").await, "DeadlineExceeded");
 }
 
-pub(crate) async fn policies_decide_over_the_end_of_a_job(world: World) {
+pub(crate) async fn policies_decide_the_outcome_of_a_job(world: World) {
     let codes = json!({"containerName": "demo", "operator": "In", "values": [42]});
     let policy = json!({"rules": [{"action": "FailJob", "onExitCodes": codes}]});
     let hopeless = json!({"backoffLimit": 6, "podFailurePolicy": policy});
@@ -159,7 +159,7 @@ pub(crate) async fn policies_decide_over_the_end_of_a_job(world: World) {
     assert_eq!(status(&world, "each-once").await.failed_indexes.as_deref(), Some("0-2"));
 }
 
-pub(crate) async fn a_deleted_job_and_its_namespace_go_with_all_pods(world: World) {
+pub(crate) async fn job_finalizers_do_not_block_any_deletion(world: World) {
     for name in ["foreground", "background", "orphan", "with-the-namespace"] {
         let spec = json!({"parallelism": 2});
         world.create_object::<Job>(job(name, "sleep 600", spec)).await;
@@ -188,7 +188,7 @@ pub(crate) async fn a_deleted_job_and_its_namespace_go_with_all_pods(world: Worl
     let params = DeleteParams::default();
     namespaces.delete(&world.namespace, &params).await.expect("the object exists");
     world
-        .until("the namespace goes", || async {
+        .until("the namespace is deleted", || async {
             namespaces.get_opt(&world.namespace).await.expect("a response").is_none()
         })
         .await;

@@ -17,7 +17,7 @@ async fn holder(world: &World) -> Option<String> {
     lease.spec?.holder_identity
 }
 
-pub(crate) async fn one_leads_and_the_next_takes_over(world: World) {
+pub(crate) async fn a_standby_takes_over_when_the_leader_stops(world: World) {
     let leading = Arc::new(AtomicUsize::new(0));
     let most = Arc::new(AtomicUsize::new(0));
     let candidate = |identity: &str, stop: CancellationToken| {

@@ -32,7 +32,7 @@ pub(crate) async fn a_pod_is_placed_runs_and_is_gone_when_deleted(world: World) 
         .await;
 }
 
-pub(crate) async fn a_pod_ends_as_its_command_says(world: World) {
+pub(crate) async fn a_pod_phase_follows_the_exit_code(world: World) {
     for (name, script, expected) in
         [("good", "sleep 1", "Succeeded"), ("bad", "sleep 1; exit 3", "Failed")]
     {
@@ -47,9 +47,9 @@ pub(crate) async fn a_pod_ends_as_its_command_says(world: World) {
     assert_eq!(state.map(|it| it.exit_code), Some(3));
 }
 
-pub(crate) async fn a_pod_that_fits_nowhere_says_why_and_is_placed_when_it_fits(world: World) {
+pub(crate) async fn an_unschedulable_pod_is_reported_and_retried(world: World) {
     let spec = json!({
-        "nodeSelector": { "room": "yes" },
+        "nodeSelector": { "selected": "yes" },
         "containers": [{ "name": "c", "image": "demo" }],
     });
     run(&world, "choosy", spec).await;
@@ -66,7 +66,7 @@ pub(crate) async fn a_pod_that_fits_nowhere_says_why_and_is_placed_when_it_fits(
     };
     world.until("unschedulable", is_unschedulable).await;
     let nodes: Api<Node> = Api::all(world.client.clone());
-    let patch = Patch::Merge(json!({ "metadata": { "labels": { "room": "yes" } } }));
+    let patch = Patch::Merge(json!({ "metadata": { "labels": { "selected": "yes" } } }));
     nodes.patch("node-2", &PatchParams::default(), &patch).await.expect("labelled");
     world.until("ready", || async { is_ready(&world.get::<Pod>("choosy").await) }).await;
     let node = world.get::<Pod>("choosy").await.spec.and_then(|spec| spec.node_name);

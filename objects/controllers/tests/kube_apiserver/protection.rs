@@ -60,7 +60,7 @@ pub(crate) async fn a_claim_stays_until_the_last_pod_that_uses_it_is_gone(world:
     let params = DeleteParams::default();
     claims.delete("data", &params).await.expect("the object exists");
     pods.delete("one", &params).await.expect("the object exists");
-    world.until("one pod goes", || async { world.list::<Pod>().await.len() == 1 }).await;
+    world.until("one pod is deleted", || async { world.list::<Pod>().await.len() == 1 }).await;
     // Once the controller has restored the finalizer of a later claim, it has also processed the
     // pod deletion.
     claim(&world, "later", None).await;
@@ -73,7 +73,7 @@ pub(crate) async fn a_claim_stays_until_the_last_pod_that_uses_it_is_gone(world:
         .await;
     assert!(!is_gone(&world, "data").await, "the other pod uses it");
     pods.delete("two", &params).await.expect("the object exists");
-    world.until("the claim goes", || is_gone(&world, "data")).await;
+    world.until("the claim is deleted", || is_gone(&world, "data")).await;
 }
 
 fn no_finalizers() -> Patch<Value> {
@@ -104,7 +104,7 @@ pub(crate) async fn a_volume_stays_while_it_is_bound(world: World) {
     let claims = world.api::<PersistentVolumeClaim>();
     claims.delete("data", &DeleteParams::default()).await.expect("the object exists");
     world
-        .until("the volume goes", || async {
+        .until("the volume is deleted", || async {
             volumes.get_opt(&name).await.expect("the request succeeds").is_none()
         })
         .await;
@@ -133,7 +133,7 @@ pub(crate) async fn an_attributes_class_stays_while_a_claim_names_it(world: Worl
     assert_eq!(held.finalizers(), ["kubernetes.io/vac-protection"]);
     claims.delete("data", &DeleteParams::default()).await.expect("the object exists");
     world
-        .until("the class goes", || async {
+        .until("the class is deleted", || async {
             classes.get_opt(&name).await.expect("the request succeeds").is_none()
         })
         .await;

@@ -29,7 +29,7 @@ fn condition(deployment: &Deployment, type_: &str) -> (String, String, String) {
     (text(found.status), text(found.reason), text(found.message))
 }
 
-pub(crate) async fn a_deployment_makes_its_pods_and_scales(world: World) {
+pub(crate) async fn a_deployment_creates_its_pods_and_scales(world: World) {
     world.deploy(3, Value::Null).await;
     world.rolled_out().await;
     assert_eq!(world.active_pods().await.len(), 3);
@@ -65,7 +65,7 @@ pub(crate) async fn a_deployment_makes_its_pods_and_scales(world: World) {
         .await;
 }
 
-pub(crate) async fn a_rolling_update_keeps_its_promise_and_is_undone(world: World) {
+pub(crate) async fn a_rolling_update_stays_in_bounds_and_rolls_back(world: World) {
     world.deploy(5, rolling(json!(2), json!(1))).await;
     world.rolled_out().await;
     let watch = world.watch_pods(|pods| {
@@ -122,7 +122,7 @@ pub(crate) async fn a_paused_deployment_waits(world: World) {
             async move { condition(&world.get("web").await, "Progressing").1 == reason }
         }
     };
-    world.until("the pause is shown", is("DeploymentPaused")).await;
+    world.until("the pause is reported", is("DeploymentPaused")).await;
     world.patch::<Deployment>("web", json!({"spec": {"replicas": 3}})).await;
     world.until("it scales", || async { world.active_pods().await.len() == 3 }).await;
     assert_eq!(world.replica_sets().await.len(), 1, "a paused Deployment does not roll");
@@ -177,7 +177,7 @@ pub(crate) async fn pods_are_adopted_and_released_by_their_labels(world: World) 
         .await;
 }
 
-pub(crate) async fn a_refused_template_is_told_in_the_conditions(world: World) {
+pub(crate) async fn a_rejected_pod_is_reported_in_the_conditions(world: World) {
     let quota = json!({"metadata": {"name": "none"}, "spec": {"hard": {"pods": "0"}}});
     world.create_object::<k8s_openapi::api::core::v1::ResourceQuota>(quota).await;
     // Set the quota's status directly instead of relying on the quota controller.
@@ -187,7 +187,7 @@ pub(crate) async fn a_refused_template_is_told_in_the_conditions(world: World) {
     api.patch_status("none", &params, &kube::api::Patch::Merge(status)).await.expect("a status");
     world.deploy(2, Value::Null).await;
     world
-        .until("the failure is shown", || async {
+        .until("the failure is reported", || async {
             let failure = condition(&world.get("web").await, "ReplicaFailure");
             failure.1 == "FailedCreate" && failure.2.contains("exceeded quota: none")
         })

@@ -51,7 +51,7 @@ pub(crate) async fn a_service_lists_the_pods_that_serve_it(world: World) {
     let slice = world.list::<EndpointSlice>().await.remove(0);
     assert_eq!(slice.ports.clone().unwrap_or_default()[0].port, Some(8080));
     world
-        .until("the older form shows them", || async {
+        .until("the Endpoints list the pods", || async {
             let endpoints = world.api::<Endpoints>().get_opt("web").await.expect("a response");
             let subsets = endpoints.and_then(|e| e.subsets).unwrap_or_default();
             subsets.iter().flat_map(|s| s.addresses.iter().flatten()).count() == 2
@@ -60,14 +60,14 @@ pub(crate) async fn a_service_lists_the_pods_that_serve_it(world: World) {
     let api = world.api::<Service>();
     api.delete("web", &DeleteParams::default()).await.expect("the object exists");
     world
-        .until("they go with the service", || async {
+        .until("they are deleted with the Service", || async {
             world.list::<EndpointSlice>().await.is_empty()
                 && world.list::<Endpoints>().await.is_empty()
         })
         .await;
 }
 
-pub(crate) async fn a_namespace_begins_with_an_account_and_the_authority(world: World) {
+pub(crate) async fn a_namespace_gets_a_default_account_and_the_root_ca(world: World) {
     let there = || async {
         let account = world.api::<ServiceAccount>().get_opt("default").await.expect("a response");
         let authority = world.api::<ConfigMap>().get_opt("kube-root-ca.crt").await;

@@ -92,7 +92,7 @@ fn added_kinds_can_use_the_shared_meta_types() {
     assert!(schema.kind("shop.example.com", "v1", "DeleteOptions").is_some());
     assert!(schema.kind("", "v1", "Pod").is_none() && schema.resources().is_empty());
     assert_eq!(
-        parse_with_shared_types("type shop/v1.Order x\n a strang 1").expect_err("refused").line,
+        parse_with_shared_types("type shop/v1.Order x\n a strang 1").expect_err("a typo").line,
         2
     );
 }

@@ -55,12 +55,12 @@ pub(super) fn group_version_paths<'facts>(
 /// Returns the group version as it appears in operation IDs: `AppsV1`, `CoreV1`,
 /// `FlowcontrolApiserverV1`.
 fn operation_id_stem(group: &str, version: &str) -> String {
-    let group = group.trim_end_matches(".k8s.io").split('.').map(capitalised).collect::<String>();
+    let group = group.trim_end_matches(".k8s.io").split('.').map(capitalize).collect::<String>();
     let group = if group.is_empty() { "Core".to_owned() } else { group };
-    group + &capitalised(version)
+    group + &capitalize(version)
 }
 
-fn capitalised(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }
@@ -139,7 +139,7 @@ impl Paths<'_, '_> {
     fn subresource(&mut self, one: &str, id_stem: &str, sub: &SubresourceFacts) {
         let kind = gvk(&sub.group, &sub.version, &sub.kind);
         let path = format!("{one}/{}", sub.name);
-        let id_stem = format!("{id_stem}{}", capitalised(&sub.name));
+        let id_stem = format!("{id_stem}{}", capitalize(&sub.name));
         if sub.kind.ends_with("Options") {
             self.add_connect_paths(&path, &id_stem, &kind, sub);
             return;
@@ -161,7 +161,7 @@ impl Paths<'_, '_> {
 
     /// Adds the query parameters of a subresource that has its own options kind, such as logs.
     fn read_options(&mut self, resource: &ResourceFacts, path: &str, sub: &SubresourceFacts) {
-        let kind = format!("{}{}Options", resource.kind, capitalised(&sub.name));
+        let kind = format!("{}{}Options", resource.kind, capitalize(&sub.name));
         if kind == sub.kind {
             return;
         }
@@ -182,7 +182,7 @@ impl Paths<'_, '_> {
         let variants = [(path.to_owned(), ""), (format!("{path}/{{path}}"), "WithPath")];
         for (path, ending) in variants.into_iter().take(if proxy { 2 } else { 1 }) {
             for method in methods {
-                let id = format!("connect{}{}{id_stem}{ending}", self.id_stem, capitalised(method));
+                let id = format!("connect{}{}{id_stem}{ending}", self.id_stem, capitalize(method));
                 let response = json!({"type": "string"});
                 let schemas = OperationSchemas { request: None, response, is_custom: false };
                 self.add(

@@ -374,14 +374,14 @@ fn check_alternatives(
     old: Option<OldValue<'_>>,
 ) -> ValidationOutcome {
     let mut outcome = ValidationOutcome { passes: 1, ..ValidationOutcome::default() };
-    let words = |words: &str| {
-        let detail = format!("{} must {words}", values::quote::quoted(&at.text()));
+    let violation = |rule: &str| {
+        let detail = format!("{} must {rule}", values::quote::quoted(&at.text()));
         Some(Fault::invalid(&SchemaPath::Root(""), "", detail))
     };
     if !limits.any_of.is_empty() {
         let (valid, best) = try_each(&limits.any_of, at, value, old, true);
         if valid == 0 {
-            outcome.add(words("validate at least one schema (anyOf)"));
+            outcome.add(violation("validate at least one schema (anyOf)"));
         }
         outcome.merge(best);
     }
@@ -392,7 +392,7 @@ fn check_alternatives(
             valid => format!("Found {valid} valid alternatives"),
         };
         if valid != 1 {
-            outcome.add(words(&format!("validate one and only one schema (oneOf). {found}")));
+            outcome.add(violation(&format!("validate one and only one schema (oneOf). {found}")));
         }
         if valid < 2 {
             outcome.merge(best);
@@ -404,13 +404,13 @@ fn check_alternatives(
         all.into_iter().for_each(|one| outcome.merge(one));
         if valid != limits.all_of.len() {
             let none = if valid == 0 { ". None validated" } else { "" };
-            outcome.add(words(&format!("validate all the schemas (allOf){none}")));
+            outcome.add(violation(&format!("validate all the schemas (allOf){none}")));
         }
     }
     if let Some(not) = &limits.not
         && not.check(at, value, old).faults.is_empty()
     {
-        outcome.add(words("not validate the schema (not)"));
+        outcome.add(violation("not validate the schema (not)"));
     }
     outcome
 }

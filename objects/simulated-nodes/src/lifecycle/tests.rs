@@ -74,8 +74,8 @@ impl TestPod {
         {
             let state = it.state.unwrap();
             let exit = state.terminated.map(|it| format!("exit{}", it.exit_code));
-            let word = exit.or(state.waiting.and_then(|it| it.reason));
-            line += &format!(" {}/{}", word.as_deref().unwrap_or("up"), it.restart_count);
+            let label = exit.or(state.waiting.and_then(|it| it.reason));
+            line += &format!(" {}/{}", label.as_deref().unwrap_or("up"), it.restart_count);
         }
         line
     }

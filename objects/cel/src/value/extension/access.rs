@@ -82,7 +82,7 @@ pub(crate) enum Stage {
 impl fmt::Debug for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Access")
-            .field("question", &self.attributes)
+            .field("attributes", &self.attributes)
             .field("stage", &self.stage)
             .finish()
     }

@@ -27,7 +27,7 @@ impl Url {
 ///
 /// *Errors*: Go's error message.
 pub(crate) fn parse(text: &str) -> Result<Url, String> {
-    let fail = |why: String| format!("parse {}: {why}", quoted(text));
+    let fail = |cause: String| format!("parse {}: {cause}", quoted(text));
     if text.bytes().any(|byte| byte < b' ' || byte == 0x7f) {
         return Err(fail("net/url: invalid control character in URL".to_owned()));
     }

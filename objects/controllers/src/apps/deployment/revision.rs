@@ -108,13 +108,13 @@ pub(super) fn hash(template: &PodTemplateSpec, collisions: Option<i32>) -> Strin
     let mut hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
     });
-    let mut word = String::new();
+    let mut letters = String::new();
     for _ in 0..9 {
         let letter = hash % LETTERS.len() as u64;
-        word.push(char::from(LETTERS[usize::try_from(letter).expect("below 27")]));
+        letters.push(char::from(LETTERS[usize::try_from(letter).expect("below 27")]));
         hash /= LETTERS.len() as u64;
     }
-    word
+    letters
 }
 
 /// Returns the annotations that the new set should have: the Deployment's annotations and, unless

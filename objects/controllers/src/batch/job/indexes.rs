@@ -53,16 +53,14 @@ impl IndexSet {
 
     /// Returns the number of indexes that are in both sets.
     pub(super) fn intersection_len(&self, other: &Self) -> i32 {
-        let (mut mine, mut theirs) =
-            (self.ranges.iter().peekable(), other.ranges.iter().peekable());
+        let (mut left, mut right) = (self.ranges.iter().peekable(), other.ranges.iter().peekable());
         let mut shared = 0;
-        while let (Some((a_first, a_last)), Some((b_first, b_last))) = (mine.peek(), theirs.peek())
-        {
+        while let (Some((a_first, a_last)), Some((b_first, b_last))) = (left.peek(), right.peek()) {
             shared += (a_last.min(b_last) - a_first.max(b_first) + 1).max(0);
             if a_last < b_last {
-                mine.next();
+                left.next();
             } else {
-                theirs.next();
+                right.next();
             }
         }
         shared

@@ -9,7 +9,7 @@ use kube::api::PropagationPolicy;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OwnerState {
     /// The owner exists and is not waiting for its dependents to be deleted.
-    Solid,
+    Live,
     /// The owner is in foreground deletion and waits for its dependents to be deleted.
     Waiting,
     /// The owner does not exist.
@@ -18,7 +18,7 @@ pub(super) enum OwnerState {
 
 /// The action that the garbage collector takes on an object.
 #[derive(Debug, PartialEq)]
-pub(super) enum GarbageVerdict {
+pub(super) enum GarbageDecision {
     /// Leave the object unchanged.
     Keep,
     /// Keep the object, but remove its references to the owners with these UIDs.
@@ -36,23 +36,26 @@ pub(super) fn decide(
     owners: &[OwnerState],
     in_cycle: bool,
     has_dependents: bool,
-) -> GarbageVerdict {
+) -> GarbageDecision {
     let is = |owner: OwnerState| owners.contains(&owner);
     if owners.is_empty() {
-        return GarbageVerdict::Keep;
+        return GarbageDecision::Keep;
     }
-    if is(OwnerState::Solid) {
+    if is(OwnerState::Live) {
         let pairs = object.owners.iter().zip(owners);
-        let leaving = pairs.filter(|(_, owner)| **owner != OwnerState::Solid);
+        let leaving = pairs.filter(|(_, owner)| **owner != OwnerState::Live);
         let leaving: Vec<_> = leaving.map(|(reference, _)| reference.uid.clone()).collect();
         return if leaving.is_empty() {
-            GarbageVerdict::Keep
+            GarbageDecision::Keep
         } else {
-            GarbageVerdict::Drop(leaving)
+            GarbageDecision::Drop(leaving)
         };
     }
     if is(OwnerState::Waiting) && has_dependents {
-        return GarbageVerdict::Delete { policy: PropagationPolicy::Foreground, unblock: in_cycle };
+        return GarbageDecision::Delete {
+            policy: PropagationPolicy::Foreground,
+            unblock: in_cycle,
+        };
     }
     let has_finalizer = |finalizer| object.finalizers.iter().any(|f| f == finalizer);
     let policy = if has_finalizer(super::graph::ORPHAN) {
@@ -62,7 +65,7 @@ pub(super) fn decide(
     } else {
         PropagationPolicy::Background
     };
-    GarbageVerdict::Delete { policy, unblock: false }
+    GarbageDecision::Delete { policy, unblock: false }
 }
 
 #[cfg(test)]
@@ -83,21 +86,21 @@ mod tests {
         ObservedObject::new(&resource, &meta).expect("a uid")
     }
 
-    fn delete(policy: PropagationPolicy, unblock: bool) -> GarbageVerdict {
-        GarbageVerdict::Delete { policy, unblock }
+    fn delete(policy: PropagationPolicy, unblock: bool) -> GarbageDecision {
+        GarbageDecision::Delete { policy, unblock }
     }
 
     #[test]
     fn object_with_a_live_owner_is_kept_and_loses_its_other_owner_references() {
         let plain = object(&[]);
         assert_eq!(
-            decide(&plain, &[OwnerState::Solid, OwnerState::Solid], false, false),
-            GarbageVerdict::Keep
+            decide(&plain, &[OwnerState::Live, OwnerState::Live], false, false),
+            GarbageDecision::Keep
         );
-        let dropped = decide(&plain, &[OwnerState::Solid, OwnerState::Gone], false, false);
-        assert_eq!(dropped, GarbageVerdict::Drop(vec!["b".into()]));
-        let dropped = decide(&plain, &[OwnerState::Waiting, OwnerState::Solid], false, true);
-        assert_eq!(dropped, GarbageVerdict::Drop(vec!["a".into()]));
+        let dropped = decide(&plain, &[OwnerState::Live, OwnerState::Gone], false, false);
+        assert_eq!(dropped, GarbageDecision::Drop(vec!["b".into()]));
+        let dropped = decide(&plain, &[OwnerState::Waiting, OwnerState::Live], false, true);
+        assert_eq!(dropped, GarbageDecision::Drop(vec!["a".into()]));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPoli
 use serde_json::{Value, json};
 
 use super::Collector;
-use super::decision::{GarbageVerdict, OwnerState, decide};
+use super::decision::{GarbageDecision, OwnerState, decide};
 use super::graph::{FOREGROUND, ORPHAN, ObservedObject};
 use crate::pod_control::CALLS_MAX;
 
@@ -44,15 +44,15 @@ impl Collector {
         let dependents = self.graph.lock().dependents_of(uid);
         let in_cycle = dependents.iter().any(|d| d.waits_for_dependents());
         match decide(&object, &owners, in_cycle, !dependents.is_empty()) {
-            GarbageVerdict::Keep => Ok(unseen.then_some(UNSEEN_OWNER_RECHECK)),
-            GarbageVerdict::Drop(owners) => self.drop_owners(&object, &owners).await,
-            GarbageVerdict::Delete { policy, unblock } => {
+            GarbageDecision::Keep => Ok(unseen.then_some(UNSEEN_OWNER_RECHECK)),
+            GarbageDecision::Drop(owners) => self.drop_owners(&object, &owners).await,
+            GarbageDecision::Delete { policy, unblock } => {
                 self.delete(&object, policy, unblock).await
             }
         }
     }
 
-    /// Returns the state of an owner, and whether the state was known without asking the server.
+    /// Returns the state of an owner, and whether the state was known without an API request.
     async fn look_up_owner(
         &self,
         object: &ObservedObject,
@@ -67,7 +67,7 @@ impl Collector {
             // A cluster-scoped object names a namespaced owner. The owner's namespace is unknown,
             // so keep the object.
             self.warn_invalid_namespace(object, reference);
-            return Ok((OwnerState::Solid, true));
+            return Ok((OwnerState::Live, true));
         }
         let namespace = if resource.namespaced { object.namespace.as_str() } else { "" };
         let seen = self.graph.lock().get(&reference.uid);
@@ -210,5 +210,5 @@ impl Collector {
 }
 
 fn owner_state(owner: &ObservedObject) -> OwnerState {
-    if owner.waits_for_dependents() { OwnerState::Waiting } else { OwnerState::Solid }
+    if owner.waits_for_dependents() { OwnerState::Waiting } else { OwnerState::Live }
 }

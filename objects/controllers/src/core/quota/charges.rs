@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn recount_does_not_drop_recent_charges() {
-        // Each row has the reported usage, the counted usage, the recent charges, and the expected
+        // Each case has the reported usage, the counted usage, the recent charges, and the expected
         // new usage.
         let table = [(5, 3, 0, 3), (5, 3, 1, 4), (5, 3, 2, 5), (5, 3, 9, 5), (3, 5, 1, 5)];
         for (reported, counted, recent, wanted) in table {

@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn lost_nodes_are_evicted_at_the_rate_of_their_zone() {
-        // Each row has the numbers of ready and lost nodes, and how many are tainted within five
+        // Each case has the numbers of ready and lost nodes, and how many are tainted within five
         // minutes.
         let table = [
             ("one of many", 9, 1, 1),

@@ -49,7 +49,7 @@ pub(super) fn is_based_on_scale(spec: &PodDisruptionBudgetSpec) -> bool {
 
 /// Computes the required counts from `count`, which is the number of pods, or of replicas for a
 /// budget that is based on scale.
-pub(super) fn numbers(
+pub(super) fn counts(
     spec: &PodDisruptionBudgetSpec,
     count: i32,
 ) -> Result<BudgetPodCounts, InvalidPercentage> {
@@ -120,7 +120,7 @@ impl DisruptedPods {
 /// Computes the status of a budget for these pods.
 pub(super) fn status(
     budget: &PodDisruptionBudget,
-    numbers: BudgetPodCounts,
+    counts: BudgetPodCounts,
     pods: &[Arc<Pod>],
     disrupted: &DisruptedPods,
     now: Timestamp,
@@ -132,10 +132,10 @@ pub(super) fn status(
             && pods::is_ready(pod)
     };
     let healthy = i32::try_from(pods.iter().filter(is_healthy).count()).unwrap_or(i32::MAX);
-    let spare = healthy.saturating_sub(numbers.desired_healthy).max(0);
+    let spare = healthy.saturating_sub(counts.desired_healthy).max(0);
     // A budget that expects no pods allows no disruptions, because its first pods may appear before
     // its next status update.
-    let allowed = if numbers.expected > 0 { spare } else { 0 };
+    let allowed = if counts.expected > 0 { spare } else { 0 };
     let generation = budget.metadata.generation;
     let (status, reason) = match allowed {
         0 => ("False", "InsufficientPods"),
@@ -152,10 +152,10 @@ pub(super) fn status(
     PodDisruptionBudgetStatus {
         conditions: Some(with_condition(budget, condition)),
         current_healthy: Some(healthy),
-        desired_healthy: Some(numbers.desired_healthy),
+        desired_healthy: Some(counts.desired_healthy),
         disrupted_pods: Some(disrupted.waiting.clone()).filter(|pods| !pods.is_empty()),
         disruptions_allowed: Some(allowed),
-        expected_pods: Some(numbers.expected),
+        expected_pods: Some(counts.expected),
         observed_generation: generation,
     }
 }
@@ -241,7 +241,7 @@ mod tests {
         ];
         for (spec, count, expected) in table {
             let of_spec = serde_json::from_value(spec.clone()).expect("a spec");
-            let found = numbers(&of_spec, count).map(|n| (n.expected, n.desired_healthy));
+            let found = counts(&of_spec, count).map(|n| (n.expected, n.desired_healthy));
             let found = found.map_err(|error| error.to_string());
             assert_eq!(found, expected, "{spec}");
             let by_scale = spec["minAvailable"].is_string() || !spec["maxUnavailable"].is_null();
@@ -254,8 +254,8 @@ mod tests {
         let spared = |pods: &[(&str, &str)], expected: i32| {
             let budget = budget(json!({"minAvailable": 1}), Value::Null);
             let pods: Vec<_> = pods.iter().map(|(name, how)| pod(name, how)).collect();
-            let numbers = BudgetPodCounts { expected, desired_healthy: 1 };
-            let status = status(&budget, numbers, &pods, &DisruptedPods::default(), now());
+            let counts = BudgetPodCounts { expected, desired_healthy: 1 };
+            let status = status(&budget, counts, &pods, &DisruptedPods::default(), now());
             let reason = status.conditions.expect("a condition").remove(0).reason;
             (status.current_healthy, status.disruptions_allowed, reason)
         };
@@ -278,8 +278,8 @@ mod tests {
         let disrupted = DisruptedPods::classify(&budget, &pods, now());
         assert_eq!(disrupted.overdue, [pods[1].clone()]);
         assert_eq!(disrupted.recheck_delay(now()).expect("a time").as_secs(), 60);
-        let numbers = BudgetPodCounts { expected: 4, desired_healthy: 1 };
-        let status = status(&budget, numbers, &pods, &disrupted, now());
+        let counts = BudgetPodCounts { expected: 4, desired_healthy: 1 };
+        let status = status(&budget, counts, &pods, &disrupted, now());
         assert_eq!(status.current_healthy, Some(2), "b, which was not deleted, and d");
         let left = status.disrupted_pods.expect("one eviction is pending");
         assert_eq!(left.into_keys().collect::<Vec<_>>(), ["a"]);
@@ -288,13 +288,13 @@ mod tests {
     #[test]
     fn status_is_stable_when_recomputed_and_allows_no_disruptions_after_a_failure() {
         let pods = [pod("a", "ready"), pod("b", "ready")];
-        let numbers = BudgetPodCounts { expected: 2, desired_healthy: 1 };
+        let counts = BudgetPodCounts { expected: 2, desired_healthy: 1 };
         let mut budget = budget(json!({"minAvailable": 1}), Value::Null);
         let none = DisruptedPods::default();
-        let first = status(&budget, numbers, &pods, &none, now());
+        let first = status(&budget, counts, &pods, &none, now());
         budget.status = Some(first.clone());
         let later = now() + SignedDuration::from_secs(60);
-        assert_eq!(status(&budget, numbers, &pods, &none, later), first);
+        assert_eq!(status(&budget, counts, &pods, &none, later), first);
         let failed = failed_status(&budget, "no scale".to_owned(), later);
         assert_eq!((failed.disruptions_allowed, failed.current_healthy), (Some(0), Some(2)));
         let condition = &failed.conditions.expect("a condition")[0];

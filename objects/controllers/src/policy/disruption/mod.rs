@@ -135,8 +135,8 @@ impl Disruption {
             self.recorder.normal(&*budget, "NoPods", "No matching pods found");
         }
         let now = self.clock.now();
-        let numbers = match self.numbers(&budget, &pods).await {
-            Ok(numbers) => numbers,
+        let counts = match self.counts(&budget, &pods).await {
+            Ok(counts) => counts,
             Err(error) => return self.fail(&budget, error, now).await,
         };
         let disrupted = DisruptedPods::classify(&budget, &pods, now);
@@ -144,12 +144,12 @@ impl Disruption {
             let message = format!("Pod was expected by PDB {key} to be deleted but it wasn't");
             self.recorder.warning(&**pod, "NotDeleted", message);
         }
-        let status = budget::status(&budget, numbers, &pods, &disrupted, now);
+        let status = budget::status(&budget, counts, &pods, &disrupted, now);
         self.write_status(&budget, status).await?;
         Ok(disrupted.recheck_delay(now))
     }
 
-    async fn numbers(
+    async fn counts(
         &self,
         budget: &PodDisruptionBudget,
         pods: &[Arc<Pod>],
@@ -171,7 +171,7 @@ impl Disruption {
         } else {
             i32::try_from(pods.len()).unwrap_or(i32::MAX)
         };
-        budget::numbers(&spec, count).map_err(|error| Error::Object(error.to_string()))
+        budget::counts(&spec, count).map_err(|error| Error::Object(error.to_string()))
     }
 
     /// Reports the error and forbids evictions until the budget's counts can be computed again.

@@ -166,7 +166,7 @@ mod tests {
             ("it runs", json!({}), [both; 2]),
             ("it has no node yet", json!({"spec": {"nodeName": null}}), [in_use; 2]),
             ("it succeeded", json!({"status": {"phase": "Succeeded"}}), [protected; 2]),
-            ("it is asked to end", json!({"metadata": left(30)}), [both; 2]),
+            ("the pod is terminating", json!({"metadata": left(30)}), [both; 2]),
             (
                 "its containers have ended",
                 json!({"metadata": left(30), "status": {"containerStatuses": ended}}),
