@@ -1,6 +1,6 @@
 //! Tests of a CRD with a conversion webhook, which converts `size` in v1 to `count` in v2.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api_base::calls::testing::{HttpsServer, Reply};
 use api_storage::cache::WatchEvent;
@@ -39,8 +39,12 @@ fn handle_conversion(_target: &str, body: Bytes) -> Reply {
 }
 
 async fn with_webhook() -> (Server, HttpsServer) {
+    with_handler(handle_conversion).await
+}
+
+async fn with_handler(handler: fn(&str, Bytes) -> Reply) -> (Server, HttpsServer) {
     let (_, server) = start_with_default_namespace().await;
-    let webhook = HttpsServer::start("localhost", handle_conversion).await;
+    let webhook = HttpsServer::start("localhost", handler).await;
     let mut tabs = definition("tabs", "Tab");
     let schema = json!({"type": "object", "properties": {"count": {"type": "integer"}}});
     let v2 = json!({"name": "v2", "served": true, "schema": {"openAPIV3Schema": schema}});
@@ -81,6 +85,35 @@ async fn create_fails_if_the_conversion_webhook_changes_the_name() {
                   have the same name: a != other";
     assert_eq!(rejection.expect_err("renamed").message, expected);
     assert_eq!(server.get(&format!("{V1} a")).await.expect_err("not stored").code, 404);
+}
+
+#[tokio::test]
+async fn stored_patch_is_not_repeated_if_converting_the_response_fails() {
+    // The patched object is converted to v1 once for the store, and once more for the response.
+    static CALLS: AtomicUsize = AtomicUsize::new(0);
+    let (server, _webhook) = with_handler(|target, body| {
+        let review: Value = serde_json::from_slice(&body).expect("JSON");
+        let is_patched = review["request"]["objects"][0]["count"].as_i64() == Some(7);
+        if is_patched && CALLS.fetch_add(1, Ordering::SeqCst) == 1 {
+            return Reply::Json("{}".to_owned());
+        }
+        handle_conversion(target, body)
+    })
+    .await;
+    server.create(V2, json!({"metadata": {"name": "a"}, "count": 2})).await.expect("valid");
+    // Only a write that starts from the cache is repeated after an error.
+    let target = server.target(V2);
+    let cache = server.registry.cache(&target.resource);
+    let cached = async {
+        while cache.peek(Some("default"), "a").is_none() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, cached).await.expect("the cache fills");
+    let patched = server.merge(&format!("{V2} a"), json!({"count": 7})).await;
+    assert_eq!(patched.expect_err("the patch ran once").code, 500);
+    let stored = server.get(&format!("{V1} a")).await.expect("stored");
+    assert_eq!(stored["size"].as_i64(), Some(7));
 }
 
 #[tokio::test]
