@@ -107,7 +107,7 @@ pub(crate) fn object(
         Status::bad_request(format!(
             "the object provided is unrecognized (must be of type {}): {reason} ({})",
             wanted.kind,
-            summary(bytes)
+            decode::body_summary(bytes)
         ))
     };
     let (value, mut findings) = match media {
@@ -257,21 +257,6 @@ fn set_type_meta(value: &mut Value, wanted: &BodyType) {
     if let Value::Object(map) = value {
         map.insert("kind".to_owned(), wanted.kind.into());
         map.insert("apiVersion".to_owned(), api_version(wanted.group, wanted.version).into());
-    }
-}
-
-/// Formats the beginning of a body for error messages.
-fn summary(bytes: &[u8]) -> String {
-    const SUMMARY_BYTES_MAX: usize = 30;
-    let prefix = &bytes[..bytes.len().min(SUMMARY_BYTES_MAX)];
-    let more = if bytes.len() > SUMMARY_BYTES_MAX { " ..." } else { "" };
-    match prefix.first() {
-        None => "<empty>".to_owned(),
-        Some(b'{') => format!("{}{more}", String::from_utf8_lossy(prefix)),
-        Some(_) => {
-            let hex: String = prefix.iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("{hex}{more}")
-        }
     }
 }
 
