@@ -319,4 +319,25 @@ mod tests {
         publish(&[new]).await;
         assert!(!accepts(&old_token) && accepts(&new_token));
     }
+
+    #[tokio::test]
+    async fn a_missing_key_file_does_not_stop_the_other_files_from_reloading() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let [own, deleted, changed] = ["own", "deleted", "changed"].map(|name| {
+            let path = folder.path().join(name);
+            std::fs::write(&path, key()).expect("written");
+            path
+        });
+        let keys = vec![deleted.clone(), changed.clone()];
+        let options = TokenOptions { keys, ..TokenOptions::default() };
+        let issuer = Issuer::open(options, &own).expect("keys");
+        std::fs::remove_file(deleted).expect("removed");
+        std::fs::write(changed, key() + &key()).expect("written");
+        let began = std::time::Instant::now();
+        let mut pulse = tokio::time::interval(std::time::Duration::from_millis(50));
+        while issuer.keys.current().verifying.len() != 4 {
+            assert!(began.elapsed().as_secs() < 30, "the changed file is not reloaded");
+            pulse.tick().await;
+        }
+    }
 }

@@ -198,4 +198,16 @@ mod tests {
         })
         .await;
     }
+
+    #[tokio::test]
+    async fn the_key_of_the_folders_ca_is_watched_even_if_a_flag_names_that_ca() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let files = pki::pair_files(folder.path(), "ca");
+        let ca = rcgen::generate_simple_self_signed(Vec::new()).expect("generated");
+        std::fs::write(&files.certificate, ca.cert.pem()).expect("written");
+        let cas = follow_cas(folder.path(), Some("ca"), Some(files.certificate)).expect("loaded");
+        let before = cas.current();
+        std::fs::write(files.key, "a key").expect("written");
+        wait_until("the CAs are reloaded", || !Arc::ptr_eq(&before, &cas.current())).await;
+    }
 }
