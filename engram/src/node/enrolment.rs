@@ -59,7 +59,7 @@ impl Enrolment {
             Self::Token(endpoint, token) => (endpoint, Some(token)),
             Self::Administrator(path, pod_range) => {
                 let admin = ClusterAdmin::open(&path).await?;
-                if stored_endpoint(host).is_ok_and(|it| it.ca_data != admin.endpoint.ca_data)
+                if stored_endpoint(host).is_ok_and(|it| !shares_ca(&it, &admin.endpoint))
                     && Path::new(&pem).exists()
                 {
                     bail!("the node belongs to another cluster: remove {}", host.path("pki"));
@@ -110,6 +110,17 @@ fn stored_endpoint(host: &NodeHost) -> Result<ClusterEndpoint> {
     let text = std::fs::read_to_string(host.path(KUBECONFIG)).unwrap_or_default();
     ClusterEndpoint::from_kubeconfig(&text)
         .with_context(|| format!("{} is invalid; {}", host.path(KUBECONFIG), rejoin_advice(host)))
+}
+
+/// Returns whether two endpoints trust a common CA. The CA file of a cluster gains and loses
+/// certificates while its CA is replaced, so equal files cannot be required.
+fn shares_ca(first: &ClusterEndpoint, second: &ClusterEndpoint) -> bool {
+    let read_cas = |endpoint: &ClusterEndpoint| {
+        let text = endpoint.ca_pem().unwrap_or_default();
+        credentials::pem::certificates(&text).unwrap_or_default()
+    };
+    let others = read_cas(second);
+    first.ca_data == second.ca_data || read_cas(first).iter().any(|ca| others.contains(ca))
 }
 
 fn rejoin_advice(host: &NodeHost) -> String {
@@ -177,4 +188,25 @@ async fn reject_name(host: &NodeHost, api: &ClusterApi) -> Result<()> {
         "another machine is the node {name:?} already: choose another --node-name, or run \
          `kubectl delete node {name}` if that machine is gone"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns an endpoint whose CA file has the given certificates.
+    fn endpoint(certificates: &[&str]) -> ClusterEndpoint {
+        let encode = |der: &&str| credentials::pem::encode("CERTIFICATE", der.as_bytes());
+        let file: String = certificates.iter().map(encode).collect();
+        let armored = credentials::pem::encode("FILE", file.as_bytes());
+        let ca_data = armored.lines().filter(|line| !line.starts_with('-')).collect();
+        ClusterEndpoint { server: String::new(), ca_data }
+    }
+
+    #[test]
+    fn a_node_stays_in_its_cluster_while_the_ca_is_replaced() {
+        assert!(shares_ca(&endpoint(&["old"]), &endpoint(&["old", "new"])));
+        assert!(shares_ca(&endpoint(&["new", "old"]), &endpoint(&["new"])));
+        assert!(!shares_ca(&endpoint(&["old"]), &endpoint(&["other"])));
+    }
 }
