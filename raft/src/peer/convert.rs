@@ -293,7 +293,7 @@ mod tests {
         assert!(append_from_message(append(None, &[0, 1])).is_ok());
         for indexes in [&[6, 7][..], &[5, 7], &[5, 5], &[u64::MAX]] {
             assert!(
-                rejection_message(append(Some(prev), indexes)).contains("follow"),
+                rejection_message(append(Some(prev), indexes)).contains("non-consecutive"),
                 "{indexes:?}"
             );
         }
