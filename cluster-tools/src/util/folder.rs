@@ -4,6 +4,7 @@
 //! <data-dir>/LOCK              held by the running member, or by a tool
 //! <data-dir>/member/state/     the state
 //! <data-dir>/member/raft/      the Raft log, unless --wal-dir is set
+//! <data-dir>/member/unfinished exists while a restore or an import fills the directory
 //! ```
 //!
 //! Must not know: the contents of the state and the log.
@@ -16,6 +17,22 @@ use clap::Args;
 
 use crate::ToolError;
 use crate::catalogue::Id;
+
+/// The name of the file that marks a data directory as incomplete.
+const UNFINISHED: &str = "unfinished";
+
+/// Rejects a data directory whose restore or import has not finished, because its state may look
+/// valid and still lack acknowledged writes.
+pub fn reject_unfinished_restore(data_dir: &Path) -> Result<(), ToolError> {
+    if !data_dir.join("member").join(UNFINISHED).exists() {
+        return Ok(());
+    }
+    Err(ToolError::Damaged(format!(
+        "the restore or import into {} has not finished: if it was interrupted, delete the \
+         directory and run it again",
+        data_dir.display()
+    )))
+}
 
 /// The flags that locate a member's files.
 #[derive(Debug, Args)]
@@ -51,6 +68,7 @@ pub(super) fn lock_directory(
     data_dir: &Path,
     wal_dir: Option<PathBuf>,
 ) -> Result<LockedDirectory, ToolError> {
+    reject_unfinished_restore(data_dir)?;
     let member = data_dir.join("member");
     if !member.join("state").is_dir() {
         let problem = match member.join("snap/db").is_file() {
@@ -91,6 +109,13 @@ impl LockedDirectory {
         let _ = fs::remove_dir(data_dir);
     }
 
+    /// Marks a directory from [`create`] as complete. *Durability*: on return, the mark survives a
+    /// power failure.
+    pub(super) fn finish(&self) -> std::io::Result<()> {
+        fs::remove_file(self.member.join(UNFINISHED))?;
+        File::open(&self.member)?.sync_all()
+    }
+
     pub(super) fn state(&self) -> PathBuf {
         self.member.join("state")
     }
@@ -102,7 +127,8 @@ impl LockedDirectory {
     }
 }
 
-/// Creates and locks a data directory for a new member.
+/// Creates and locks a data directory for a new member. No member starts in the directory before
+/// [`LockedDirectory::finish`].
 ///
 /// *Errors*: the data directory is not empty or the WAL directory exists, with etcdutl's messages.
 pub(super) fn create(
@@ -123,11 +149,29 @@ pub(super) fn create(
         return Err(ToolError::Damaged(format!("wal-dir {display_path:?} exists")));
     }
     let member = data_dir.join("member");
-    for path in [&data_dir.to_owned(), &member, &member.join("state")] {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    }
+    let create_private = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
+    create_private(&member)?;
+    // Order: the marker is durable before the state exists.
+    File::create(member.join(UNFINISHED))?;
+    File::open(&member)?.sync_all()?;
+    create_private(&member.join("state"))?;
     let lock =
         File::options().create(true).truncate(false).write(true).open(data_dir.join("LOCK"))?;
     acquire_lock(&lock, data_dir)?;
     Ok(LockedDirectory { member, wal_dir, _lock: Some(lock) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_directory_is_rejected_until_the_restore_has_finished() {
+        let data_dir = tempfile::tempdir().expect("a folder");
+        let restoring = create(data_dir.path(), None).expect("created");
+        let error = lock_directory(data_dir.path(), None).expect_err("unfinished").to_string();
+        assert!(error.contains("has not finished"), "{error}");
+        restoring.finish().expect("finished");
+        reject_unfinished_restore(data_dir.path()).expect("complete");
+    }
 }

@@ -28,6 +28,7 @@ use store::StorageError;
 use store::engine::Engine;
 
 use self::folder::DataDir;
+pub use self::folder::reject_unfinished_restore;
 use self::print::Format;
 pub use self::take_over::{TakeOver, TakenOver, take_over};
 use crate::{CalledAs, ToolError};

@@ -144,6 +144,7 @@ fn restore(
     let log = RealLogFiles::open(&locked.log())?;
     raft::bind_restored(&log, &restored, plan.seed)
         .map_err(|error| ToolError::Damaged(error.to_string()))?;
+    locked.finish()?;
     let reader = store.reader();
     history.later.print_remarks()?;
     line(format_args!(

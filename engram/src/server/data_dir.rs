@@ -29,10 +29,12 @@ pub(crate) struct DataDir {
 
 impl DataDir {
     /// Creates and locks the data directory. *Errors*: the directory cannot be created, another
-    /// process has locked it, or it belongs to etcd; no data is written in these cases.
+    /// process has locked it, it belongs to etcd, or its restore has not finished; no data is
+    /// written in these cases.
     pub(crate) fn open(path: &Path) -> Result<Self> {
         let display_path = path.display();
         reject_etcd_directory(path)?;
+        cluster_tools::util::reject_unfinished_restore(path)?;
         make_private(path)
             .with_context(|| format!("cannot access data directory {display_path}"))?;
         let lock = lock(path)?;
@@ -182,5 +184,14 @@ mod tests {
         let path = parent.path().join("data");
         fs::write(&path, b"").expect("written");
         assert!(DataDir::open(&path).is_err());
+    }
+
+    #[test]
+    fn data_directory_of_an_interrupted_restore_is_rejected() {
+        let path = tempfile::tempdir().expect("a temporary directory");
+        fs::create_dir_all(path.path().join("member/state")).expect("created");
+        fs::write(path.path().join("member/unfinished"), b"").expect("written");
+        let error = DataDir::open(path.path()).expect_err("unfinished").to_string();
+        assert!(error.contains("delete the directory and run it again"), "{error}");
     }
 }
