@@ -50,7 +50,8 @@ impl Registry {
             Ok(if resource.has_converter() { sent.clone() } else { sent.take() })
         };
         let written = self.run_stages(context, &spec, slot, &mut build).await?;
-        self.write_response(resource, written.expect("a new key is never retried"))
+        let written = written.expect("a new key is never retried");
+        self.write_response(resource, written.read_back(resource).await?)
     }
 
     /// Stores an object under a key that must not exist yet.

@@ -15,9 +15,18 @@ use schema::Value;
 
 use super::admission::{AdmissionAttributes, AdmissionChain, AdmissionOperation};
 use super::request::RequestContext;
+use super::served_resource::ServedResource;
 use super::state::Attempt;
 use super::write::{BuildObject, ObjectSource, UpdatePart, WriteSlot, WriteSpec, WrittenObject};
 use super::{Registry, create, errors, fields, object, prepare, update};
+
+impl WrittenObject {
+    /// Returns the object as a later read would. This step can fail after the write has taken
+    /// effect, so it must stay outside the loops that repeat a write.
+    pub(crate) async fn read_back(self, resource: &ServedResource) -> Result<Self, Status> {
+        Ok(Self { object: resource.read_back(self.object).await?, ..self })
+    }
+}
 
 impl Registry {
     /// Runs the stages of a write. Returns `None` if another writer changed the object first.
@@ -62,8 +71,8 @@ impl Registry {
             self.finish_write(spec, &admission, &new, old, is_stored).await;
             match stored {
                 Ok(Attempt::Done(revision)) => {
-                    let object = resource.read_back(new).await?;
-                    return Ok(Some(WrittenObject { object, revision, created: old.is_none() }));
+                    let created = old.is_none();
+                    return Ok(Some(WrittenObject { object: new, revision, created }));
                 }
                 Ok(Attempt::Retry) => return Ok(None),
                 Err(error) => new = names.retry(resource, &new, error)?,

@@ -86,7 +86,7 @@ impl Registry {
         };
         loop {
             match self.run_stages(context, spec, WriteSlot::Read(&mut write), &mut build).await {
-                Ok(Some(written)) => return Ok(written),
+                Ok(Some(written)) => return written.read_back(resource).await,
                 Ok(None) => {}
                 Err(rejection) => match write.was_stale().await {
                     Ok(true) => {}
