@@ -178,6 +178,10 @@ impl IssuerKeys {
         own_key: &Path,
     ) -> Result<Self, KeyFileError> {
         let path = options.signing_key.as_deref().unwrap_or(own_key);
+        // A file that has become unusable keeps its keys, and does not block the other files.
+        for file in options.keys.iter().filter(|file| *file != path) {
+            reader.check_change(file, |it| read_key_file(it, file, PublicKey::read_all).map(drop));
+        }
         reader.check_change(path, |reader| {
             let Self { signing, verifying } = Self::read(reader, options, path)?;
             let is_verifiable = verifying.iter().any(|key| key.id() == signing.public().id());

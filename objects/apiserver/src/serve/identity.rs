@@ -117,6 +117,7 @@ fn follow_cas(
     own: Option<&'static str>,
     provided: Option<PathBuf>,
 ) -> Result<Arc<Reloading<TrustedCertificates>>, FileError> {
+    let key = own.map(|name| folder.join(format!("{name}.key")));
     let own = own.map(|name| (name, pki::pair_files(folder, name).certificate));
     // A file that a flag names is trusted as it is, even if it is in the folder.
     let own = own.filter(|(_, path)| Some(path) != provided.as_ref());
@@ -126,6 +127,8 @@ fn follow_cas(
         if let Some((name, path)) = &own {
             reader.check_change(path, |reader| pki::check_new_ca(reader, &folder, name));
         }
+        // A new key must replace the value too, because that starts the renewal of certificates.
+        drop(key.as_deref().map(|key| reader.read(key)));
         reader.read_cas(&paths)
     })
 }
