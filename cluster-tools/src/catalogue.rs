@@ -185,6 +185,12 @@ catalogue! {
     EtcdLog "E-CTL-073" 1 "etcd's write-ahead log cannot be imported",
         "The log of etcd's data directory (member/wal) is damaged, lacks files, or does not belong to the database next to it; nothing was written.",
         "Use the data directory of another member, or a snapshot; or start etcd once on a copy of the directory: it reports the same error or repairs the log.";
+    TargetExists "E-CTL-074" 1 "the target directory already has files",
+        "A restore or an import needs an empty data directory and a new --wal-dir; nothing was written.",
+        "Choose other directories, or move the existing ones away.";
+    Unfinished "E-CTL-075" 1 "a data directory is incomplete",
+        "A restore or an import is still writing to the directory, or was interrupted.",
+        "Wait for it, or delete the data directory and its --wal-dir and run the command again.";
     OtherData "E-CTL-080" 1 "the target of the copy holds other data",
         "The target has keys that the source does not have, or another client writes to it.",
         "Copy into an empty cluster, or use --replace to delete keys that the source lacks, or recreate the target with `engram util import`.";

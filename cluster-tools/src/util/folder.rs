@@ -27,11 +27,12 @@ pub fn reject_unfinished_restore(data_dir: &Path) -> Result<(), ToolError> {
     if !data_dir.join("member").join(UNFINISHED).exists() {
         return Ok(());
     }
-    Err(ToolError::Damaged(format!(
+    let text = format!(
         "the restore or import into {} has not finished: if it was interrupted, delete the \
-         directory and run it again",
+         directory and any --wal-dir, and run it again",
         data_dir.display()
-    )))
+    );
+    Err(ToolError::new(Id::Unfinished, text))
 }
 
 /// The flags that locate a member's files.
@@ -142,11 +143,11 @@ pub(super) fn create(
     if !empty {
         let display_path = data_dir.display().to_string();
         let text = format!("data-dir {display_path:?} not empty or could not be read");
-        return Err(ToolError::Damaged(text));
+        return Err(ToolError::new(Id::TargetExists, text));
     }
     if let Some(wal_dir) = wal_dir.as_ref().filter(|path| path.exists()) {
         let display_path = wal_dir.display().to_string();
-        return Err(ToolError::Damaged(format!("wal-dir {display_path:?} exists")));
+        return Err(ToolError::new(Id::TargetExists, format!("wal-dir {display_path:?} exists")));
     }
     let member = data_dir.join("member");
     let create_private = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
@@ -173,5 +174,16 @@ mod tests {
         assert!(error.contains("has not finished"), "{error}");
         restoring.finish().expect("finished");
         reject_unfinished_restore(data_dir.path()).expect("complete");
+    }
+
+    #[test]
+    fn an_occupied_target_is_not_reported_as_a_damaged_file() {
+        let occupied = tempfile::tempdir().expect("a folder");
+        fs::write(occupied.path().join("kept"), b"").expect("written");
+        let (path, new) = (occupied.path(), occupied.path().join("new"));
+        for created in [create(path, None), create(&new, Some(path.to_owned()))] {
+            let error = created.expect_err("occupied");
+            assert!(matches!(error, ToolError::Catalogued { id: Id::TargetExists, .. }), "{error}");
+        }
     }
 }

@@ -154,13 +154,15 @@ fn restore(
         reader.key_count(),
         reader.leases().len()
     ))?;
+    let wal_flag = identity.wal_dir.as_ref().map(|path| format!(" --wal-dir {}", path.display()));
     line(format_args!(
-        "member {} of cluster {} is in {}; start it: engram server --name {} --data-dir {}",
+        "member {} of cluster {} is in {}; start it: engram server --name {} --data-dir {}{}",
         restored.member_id,
         restored.cluster_id,
         data_dir.display(),
         plan.name,
-        data_dir.display()
+        data_dir.display(),
+        wal_flag.unwrap_or_default()
     ))
 }
 

@@ -192,6 +192,6 @@ mod tests {
         fs::create_dir_all(path.path().join("member/state")).expect("created");
         fs::write(path.path().join("member/unfinished"), b"").expect("written");
         let error = DataDir::open(path.path()).expect_err("unfinished").to_string();
-        assert!(error.contains("delete the directory and run it again"), "{error}");
+        assert!(error.contains("has not finished"), "{error}");
     }
 }

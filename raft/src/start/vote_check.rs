@@ -27,8 +27,9 @@ pub(crate) async fn check_vote(
     let last_term = last.as_ref().map_or(0, |last| last.leader_id.term);
     match log.read_vote().await? {
         None if applied.term > 0 => Err(StartError::Log(format!(
-            "there is no vote in it, but the state was applied up to {applied}: this member \
-             lost its log and its vote; it must be replaced"
+            "there is no vote in it, but the state was applied up to {applied}: check that \
+             --wal-dir is the same as at the last start; if it is, this member lost its log and \
+             its vote, and must be replaced"
         ))),
         // If the state is ahead of the log, the log may have been purged up to the applied
         // position, whose term can be later than the vote.
