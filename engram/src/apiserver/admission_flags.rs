@@ -37,10 +37,12 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> 
         ));
     }
     for name in &admission.disabled {
-        if Enablement::of(name) == Some(Enablement::Always) {
-            let text = format!("--disable-admission-plugins={name} has no effect: it always runs");
-            given.warnings.push(text);
-        }
+        let reason = match Enablement::of(name) {
+            Some(Enablement::Always) => "it always runs",
+            Some(Enablement::On | Enablement::Off) => continue,
+            None => "Engram has no such plugin",
+        };
+        given.warnings.push(format!("--disable-admission-plugins={name} has no effect: {reason}"));
     }
     if let Some(path) = given.last("admission-control-config-file").filter(|it| !it.is_empty()) {
         let read = AdmissionConfiguration::read(Path::new(path));
@@ -73,6 +75,7 @@ mod tests {
             warnings_text.contains("=NamespaceLifecycle has no effect: it always runs"),
             "{warnings_text}"
         );
-        assert_eq!(given.warnings.len(), 2, "{warnings_text}");
+        assert!(warnings_text.contains("=AlwaysPullImages has no effect"), "{warnings_text}");
+        assert_eq!(given.warnings.len(), 3, "{warnings_text}");
     }
 }
