@@ -210,7 +210,7 @@ mod tests {
         std::fs::write(&files.certificate, ca.cert.pem()).expect("written");
         let cas = follow_cas(folder.path(), Some("ca"), Some(files.certificate)).expect("loaded");
         let before = cas.current();
-        std::fs::write(files.key, "a key").expect("written");
+        std::fs::write(folder.path().join("ca.key"), "a key").expect("written");
         wait_until("the CAs are reloaded", || !Arc::ptr_eq(&before, &cas.current())).await;
     }
 }
