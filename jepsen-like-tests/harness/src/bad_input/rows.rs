@@ -77,11 +77,17 @@ const GRPC: &[BadInputRow] = &[
         PAIRS,
         &[Services],
     ),
-    row(2, "range end before the key", "an empty response, `count: 0`", PAIRS, &[Services]),
+    row(
+        2,
+        "a range whose end is before its key",
+        "an empty response, `count: 0`",
+        PAIRS,
+        &[Services],
+    ),
     row(
         3,
-        "range end `\\0` alone; with a grant of one key",
-        "everything from the key on; `PermissionDenied: etcdserver: permission denied`",
+        "a range that ends at `\\0`; the same range from a user who may read only one key",
+        "all keys from the start key onward; `PermissionDenied: etcdserver: permission denied`",
         PAIRS,
         &[
             Services,
@@ -101,44 +107,46 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         5,
-        "a value at the limit, and one byte more",
-        "the same limit as etcd, to the byte",
+        "a value at the size limit, and a value that is one byte larger",
+        "the first is accepted and the second is rejected; the limit is within one byte of etcd's",
         PAIRS,
         &[Services],
     ),
     row(
         6,
-        "limit, revision, lease and TTL below zero; compacted and future revisions",
-        "etcd's response for each: `OutOfRange: etcdserver: mvcc: required revision has been compacted`, …",
+        "a negative limit, revision, lease ID or TTL; a compacted or future revision",
+        "the same response as etcd returns, such as `OutOfRange: etcdserver: mvcc: required \
+         revision has been compacted`",
         PAIRS,
         &[Services],
     ),
     row(
         7,
-        "a TTL of 0 and of 2^63 - 1",
-        "raised to 2 s; `OutOfRange: etcdserver: too large lease TTL`",
+        "a TTL of 0; a TTL of 2^63 - 1",
+        "the TTL is raised to 2 s; `OutOfRange: etcdserver: too large lease TTL`",
         PAIRS,
         &[Services],
     ),
     row(
         8,
-        "a lease id that is taken; id 0",
-        "`FailedPrecondition: etcdserver: lease already exists`; the server chooses an id",
+        "a lease ID that is in use; the lease ID 0",
+        "`FailedPrecondition: etcdserver: lease already exists`; the server chooses an ID",
         "leases",
         &[Services, Case("etcdctl transcripts", ETCDCTL, "$ lease grant 600")],
     ),
     row(
         9,
-        "transactions of 128, 129 and no operations, and with an empty one",
-        "`InvalidArgument: etcdserver: too many operations in txn request`; `key not found` for the empty one",
+        "transactions with 0, 128 or 129 operations; an operation without a request",
+        "accepted up to 128, then `InvalidArgument: etcdserver: too many operations in txn \
+         request`; `key not found`",
         PAIRS,
         &[Services],
     ),
     row(
         10,
-        "transactions nested 2, 8, 9, 33, 101 deep",
-        "accepted up to 32; `InvalidArgument: etcdserver: too many operations in txn request`; \
-         `Internal: … recursion limit reached` above 50",
+        "transactions that are nested 2, 8, 9, 33 or 101 levels deep",
+        "accepted up to 32 levels, then `InvalidArgument: etcdserver: too many operations in txn \
+         request`; `Internal: … recursion limit reached` above 50 levels",
         PAIRS,
         &[
             Services,
@@ -154,29 +162,32 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         11,
-        "one key put twice, or put and deleted, also across nested branches",
+        "a transaction that puts a key twice, or puts and deletes it, including in nested \
+         transactions",
         "`InvalidArgument: etcdserver: duplicate key given in txn request`",
         PAIRS,
         &[Services],
     ),
     row(
         12,
-        "a compare with another target's value, without one, of a range",
-        "compared with the default, as etcd does",
+        "a comparison whose value is missing or belongs to another target; a comparison of a range",
+        "the target is compared with its default value, as in etcd; the comparison must hold for \
+         every key in the range",
         PAIRS,
         &[Services],
     ),
     row(
         13,
-        "sort order and target out of range",
+        "an unknown sort order or sort target",
         "`InvalidArgument: etcdserver: invalid sort option`",
         PAIRS,
         &[Services],
     ),
     row(
         14,
-        "count only, keys only and a limit; contradictory filters",
-        "the count alone; no pairs and the count",
+        "a range with `count_only`, `keys_only` and a limit together; revision filters that \
+         contradict each other",
+        "the response has the count and no key-value pairs",
         PAIRS,
         &[Services],
     ),
@@ -196,9 +207,10 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         17,
-        "watch ids twice and -1, an empty range, a cancel of an unknown watch",
-        "canceled with `duplicate watch ID` and `watcher range is empty`; a cancel of an unknown \
-         watch is silent",
+        "a duplicate watch ID; the watch ID -1; an empty range; a request to cancel an unknown \
+         watch",
+        "canceled with `duplicate watch ID`; created; canceled with `watcher range is empty`; no \
+         response",
         PAIRS,
         &[
             Services,
@@ -208,8 +220,9 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         18,
-        "watches from -1, from a compacted revision, from 2^63 - 1",
-        "canceled with the compacted revision; a future revision is awaited",
+        "a watch that starts at revision -1 or at a compacted revision; a watch that starts at \
+         revision 2^63 - 1",
+        "the watch is canceled as compacted; the watch waits for that revision",
         PAIRS,
         &[Services],
     ),
@@ -222,16 +235,16 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         20,
-        "10,000 watches on one stream; one over the limit",
-        "served; rejected with a reason",
+        "10,000 watches on one stream; one watch more than the limit",
+        "all are served; the extra watch is rejected with a reason",
         "other streams",
         &[Services, Test(HUB, "watcher_beyond_the_per_stream_limit_is_rejected")],
     ),
     row(
         21,
-        "a reader that never reads",
-        "its queue is bounded; other watchers get all events",
-        "memory: 256 MiB for 2 GB that are not read",
+        "a watch client that never reads its events",
+        "its queue is bounded, and other watchers receive all events",
+        "memory: 256 MiB for 2 GB of unread events",
         &[
             Suite("twenty watches whose client never reads"),
             Test(
@@ -242,8 +255,10 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         22,
-        "floods of resets, CONTINUATION, empty DATA, PING, SETTINGS; a header of a megabyte; windows of zero; half-closed streams",
-        "the connection is cut off or served; a read of another client within 3 s",
+        "floods of stream resets or of CONTINUATION, empty DATA, PING or SETTINGS frames; 1 MB of \
+         headers; flow-control windows of zero; half-closed streams",
+        "the server closes the connection or keeps serving it, and serves another client's read \
+         within 3 s",
         "memory: 64 MiB for each flood; HashKV",
         &[
             Suite("streams that are reset at once"),
@@ -261,7 +276,8 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         23,
-        "gzip that unpacks to 165 MB, is invalid or is truncated; an unknown encoding",
+        "a gzip message that decompresses to 165 MB; an invalid or truncated gzip message; an \
+         unknown encoding",
         "`ResourceExhausted` (8); `Internal` (13); `Unimplemented` (12)",
         "HashKV; memory: 48 MiB",
         &[
@@ -274,9 +290,11 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         24,
-        "wrong content type, no `te`, frames cut off, a frame of 4 GiB, no message, two; \
-         deadlines that are invalid or expired; the health of an unknown service",
-        "etcd's HTTP and gRPC code and text for each; a frame that is cut off in its first five bytes: `UNKNOWN: unexpected EOF`; no message and no frame: `UNKNOWN: EOF`",
+        "a wrong content type; no `te` header; a truncated frame; a frame of 4 GiB; no message or \
+         two messages; an invalid or expired deadline; a health check of an unknown service",
+        "the same HTTP status, gRPC code and message as etcd returns; a frame that is truncated \
+         within its first five bytes gets `UNKNOWN: unexpected EOF`, and a request without any \
+         frame gets `UNKNOWN: EOF`",
         "HashKV; memory: 48 MiB",
         &[
             Suite("a frame with a flag of 7"),
@@ -307,9 +325,9 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         25,
-        "invalid UTF-8, unknown fields, fields of another type, groups, numbers and lengths \
-         beyond the end",
-        "unknown fields are ignored; `Internal` (13) for what cannot be read",
+        "protobuf messages with invalid UTF-8, unknown fields, fields of the wrong type, groups, \
+         overlong numbers, or lengths that exceed the message",
+        "unknown fields are ignored; `Internal` (13) if the message cannot be decoded",
         "HashKV; memory: 48 MiB",
         &[
             Suite("a name that is not UTF-8"),
@@ -327,9 +345,10 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         26,
-        "tokens: missing, forged, of another cluster, after `Bearer `, expired; JWTs with alg \
-         none, another key, no user",
-        "`InvalidArgument: etcdserver: user name is empty`; `Unauthenticated: etcdserver: invalid auth token`",
+        "tokens that are missing, forged, expired, issued by another cluster or prefixed with \
+         `Bearer `; JWTs with the algorithm `none`, signed with another key, or without a user",
+        "`InvalidArgument: etcdserver: user name is empty`; `Unauthenticated: etcdserver: \
+         invalid auth token`",
         "nothing is read",
         &[
             Suite("no token"),
@@ -354,8 +373,10 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         27,
-        "authentication without root, root deleted, unknown roles and users, empty ranges granted",
-        "etcd's error for each: `FailedPrecondition: etcdserver: root user does not exist`, …",
+        "enabling authentication without a root user; deleting the root user; unknown roles and \
+         users; granting an empty range",
+        "the same error as etcd returns, such as `FailedPrecondition: etcdserver: root user does \
+         not exist`",
         ALL,
         &[
             Suite("enabling authentication without the root user"),
@@ -373,8 +394,10 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         28,
-        "members added twice or with bad URLs; the last removed; a voter promoted; an update to another's address",
-        "etcd's error for each: `FailedPrecondition: etcdserver: Peer URLs already exists`, …",
+        "adding a member twice or with invalid URLs; removing the last member; promoting a voter; \
+         updating a member to another member's URL",
+        "the same error as etcd returns, such as `FailedPrecondition: etcdserver: Peer URLs \
+         already exists`",
         ALL,
         &[
             Suite("adding a member with another member's URL"),
@@ -399,8 +422,10 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         29,
-        "compaction at 0, at the head, beyond it, twice",
-        "`OutOfRange: etcdserver: mvcc: required revision has been compacted`, `… is a future revision`",
+        "compaction at revision 0, at the current revision, at a future revision, or twice at the \
+         same revision",
+        "`OutOfRange: etcdserver: mvcc: required revision has been compacted`, `… is a future \
+         revision`",
         ALL,
         &[
             Suite("compaction beyond the newest revision"),
@@ -411,8 +436,9 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         30,
-        "HashKV at a compacted revision, and at a future one",
-        "`OutOfRange: etcdserver: mvcc: required revision has been compacted`, `… is a future revision`",
+        "HashKV at a compacted or future revision",
+        "`OutOfRange: etcdserver: mvcc: required revision has been compacted`, `… is a future \
+         revision`",
         ALL,
         &[Suite("a hash of a compacted revision"), Suite("a hash of a future revision")],
     ),
@@ -438,7 +464,7 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         33,
-        "leadership moved to a learner or an unknown member",
+        "transferring the leadership to a learner or an unknown member",
         "`FailedPrecondition: etcdserver: bad leader transferee`",
         ALL,
         &[
@@ -449,10 +475,10 @@ const GRPC: &[BadInputRow] = &[
     ),
     row(
         34,
-        "lock and campaign under a lease that is gone; resigning twice; `Proclaim` by a former \
-         leader",
-        "`etcdserver: requested lease not found`, without a code, as etcd; a second `Resign` has \
-         no effect; `election: not leader`",
+        "`Lock` or `Campaign` with a lease that does not exist; resigning twice; `Proclaim` by a \
+         former leader",
+        "`etcdserver: requested lease not found` without a specific code, as in etcd; a second \
+         `Resign` has no effect; `election: not leader`",
         ALL,
         &[
             Suite("a lock with an unknown lease"),

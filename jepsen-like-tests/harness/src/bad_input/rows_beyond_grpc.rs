@@ -19,14 +19,16 @@ const CONFIG: &str = "engram/tests/binary/config.rs";
 const TLS: &str = "engram/tests/binary/tls.rs";
 const UNSUITABLE: &str = "engram/tests/binary/unsuitable_certificates.rs";
 const SAME_OBJECT: &str = "the object and its resourceVersion";
-const NO_DATA: &str = "no data directory is made or changed";
+const NO_DATA: &str = "no data directory is created or changed";
 
 pub(super) const ROWS: &[BadInputRow] = &[
     row(
         35,
-        "JSON with bad base64, numbers beyond 2^63, keys twice, 10 MB, 10,000 levels, NaN",
-        "etcd's messages and codes; 429 above the limit, `proto: exceeded max recursion depth`",
-        "memory: one body of the limit",
+        "JSON with invalid base64, numbers above 2^63, duplicate keys or NaN; a body of 10 MB; \
+         10,000 levels of nesting",
+        "the same message and code as etcd returns; status 429; `proto: exceeded max recursion \
+         depth`",
+        "memory: one body of the maximum size",
         &[
             Case("gateway", GATEWAY_ROWS, "\"limit\\\":NaN"),
             Case("gateway", GATEWAY_ROWS, "9223372036854775808"),
@@ -37,8 +39,8 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         36,
-        "a foreign Host or Origin",
-        "421; no CORS headers",
+        "a `Host` header that is not allowed; an `Origin` header that is not allowed",
+        "status 421; the response has no CORS headers",
         "nothing is read",
         &[
             Test(GATEWAY, "unknown_hosts_are_rejected_and_unknown_origins_get_no_cors_headers"),
@@ -47,22 +49,26 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         37,
-        "headers and bodies that come slowly or never",
-        "ended after 10 s; 5 minutes for the rest of a header",
-        "memory: 12 KiB for each",
+        "headers and bodies that arrive slowly or not at all",
+        "the connection is closed after 10 s; a client has 5 minutes to complete a header that it \
+         has begun",
+        "memory: 12 KiB for each connection",
         &[Case("silent connections", "jepsen-like-tests/harness/src/silent.rs", "HalfHello")],
     ),
     row(
         38,
-        "requests with two lengths, or a length and chunks",
-        "400, or the chunks count, and the connection ends: never a second request",
+        "a request with two `Content-Length` headers, or with both `Content-Length` and chunked \
+         encoding",
+        "the server returns 400 or uses the chunked encoding, then closes the connection; it never \
+         reads the remaining bytes as a second request",
         "nothing is written",
         &[Suite("a length and chunks"), Suite("two lengths"), Suite("a space before the colon")],
     ),
     row(
         39,
-        "paths with dots and encoded slashes, wrong groups and versions, long names, bad labels",
-        "kube-apiserver's status for each",
+        "paths with dot segments or encoded slashes; wrong groups and versions; names that are too \
+         long; invalid labels",
+        "the same status as kube-apiserver returns",
         SAME_OBJECT,
         &[
             Case(KUBERNETES, OBJECTS, "== the path /api/v1/namespaces/bad-input/configmaps/%2e%2e"),
@@ -73,8 +79,8 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         40,
-        "YAML with aliases that double, tabs, two documents",
-        "kube-apiserver's status for each",
+        "YAML with aliases that expand exponentially, with tabs, or with two documents",
+        "the same status as kube-apiserver returns",
         SAME_OBJECT,
         &[
             Case(KUBERNETES, OBJECTS, "== aliases that double"),
@@ -84,8 +90,9 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         41,
-        "patches of 10,001 operations, that copy too much, with bad pointers, of an unknown type",
-        "kube-apiserver's status for each",
+        "patches that have 10,001 operations, copy too much data, contain invalid JSON pointers, \
+         or have an unknown type",
+        "the same status as kube-apiserver returns",
         SAME_OBJECT,
         &[
             Case(KUBERNETES, OBJECTS_IN_CODE, "a JSON patch of 10,001 operations"),
@@ -96,8 +103,8 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         42,
-        "watches with bad resourceVersions and timeouts, bookmarks abused",
-        "kube-apiserver's status for each",
+        "watches with an invalid `resourceVersion`, `timeoutSeconds` or `allowWatchBookmarks`",
+        "the same status as kube-apiserver returns",
         SAME_OBJECT,
         &[
             Case(KUBERNETES, OBJECTS, "== a watch with resourceVersion=x"),
@@ -107,8 +114,8 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         43,
-        "continue tokens that are forged",
-        "kube-apiserver's status for each",
+        "forged continue tokens",
+        "the same status as kube-apiserver returns",
         SAME_OBJECT,
         &[
             Case(KUBERNETES, OBJECTS, "== a forged token x"),
@@ -117,8 +124,8 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         44,
-        "limits below zero, invalid selectors",
-        "kube-apiserver's status for each",
+        "negative limits; invalid selectors",
+        "the same status as kube-apiserver returns",
         SAME_OBJECT,
         &[
             Case(KUBERNETES, OBJECTS, "== a watch with continue=forged&limit=-1"),
@@ -127,8 +134,9 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         45,
-        "updates that are stale, with another uid or immutable fields, bad finalizers and owners",
-        "kube-apiserver's status for each",
+        "updates that are stale, change the UID or an immutable field, or have invalid finalizers \
+         or owner references",
+        "the same status as kube-apiserver returns",
         SAME_OBJECT,
         &[
             Case(KUBERNETES, OBJECTS, "== a stale update"),
@@ -139,8 +147,11 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         46,
-        "flags that are unknown, given twice over, below zero, too large, of the wrong kind; retention -1; heartbeat as long as an election",
-        "etcd's text; exit code 2 for a syntax error, 1 for an unusable value",
+        "unknown flags; values that are negative, too large or of the wrong type; a retention of \
+         -1; a heartbeat interval as long as the election timeout; a flag that is also set in the \
+         environment",
+        "etcd's error message, with exit code 2 for a syntax error and 1 for an unusable value; a \
+         flag takes precedence over its environment variable",
         NO_DATA,
         &[
             Suite("an unknown flag"),
@@ -161,9 +172,10 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         47,
-        "configuration files with duplicate keys, unknown keys, a gigabyte, invalid UTF-8, aliases that multiply",
-        "code 1 and one line; unknown keys and those given twice are warned about",
-        "no data directory; memory: 900 MiB at most for a gigabyte",
+        "configuration files with duplicate or unknown keys, invalid UTF-8, or aliases that expand \
+         exponentially; a file of 1 GiB",
+        "exit code 1 and a one-line error; unknown and duplicate keys cause only a warning",
+        "no data directory is created; memory: at most 900 MiB for the file of 1 GiB",
         &[
             Suite("a key given twice"),
             Suite("bytes that are not UTF-8"),
@@ -177,8 +189,9 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         48,
-        "an initial cluster that names its member twice, or not, or elsewhere; another token",
-        "etcd's text, code 1; members with different tokens reject each other",
+        "an `--initial-cluster` that lists this member twice, omits it, or gives it another URL; a \
+         different cluster token",
+        "exit code 1 and etcd's error message; members with different tokens reject each other",
         NO_DATA,
         &[
             Suite("a cluster that names its member twice"),
@@ -194,9 +207,11 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         49,
-        "keys of other certificates, or that everybody may read; CAs exchanged, also under a \
-         member that runs; certificates expired, not yet valid, without a name or for another",
-        "etcd's text, code 1; the handshake fails as with etcd; a warning if the member's own certificate is unsuitable",
+        "a key that does not match its certificate or is world-readable; swapped CAs, including on \
+         a running member; certificates that are expired, not yet valid, or have no name or the \
+         wrong name",
+        "exit code 1 and etcd's error message, or a failed handshake, as in etcd; a world-readable \
+         key or an unsuitable certificate of the member itself causes a warning",
         NO_DATA,
         &[
             Suite("a key of another certificate"),
@@ -215,10 +230,12 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         50,
-        "data directories that cannot be made or written in, are files, links, in use, of etcd, of another member or release; disks that are full, or get full, or fail a sync, under a member that runs",
-        "code 1, one line with the path and the cause; the failed write is never acknowledged, \
-         and no sync is retried",
-        "no data directory is made or changed; acknowledged writes survive",
+        "a data directory that cannot be created or written, is a file or a dangling link, is in \
+         use, or belongs to etcd, another member or a newer release; a disk that is full at \
+         startup, or that fills up or fails a sync while the member runs",
+        "exit code 1 and one line with the path and the cause; the failed write is never \
+         acknowledged, and no sync is retried",
+        "no data directory is created or changed; acknowledged writes survive",
         &[
             Suite("a file in the place of the data directory"),
             Suite("a data directory below a file"),
@@ -247,7 +264,8 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         51,
-        "a restore into a non-empty directory, or with no, two or invalid files",
+        "a restore into a non-empty directory, or with no snapshot file, two files or an invalid \
+         file",
         "etcdutl's error; no directory is created",
         "existing files",
         &[
@@ -262,9 +280,10 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         52,
-        "snapshots cut at their pages, altered, without a checksum, with pages in a circle; names that lead outside",
-        "a code above 0 and a line that names the file",
-        "no directory is made; memory: 600 MiB",
+        "snapshots that are truncated at a page boundary, are altered, lack a checksum, or have \
+         pages that form a cycle; file names that escape the directory",
+        "a nonzero exit code and an error that names the file",
+        "no directory is created; memory: 600 MiB",
         &[
             Suite("a snapshot cut at its pages"),
             Suite("a snapshot with a flipped bit"),
@@ -279,9 +298,11 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         53,
-        "the log: each bit flipped, lengths of 2^31, gaps, tails of zeros, another member's",
-        "code 1 and the file and place; a torn end is cut",
-        "the data: it is complete, or the member does not start",
+        "a Raft log with flipped bits, record lengths of 2^31, gaps or trailing zeros; the log of \
+         another member",
+        "exit code 1 and an error with the file and the offset; a torn write at the end of the log \
+         is truncated",
+        "the data is complete, or the member does not start",
         &[
             Suite("flipped bits in the log"),
             Suite("the log's file lost"),
@@ -295,9 +316,10 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         54,
-        "the state's pointer, manifest or tables lost or altered; an older copy",
-        "code 1 and the file; an older state catches up from the log",
-        "the data: it is complete, or the member does not start",
+        "a state database whose pointer file, manifest or tables are missing or altered; an older \
+         copy of the state",
+        "exit code 1 and an error that names the file; an older state catches up from the log",
+        "the data is complete, or the member does not start",
         &[
             Suite("flipped bits in the manifest"),
             Suite("the pointer to the state lost"),
@@ -310,10 +332,10 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         55,
-        "the vote lost or older",
-        "exit code 1 if the vote is missing or older than the log; a vote older than the state \
-         is raised to its term",
-        "no second vote in a term",
+        "a missing or outdated Raft vote",
+        "exit code 1 if the vote is missing or older than the log; a vote that is older than the \
+         state is raised to the state's term",
+        "the member never votes twice in a term",
         &[
             Suite("an older log, with its votes"),
             Suite("the member's identity lost"),
@@ -331,10 +353,11 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         56,
-        "flipped bits in the state's tables, also of a member that reads, compacts, defragments \
-         and makes snapshots",
-        "an error, or the member exits; never a wrong value or a silently damaged snapshot",
-        "the data: reads are correct or fail",
+        "flipped bits in the tables of the state database, including while the member reads, \
+         compacts, defragments or creates snapshots",
+        "the request fails or the member exits; the member never returns a wrong value or a \
+         silently damaged snapshot",
+        "reads are correct or fail",
         &[
             Suite("flipped bits in the tables"),
             Suite("flipped bits in the tables of a running member"),
@@ -345,9 +368,9 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         57,
-        "calls to the port of peers: of removed members, other clusters, terms and indexes at \
-         their maximum, 120 MiB, 1 GiB announced, snapshots that are invalid, older than the \
-         state, or of another history",
+        "peer requests from removed members or other clusters, with the maximum term or index, of \
+         120 MiB, or with a declared size of 1 GiB; snapshots that are invalid, are older than the \
+         state, or have a different history",
         "`FailedPrecondition` with the reason; `Aborted: malformed message: …`; `OutOfRange`",
         "leadership, term, HashKV; memory: 64 MiB",
         &[
@@ -378,15 +401,15 @@ pub(super) const ROWS: &[BadInputRow] = &[
     ),
     row(
         58,
-        "a clock at 1970, 2038 and 2262",
-        "served; leases and elections use the monotonic clock",
+        "a system clock that is set to 1970, 2038 or 2262",
+        "requests are served; leases and elections use the monotonic clock",
         "the data; leases expire on time",
         &[Suite("a clock at 1970"), Suite("a clock at 2038"), Suite("a clock at 2262")],
     ),
     row(
         59,
-        "thousands of short TLS connections",
-        "served, beside other clients",
+        "thousands of short-lived TLS connections",
+        "these connections and other clients are served",
         "memory: 64 MiB; open files",
         &[Suite("thousands of short TLS connections")],
     ),
@@ -394,7 +417,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
         60,
         "no file descriptors left",
         "new connections wait; existing ones are served",
-        "the member keeps running; nothing acknowledged is lost",
+        "the member keeps running; no acknowledged write is lost",
         &[Suite("no files left for clients"), Suite("no files left because of the peers' port")],
     ),
 ];
