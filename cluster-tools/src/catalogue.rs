@@ -61,7 +61,7 @@ catalogue! {
         "Compare with the example in `engram ctl txn --help`; each part of a transaction ends with an empty line.";
     NotOffered "E-CTL-003" 4 "the option is not supported",
         "etcdctl has this option, but in Engram it has no effect or has a better replacement.",
-        "The error message says what to use instead.";
+        "The error message names the replacement.";
     Context "E-CTL-004" 128 "the context is not known or its file cannot be read",
         "--context, ENGRAM_CONTEXT or the current context names an entry that the contexts file does not have, or the file is damaged.",
         "`engram ctl context list` shows the contexts and the file's path; `engram ctl context set NAME --endpoints …` creates one.";
@@ -85,7 +85,8 @@ catalogue! {
         "Try again, or specify more endpoints; `engram ctl endpoint health --cluster` shows which members are healthy.";
     PlainPort "E-CTL-016" 2 "the port does not use TLS",
         "The endpoint uses https://, or a TLS flag implies it, but the server sent plain text or closed the connection during the handshake.",
-        "Write the endpoint with http://. If the server does use TLS there, its log says why it closed the connection.";
+        "Write the endpoint with http://. If the server does use TLS there, its log shows why \
+         it closed the connection.";
     NotGrpc "E-CTL-017" 2 "the port does not speak plain gRPC",
         "The port expects TLS, is the peer port of etcd, or belongs to another program.",
         "Write the endpoint with https:// and pass --cacert, or use the client port, which is 2379 by default.";

@@ -37,7 +37,7 @@ pub(crate) fn take_over_if_needed(config: &ServerConfig) -> Result<()> {
     }
     let _lock = data_dir::lock(root)?;
     if is_wanted {
-        ensure!(!backup.exists(), "{} is left from an earlier take-over", backup.display());
+        ensure!(!backup.exists(), "{} remains from an earlier take-over", backup.display());
         convert(config, &new)?;
         fs::rename(&member, &backup)
             .with_context(|| format!("cannot move etcd's files to {}", backup.display()))?;

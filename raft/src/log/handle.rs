@@ -139,7 +139,7 @@ impl<E: LogEntry> Log<E> {
         for entry in entries {
             let wanted = front.state.next_index().unwrap_or(entry.index());
             if entry.index() != wanted || wanted > NUMBER_MAX {
-                let message = format!("entry {} where {wanted} is next", entry.index());
+                let message = format!("got entry {}, expected entry {wanted}", entry.index());
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
             }
             self.shared.backlog.add(entry.bytes());

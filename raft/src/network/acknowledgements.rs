@@ -73,7 +73,7 @@ pub(crate) fn rollback_message(member: MemberId, missing: RaftLogId) -> String {
     let index = to_store(&missing).index;
     format!(
         "member {member} lacks entry {index} of the raft log, which it had acknowledged: its data \
-         directory was rolled back to an older state, or its disk lost what it had synced. Remove \
+         directory was rolled back to an older state, or its disk lost synced writes. Remove \
          the member from the cluster and add it again with an empty data directory"
     )
 }

@@ -109,7 +109,7 @@ pub fn bind_restored(
     seed: u64,
 ) -> Result<(), StartError> {
     if files.read_file(IDENTITY_FILE)?.is_some() {
-        let text = format!("{} belongs to a member already", files.describe());
+        let text = format!("{} already belongs to a member", files.describe());
         return Err(StartError::Identity(text));
     }
     let identity = Identity {

@@ -53,7 +53,7 @@ pub(super) const ROWS: &[MessageFields] = &[
     row("DowngradeRequest", &["action"], partly("`ENABLE`, see the RPC",
         &["services/members::a_downgrade_can_be_validated_enabled_and_cancelled"])),
     row("AuthUserAddRequest", &["password"], better(
-        "with `no_password` it is thrown away; etcd keeps it in its log in clear",
+        "with `no_password` the password is discarded; etcd keeps it in its log in plain text",
         &["suite auth"])),
 ];
 

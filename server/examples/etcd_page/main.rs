@@ -38,9 +38,9 @@ writes this page from the service descriptors and from tables in `server/`.
 
 - **same**: as in etcd. **better**, **partly**: as in etcd, except for the note.
 - *Shown by*: `suite NAME` is a suite of `jepsen-like-tests/harness` (`engram-harness NAME`):
-  `diff`, `auth`, `gateway`, `bad-input` and `etcdctl` send the same requests to the real etcd
-  3.7.3 and compare the responses whole. `folder/file::test` is a test of `cargo test`. `cargo xtask
-  tidy` rejects a name that is not there. *as X* means the tests of the RPC X.
+  `diff`, `auth`, `gateway`, `bad-input` and `etcdctl` send the same requests to etcd 3.7.3
+  and compare the complete responses. `folder/file::test` is a test of `cargo test`. `cargo xtask
+  tidy` rejects a name that does not exist. *as X* means the tests of the RPC X.
 
 ";
 

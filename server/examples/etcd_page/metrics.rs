@@ -102,7 +102,7 @@ const EXPORTED_AFTER_FIRST_EVENT: &[(&str, &str)] = &[
 const NOT_EXPORTED: &[(&str, &str)] = &[
     ("etcd_debugging_disk_backend_commit_*", "phases of a bbolt commit"),
     ("etcd_debugging_mvcc_db_compaction_pause_*", "a compaction never blocks reads"),
-    ("etcd_debugging_mvcc_index_compaction_*", "the index is not compacted in one go"),
+    ("etcd_debugging_mvcc_index_compaction_*", "the index is compacted incrementally"),
     ("etcd_debugging_server_watch_send_loop_*", "there is no such loop"),
     ("etcd_debugging_snap_*, etcd_snap_*", "there are no v2 snapshots"),
     ("etcd_debugging_store_*", "there is no v2 store"),

@@ -39,13 +39,13 @@ pub(crate) const RPCS: &[RpcSupport] = &[
     rpc(Service::Kv, "Range", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Kv, "RangeStream", better(
         "with a sort target and no order the range is sorted as a whole; etcd sorts \
-         each piece by the target, and then skips or repeats keys",
+         each chunk by the target, and then skips or repeats keys",
         &[DIFF, AUTH, "services/kv::a_range_stream_with_a_sort_target_is_sorted_across_chunks"])),
     rpc(Service::Kv, "Put", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Kv, "DeleteRange", same(&[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Kv, "Txn", partly(
         "nesting ends at 32 levels; better: a put that keeps what the same transaction deleted \
-         does not end the member",
+         does not crash the member",
         &[DIFF, GATEWAY, ETCDCTL, AUTH])),
     rpc(Service::Kv, "Compact",
         same(&[DIFF, GATEWAY, ETCDCTL, "services/kv::compaction_hides_old_revisions"])),
@@ -91,8 +91,8 @@ pub(crate) const RPCS: &[RpcSupport] = &[
         "services/maintenance::leadership_moves_to_the_named_member",
         "services/maintenance::move_leader_rejects_an_unknown_target", DRILLS, ETCDCTL])),
     rpc(Service::Maintenance, "Downgrade", partly(
-        "`ENABLE` is noted and shown by Status; versions stay, since the files are not etcd's. \
-         The way back to etcd is a snapshot",
+        "`ENABLE` is recorded and shown by Status; no version changes, as the files are not \
+         etcd's. To go back to etcd, use a snapshot",
         &["services/members::a_downgrade_can_be_validated_enabled_and_cancelled", ETCDCTL])),
     rpc(Service::Auth, "AuthEnable", same(&[AUTH, ETCDCTL])),
     rpc(Service::Auth, "AuthDisable", same(&[AUTH, ETCDCTL])),

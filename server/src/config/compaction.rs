@@ -56,7 +56,7 @@ pub(super) fn auto_compaction(
                 // is unintended, but etcd accepts it.
                 warnings.push(format!(
                     "--auto-compaction-retention={retention} is not a number of revisions; \
-                     read as one, it is so large that nothing is compacted"
+                     it is read as a revision count so large that nothing is compacted"
                 ));
                 let count = i64::try_from(period.as_nanos()).unwrap_or(i64::MAX);
                 Ok(AutoCompaction::Revisions(count))

@@ -205,7 +205,7 @@ fn read_key(key: &str, value: Value, given: &mut FlagValues) -> Result<(), Confi
     }
     if OBSOLETE_KEYS.contains(&key.to_ascii_lowercase().as_str()) {
         if !value.is_null() {
-            given.warnings.push(format!("key {key} of the configuration file is an old one"));
+            given.warnings.push(format!("key {key} of the configuration file is obsolete"));
         }
         return Ok(());
     }
@@ -262,13 +262,13 @@ fn as_text(kind: FlagKind, value: Value) -> Result<Option<String>, &'static str>
             format!("{}ns", format_integer(&nanos).ok_or("a whole number of nanoseconds")?)
         }
         (FlagKind::Duration, Value::String(text)) => text,
-        (FlagKind::Duration, _) => return Err("a number of nanoseconds or a text like 10m"),
+        (FlagKind::Duration, _) => return Err("a number of nanoseconds or a string like 10m"),
         (_, Value::String(text)) => text,
         (_, Value::Number(number)) => format_integer(&number).unwrap_or_else(|| number.to_string()),
         (_, Value::Bool(on)) => on.to_string(),
         (_, Value::Array(items)) => {
             let texts = items.into_iter().map(|item| item.as_str().map(str::to_owned));
-            texts.collect::<Option<Vec<_>>>().ok_or("a list of texts")?.join(",")
+            texts.collect::<Option<Vec<_>>>().ok_or("a list of strings")?.join(",")
         }
         (_, Value::Object(_)) => return Err("a text"),
     };

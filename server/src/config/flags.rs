@@ -102,13 +102,13 @@ const fn obsolete(name: &'static str) -> Flag {
 
 use FlagKind::{Bool, Duration, Gates, Signed, Text, Unsigned, Urls};
 
-const V2_DISCOVERY: &str = "v2 discovery is gone from etcd too";
+const V2_DISCOVERY: &str = "v2 discovery has also been removed from etcd";
 const NO_BBOLT: &str = "there is no bbolt file";
 const PEERS_WATCHED: &str = "peer connections are watched by HTTP/2 pings and TCP_USER_TIMEOUT";
 const LOG_ROTATION: &str = "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \
     \"localtime\": false, \"compress\": false}";
-const DIGESTS: &str = "members compare their state digest all the time";
-const OWN_STEPS: &str = "compaction works in bounded steps of its own";
+const DIGESTS: &str = "members compare their state digests continuously";
+const OWN_STEPS: &str = "compaction chooses its own bounded batch size";
 const OBSOLETE_REASON: &str = "an old flag that etcd ignores as well";
 
 /// Every flag of etcd 3.7, plus Engram's own flags.
@@ -285,7 +285,7 @@ pub const FLAGS: &[Flag] = &[
     supported("watch-progress-notify-interval", Duration, "10m",
         "How often an idle watcher with progress_notify is sent the current revision."),
     ignored("warning-apply-duration", Duration, "100ms",
-        "slow applies are seen in the latency histograms"),
+        "the latency histograms show slow applies"),
     ignored("bootstrap-defrag-threshold-megabytes", Unsigned, "0",
         "there is no file to defragment at the start"),
     supported("max-learners", Unsigned, "1", "Maximum number of learners."),

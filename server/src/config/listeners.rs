@@ -134,7 +134,7 @@ fn resolve_advertised_urls(
         return Ok(urls);
     }
     if !listen.iter().any(Endpoint::is_wildcard) {
-        warnings.push(format!("--{advertise_flag} is not given; taken as {}", join_urls(listen)));
+        warnings.push(format!("--{advertise_flag} is not set; using {}", join_urls(listen)));
         return Ok(listen.to_vec());
     }
     // Compat: etcd does not require the advertise flag when a configuration file is used.

@@ -217,7 +217,8 @@ fn request_bytes(bytes: u64, warnings: &mut Vec<String>) -> Result<usize, Config
     }
     if bytes > REQUEST_BYTES_CEILING {
         warnings.push(format!(
-            "--max-request-bytes is taken as {REQUEST_BYTES_CEILING}: each connection may need as much"
+            "--max-request-bytes is reduced to {REQUEST_BYTES_CEILING}, because each connection \
+             may need that much memory"
         ));
     }
     usize::try_from(bytes.min(REQUEST_BYTES_CEILING)).map_err(|_| out_of_range("max-request-bytes"))
@@ -228,9 +229,8 @@ fn metrics_detail(text: &str, warnings: &mut Vec<String>) -> MetricsDetail {
     match text {
         "extensive" => return MetricsDetail::Extensive,
         "basic" | "" => {}
-        other => {
-            warnings.push(format!("--metrics is basic or extensive: {other:?} is taken as basic"))
-        }
+        other => warnings
+            .push(format!("--metrics must be basic or extensive, not {other:?}; using basic")),
     }
     MetricsDetail::Basic
 }

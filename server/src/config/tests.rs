@@ -135,8 +135,8 @@ const WRONG_COMBINATIONS: ExpectedErrors = &[
 #[test]
 fn unusual_flag_values_that_etcd_accepts_produce_a_warning() {
     for (line, wanted) in [
-        ("--max-request-bytes=99999999999", "--max-request-bytes is taken as 67108864"),
-        ("--metrics=lots", "\"lots\" is taken as basic"),
+        ("--max-request-bytes=99999999999", "--max-request-bytes is reduced to 67108864"),
+        ("--metrics=lots", "not \"lots\"; using basic"),
         (
             "--auto-compaction-mode=revision --auto-compaction-retention=1h",
             "--auto-compaction-retention=1h is not a number of revisions",

@@ -133,7 +133,7 @@ impl TlsSide {
                 loaded.configs = configs;
             }
             Err(error) => {
-                let going_on = "with what was read before";
+                let going_on = "with the previously loaded certificates";
                 tracing::warn!(%error, going_on, "failed to create peer certificate");
             }
         }

@@ -24,7 +24,7 @@ impl<S: ByteSource> Database<S> {
         let free = self.freelist(&mut seen)?;
         for page in free.iter().flatten() {
             if !seen.insert(*page) {
-                return Err(BboltError::damaged(*page, "is listed as free, and is not"));
+                return Err(BboltError::damaged(*page, "is listed as free, but is not free"));
             }
         }
         self.check_bucket(&self.root(), &mut seen, 0)?;

@@ -162,7 +162,7 @@ impl<S: ByteSource> Database<S> {
     /// Reads a page with its overflow pages. Fails if any of them was already read.
     fn page(&self, id: u64, seen: &mut Pages) -> Result<(Header, Vec<u8>), BboltError> {
         if id < 2 || id >= self.meta.pages {
-            let what = format!("is named, but the pages are 2..{}", self.meta.pages);
+            let what = format!("is outside the valid page range 2..{}", self.meta.pages);
             return Err(BboltError::damaged(id, what));
         }
         let page_bytes = u64::from(self.meta.page_bytes);
@@ -170,7 +170,7 @@ impl<S: ByteSource> Database<S> {
         self.source.read_at(id * page_bytes, &mut start)?;
         let header = Header::decode(&start);
         if header.id != id {
-            return Err(BboltError::damaged(id, format!("calls itself page {}", header.id)));
+            return Err(BboltError::damaged(id, format!("has the page ID {}", header.id)));
         }
         let pages = u64::from(header.overflow) + 1;
         let bytes = pages * page_bytes;

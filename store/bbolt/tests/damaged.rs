@@ -74,7 +74,7 @@ fn references_to_pages_outside_the_file_are_rejected() {
         let branch = page_of_kind(&file, 1);
         file[branch + 16 + 8..branch + 16 + 16].copy_from_slice(&page.to_le_bytes());
         assert!(
-            check_error(&file).contains("is named, but the pages are"),
+            check_error(&file).contains("is outside the valid page range"),
             "{}",
             check_error(&file)
         );

@@ -250,7 +250,7 @@ fn verify(directory: &Path, expected: &[CheckpointFile]) -> Result<(), StorageEr
     }
     let differs = |file: &&CheckpointFile| !received.contains(file);
     let name = expected.iter().find(differs).map_or("a superfluous file", |file| &file.name);
-    Err(StorageError::Received(format!("{name} differs from what was announced")))
+    Err(StorageError::Received(format!("{name} does not match the checkpoint's file list")))
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ pub(crate) fn first_name(main: i64) -> [u8; PUT_NAME_BYTES] {
 
 /// Parses a row name into its revision and whether it is a tombstone.
 pub(crate) fn read_name(name: &[u8]) -> Result<(RowRevision, bool), StorageError> {
-    let damaged = || StorageError::Damaged(format!("a change is called {name:02x?}"));
+    let damaged = || StorageError::Damaged(format!("invalid change row name {name:02x?}"));
     let tombstone = match name {
         [_, _, _, _, _, _, _, _, SEPARATOR, rest @ ..] if rest.len() == 8 => false,
         [_, _, _, _, _, _, _, _, SEPARATOR, rest @ .., TOMBSTONE_MARK] if rest.len() == 8 => true,
@@ -129,7 +129,7 @@ pub(crate) fn read_alarm_name(name: &[u8]) -> Result<(MemberId, i32), StorageErr
 }
 
 fn damaged_name(what: &str, name: &[u8]) -> StorageError {
-    StorageError::Damaged(format!("a row of a {what} is called {name:02x?}"))
+    StorageError::Damaged(format!("invalid {what} row name {name:02x?}"))
 }
 
 #[cfg(test)]

@@ -68,7 +68,7 @@ fn apply_conf_change(voters: &mut BTreeSet<u64>, entry: &WalEntry) -> Result<(),
         return Ok(());
     }
     let change = ConfChange::decode(entry.data.clone()).map_err(|error| {
-        WalError::Entries(format!("entry {}: no change of the membership: {error}", entry.index))
+        WalError::Entries(format!("entry {}: invalid membership change: {error}", entry.index))
     })?;
     match change.kind {
         ADD_VOTER => voters.insert(change.node_id),

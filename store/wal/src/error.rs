@@ -52,11 +52,11 @@ pub(crate) enum RecordError {
     UnknownKind(i64),
     #[error("the log's files belong to different members")]
     OtherMember,
-    #[error("the member's term falls to {0}, which no member's does")]
+    #[error("the member's term decreases to {0}, but terms never decrease")]
     TermDecreases(u64),
-    #[error("entry {0} comes again, though it was applied long ago")]
+    #[error("entry {0} is overwritten, although it has already been applied")]
     AppliedEntryReplaced(u64),
-    #[error("entry {index} comes where {missing} is missing")]
+    #[error("found entry {index}, but {missing} is missing")]
     Gap { index: u64, missing: u64 },
     #[error("entry {0} has an earlier term than the one before")]
     EntryTermDecreases(u64),

@@ -208,10 +208,10 @@ fn error(files: &[Vec<u8>], after: u64) -> String {
 fn errors_identify_missing_entries_and_files() {
     let mut crc = 0;
     let first = file(&mut crc, &[entry(1, 1, "one"), entry(3, 1, "three")]);
-    assert!(error(&[first], 0).contains("entry 3 comes where 2 is missing"));
+    assert!(error(&[first], 0).contains("found entry 3, but 2 is missing"));
     let mut crc = 0;
     let late = file(&mut crc, &[entry(7, 1, "seven")]);
-    assert!(error(std::slice::from_ref(&late), 3).contains("entry 7 comes where 4 is missing"));
+    assert!(error(std::slice::from_ref(&late), 3).contains("found entry 7, but 4 is missing"));
     assert!(read(&[late], 6).is_ok());
     let mut missing = segments(&log());
     missing[1].name.sequence = 2;

@@ -197,8 +197,8 @@ impl MigrationRun {
         let mut feed = Feed::open_at_current_revision(&self.from, &self.range).await?;
         self.applied = feed.delivered_revision();
         self.print_line(format_args!(
-            "copying what differs. The target is not an earlier state of the source, or the \
-             source has compacted the history since: revisions will not match the source's"
+            "copying the keys that differ. The target is not an earlier state of the source, or \
+             the source has compacted the history since: revisions will not match the source's"
         ));
         self.copy(&mut feed).await?;
         Ok(feed)
@@ -214,7 +214,7 @@ impl MigrationRun {
         self.restarts += 1;
         *feed = Feed::open_at_current_revision(&self.from, &self.range).await?;
         self.applied = feed.delivered_revision();
-        self.print_line(format_args!("{gap}: what differs is copied once more"));
+        self.print_line(format_args!("{gap}: comparing and copying the keys again"));
         Ok(())
     }
 

@@ -32,7 +32,7 @@ async fn log_requests_reach_the_kubelet_or_fail_with_a_clear_error() {
         ("p/log?tailLines=x", "400 strconv.ParseInt"),
         ("p/log?limitBytes=0", "422 PodLogOptions \"p\" is invalid: limitBytes: Invalid value: 0"),
         ("p/log?container=waiting", "400 it is waiting to start"),
-        ("p/log?container=moved", "the kubelet answered 302"),
+        ("p/log?container=moved", "the kubelet returned 302"),
         ("p/exec?container=c", "400 Upgrade request required"),
         ("p/portforward?ports=70000", "400 invalid port \"70000\""),
         ("new/log", "204 "),

@@ -90,7 +90,7 @@ pub(super) async fn check_stalled_copy(
     copy.signal(Signal::STOP)?;
     write_and_compact(dial(&url).await?).await?;
     copy.signal(Signal::CONT)?;
-    let resumed = wait_for_output(&mut copy, &log, "what differs is copied once more").await;
+    let resumed = wait_for_output(&mut copy, &log, "comparing and copying the keys again").await;
     outcome.check("a copy continues after a compaction has overtaken it", resumed);
     copy.signal(Signal::INT)?;
     let proved = wait_for_output(&mut copy, &log, "equal: ").await;

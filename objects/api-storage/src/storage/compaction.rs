@@ -48,7 +48,7 @@ impl Compactor {
                 tokio::time::sleep(interval).await;
                 match run_round(&*storage, known).await {
                     Ok(now) => known = now,
-                    Err(error) => tracing::warn!(%error, "a round of compaction failed"),
+                    Err(error) => tracing::warn!(%error, "failed to compact the store"),
                 }
                 sender.send_if_modified(|seen| {
                     std::mem::replace(seen, known.compacted) != known.compacted

@@ -111,7 +111,7 @@ pub(super) fn serve_watch(
 pub(crate) fn serve_log(info: &RequestInfo, upgrade: OnUpgrade, log: ByteChunks) -> HttpResponse {
     let protocol = protocols(&info.headers).find(|it| [BINARY_LOG, BASE64_LOG].contains(it));
     if protocol.is_none() && protocols(&info.headers).next().is_some() {
-        let reason = format!("a log is sent by the subprotocol {BINARY_LOG} or {BASE64_LOG}");
+        let reason = format!("logs require the subprotocol {BINARY_LOG} or {BASE64_LOG}");
         return response::text(StatusCode::FORBIDDEN, reason);
     }
     let is_text = protocol == Some(BASE64_LOG);

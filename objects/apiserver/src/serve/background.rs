@@ -69,7 +69,7 @@ pub(super) async fn probe_store(storage: Arc<dyn Storage>, step: Arc<StartupStep
         match tokio::time::timeout(STORE_PROBE_INTERVAL, storage.current_revision()).await {
             Ok(Ok(_)) => step.done(),
             Ok(Err(error)) => step.undone(&error.to_string()),
-            Err(_) => step.undone("the store does not answer"),
+            Err(_) => step.undone("the store is not responding"),
         }
     }
 }

@@ -195,7 +195,7 @@ fn misdirected_message(host: &str) -> String {
         "\nengram received a request for an unrecognized host name.\n\n\
          Either enable TLS, where every name is allowed, or allow this one:\n\
          \x20 --host-whitelist {host:?}\n\n\
-         The check keeps web pages from reaching this member by a name of their own\n\
+         The check keeps web pages from reaching this member through their own host name\n\
          (\"DNS rebinding\", CVE-2018-5702).\n"
     )
 }

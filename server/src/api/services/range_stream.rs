@@ -161,7 +161,7 @@ impl PagedRange {
 /// Returns the smallest key that sorts after the last key of a response.
 fn key_after_last(response: &RangeResponse) -> Result<Bytes, Status> {
     let view = response.kvs.last().and_then(|kv| kv.view().ok());
-    let view = view.ok_or_else(|| Status::internal("a page with more to come has no last key"))?;
+    let view = view.ok_or_else(|| Status::internal("a non-final page has no last key"))?;
     let mut next = BytesMut::with_capacity(view.key.len() + 1);
     next.extend_from_slice(view.key);
     next.extend_from_slice(b"\0");

@@ -189,7 +189,7 @@ fn timed_out(retry_class: RetryClass) -> StorageError {
         RetryClass::Read => WriteCertainty::NotApplied,
         RetryClass::Write => WriteCertainty::Unknown,
     };
-    StorageError::Unavailable { reason: "no answer in time".to_owned(), outcome }
+    StorageError::Unavailable { reason: "the request timed out".to_owned(), outcome }
 }
 
 /// Converts the gRPC status of a watch or read to a storage error.

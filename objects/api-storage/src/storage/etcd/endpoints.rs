@@ -88,7 +88,7 @@ impl Endpoints {
             })?;
             if tls.has_files() && matches!(dialer, StoreDialer::Tcp) {
                 let endpoint = url;
-                tracing::warn!(endpoint, "the store is reached without TLS: its URL says http");
+                tracing::warn!(endpoint, "not using TLS for the store: its URL scheme is http");
             }
             if endpoints.len() > 1 {
                 probes.push((url.to_owned(), connect(dialer.clone(), uri.clone())));

@@ -98,7 +98,7 @@ impl ProbedEndpoint {
         if *self.state.borrow() < state {
             self.state.send_replace(state);
             if state == EndpointState::Silent {
-                tracing::warn!(endpoint = self.url, "skipping a store endpoint that is silent");
+                tracing::warn!(endpoint = self.url, "skipping an unresponsive store endpoint");
             }
         }
     }

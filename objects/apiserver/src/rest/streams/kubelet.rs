@@ -67,7 +67,7 @@ async fn log_error_status(pod: &str, response: Response<Incoming>) -> Status {
         403 => (Reason::Forbidden, body.trim_end()),
         404 => (Reason::NotFound, "the server could not find the requested resource"),
         500 => return Status::internal(body),
-        _ => return Status::internal(format!("the kubelet answered {code}: {}", quoted(&body))),
+        _ => return Status::internal(format!("the kubelet returned {code}: {}", quoted(&body))),
     };
     let message = format!("{summary} ( pods/log {pod})");
     Status { code, reason, message, ..Status::not_found("", "pods/log", pod) }
