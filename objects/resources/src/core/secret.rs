@@ -14,6 +14,7 @@ use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
 use registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalars};
 use schema::Value;
+use schema::decode::{self, Limits};
 use serde_json::json;
 
 use super::config_data::{
@@ -131,24 +132,15 @@ fn validate_json_entry(data: &At, key: &str, errors: &mut FieldErrors) {
 
 /// Returns the error message of Go's JSON decoder if `bytes` is not a JSON object.
 fn json_object_error(bytes: &[u8]) -> Option<String> {
-    match serde_json::from_slice::<Value>(bytes) {
+    // The document is never stored as a value, so only the stack and the size of a Secret limit it.
+    let limits = Limits { depth_max: 128, objects_max: usize::MAX, ..Limits::default() };
+    match decode::json(bytes, limits).map(|document| document.value) {
         Ok(Value::Object(_) | Value::Null) => None,
-        Ok(other) => {
-            let kind = match other {
-                Value::Array(_) => "array",
-                Value::String(_) => "string",
-                Value::Bool(_) => "bool",
-                _ => "number",
-            };
-            let target = "Go value of type map[string]interface {}";
-            Some(format!("json: cannot unmarshal {kind} into {target}"))
-        }
-        Err(fault) if fault.is_eof() => Some("unexpected end of JSON input".to_owned()),
-        Err(_) => {
-            let first = bytes.iter().find(|byte| !byte.is_ascii_whitespace());
-            let character = char::from(*first.unwrap_or(&b' '));
-            Some(format!("invalid character '{character}' looking for beginning of value"))
-        }
+        Ok(other) => Some(format!(
+            "json: cannot unmarshal {} into Go value of type map[string]interface {{}}",
+            decode::type_name(&other)
+        )),
+        Err(error) => Some(error.to_string()),
     }
 }
 
@@ -163,4 +155,20 @@ const FIELDS: FieldLabels = FieldLabels::of(&[NAME_FIELD, NAMESPACE_FIELD, "type
 
 fn selectable_fields(object: &Value) -> Fields {
     scalars(object, &["type"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::json_object_error;
+
+    #[test]
+    fn a_malformed_docker_config_is_rejected_with_the_character_that_go_names() {
+        let expected = "invalid character '}' looking for beginning of object key string";
+        assert_eq!(json_object_error(br#"{"auths":{},}"#).as_deref(), Some(expected));
+    }
+
+    #[test]
+    fn a_docker_config_with_a_latin_1_password_is_accepted() {
+        assert_eq!(json_object_error(b"{\"auths\":{\"a\":{\"password\":\"\xe9\"}}}"), None);
+    }
 }
