@@ -11,6 +11,7 @@ pub(crate) mod crates;
 mod cycles;
 mod dependencies;
 pub(crate) mod documents;
+mod field_names;
 mod kinds;
 mod proofs;
 mod skips;
@@ -73,6 +74,8 @@ pub(crate) enum Rule {
     Codec,
     /// A Kubernetes kind is named or used outside the `resources` directory.
     KindName,
+    /// A rule of the API server reads a field that no Kubernetes type has.
+    FieldName,
     /// `unwrap()` is called outside tests.
     Unwrap,
     /// A test sleeps.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use proc_macro2::{TokenStream, TokenTree};
+use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
@@ -15,7 +15,7 @@ use super::crates::crate_of;
 use super::cycles::ModuleImports;
 use super::skips::{self, KnownNeeds};
 use super::type_names::TypeNames;
-use super::{Findings, Rule, kinds};
+use super::{Findings, Rule, field_names, kinds};
 
 /// The maximum number of lines in a function, from `fn` to its closing brace.
 const FUNCTION_LINES_MAX: usize = 70;
@@ -223,6 +223,17 @@ impl FileVisitor<'_> {
         }
     }
 
+    /// Checks the key of an index expression or of an accessor, if it is a string literal.
+    fn check_key(&mut self, key: &syn::Expr) {
+        if let syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(key), .. }) = key
+            && !self.in_tests
+            && let Some(name) = field_names::find_unknown(self.crate_name, self.path, &key.value())
+        {
+            let message = format!("no Kubernetes type has a field {name:?}");
+            self.add(Rule::FieldName, key.span().start().line, message);
+        }
+    }
+
     fn unwrap(&mut self, line: usize) {
         if !self.in_tests {
             self.add(Rule::Unwrap, line, "`unwrap()`: use `expect(\"why it cannot fail\")`");
@@ -246,7 +257,14 @@ impl FileVisitor<'_> {
         while let Some(token) = tokens.get(at) {
             at += 1;
             match token {
-                TokenTree::Group(group) => self.check_tokens(group.stream()),
+                TokenTree::Group(group) => {
+                    if takes_key(&tokens[..at - 1], group.delimiter())
+                        && let Ok(key) = syn::parse2(group.stream())
+                    {
+                        self.check_key(&key);
+                    }
+                    self.check_tokens(group.stream());
+                }
                 TokenTree::Ident(first) => {
                     let line = first.span().start().line;
                     let mut segments = vec![first.to_string()];
@@ -273,6 +291,18 @@ impl FileVisitor<'_> {
                 TokenTree::Punct(_) => {}
             }
         }
+    }
+}
+
+/// Returns whether the brackets after these tokens are an index or the arguments of an accessor.
+fn takes_key(before: &[TokenTree], brackets: Delimiter) -> bool {
+    match (before.last(), brackets) {
+        (Some(TokenTree::Ident(name)), Delimiter::Bracket) => name != "in",
+        (Some(TokenTree::Group(_)), Delimiter::Bracket) => true,
+        (Some(TokenTree::Ident(method)), Delimiter::Parenthesis) => {
+            field_names::is_accessor(method)
+        }
+        _ => false,
     }
 }
 
@@ -346,7 +376,15 @@ impl<'ast> Visit<'ast> for FileVisitor<'_> {
         if call.method == "unwrap" && call.args.is_empty() {
             self.unwrap(call.method.span().start().line);
         }
+        if field_names::is_accessor(&call.method) {
+            call.args.iter().for_each(|key| self.check_key(key));
+        }
         visit::visit_expr_method_call(self, call);
+    }
+
+    fn visit_expr_index(&mut self, index: &'ast syn::ExprIndex) {
+        self.check_key(&index.index);
+        visit::visit_expr_index(self, index);
     }
 
     fn visit_lit_str(&mut self, text: &'ast syn::LitStr) {

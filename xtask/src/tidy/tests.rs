@@ -165,6 +165,7 @@ fn code_seeds() -> Vec<Seed> {
             file("fn a() { b!({\"kind\": \"Pod\"}); }"),
         ),
         seed(Rule::KindName, "objects/apiserver/src/rest/a.rs", file("use resources::KINDS;")),
+        seed(Rule::FieldName, "objects/admission/src/a.rs", file(r#"fn a() { b["nmae"]; }"#)),
         seed(Rule::Unwrap, "raft/src/a.rs", file("fn a() { b.unwrap(); }")),
         seed(Rule::Unwrap, "raft/src/a.rs", file("fn a() { format!(\"{}\", b.unwrap()); }")),
         seed(
@@ -243,6 +244,20 @@ fn a_string_is_allowed_as_a_value_and_as_a_private_error() {
     let code = "pub fn a() -> Result<String, E> {}\nfn b() -> Result<u8, String> {}";
     write(tree.path(), "store/src/a.rs", &file(code));
     assert_eq!(broken_rules(tree.path()), []);
+}
+
+#[test]
+fn a_misspelt_field_name_is_found_in_every_form_of_access() {
+    let tree = clean_tree();
+    for access in [r#"b["spec"]["?"]"#, r#"b.get("?")"#, r#"b.pointer("/spec/0/?")"#] {
+        for statement in [access.to_owned(), format!("c!({access})")] {
+            for (name, rules) in [("hostPID", &[][..]), ("hostPid", &[Rule::FieldName])] {
+                let code = format!("fn a() {{ {}; }}", statement.replace('?', name));
+                write(tree.path(), "objects/resources/src/a.rs", &file(&code));
+                assert_eq!(broken_rules(tree.path()), rules, "{code}");
+            }
+        }
+    }
 }
 
 #[test]
