@@ -121,7 +121,7 @@ impl AdmissionOptions {
 pub fn install(registry: &Arc<Registry>, options: &AdmissionOptions) {
     let dependencies = PluginDependencies {
         configuration: &options.configuration,
-        caller: Arc::new(WebhookCaller::new(Arc::downgrade(registry))),
+        caller: Arc::new(WebhookCaller::new(Arc::downgrade(registry).into())),
         quotas: QuotaClient::new(registry),
     };
     let selected = PLUGINS.iter().filter(|(name, ..)| options.runs(name));
@@ -163,7 +163,7 @@ mod tests {
         let registry = Registry::new(KINDS, storage, RegistryOptions::default()).expect("valid");
         let dependencies = PluginDependencies {
             configuration: &AdmissionConfiguration::default(),
-            caller: Arc::new(WebhookCaller::new(Arc::downgrade(&registry))),
+            caller: Arc::new(WebhookCaller::new(Arc::downgrade(&registry).into())),
             quotas: QuotaClient::new(&registry),
         };
         for (name, _, new) in PLUGINS {

@@ -29,7 +29,7 @@ pub fn from_storage_error(resource: &ServedResource, verb: &str, error: &Storage
 /// gRPC.
 pub(crate) fn is_too_large(status: &Status) -> bool {
     let patterns = ["etcdserver: request is too large", "message larger than max"];
-    status.code == 500 && patterns.iter().any(|patterns| status.message.contains(patterns))
+    status.code == 500 && patterns.iter().any(|pattern| status.message.contains(pattern))
 }
 
 /// Converts a cache error that occurred during a verb on a resource.
@@ -68,7 +68,7 @@ pub fn from_watch_error(resource: &ServedResource, error: CacheError) -> Status 
 pub(crate) fn from_patch_error(error: PatchError) -> Status {
     match error.class {
         PatchErrorClass::BadRequest => Status::bad_request(error.message),
-        PatchErrorClass::Unprocessable => Status {
+        PatchErrorClass::Unprocessable | PatchErrorClass::TestFailed => Status {
             details: Some(Box::<Details>::default()),
             ..Status::plain(422, Reason::Invalid, error.message)
         },

@@ -48,6 +48,8 @@ pub enum PatchErrorClass {
     /// 422 Invalid with empty `details`: the patch is well-formed, but cannot be applied to this
     /// object.
     Unprocessable,
+    /// A `test` operation of a JSON patch failed. The response is that of `Unprocessable`.
+    TestFailed,
     /// 422 Invalid without kind and name, with one cause on the field `patch`: the result is not a
     /// valid object of this kind.
     Invalid {

@@ -29,7 +29,9 @@ fn text<'a>(case: &'a Value, name: &str) -> &'a str {
 fn code(class: &PatchErrorClass) -> u16 {
     match class {
         PatchErrorClass::BadRequest => 400,
-        PatchErrorClass::Unprocessable | PatchErrorClass::Invalid { .. } => 422,
+        PatchErrorClass::Unprocessable
+        | PatchErrorClass::TestFailed
+        | PatchErrorClass::Invalid { .. } => 422,
         PatchErrorClass::TooLarge => 413,
         PatchErrorClass::Internal => 500,
     }

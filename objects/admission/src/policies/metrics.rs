@@ -39,7 +39,7 @@ impl<const N: usize> PolicyMetrics<N> {
 }
 
 /// Returns the labels `error_type`, `policy` and `policy_binding` of a check, from its message if
-/// it failed.
+/// it failed. Compat: Kubernetes also derives `error_type` from the message.
 pub(super) fn check_labels<'a>(invocation: &'a Invocation, failure: Option<&str>) -> [&'a str; 3] {
     let error = match failure {
         None => "no_error",

@@ -37,7 +37,9 @@ pub(super) fn json_patch(
 ) -> Result<Value, MutationError> {
     let patched = match patch::json_patch(object, operations.to_string().as_bytes()) {
         Ok(patched) => patched,
-        Err(error) if error.cause.ends_with(": test failed") => return Ok(object.clone()),
+        Err(error) if error.class == patch::PatchErrorClass::TestFailed => {
+            return Ok(object.clone());
+        }
         Err(PatchError { message, cause, .. }) => {
             let reason = if cause.is_empty() { message } else { cause };
             return Err(format!("JSON Patch: {reason}").into());

@@ -1,14 +1,13 @@
 //! Calls an admission webhook and decides what its response means for the request.
 
-use std::sync::Weak;
 use std::time::Instant;
 
 use api_base::calls::{CallError, CallLimits, Caller};
 use api_base::status::{Cause, Details, Reason, Status, quoted};
 use cel_rules::admission::PolicyVariables;
-use registry::{Registry, ServedResource};
+use registry::ServedResource;
 use resources::admissionregistration::webhook_client::error_message;
-use resources::core::service::resolver::ServiceResolver;
+use resources::core::service::resolver::WeakServiceResolver;
 use schema::Value;
 
 use super::metrics::{CallLabels, WebhookMetrics};
@@ -52,15 +51,13 @@ pub(super) struct CallOutcome {
 #[derive(Debug)]
 pub(crate) struct WebhookCaller {
     caller: Caller,
-    /// The registry, which is used only to resolve the Services of webhooks. The reference is weak,
-    /// because the registry owns the plugins.
-    registry: Weak<Registry>,
+    services: WeakServiceResolver,
     pub(super) metrics: WebhookMetrics,
 }
 
 impl WebhookCaller {
-    pub(crate) fn new(registry: Weak<Registry>) -> Self {
-        Self { caller: Caller::default(), registry, metrics: WebhookMetrics::default() }
+    pub(crate) fn new(services: WeakServiceResolver) -> Self {
+        Self { caller: Caller::default(), services, metrics: WebhookMetrics::default() }
     }
 
     /// Returns whether the request meets the webhook's match conditions.
@@ -123,15 +120,13 @@ impl WebhookCaller {
             let message = format!("too many requests are waiting for admission webhook {name}");
             return Err(CallFailure::Other(Status::too_many_requests(message, 1)));
         };
-        let stopping = || CallFailure::Other(Status::internal("the server is stopping"));
-        let registry = self.registry.upgrade().ok_or_else(stopping)?;
-        let services = ServiceResolver(&registry);
         let uid = request.cluster.seams().uid();
         let request_body = review::build_request(request, resource, version, &uid, objects);
         let query = format!("timeout={}s", webhook.timeout.as_secs());
         let limits =
             CallLimits { timeout: webhook.timeout, response_bytes_max: RESPONSE_BYTES_MAX };
-        let response = self.caller.post(destination, &services, &query, request_body, limits).await;
+        let response =
+            self.caller.post(destination, &self.services, &query, request_body, limits).await;
         let response = response.map_err(|error| match error {
             CallError::Setup(_) => client_setup_failure(&error),
             CallError::Broken(_) | CallError::TooLarge(_) => {

@@ -12,7 +12,7 @@ use crate::decode::{Limits, type_name};
 use crate::size::{VALUE_BYTES, memory_bytes};
 
 use super::json_errors::OperationError;
-use super::{JSON_PATCH_COPY_BYTES_MAX, PatchError};
+use super::{JSON_PATCH_COPY_BYTES_MAX, PatchError, PatchErrorClass};
 
 /// The maximum memory that the `copy` operations of one patch may use, in bytes.
 const COPIED_MEMORY_BYTES_MAX: usize = 96 << 20;
@@ -103,8 +103,13 @@ fn undecodable(value: &Value, target: &str) -> PatchError {
 pub(super) fn apply(mut document: Value, operations: &[Operation]) -> Result<Value, PatchError> {
     let mut cost = PatchCost::default();
     for operation in operations {
-        apply_operation(&mut document, operation, &mut cost)
-            .map_err(|error| PatchError::unprocessable(error.to_string()))?;
+        apply_operation(&mut document, operation, &mut cost).map_err(|error| {
+            let class = match error {
+                OperationError::TestFailed(_) => PatchErrorClass::TestFailed,
+                _ => PatchErrorClass::Unprocessable,
+            };
+            PatchError { class, ..PatchError::unprocessable(error.to_string()) }
+        })?;
         if cost.touched_bytes > TOUCHED_BYTES_MAX {
             return Err(PatchError::too_large("the JSON patch moves too much data"));
         }

@@ -3,6 +3,8 @@
 //! Compat: the error messages and the choice of endpoint match kube-apiserver when it routes
 //! directly to endpoints.
 
+use std::sync::Weak;
+
 use api_base::calls::{CallError, FindEndpoint, ServicePort};
 use api_base::status::{Status, quoted};
 use api_base::tables::read::{items, text};
@@ -48,6 +50,26 @@ impl FindEndpoint for ServiceResolver<'_> {
             }
         }
         Err(CallError::Service(reason))
+    }
+}
+
+/// A [`ServiceResolver`] for an admission plugin. Its reference is weak, because the registry owns
+/// the plugin.
+#[derive(Debug)]
+pub struct WeakServiceResolver(Weak<Registry>);
+
+impl From<Weak<Registry>> for WeakServiceResolver {
+    fn from(registry: Weak<Registry>) -> Self {
+        Self(registry)
+    }
+}
+
+#[async_trait]
+impl FindEndpoint for WeakServiceResolver {
+    async fn endpoint(&self, service: &ServicePort) -> Result<(String, u16), CallError> {
+        let stopping = || CallError::Service("the server is stopping".to_owned());
+        let registry = self.0.upgrade().ok_or_else(stopping)?;
+        ServiceResolver(&registry).endpoint(service).await
     }
 }
 
