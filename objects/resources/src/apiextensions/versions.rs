@@ -235,7 +235,7 @@ fn validate_scale(subresources: &At, errors: &mut FieldErrors) {
                 path.required(errors, "");
             }
         } else if validate_simple_path(&path, errors)
-            && !prefixes.iter().any(|prefixes| path.text().starts_with(prefixes))
+            && !prefixes.iter().any(|prefix| path.text().starts_with(prefix))
         {
             path.invalid(errors, message);
         }

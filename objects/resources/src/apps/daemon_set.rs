@@ -35,8 +35,8 @@ pub(crate) const KIND: Kind = Kind {
         },
         warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
         create: |object, errors| validate_spec(&object.at("spec"), errors),
-        update,
-        status,
+        update: validate_update,
+        status: validate_status,
         ..GENERIC
     },
     rule: ResourceRule {
@@ -86,7 +86,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
     set_template_generation(new, previous + i64::from(changed));
 }
 
-fn update(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     checks::immutable(&new.at("spec").at("selector"), &old.at("spec.selector"), errors);
     validate_spec(&new.at("spec"), errors);
 }
@@ -140,7 +140,7 @@ fn validate_strategy(strategy: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn status(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
     const COUNTS: [&str; 9] = [
         "currentNumberScheduled",
         "numberMisscheduled",

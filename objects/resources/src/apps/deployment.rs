@@ -31,8 +31,8 @@ pub(crate) const KIND: Kind = Kind {
         },
         warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
         create: |object, errors| validate_spec(&object.at("spec"), errors),
-        update,
-        status,
+        update: validate_update,
+        status: validate_status,
         ..GENERIC
     },
     rule: ResourceRule {
@@ -61,7 +61,7 @@ fn default(object: &mut Value) {
     }
 }
 
-fn update(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     validate_spec(&new.at("spec"), errors);
     checks::immutable(&new.at("spec.selector"), &old.at("spec.selector"), errors);
 }
@@ -102,7 +102,7 @@ fn validate_strategy(strategy: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn status(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
     let (status, old_status) = (new.at("status"), old.at("status"));
     validate_counts(
         &status,

@@ -23,8 +23,8 @@ pub(crate) const KIND: Kind = Kind {
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
         create: |object, errors| validate_spec(&object.at("spec"), errors),
-        update,
-        status,
+        update: validate_update,
+        status: validate_status,
         ..GENERIC
     },
     rule: ResourceRule {
@@ -50,12 +50,12 @@ fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     validate_selector_and_template(spec, "deployment", errors);
 }
 
-fn update(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     validate_spec(&new.at("spec"), errors);
     checks::immutable(&new.at("spec.selector"), &old.at("spec.selector"), errors);
 }
 
-fn status(new: &At, _: &At, errors: &mut FieldErrors) {
+fn validate_status(new: &At, _: &At, errors: &mut FieldErrors) {
     let status = new.at("status");
     validate_counts(
         &status,

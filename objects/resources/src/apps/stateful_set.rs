@@ -33,9 +33,9 @@ pub(crate) const KIND: Kind = Kind {
         default,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings,
-        create,
-        update,
-        status,
+        create: validate_create,
+        update: validate_update,
+        status: validate_status,
         ..GENERIC
     },
     rule: ResourceRule {
@@ -101,7 +101,7 @@ const ROLLING_ONLY: &str = "only allowed for updateStrategy 'RollingUpdate'";
 
 /// Validates a new StatefulSet. Compat: immutable fields are validated only on create, so that an
 /// older StatefulSet can still be updated.
-fn create(object: &At, errors: &mut FieldErrors) {
+fn validate_create(object: &At, errors: &mut FieldErrors) {
     for claim in object.at("spec.volumeClaimTemplates").items() {
         validate_claim_spec(&claim.at("spec"), errors);
     }
@@ -211,7 +211,7 @@ fn with_claimed_volumes(spec: &Value) -> Option<Value> {
     Some(template)
 }
 
-fn update(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     let (spec_new, spec_old) = (new.at("spec"), old.at("spec"));
     validate_spec(&spec_new, errors);
     for field in ["podManagementPolicy", "selector", "serviceName", "volumeClaimTemplates"] {
@@ -219,7 +219,7 @@ fn update(new: &At, old: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn status(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
     let status = new.at("status");
     validate_counts(
         &status,

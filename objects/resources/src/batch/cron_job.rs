@@ -24,7 +24,7 @@ pub(crate) const KIND: Kind = Kind {
         default,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings,
-        create,
+        create: validate_create,
         update: |new, old, errors| validate_spec(&new.at("spec"), Some(&old.at("spec")), errors),
         ..GENERIC
     },
@@ -64,7 +64,7 @@ fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     warnings
 }
 
-fn create(object: &At, errors: &mut FieldErrors) {
+fn validate_create(object: &At, errors: &mut FieldErrors) {
     validate_spec(&object.at("spec"), None, errors);
     let name = object.at("metadata.name");
     if name.text().len() > NAME_BYTES_MAX {

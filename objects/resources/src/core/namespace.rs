@@ -32,7 +32,7 @@ pub(crate) const KIND: Kind = Kind {
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         create: validate_finalizers,
         update: |new, _, errors| validate_finalizers(new, errors),
-        status,
+        status: validate_status,
         deletion,
         ..GENERIC
     },
@@ -153,7 +153,7 @@ fn validate_finalizers(namespace: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn status(new: &At, _: &At, errors: &mut FieldErrors) {
+fn validate_status(new: &At, _: &At, errors: &mut FieldErrors) {
     let (phase, reported_path) = (new.at("status.phase"), new.reported_as("status.Phase"));
     let (expected, state) = if new.has("metadata.deletionTimestamp") {
         ("Terminating", "is not empty")

@@ -27,9 +27,9 @@ pub(crate) const KIND: Kind = Kind {
         prepare_update: |new, old| edit::take_from(new, old, "status"),
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings,
-        create,
-        update,
-        status: update,
+        create: validate_create,
+        update: validate_update,
+        status: validate_update,
         ..GENERIC
     },
     rule: ResourceRule {
@@ -108,7 +108,7 @@ fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     warnings
 }
 
-fn create(node: &At, errors: &mut FieldErrors) {
+fn validate_create(node: &At, errors: &mut FieldErrors) {
     // Compat: kube-apiserver reports errors in taints under `metadata.taints`.
     taints::validate(
         &node.reported_as("metadata.taints").with(node.at("spec.taints").value),
@@ -165,7 +165,7 @@ fn validate_resources(node: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn update(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     validate_resources(new, errors);
     validate_declared_features(&new.at("status.declaredFeatures"), errors);
     let addresses = new.at("status.addresses");

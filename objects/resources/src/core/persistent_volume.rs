@@ -190,7 +190,7 @@ fn validate_source(spec: &At, errors: &mut FieldErrors) {
                 }
             }
             "csi" => {
-                volumes::driver_name(&source.at("driver"), errors);
+                volumes::validate_driver_name(&source.at("driver"), errors);
                 checks::required(&source.at("volumeHandle"), errors);
             }
             _ => {}

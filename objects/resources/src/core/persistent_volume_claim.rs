@@ -29,7 +29,7 @@ pub(crate) const KIND: Kind = Kind {
         },
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         create: |claim, errors| validate_claim_spec(&claim.at("spec"), errors),
-        update: update_claim,
+        update: validate_claim_update,
         status: |claim, _, errors| {
             for amounts in ["status.capacity", "status.allocatedResources"].map(|it| claim.at(it)) {
                 amounts
@@ -200,7 +200,7 @@ fn normalize_data_sources(spec: &mut Value) {
     }
 }
 
-fn update_claim(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_claim_update(new: &At, old: &At, errors: &mut FieldErrors) {
     let (spec, old_spec) = (new.at("spec"), old.at("spec"));
     validate_spec(&spec, false, errors);
     let mut allowed = old_spec.value.clone();

@@ -34,7 +34,7 @@ pub(crate) const KIND: Kind = Kind {
             checks::optional_format(&object.at("metadata.name"), errors, formats::long_name);
         },
         update: |new, _, errors| validate_spec(&new.at("spec"), errors),
-        status,
+        status: validate_status,
         ..GENERIC
     },
     rule: ResourceRule {
@@ -100,7 +100,7 @@ fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     checks::non_negative(&spec.at("replicas"), errors);
 }
 
-fn status(new: &At, _: &At, errors: &mut FieldErrors) {
+fn validate_status(new: &At, _: &At, errors: &mut FieldErrors) {
     let status = new.at("status");
     let parts = ["fullyLabeledReplicas", "readyReplicas", "availableReplicas"];
     validate_counts(&status, &["replicas"], errors);

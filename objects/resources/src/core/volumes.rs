@@ -32,7 +32,7 @@ pub(crate) fn validate_all<'p, 'v>(
             break;
         }
         let mut found = FieldErrors::new();
-        source(&volume, pod_name, &mut found);
+        validate_source(&volume, pod_name, &mut found);
         let name = volume.at("name");
         checks::required_format(&name, &mut found, formats::dns_label);
         let text = name.value.as_str().unwrap_or("");
@@ -103,7 +103,7 @@ const SOURCES: [&str; 30] = [
     "image",
 ];
 
-fn source(volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
+fn validate_source(volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
     let mut given = 0;
     for name in SOURCES.iter().filter(|name| volume.has(name)) {
         let source = volume.at(name);
@@ -141,9 +141,9 @@ fn validate_source_fields(
                 limit.forbidden(errors, "SizeLimit field must be a valid resource quantity");
             }
         }
-        "hostPath" => host_path(source, errors),
-        "secret" => files(source, "secretName", errors),
-        "configMap" => files(source, "name", errors),
+        "hostPath" => validate_host_path(source, errors),
+        "secret" => validate_files(source, "secretName", errors),
+        "configMap" => validate_files(source, "name", errors),
         "persistentVolumeClaim" => {
             checks::required(&source.at("claimName"), errors);
         }
@@ -156,24 +156,24 @@ fn validate_source_fields(
             }
         }
         "downwardAPI" => {
-            mode(&source.at("defaultMode"), errors);
+            validate_mode(&source.at("defaultMode"), errors);
             for file in source.at("items").items() {
                 validate_downward_api_file(&file, source, errors);
             }
         }
-        "projected" => projected(source, errors),
-        "ephemeral" => ephemeral(source, volume, pod_name, errors),
+        "projected" => validate_projected(source, errors),
+        "ephemeral" => validate_ephemeral(source, volume, pod_name, errors),
         "image" => {
             checks::required(&source.at("reference"), errors);
             let policy = source.at("pullPolicy");
             checks::required_one_of(&policy, errors, &["Always", "IfNotPresent", "Never"]);
         }
-        "csi" => driver_name(&source.at("driver"), errors),
+        "csi" => validate_driver_name(&source.at("driver"), errors),
         _ => {}
     }
 }
 
-fn host_path(source: &At, errors: &mut FieldErrors) {
+fn validate_host_path(source: &At, errors: &mut FieldErrors) {
     const TYPES: [&str; 8] = [
         "",
         "BlockDevice",
@@ -191,32 +191,32 @@ fn host_path(source: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn files(source: &At, name: &'static str, errors: &mut FieldErrors) {
+fn validate_files(source: &At, name: &'static str, errors: &mut FieldErrors) {
     checks::required(&source.at(name), errors);
-    mode(&source.at("defaultMode"), errors);
+    validate_mode(&source.at("defaultMode"), errors);
     for item in source.at("items").items() {
-        key_to_path(&item, errors);
+        validate_key_to_path(&item, errors);
     }
 }
 
-fn mode(at: &At, errors: &mut FieldErrors) {
+fn validate_mode(at: &At, errors: &mut FieldErrors) {
     if !(0..=0o777).contains(&at.int()) {
         at.invalid(errors, FILE_MODE);
     }
 }
 
-fn key_to_path(item: &At, errors: &mut FieldErrors) {
+fn validate_key_to_path(item: &At, errors: &mut FieldErrors) {
     checks::required(&item.at("key"), errors);
     checks::required(&item.at("path"), errors);
-    file_path(&item.at("path"), errors);
-    mode(&item.at("mode"), errors);
+    validate_file_path(&item.at("path"), errors);
+    validate_mode(&item.at("mode"), errors);
 }
 
 fn validate_downward_api_file(file: &At, list: &At, errors: &mut FieldErrors) {
     // Compat: the field paths in these errors omit the item's index.
     let path = list.reported_as("path").with(file.at("path").value);
     if checks::required(&path, errors) {
-        file_path(&path, errors);
+        validate_file_path(&path, errors);
     }
     let (field, resource) = (file.at("fieldRef").value, file.at("resourceFieldRef").value);
     let (field_at, resource_at) =
@@ -236,11 +236,11 @@ fn validate_downward_api_file(file: &At, list: &At, errors: &mut FieldErrors) {
             list.required(errors, "one of fieldRef and resourceFieldRef is required");
         }
     }
-    mode(&list.reported_as("mode").with(file.at("mode").value), errors);
+    validate_mode(&list.reported_as("mode").with(file.at("mode").value), errors);
 }
 
-fn projected(source: &At, errors: &mut FieldErrors) {
-    mode(&source.at("defaultMode"), errors);
+fn validate_projected(source: &At, errors: &mut FieldErrors) {
+    validate_mode(&source.at("defaultMode"), errors);
     let mut taken = HashSet::new();
     for part in source.at("sources").items() {
         let mut given = 0;
@@ -250,7 +250,7 @@ fn projected(source: &At, errors: &mut FieldErrors) {
                 given += 1;
                 checks::required(&from.at("name"), errors);
                 for item in from.at("items").items() {
-                    key_to_path(&item, errors);
+                    validate_key_to_path(&item, errors);
                     let path = item.text_of("path");
                     if !path.is_empty() && !taken.insert(path.to_owned()) {
                         let name = from.text_of("name");
@@ -273,14 +273,14 @@ fn projected(source: &At, errors: &mut FieldErrors) {
         let token = part.at("serviceAccountToken");
         if token.is_set() {
             given += 1;
-            service_token(source, &token, errors);
+            validate_service_token(source, &token, errors);
         }
         for kind in ["clusterTrustBundle", "podCertificate"] {
             given += usize::from(part.has(kind));
         }
         projections::validate(&part, errors);
         for path in projections::PATHS.map(|field| part.at(field)) {
-            file_path(&path, errors);
+            validate_file_path(&path, errors);
             if !path.text().is_empty() && !taken.insert(path.text().to_owned()) {
                 source.invalid_as(errors, path.text(), "conflicting duplicate paths");
             }
@@ -291,7 +291,7 @@ fn projected(source: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn service_token(source: &At, token: &At, errors: &mut FieldErrors) {
+fn validate_service_token(source: &At, token: &At, errors: &mut FieldErrors) {
     let expiration = token.at("expirationSeconds");
     if expiration.int() < 600 {
         expiration.invalid(errors, "may not specify a duration less than 10 minutes");
@@ -300,11 +300,11 @@ fn service_token(source: &At, token: &At, errors: &mut FieldErrors) {
     }
     let path = source.reported_as("path").with(token.at("path").value);
     if checks::required(&path, errors) {
-        file_path(&path, errors);
+        validate_file_path(&path, errors);
     }
 }
 
-fn ephemeral(source: &At, volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
+fn validate_ephemeral(source: &At, volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
     let template = source.at("volumeClaimTemplate");
     if template.is_set() {
         validate_claim_spec(&template.at("spec"), errors);
@@ -321,7 +321,7 @@ fn ephemeral(source: &At, volume: &At, pod_name: Option<&str>, errors: &mut Fiel
 }
 
 /// Validates the name of a storage driver.
-pub(crate) fn driver_name(at: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_driver_name(at: &At, errors: &mut FieldErrors) {
     if !checks::required(at, errors) {
         return;
     }
@@ -334,15 +334,15 @@ pub(crate) fn driver_name(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates that a path is relative and stays inside its base directory.
-pub(crate) fn relative_path(at: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_relative_path(at: &At, errors: &mut FieldErrors) {
     if at.text().starts_with('/') {
         at.invalid_as(errors, at.text(), "must be a relative path");
     }
     validate_no_backsteps(at, errors);
 }
 
-fn file_path(at: &At, errors: &mut FieldErrors) {
-    relative_path(at, errors);
+fn validate_file_path(at: &At, errors: &mut FieldErrors) {
+    validate_relative_path(at, errors);
     if at.text().starts_with("..") && !at.text().starts_with("../") {
         at.invalid_as(errors, at.text(), "must not start with '..'");
     }

@@ -22,9 +22,9 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: slice_default,
-        create: |object, errors| slice(object, None, errors),
+        create: |object, errors| validate_slice(object, None, errors),
         update: |new, old, errors| {
-            slice(new, Some(old), errors);
+            validate_slice(new, Some(old), errors);
             checks::immutable_without_value(&new.at("addressType"), &old.at("addressType"), errors);
         },
         ..GENERIC
@@ -41,18 +41,18 @@ fn slice_default(slice: &mut Value) {
     });
 }
 
-fn slice(slice: &At, old: Option<&At>, errors: &mut FieldErrors) {
+fn validate_slice(slice: &At, old: Option<&At>, errors: &mut FieldErrors) {
     const TYPES: [&str; 3] = ["FQDN", "IPv4", "IPv6"];
     let kind = slice.at("addressType");
-    slice_ports(&slice.at("ports"), errors);
+    validate_slice_ports(&slice.at("ports"), errors);
     let endpoints = slice.at("endpoints");
     if old.is_none_or(|old| old.at("endpoints").value != endpoints.value) {
-        slice_endpoints(&endpoints, kind.text(), errors);
+        validate_slice_endpoints(&endpoints, kind.text(), errors);
     }
     checks::required_one_of(&kind, errors, &TYPES);
 }
 
-fn slice_ports(ports: &At, errors: &mut FieldErrors) {
+fn validate_slice_ports(ports: &At, errors: &mut FieldErrors) {
     if ports.len() > 100 {
         return ports.too_many(errors, 100);
     }
@@ -70,14 +70,14 @@ fn slice_ports(ports: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn slice_endpoints(endpoints: &At, kind: &str, errors: &mut FieldErrors) {
+fn validate_slice_endpoints(endpoints: &At, kind: &str, errors: &mut FieldErrors) {
     if endpoints.len() > 1000 {
         return endpoints.too_many(errors, 1000);
     }
     for endpoint in endpoints.items() {
         let addresses = endpoint.at("addresses");
         for address in addresses.items() {
-            slice_address(&addresses, &address, kind, errors);
+            validate_slice_address(&addresses, &address, kind, errors);
         }
         if endpoint.has("nodeName") {
             checks::format(&endpoint.at("nodeName"), errors, formats::dns_subdomain);
@@ -86,8 +86,8 @@ fn slice_endpoints(endpoints: &At, kind: &str, errors: &mut FieldErrors) {
         if endpoint.has("hostname") {
             checks::format(&endpoint.at("hostname"), errors, formats::dns_label);
         }
-        hints(&endpoint.at("hints.forZones"), formats::label_value, errors);
-        hints(&endpoint.at("hints.forNodes"), formats::dns_subdomain, errors);
+        validate_hints(&endpoint.at("hints.forZones"), formats::label_value, errors);
+        validate_hints(&endpoint.at("hints.forNodes"), formats::dns_subdomain, errors);
         if addresses.is_empty() {
             addresses.required(errors, "");
         } else if addresses.len() > 100 {
@@ -97,7 +97,7 @@ fn slice_endpoints(endpoints: &At, kind: &str, errors: &mut FieldErrors) {
 }
 
 /// Validates an endpoint's hints.
-fn hints(list: &At, rule: Format, errors: &mut FieldErrors) {
+fn validate_hints(list: &At, rule: Format, errors: &mut FieldErrors) {
     const HINTS_MAX: usize = 8;
     if list.len() > HINTS_MAX {
         return list.too_many(errors, HINTS_MAX);
@@ -114,7 +114,7 @@ fn hints(list: &At, rule: Format, errors: &mut FieldErrors) {
     }
 }
 
-fn slice_address(list: &At, address: &At, kind: &str, errors: &mut FieldErrors) {
+fn validate_slice_address(list: &At, address: &At, kind: &str, errors: &mut FieldErrors) {
     if kind == "FQDN" {
         for fault in formats::dns_subdomain(address.text()) {
             address.invalid_as(errors, address.text(), fault);

@@ -20,7 +20,12 @@ use crate::core::event::{
 
 /// The validation, storage rules, conversions and table columns of Event.
 pub(crate) const KIND: Kind = Kind {
-    hooks: Hooks { name: NameRule::Any, create, update, ..GENERIC },
+    hooks: Hooks {
+        name: NameRule::Any,
+        create: validate_create,
+        update: validate_update,
+        ..GENERIC
+    },
     rule: ResourceRule {
         create_on_update: true,
         propagation: DefaultPropagation::Unsupported,
@@ -39,10 +44,10 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("events.k8s.io", "Event")
 };
 
-fn create(event: &At, errors: &mut FieldErrors) {
+fn validate_create(event: &At, errors: &mut FieldErrors) {
     validate_common_fields(event, "reportingController", errors);
     metadata::validate(&event.at("metadata"), NameRule::Subdomain, true, errors);
-    series(event, errors);
+    validate_series(event, errors);
     if !has_time(event) {
         event.at("eventTime").required(errors, "");
     }
@@ -64,7 +69,7 @@ fn create(event: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn series(event: &At, errors: &mut FieldErrors) {
+fn validate_series(event: &At, errors: &mut FieldErrors) {
     let series = event.at("series");
     if !series.is_set() {
         return;
@@ -77,10 +82,10 @@ fn series(event: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn update(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     validate_common_fields(new, "reportingController", errors);
     if new.at("series").value != old.at("series").value {
-        series(new, errors);
+        validate_series(new, errors);
     }
     for field in ["involvedObject", "source", "related"] {
         let (now, was) = (new.at(field), old.at(field));

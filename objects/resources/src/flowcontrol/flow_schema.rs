@@ -28,8 +28,8 @@ pub(crate) const KIND: Kind = Kind {
             }
         },
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        create: schema,
-        update: |it, _, errors| schema(it, errors),
+        create: validate_schema,
+        update: |it, _, errors| validate_schema(it, errors),
         ..GENERIC
     },
     rule: ResourceRule {
@@ -41,7 +41,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("flowcontrol.apiserver.k8s.io", "FlowSchema")
 };
 
-fn schema(object: &At, errors: &mut FieldErrors) {
+fn validate_schema(object: &At, errors: &mut FieldErrors) {
     let spec = object.at("spec");
     let precedence = spec.at("matchingPrecedence");
     if precedence.int() <= 0 {
@@ -72,9 +72,9 @@ fn schema(object: &At, errors: &mut FieldErrors) {
             let message = "at least one of resourceRules and nonResourceRules has to be non-empty";
             rule.required(errors, message);
         }
-        validation::rule(&rule, errors);
+        validation::validate_rule(&rule, errors);
     }
-    validation::mandatory(object, &SCHEMAS, errors);
+    validation::validate_mandatory(object, &SCHEMAS, errors);
 }
 
 const COLUMNS: Printer =

@@ -21,8 +21,8 @@ pub(crate) const KIND: Kind = Kind {
         name: NameRule::Subdomain,
         default: default_level,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        create: level,
-        update: |it, _, errors| level(it, errors),
+        create: validate_level,
+        update: |it, _, errors| validate_level(it, errors),
         ..GENERIC
     },
     rule: ResourceRule {
@@ -51,7 +51,7 @@ fn default_level(level: &mut Value) {
     });
 }
 
-fn level(object: &At, errors: &mut FieldErrors) {
+fn validate_level(object: &At, errors: &mut FieldErrors) {
     let spec = object.at("spec");
     let (kind, limited) = (spec.at("type"), spec.at("limited"));
     let exempt = object.text_of("metadata.name") == "exempt";
@@ -64,9 +64,9 @@ fn level(object: &At, errors: &mut FieldErrors) {
     }
     match kind.text() {
         "Limited" if !limited.is_set() => limited.required(errors, ""),
-        "Limited" => self::limited(&limited, errors),
+        "Limited" => validate_limited(&limited, errors),
         "Exempt" => {
-            shares(&spec.at("exempt"), errors);
+            validate_shares(&spec.at("exempt"), errors);
             if limited.is_set() {
                 limited.forbidden(errors, "must be nil if the type is not Limited");
             }
@@ -88,17 +88,17 @@ fn level(object: &At, errors: &mut FieldErrors) {
             }
         }
     }
-    validation::mandatory(object, &LEVELS, errors);
+    validation::validate_mandatory(object, &LEVELS, errors);
 }
 
-fn limited(limited: &At, errors: &mut FieldErrors) {
-    shares(limited, errors);
+fn validate_limited(limited: &At, errors: &mut FieldErrors) {
+    validate_shares(limited, errors);
     let response = limited.at("limitResponse");
     let (kind, queuing) = (response.at("type"), response.at("queuing"));
     checks::required_one_of(&kind, errors, &["Queue", "Reject"]);
     match (kind.text(), queuing.is_set()) {
         ("Queue", false) => queuing.required(errors, ""),
-        ("Queue", true) => queues(&queuing, errors),
+        ("Queue", true) => validate_queues(&queuing, errors),
         (_, false) => {}
         _ => queuing.forbidden(errors, ""),
     }
@@ -108,7 +108,7 @@ fn limited(limited: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn shares(part: &At, errors: &mut FieldErrors) {
+fn validate_shares(part: &At, errors: &mut FieldErrors) {
     let shares = part.at("nominalConcurrencyShares");
     if shares.int() < 0 {
         shares.invalid(errors, "must be a non-negative integer");
@@ -116,7 +116,7 @@ fn shares(part: &At, errors: &mut FieldErrors) {
     checks::in_range(&part.at("lendablePercent"), errors, 0, 100);
 }
 
-fn queues(queuing: &At, errors: &mut FieldErrors) {
+fn validate_queues(queuing: &At, errors: &mut FieldErrors) {
     let numbers = ["queueLengthLimit", "queues", "handSize"].map(|field| queuing.at(field));
     for number in numbers.iter().filter(|number| number.int() <= 0) {
         number.invalid(errors, "must be positive");

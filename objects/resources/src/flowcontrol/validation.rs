@@ -16,7 +16,7 @@ const SUBJECTS: [(&str, &str); 3] =
     [("Group", "group"), ("ServiceAccount", "serviceAccount"), ("User", "user")];
 
 /// Rejects a mandatory object whose spec differs from the default.
-pub(super) fn mandatory(object: &At, defaults: &ByName<Value>, errors: &mut FieldErrors) {
+pub(super) fn validate_mandatory(object: &At, defaults: &ByName<Value>, errors: &mut FieldErrors) {
     let name = object.text_of("metadata.name");
     let Some(default) = defaults.get(name).filter(|_| MANDATORY.contains(&name)) else { return };
     if defaults::spec_for(default, object.value) != object.value["spec"] {
@@ -27,13 +27,13 @@ pub(super) fn mandatory(object: &At, defaults: &ByName<Value>, errors: &mut Fiel
 }
 
 /// Validates the subjects, resource rules and non-resource rules of one policy rule.
-pub(super) fn rule(rule: &At, errors: &mut FieldErrors) {
-    rule.at("subjects").items().for_each(|it| subject(&it, errors));
-    rule.at("resourceRules").items().for_each(|it| resources(&it, errors));
-    rule.at("nonResourceRules").items().for_each(|it| paths(&it, errors));
+pub(super) fn validate_rule(rule: &At, errors: &mut FieldErrors) {
+    rule.at("subjects").items().for_each(|it| validate_subject(&it, errors));
+    rule.at("resourceRules").items().for_each(|it| validate_resources(&it, errors));
+    rule.at("nonResourceRules").items().for_each(|it| validate_paths(&it, errors));
 }
 
-fn subject(subject: &At, errors: &mut FieldErrors) {
+fn validate_subject(subject: &At, errors: &mut FieldErrors) {
     let own = subject.at("kind");
     if SUBJECTS.iter().all(|(kind, _)| *kind != own.text()) {
         return own.not_supported(errors, &SUBJECTS.map(|(kind, _)| kind));
@@ -46,13 +46,13 @@ fn subject(subject: &At, errors: &mut FieldErrors) {
             (false, false) => {}
             (false, true) => part.forbidden(errors, message("forbidden", "not ")),
             (true, false) => part.required(errors, message("required", "")),
-            (true, true) if kind == "ServiceAccount" => account(&part, errors),
+            (true, true) if kind == "ServiceAccount" => validate_account(&part, errors),
             (true, true) => _ = checks::required(&part.at("name"), errors),
         }
     }
 }
 
-fn account(account: &At, errors: &mut FieldErrors) {
+fn validate_account(account: &At, errors: &mut FieldErrors) {
     let (name, namespace) = (account.at("name"), account.at("namespace"));
     if name.text() != "*" {
         checks::required_format(&name, errors, formats::dns_subdomain);
@@ -65,7 +65,12 @@ fn account(account: &At, errors: &mut FieldErrors) {
 
 /// Validates a list that holds either only `*` or specific names. Returns true if the list has no
 /// `*`.
-fn names(list: &At, plural: &str, if_empty: Option<&str>, errors: &mut FieldErrors) -> bool {
+fn validate_names(
+    list: &At,
+    plural: &str,
+    if_empty: Option<&str>,
+    errors: &mut FieldErrors,
+) -> bool {
     let has_star = list.items().any(|item| item.text() == "*");
     if let Some(message) = if_empty.filter(|_| list.is_empty()) {
         list.required(errors, message);
@@ -75,24 +80,24 @@ fn names(list: &At, plural: &str, if_empty: Option<&str>, errors: &mut FieldErro
     !has_star
 }
 
-fn verbs(list: &At, errors: &mut FieldErrors) {
-    if names(list, "verbs", Some("verbs must contain at least one value"), errors)
+fn validate_verbs(list: &At, errors: &mut FieldErrors) {
+    if validate_names(list, "verbs", Some("verbs must contain at least one value"), errors)
         && list.items().any(|verb| !VERBS.contains(&verb.text()))
     {
         list.not_supported(errors, &VERBS);
     }
 }
 
-fn resources(pattern: &At, errors: &mut FieldErrors) {
-    verbs(&pattern.at("verbs"), errors);
+fn validate_resources(pattern: &At, errors: &mut FieldErrors) {
+    validate_verbs(&pattern.at("verbs"), errors);
     for (field, one) in [("apiGroups", "api group"), ("resources", "resource")] {
         let if_empty = format!("resource rules must supply at least one {one}");
-        names(&pattern.at(field), &format!("{one}s"), Some(&if_empty), errors);
+        validate_names(&pattern.at(field), &format!("{one}s"), Some(&if_empty), errors);
     }
     let if_empty = "resource rules that are not cluster scoped must supply at least one namespace";
     let if_empty = (!pattern.at("clusterScope").flag()).then_some(if_empty);
     let list = pattern.at("namespaces");
-    if names(&list, "namespaces", if_empty, errors) {
+    if validate_names(&list, "namespaces", if_empty, errors) {
         for namespace in list.items() {
             for fault in formats::dns_label(namespace.text()) {
                 let rule = "each member of this list must be '*' or a DNS-1123 label";
@@ -102,11 +107,11 @@ fn resources(pattern: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn paths(pattern: &At, errors: &mut FieldErrors) {
-    verbs(&pattern.at("verbs"), errors);
+fn validate_paths(pattern: &At, errors: &mut FieldErrors) {
+    validate_verbs(&pattern.at("verbs"), errors);
     let list = pattern.at("nonResourceURLs");
     let if_empty = Some("nonResourceURLs must contain at least one value");
-    if !names(&list, "non-resource URLs", if_empty, errors) {
+    if !validate_names(&list, "non-resource URLs", if_empty, errors) {
         return;
     }
     for path in list.items() {

@@ -20,8 +20,8 @@ pub(crate) const KIND: Kind = Kind {
         name: NameRule::Subdomain,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings,
-        create: |object, errors| ingress(&object.at("spec"), errors),
-        update: |object, _, errors| ingress(&object.at("spec"), errors),
+        create: |object, errors| validate_ingress(&object.at("spec"), errors),
+        update: |object, _, errors| validate_ingress(&object.at("spec"), errors),
         ..GENERIC
     },
     rule: ResourceRule { generation: Generation::Spec, prefix: "ingress", ..ResourceRule::BASE },
@@ -41,7 +41,7 @@ fn warnings(ingress: &Value, old: Option<&Value>) -> Vec<String> {
     warning.into_iter().collect()
 }
 
-fn ingress(spec: &At, errors: &mut FieldErrors) {
+fn validate_ingress(spec: &At, errors: &mut FieldErrors) {
     let (rules, fallback) = (spec.at("rules"), spec.at("defaultBackend"));
     if rules.is_empty() && !fallback.is_set() {
         let message = "either `defaultBackend` or `rules` must be specified";
@@ -50,16 +50,16 @@ fn ingress(spec: &At, errors: &mut FieldErrors) {
         spec.invalid_as(errors, bad_value, message);
     }
     if fallback.is_set() {
-        backend(&fallback, errors);
+        validate_backend(&fallback, errors);
     }
     for rule in rules.items() {
-        host(&rule.at("host"), errors);
+        validate_host(&rule.at("host"), errors);
         let http = rule.at("http");
         if http.is_set() && http.at("paths").is_empty() {
             http.at("paths").required(errors, "");
         }
         for path in http.at("paths").items() {
-            ingress_path(&path, errors);
+            validate_ingress_path(&path, errors);
         }
     }
     for tls in spec.at("tls").items() {
@@ -78,7 +78,7 @@ fn ingress(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn host(host: &At, errors: &mut FieldErrors) {
+fn validate_host(host: &At, errors: &mut FieldErrors) {
     if host.is_empty() {
         return;
     }
@@ -92,7 +92,7 @@ fn host(host: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn ingress_path(path: &At, errors: &mut FieldErrors) {
+fn validate_ingress_path(path: &At, errors: &mut FieldErrors) {
     let (kind, text) = (path.at("pathType"), path.at("path"));
     if !kind.is_set() {
         return kind.required(errors, "pathType must be specified");
@@ -120,10 +120,10 @@ fn ingress_path(path: &At, errors: &mut FieldErrors) {
         }
         _ => kind.not_supported(errors, &["Exact", "ImplementationSpecific", "Prefix"]),
     }
-    backend(&path.at("backend"), errors);
+    validate_backend(&path.at("backend"), errors);
 }
 
-fn backend(backend: &At, errors: &mut FieldErrors) {
+fn validate_backend(backend: &At, errors: &mut FieldErrors) {
     let (service, resource) = (backend.at("service"), backend.at("resource"));
     match (service.is_set(), resource.is_set()) {
         (true, true) => {

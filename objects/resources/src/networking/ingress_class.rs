@@ -20,11 +20,11 @@ pub(crate) const KIND: Kind = Kind {
         default: |class| {
             edit::with(class, "spec.parameters", |parameters| fill(parameters, "scope", "Cluster"));
         },
-        create: |class, errors| self::class(&class.at("spec"), errors),
+        create: |class, errors| validate_class(&class.at("spec"), errors),
         update: |new, old, errors| {
             let field = "spec.controller";
             checks::immutable_text(&new.at(field), &old.at(field), errors);
-            class(&new.at("spec"), errors);
+            validate_class(&new.at("spec"), errors);
         },
         ..GENERIC
     },
@@ -36,7 +36,7 @@ pub(crate) const KIND: Kind = Kind {
 /// The annotation that marks a class as the default for Ingresses that do not specify a class.
 pub const DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 
-fn class(spec: &At, errors: &mut FieldErrors) {
+fn validate_class(spec: &At, errors: &mut FieldErrors) {
     let controller = spec.at("controller");
     if controller.text().len() > 250 {
         controller.too_long(errors, 250);

@@ -16,8 +16,8 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Any,
         create: |address, errors| {
-            name(&address.at("metadata.name"), errors);
-            parent(&address.at("spec.parentRef"), errors);
+            validate_name(&address.at("metadata.name"), errors);
+            validate_parent(&address.at("spec.parentRef"), errors);
         },
         update: |new, old, errors| {
             let field = "spec.parentRef";
@@ -30,7 +30,7 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 /// Validates that the name is an IP address in canonical form.
-fn name(name: &At, errors: &mut FieldErrors) {
+fn validate_name(name: &At, errors: &mut FieldErrors) {
     let text = name.text();
     match ip::parse(text) {
         None => ip::legacy(name, errors),
@@ -42,7 +42,7 @@ fn name(name: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn parent(parent: &At, errors: &mut FieldErrors) {
+fn validate_parent(parent: &At, errors: &mut FieldErrors) {
     if !parent.is_set() {
         return parent.required(errors, "");
     }

@@ -17,8 +17,8 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: default_policy,
-        create: |policy, errors| self::policy(&policy.at("spec"), errors),
-        update: |policy, _, errors| self::policy(&policy.at("spec"), errors),
+        create: |policy, errors| validate_policy(&policy.at("spec"), errors),
+        update: |policy, _, errors| validate_policy(&policy.at("spec"), errors),
         ..GENERIC
     },
     rule: ResourceRule {
@@ -42,15 +42,15 @@ fn default_policy(policy: &mut Value) {
     }
 }
 
-fn policy(spec: &At, errors: &mut FieldErrors) {
+fn validate_policy(spec: &At, errors: &mut FieldErrors) {
     checks::label_selector(&spec.at("podSelector"), errors);
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         for rule in spec.at(direction).items() {
             for port in rule.at("ports").items() {
-                policy_port(&port, errors);
+                validate_policy_port(&port, errors);
             }
             for peer in rule.at(peers).items() {
-                policy_peer(&peer, errors);
+                validate_policy_peer(&peer, errors);
             }
         }
     }
@@ -75,7 +75,7 @@ fn require_cidrs(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn policy_port(port: &At, errors: &mut FieldErrors) {
+fn validate_policy_port(port: &At, errors: &mut FieldErrors) {
     checks::optional_one_of(&port.at("protocol"), errors, &["TCP", "UDP", "SCTP"]);
     let (first, last) = (port.at("port"), port.at("endPort"));
     if first.value.is_string() && last.is_set() {
@@ -97,7 +97,7 @@ fn policy_port(port: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn policy_peer(peer: &At, errors: &mut FieldErrors) {
+fn validate_policy_peer(peer: &At, errors: &mut FieldErrors) {
     let block = peer.at("ipBlock");
     for selector in ["podSelector", "namespaceSelector"] {
         checks::label_selector(&peer.at(selector), errors);

@@ -14,7 +14,7 @@ use serde_json::json;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
-        create: |it, errors| networks(&it.at("spec.cidrs"), errors),
+        create: |it, errors| validate_networks(&it.at("spec.cidrs"), errors),
         update: |new, old, errors| {
             let (now, was) = (new.at("spec.cidrs"), old.at("spec.cidrs"));
             let adds_family = (was.len(), now.len()) == (1, 2);
@@ -26,7 +26,7 @@ pub(crate) const KIND: Kind = Kind {
             }
             if adds_family {
                 // Compat: kube-apiserver repeats the field's name in the path.
-                networks(&now.reported_as("cidrs").with(now.value), errors);
+                validate_networks(&now.reported_as("cidrs").with(now.value), errors);
             }
         },
         ..GENERIC
@@ -36,7 +36,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("networking.k8s.io", "ServiceCIDR")
 };
 
-fn networks(list: &At, errors: &mut FieldErrors) {
+fn validate_networks(list: &At, errors: &mut FieldErrors) {
     if list.is_empty() {
         return list.required(errors, "at least one CIDR required");
     }

@@ -22,12 +22,12 @@ pub(crate) const KIND: Kind = Kind {
         create: |class, errors| {
             // Compat: on create, kube-apiserver's generated rule for `handler` runs last and
             // measures length in bytes. The rule on update does not.
-            runtime(class, errors);
+            validate_runtime(class, errors);
             checks::required_format(&class.at("handler"), errors, formats::short_name);
         },
         update: |new, old, errors| {
             checks::optional_format(&new.at("handler"), errors, formats::dns_label);
-            runtime(new, errors);
+            validate_runtime(new, errors);
             checks::immutable_without_value(&new.at("handler"), &old.at("handler"), errors);
             checks::required(&new.at("handler"), errors);
         },
@@ -42,7 +42,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("node.k8s.io", "RuntimeClass")
 };
 
-fn runtime(class: &At, errors: &mut FieldErrors) {
+fn validate_runtime(class: &At, errors: &mut FieldErrors) {
     // Compat: the field path in these errors is `overhead.limits`, not `overhead.podFixed`.
     let overhead = class.reported_as("overhead.limits");
     let overhead = overhead.with(class.at("overhead.podFixed").value);

@@ -21,8 +21,8 @@ pub(crate) const KIND: Kind = Kind {
         name: NameRule::PathSegment,
         known_finalizers: false,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        create: |object, errors| budget(&object.at("spec"), errors),
-        update: |object, _, errors| budget(&object.at("spec"), errors),
+        create: |object, errors| validate_budget(&object.at("spec"), errors),
+        update: |object, _, errors| validate_budget(&object.at("spec"), errors),
         status: |object, _, errors| {
             const COUNTS: [&str; 4] =
                 ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"];
@@ -40,7 +40,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("policy", "PodDisruptionBudget")
 };
 
-fn budget(spec: &At, errors: &mut FieldErrors) {
+fn validate_budget(spec: &At, errors: &mut FieldErrors) {
     let (least, most) = (spec.at("minAvailable"), spec.at("maxUnavailable"));
     if least.is_set() && most.is_set() {
         let message = "minAvailable and maxUnavailable cannot be both set";

@@ -10,14 +10,14 @@ use schema::Value;
 use values::selector::LabelSelector;
 
 use super::escalation::Roles;
-use super::role::rules;
+use super::role::validate_rules;
 
 /// The validation, escalation checks and storage rules of ClusterRole.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
-        create: cluster_role,
-        update: |role, _, errors| cluster_role(role, errors),
+        create: validate_cluster_role,
+        update: |role, _, errors| validate_cluster_role(role, errors),
         ..GENERIC
     },
     rule: ResourceRule { create_on_update: true, ..ResourceRule::BASE },
@@ -25,8 +25,8 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("rbac.authorization.k8s.io", "ClusterRole")
 };
 
-fn cluster_role(role: &At, errors: &mut FieldErrors) {
-    rules(role, false, errors);
+fn validate_cluster_role(role: &At, errors: &mut FieldErrors) {
+    validate_rules(role, false, errors);
     let aggregation = role.at("aggregationRule");
     let selectors = aggregation.at("clusterRoleSelectors");
     if aggregation.is_set() && selectors.is_empty() {

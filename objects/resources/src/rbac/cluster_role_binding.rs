@@ -5,16 +5,16 @@ use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
 
 use super::escalation::RoleBindings;
-use super::role_binding::{COLUMNS, binding, default, validate_role_ref_update};
+use super::role_binding::{COLUMNS, default, validate_binding, validate_role_ref_update};
 
 /// The defaults, validation, storage rules and table columns of ClusterRoleBinding.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
         default,
-        create: |it, errors| binding(it, false, errors),
+        create: |it, errors| validate_binding(it, false, errors),
         update: |new, old, errors| {
-            binding(new, false, errors);
+            validate_binding(new, false, errors);
             validate_role_ref_update(&new.at("roleRef"), &old.at("roleRef"), errors);
         },
         ..GENERIC

@@ -12,8 +12,8 @@ use super::escalation::Roles;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
-        create: |role, errors| rules(role, true, errors),
-        update: |role, _, errors| rules(role, true, errors),
+        create: |role, errors| validate_rules(role, true, errors),
+        update: |role, _, errors| validate_rules(role, true, errors),
         ..GENERIC
     },
     rule: ResourceRule { create_on_update: true, ..ResourceRule::BASE },
@@ -21,7 +21,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("rbac.authorization.k8s.io", "Role")
 };
 
-pub(super) fn rules(role: &At, namespaced: bool, errors: &mut FieldErrors) {
+pub(super) fn validate_rules(role: &At, namespaced: bool, errors: &mut FieldErrors) {
     let list = role.at("rules");
     for rule in list.items() {
         let urls = rule.at("nonResourceURLs");

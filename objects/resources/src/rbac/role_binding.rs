@@ -20,9 +20,9 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::PathSegment,
         default,
-        create: |it, errors| binding(it, true, errors),
+        create: |it, errors| validate_binding(it, true, errors),
         update: |new, old, errors| {
-            binding(new, true, errors);
+            validate_binding(new, true, errors);
             validate_role_ref_update(&new.at("roleRef"), &old.at("roleRef"), errors);
         },
         ..GENERIC
@@ -46,7 +46,7 @@ pub(super) fn default(binding: &mut Value) {
     });
 }
 
-pub(super) fn binding(binding: &At, namespaced: bool, errors: &mut FieldErrors) {
+pub(super) fn validate_binding(binding: &At, namespaced: bool, errors: &mut FieldErrors) {
     let (group, kind) = (binding.at("roleRef.apiGroup"), binding.at("roleRef.kind"));
     checks::one_of(&group, errors, &[GROUP]);
     if namespaced {
@@ -58,7 +58,7 @@ pub(super) fn binding(binding: &At, namespaced: bool, errors: &mut FieldErrors) 
     checks::optional_format(&name, errors, formats::path_segment);
     let subjects = binding.at("subjects");
     for subject in subjects.items() {
-        self::subject(&subject, namespaced, errors);
+        validate_subject(&subject, namespaced, errors);
     }
     checks::required(&name, errors);
     for subject in subjects.items() {
@@ -77,7 +77,7 @@ pub(super) fn validate_role_ref_update(new: &At, old: &At, errors: &mut FieldErr
     new.invalid_as(errors, BadValue::Raw(bad_value), checks::IMMUTABLE);
 }
 
-fn subject(subject: &At, namespaced: bool, errors: &mut FieldErrors) {
+fn validate_subject(subject: &At, namespaced: bool, errors: &mut FieldErrors) {
     let (kind, group) = (subject.at("kind"), subject.at("apiGroup"));
     match kind.text() {
         "ServiceAccount" => {

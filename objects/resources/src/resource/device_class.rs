@@ -13,8 +13,8 @@ use super::devices;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::LongName,
-        create: |class, errors| self::class(&class.at("spec"), errors),
-        update: |class, _, errors| self::class(&class.at("spec"), errors),
+        create: |class, errors| validate_class(&class.at("spec"), errors),
+        update: |class, _, errors| validate_class(&class.at("spec"), errors),
         ..GENERIC
     },
     rule: ResourceRule {
@@ -26,9 +26,9 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("resource.k8s.io", "DeviceClass")
 };
 
-fn class(spec: &At, errors: &mut FieldErrors) {
-    devices::selectors(&spec.at("selectors"), errors);
-    spec.at("config").items().for_each(|config| devices::config(&config, errors));
+fn validate_class(spec: &At, errors: &mut FieldErrors) {
+    devices::validate_selectors(&spec.at("selectors"), errors);
+    spec.at("config").items().for_each(|config| devices::validate_config(&config, errors));
 }
 
 pub(super) const COLUMNS: Printer = Printer::of(&[NAME, AGE]);

@@ -14,16 +14,16 @@ use serde_json::json;
 use values::formats;
 
 use super::devices;
-use crate::core::volumes::driver_name;
+use crate::core::volumes::validate_driver_name;
 
 /// The defaults, validation, storage rules and table columns of DeviceTaintRule.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         prepare_create: default_time_added,
         prepare_update: |new, old| take_from(new, old, "spec.taint.timeAdded"),
-        create: |rule, errors| self::rule(&rule.at("spec"), None, errors),
+        create: |rule, errors| validate_rule(&rule.at("spec"), None, errors),
         update: |new, old, errors| {
-            self::rule(&new.at("spec"), Some(old.text_of("spec.taint.effect")), errors);
+            validate_rule(&new.at("spec"), Some(old.text_of("spec.taint.effect")), errors);
         },
         ..NAMED
     },
@@ -42,19 +42,19 @@ fn default_time_added(rule: &mut Value) {
     with(rule, "spec.taint", |taint| fill(taint, "timeAdded", now));
 }
 
-fn rule(spec: &At, effect_before: Option<&str>, errors: &mut FieldErrors) {
+fn validate_rule(spec: &At, effect_before: Option<&str>, errors: &mut FieldErrors) {
     let chosen = spec.at("deviceSelector");
     let (driver, pool, device) = (chosen.at("driver"), chosen.at("pool"), chosen.at("device"));
     if driver.is_set() {
-        driver_name(&driver, errors);
+        validate_driver_name(&driver, errors);
     }
     if pool.is_set() {
-        devices::pool_name(&pool, errors);
+        devices::validate_pool_name(&pool, errors);
     }
     if device.is_set() {
         checks::format(&device, errors, formats::dns_label);
     }
-    devices::taint(&spec.at("taint"), effect_before, errors);
+    devices::validate_taint(&spec.at("taint"), effect_before, errors);
 }
 
 const COLUMNS: Printer = Printer::of(&[

@@ -53,26 +53,26 @@ impl<'v> Names<'v> {
 }
 
 /// Validates the device requests, constraints and configuration in a claim's spec.
-pub(super) fn claim(spec: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_claim(spec: &At, errors: &mut FieldErrors) {
     let devices = spec.at("devices");
     let requests = devices.at("requests");
     let names = Names::of(&requests);
     if check_max_items(&requests, LIST_MAX, errors) {
-        requests.items().for_each(|request| self::request(&request, errors));
-        unique_names(&requests, errors);
+        requests.items().for_each(|request| validate_request(&request, errors));
+        validate_unique_names(&requests, errors);
     }
     let constraints = devices.at("constraints");
     if check_max_items(&constraints, LIST_MAX, errors) {
         for constraint in constraints.items() {
-            references(&constraint.at("requests"), &names, errors);
-            self::constraint(&constraint, errors);
+            validate_references(&constraint.at("requests"), &names, errors);
+            validate_constraint(&constraint, errors);
         }
     }
     let configs = devices.at("config");
     if check_max_items(&configs, LIST_MAX, errors) {
         for config in configs.items() {
-            references(&config.at("requests"), &names, errors);
-            self::config(&config, errors);
+            validate_references(&config.at("requests"), &names, errors);
+            validate_config(&config, errors);
         }
     }
 }
@@ -85,7 +85,7 @@ pub(super) fn check_max_items(list: &At, most: usize, errors: &mut FieldErrors) 
     list.len() <= most
 }
 
-fn unique_names(list: &At, errors: &mut FieldErrors) {
+fn validate_unique_names(list: &At, errors: &mut FieldErrors) {
     checks::unique(list.items().map(|it| it.text_of("name")), errors, |index, errors, _| {
         let item = list.index(index);
         item.duplicate_as(errors, BadValue::Raw(format_request(item.value)));
@@ -111,7 +111,7 @@ fn format_request(value: &Value) -> String {
     }
 }
 
-fn request(request: &At, errors: &mut FieldErrors) {
+fn validate_request(request: &At, errors: &mut FieldErrors) {
     checks::format(&request.at("name"), errors, formats::dns_label);
     let (exactly, any) = (request.at("exactly"), request.at("firstAvailable"));
     match (exactly.is_set(), !any.is_empty()) {
@@ -130,7 +130,7 @@ fn request(request: &At, errors: &mut FieldErrors) {
                 checks::format(&one.at("name"), errors, formats::dns_label);
                 validate_exact_request(&one, errors);
             }
-            unique_names(&any, errors);
+            validate_unique_names(&any, errors);
         }
         (false, true) => {}
     }
@@ -139,7 +139,7 @@ fn request(request: &At, errors: &mut FieldErrors) {
 /// Validates the device class, selectors, count and tolerations of a request.
 fn validate_exact_request(at: &At, errors: &mut FieldErrors) {
     checks::required_format(&at.at("deviceClassName"), errors, formats::dns_subdomain);
-    selectors(&at.at("selectors"), errors);
+    validate_selectors(&at.at("selectors"), errors);
     let (mode, count) = (at.at("allocationMode"), at.at("count"));
     match mode.text() {
         "All" if count.int() != 0 => {
@@ -152,10 +152,10 @@ fn validate_exact_request(at: &At, errors: &mut FieldErrors) {
         "ExactCount" => {}
         _ => mode.not_supported(errors, &["All", "ExactCount"]),
     }
-    at.at("tolerations").items().for_each(|it| toleration(&it, errors));
+    at.at("tolerations").items().for_each(|it| validate_toleration(&it, errors));
 }
 
-fn toleration(at: &At, errors: &mut FieldErrors) {
+fn validate_toleration(at: &At, errors: &mut FieldErrors) {
     let (key, operator, value) = (at.at("key"), at.at("operator"), at.at("value"));
     match operator.text() {
         "Exists" if !value.is_empty() => {
@@ -170,7 +170,7 @@ fn toleration(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates a list of device selectors.
-pub(super) fn selectors(list: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_selectors(list: &At, errors: &mut FieldErrors) {
     if check_max_items(list, LIST_MAX, errors) {
         for selector in list.items().filter(|selector| !selector.has("cel")) {
             selector.at("cel").required(errors, "");
@@ -178,7 +178,7 @@ pub(super) fn selectors(list: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn references(list: &At, names: &Names<'_>, errors: &mut FieldErrors) {
+fn validate_references(list: &At, names: &Names<'_>, errors: &mut FieldErrors) {
     const MESSAGE: &str = "must be the name of a request in the claim or the name of a request and \
                          a subrequest separated by '/'";
     if !check_max_items(list, LIST_MAX, errors) {
@@ -200,11 +200,11 @@ fn references(list: &At, names: &Names<'_>, errors: &mut FieldErrors) {
     });
 }
 
-fn constraint(at: &At, errors: &mut FieldErrors) {
+fn validate_constraint(at: &At, errors: &mut FieldErrors) {
     let (matching, distinct) = (at.at("matchAttribute"), at.at("distinctAttribute"));
     match (matching.is_set(), distinct.is_set()) {
-        (true, _) => full_name(&matching, errors),
-        (_, true) => full_name(&distinct, errors),
+        (true, _) => validate_full_name(&matching, errors),
+        (_, true) => validate_full_name(&distinct, errors),
         _ => {
             let message = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, \
                          but multiple fields are set";
@@ -214,8 +214,8 @@ fn constraint(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates an attribute name qualified by its domain.
-fn full_name(at: &At, errors: &mut FieldErrors) {
-    attribute_name(at, at.text(), errors);
+fn validate_full_name(at: &At, errors: &mut FieldErrors) {
+    validate_attribute_name(at, at.text(), errors);
     if !at.text().contains('/') {
         let message = "a fully qualified name must be a domain and a name separated by a slash";
         at.invalid(errors, message);
@@ -223,7 +223,7 @@ fn full_name(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates an attribute name of the form `name` or `domain/name`.
-pub(super) fn attribute_name(at: &At, name: &str, errors: &mut FieldErrors) {
+pub(super) fn validate_attribute_name(at: &At, name: &str, errors: &mut FieldErrors) {
     let (domain, id) = name.split_once('/').map_or((None, name), |(domain, id)| (Some(domain), id));
     match domain {
         Some("") => at.invalid_as(errors, "", "the domain must not be empty"),
@@ -246,7 +246,7 @@ pub(super) fn attribute_name(at: &At, name: &str, errors: &mut FieldErrors) {
 }
 
 /// Validates the opaque configuration for a device driver.
-pub(super) fn config(config: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_config(config: &At, errors: &mut FieldErrors) {
     let opaque = config.at("opaque");
     if !opaque.is_set() {
         return opaque.required(errors, "");
@@ -261,7 +261,7 @@ pub(super) fn config(config: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates the name of a device pool: DNS subdomains separated by slashes.
-pub(super) fn pool_name(at: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_pool_name(at: &At, errors: &mut FieldErrors) {
     const BYTES_MAX: usize = 253;
     if !checks::required(at, errors) {
         return;
@@ -277,7 +277,7 @@ pub(super) fn pool_name(at: &At, errors: &mut FieldErrors) {
 }
 
 /// Validates a device taint. Its effect is checked only if it is new or changed.
-pub(super) fn taint(at: &At, effect_before: Option<&str>, errors: &mut FieldErrors) {
+pub(super) fn validate_taint(at: &At, effect_before: Option<&str>, errors: &mut FieldErrors) {
     checks::format(&at.at("key"), errors, formats::qualified_name);
     checks::optional_format(&at.at("value"), errors, formats::label_value);
     let effect = at.at("effect");

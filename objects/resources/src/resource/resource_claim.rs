@@ -16,7 +16,7 @@ use super::{claim_status, devices};
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         default: |claim| with(claim, "spec", devices::default_claim),
-        create: |claim, errors| devices::claim(&claim.at("spec"), errors),
+        create: |claim, errors| devices::validate_claim(&claim.at("spec"), errors),
         update: |new, old, errors| {
             checks::immutable_without_value(&new.at("spec"), &old.at("spec"), errors);
         },

@@ -13,7 +13,7 @@ use super::devices;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         default: |template| with(template, "spec.spec", devices::default_claim),
-        create: |template, errors| devices::claim(&template.at("spec.spec"), errors),
+        create: |template, errors| devices::validate_claim(&template.at("spec.spec"), errors),
         update: |new, old, errors| checks::immutable(&new.at("spec"), &old.at("spec"), errors),
         ..NAMED
     },

@@ -16,13 +16,13 @@ use values::formats;
 
 use super::devices;
 use crate::core::pod::scheduling::validate_node_selector;
-use crate::core::volumes::driver_name;
+use crate::core::volumes::validate_driver_name;
 
 /// The defaults, validation, storage rules and table columns of ResourceSlice.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         prepare_create: default_time_added,
-        create: |slice, errors| self::slice(&slice.at("spec"), errors),
+        create: |slice, errors| validate_slice(&slice.at("spec"), errors),
         update: validate_update,
         ..NAMED
     },
@@ -46,16 +46,16 @@ fn default_time_added(slice: &mut Value) {
 }
 
 fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
-    slice(&new.at("spec"), errors);
+    validate_slice(&new.at("spec"), errors);
     for field in ["spec.pool.name", "spec.driver", "spec.nodeName"] {
         checks::immutable(&new.at(field), &old.at(field), errors);
     }
 }
 
-fn slice(spec: &At, errors: &mut FieldErrors) {
-    driver_name(&spec.at("driver"), errors);
+fn validate_slice(spec: &At, errors: &mut FieldErrors) {
+    validate_driver_name(&spec.at("driver"), errors);
     let pool = spec.at("pool");
-    devices::pool_name(&pool.at("name"), errors);
+    devices::validate_pool_name(&pool.at("name"), errors);
     let (slices, generation) = (pool.at("resourceSliceCount"), pool.at("generation"));
     if slices.int() <= 0 {
         slices.invalid_as(errors, slices.int(), "must be greater than zero");
@@ -68,7 +68,7 @@ fn slice(spec: &At, errors: &mut FieldErrors) {
     if counters.is_set() && devices.is_set() {
         spec.invalid_as(errors, "", "only one of `sharedCounters` or `devices` is allowed");
     }
-    devices.items().for_each(|device| self::device(&device, errors));
+    devices.items().for_each(|device| validate_device(&device, errors));
     for list in [&devices, &counters] {
         checks::unique(list.items().map(|it| it.text_of("name")), errors, |index, errors, name| {
             list.index(index).duplicate_as(errors, name);
@@ -120,13 +120,13 @@ fn validate_node_selection(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn device(device: &At, errors: &mut FieldErrors) {
+fn validate_device(device: &At, errors: &mut FieldErrors) {
     const KINDS: [&str; 8] =
         ["int", "bool", "string", "version", "ints", "bools", "strings", "versions"];
     checks::format(&device.at("name"), errors, formats::dns_label);
     let (attributes, capacities) = (device.at("attributes"), device.at("capacity"));
     for (name, attribute) in attributes.entries() {
-        devices::attribute_name(&attributes, name, errors);
+        devices::validate_attribute_name(&attributes, name, errors);
         let given: Vec<_> = KINDS.into_iter().filter(|kind| attribute.has(kind)).collect();
         let all = KINDS.map(|kind| format!("`{kind}`")).join(", ");
         match given.len() {
@@ -139,9 +139,9 @@ fn device(device: &At, errors: &mut FieldErrors) {
         }
     }
     for (name, _) in capacities.entries() {
-        devices::attribute_name(&capacities, name, errors);
+        devices::validate_attribute_name(&capacities, name, errors);
     }
-    device.at("taints").items().for_each(|taint| devices::taint(&taint, None, errors));
+    device.at("taints").items().for_each(|taint| devices::validate_taint(&taint, None, errors));
     for consumed in device.at("consumesCounters").items() {
         checks::required_format(&consumed.at("counterSet"), errors, formats::dns_label);
         checks::required(&consumed.at("counters"), errors);

@@ -27,7 +27,7 @@ pub(crate) const KIND: Kind = Kind {
             }
             deletion::default_deletion(resource, options, current, now)
         },
-        create: priority,
+        create: validate_priority,
         update: |new, old, errors| {
             if new.at("value").int() != old.at("value").int() {
                 new.at("value").forbidden(errors, "may not be changed in an update.");
@@ -49,7 +49,7 @@ pub(crate) const KIND: Kind = Kind {
 /// The highest priority of a user-defined class.
 const PRIORITY_MAX: i64 = 1_000_000_000;
 
-fn priority(class: &At, errors: &mut FieldErrors) {
+fn validate_priority(class: &At, errors: &mut FieldErrors) {
     let (name, value) = (class.at("metadata.name"), class.at("value"));
     if name.text().starts_with("system-") {
         let reason = match name.text() {

@@ -19,10 +19,10 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: default_driver,
-        create: |it, errors| driver(&it.at("spec"), errors),
+        create: |it, errors| validate_driver(&it.at("spec"), errors),
         update: |new, old, errors| {
             let (spec, was) = (new.at("spec"), old.at("spec"));
-            driver(&spec, errors);
+            validate_driver(&spec, errors);
             let reported = spec.reported_as("attachedRequired");
             checks::immutable(
                 &reported.with(spec.at("attachRequired").value),
@@ -62,7 +62,7 @@ fn default_driver(driver: &mut Value) {
     }
 }
 
-fn driver(spec: &At, errors: &mut FieldErrors) {
+fn validate_driver(spec: &At, errors: &mut FieldErrors) {
     let policies = ["File", "None", "ReadWriteOnceWithFSType"];
     checks::optional_one_of(&spec.at("fsGroupPolicy"), errors, &policies);
     let tokens = spec.at("tokenRequests");

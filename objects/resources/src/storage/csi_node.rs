@@ -19,8 +19,8 @@ use crate::core::volumes;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
-        create: |node, errors| drivers(&node.at("spec.drivers"), errors),
-        update: update_node,
+        create: |node, errors| validate_drivers(&node.at("spec.drivers"), errors),
+        update: validate_node_update,
         ..GENERIC
     },
     rule: ResourceRule {
@@ -33,11 +33,11 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("storage.k8s.io", "CSINode")
 };
 
-fn drivers(list: &At, errors: &mut FieldErrors) {
+fn validate_drivers(list: &At, errors: &mut FieldErrors) {
     let mut names = HashSet::new();
     for driver in list.items() {
         let (name, id) = (driver.at("name"), driver.at("nodeID"));
-        volumes::driver_name(&name, errors);
+        volumes::validate_driver_name(&name, errors);
         if checks::required(&id, errors) && id.text().len() > 256 {
             id.invalid(errors, "must be 256 characters or less");
         }
@@ -46,12 +46,12 @@ fn drivers(list: &At, errors: &mut FieldErrors) {
         if !names.insert(name.text()) {
             name.duplicate(errors);
         }
-        topology_keys(&driver, errors);
+        validate_topology_keys(&driver, errors);
     }
 }
 
 /// Validates a driver's topology keys. Compat: errors are reported on the driver, not on the key.
-fn topology_keys(driver: &At, errors: &mut FieldErrors) {
+fn validate_topology_keys(driver: &At, errors: &mut FieldErrors) {
     let mut keys = HashSet::new();
     for key in driver.at("topologyKeys").items() {
         if !keys.insert(key.text()) {
@@ -68,9 +68,9 @@ fn topology_keys(driver: &At, errors: &mut FieldErrors) {
 
 /// Validates an update. An existing driver entry is immutable, except for its allocatable volume
 /// count.
-fn update_node(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_node_update(new: &At, old: &At, errors: &mut FieldErrors) {
     let (list, was) = (new.at("spec.drivers"), old.at("spec.drivers"));
-    drivers(&list, errors);
+    validate_drivers(&list, errors);
     let by_name = list.by_name();
     for before in was.items() {
         let Some(now) = by_name.get(before.text_of("name")) else {

@@ -14,9 +14,9 @@ use crate::core::amounts;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
-        create: capacity,
+        create: validate_capacity,
         update: |new, old, errors| {
-            capacity(new, errors);
+            validate_capacity(new, errors);
             for field in ["nodeTopology", "storageClassName"] {
                 checks::immutable(&new.at(field), &old.at(field), errors);
             }
@@ -27,7 +27,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("storage.k8s.io", "CSIStorageCapacity")
 };
 
-fn capacity(object: &At, errors: &mut FieldErrors) {
+fn validate_capacity(object: &At, errors: &mut FieldErrors) {
     for fault in formats::dns_subdomain(object.text_of("storageClassName")) {
         let name = object.at("storageClassName");
         name.invalid_as(errors, name.text(), fault);

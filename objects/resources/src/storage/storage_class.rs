@@ -25,11 +25,11 @@ pub(crate) const KIND: Kind = Kind {
             fill(object, "volumeBindingMode", "Immediate");
         },
         create: |class, errors| {
-            storage(class, errors);
+            validate_storage(class, errors);
             checks::required(&class.at("provisioner"), errors);
         },
         update: |new, old, errors| {
-            storage(new, errors);
+            validate_storage(new, errors);
             checks::required(&new.at("provisioner"), errors);
             for field in ["provisioner", "parameters", "reclaimPolicy", "volumeBindingMode"] {
                 checks::immutable_without_value(&new.at(field), &old.at(field), errors);
@@ -42,7 +42,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("storage.k8s.io", "StorageClass")
 };
 
-fn storage(class: &At, errors: &mut FieldErrors) {
+fn validate_storage(class: &At, errors: &mut FieldErrors) {
     let provisioner = class.at("provisioner");
     let lower = provisioner.text().to_lowercase();
     if !lower.is_empty() {
@@ -50,13 +50,13 @@ fn storage(class: &At, errors: &mut FieldErrors) {
             provisioner.invalid_as(errors, lower.as_str(), fault);
         }
     }
-    parameters(&class.at("parameters"), errors);
+    validate_parameters(&class.at("parameters"), errors);
     checks::optional_one_of(&class.at("reclaimPolicy"), errors, &["Delete", "Retain"]);
     let binding = class.at("volumeBindingMode");
     if binding.is_set() {
         checks::one_of(&binding, errors, &["Immediate", "WaitForFirstConsumer"]);
     }
-    topologies(&class.at("allowedTopologies"), errors);
+    validate_topologies(&class.at("allowedTopologies"), errors);
 }
 
 /// The maximum total size of all parameter keys and values. *Units*: bytes.
@@ -64,7 +64,7 @@ const PARAMETERS_BYTES_MAX: usize = 256 * 1024;
 
 const PARAMETERS_MAX: usize = 512;
 
-fn parameters(map: &At, errors: &mut FieldErrors) {
+fn validate_parameters(map: &At, errors: &mut FieldErrors) {
     if map.len() > PARAMETERS_MAX {
         map.too_long(errors, PARAMETERS_MAX);
         return;
@@ -85,18 +85,18 @@ fn parameters(map: &At, errors: &mut FieldErrors) {
 type TermValues<'v> = BTreeMap<&'v str, BTreeSet<&'v str>>;
 
 /// Validates `allowedTopologies`, in which no two terms may be equal.
-fn topologies(terms: &At, errors: &mut FieldErrors) {
+fn validate_topologies(terms: &At, errors: &mut FieldErrors) {
     // Compat: an empty term is reported as a duplicate.
     let mut seen = BTreeSet::from([TermValues::new()]);
     for term in terms.items() {
-        let required = term_of(&term, errors);
+        let required = validate_topology_term(&term, errors);
         if !seen.insert(required) {
             term.at("matchLabelExpressions").duplicate_as(errors, "");
         }
     }
 }
 
-fn term_of<'v>(term: &At<'_, 'v>, errors: &mut FieldErrors) -> TermValues<'v> {
+fn validate_topology_term<'v>(term: &At<'_, 'v>, errors: &mut FieldErrors) -> TermValues<'v> {
     let mut required = TermValues::new();
     for expression in term.at("matchLabelExpressions").items() {
         let (key, values) = (expression.at("key"), expression.at("values"));

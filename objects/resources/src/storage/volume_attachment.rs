@@ -16,9 +16,9 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        create: |it, errors| attachment(&it.at("spec"), errors),
+        create: |it, errors| validate_attachment(&it.at("spec"), errors),
         update: |new, old, errors| {
-            attachment(&new.at("spec"), errors);
+            validate_attachment(&new.at("spec"), errors);
             checks::immutable_without_value(&new.at("spec"), &old.at("spec"), errors);
         },
         ..GENERIC
@@ -33,7 +33,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("storage.k8s.io", "VolumeAttachment")
 };
 
-fn attachment(spec: &At, errors: &mut FieldErrors) {
+fn validate_attachment(spec: &At, errors: &mut FieldErrors) {
     const ONE: &str = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
     let (source, attacher) = (spec.at("source"), spec.at("attacher"));
     let name = source.at("persistentVolumeName");

@@ -13,7 +13,7 @@ use values::formats::{self, Format};
 /// The validation, storage rules and table columns of StorageVersionMigration.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
-        create: migration,
+        create: validate_migration,
         update: validate_update,
         status: validate_status_update,
         ..NAMED
@@ -27,7 +27,7 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("storagemigration.k8s.io", "StorageVersionMigration")
 };
 
-fn migration(migration: &At, errors: &mut FieldErrors) {
+fn validate_migration(migration: &At, errors: &mut FieldErrors) {
     let (group, resource) = ("spec.resource.group", "spec.resource.resource");
     let (group, resource) = (migration.at(group), migration.at(resource));
     if resource.is_empty() {
@@ -44,7 +44,7 @@ fn migration(migration: &At, errors: &mut FieldErrors) {
 }
 
 fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
-    migration(new, errors);
+    validate_migration(new, errors);
     let (spec, resource) = (new.at("spec"), new.at("spec.resource"));
     if spec.value != old.at("spec").value {
         // Compat: kube-apiserver shows the spec in its internal form.

@@ -31,8 +31,8 @@ pub(crate) const KIND: Kind = Kind {
         prepare_update: |new, _| default_labels_from_template(new),
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
-        create,
-        update,
+        create: validate_create,
+        update: validate_update,
         status: status::validate,
         ..GENERIC
     },
@@ -118,7 +118,7 @@ fn prepare_create(object: &mut Value) {
     }
 }
 
-fn create(object: &At, errors: &mut FieldErrors) {
+fn validate_create(object: &At, errors: &mut FieldErrors) {
     let spec = object.at("spec");
     validate_generated_selector(object, errors);
     validate_spec_with_selector(&spec, errors);
@@ -289,7 +289,7 @@ fn validate_restart_policy(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn update(new: &At, old: &At, errors: &mut FieldErrors) {
+fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     let (spec, old_spec) = (new.at("spec"), old.at("spec"));
     validate_spec_with_selector(&spec, errors);
     validate_completions_update(&spec, &old_spec, errors);

@@ -64,7 +64,7 @@ pub(crate) const KIND: Kind = Kind {
         prepare_update,
         prepare_status,
         warnings: warnings::pod,
-        create,
+        create: validate_create,
         update: update::validate,
         status: update::validate_status,
         ..GENERIC
@@ -149,7 +149,7 @@ fn validate_pod(pod: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn create(pod: &At, errors: &mut FieldErrors) {
+fn validate_create(pod: &At, errors: &mut FieldErrors) {
     validate_pod(pod, errors);
     let spec = pod.at("spec");
     if !spec.at("ephemeralContainers").is_empty() {

@@ -47,13 +47,16 @@ fn validate_mounts(container: &At, context: &PodContext, errors: &mut FieldError
         // individual mount.
         let (part, expression) = (mount.at("subPath"), mount.at("subPathExpr"));
         if !part.is_empty() {
-            volumes::relative_path(&list.reported_as("subPath").with(part.value), errors);
+            volumes::validate_relative_path(&list.reported_as("subPath").with(part.value), errors);
         }
         if !expression.is_empty() {
             if !part.is_empty() {
                 expression.invalid(errors, "subPathExpr and subPath are mutually exclusive");
             }
-            volumes::relative_path(&list.reported_as("subPathExpr").with(expression.value), errors);
+            volumes::validate_relative_path(
+                &list.reported_as("subPathExpr").with(expression.value),
+                errors,
+            );
         }
         validate_propagation(&list, &mount, container, errors);
         validate_recursive_read_only(&list, &mount, errors);

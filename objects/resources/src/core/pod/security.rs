@@ -80,7 +80,7 @@ fn validate_seccomp(profile: &At, errors: &mut FieldErrors) {
         checks::one_of(&kind, errors, &["Localhost", "RuntimeDefault", "Unconfined"]);
     }
     match (kind.text() == "Localhost", file.is_set()) {
-        (true, true) => volumes::relative_path(&file, errors),
+        (true, true) => volumes::validate_relative_path(&file, errors),
         (true, false) => file.required(errors, "must be set when seccomp type is Localhost"),
         (false, true) => {
             // Compat: the error shows the whole profile, with Go's field names.

@@ -44,7 +44,7 @@ pub(crate) const KIND: Kind = Kind {
             if !ingress.is_empty() && new.text_of("spec.type") != "LoadBalancer" {
                 ingress.forbidden(errors, "may only be used when `spec.type` is 'LoadBalancer'");
             } else {
-                validation::load_balancer_status(&new.at("status.loadBalancer"), errors);
+                validation::validate_load_balancer_status(&new.at("status.loadBalancer"), errors);
             }
         },
         ..GENERIC

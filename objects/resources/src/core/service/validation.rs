@@ -26,7 +26,7 @@ pub(crate) fn validate(service: &At, errors: &mut FieldErrors) {
     validate_type_fields(&spec, errors);
     let mut names = HashSet::new();
     for port in ports.items() {
-        self::port(&port, ports.len() > 1, &mut names, errors);
+        validate_port(&port, ports.len() > 1, &mut names, errors);
     }
     checks::labels(&spec.at("selector"), errors);
     validate_affinity(&spec, errors);
@@ -71,7 +71,7 @@ fn validate_type_fields(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn port<'v>(
+fn validate_port<'v>(
     port: &At<'_, 'v>,
     named: bool,
     names: &mut HashSet<&'v str>,
@@ -296,7 +296,7 @@ pub(crate) fn validate_cluster_ips_update(new: &At, old: &At, errors: &mut Field
 }
 
 /// Validates the load balancer status.
-pub(crate) fn load_balancer_status(status: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_load_balancer_status(status: &At, errors: &mut FieldErrors) {
     for ingress in status.at("ingress").items() {
         let (address, name) = (ingress.at("ip"), ingress.at("hostname"));
         if !address.is_empty() {
