@@ -8,16 +8,17 @@
 //! *Source*: the service names, their order and the messages are etcdctl's. Must not know: any
 //! subcommand.
 
+use std::io;
+
 use clap::{ArgAction, Args};
 use futures::future::BoxFuture;
 
 use super::show::notice;
 use crate::ToolError;
 
-/// A function that looks up the hosts and ports of a service in a domain's SRV records. Its error
-/// is a human-readable message.
+/// A function that looks up the hosts and ports of a service in a domain's SRV records.
 pub type FindServers =
-    fn(service: String, domain: String) -> BoxFuture<'static, Result<Vec<(String, u16)>, String>>;
+    fn(service: String, domain: String) -> BoxFuture<'static, io::Result<Vec<(String, u16)>>>;
 
 const GLOBAL: &str = "Global flags";
 
@@ -88,7 +89,7 @@ impl Domain {
             match find_servers(service, domain.to_owned()).await {
                 Ok(servers) => endpoints
                     .extend(servers.iter().map(|(host, port)| format!("{scheme}://{host}:{port}"))),
-                Err(failure) => failures.push(failure),
+                Err(failure) => failures.push(failure.to_string()),
             }
         }
         if endpoints.is_empty() {

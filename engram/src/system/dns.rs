@@ -10,6 +10,7 @@
 //! *Source*: RFC 2782; the error messages follow Go's. Must not know: what the servers are.
 
 use std::cmp::Reverse;
+use std::io;
 
 use futures::future::BoxFuture;
 use hickory_resolver::TokioResolver;
@@ -23,15 +24,17 @@ type Server = (String, u16);
 /// Looks up the servers of a TCP service in a domain, such as `etcd-server` in `example.com`. They
 /// are sorted by ascending priority, then by descending weight.
 ///
-/// *Errors*: a message if the lookup fails or finds no record.
+/// *Errors*: the lookup fails or finds no record.
 pub(crate) fn find_servers(
     service: String,
     domain: String,
-) -> BoxFuture<'static, Result<Vec<Server>, String>> {
+) -> BoxFuture<'static, io::Result<Vec<Server>>> {
     Box::pin(async move {
         let name = format!("_{service}._tcp.{domain}");
         let found = look_up(&name).await;
-        found.map(servers).map_err(|error| format!("lookup {name}: {}", reason(&error)))
+        found
+            .map(servers)
+            .map_err(|error| io::Error::other(format!("lookup {name}: {}", reason(&error))))
     })
 }
 

@@ -9,7 +9,6 @@
 //! without such a record the member does not start. *Source*: etcd, for the record names, error
 //! messages and log lines. Must not know: DNS, the data directory.
 
-use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 
@@ -22,8 +21,8 @@ use crate::config::{ConfigError, Endpoint, InitialCluster, ServerConfig};
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
 
 /// Looks up the hosts and ports of a service in a domain's SRV records.
-pub type FindServers<E> =
-    fn(service: String, domain: String) -> BoxFuture<'static, Result<Vec<(String, u16)>, E>>;
+pub type FindServers =
+    fn(service: String, domain: String) -> BoxFuture<'static, io::Result<Vec<(String, u16)>>>;
 
 /// The reason why SRV records name no usable member.
 #[derive(Debug, thiserror::Error)]
@@ -44,9 +43,9 @@ enum RecordError {
 ///
 /// *Errors*: etcd's messages, including when a name server does not respond. `config` is then
 /// unchanged.
-pub async fn discover_by_domain<E: Display>(
+pub async fn discover_by_domain(
     config: &mut ServerConfig,
-    find_servers: FindServers<E>,
+    find_servers: FindServers,
 ) -> Result<(), ConfigError> {
     let Some(domain) = &config.discovery_domain else { return Ok(()) };
     let failed = |reason: String| {

@@ -13,7 +13,7 @@ use tonic::Code;
 
 use super::super::endpoint::fetch_hash;
 use super::super::global::Global;
-use super::super::observe::{self, ObservedTarget, Sample};
+use super::super::observe::{self, ObservedError, ObservedTarget, Sample};
 use super::certificates::{self, SeenCertificate};
 use crate::catalogue::Id;
 use crate::{ToolError, wire};
@@ -23,7 +23,7 @@ use crate::{ToolError, wire};
 pub(super) struct Examination {
     /// The error from listing the members, if that failed. The samples then cover the endpoints
     /// that the user specified.
-    pub(super) list_error: Option<String>,
+    pub(super) list_error: Option<ObservedError>,
     /// Whether a linearizable request succeeded although this machine cannot reach a quorum of
     /// members.
     pub(super) is_quorum_proven: bool,
@@ -40,25 +40,12 @@ pub(super) struct Examination {
 #[derive(Debug, Default)]
 pub(super) struct MemberTests {
     /// The duration of a linearizable read, which needs a working link to the leader and a quorum.
-    pub(super) read: Option<Result<Duration, TestFailure>>,
+    pub(super) read: Option<Result<Duration, ObservedError>>,
     /// Whether this machine can connect to all peer URLs of the member.
-    pub(super) peer_port: Option<Result<(), TestFailure>>,
+    pub(super) peer_port: Option<Result<(), ObservedError>>,
     /// The member's hash of the key-value history, up to a revision that is the same for all
     /// members.
-    pub(super) hash: Option<Result<pb::HashKvResponse, TestFailure>>,
-}
-
-/// The error with which a test of a member failed.
-#[derive(Debug)]
-pub(super) struct TestFailure {
-    pub(super) id: Id,
-    pub(super) reason: String,
-}
-
-impl From<ToolError> for TestFailure {
-    fn from(error: ToolError) -> Self {
-        Self { id: error.entry().name, reason: error.to_string() }
-    }
+    pub(super) hash: Option<Result<pb::HashKvResponse, ObservedError>>,
 }
 
 impl Examination {
@@ -135,12 +122,15 @@ async fn test_member(global: &Global, sample: &Sample, revision: Option<i64>) ->
             return (None, None);
         }
         let read = match status.leader {
-            0 => Err(TestFailure { id: Id::NoLeader, reason: "it has no leader".to_owned() }),
-            _ => read(global, endpoint).await.map_err(TestFailure::from),
+            0 => Err(ObservedError { id: Id::NoLeader, reason: "it has no leader".to_owned() }),
+            _ => read(global, endpoint).await.map_err(ObservedError::from),
         };
         // Order: computing a hash keeps the member busy, so it must not run during the timed read.
         let Some(revision) = revision else { return (Some(read), None) };
-        (Some(read), Some(fetch_hash(global, endpoint, revision).await.map_err(TestFailure::from)))
+        (
+            Some(read),
+            Some(fetch_hash(global, endpoint, revision).await.map_err(ObservedError::from)),
+        )
     };
     let urls = sample.target.member.iter().flat_map(|member| &member.peer_urls);
     let ((read, hash), ports) = futures::join!(calls, join_all(urls.map(|url| dial(global, url))));
@@ -164,7 +154,7 @@ async fn timed_read(global: &Global, wire: wire::Wire) -> Result<Duration, ToolE
     }
 }
 
-async fn dial(global: &Global, url: &str) -> Result<(), TestFailure> {
+async fn dial(global: &Global, url: &str) -> Result<(), ObservedError> {
     let address = global.dialing.address(url)?;
     let opening = tokio::time::timeout(global.dialing.dial_timeout, wire::open(&address, None));
     let reason = match opening.await {

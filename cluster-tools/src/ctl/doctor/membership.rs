@@ -4,9 +4,7 @@
 //! Invariant: `--force-new-cluster` and a restore are advised only if nothing indicates that a
 //! majority of voters is running, and only after the steps that lose no data.
 
-use tonic::Code;
-
-use super::super::observe::{Sample, count_voters};
+use super::super::observe::{ObservedError, Sample, count_voters};
 use super::certificates::any_expired;
 use super::examination::{Examination, MemberTests};
 use super::finding::Finding;
@@ -52,7 +50,7 @@ fn check_member(sample: &Sample) -> Finding {
             }
             _ => Finding::ok("members", name),
         },
-        Err(error) if classify(error) == Id::Learner => {
+        Err(error) if error.id == Id::Learner => {
             Finding::skipped("members", format!("{name} is a learner, which accepts no login"))
         }
         Err(error) if sample.reports_leader().is_some() => {
@@ -70,17 +68,9 @@ fn check_member(sample: &Sample) -> Finding {
     }
 }
 
-fn classify(error: &str) -> Id {
-    match catalogue::classify_connection_error(error) {
-        Id::Unreachable if error == Code::Unimplemented.description() => Id::PeerPort,
-        Id::Unreachable => catalogue::classify_status(Code::Unavailable, error),
-        id => id,
-    }
-}
-
 /// Returns the next step if the error shows a running server that this client cannot use.
-fn access_advice(error: &str) -> Option<&'static str> {
-    let id = classify(error);
+fn access_advice(error: &ObservedError) -> Option<&'static str> {
+    let id = error.id;
     let is_login = matches!(id, Id::NoUser | Id::BadPassword | Id::PermissionDenied | Id::Learner);
     let is_port = matches!(id, Id::Tls | Id::PlainPort | Id::NotGrpc | Id::PeerPort);
     (is_login || is_port).then(|| catalogue::entry(id).next)

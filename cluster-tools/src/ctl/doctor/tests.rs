@@ -4,14 +4,13 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::{HashKvResponse, Member, ResponseHeader, StatusResponse};
 
-use super::super::observe::{ObservedTarget, Sample, ScrapedMetrics};
+use super::super::observe::{ObservedError, ObservedTarget, Sample, ScrapedMetrics};
 use super::certificates::{self, SeenCertificate};
-use super::examination::{Examination, MemberTests, TestFailure};
+use super::examination::{Examination, MemberTests};
 use super::finding::{DoctorVerdict, Finding};
 use crate::catalogue::Id;
 
 const NOW_S: i64 = 1_000_000_000;
-const REFUSED: &str = "cannot reach it: Connection refused (os error 111)";
 const FREE: &str = "engram_disk_available_bytes{volume=\"data\"}";
 
 /// Returns the metrics of a healthy member. The series in `first` override the defaults.
@@ -67,8 +66,12 @@ fn healthy() -> Examination {
     }
 }
 
-fn failure<T>(id: Id) -> Option<Result<T, TestFailure>> {
-    Some(Err(TestFailure { id, reason: format!("{id:?}") }))
+fn error(id: Id) -> ObservedError {
+    ObservedError { id, reason: format!("{id:?}") }
+}
+
+fn failure<T>(id: Id) -> Option<Result<T, ObservedError>> {
+    Some(Err(error(id)))
 }
 
 /// Test helpers that inject faults into an examination. Members are identified by ID.
@@ -81,10 +84,10 @@ impl Examination {
         self.samples[id - 1].metrics = Some(metrics(id as u64, series));
     }
 
-    fn fail(&mut self, ids: &[usize], error: &str) {
+    fn fail(&mut self, ids: &[usize], cause: Id) {
         for id in ids {
             let sample = &mut self.samples[id - 1];
-            (sample.status, sample.metrics) = (Err(error.to_owned()), None);
+            (sample.status, sample.metrics) = (Err(error(cause)), None);
             self.tests[id - 1] = MemberTests::default();
         }
     }
@@ -151,8 +154,8 @@ fn a_healthy_cluster_has_no_warning() {
 #[test]
 fn checks_that_reach_no_member_are_never_ok() {
     let all_unreachable: FaultSetup = |it| {
-        it.list_error = Some(REFUSED.to_owned());
-        it.fail(&[1, 2, 3], REFUSED);
+        it.list_error = Some(error(Id::Unreachable));
+        it.fail(&[1, 2, 3], Id::Unreachable);
     };
     for finding in findings(all_unreachable) {
         assert_ne!(finding.verdict, DoctorVerdict::Healthy, "{finding:?}");
@@ -189,7 +192,7 @@ fn member_and_link_faults_are_reported() {
         (|it| it.tests[1].peer_port = failure(Id::Unreachable), "warning links", "port of m2"),
         (cut_off, "warning quorum, warning leader, bad reads, bad links", "m1 cannot reach m3"),
         (etcd_followers, "bad links", "m2 cannot reach m3"),
-        (|it| it.fail(&[3], REFUSED), "warning members, warning quorum", "start m3"),
+        (|it| it.fail(&[3], Id::Unreachable), "warning members, warning quorum", "start m3"),
         (|it| it.status(2).header = Some(ResponseHeader::default()), "bad members", "URL of m2"),
         (learner, "warning quorum, warning learners", "member promote m3"),
         (slow_follower, "warning lag", "m3 is 20 entries behind after 3.0 s"),
@@ -246,7 +249,7 @@ fn quorum_advice(fault: FaultSetup) -> String {
 #[test]
 fn quorum_recovery_steps_are_ordered_from_harmless_to_destructive() {
     let advice = quorum_advice(|it| {
-        it.fail(&[1, 2], REFUSED);
+        it.fail(&[1, 2], Id::Unreachable);
         it.lose_leader(&[3]);
     });
     let steps = ["start m1, m2", "renew expired", "m3 once with --force-new-cluster", "restore"];
@@ -260,11 +263,11 @@ fn nothing_destructive_is_advised_while_a_majority_runs() {
         it.expire_peer_certificate_in(-1);
     };
     let slow_logins: FaultSetup = |it| {
-        it.fail(&[1, 2, 3], "Timeout expired");
+        it.fail(&[1, 2, 3], Id::Timeout);
         it.set_metrics(1, "etcd_server_has_leader 1");
     };
     let out_of_reach: FaultSetup = |it| {
-        it.fail(&[1, 2, 3], REFUSED);
+        it.fail(&[1, 2, 3], Id::Unreachable);
         it.is_quorum_proven = true;
     };
     let cases: [(FaultSetup, &str); 7] = [
@@ -272,9 +275,9 @@ fn nothing_destructive_is_advised_while_a_majority_runs() {
         (out_of_reach, "the other members run"),
         (expired, "renew the expired certificates"),
         (|it| it.lose_leader(&[1, 2, 3]), "check the network"),
-        (|it| it.fail(&[1, 2, 3], "invalid peer certificate: UnknownIssuer"), "--cacert"),
-        (|it| it.fail(&[1, 2, 3], "etcdserver: user name is empty"), "--user"),
-        (|it| it.fail(&[2, 3], REFUSED), "the other members run"),
+        (|it| it.fail(&[1, 2, 3], Id::Tls), "--cacert"),
+        (|it| it.fail(&[1, 2, 3], Id::NoUser), "--user"),
+        (|it| it.fail(&[2, 3], Id::Unreachable), "the other members run"),
     ];
     for (fault, step) in cases {
         let advice = quorum_advice(fault);
@@ -287,7 +290,7 @@ fn nothing_destructive_is_advised_while_a_majority_runs() {
 fn pending_voter_does_not_count_toward_the_quorum() {
     let pending: FaultSetup = |it| {
         it.samples.truncate(2);
-        it.fail(&[2], REFUSED);
+        it.fail(&[2], Id::Unreachable);
         it.set_metrics(1, "engram_raft_pending_voters 1");
     };
     assert_reports(&[(pending, "warning members", "m2 does not respond")]);
@@ -296,9 +299,9 @@ fn pending_voter_does_not_count_toward_the_quorum() {
 #[test]
 fn member_whose_login_times_out_without_quorum_is_reported_as_survivor_not_down() {
     let advice = quorum_advice(|it| {
-        it.list_error = Some("Timeout expired".to_owned());
-        it.fail(&[1, 2], REFUSED);
-        it.fail(&[3], "Timeout expired");
+        it.list_error = Some(error(Id::Timeout));
+        it.fail(&[1, 2], Id::Unreachable);
+        it.fail(&[3], Id::Timeout);
         it.set_metrics(3, "etcd_server_has_leader 0\netcd_server_proposals_committed_total 9");
     });
     assert!(advice.contains("start m1, m2 and") && advice.contains("restart m3 once"), "{advice}");
@@ -309,13 +312,13 @@ fn advises_keeping_a_damaged_member_running_while_the_quorum_needs_it() {
     const DAMAGED: &str = "engram_storage_fault{reason=\"damaged\"} 1";
     let one_is_down: FaultSetup = |it| {
         it.set_metrics(1, DAMAGED);
-        it.fail(&[3], REFUSED);
+        it.fail(&[3], Id::Unreachable);
     };
     let checks = "warning members, warning quorum, bad storage";
     assert_reports(&[(one_is_down, checks, "keep m1 running, because the quorum needs")]);
     let advice = quorum_advice(|it| {
         it.set_metrics(1, DAMAGED);
-        it.fail(&[2, 3], REFUSED);
+        it.fail(&[2, 3], Id::Unreachable);
         it.lose_leader(&[1]);
     });
     assert!(!advice.contains("restart m1"), "{advice}");

@@ -19,6 +19,7 @@ pub(crate) use metrics::{ScrapedMetrics, Series};
 
 use super::global::Global;
 use crate::ToolError;
+use crate::catalogue::Id;
 use crate::wire;
 
 /// A member to sample, or an endpoint whose member is unknown.
@@ -29,6 +30,20 @@ pub(crate) struct ObservedTarget {
     pub(crate) endpoint: Option<String>,
 }
 
+/// The error with which a request to a member failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub(crate) struct ObservedError {
+    pub(crate) id: Id,
+    pub(crate) reason: String,
+}
+
+impl From<ToolError> for ObservedError {
+    fn from(error: ToolError) -> Self {
+        Self { id: error.entry().name, reason: error.to_string() }
+    }
+}
+
 /// The status, latency, metrics and clock offset of one member at one point in time.
 #[derive(Debug)]
 pub(crate) struct Sample {
@@ -36,15 +51,15 @@ pub(crate) struct Sample {
     pub(crate) at: Instant,
     /// The time until the status request succeeded or failed.
     pub(crate) took: Duration,
-    pub(crate) status: Result<pb::StatusResponse, String>,
+    pub(crate) status: Result<pb::StatusResponse, ObservedError>,
     pub(crate) metrics: Option<ScrapedMetrics>,
     /// The member's clock minus the local clock, in seconds. It is accurate to about one second.
     pub(crate) clock_ahead_s: Option<f64>,
 }
 
 /// Returns the members to sample. If the members cannot be listed, returns the configured endpoints
-/// and the error message instead.
-pub(crate) async fn targets(global: &Global) -> (Vec<ObservedTarget>, Option<String>) {
+/// and the error instead.
+pub(crate) async fn targets(global: &Global) -> (Vec<ObservedTarget>, Option<ObservedError>) {
     match list(global).await {
         Ok(members) => {
             let target = |member: pb::Member| {
@@ -58,7 +73,7 @@ pub(crate) async fn targets(global: &Global) -> (Vec<ObservedTarget>, Option<Str
                 member: None,
                 endpoint: Some(endpoint.clone()),
             };
-            (global.endpoints.iter().map(target).collect(), Some(error.to_string()))
+            (global.endpoints.iter().map(target).collect(), Some(error.into()))
         }
     }
 }
@@ -89,7 +104,7 @@ pub(crate) async fn sample(global: &Global, target: &ObservedTarget) -> Sample {
             target: target.clone(),
             at,
             took: Duration::ZERO,
-            status: Err("not started".to_owned()),
+            status: Err(ObservedError { id: Id::Unreachable, reason: "not started".to_owned() }),
             metrics: None,
             clock_ahead_s: None,
         };
@@ -106,7 +121,7 @@ pub(crate) async fn sample(global: &Global, target: &ObservedTarget) -> Sample {
         target: target.clone(),
         at,
         took,
-        status: status.map_err(|error| error.to_string()),
+        status: status.map_err(ObservedError::from),
         metrics: page.map(|page| ScrapedMetrics::parse(&page.body)),
         clock_ahead_s,
     }

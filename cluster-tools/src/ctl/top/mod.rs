@@ -84,8 +84,8 @@ async fn sample_cluster(global: &Global) -> Result<(Vec<Sample>, Vec<String>), T
     let (targets, list_error) = observe::targets(global).await;
     let samples = observe::sample_all(global, &targets).await;
     if samples.iter().all(|sample| sample.status.is_err()) {
-        let reason = samples.iter().find_map(|sample| sample.status.as_ref().err().cloned());
-        let reason = list_error.or(reason).unwrap_or_default();
+        let reason = samples.iter().find_map(|sample| sample.status.as_ref().err());
+        let reason = list_error.as_ref().or(reason).map(ToString::to_string).unwrap_or_default();
         return Err(ToolError::Unhealthy(format!("no member responds: {reason}")));
     }
     let notes = list_error.map(|error| format!("members unknown: {error}")).into_iter().collect();

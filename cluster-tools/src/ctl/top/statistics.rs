@@ -201,7 +201,7 @@ fn row(before: Option<&[Sample]>, now: &Sample, newest: u64) -> MemberRow {
         name: now.name(),
         id: format!("{id:x}"),
         role: role(&status),
-        error: now.status.as_ref().err().cloned(),
+        error: now.status.as_ref().err().map(ToString::to_string),
         latency_ms: now.status.is_ok().then_some(now.took.as_secs_f64() * 1000.0),
         term: status.raft_term,
         index: status.raft_index,
@@ -281,8 +281,11 @@ mod tests {
 
     #[test]
     fn down_member_is_listed_with_its_error() {
-        let down =
-            Sample { status: Err("refused".into()), metrics: None, ..sample(Instant::now(), 0, 0) };
+        let down = Sample {
+            status: Err(crate::ToolError::Unhealthy("refused".into()).into()),
+            metrics: None,
+            ..sample(Instant::now(), 0, 0)
+        };
         let stats = TopStats::from_samples(None, &[down], vec!["ALARM NOSPACE of 7".into()]);
         assert!(stats.table().text("").contains("DOWN"));
         assert_eq!(stats.reasons(), ["a:1: refused"]);
