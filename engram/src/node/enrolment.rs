@@ -167,7 +167,7 @@ async fn check_member(host: &NodeHost, kubeconfig: &str) -> Result<()> {
         Err(JoinError::Rejected(401, _)) => {
             bail!("the cluster rejects the node's certificate; {}", rejoin_advice(host))
         }
-        Err(JoinError::Unreachable(reason)) if reason.contains("certificate") => {
+        Err(JoinError::Certificate(reason)) => {
             bail!(
                 "the clock is wrong, or this is another cluster ({reason}); {}",
                 rejoin_advice(host)

@@ -78,6 +78,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
         Only(&[
             "credentials",
             "controller_runtime",
+            "controllers",
             "api_base",
             "api_storage",
             "apiserver",

@@ -1,6 +1,7 @@
 //! A minimal JSON client for the API requests of a joining node. It never uses a proxy.
 
 use std::error::Error;
+use std::io;
 use std::time::Duration;
 
 use controller_runtime::clock::Clock;
@@ -31,6 +32,9 @@ pub enum JoinError {
     /// The server did not respond. A retry may help.
     #[error("cannot reach the API server: {0}")]
     Unreachable(String),
+    /// The server's certificate is not valid, or not issued by the cluster's CA.
+    #[error("cannot reach the API server: {0}")]
+    Certificate(String),
     /// The server rejected the request with this status code and message.
     #[error("the API server returned {0}: {1}")]
     Rejected(u16, String),
@@ -211,9 +215,31 @@ impl ClusterApi {
     }
 }
 
-fn root_cause(error: &dyn Error) -> JoinError {
-    match error.source() {
-        Some(cause) => root_cause(cause),
-        None => JoinError::Unreachable(error.to_string()),
+fn root_cause(error: &(dyn Error + 'static)) -> JoinError {
+    // The `source` of an I/O error skips the error that it wraps.
+    let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+    match (wrapped, error.source(), error.downcast_ref()) {
+        (Some(cause), ..) => root_cause(cause),
+        (_, _, Some(rustls::Error::InvalidCertificate(_))) => {
+            JoinError::Certificate(error.to_string())
+        }
+        (_, Some(cause), _) => root_cause(cause),
+        _ => JoinError::Unreachable(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::CertificateError;
+
+    use super::*;
+
+    #[test]
+    fn only_a_rejected_server_certificate_is_a_certificate_error() {
+        let wrap = |error| kube::Error::Service(Box::new(io::Error::other(error)));
+        let expired = io::Error::other(rustls::Error::from(CertificateError::Expired));
+        assert!(matches!(root_cause(&wrap(expired)), JoinError::Certificate(_)));
+        let lookup = io::Error::other("no such host: certificates.example");
+        assert!(matches!(root_cause(&wrap(lookup)), JoinError::Unreachable(_)));
     }
 }
