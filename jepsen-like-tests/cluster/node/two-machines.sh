@@ -22,7 +22,7 @@ check_refusals() {
   soon prints NotFound kubectl -n kube-system get secret "bootstrap-token-${old%%.*}"
   holds_now "an old token is refused" refuses 'has expired' "${join[@]}" --token "$old"
   holds_now "a flag that the kubelet refuses ends the start" \
-    refuses 'kubelet ended.*unknown flag: --nonsense' "${join[@]}" --token "$token" --kubelet-arg=--nonsense
+    refuses 'kubelet exited.*unknown flag: --nonsense' "${join[@]}" --token "$token" --kubelet-arg=--nonsense
   holds_now "the refused machine is unchanged" is_as_before two
 }
 
@@ -41,6 +41,30 @@ check_network() {
   web outside "nodeName: one, hostNetwork: true"
   holds "outside the pods' network, a pod has its node's address" prints '^192.0.2.2$' answers web-b 192.0.2.1/cgi-bin/caller
 }
+
+# Follows "Replace the folder's CA" in docs/reference/certificates.md.
+check_new_ca() {
+  local folder=one/kubernetes
+  openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=new-ca -keyout new.key -out new.crt 2>/dev/null
+  cat new.crt $folder/ca.crt >both.crt
+  mv both.crt $folder/ca.crt
+  mv new.key $folder/ca.key
+  holds "the server has a certificate of the new CA" curl --max-time 3 --cacert new.crt https://192.0.2.1:6443/version
+  cp new.crt $folder/ca.crt
+  soon kubectl -n kube-public delete configmap cluster-info
+  stop_node one
+  rm -r one/node/pki
+  start_cluster
+  stop_node two
+  holds_now "a node with the old CA is told how to join again" refuses 'another cluster.*remove .*pki' "${join[@]}"
+  rm -r two/node/pki
+  (soon approve_pending) &
+  join_node two
+  holds "with the new CA, the first node runs its pod" prints '^web-a web-b$' answers web-a web
+  holds "and so does the second" prints '^web-a web-b$' answers web-b web
+  holds "the API server reaches the second kubelet" kubectl exec web-b -- true
+}
+approve_pending() { kubectl get csr | awk '/client-kubelet.*Pending/ {print $1}' | xargs kubectl certificate approve; }
 
 check_leaving() {
   stop_node two
@@ -67,4 +91,5 @@ holds_now "it asked for its client certificate with a token" \
 holds_now "it asked for its serving certificate as a node" prints 'kubelet-serving *system:node:two.*Issued' kubectl get csr
 for machine in one two; do load_image "$(busybox_image)" $machine; done
 check_network
+check_new_ca
 check_leaving
