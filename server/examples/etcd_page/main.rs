@@ -32,11 +32,15 @@ fn main() {
 
 const HEAD: &str = "# etcd 3.7 in Engram
 
-The state of every RPC, field, HTTP path and metric of etcd, and the test that shows it. See also
-the [flags](flags.md) and the shorter list of [differences](differences.md). `cargo xtask generate`
-writes this page from the service descriptors and from tables in `server/`.
+Engram serves every RPC of etcd's v3 API, so clients and etcdctl work unchanged. You may notice
+that transactions nest at most 32 levels deep, that `Downgrade` changes no version, and that Go's
+profiles and the metrics of etcd's internals are missing. See [Differences](differences.md).
 
-- **same**: as in etcd. **better**, **partly**: as in etcd, except for the note.
+The tables below list every RPC, field, HTTP path and metric of etcd, with the test that covers it.
+The [flags](flags.md) have their own page. `cargo xtask generate` writes both pages.
+
+- **same** means that Engram behaves as etcd does. For **better** and **partly**, the note
+  describes the difference.
 - *Shown by*: `suite NAME` is a suite of `jepsen-like-tests/harness` (`engram-harness NAME`):
   `diff`, `auth`, `gateway`, `bad-input` and `etcdctl` send the same requests to etcd 3.7.3
   and compare the complete responses. `folder/file::test` is a test of `cargo test`. `cargo xtask

@@ -13,11 +13,14 @@ fn main() {
 fn flags_page() -> String {
     let mut page = String::from(
         "# Flags of etcd 3.7 in `engram server`\n\n\
-         Generated from the table in `server/src/config/flags.rs`; a test compares them.\n\
-         Every flag is also read from its variable (`ETCD_DATA_DIR` for `--data-dir`); a flag\n\
-         wins over its variable. An ignored flag causes one warning. A refused flag stops a\n\
-         member's first start, unless it has its default value. *Shown by* names a test of the\n\
-         flag's effect; where it is empty, only parsing is tested.\n\n\
+         `engram server` accepts the flags, variables and configuration file of etcd. It\n\
+         ignores the flags that tune etcd's internals, with one warning each. It refuses only\n\
+         the flags of v2 discovery, and only on a member's first start. Every flag is also read\n\
+         from its variable, such as `ETCD_DATA_DIR` for `--data-dir`, and the flag takes\n\
+         precedence.\n\
+         \n\
+         *Shown by* names a test of the flag's effect. Where it is empty, only parsing is tested.\n\
+         `cargo xtask generate` writes this page from `server/src/config/flags.rs`.\n\n\
          | flag | default | state | note | shown by |\n\
          |---|---|---|---|---|\n",
     );
