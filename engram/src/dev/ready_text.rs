@@ -116,7 +116,8 @@ fn kubernetes_line(options: &Options, kubernetes: &Kubernetes) -> String {
                 (Some(host), _) => format!("node \"{}\" runs containers", host.name),
                 (None, Some(fault)) => format!("not ready yet: {fault}"),
                 (None, None) => {
-                    format!("{} simulated nodes, whose pods do not really run", info.sim_nodes)
+                    let nodes = if info.sim_nodes == 1 { "node" } else { "nodes" };
+                    format!("{} simulated {nodes}, whose pods do not really run", info.sim_nodes)
                 }
             };
             format!("  Kubernetes  {}           {note}\n", info.url)

@@ -262,9 +262,9 @@ async fn rolled_back_data_directory_is_reported_with_advice_by_member_and_leader
     let ended = ended.expect("it ends by itself").expect("it runs");
     assert!(!ended.status.success(), "{}", ended.status);
     let stderr = String::from_utf8_lossy(&ended.stderr);
-    for args in ["rolled back to an older state", "Remove the member from the cluster"] {
-        assert!(stderr.contains(args), "no {args:?} in:\n{stderr}");
-        eventually("the leader logs it", || distant.log(leads).contains(args)).await;
+    for text in ["rolled back to an older state", "Remove the member from the cluster"] {
+        assert!(stderr.contains(text), "no {text:?} in:\n{stderr}");
+        eventually("the leader logs it", || distant.log(leads).contains(text)).await;
     }
     members[leads].put("key", "tomorrow").await;
 }

@@ -23,7 +23,7 @@ const NOT_RUN: &str = "engram: this node is simulated: it runs no programs, and 
 /// Returns a 501 error for an operation that cannot be simulated.
 pub(super) fn not_simulated_error(operation: &str) -> Status {
     let message =
-        format!("{operation} needs a real node; simulated nodes answer only logs and simple exec");
+        format!("{operation} needs a real node; simulated nodes support only logs and simple exec");
     Status::plain(501, Reason::Unknown, message)
 }
 
