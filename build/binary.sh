@@ -11,6 +11,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . build/pgo/settings.sh
 profile=${ENGRAM_BUILD:-quick}
 case ${1:-} in dev | quick | release) profile=$1 && shift ;; esac
+[ "$profile" != release ] || use_release_rocksdb
 
 bin=${ENGRAM_BIN_DIR:-bin}
 output=$ENGRAM_TARGET_DIR/${profile/dev/debug}

@@ -11,6 +11,7 @@ if [ ! -x "$profdata" ]; then
   rustup component add llvm-tools
 fi
 
+use_release_rocksdb
 raw=$ENGRAM_CACHE/profile/raw
 rm -rf "$raw" && mkdir -p "$raw" "$pgo_dir"
 cargo build --profile release --locked --package engram --bin engram "${pgo_flags[@]}" \

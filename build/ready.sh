@@ -5,7 +5,7 @@
 #   build/ready.sh cargo build ...      the same, then runs that
 #
 # RocksDB's bindings are generated with libclang: the system's; else apt's where we are root; else the `libclang` wheel
-# unpacked in the cache. The archive takes about eight CPU minutes, once per machine.
+# unpacked in the cache. The archive is compiled once per machine.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=build/env.sh

@@ -3,8 +3,8 @@
 #
 # The sources, their list and version are those of the workspace's own librocksdb-sys (Cargo.lock). Sixteen units include
 # all of them, as RocksDB's own `make unity.a` does with one: a file by itself spends most of its time on the same headers.
-# The defines are those of that package's build script. RocksDB's own release level is -O2. Where the system is not Linux,
-# that build script compiles the archive itself.
+# The defines are those of that package's build script. The level is -O2, as in RocksDB's own release, unless the folder's
+# name ends in -O1. Where the system is not Linux, that build script compiles the archive itself.
 # Progress: one line that moves on a terminal, a plain line every half minute elsewhere.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -16,6 +16,8 @@ archive=$ROCKSDB_LIB_DIR/librocksdb.a
 output=$ENGRAM_CACHE/rocksdb/build
 log=$ENGRAM_CACHE/rocksdb/build.log
 units=16
+level=-O2
+[[ $ROCKSDB_LIB_DIR != *-O1 ]] || level=-O1
 rm -rf "$output"
 mkdir -p "$ROCKSDB_LIB_DIR" "$output"
 
@@ -47,7 +49,7 @@ write_units() {
 }
 
 flags=(
-  -std=c++20 -O2 -w -fPIC -ffunction-sections -fdata-sections -include cstdint
+  -std=c++20 "$level" -w -fPIC -ffunction-sections -fdata-sections -include cstdint
   -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION
   -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT
   -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
@@ -75,8 +77,8 @@ compile_by_cargo() {
 compiled() { find "$output" -name '*.o' 2>/dev/null | wc -l; }
 progress() {
   local seconds=$((SECONDS - started))
-  printf 'build: RocksDB, once on this machine: %d of %d parts, %d:%02d' \
-    "$(compiled)" $((units + 1)) $((seconds / 60)) $((seconds % 60))
+  printf 'build: RocksDB %s, once on this machine: %d of %d parts, %d:%02d' \
+    "$level" "$(compiled)" $((units + 1)) $((seconds / 60)) $((seconds % 60))
 }
 
 started=$SECONDS

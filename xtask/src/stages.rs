@@ -57,7 +57,6 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
     let mut provider = Provider::new(root, Tier::Test)?;
     let mut prefetch = provider.prefetch()?;
     checks::source(root, &mut report);
-    checks::rustdoc(root, &mut report);
     let is_built = report.check("build", || {
         let tests = ["build", "--workspace", "--tests", "--bin", "engram", "--locked"];
         Ok(run_program(root, "cargo", &tests)? && build_suites(root, "dev")?)
@@ -79,9 +78,14 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
             Err(outcome) => skipped.push((suite.name, outcome)),
         }
     }
-    for (stage, outcome) in paired.iter().zip(lanes::run(root, &paired)) {
-        report.add(stage.name, outcome);
-    }
+    std::thread::scope(|scope| {
+        // rustdoc uses the CPU time that the suites leave while they wait for timers.
+        let rustdoc = scope.spawn(|| checks::rustdoc(root));
+        for (stage, outcome) in paired.iter().zip(lanes::run(root, &paired)) {
+            report.add(stage.name, outcome);
+        }
+        report.check("rustdoc", || rustdoc.join().unwrap_or(Ok(false)));
+    });
     for stage in alone {
         report.add(stage.name, run::run_counted(root, &stage));
     }
@@ -113,7 +117,7 @@ pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
     }
     if selectors.is_empty() {
         checks::source(root, &mut report);
-        checks::rustdoc(root, &mut report);
+        report.check("rustdoc", || checks::rustdoc(root));
     }
     if report.check("build", || build_suites(root, "quick")) {
         for group in groups {
@@ -262,4 +266,37 @@ pub(crate) fn bench(root: &Path, rest: &[String]) -> Result<bool> {
     // are given.
     let table = |name| run_program(root, &program("engram-kubernetes"), &[name]);
     Ok(stored && (!rest.is_empty() || (table("bench")? && table("bench-controllers")?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    /// Runs `build/binary.sh` with a cargo that only prints which RocksDB it would link.
+    fn rocksdb_of(profile: &str) -> String {
+        let cache = tempfile::tempdir().unwrap();
+        let script = r#". build/env.sh
+            for folder in "$ROCKSDB_LIB_DIR" "${ROCKSDB_LIB_DIR%-O1}"; do
+                install -D /dev/null "$folder/librocksdb.a"
+            done
+            printf '#!/bin/sh\necho "$ROCKSDB_LIB_DIR"; exit 1' >"$ENGRAM_CACHE/cargo"
+            chmod +x "$ENGRAM_CACHE/cargo"
+            PATH=$ENGRAM_CACHE:$PATH build/binary.sh "$0""#;
+        let mut command = Command::new("bash");
+        command
+            .args(["-c", script, profile])
+            .current_dir(env!("CARGO_MANIFEST_DIR").to_owned() + "/..");
+        command.env("ENGRAM_CACHE", cache.path()).env_remove("ROCKSDB_LIB_DIR");
+        let output = command.env("LIBCLANG_PATH", cache.path()).output().unwrap();
+        let folder = String::from_utf8(output.stdout).unwrap().trim().to_owned();
+        assert!(folder.contains("/rocksdb/"), "{}", String::from_utf8_lossy(&output.stderr));
+        folder
+    }
+
+    #[test]
+    fn only_the_release_build_links_the_fully_optimised_rocksdb() {
+        let release = rocksdb_of("release");
+        assert_eq!(rocksdb_of("dev"), format!("{release}-O1"));
+        assert_eq!(rocksdb_of("quick"), format!("{release}-O1"));
+    }
 }
