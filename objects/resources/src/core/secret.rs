@@ -132,8 +132,8 @@ fn validate_json_entry(data: &At, key: &str, errors: &mut FieldErrors) {
 
 /// Returns the error message of Go's JSON decoder if `bytes` is not a JSON object.
 fn json_object_error(bytes: &[u8]) -> Option<String> {
-    // The document is never stored as a value, so only the stack and the size of a Secret limit it.
-    let limits = Limits { depth_max: 128, objects_max: usize::MAX, ..Limits::default() };
+    // The document is never put into a list or a patch, so it may be deeper than a request body.
+    let limits = Limits { depth_max: 128, ..Limits::default() };
     match decode::json(bytes, limits).map(|document| document.value) {
         Ok(Value::Object(_) | Value::Null) => None,
         Ok(other) => Some(format!(
@@ -159,12 +159,18 @@ fn selectable_fields(object: &Value) -> Fields {
 
 #[cfg(test)]
 mod tests {
-    use super::json_object_error;
+    use super::*;
 
     #[test]
     fn a_malformed_docker_config_is_rejected_with_the_character_that_go_names() {
         let expected = "invalid character '}' looking for beginning of object key string";
         assert_eq!(json_object_error(br#"{"auths":{},}"#).as_deref(), Some(expected));
+    }
+
+    #[test]
+    fn a_docker_config_with_more_objects_than_a_request_may_have_is_rejected() {
+        let objects = r#"{"":0},"#.repeat(Limits::default().objects_max);
+        assert!(json_object_error(format!(r#"{{"a":[{objects}0]}}"#).as_bytes()).is_some());
     }
 
     #[test]
