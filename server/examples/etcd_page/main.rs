@@ -36,7 +36,7 @@ Engram serves every RPC of etcd's v3 API, so clients and etcdctl work unchanged.
 that transactions nest at most 32 levels deep, that `Downgrade` changes no version, and that Go's
 profiles and the metrics of etcd's internals are missing. See [Differences](differences.md).
 
-The tables below list every RPC, field, HTTP path and metric of etcd, with the test that covers it.
+The tables below list every RPC, field, HTTP path and metric of etcd, and the tests of the API.
 The [flags](flags.md) have their own page. `cargo xtask generate` writes both pages.
 
 - **same** means that Engram behaves as etcd does. For **better** and **partly**, the note

@@ -14,10 +14,10 @@ fn flags_page() -> String {
     let mut page = String::from(
         "# Flags of etcd 3.7 in `engram server`\n\n\
          `engram server` accepts the flags, variables and configuration file of etcd. It\n\
-         ignores the flags that tune etcd's internals, with one warning each. It refuses only\n\
-         the flags of v2 discovery, and only on a member's first start. Every flag is also read\n\
-         from its variable, such as `ETCD_DATA_DIR` for `--data-dir`, and the flag takes\n\
-         precedence.\n\
+         ignores some flags, such as those for bbolt and `--unsafe-no-fsync`, and warns about\n\
+         each that differs from its default. It refuses only v2 discovery, on a member's first\n\
+         start. Every flag is also read from its variable, such as `ETCD_DATA_DIR` for\n\
+         `--data-dir`, and the flag takes precedence.\n\
          \n\
          *Shown by* names a test of the flag's effect. Where it is empty, only parsing is tested.\n\
          `cargo xtask generate` writes this page from `server/src/config/flags.rs`.\n\n\
