@@ -46,7 +46,7 @@ fetch: ## fetch third-party programs, as in WHAT="etcd kubectl"; without WHAT, l
 	@build/fetch.sh $(or $(WHAT),--list)
 
 package: ## build the optimised binary, and package it in dist/ as a tar archive, a .deb and an OCI image
-	@ENGRAM_BIN= $(ready) build/package.sh
+	@ENGRAM_BIN= ENGRAM_BUILD=release $(ready) build/package.sh
 
 profile: ## record the PGO profile that `make package` uses
 	@build/fetch.sh etcd kubernetes
@@ -65,7 +65,7 @@ release: ## record a PGO profile, build the packages with it, and test them
 
 bench: ## benchmark the optimised binary against etcd and kube-apiserver; ROW="put 64" selects rows
 	@build/fetch.sh etcd $(if $(ROW),,kubernetes)
-	@$(ready) cargo xtask bench $(if $(ROW),--row "$(ROW)")
+	@ENGRAM_BUILD=release $(ready) cargo xtask bench $(if $(ROW),--row "$(ROW)")
 
 sim: ## run the deterministic cluster simulation; SEED=n runs one seed
 	@$(ready) cargo xtask sim $(SEED)

@@ -22,7 +22,7 @@ if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
     "$engram_root/Cargo.lock")
   engram_rocksdb_features=$(sed -n 's/^rocksdb = //p' "$engram_root/Cargo.toml" | sha256sum | cut -c1-8)
   export ROCKSDB_LIB_DIR=$ENGRAM_CACHE/rocksdb/$engram_rocksdb_version-$engram_rocksdb_features
-  [ "$(uname -s)" != Linux ] || ROCKSDB_LIB_DIR+=-O1
+  [ "$(uname -s)" != Linux ] || [ "${ENGRAM_BUILD:-}" = release ] || ROCKSDB_LIB_DIR+=-O1
 fi
 export ROCKSDB_STATIC=1
 

@@ -45,7 +45,7 @@ jobs:
             ~/.cache/engram/*
             !~/.cache/engram/target
             !~/.cache/engram/source*
-          key: engram-${{ hashFiles('Cargo.lock', 'build/fetch/**', 'jepsen-like-tests/**/go.sum') }}
+          key: engram-${{ hashFiles('Cargo.lock', 'build/fetch/**', 'jepsen-like-tests/**/go.sum') }}-${{ inputs.part }}
           restore-keys: engram-
 
       # Ubuntu's etcd has fixed the faults that the suite "known faults" looks for.

@@ -158,9 +158,9 @@ get_last_release() {
   empty_folder "$home/source"
   git -C "$root" archive "$commit" | tar -x -C "$home/source"
   unset "${!CARGO_PKG_@}" CARGO_MANIFEST_DIR CARGO_MANIFEST_PATH
-  # The release's own script finds the RocksDB archive in the cache, so that the build does not compile RocksDB again.
+  # This tree's script selects the RocksDB archive in the cache, so that the build does not compile RocksDB again.
   CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
-    "$home/source/build/ready.sh" cargo build --locked --package engram --bin engram
+    "$root/build/ready.sh" "$home/source/build/ready.sh" cargo build --locked --package engram --bin engram
   mv "$home/source/target/debug/engram" "$home"
   rm -rf "$home/source"
   provides "$home/engram"

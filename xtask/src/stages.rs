@@ -61,7 +61,7 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
         let tests = ["build", "--workspace", "--tests", "--bin", "engram", "--locked"];
         Ok(run_program(root, "cargo", &tests)? && build_suites(root, "dev")?)
     });
-    // Timing-sensitive tests need the CPUs, so they start only when nothing is being built.
+    // Timing-sensitive tests need the CPUs, so they start only after the builds have ended.
     println!("waiting for the third-party programs");
     prefetch.wait().context("waiting for build/fetch.sh")?;
     if !is_built {
@@ -272,7 +272,7 @@ pub(crate) fn bench(root: &Path, rest: &[String]) -> Result<bool> {
 mod tests {
     use std::process::Command;
 
-    /// Runs `build/binary.sh` with a cargo that only prints which RocksDB it would link.
+    /// Returns the name of the RocksDB folder that `build/binary.sh` passes to cargo.
     fn rocksdb_of(profile: &str) -> String {
         let cache = tempfile::tempdir().unwrap();
         let script = r#". build/env.sh
@@ -287,10 +287,11 @@ mod tests {
             .args(["-c", script, profile])
             .current_dir(env!("CARGO_MANIFEST_DIR").to_owned() + "/..");
         command.env("ENGRAM_CACHE", cache.path()).env_remove("ROCKSDB_LIB_DIR");
+        command.env_remove("ENGRAM_BUILD");
         let output = command.env("LIBCLANG_PATH", cache.path()).output().unwrap();
-        let folder = String::from_utf8(output.stdout).unwrap().trim().to_owned();
-        assert!(folder.contains("/rocksdb/"), "{}", String::from_utf8_lossy(&output.stderr));
-        folder
+        let folder = String::from_utf8(output.stdout).unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        folder.trim().rsplit_once("/rocksdb/").expect(&errors).1.to_owned()
     }
 
     #[test]
