@@ -87,6 +87,22 @@ fn json_and_merge_patches_match_kube_apiserver() {
     assert_none(differ.filter_map(|case| difference(case, outcome(case))).collect());
 }
 
+/// Clients see the cause when the patch of a webhook or a policy does not apply.
+#[test]
+fn the_cause_of_a_failed_json_patch_is_that_of_kubernetes() {
+    let mut differences = Vec::new();
+    for line in include_str!("patches/causes.txt").lines().filter(|line| !line.starts_with('#')) {
+        let (operation, expected) = line.split_once(" => ").expect("an operation and a cause");
+        let document = json!({"list": [1], "text": "a", "none": null});
+        let result = json_patch(&document, format!("[{operation}]").as_bytes());
+        let actual = result.map_or_else(|error| error.cause, |patched| patched.to_string());
+        if actual != expected {
+            differences.push(format!("{line}\n  actual {actual}"));
+        }
+    }
+    assert_none(differences);
+}
+
 #[test]
 fn strategic_merge_patches_match_kube_apiserver() {
     let file = file(STRATEGIC);

@@ -5,13 +5,14 @@
 //! copies as `null`, negative indexes count from the end, and the part of a path before its first
 //! slash is ignored.
 
+use serde_json::Map;
 use values::quote::quoted;
 
 use crate::Value;
 use crate::decode::{Limits, type_name};
 use crate::size::{VALUE_BYTES, memory_bytes};
 
-use super::json_errors::OperationError;
+use super::json_errors::{NO_PATH, NO_SOURCE, NO_TARGET, OperationError};
 use super::{JSON_PATCH_COPY_BYTES_MAX, PatchError, PatchErrorClass};
 
 /// The maximum memory that the `copy` operations of one patch may use, in bytes.
@@ -117,6 +118,21 @@ pub(super) fn apply(mut document: Value, operations: &[Operation]) -> Result<Val
     Ok(document)
 }
 
+impl PatchCost {
+    /// Adds the size of a copied value. *Errors*: the copies of the patch exceed a limit.
+    fn count_copy(&mut self, value: Option<&Value>) -> Result<(), OperationError> {
+        self.copied_json_bytes += value.map_or(0, |value| value.to_string().len());
+        self.copied_memory_bytes += value.map_or(0, memory_bytes);
+        if self.copied_json_bytes > JSON_PATCH_COPY_BYTES_MAX {
+            return Err(OperationError::CopiesTooLarge { bytes_max: JSON_PATCH_COPY_BYTES_MAX });
+        }
+        if self.copied_memory_bytes > COPIED_MEMORY_BYTES_MAX {
+            return Err(OperationError::CopiesTooComplex);
+        }
+        Ok(())
+    }
+}
+
 fn apply_operation(
     document: &mut Value,
     operation: &Operation,
@@ -125,41 +141,43 @@ fn apply_operation(
     let op = operation.op.as_deref().unwrap_or_default();
     let path = || operation.path.as_deref().ok_or(OperationError::MissingField { field: "path" });
     let from = || operation.from.as_deref().ok_or(OperationError::MissingField { field: "from" });
+    let missing = |problem, path: &str| OperationError::missing_path(op, problem, path);
     match op {
         "add" => {
-            check_depth(path()?, &operation.value)?;
-            add(document, path()?, operation.value.clone(), cost)
+            let path = path()?;
+            check_depth(path, &operation.value)?;
+            let parent = find_parent(document, path).ok_or_else(|| missing(NO_PATH, &quoted(path)));
+            parent?.add(operation.value.clone(), cost).map_err(|error| error.at("add", path))
         }
-        "remove" => take(document, path()?, ("remove", path()?), cost).map(drop),
+        "remove" => {
+            let path = path()?;
+            let parent = find_parent(document, path).ok_or_else(|| missing(NO_PATH, &quoted(path)));
+            parent?.take(cost).map(drop).map_err(|error| error.at("remove", path))
+        }
         "replace" => replace(document, path()?, operation.value.clone()),
         "test" => test(document, path()?, &operation.value),
         "move" => {
-            let key = require_parent(document, op, "doc is missing from path", from()?)?;
-            let value = take(document, from()?, ("move", &key), cost)?;
-            require_parent(document, op, "doc is missing destination path", path()?)?;
-            if level(path()?) > level(from()?) {
+            let (from, path) = (from()?, path()?);
+            let source = find_parent(document, from).ok_or_else(|| missing(NO_SOURCE, from))?;
+            let key = source.key().to_owned();
+            let value = source.take(cost).map_err(|error| error.at("move", &key))?;
+            let parent = find_parent(document, path).ok_or_else(|| missing(NO_TARGET, path))?;
+            if level(path) > level(from) {
                 cost.touched_bytes += memory_bytes(&value);
-                check_depth(path()?, &value)?;
+                check_depth(path, &value)?;
             }
-            add(document, path()?, value, cost)
+            parent.add(value, cost).map_err(|error| error.at("move", path))
         }
         "copy" => {
-            require_parent(document, op, "doc is missing from path", from()?)?;
-            require_parent(document, op, "doc is missing destination path", path()?)?;
-            let value = get(document, from()?)?;
-            cost.copied_json_bytes += value.map_or(0, |value| value.to_string().len());
-            cost.copied_memory_bytes += value.map_or(0, memory_bytes);
-            if cost.copied_json_bytes > JSON_PATCH_COPY_BYTES_MAX {
-                return Err(OperationError::CopiesTooLarge {
-                    bytes_max: JSON_PATCH_COPY_BYTES_MAX,
-                });
-            }
-            if cost.copied_memory_bytes > COPIED_MEMORY_BYTES_MAX {
-                return Err(OperationError::CopiesTooComplex);
-            }
+            let (from, path) = (from()?, path()?);
+            let source = find_parent(document, from).ok_or_else(|| missing(NO_SOURCE, from))?;
+            let failed = |cause| OperationError::CopySource { from: from.to_owned(), cause };
+            let value = source.get().map_err(|error| failed(Box::new(error)))?;
+            cost.count_copy(value)?;
             let value = value.cloned().unwrap_or_default();
-            check_depth(path()?, &value)?;
-            add(document, path()?, value, cost)
+            let parent = find_parent(document, path).ok_or_else(|| missing(NO_TARGET, path))?;
+            check_depth(path, &value)?;
+            parent.add(value, cost).map_err(|error| OperationError::CopyTarget(Box::new(error)))
         }
         other => Err(OperationError::UnknownOperation(other.to_owned())),
     }
@@ -186,67 +204,6 @@ fn depth(value: &Value) -> usize {
     }
 }
 
-fn missing(op: &str, path: &str) -> OperationError {
-    let problem = "doc is missing path";
-    OperationError::MissingPath { op: op.to_owned(), problem, path: path.to_owned() }
-}
-
-fn add(
-    document: &mut Value,
-    path: &str,
-    value: Value,
-    cost: &mut PatchCost,
-) -> Result<(), OperationError> {
-    match resolve_parent(document, path).map_err(|_| missing("add", &quoted(path)))? {
-        (Value::Object(object), key) => {
-            object.insert(key, value);
-        }
-        (Value::Array(items), key) if key == "-" => items.push(value),
-        (Value::Array(items), key) => {
-            // The index refers to the list after the insertion, so it may be one past the current
-            // end.
-            let index = index(&key, items.len() + 1).map_err(|error| error.at("add", path))?;
-            cost.touched_bytes += (items.len() - index) * VALUE_BYTES;
-            items.insert(index, value);
-        }
-        _ => return Err(OperationError::ScalarParent(path.to_owned())),
-    }
-    Ok(())
-}
-
-/// Returns the last segment of a path. *Errors*: its parent is missing.
-fn require_parent(
-    document: &mut Value,
-    op: &str,
-    problem: &'static str,
-    path: &str,
-) -> Result<String, OperationError> {
-    let missing =
-        |_| OperationError::MissingPath { op: op.to_owned(), problem, path: path.to_owned() };
-    resolve_parent(document, path).map(|(_, key)| key).map_err(missing)
-}
-
-/// Removes a value. `context` holds the operation and the path that errors name.
-fn take(
-    document: &mut Value,
-    path: &str,
-    context: (&'static str, &str),
-    cost: &mut PatchCost,
-) -> Result<Value, OperationError> {
-    let failed = |error: OperationError| error.at(context.0, context.1);
-    match resolve_parent(document, path).map_err(|_| missing("remove", &quoted(path)))? {
-        (Value::Object(object), key) => {
-            object.remove(&key).ok_or_else(|| failed(OperationError::MissingKey(key)))
-        }
-        (Value::Array(items), key) => {
-            let index = index(&key, items.len()).map_err(failed)?;
-            cost.touched_bytes += (items.len() - index) * VALUE_BYTES;
-            Ok(items.remove(index))
-        }
-        _ => Err(OperationError::ScalarParent(path.to_owned())),
-    }
-}
-
 fn replace(document: &mut Value, path: &str, value: Value) -> Result<(), OperationError> {
     check_depth(path, &value)?;
     if path.is_empty() {
@@ -256,15 +213,15 @@ fn replace(document: &mut Value, path: &str, value: Value) -> Result<(), Operati
         *document = value;
         return Ok(());
     }
-    match resolve_parent(document, path).map_err(|_| missing("replace", path))? {
-        (Value::Object(object), key) => {
+    let missing = |problem| OperationError::missing_path("replace", problem, path);
+    match find_parent(document, path).ok_or_else(|| missing(NO_PATH))? {
+        Parent::Object(object, key) => {
             object.insert(key, value);
         }
-        (Value::Array(items), key) => {
-            let index = index(&key, items.len())?;
+        Parent::List(items, key) => {
+            let index = index(&key, items.len()).map_err(|_| missing("doc is missing key"))?;
             items[index] = value;
         }
-        _ => return Err(OperationError::ScalarParent(path.to_owned())),
     }
     Ok(())
 }
@@ -273,49 +230,83 @@ fn test(document: &mut Value, path: &str, expected: &Value) -> Result<(), Operat
     let equal = match path {
         "" => document == expected,
         path => {
-            require_parent(document, "test", "is missing path", path)?;
-            get(document, path)?.unwrap_or(&Value::Null) == expected
+            let missing = || OperationError::missing_path("test", "is missing path", path);
+            let parent = find_parent(document, path).ok_or_else(missing)?;
+            let found = parent.get().map_err(|error| error.at("test", path))?;
+            found.unwrap_or(&Value::Null) == expected
         }
     };
     if equal { Ok(()) } else { Err(OperationError::TestFailed(path.to_owned())) }
 }
 
-/// Returns the value at a path. A missing object member is `None`; anything else that is missing is
-/// an error.
-fn get<'a>(document: &'a mut Value, path: &str) -> Result<Option<&'a Value>, OperationError> {
-    match resolve_parent(document, path)? {
-        (Value::Object(object), key) => Ok(object.get(&key)),
-        (Value::Array(items), key) => {
-            let index = index(&key, items.len())?;
-            Ok(items.get(index))
+/// The object or list that holds the value at a path, with the last segment of that path.
+enum Parent<'a> {
+    Object(&'a mut Map<String, Value>, String),
+    List(&'a mut Vec<Value>, String),
+}
+
+impl Parent<'_> {
+    fn key(&self) -> &str {
+        let (Self::Object(_, key) | Self::List(_, key)) = self;
+        key
+    }
+
+    /// Returns the value. A missing member of an object is `None`, but a bad index is an error.
+    fn get(&self) -> Result<Option<&Value>, OperationError> {
+        match self {
+            Self::Object(object, key) => Ok(object.get(key)),
+            Self::List(items, key) => Ok(items.get(index(key, items.len())?)),
         }
-        _ => Err(OperationError::ScalarParent(path.to_owned())),
+    }
+
+    fn add(self, value: Value, cost: &mut PatchCost) -> Result<(), OperationError> {
+        match self {
+            Self::Object(object, key) => {
+                object.insert(key, value);
+            }
+            Self::List(items, key) if key == "-" => items.push(value),
+            Self::List(items, key) => {
+                // The index refers to the list after the insertion, so it may be one past the
+                // current end.
+                let index = index(&key, items.len() + 1).map_err(OperationError::in_insertion)?;
+                cost.touched_bytes += (items.len() - index) * VALUE_BYTES;
+                items.insert(index, value);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the value and returns it.
+    fn take(self, cost: &mut PatchCost) -> Result<Value, OperationError> {
+        match self {
+            Self::Object(object, key) => object.remove(&key).ok_or(OperationError::MissingKey(key)),
+            Self::List(items, key) => {
+                let index = index(&key, items.len())?;
+                cost.touched_bytes += (items.len() - index) * VALUE_BYTES;
+                Ok(items.remove(index))
+            }
+        }
     }
 }
 
-/// Returns the parent container of a path, and the path's last segment.
-fn resolve_parent<'a>(
-    document: &'a mut Value,
-    path: &str,
-) -> Result<(&'a mut Value, String), OperationError> {
-    let mut parts = path.split('/').skip(1).map(unescaped).peekable();
+/// Returns the parent of a path, or `None` if it is missing or is neither an object nor a list.
+fn find_parent<'a>(document: &'a mut Value, path: &str) -> Option<Parent<'a>> {
+    let (parents, key) = path.rsplit_once('/')?;
     let mut container = document;
-    loop {
-        let Some(part) = parts.next() else {
-            return Err(OperationError::NoSegments(path.to_owned()));
-        };
-        if parts.peek().is_none() {
-            return Ok((container, part));
-        }
-        let next = match container {
-            Value::Object(object) => object.get_mut(&part),
+    for part in parents.split('/').skip(1).map(unescaped) {
+        container = match container {
+            Value::Object(object) => object.get_mut(&part)?,
             Value::Array(items) => {
-                let index = index(&part, items.len())?;
-                items.get_mut(index)
+                let index = index(&part, items.len()).ok()?;
+                &mut items[index]
             }
-            _ => None,
+            _ => return None,
         };
-        container = next.ok_or_else(|| OperationError::MissingParent(path.to_owned()))?;
+    }
+    match container {
+        Value::Object(object) => Some(Parent::Object(object, unescaped(key))),
+        Value::Array(items) => Some(Parent::List(items, unescaped(key))),
+        _ => None,
     }
 }
 
@@ -326,7 +317,7 @@ fn unescaped(part: &str) -> String {
 /// Parses a list index that must be below `length`. A negative index counts from the end.
 fn index(text: &str, length: usize) -> Result<usize, OperationError> {
     let outside = || OperationError::InvalidIndex(text.to_owned());
-    let number: i64 = text.parse().map_err(|_| outside())?;
+    let number: i64 = text.parse().map_err(|_| OperationError::NotANumber(text.to_owned()))?;
     let length_signed = i64::try_from(length).map_err(|_| outside())?;
     let index = if number < 0 { number + length_signed } else { number };
     usize::try_from(index).ok().filter(|index| *index < length).ok_or_else(outside)

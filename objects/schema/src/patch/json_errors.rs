@@ -5,6 +5,11 @@
 
 use values::quote::quoted;
 
+// The library's phrases for a path whose parent is missing.
+pub(super) const NO_PATH: &str = "doc is missing path";
+pub(super) const NO_SOURCE: &str = "doc is missing from path";
+pub(super) const NO_TARGET: &str = "doc is missing destination path";
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OperationError {
     #[error("operation without a {field}")]
@@ -21,12 +26,14 @@ pub(super) enum OperationError {
     MissingKey(String),
     #[error("Unable to access invalid index: {0}: invalid index referenced")]
     InvalidIndex(String),
-    #[error("path {} has no segments", quoted(.0))]
-    NoSegments(String),
-    #[error("a parent of {0} is missing")]
-    MissingParent(String),
-    #[error("no object or list at the parent of {0}")]
-    ScalarParent(String),
+    #[error("strconv.Atoi: parsing {}: invalid syntax", quoted(.0))]
+    NotANumber(String),
+    #[error("value was not a proper array index: '{key}': {cause}")]
+    NotAnInsertionIndex { key: String, cause: Box<OperationError> },
+    #[error("error in copy for from: '{from}': {cause}")]
+    CopySource { from: String, cause: Box<OperationError> },
+    #[error("error while adding value during copy: {0}")]
+    CopyTarget(Box<OperationError>),
     #[error("a document must be an object or a list")]
     ScalarDocument,
     #[error("testing value {0} failed: test failed")]
@@ -40,6 +47,16 @@ pub(super) enum OperationError {
 }
 
 impl OperationError {
+    pub(super) fn missing_path(op: &str, problem: &'static str, path: &str) -> Self {
+        Self::MissingPath { op: op.to_owned(), problem, path: path.to_owned() }
+    }
+
+    /// Returns the form that an index error has when a value is inserted into a list.
+    pub(super) fn in_insertion(self) -> Self {
+        let Self::NotANumber(key) = &self else { return self };
+        Self::NotAnInsertionIndex { key: key.clone(), cause: Box::new(self) }
+    }
+
     /// Adds the operation and the path at which the error occurred.
     pub(super) fn at(self, op: &'static str, path: &str) -> Self {
         Self::AtPath { op, path: path.to_owned(), cause: Box::new(self) }
