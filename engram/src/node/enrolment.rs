@@ -173,6 +173,7 @@ async fn check_member(host: &NodeHost, kubeconfig: &str) -> Result<()> {
                 rejoin_advice(host)
             )
         }
+        Err(error @ JoinError::ServerName(_)) => Err(error.into()),
         // Other errors are tolerated, because the API server may start later than its nodes.
         _ => Ok(()),
     }

@@ -13,6 +13,8 @@ use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 use kube::client::Body;
 use kube::config::Kubeconfig;
+use rustls::CertificateError;
+use rustls::Error::InvalidCertificate;
 use serde_json::{Value, json};
 
 use super::node_watch::{COMPONENT, NodeSummary};
@@ -33,8 +35,11 @@ pub enum JoinError {
     #[error("cannot reach the API server: {0}")]
     Unreachable(String),
     /// The server's certificate is not valid, or not issued by the cluster's CA.
-    #[error("cannot reach the API server: {0}")]
+    #[error("cannot verify the API server's certificate: {0}")]
     Certificate(String),
+    /// The cluster's CA issued the server's certificate, but for other addresses.
+    #[error("{0}; use an address that the API server's certificate names")]
+    ServerName(String),
     /// The server rejected the request with this status code and message.
     #[error("the API server returned {0}: {1}")]
     Rejected(u16, String),
@@ -220,9 +225,10 @@ fn root_cause(error: &(dyn Error + 'static)) -> JoinError {
     let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
     match (wrapped, error.source(), error.downcast_ref()) {
         (Some(cause), ..) => root_cause(cause),
-        (_, _, Some(rustls::Error::InvalidCertificate(_))) => {
-            JoinError::Certificate(error.to_string())
+        (_, _, Some(InvalidCertificate(CertificateError::NotValidForNameContext { .. }))) => {
+            JoinError::ServerName(error.to_string())
         }
+        (_, _, Some(InvalidCertificate(_))) => JoinError::Certificate(error.to_string()),
         (_, Some(cause), _) => root_cause(cause),
         _ => JoinError::Unreachable(error.to_string()),
     }
@@ -230,8 +236,6 @@ fn root_cause(error: &(dyn Error + 'static)) -> JoinError {
 
 #[cfg(test)]
 mod tests {
-    use rustls::CertificateError;
-
     use super::*;
 
     #[test]
@@ -241,5 +245,13 @@ mod tests {
         assert!(matches!(root_cause(&wrap(expired)), JoinError::Certificate(_)));
         let lookup = io::Error::other("no such host: certificates.example");
         assert!(matches!(root_cause(&wrap(lookup)), JoinError::Unreachable(_)));
+    }
+
+    #[test]
+    fn a_certificate_for_another_address_is_not_mistaken_for_another_cluster() {
+        let expected = "192.0.2.1".try_into().expect("an address");
+        let error = CertificateError::NotValidForNameContext { expected, presented: Vec::new() };
+        let error = io::Error::other(InvalidCertificate(error));
+        assert!(matches!(root_cause(&error), JoinError::ServerName(_)));
     }
 }
