@@ -158,9 +158,11 @@ get_last_release() {
   empty_folder "$home/source"
   git -C "$root" archive "$commit" | tar -x -C "$home/source"
   unset "${!CARGO_PKG_@}" CARGO_MANIFEST_DIR CARGO_MANIFEST_PATH
-  # This tree's script selects the RocksDB archive in the cache, so that the build does not compile RocksDB again.
+  # The release shares this tree's RocksDB archive, unless it was built with another version of RocksDB.
+  local rocksdb=(grep -A1 -x 'name = "librocksdb-sys"') select=("$root/build/ready.sh")
+  [ "$("${rocksdb[@]}" "$root/Cargo.lock")" = "$("${rocksdb[@]}" "$home/source/Cargo.lock")" ] || select=(env -u ROCKSDB_LIB_DIR)
   CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
-    "$root/build/ready.sh" "$home/source/build/ready.sh" cargo build --locked --package engram --bin engram
+    "${select[@]}" "$home/source/build/ready.sh" cargo build --locked --package engram --bin engram
   mv "$home/source/target/debug/engram" "$home"
   rm -rf "$home/source"
   provides "$home/engram"

@@ -273,7 +273,7 @@ mod tests {
     use std::process::Command;
 
     /// Returns the name of the RocksDB folder that `build/binary.sh` passes to cargo.
-    fn rocksdb_of(profile: &str) -> String {
+    fn rocksdb_of(profile: &str, engram_build: &str) -> String {
         let cache = tempfile::tempdir().unwrap();
         let script = r#". build/env.sh
             for folder in "$ROCKSDB_LIB_DIR" "${ROCKSDB_LIB_DIR%-O1}"; do
@@ -287,7 +287,7 @@ mod tests {
             .args(["-c", script, profile])
             .current_dir(env!("CARGO_MANIFEST_DIR").to_owned() + "/..");
         command.env("ENGRAM_CACHE", cache.path()).env_remove("ROCKSDB_LIB_DIR");
-        command.env_remove("ENGRAM_BUILD");
+        command.env("ENGRAM_BUILD", engram_build);
         let output = command.env("LIBCLANG_PATH", cache.path()).output().unwrap();
         let folder = String::from_utf8(output.stdout).unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -296,8 +296,9 @@ mod tests {
 
     #[test]
     fn only_the_release_build_links_the_fully_optimised_rocksdb() {
-        let release = rocksdb_of("release");
-        assert_eq!(rocksdb_of("dev"), format!("{release}-O1"));
-        assert_eq!(rocksdb_of("quick"), format!("{release}-O1"));
+        let release = rocksdb_of("release", "");
+        assert_eq!(rocksdb_of("dev", ""), format!("{release}-O1"));
+        assert_eq!(rocksdb_of("quick", ""), format!("{release}-O1"));
+        assert_eq!(rocksdb_of("dev", "release"), release, "`make bench` compiles one RocksDB");
     }
 }
