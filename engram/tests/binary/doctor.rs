@@ -76,6 +76,14 @@ async fn doctor_passes_no_check_if_no_endpoint_responds() {
 }
 
 #[tokio::test]
+async fn doctor_does_not_blame_certificates_because_of_a_word_in_the_endpoint() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = format!("--endpoints=unix://{}/tls-certificate.sock", folder.path().display());
+    let (code, out, _) = run(&["ctl", &at, "doctor"]).await;
+    assert!(code == 2 && out.contains("tls-certificate") && !out.contains("--cacert"), "{out}");
+}
+
+#[tokio::test]
 async fn a_peer_certificate_that_expires_soon_is_reported() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let files = Ca::new(folder.path(), "ca").sign("peer", &CertificateSpec::local("n", 1));
