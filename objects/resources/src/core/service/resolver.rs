@@ -67,6 +67,7 @@ impl From<Weak<Registry>> for WeakServiceResolver {
 #[async_trait]
 impl FindEndpoint for WeakServiceResolver {
     async fn endpoint(&self, service: &ServicePort) -> Result<(String, u16), CallError> {
+        // The request under admission holds the registry, so this error is only a safeguard.
         let stopping = || CallError::Service("the server is stopping".to_owned());
         let registry = self.0.upgrade().ok_or_else(stopping)?;
         ServiceResolver(&registry).endpoint(service).await
