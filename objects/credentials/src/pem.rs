@@ -59,7 +59,7 @@ fn read_block<'a>(first: &[u8], lines: &mut impl Iterator<Item = &'a [u8]>) -> O
     let (mut has_headers, mut has_content, mut base64) = (false, false, Vec::new());
     for line in lines {
         if let Some(last) = line.strip_prefix(END.as_bytes()) {
-            let contents = STANDARD.decode(base64).ok().filter(|_| last == first)?;
+            let contents = go_text::base64::decode(base64).ok().filter(|_| last == first)?;
             return Some(Block { label: label.to_owned(), has_headers, contents });
         }
         if !has_content && line.contains(&b':') {
@@ -184,5 +184,11 @@ mod tests {
             let text = format!("{damaged}{second}");
             assert_eq!(first_label(&text), Some(Err(PemError::Damaged)), "{text}");
         }
+    }
+
+    #[test]
+    fn the_unused_bits_of_the_last_character_are_ignored() {
+        let text = encode("A", b"{}").replace("e30=", "e31=");
+        assert_eq!(first_label(&text), Some(Ok("A".to_owned())));
     }
 }

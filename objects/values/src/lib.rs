@@ -18,4 +18,4 @@ pub mod usage;
 pub mod versions;
 pub mod zone;
 
-pub use go_text::{duration, quote};
+pub use go_text::{base64, duration, quote};

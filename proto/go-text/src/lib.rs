@@ -2,5 +2,6 @@
 //!
 //! Must not know: the clock, or what a value is used for.
 
+pub mod base64;
 pub mod duration;
 pub mod quote;

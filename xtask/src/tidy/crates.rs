@@ -43,7 +43,7 @@ pub(crate) const CRATES: &[Crate] = &[
         name: "go_text",
         package: "engram-go-text",
         folder: "proto/go-text",
-        is: "durations and quoted strings in the text forms of Go",
+        is: "base64, durations and quoted strings in the text forms of Go",
         uses: &[],
         tests_use: &[],
     },
@@ -158,7 +158,7 @@ pub(crate) const CRATES: &[Crate] = &[
         package: "engram-credentials",
         folder: "objects/credentials",
         is: "keys, tokens and certificates: read, signed and checked",
-        uses: &[],
+        uses: &["go_text"],
         tests_use: &[],
     },
     Crate {

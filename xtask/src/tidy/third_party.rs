@@ -35,6 +35,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     (
         "base64",
         Only(&[
+            "go_text",
             "cel_rules",
             "schema",
             "credentials",

@@ -1,7 +1,5 @@
 //! Ensures that a node requests kubelet certificates only for its own name.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use credentials::CertificateRequest;
 
 use super::{NodeRejection, RequestingNode};
@@ -17,7 +15,8 @@ impl RequestingNode<'_> {
         if !KUBELET_SIGNERS.iter().any(|signer| spec["signerName"] == *signer) {
             return Ok(());
         }
-        let pem = STANDARD.decode(spec["request"].as_str().unwrap_or_default()).unwrap_or_default();
+        let pem = values::base64::decode(spec["request"].as_str().unwrap_or_default())
+            .unwrap_or_default();
         let request = CertificateRequest::from_pem(&pem)
             .map_err(|error| format!("unable to parse csr: {error}"))?;
         let own_name = format!("system:node:{}", self.name);

@@ -4,8 +4,6 @@
 //! Compat: the fields, the order of the checks and the error messages are kube-apiserver's.
 
 use api_base::status::{UnregisteredKind, quoted};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use registry::ServedResource;
 use schema::Value;
@@ -58,7 +56,7 @@ pub(super) enum UndecodableReview {
     )]
     FieldType { actual: &'static str, name: &'static str, kind: &'static str },
     #[error(transparent)]
-    Patch(#[from] base64::DecodeError),
+    Patch(#[from] values::base64::Base64Error),
 }
 
 /// A decoded `AdmissionReview` is not a valid response to its request.
@@ -180,7 +178,7 @@ impl UncheckedResponse<'_> {
     }
 
     fn read(&self) -> Result<ReviewResponse, UndecodableReview> {
-        let patch = STANDARD.decode(self.text("patch")?)?;
+        let patch = values::base64::decode(self.text("patch")?)?;
         let warnings = self.field("warnings", "[]string", Value::is_array)?.as_array();
         let warnings = warnings.into_iter().flatten().filter_map(Value::as_str);
         let annotations = self.field("auditAnnotations", "map[string]string", Value::is_object)?;

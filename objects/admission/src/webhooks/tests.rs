@@ -196,6 +196,20 @@ fn code_and_message(result: Result<Value, Status>) -> (u16, String) {
 }
 
 #[tokio::test]
+async fn a_patch_whose_base64_is_wrapped_into_lines_is_applied() {
+    let api = WebhookApi::with_responses(|_, _| {
+        let mut response = patch(&json!([{"op": "add", "path": "/data/b", "value": "2"}]));
+        let (first, second) = response["patch"].as_str().expect("a patch").split_at(30);
+        response["patch"] = format!("{first}\n{second}\n").into();
+        response
+    })
+    .await;
+    api.configure(MUTATING, "m", json!({})).await;
+    let created = api.create("configmaps", config_map("a")).await.expect("created");
+    assert_eq!(created["data"], json!({"a": "1", "b": "2"}));
+}
+
+#[tokio::test]
 async fn webhook_receives_all_attributes_of_a_request() {
     let api = WebhookApi::with_responses(|_, _| allowed()).await;
     api.configure(VALIDATING, "v", json!({})).await;

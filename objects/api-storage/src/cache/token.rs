@@ -9,8 +9,8 @@
 //! Must not know: the listed resource.
 
 use api_base::status::quoted;
-use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, URL_SAFE_NO_PAD};
-use base64::{Engine as _, alphabet};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
 use super::CacheError;
@@ -47,9 +47,8 @@ struct DecodedToken {
 /// The reason why a continue token is invalid. Compat: the messages are kube-apiserver's.
 #[derive(Debug, thiserror::Error)]
 enum ContinueTokenError {
-    /// Holds the offset of the first illegal byte or incomplete group.
-    #[error("illegal base64 data at input byte {0}")]
-    Base64(usize),
+    #[error(transparent)]
+    Base64(#[from] values::base64::Base64Error),
     #[error("unexpected end of JSON input")]
     Truncated,
     #[error("invalid character '{}' looking for beginning of value", escape(.0))]
@@ -90,7 +89,7 @@ impl ContinueToken {
     }
 
     fn read(text: &str) -> Result<Self, ContinueTokenError> {
-        let json = GO_BASE64.decode(text).map_err(|_| base64_error(text))?;
+        let json = values::base64::decode_raw_url(text)?;
         let token: DecodedToken =
             serde_json::from_slice(&json).map_err(|error| json_error(&json, error))?;
         if token.v != VERSION {
@@ -113,21 +112,9 @@ impl ContinueToken {
     }
 }
 
-/// A base64 decoder that behaves like Go's. Compat: the unused bits of the last character may have
-/// any value.
-const GO_BASE64: GeneralPurpose =
-    GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
-
 /// Escapes a character as Go does, without the quotes.
 fn escape(letter: &char) -> String {
     quoted(letter.encode_utf8(&mut [0; 4])).trim_matches('"').to_owned()
-}
-
-/// Returns Go's error for invalid base64.
-fn base64_error(text: &str) -> ContinueTokenError {
-    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-    let wrong = text.bytes().position(|byte| !is_valid(byte));
-    ContinueTokenError::Base64(wrong.unwrap_or(text.len().saturating_sub(1)))
 }
 
 /// Returns the error for invalid JSON. Compat: its message matches Go's in the common cases.

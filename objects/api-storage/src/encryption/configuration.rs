@@ -9,8 +9,6 @@ use std::sync::Arc;
 
 use api_base::status::{BadValue, FieldErrors, quoted};
 use api_base::validation::at::At;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use schema::Value;
 use schema::decode::{self, DecodeError, Limits};
 
@@ -223,7 +221,7 @@ fn validate_key(key: &At, lengths: &[usize], errors: &mut FieldErrors) {
     if secret.is_empty() {
         return;
     }
-    match STANDARD.decode(secret.text()) {
+    match values::base64::decode(secret.text()) {
         Err(_) => secret.invalid_as(errors, "REDACTED", "secrets must be base64 encoded"),
         Ok(bytes) if !lengths.contains(&bytes.len()) => {
             let expected: Vec<String> = lengths.iter().map(ToString::to_string).collect();
@@ -280,7 +278,7 @@ fn build_providers(
         };
         for kind in ["aesgcm", "aescbc", "secretbox"] {
             for key in provider[kind]["keys"].as_array().into_iter().flatten() {
-                let secret = STANDARD.decode(key["secret"].as_str().unwrap_or_default());
+                let secret = values::base64::decode(key["secret"].as_str().unwrap_or_default());
                 let cipher = secret.ok().and_then(|secret| cipher_of(kind, &secret));
                 let cipher = cipher.expect("the key has been validated");
                 let name = key["name"].as_str().unwrap_or_default();
@@ -313,6 +311,15 @@ mod tests {
     }
 
     const KEY: &str = "{name: a, secret: MDEyMzQ1Njc4OWFiY2RlZg==}";
+
+    #[test]
+    fn a_key_may_end_with_a_line_break() {
+        let provider = r#"{aescbc: {keys: [{name: a, secret: "MDEyMzQ1Njc4OWFiY2RlZg==\n"}]}}"#;
+        assert_eq!(
+            parse_error(&format!("[{{resources: [secrets], providers: [{provider}]}}]")),
+            ""
+        );
+    }
 
     #[test]
     fn errors_use_kube_apiserver_messages_and_never_contain_keys() {

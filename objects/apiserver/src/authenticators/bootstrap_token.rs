@@ -8,8 +8,6 @@ use std::sync::Arc;
 use api_base::access::authn::{TokenCheck, TokenOwner, TokenRejection};
 use api_base::access::user::User;
 use async_trait::async_trait;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use registry::{Registry, names, object};
 use schema::Value;
 
@@ -64,7 +62,7 @@ fn split_token(token: &str) -> Option<(&str, &str)> {
 /// the token.
 fn owner(found: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Option<User> {
     let data = |key: &str| {
-        let bytes = STANDARD.decode(found["data"][key].as_str().unwrap_or_default());
+        let bytes = values::base64::decode(found["data"][key].as_str().unwrap_or_default());
         String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default()
     };
     let expiration = data("expiration");
@@ -105,6 +103,8 @@ fn constant_time_eq(one: &str, other: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
     use serde_json::json;
 
     use super::*;

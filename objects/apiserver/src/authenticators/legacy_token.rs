@@ -10,8 +10,6 @@ use api_base::access::authn::{TokenCheck, TokenOwner, TokenRejection};
 use api_base::access::issuer::Issuer;
 use api_base::access::user::{MASTERS, User};
 use async_trait::async_trait;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use credentials::Token;
 use registry::{PatchKind, PatchOptions, Registry, RequestContext, Target, object};
 use schema::Value;
@@ -108,7 +106,7 @@ impl LegacyTokenCheck {
         let secret = secret
             .filter(|secret| !object::is_deleting(secret))
             .ok_or(LegacyTokenError::SecretDeleted)?;
-        let stored = STANDARD.decode(secret["data"]["token"].as_str().unwrap_or_default());
+        let stored = values::base64::decode(secret["data"]["token"].as_str().unwrap_or_default());
         if stored.unwrap_or_default() != token.as_bytes() {
             return Err(LegacyTokenError::SecretDiffers);
         }

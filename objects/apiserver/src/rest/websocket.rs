@@ -7,7 +7,7 @@ use std::io;
 use api_base::access::headers::text;
 use api_base::status::Status;
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{SinkExt as _, StreamExt as _, TryStreamExt as _, stream};
@@ -69,7 +69,7 @@ pub(super) fn move_token(headers: &mut HeaderMap) -> Result<(), Status> {
     let token = match tokens[..] {
         [] => return Ok(()),
         [token] if !others.is_empty() => {
-            URL_SAFE_NO_PAD.decode(&token[TOKEN_PROTOCOL.len()..]).ok()
+            values::base64::decode_raw_url(&token[TOKEN_PROTOCOL.len()..]).ok()
         }
         _ => None,
     };

@@ -102,7 +102,7 @@ impl Kubeconfig {
     /// Updates Engram's entries in a kubeconfig. Returns `None` if it has none.
     fn merge_into(&self, mut file: Value) -> Option<Value> {
         let user = self.entry_in(&mut file, "users", "user")?;
-        let certificate = STANDARD.decode(user["client-certificate-data"].as_str()?).ok()?;
+        let certificate = values::base64::decode(user["client-certificate-data"].as_str()?).ok()?;
         if !pki::is_issued_by_engram(&String::from_utf8_lossy(&certificate)) {
             return None;
         }

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use base64::Engine as _;
 use values::formats::{self, Faults};
 
 use super::extended::outcome;
@@ -82,7 +81,8 @@ fn is_uuid(text: &str) -> bool {
 }
 
 fn is_base64(text: &str) -> bool {
-    !text.is_empty() && base64::engine::general_purpose::STANDARD.decode(text).is_ok()
+    // Compat: Kubernetes matches a pattern here, which allows no line break.
+    !text.is_empty() && !text.contains(['\r', '\n']) && values::base64::decode(text).is_ok()
 }
 
 fn is_time(text: &str) -> bool {

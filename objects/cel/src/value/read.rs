@@ -1,6 +1,5 @@
 //! Converts JSON to CEL values according to a shape.
 
-use base64::Engine as _;
 use serde_json::Value as Json;
 use values::duration;
 
@@ -19,7 +18,7 @@ pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
         (Json::Bool(value), _) => Value::Bool(*value),
         (Json::Number(number), kind) => number_value(number, kind),
         (Json::String(text), ShapeKind::Bytes) => {
-            let bytes = base64::engine::general_purpose::STANDARD.decode(text);
+            let bytes = values::base64::decode(text);
             bytes.map_or_else(|_| borrowed(text), |bytes| Value::Bytes(bytes.into()))
         }
         (Json::String(text), ShapeKind::Duration) => {

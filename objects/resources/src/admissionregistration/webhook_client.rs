@@ -3,14 +3,12 @@
 use api_base::calls::{CallError, CallResponse, Destination, ServicePort};
 use api_base::status::quoted;
 use api_base::tables::read::text;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use schema::Value;
 
 /// Reads the destination of a webhook from its `clientConfig`.
 pub fn destination(config: &Value) -> Result<Destination, CallError> {
-    let bundle = STANDARD.decode(text(config, "caBundle"));
+    let bundle = values::base64::decode(text(config, "caBundle"));
     let bundle = Bytes::from(bundle.map_err(|error| CallError::Setup(error.to_string()))?);
     let service = &config["service"];
     if service.is_null() {

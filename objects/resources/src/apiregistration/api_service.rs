@@ -6,8 +6,6 @@ use api_base::tables::read::{at, condition, items, text};
 use api_base::validation::at::At;
 use api_base::validation::checks;
 use api_base::validation::edit::{fill, set, with};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
 use schema::Value;
@@ -80,7 +78,7 @@ fn validate_api_service(object: &At, errors: &mut FieldErrors) {
     let service_ref = spec.at("service");
     if !service_ref.is_set() {
         if !bundle.is_empty() {
-            let bytes = STANDARD.decode(bundle.text()).map_or(0, |bytes| bytes.len());
+            let bytes = values::base64::decode(bundle.text()).map_or(0, |bytes| bytes.len());
             let message = "local APIServices may not have a caBundle";
             bundle.invalid_as(errors, format!("{bytes} bytes"), message);
         }

@@ -11,8 +11,6 @@ use api_base::validation::at::At;
 use api_base::validation::checks;
 use api_base::validation::edit::{self, ensure_object, set};
 use api_base::validation::metadata::NameRule;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use credentials::CertificateRequest;
 use registry::kind::{GENERIC, Hooks, Kind, ObjectPart, Requester};
 use registry::rules::ResourceRule;
@@ -71,7 +69,7 @@ impl Behaviour for SigningRequestBehaviour {
 
 /// Decodes a base64 field. Returns no bytes if the field is missing or invalid.
 pub fn decode_base64(text: &Value) -> Vec<u8> {
-    STANDARD.decode(text.as_str().unwrap_or_default()).unwrap_or_default()
+    values::base64::decode(text.as_str().unwrap_or_default()).unwrap_or_default()
 }
 
 fn validate_update(new: &At, old: &At, part: RequestPart, errors: &mut FieldErrors) {
@@ -159,7 +157,7 @@ fn validate_request(object: &At, errors: &mut FieldErrors) {
 }
 
 fn has_certificate(text: &str) -> bool {
-    let bytes = STANDARD.decode(text).unwrap_or_default();
+    let bytes = values::base64::decode(text).unwrap_or_default();
     credentials::pem::blocks(&bytes).flatten().any(|it| it.label == "CERTIFICATE")
 }
 

@@ -6,8 +6,6 @@
 use api_base::status::{BadValue, FieldErrors};
 use api_base::validation::at::At;
 use api_base::validation::conditions::conditions;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use credentials::names::AlternativeName;
 use credentials::{Certificate, CertificateRequest, pem};
 use jiff::{SignedDuration, Timestamp};
@@ -161,7 +159,8 @@ fn validate_names(leaf: &Certificate, chain: &At, errors: &mut FieldErrors) {
 
 /// Returns the public key for which the certificate was requested.
 fn requested_key(spec: &At) -> Option<Vec<u8>> {
-    let bytes = |field: &'static str| STANDARD.decode(spec.text_of(field)).unwrap_or_default();
+    let bytes =
+        |field: &'static str| values::base64::decode(spec.text_of(field)).unwrap_or_default();
     match spec.at("stubPKCS10Request").is_empty() {
         true => Some(bytes("pkixPublicKey")),
         false => CertificateRequest::key_in(&bytes("stubPKCS10Request")).ok(),
@@ -223,6 +222,8 @@ fn validate_times(request: &At, leaf: &Certificate, now: Timestamp, errors: &mut
 mod tests {
     use std::sync::Arc;
 
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
     use rcgen::{CertificateParams, KeyPair, PublicKeyData as _, date_time_ymd};
     use registry::Clock;
     use serde_json::json;

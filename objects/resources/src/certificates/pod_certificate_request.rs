@@ -8,8 +8,6 @@ use api_base::validation::at::At;
 use api_base::validation::checks;
 use api_base::validation::edit::{fill, with};
 use async_trait::async_trait;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use credentials::{CertificateRequest, RequestedKey, RequestedKeyError};
 use registry::kind::{Hooks, Kind, NAMED};
 use registry::request::{RequestContext, Target};
@@ -126,7 +124,7 @@ const PROOF_MAX: usize = 10 * 1024;
 
 /// Decodes a base64 field. Reports an error and returns `None` if the decoded value is too long.
 fn decode_limited(at: &At, errors: &mut FieldErrors) -> Option<Vec<u8>> {
-    let bytes = STANDARD.decode(at.text()).unwrap_or_default();
+    let bytes = values::base64::decode(at.text()).unwrap_or_default();
     if bytes.len() > PROOF_MAX {
         at.too_long(errors, PROOF_MAX);
         return None;

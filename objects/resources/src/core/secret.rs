@@ -109,7 +109,7 @@ fn certificate_warnings(secret: &Value, _: Option<&Value>) -> Vec<String> {
     }
     let part = |key: &str| {
         let text = secret.get("data").and_then(|data| data.get(key)).and_then(Value::as_str);
-        STANDARD.decode(text.unwrap_or("")).unwrap_or_default()
+        values::base64::decode(text.unwrap_or("")).unwrap_or_default()
     };
     for (key, name) in [("tls.crt", "certificate"), ("tls.key", "key")] {
         if !part(key).windows(10).any(|window| window == b"-----BEGIN") {
@@ -124,7 +124,7 @@ fn validate_json_entry(data: &At, key: &str, errors: &mut FieldErrors) {
     if !file.is_set() {
         return file.required(errors, "");
     }
-    let bytes = STANDARD.decode(file.text()).unwrap_or_default();
+    let bytes = values::base64::decode(file.text()).unwrap_or_default();
     if let Some(fault) = json_object_error(&bytes) {
         file.invalid_as(errors, "<secret contents redacted>", fault);
     }
@@ -132,7 +132,7 @@ fn validate_json_entry(data: &At, key: &str, errors: &mut FieldErrors) {
 
 /// Returns the error message of Go's JSON decoder if `bytes` is not a JSON object.
 fn json_object_error(bytes: &[u8]) -> Option<String> {
-    // The document is never put into a list or a patch, so it may be deeper than a request body.
+    // Clients receive this document as opaque bytes, so it may be deeper than a request body.
     let limits = Limits { depth_max: 128, ..Limits::default() };
     match decode::json(bytes, limits).map(|document| document.value) {
         Ok(Value::Object(_) | Value::Null) => None,
@@ -170,7 +170,15 @@ mod tests {
     #[test]
     fn a_docker_config_with_more_objects_than_a_request_may_have_is_rejected() {
         let objects = r#"{"":0},"#.repeat(Limits::default().objects_max);
-        assert!(json_object_error(format!(r#"{{"a":[{objects}0]}}"#).as_bytes()).is_some());
+        let error = json_object_error(format!(r#"{{"a":[{objects}0]}}"#).as_bytes());
+        assert_eq!(error.as_deref(), Some("document has more than 131072 objects"));
+    }
+
+    #[test]
+    fn a_docker_config_may_have_128_levels() {
+        let nested = |levels| format!("{}1{}", r#"{"a":"#.repeat(levels), "}".repeat(levels));
+        assert_eq!(json_object_error(nested(128).as_bytes()), None);
+        assert!(json_object_error(nested(129).as_bytes()).is_some_and(|it| it.contains("depth")));
     }
 
     #[test]

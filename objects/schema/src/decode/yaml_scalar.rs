@@ -2,9 +2,6 @@
 //!
 //! Invariant: the type of a plain scalar depends only on its text. Dates stay strings.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-
 use crate::Value;
 
 /// The type that a scalar's tag specifies.
@@ -64,8 +61,7 @@ pub(super) fn value(text: &str, kind: ScalarKind) -> Result<Value, String> {
     }
     if kind == ScalarKind::Binary {
         let compact: String = text.chars().filter(|c| !c.is_ascii_whitespace()).collect();
-        let bytes = STANDARD
-            .decode(compact)
+        let bytes = values::base64::decode(compact)
             .map_err(|_| "yaml: !!binary value contains invalid base64 data".to_owned())?;
         return Ok(Value::from(String::from_utf8_lossy(&bytes).into_owned()));
     }

@@ -23,9 +23,9 @@ pub enum RestoreError {
     /// The field is a slice, and the value has this Go kind.
     #[error("cannot restore slice from {0}")]
     NotASlice(&'static str),
-    /// The field holds bytes, and the text is not base64 at this offset.
-    #[error("error decoding from json: illegal base64 data at input byte {0}")]
-    Base64(usize),
+    /// The field holds bytes, and the text is not base64.
+    #[error("error decoding from json: {0}")]
+    Base64(#[from] values::base64::Base64Error),
     /// The number cannot be converted to the Go type of the field.
     #[error("cannot convert {from} to {to}")]
     Number { from: &'static str, to: String },
@@ -87,10 +87,7 @@ fn restore(
         }
         Shape::Bytes => match value.as_str() {
             None => Err(RestoreError::NotASlice(go_kind(value))),
-            Some(text) => match bad_base64_at(text) {
-                None => Ok(()),
-                Some(at) => Err(RestoreError::Base64(at)),
-            },
+            Some(text) => Ok(values::base64::decode(text).map(drop)?),
         },
         Shape::Bool | Shape::Int32 | Shape::Int64 | Shape::Float64 | Shape::String => {
             restore_scalar(shape, go_type, value)
@@ -131,28 +128,4 @@ fn restore_scalar(
         _ => return Err(RestoreError::Scalar(kind_name(shape))),
     }
     Ok(())
-}
-
-/// Returns the offset at which Go's decoder fails if the text is not valid padded base64. Line
-/// breaks are skipped.
-fn bad_base64_at(text: &str) -> Option<usize> {
-    let mut in_quantum = 0;
-    let mut bytes = text.bytes().enumerate().filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));
-    while let Some((at, byte)) = bytes.next() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'+' | b'/' => {
-                in_quantum = (in_quantum + 1) % 4;
-            }
-            b'=' if in_quantum == 3 => return bytes.next().map(|(at, _)| at),
-            b'=' if in_quantum == 2 => {
-                return match bytes.next() {
-                    Some((_, b'=')) => bytes.next().map(|(at, _)| at),
-                    Some((at, _)) => Some(at),
-                    None => Some(text.len()),
-                };
-            }
-            _ => return Some(at),
-        }
-    }
-    (in_quantum != 0).then(|| text.len() - in_quantum)
 }

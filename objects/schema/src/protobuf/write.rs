@@ -2,8 +2,6 @@
 //!
 //! Must not know: where the bytes go.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use values::duration;
 use values::time::{Time, TimeError};
@@ -140,7 +138,7 @@ impl<'schema> MessageEncoder<'schema> {
         match shape {
             Shape::String => self.out.bytes(text(value)?.as_bytes()),
             Shape::Bytes => {
-                let bytes = STANDARD.decode(text(value)?);
+                let bytes = values::base64::decode(text(value)?);
                 self.out.bytes(&bytes.map_err(|_| mismatch(value, "base64"))?);
             }
             Shape::Time => self.time(value, Time::parse)?,

@@ -115,24 +115,10 @@ fn byte(value: &Value) -> Result<u8, Mismatch> {
     }
 }
 
+/// Rewrites base64 in its canonical form, as Go's round trip through a byte slice does.
 fn base64_text(text: &mut String) -> WalkResult {
-    // Compat: Go's base64 decoder skips line breaks.
-    if text.contains(['\r', '\n']) {
-        text.retain(|letter| letter != '\r' && letter != '\n');
-    }
-    let Err(error) = STANDARD.decode(text.as_bytes()) else { return Ok(()) };
-    let is_foreign = |byte: u8| !byte.is_ascii_alphanumeric() && !b"+/=".contains(&byte);
-    let at = match error {
-        _ if text.bytes().any(is_foreign) => text.bytes().position(is_foreign).unwrap_or_default(),
-        base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => {
-            at
-        }
-        // Compat: Go reports the offset of the last four-character group, or the end of the text if
-        // it is padded.
-        _ if text.ends_with('=') => text.len(),
-        _ => text.len() / 4 * 4,
-    };
-    Err(Mismatch::Whole(format!("illegal base64 data at input byte {at}")))
+    *text = STANDARD.encode(values::base64::decode(&*text).map_err(reject)?);
+    Ok(())
 }
 
 fn text(value: &Value) -> Result<&str, Mismatch> {

@@ -175,6 +175,12 @@ fn bytes_may_be_a_list_of_numbers() {
 }
 
 #[test]
+fn base64_that_go_accepts_is_stored_in_its_canonical_form() {
+    let result = normalized("", "ConfigMap", json!({"binaryData": {"a": "e31=", "b": "Y\nQ==\n"}}));
+    assert_eq!(result.expect("a config map")["binaryData"], json!({"a": "e30=", "b": "YQ=="}));
+}
+
+#[test]
 fn invalid_binary_data_is_rejected_with_the_go_error_message() {
     for (data, message) in [
         (json!({"a": "%%"}), "illegal base64 data at input byte 0"),

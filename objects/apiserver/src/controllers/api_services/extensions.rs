@@ -10,8 +10,6 @@ use std::sync::Arc;
 use api_base::calls::{Relay, ServicePort};
 use api_base::tables::read::{integer, is_condition_true, text};
 use api_storage::cache::{FollowEvent, Object};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 use registry::Registry;
 use registry::system_objects::SystemObjects;
@@ -125,7 +123,7 @@ impl CheckTasks {
             name: text(spec, "service.name").to_owned(),
             port: u16::try_from(integer(spec, "service.port")).unwrap_or(443),
         };
-        let bundle = STANDARD.decode(text(spec, "caBundle")).unwrap_or_default();
+        let bundle = values::base64::decode(text(spec, "caBundle")).unwrap_or_default();
         let bundle = (spec["insecureSkipTLSVerify"] != true).then_some(&bundle[..]);
         let relay = Relay::new(service, bundle, self.aggregator.identity.clone());
         let server = ExtensionServer::new(text(spec, "group"), text(spec, "version"), relay);

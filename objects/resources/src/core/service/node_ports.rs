@@ -109,7 +109,7 @@ impl NodePorts {
             serde_json::from_slice(value).map_err(Status::internal)?
         };
         let text = object["data"].as_str().unwrap_or_default();
-        let mut bits = STANDARD.decode(text).map_err(Status::internal)?;
+        let mut bits = values::base64::decode(text).map_err(Status::internal)?;
         bits.reverse();
         Ok(Self { object, bits })
     }
