@@ -68,7 +68,7 @@ lint_ruff_mypy() {
 lint_eslint() { "$tools/eslint/node_modules/.bin/eslint" --config "$tools/eslint/eslint.config.mjs" --max-warnings 0 "$1"; }
 
 # An exported tree or a shallow clone cannot show that the list has not grown.
-released=$(git ls-tree -r --name-only a2f4e30e 2>/dev/null) || released=$exempt
+released=$(git -C "${ENGRAM_CLONE:-.}" ls-tree -r --name-only a2f4e30e 2>/dev/null) || released=$exempt
 for file in $exempt; do
   [ -f "$file" ] || fail "$file is gone; remove it from build/lint/exempt"
   grep -qxF "$file" <<<"$released" || fail "$file is newer than release 0.2.0; remove it from build/lint/exempt"

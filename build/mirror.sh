@@ -22,5 +22,7 @@ git --work-tree="$mirror" diff-files --quiet || git --work-tree="$mirror" checko
 # What is no part of this commit is not tested with it.
 git --work-tree="$mirror" ls-files --others -z | (cd "$mirror" && xargs -0 -r rm -f --)
 unset GIT_INDEX_FILE
+# The copy has no history, so scripts that need an earlier release read it from the clone.
+export ENGRAM_CLONE=$clone
 cd "$mirror"
 exec "$@"

@@ -152,15 +152,17 @@ get_old_etcdctl() {
   provides "$program"
 }
 
+describe_rocksdb() { grep -A1 -x 'name = "librocksdb-sys"' "$1/Cargo.lock" && grep '^rocksdb = ' "$1/Cargo.toml"; }
+
 get_last_release() {
-  local commit=a2f4e30e home=$cache/last-release
-  git -C "$root" cat-file -e "$commit^{commit}" 2>/dev/null || unavailable "this checkout lacks commit $commit"
+  local commit=a2f4e30e home=$cache/last-release clone=${ENGRAM_CLONE:-$root}
+  git -C "$clone" cat-file -e "$commit^{commit}" 2>/dev/null || unavailable "this checkout lacks commit $commit"
   empty_folder "$home/source"
-  git -C "$root" archive "$commit" | tar -x -C "$home/source"
+  git -C "$clone" archive "$commit" | tar -x -C "$home/source"
   unset "${!CARGO_PKG_@}" CARGO_MANIFEST_DIR CARGO_MANIFEST_PATH
-  # The release shares this tree's RocksDB archive, unless it was built with another version of RocksDB.
-  local rocksdb=(grep -A1 -x 'name = "librocksdb-sys"') select=("$root/build/ready.sh")
-  [ "$("${rocksdb[@]}" "$root/Cargo.lock")" = "$("${rocksdb[@]}" "$home/source/Cargo.lock")" ] || select=(env -u ROCKSDB_LIB_DIR)
+  # The release shares this tree's RocksDB archive, unless it was built with another version or other features.
+  local select=("$root/build/ready.sh")
+  [ "$(describe_rocksdb "$root")" = "$(describe_rocksdb "$home/source")" ] || select=(env -u ROCKSDB_LIB_DIR)
   CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
     "${select[@]}" "$home/source/build/ready.sh" cargo build --locked --package engram --bin engram
   mv "$home/source/target/debug/engram" "$home"

@@ -301,4 +301,21 @@ mod tests {
         assert_eq!(rocksdb_of("quick", ""), format!("{release}-O1"));
         assert_eq!(rocksdb_of("dev", "release"), release, "`make bench` compiles one RocksDB");
     }
+
+    #[test]
+    fn in_ci_the_linters_reject_an_exemption_for_a_file_that_the_release_lacks() {
+        let folder = tempfile::tempdir().unwrap();
+        // The tag stands in for the released commit, which has no file `new`.
+        let script = r#"git init -q "$0/clone" && mkdir -p "$0/clone/build/lint" || exit
+            cp build/{lint,mirror}.sh "$0/clone/build" && cd "$0/clone" || exit
+            commit() { git add . && git -c user.name=a -c user.email=a commit -qm a --no-gpg-sign; }
+            commit && git tag --no-sign a2f4e30e && touch new && echo new >build/lint/exempt
+            commit && CI=true ENGRAM_CACHE=$0/cache build/mirror.sh build/lint.sh"#;
+        let mut command = Command::new("bash");
+        command.args(["-c", script]).arg(folder.path()).env_remove("ENGRAM_CLONE");
+        let root = env!("CARGO_MANIFEST_DIR").to_owned() + "/..";
+        let output = command.current_dir(root).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(text.contains("new is newer than release 0.2.0"), "{output:?}");
+    }
 }
