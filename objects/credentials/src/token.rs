@@ -60,7 +60,7 @@ impl<'a> Token<'a> {
     pub fn read(text: &'a str) -> Option<Self> {
         let (message, signature) = text.rsplit_once('.')?;
         let (header, claims) = message.split_once('.').filter(|(_, rest)| !rest.contains('.'))?;
-        let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).ok();
+        let decode = |part: &str| go_text::base64::decode_raw_url(part).ok();
         let header: Value = serde_json::from_slice(&decode(header)?).ok()?;
         let claims: Value = serde_json::from_slice(&decode(claims)?).ok()?;
         let text = |name: &str| header[name].as_str().unwrap_or_default().to_owned();
@@ -129,6 +129,14 @@ mod tests {
         let both = [one.public().clone(), other.public().clone()];
         assert_eq!(token.verify(&both), Ok(&claims));
         assert_eq!(token.verify(&both[..1]), Err(TokenError::UnknownKey));
+    }
+
+    #[test]
+    fn token_may_end_with_a_line_break() {
+        let ([key, _], claims) = (keys(), json!({"iss": "me"}));
+        let text = sign(&key, &claims).expect("signed") + "\n";
+        let token = Token::read(&text).expect("a token");
+        assert_eq!(token.verify(&[key.public().clone()]), Ok(&claims));
     }
 
     #[test]

@@ -60,8 +60,7 @@ pub(super) fn value(text: &str, kind: ScalarKind) -> Result<Value, String> {
         return Ok(Value::from(text));
     }
     if kind == ScalarKind::Binary {
-        let compact: String = text.chars().filter(|c| !c.is_ascii_whitespace()).collect();
-        let bytes = values::base64::decode(compact)
+        let bytes = values::base64::decode(text)
             .map_err(|_| "yaml: !!binary value contains invalid base64 data".to_owned())?;
         return Ok(Value::from(String::from_utf8_lossy(&bytes).into_owned()));
     }

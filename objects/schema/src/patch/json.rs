@@ -138,7 +138,7 @@ fn apply_operation(
     operation: &Operation,
     cost: &mut PatchCost,
 ) -> Result<(), OperationError> {
-    let op = operation.op.as_deref().unwrap_or_default();
+    let op = operation.op.as_deref().unwrap_or("unknown");
     let path = || operation.path.as_deref().ok_or(OperationError::MissingField { field: "path" });
     let from = || operation.from.as_deref().ok_or(OperationError::MissingField { field: "from" });
     let missing = |problem, path: &str| OperationError::missing_path(op, problem, path);
@@ -146,12 +146,14 @@ fn apply_operation(
         "add" => {
             let path = path()?;
             check_depth(path, &operation.value)?;
-            let parent = find_parent(document, path).ok_or_else(|| missing(NO_PATH, &quoted(path)));
+            let parent =
+                find_parent(document, path).ok_or_else(|| missing(NO_PATH, &format!("\"{path}\"")));
             parent?.add(operation.value.clone(), cost).map_err(|error| error.at("add", path))
         }
         "remove" => {
             let path = path()?;
-            let parent = find_parent(document, path).ok_or_else(|| missing(NO_PATH, &quoted(path)));
+            let parent =
+                find_parent(document, path).ok_or_else(|| missing(NO_PATH, &format!("\"{path}\"")));
             parent?.take(cost).map(drop).map_err(|error| error.at("remove", path))
         }
         "replace" => replace(document, path()?, operation.value.clone()),
@@ -316,8 +318,8 @@ fn unescaped(part: &str) -> String {
 
 /// Parses a list index that must be below `length`. A negative index counts from the end.
 fn index(text: &str, length: usize) -> Result<usize, OperationError> {
-    let outside = || OperationError::InvalidIndex(text.to_owned());
     let number: i64 = text.parse().map_err(|_| OperationError::NotANumber(text.to_owned()))?;
+    let outside = || OperationError::InvalidIndex(number);
     let length_signed = i64::try_from(length).map_err(|_| outside())?;
     let index = if number < 0 { number + length_signed } else { number };
     usize::try_from(index).ok().filter(|index| *index < length).ok_or_else(outside)

@@ -25,7 +25,7 @@ pub(super) enum OperationError {
     #[error("Unable to remove nonexistent key: {0}: missing value")]
     MissingKey(String),
     #[error("Unable to access invalid index: {0}: invalid index referenced")]
-    InvalidIndex(String),
+    InvalidIndex(i64),
     #[error("strconv.Atoi: parsing {}: invalid syntax", quoted(.0))]
     NotANumber(String),
     #[error("value was not a proper array index: '{key}': {cause}")]
