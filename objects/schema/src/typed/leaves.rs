@@ -117,7 +117,10 @@ fn byte(value: &Value) -> Result<u8, Mismatch> {
 
 /// Rewrites base64 in its canonical form, as Go's round trip through a byte slice does.
 fn base64_text(text: &mut String) -> WalkResult {
-    *text = STANDARD.encode(values::base64::decode(&*text).map_err(reject)?);
+    // `STANDARD` accepts only canonical text, which does not have to be encoded again.
+    if STANDARD.decode(text.as_bytes()).is_err() {
+        *text = STANDARD.encode(values::base64::decode(&*text).map_err(reject)?);
+    }
     Ok(())
 }
 
