@@ -186,3 +186,17 @@ impl PodQueue {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    #[should_panic(expected = "no two pods have the same turn")]
+    async fn giving_two_pods_the_same_turn_panics() {
+        let mut queue = PodQueue::new(Duration::ZERO, Duration::ZERO);
+        queue.put(PodInfo::with_uid("a"), false);
+        queue.clock -= 1;
+        queue.put(PodInfo::with_uid("b"), false);
+    }
+}

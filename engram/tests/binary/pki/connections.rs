@@ -119,6 +119,21 @@ async fn client_over_the_connection_limit_waits_for_a_connection_to_close() {
 }
 
 #[tokio::test]
+async fn default_connection_limit_allows_5000_nodes() {
+    assert!(programs::raise_file_limit() >= 8192, "this test needs 8192 open files");
+    let rig = Rig::start().await;
+    let _server = rig.apiserver("").await;
+    let mut nodes = Vec::new();
+    for _ in 0..5000 {
+        let connect = Client::connect(rig.port, None, None);
+        nodes.push(tokio::time::timeout(TIMEOUT, connect).await.expect("accepted"));
+    }
+    for node in &mut nodes {
+        assert_eq!(node.get("/version").await.0, 200);
+    }
+}
+
+#[tokio::test]
 async fn runtime_config_switches_apis_off() {
     let rig = Rig::start().await;
     let switches = "batch/v1=false,batch/v1/jobs=true,policy/v1=false,v1/podtemplates=false";

@@ -321,6 +321,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    #[should_panic(expected = "a key has only one worker")]
+    async fn giving_a_key_to_a_second_worker_panics() {
+        let queue = Queue::new();
+        queue.add("a");
+        queue.add(queue.next().await);
+        queue.inner.state.lock().ready.push("a");
+        queue.next().await;
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_key_added_while_worked_on_waits_for_its_worker() {
         let queue = Queue::new();
         queue.add("a");

@@ -126,6 +126,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_surplus_creation_does_not_count_towards_later_expectations() {
+        let expectations = Expectations::default();
+        let owner = ObjectKey::new("n", "a");
+        expectations.expect_creations(&owner, 1);
+        expectations.creation_seen(&owner);
+        expectations.creation_seen(&owner);
+        expectations.expect_creations(&owner, 1);
+        assert!(!expectations.met(&owner));
+    }
+
+    #[tokio::test(start_paused = true)]
+    #[should_panic(expected = "a creation is counted off at most once")]
+    async fn a_negative_number_of_expected_creations_panics() {
+        let expectations = Expectations::default();
+        let owner = ObjectKey::new("n", "a");
+        expectations.owners.lock().entry(owner.clone()).or_default().creations = -1;
+        expectations.met(&owner);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn expectations_expire_if_an_event_is_lost() {
         let expectations = Expectations::default();
         let owner = ObjectKey::new("n", "a");

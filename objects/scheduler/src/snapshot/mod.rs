@@ -161,3 +161,47 @@ fn images_of(node: &Node) -> impl Iterator<Item = (&String, i64)> {
         image.names.iter().flatten().map(|name| (name, image.size_bytes.unwrap_or_default()))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "a free slot is unused")]
+    fn reusing_a_slot_that_still_has_a_pod_panics() {
+        let mut snapshot = Snapshot::default();
+        snapshot.place(PodInfo::with_uid("a"), "one");
+        snapshot.free_slots.push(0);
+        snapshot.set_node("two", Some(Arc::default()));
+    }
+
+    #[test]
+    fn each_pod_counts_once_on_its_last_node_after_random_changes() {
+        let mut random = StdRng::seed_from_u64(1);
+        let (mut snapshot, mut expected) = (Snapshot::default(), BTreeMap::new());
+        for _ in 0..10_000 {
+            let uid = ["a", "b", "c"][random.random_range(0..3)];
+            let node = ["one", "two", "three"][random.random_range(0..3)];
+            let (pod, is_addition) = (PodInfo::with_uid(uid), random.random_bool(0.5));
+            match random.random_range(0..3) {
+                0 => snapshot.set_node(node, is_addition.then(Arc::default)),
+                1 => _ = snapshot.nominate(&pod, is_addition.then_some(node)),
+                _ if is_addition => {
+                    snapshot.place(pod, node);
+                    expected.insert(uid, node);
+                }
+                _ => assert_eq!(snapshot.remove(uid).is_some(), expected.remove(uid).is_some()),
+            }
+            let mut placed = Vec::new();
+            for node in snapshot.slots() {
+                placed.extend(node.pods.iter().map(|pod| (pod.uid.as_str(), node.name.as_str())));
+            }
+            placed.sort_unstable();
+            assert_eq!(placed, Vec::from_iter(expected.clone()));
+            assert!(snapshot.slots().len() <= 3, "unused slots are reused");
+        }
+    }
+}

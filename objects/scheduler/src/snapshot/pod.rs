@@ -56,6 +56,14 @@ impl PodInfo {
         })
     }
 
+    /// Creates a pod that has only a UID.
+    #[cfg(test)]
+    pub(crate) fn with_uid(uid: &str) -> Arc<Self> {
+        let mut pod = Pod::default();
+        pod.metadata.uid = Some(uid.to_owned());
+        Self::new(Arc::new(pod))
+    }
+
     pub(crate) fn spec(&self) -> &PodSpec {
         self.object.spec.as_ref().unwrap_or(&EMPTY_SPEC)
     }
