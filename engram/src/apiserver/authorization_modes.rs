@@ -29,9 +29,7 @@ pub(crate) fn read(values: &[String], policy_file: Option<&str>) -> Result<Vec<A
                     errors.push(text.to_owned());
                 }
             }
-            "Webhook" => {
-                errors.push(format!("authorization-mode {name} is not supported: use RBAC"));
-            }
+            "Webhook" => modes.push(AuthorizationMode::Webhook),
             other => errors.push(format!("authorization-mode {other:?} is not a valid mode")),
         }
     }
@@ -90,12 +88,6 @@ mod tests {
             let values: Vec<String> = values.iter().map(|value| (*value).to_owned()).collect();
             assert_eq!(read(&values, None), wanted, "{values:?}");
         }
-    }
-
-    #[test]
-    fn unsupported_webhook_authorization_mode_is_rejected() {
-        let error = read(&["Webhook".to_owned()], None).expect_err("unsupported mode");
-        assert_eq!(error, "authorization-mode Webhook is not supported: use RBAC");
     }
 
     #[test]

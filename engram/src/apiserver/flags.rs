@@ -1,5 +1,6 @@
 //! The table of kube-apiserver's flags, and how Engram treats each of them.
 
+use super::access_flags::ACCESS_FLAGS;
 use super::admission_flags::ADMISSION_FLAGS;
 use super::audit_flags::AUDIT_FLAGS;
 use super::front_proxy_flags::FRONT_PROXY_FLAGS;
@@ -14,7 +15,6 @@ const NO_SUCH_SETTING: &str = "Engram has no such setting";
 const ADMISSION: &str = "pods tolerate lost nodes for five minutes";
 const METRICS: &str = "metrics cannot be filtered";
 const SIGNED_WITH_KEY_FILE: &str = "tokens are signed with a key from a file";
-const NO_WEBHOOK: &str = "webhooks are not supported: use RBAC";
 const NO_MORE_CHECKS: &str = "no admission plugins are added to the default set";
 const NO_AUDIT: &str = "requests are recorded in a file, not sent to a server";
 
@@ -80,7 +80,8 @@ pub(crate) const HONOURED: &[Flag] = &[
     .switch(),
     supported(
         "authorization-mode",
-        "the authorizers, in the order given: Node, RBAC, ABAC, AlwaysDeny, AlwaysAllow (default)",
+        "the authorizers, in the order given: Node, RBAC, ABAC, Webhook, AlwaysDeny, \
+         AlwaysAllow (default)",
     ),
     supported(
         "authorization-policy-file",
@@ -123,7 +124,6 @@ pub(crate) const NOT_ENFORCED: &[Flag] = &[
 pub(crate) const REJECTED: &[Flag] = &[
     rejected("etcd-servers-overrides", "all resources live in one store"),
     rejected("authentication-config", UNSUPPORTED_AUTHENTICATION),
-    rejected("authentication-token-webhook-config-file", UNSUPPORTED_AUTHENTICATION),
     rejected("oidc-ca-file", UNSUPPORTED_AUTHENTICATION),
     rejected("oidc-client-id", UNSUPPORTED_AUTHENTICATION),
     rejected("oidc-groups-claim", UNSUPPORTED_AUTHENTICATION),
@@ -134,7 +134,6 @@ pub(crate) const REJECTED: &[Flag] = &[
     rejected("oidc-username-claim", UNSUPPORTED_AUTHENTICATION),
     rejected("oidc-username-prefix", UNSUPPORTED_AUTHENTICATION),
     rejected("authorization-config", "select authorizers with --authorization-mode"),
-    rejected("authorization-webhook-config-file", NO_WEBHOOK),
     rejected("egress-selector-config-file", "kubelets, pods and webhooks are reached directly"),
     rejected("tls-sni-cert-key", "all clients get the same serving certificate"),
 ];
@@ -149,11 +148,6 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("disabled-metrics", METRICS),
     ignored("show-hidden-metrics-for-version", METRICS),
     ignored("service-account-signing-endpoint", SIGNED_WITH_KEY_FILE),
-    ignored("authentication-token-webhook-cache-ttl", UNSUPPORTED_AUTHENTICATION),
-    ignored("authentication-token-webhook-version", UNSUPPORTED_AUTHENTICATION),
-    ignored("authorization-webhook-cache-authorized-ttl", NO_WEBHOOK),
-    ignored("authorization-webhook-cache-unauthorized-ttl", NO_WEBHOOK),
-    ignored("authorization-webhook-version", NO_WEBHOOK),
     ignored("audit-log-batch-buffer-size", AUDIT_BUFFER_BOUNDED),
     ignored("audit-log-batch-max-size", AUDIT_BUFFER_BOUNDED),
     ignored("audit-log-batch-max-wait", AUDIT_BUFFER_BOUNDED),
@@ -198,10 +192,11 @@ pub(crate) const IGNORED: &[Flag] = &[
 ];
 
 /// All flag tables of `engram apiserver`.
-pub(crate) const TABLES: [&[Flag]; 9] = [
+pub(crate) const TABLES: [&[Flag]; 10] = [
     HONOURED,
     ADMISSION_FLAGS,
     TOKEN_FLAGS,
+    ACCESS_FLAGS,
     AUDIT_FLAGS,
     FRONT_PROXY_FLAGS,
     KUBELET_FLAGS,

@@ -1,6 +1,7 @@
 //! `engram apiserver`: serves the Kubernetes API on top of any etcd v3, configured by
 //! kube-apiserver's flags.
 
+mod access_flags;
 mod admission_flags;
 mod audit_flags;
 mod authorization_modes;
@@ -12,7 +13,7 @@ mod token_flags;
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,9 +21,8 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, anyhow, bail};
 use api_storage::encryption::EncryptionConfiguration;
 use api_storage::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
-use apiserver::serve::{self, AbacPolicies, Options, RuntimeConfig, TlsLimits};
+use apiserver::serve::{self, Options, RuntimeConfig, TlsLimits};
 use credentials::reload::PairFiles;
-use go_text::duration;
 
 use self::flags::TABLES;
 use crate::component::flags::GivenFlags;
@@ -126,13 +126,7 @@ impl ApiServerSetup {
         options.tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?;
         read_connections_and_apis(&mut given, &mut options)?;
         options.simulated_metrics = given.is_on("simulated-metrics", false);
-        options.anonymous = given.is_on("anonymous-auth", true);
-        let policies = given.last("authorization-policy-file").filter(|path| !path.is_empty());
-        options.authorization =
-            authorization_modes::read(given.all("authorization-mode"), policies)?;
-        if let Some(path) = policies {
-            options.policies = Arc::new(AbacPolicies::read(Path::new(path))?);
-        }
+        access_flags::read(&given, &mut options)?;
         admission_flags::read(&mut given, &mut options)?;
         options.client_ca = given.last("client-ca-file").map(PathBuf::from);
         options.front_proxy = front_proxy_flags::read(&given)?;
@@ -145,10 +139,7 @@ impl ApiServerSetup {
         options.reads_max = given.parsed("max-requests-inflight")?.unwrap_or(options.reads_max);
         let writes_max = given.parsed("max-mutating-requests-inflight")?;
         options.writes_max = writes_max.unwrap_or(options.writes_max);
-        if let Some(text) = given.last("etcd-compaction-interval") {
-            let interval = duration::parse_unsigned(text).map_err(|_| {
-                anyhow!("invalid argument {text:?} for --etcd-compaction-interval: not a duration")
-            })?;
+        if let Some(interval) = access_flags::read_duration(&given, "etcd-compaction-interval")? {
             options.compaction_interval = Some(interval).filter(|interval| !interval.is_zero());
         }
         options.advertise = given.parsed("advertise-address")?;
@@ -275,7 +266,7 @@ mod tests {
         let line = "--etcd-servers=http://127.0.0.1:1,http://127.0.0.1:2 --secure-port=7443 \
                     --bind-address 127.0.0.1 --cert-dir=/tmp/c --allow-privileged \
                     --authorization-mode=Node,RBAC --token-auth-file=/tmp/t \
-                    --enable-admission-plugins=NodeRestriction,Priority,AlwaysPullImages \
+                    --enable-admission-plugins=NodeRestriction,Priority,ImagePolicyWebhook \
                     --service-cluster-ip-range=10.1.0.0/16 --service-account-issuer=x \
                     --event-ttl=1h --v=2";
         let setup = read(line).expect("valid");
@@ -287,7 +278,7 @@ mod tests {
         assert_eq!(setup.options.tokens.issuers, ["x"]);
         let warnings = &setup.component.warnings[..];
         let [events, plugin] = warnings else { panic!("{warnings:?}") };
-        assert!(plugin.contains("=AlwaysPullImages is NOT ENFORCED"), "{plugin}");
+        assert!(plugin.contains("=ImagePolicyWebhook is NOT ENFORCED"), "{plugin}");
         assert!(events.contains("--event-ttl has no effect"), "{events}");
     }
 

@@ -220,7 +220,7 @@ async fn invalid_or_unsupported_authorization_mode_fails_startup() {
     let start = |mode: &str| format!("--authorization-mode={mode}");
     for (mode, wanted) in [
         ("rbac", "authorization-mode \"rbac\" is not a valid mode"),
-        ("Webhook", "authorization-mode Webhook is not supported: use RBAC"),
+        ("Webhook", "authorization-mode Webhook's authorization config file not passed"),
     ] {
         let args = ["apiserver", "--etcd-servers=http://127.0.0.1:1", &start(mode)];
         let (code, _, error) = crate::support::run(&args).await;

@@ -4,7 +4,7 @@
 //! `serve` starts a server. `rest` passes each request through the filters, which use `audit`,
 //! `authenticators`, `authorizers` and `fairness`. It then hands the request to the crate
 //! `registry`, or through `aggregation` to an extension server. `controllers` run in the
-//! background.
+//! background. `webhook` calls the servers that authenticate, authorize and audit requests.
 //!
 //! Must not know: how the store works.
 
@@ -12,6 +12,7 @@ mod aggregation;
 pub mod audit;
 mod authenticators;
 mod authorizers;
+mod configuration;
 mod controllers;
 mod fairness;
 mod resource_metrics;
@@ -19,3 +20,4 @@ pub mod rest;
 pub mod serve;
 #[cfg(test)]
 mod tests;
+mod webhook;

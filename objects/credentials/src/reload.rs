@@ -107,6 +107,8 @@ pub struct FileReader {
     previous: BTreeMap<PathBuf, Vec<u8>>,
     /// Whether [`Self::check_change`] has rejected a change.
     has_rejected: bool,
+    /// Whether the value is built from a configuration file, which selects the log messages.
+    is_configuration: bool,
 }
 
 impl FileReader {
@@ -120,6 +122,14 @@ impl FileReader {
         let content = self.read_once(path)?;
         self.used.insert(path.to_owned(), content.clone());
         Ok(content)
+    }
+
+    /// Returns the content of a configuration file.
+    ///
+    /// *Errors*: it cannot be read.
+    pub fn read_configuration(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
+        self.is_configuration = true;
+        self.read(path)
     }
 
     fn read_once(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
@@ -308,7 +318,14 @@ impl<T> Reloading<T> {
             Ok(value) => {
                 *self.value.write() = (Arc::new(value), reader.expiries);
                 last.used = reader.used;
-                tracing::info!(path = path.display().to_string(), "reloaded certificates");
+                let path = path.display().to_string();
+                match last.is_configuration {
+                    true => tracing::info!(path, "reloaded a configuration"),
+                    false => tracing::info!(path, "reloaded certificates"),
+                }
+            }
+            Err(error) if last.is_configuration => {
+                tracing::warn!(%error, "failed to reload a configuration; keeping the old one");
             }
             Err(error) => log_failure(&path, &error),
         }

@@ -6,6 +6,8 @@ mod envtest;
 mod fabric8;
 mod identities;
 mod key_encodings;
+mod login;
+mod review_webhooks;
 mod rig;
 mod rotation;
 mod x509;

@@ -45,6 +45,21 @@ pub struct ActedOn<'a> {
     pub fields: &'a [FieldTerm],
 }
 
+/// The attributes of an action that only webhooks receive.
+#[derive(Debug, Clone, Copy)]
+pub struct ActionDetails<'a> {
+    /// The API version, or `*` for any version.
+    pub version: &'a str,
+    /// The text of the label selector.
+    pub labels: &'a str,
+}
+
+impl Default for ActionDetails<'_> {
+    fn default() -> Self {
+        Self { version: "*", labels: "" }
+    }
+}
+
 impl<'a> Action<'a> {
     /// Creates an action on objects of a resource.
     pub fn on(user: &'a User, verb: &'a str, objects: ActedOn<'a>) -> Self {

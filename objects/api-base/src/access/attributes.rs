@@ -9,7 +9,7 @@ use std::sync::Arc;
 use http::Method;
 use schema::types::ResourceFacts;
 
-use super::action::{ActedOn, Action, ActionObject};
+use super::action::{ActedOn, Action, ActionDetails, ActionObject};
 use super::path::{Path, ResourcePath, path_segment_error};
 use super::user::User;
 use crate::selector::{FieldSelector, FieldTerm};
@@ -86,6 +86,8 @@ pub struct QuerySelection<'a> {
     pub watch: bool,
     /// The `fieldSelector` parameter.
     pub fields: &'a str,
+    /// The `labelSelector` parameter.
+    pub labels: &'a str,
 }
 
 /// A function that looks up a served resource by group, version and plural name.
@@ -108,6 +110,8 @@ pub struct Attributes {
     authorization_verb: Cow<'static, str>,
     /// The terms of the request's field selector.
     fields: Vec<FieldTerm>,
+    /// The text of the request's label selector.
+    labels: String,
 }
 
 impl Attributes {
@@ -131,6 +135,7 @@ impl Attributes {
                 verb: None,
                 authorization_verb,
                 fields: Vec::new(),
+                labels: String::new(),
             };
         };
         let facts = find_served_resource(find, resource_path);
@@ -141,12 +146,14 @@ impl Attributes {
             // An invalid selector restricts nothing here; the handler rejects it later.
             text => FieldSelector::terms_of(text).unwrap_or_default(),
         };
+        let has_labels = is_collection && !resource_path.watch;
+        let labels = if has_labels { selected.labels.to_owned() } else { String::new() };
         let authorization_verb = Cow::Borrowed(verb.map_or("", Verb::name));
         let verb = verb.filter(|verb| {
             verb.is_valid_for(method, resource_path)
                 && facts.as_ref().is_some_and(|facts| supports_verb(facts, resource_path, *verb))
         });
-        Attributes { user, path, facts, verb, authorization_verb, fields }
+        Attributes { user, path, facts, verb, authorization_verb, fields, labels }
     }
 
     /// Returns the action that the user must be authorized to perform.
@@ -156,6 +163,14 @@ impl Attributes {
             Path::Resource(path) => ActionObject::Resource(self.acted_on(path)),
         };
         Action { user: &self.user, verb: &self.authorization_verb, object }
+    }
+
+    /// Returns the further attributes of the action, for webhooks.
+    pub fn details(&self) -> ActionDetails<'_> {
+        match &self.path {
+            Path::Page(_) => ActionDetails::default(),
+            Path::Resource(path) => ActionDetails { version: &path.version, labels: &self.labels },
+        }
     }
 
     fn acted_on<'a>(&'a self, path: &'a ResourcePath) -> ActedOn<'a> {
@@ -226,7 +241,7 @@ mod tests {
     /// Returns the resource and the verb that a request resolves to, if any.
     fn resolve(method: &Method, path: &str, watch: bool) -> (Option<String>, Option<Verb>) {
         let path = Path::parse(path).expect("valid escapes");
-        let selected = QuerySelection { watch, fields: "" };
+        let selected = QuerySelection { watch, ..QuerySelection::default() };
         let user = Arc::new(User::anonymous());
         let attributes = Attributes::new(user, method, path, selected, &builtin);
         (attributes.facts.map(|facts| facts.plural.to_string()), attributes.verb)
@@ -258,7 +273,7 @@ mod tests {
     /// `verb path`.
     fn format_action(method: &Method, path: &str, watch: bool, fields: &str) -> String {
         let path = Path::parse(path).expect("valid escapes");
-        let selected = QuerySelection { watch, fields };
+        let selected = QuerySelection { watch, fields, labels: "" };
         let user = Arc::new(User::anonymous());
         let attributes = Attributes::new(user, method, path, selected, &builtin);
         let Action { verb, object, .. } = attributes.action();

@@ -9,7 +9,7 @@
 
 use http::HeaderMap;
 
-use super::action::{ActedOn, Action};
+use super::action::{ActedOn, Action, ActionDetails};
 use super::attributes::Attributes;
 use super::authz::Authorizers;
 use super::headers::{self, UnreadableHeader};
@@ -59,14 +59,17 @@ pub fn requested_user(headers: &HeaderMap) -> Result<Option<User>, Status> {
 }
 
 /// Authorizes the impersonation and returns the user that the request runs as. *Errors*: 403.
-pub fn impersonate(
+pub async fn impersonate(
     authorizers: &Authorizers,
     attributes: &Attributes,
     wanted: User,
 ) -> Result<User, Status> {
     let mut rejection = None;
-    for mode in Mode::ALL.into_iter().filter(|mode| mode.applies_to(&wanted, &attributes.user)) {
-        match mode.check(authorizers, attributes, &wanted) {
+    for mode in Mode::ALL {
+        if !mode.applies_to(&wanted, &attributes.user) {
+            continue;
+        }
+        match mode.check(authorizers, attributes, &wanted).await {
             Ok(user) => return Ok(user),
             Err(status) => rejection = rejection.or(Some(status)),
         }
@@ -129,7 +132,7 @@ impl Mode {
         }
     }
 
-    fn check(
+    async fn check(
         self,
         authorizers: &Authorizers,
         attributes: &Attributes,
@@ -138,13 +141,14 @@ impl Mode {
         let requester = &*attributes.user;
         if self == Mode::Unrestricted {
             return ImpersonationRights { authorizers, requester, verb: "impersonate", mode: self }
-                .check(wanted);
+                .check(wanted)
+                .await;
         }
         let action = attributes.action();
         let verb = format!("impersonate-on:{}:{}", self.name(), action.verb);
-        authorizers.check(&Action { verb: &verb, ..action })?;
+        authorizers.require(&Action { verb: &verb, ..action }, attributes.details()).await?;
         let verb = format!("impersonate:{}", self.name());
-        ImpersonationRights { authorizers, requester, verb: &verb, mode: self }.check(wanted)
+        ImpersonationRights { authorizers, requester, verb: &verb, mode: self }.check(wanted).await
     }
 }
 
@@ -159,9 +163,9 @@ struct ImpersonationRights<'a> {
 impl ImpersonationRights<'_> {
     /// Checks that the caller may impersonate the name, UID, groups and extra fields of `wanted`.
     /// Returns that user, added to the group of all authenticated or all unauthenticated users.
-    fn check(&self, wanted: &User) -> Result<User, Status> {
+    async fn check(&self, wanted: &User) -> Result<User, Status> {
         let mut user = wanted.clone();
-        self.check_name(&mut user)?;
+        self.check_name(&mut user).await?;
         if !wanted.uid.is_empty() {
             let group = AUTHENTICATION;
             self.authorize(ActedOn {
@@ -169,10 +173,11 @@ impl ImpersonationRights<'_> {
                 resource: "uids",
                 name: &wanted.uid,
                 ..ActedOn::default()
-            })?;
+            })
+            .await?;
         }
-        self.check_groups(&wanted.groups)?;
-        self.check_extra(&wanted.extra)?;
+        self.check_groups(&wanted.groups).await?;
+        self.check_extra(&wanted.extra).await?;
         let group = match user.name.as_str() {
             ANONYMOUS => UNAUTHENTICATED,
             _ if user.is_in(UNAUTHENTICATED) => UNAUTHENTICATED,
@@ -184,8 +189,9 @@ impl ImpersonationRights<'_> {
         Ok(user)
     }
 
-    fn authorize(&self, part: ActedOn<'_>) -> Result<(), Status> {
-        self.authorizers.check(&Action::on(self.requester, self.verb, part))
+    async fn authorize(&self, part: ActedOn<'_>) -> Result<(), Status> {
+        let details = ActionDetails { version: "v1", labels: "" };
+        self.authorizers.require(&Action::on(self.requester, self.verb, part), details).await
     }
 
     /// Returns the API group in which user names and group names are authorized in this mode.
@@ -193,10 +199,11 @@ impl ImpersonationRights<'_> {
         if self.mode == Mode::Unrestricted { "" } else { AUTHENTICATION }
     }
 
-    fn check_name(&self, user: &mut User) -> Result<(), Status> {
+    async fn check_name(&self, user: &mut User) -> Result<(), Status> {
         let base = ActedOn { group: self.group(), ..ActedOn::default() };
         if let Some((namespace, name)) = service_account(&user.name) {
-            self.authorize(ActedOn { resource: "serviceaccounts", namespace, name, ..base })?;
+            self.authorize(ActedOn { resource: "serviceaccounts", namespace, name, ..base })
+                .await?;
             if user.groups.is_empty() {
                 user.groups = service_account_groups(namespace);
             }
@@ -205,14 +212,14 @@ impl ImpersonationRights<'_> {
         if let Some(name) = node_name(&user.name).filter(|_| self.mode != Mode::Unrestricted) {
             // Compat: impersonating the pod's own node is authorized against the node name `*`.
             let name = if self.mode == Mode::AssociatedNode { "*" } else { name };
-            self.authorize(ActedOn { resource: "nodes", name, ..base })?;
+            self.authorize(ActedOn { resource: "nodes", name, ..base }).await?;
             user.groups = vec!["system:nodes".to_owned()];
             return Ok(());
         }
-        self.authorize(ActedOn { resource: "users", name: &user.name, ..base })
+        self.authorize(ActedOn { resource: "users", name: &user.name, ..base }).await
     }
 
-    fn check_groups(&self, groups: &[String]) -> Result<(), Status> {
+    async fn check_groups(&self, groups: &[String]) -> Result<(), Status> {
         let all = ActedOn { group: self.group(), resource: "groups", ..ActedOn::default() };
         let reject = |name, reason| {
             Err(Action::on(self.requester, self.verb, ActedOn { name, ..all }).forbidden(reason))
@@ -225,15 +232,18 @@ impl ImpersonationRights<'_> {
                 return reject(MASTERS, "impersonating the system:masters group is not allowed");
             }
             if groups.len() >= WILDCARD_THRESHOLD
-                && self.authorize(ActedOn { name: "*", ..all }).is_ok()
+                && self.authorize(ActedOn { name: "*", ..all }).await.is_ok()
             {
                 return Ok(());
             }
         }
-        groups.iter().try_for_each(|name| self.authorize(ActedOn { name, ..all }))
+        for name in groups {
+            self.authorize(ActedOn { name, ..all }).await?;
+        }
+        Ok(())
     }
 
-    fn check_extra(&self, extra: &[(String, Vec<String>)]) -> Result<(), Status> {
+    async fn check_extra(&self, extra: &[(String, Vec<String>)]) -> Result<(), Status> {
         let group = AUTHENTICATION;
         let all = ActedOn { group, resource: "userextras", ..ActedOn::default() };
         if self.mode != Mode::Unrestricted {
@@ -243,13 +253,13 @@ impl ImpersonationRights<'_> {
             }
             let count = extra.iter().map(|(_, values)| values.len()).sum::<usize>();
             let everything = ActedOn { subresource: "*", name: "*", ..all };
-            if count >= WILDCARD_THRESHOLD && self.authorize(everything).is_ok() {
+            if count >= WILDCARD_THRESHOLD && self.authorize(everything).await.is_ok() {
                 return Ok(());
             }
         }
         for (subresource, values) in extra {
             for name in values {
-                self.authorize(ActedOn { subresource, name, ..all })?;
+                self.authorize(ActedOn { subresource, name, ..all }).await?;
             }
         }
         Ok(())
@@ -400,7 +410,8 @@ mod tests {
         );
         let groups = groups.iter().map(|group| (*group).to_owned()).collect();
         let wanted = User { name: name.to_owned(), groups, ..User::default() };
-        impersonate(&authorizers, &attributes, wanted)
+        futures::FutureExt::now_or_never(impersonate(&authorizers, &attributes, wanted))
+            .expect("no authorizer waits")
             .map(|user| user.groups)
             .map_err(|it| it.message)
     }

@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use rustls::sign::CertifiedKey;
 
 use super::connector::CallConnector;
 use super::{CallBody, CallError, Destination, FindEndpoint, host_and_port, trust};
@@ -88,22 +89,7 @@ impl Caller {
                 .header("Accept", "application/json, */*")
                 .body(CallBody::Whole(json))
                 .map_err(|error| CallError::Setup(error.to_string()))?;
-            let result = self.client(to)?.request(request).await;
-            let response =
-                result.map_err(|error| CallError::from_connection_error(&error, &address))?;
-            let media = response.headers().get(CONTENT_TYPE).map(HeaderValue::to_str);
-            let media = media.and_then(Result::ok).unwrap_or_default().to_owned();
-            let code = response.status().as_u16();
-            let read =
-                Limited::new(response.into_body(), limits.response_bytes_max).collect().await;
-            let body = read.map_err(|error| {
-                if error.is::<http_body_util::LengthLimitError>() {
-                    CallError::TooLarge(limits.response_bytes_max)
-                } else {
-                    CallError::Broken(error.to_string())
-                }
-            })?;
-            Ok(CallResponse { code, media, body: body.to_bytes() })
+            exchange(&self.client(to)?, request, &address, limits).await
         };
         tokio::time::timeout(limits.timeout, call).await.map_err(|_| CallError::Timeout)?
     }
@@ -122,6 +108,67 @@ impl Caller {
         }
         Ok(clients.entry(key).or_insert(client).clone())
     }
+}
+
+/// A client for URLs that the operator configures, with one TLS configuration.
+#[derive(Debug)]
+pub struct UrlClient(HttpsClient);
+
+impl UrlClient {
+    /// Creates a client that trusts the CAs in a PEM bundle. An empty bundle stands for the
+    /// system's CAs, and `None` accepts any server. `server_name` replaces the host of the URL when
+    /// a certificate is verified.
+    ///
+    /// *Errors*: the bundle or the name is invalid.
+    pub fn new(
+        ca_bundle: Option<&[u8]>,
+        identity: Option<Arc<CertifiedKey>>,
+        server_name: Option<&str>,
+    ) -> Result<Self, CallError> {
+        let tls = trust::config(ca_bundle.map(trust::read_bundle).transpose()?, identity);
+        Ok(Self(match server_name {
+            Some(name) => https_client(tls, name)?,
+            None => pool(CallConnector { tls, server: None, timeout: CONNECT_TIMEOUT }, IDLE_MAX),
+        }))
+    }
+
+    /// Sends a request to an `http` or `https` URL, and reads the response.
+    ///
+    /// *Errors*: the same as for [`Caller::post`].
+    pub async fn send(
+        &self,
+        head: http::request::Builder,
+        body: CallBody,
+        limits: CallLimits,
+    ) -> Result<CallResponse, CallError> {
+        let request = head.body(body).map_err(|error| CallError::Setup(error.to_string()))?;
+        let address = request.uri().authority().map(ToString::to_string).unwrap_or_default();
+        let call = exchange(&self.0, request, &address, limits);
+        tokio::time::timeout(limits.timeout, call).await.map_err(|_| CallError::Timeout)?
+    }
+}
+
+/// Sends a request, and reads the response up to the size limit.
+async fn exchange(
+    client: &HttpsClient,
+    request: Request<CallBody>,
+    address: &str,
+    limits: CallLimits,
+) -> Result<CallResponse, CallError> {
+    let result = client.request(request).await;
+    let response = result.map_err(|error| CallError::from_connection_error(&error, address))?;
+    let media = response.headers().get(CONTENT_TYPE).map(HeaderValue::to_str);
+    let media = media.and_then(Result::ok).unwrap_or_default().to_owned();
+    let code = response.status().as_u16();
+    let read = Limited::new(response.into_body(), limits.response_bytes_max).collect().await;
+    let body = read.map_err(|error| {
+        if error.is::<http_body_util::LengthLimitError>() {
+            CallError::TooLarge(limits.response_bytes_max)
+        } else {
+            CallError::Broken(error.to_string())
+        }
+    })?;
+    Ok(CallResponse { code, media, body: body.to_bytes() })
 }
 
 /// Creates a connection pool for a server whose certificate must be valid for `name`.

@@ -47,10 +47,12 @@ impl tower::Service<Uri> for CallConnector {
         let timeout = self.timeout;
         let connect = async move {
             let host = to.host().unwrap_or_default().trim_matches(['[', ']']);
-            let tcp = TcpStream::connect((host, to.port_u16().unwrap_or(443))).await?;
+            let is_plain = to.scheme_str() == Some("http");
+            let port = to.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
+            let tcp = TcpStream::connect((host, port)).await?;
             tcp.set_nodelay(true)?;
             SockRef::from(&tcp).set_tcp_keepalive(&TCP_KEEPALIVE)?;
-            if to.scheme_str() == Some("http") {
+            if is_plain {
                 return Ok(CallConnection(TokioIo::new(Either::Right(tcp))));
             }
             let server = server.map_or_else(|| ServerName::try_from(host.to_owned()), Ok);

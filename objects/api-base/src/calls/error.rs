@@ -5,6 +5,9 @@
 use std::error::Error;
 use std::io;
 
+const RESET: &str = "read: connection reset by peer";
+const CLOSED: &str = "EOF";
+
 /// The reason why an outgoing call failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
@@ -29,6 +32,11 @@ pub enum CallError {
 }
 
 impl CallError {
+    /// Returns whether the server closed or reset the connection before it responded.
+    pub fn is_reset(&self) -> bool {
+        matches!(self, Self::Connection(message) if message == RESET || message == CLOSED)
+    }
+
     /// Converts a connection error, describing it by its root cause.
     pub(super) fn from_connection_error(error: &(dyn Error + 'static), address: &str) -> Self {
         let mut cause: &(dyn Error + 'static) = error;
@@ -55,9 +63,9 @@ impl CallError {
             Some(io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable) => {
                 format!("dial tcp {address}: connect: no route to host")
             }
-            Some(io::ErrorKind::ConnectionReset) => "read: connection reset by peer".to_owned(),
-            Some(io::ErrorKind::UnexpectedEof) => "EOF".to_owned(),
-            _ if incomplete.is_some_and(hyper::Error::is_incomplete_message) => "EOF".to_owned(),
+            Some(io::ErrorKind::ConnectionReset) => RESET.to_owned(),
+            Some(io::ErrorKind::UnexpectedEof) => CLOSED.to_owned(),
+            _ if incomplete.is_some_and(hyper::Error::is_incomplete_message) => CLOSED.to_owned(),
             _ => cause.to_string(),
         })
     }

@@ -2,7 +2,8 @@
 //!
 //! A [`Destination`] defines the target of a call and the CAs to trust. A [`Caller`] sends the call
 //! over pooled connections and limits the size of the response. A [`Relay`] proxies client requests
-//! to a Service, and a [`NodeCaller`] proxies them to nodes and pods. No HTTP proxy is used.
+//! to a Service, and a [`NodeCaller`] proxies them to nodes and pods. A [`UrlClient`] calls a URL
+//! that the operator configures. No HTTP proxy is used.
 //!
 //! Invariants: a call reaches only the host of its destination. Redirects are returned as responses
 //! and never followed. The duration and the size of a response are bounded.
@@ -21,7 +22,7 @@ pub mod testing;
 pub mod trust;
 
 pub use body::CallBody;
-pub use caller::{CallLimits, CallResponse, Caller};
+pub use caller::{CallLimits, CallResponse, Caller, UrlClient};
 pub use connector::TCP_KEEPALIVE;
 pub use destination::{Destination, FindEndpoint, ServicePort, host_and_port};
 pub use error::CallError;

@@ -1,11 +1,12 @@
-//! The authenticators of bearer tokens that are backed by API objects.
+//! The authenticators of bearer tokens that are backed by API objects or by other servers.
 //!
-//! Must not know: HTTP.
+//! Must not know: the request that presented a token.
 
 mod bootstrap_token;
 mod error;
 mod legacy_token;
 mod service_account;
+pub(crate) mod token_webhook;
 
 pub(crate) use bootstrap_token::BootstrapTokenCheck;
 pub(crate) use legacy_token::LegacyTokenCheck;

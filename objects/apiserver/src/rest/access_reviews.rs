@@ -2,7 +2,7 @@
 //!
 //! Must not know: which resource a review was sent to.
 
-use api_base::access::action::{ActedOn, Action, ActionObject};
+use api_base::access::action::{ActedOn, Action, ActionDetails, ActionObject};
 use api_base::access::authz::{Authorizers, Verdict};
 use api_base::access::user::User;
 use api_base::selector::{FieldSelector, FieldTerm, LabelSelector};
@@ -25,7 +25,7 @@ pub(super) enum ReviewSubject<'a> {
 
 /// Evaluates whether the reviewed action is allowed, and returns the review's status. *Errors*: 422
 /// for an invalid review.
-pub(super) fn evaluate(
+pub(super) async fn evaluate(
     authorizers: &Authorizers,
     about: ReviewSubject<'_>,
     review: &Value,
@@ -34,10 +34,17 @@ pub(super) fn evaluate(
     reject_if_invalid(validate_review(about, review))?;
     let named = named_user(spec);
     let user = if let ReviewSubject::Caller(user) = about { user } else { &named };
-    let (fields, mut faults) = parse_selectors(&spec["resourceAttributes"]);
-    let verdict = authorizers.verdict(&action(user, spec, &fields));
-    let Verdict { is_allowed, reason } = verdict;
+    let on = &spec["resourceAttributes"];
+    let (fields, mut faults) = parse_selectors(on);
+    let version = Some(text(on, "version")).filter(|it| !it.is_empty()).unwrap_or("*");
+    let details = ActionDetails { version, labels: &label_selector(&on["labelSelector"]) };
+    let Verdict { is_allowed, is_denied, reason, error } =
+        authorizers.decide(&action(user, spec, &fields), details).await;
+    faults.extend(error.as_deref());
     let mut status = json!({"allowed": is_allowed});
+    if is_denied {
+        status["denied"] = true.into();
+    }
     if !reason.is_empty() {
         status["reason"] = reason.into();
     }
@@ -130,6 +137,16 @@ fn parse_selectors(on: &Value) -> (Vec<FieldTerm>, Vec<&'static str>) {
         faults.push("spec.resourceAttributes.labelSelector ignored due to parse error");
     }
     (fields, faults)
+}
+
+/// Returns the text of a review's label selector. Invalid requirements select everything.
+fn label_selector(selector: &Value) -> String {
+    match text(selector, "rawSelector") {
+        "" => LabelSelector::from_object(&json!({"matchExpressions": selector["requirements"]}))
+            .map(|selector| selector.to_string())
+            .unwrap_or_default(),
+        raw => raw.to_owned(),
+    }
 }
 
 fn validate_review(about: ReviewSubject<'_>, review: &Value) -> FieldErrors {

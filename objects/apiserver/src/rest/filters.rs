@@ -187,23 +187,27 @@ impl ApiState {
             self.authorizers.check_anonymous_access(&info.attributes)?;
             if let Some(wanted) = impersonation::requested_user(&info.headers)? {
                 self.authorizers.ready().await?;
-                let user = impersonation::impersonate(&self.authorizers, &info.attributes, wanted)?;
-                info.attributes.user = Arc::new(user);
+                let user = impersonation::impersonate(&self.authorizers, &info.attributes, wanted);
+                info.attributes.user = Arc::new(Box::pin(user).await?);
                 notes.is_impersonated = true;
             }
             Ok::<(), Status>(())
         };
-        replace_user.await.or_else(|status| self.apply_decision(Err(status), info, notes))
+        replace_user.await.or_else(|status| self.apply_decision(Err(status), "", info, notes))
     }
 
-    /// Checks that the authorizers allow the request. *Errors*: 403.
+    /// Checks that the authorizers allow the request. *Errors*: 403; 500 if a webhook failed.
     async fn authorize(
         &self,
         info: &RequestInfo,
         notes: &mut RequestNotes,
     ) -> Result<(), Rejection> {
-        let decision = self.authorizers.authorize(&info.attributes).await;
-        self.apply_decision(decision, info, notes)?;
+        let verdict = self.authorizers.authorize(&info.attributes, notes.record.is_some()).await;
+        let (decision, reason) = match verdict {
+            Ok(verdict) => (verdict.check(&info.attributes.action()), verdict.reason),
+            Err(status) => (Err(status), String::new()),
+        };
+        self.apply_decision(decision, &reason, info, notes)?;
         notes.labels = Labels::of(&info.attributes);
         Ok(())
     }
@@ -213,6 +217,7 @@ impl ApiState {
     fn apply_decision(
         &self,
         decision: Result<(), Status>,
+        reason: &str,
         info: &RequestInfo,
         notes: &mut RequestNotes,
     ) -> Result<(), Rejection> {
@@ -220,10 +225,6 @@ impl ApiState {
             if notes.is_impersonated {
                 record.set_impersonated_user(&info.attributes.user);
             }
-            let verdict = self.authorizers.verdict(&info.attributes.action());
-            // If impersonation was denied, that is the only decision made for this request.
-            let is_same = verdict.is_allowed == decision.is_ok();
-            let reason = if is_same { &verdict.reason[..] } else { "" };
             record.set_decision(decision.is_ok(), reason);
         }
         notes.class = self.seats.classify(info);

@@ -57,6 +57,7 @@ impl RequestInfo {
         let selected = QuerySelection {
             watch: query.flag("watch").unwrap_or(false),
             fields: query.first("fieldSelector").unwrap_or_default(),
+            labels: query.first("labelSelector").unwrap_or_default(),
         };
         let find = |group: &str, version: &str, plural: &str| {
             Some(Arc::clone(&served.resource(group, version, plural)?.facts))

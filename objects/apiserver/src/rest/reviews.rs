@@ -49,7 +49,7 @@ pub(super) async fn handle(
         let (user, namespace) = (&info.attributes.user, &request.target.namespace);
         let value = match resource.plural() {
             "tokenreviews" => token_review::evaluate(state, input.value).await?,
-            plural => evaluate(&state.authorizers, user, plural, namespace, input.value)?,
+            plural => evaluate(&state.authorizers, user, plural, namespace, input.value).await?,
         };
         Ok(response::document(StatusCode::CREATED, form, &value))
     };
@@ -57,7 +57,7 @@ pub(super) async fn handle(
 }
 
 /// Evaluates a review and returns the same object with its status filled in.
-fn evaluate(
+async fn evaluate(
     authorizers: &Authorizers,
     user: &User,
     plural: &str,
@@ -79,12 +79,13 @@ fn evaluate(
             access_reviews::rules(authorizers, user, &namespace)
         }
         "selfsubjectaccessreviews" => {
-            access_reviews::evaluate(authorizers, ReviewSubject::Caller(user), &review)?
+            access_reviews::evaluate(authorizers, ReviewSubject::Caller(user), &review).await?
         }
         "localsubjectaccessreviews" => {
-            access_reviews::evaluate(authorizers, ReviewSubject::NamedIn(namespace), &review)?
+            access_reviews::evaluate(authorizers, ReviewSubject::NamedIn(namespace), &review)
+                .await?
         }
-        _ => access_reviews::evaluate(authorizers, ReviewSubject::Named, &review)?,
+        _ => access_reviews::evaluate(authorizers, ReviewSubject::Named, &review).await?,
     };
     Ok(review)
 }

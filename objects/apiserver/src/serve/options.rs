@@ -16,6 +16,8 @@ use super::front_proxy::FrontProxyOptions;
 use super::kubelets::KubeletOptions;
 use super::tls_limits::TlsLimits;
 use crate::audit::AuditLog;
+use crate::authenticators::token_webhook::TokenWebhookOptions;
+use crate::authorizers::webhook::AccessWebhookOptions;
 use crate::rest::{Health, RuntimeConfig};
 
 /// The configuration of an API server.
@@ -37,6 +39,8 @@ pub struct Options {
     pub store_tls: EtcdTls,
     /// The file of static bearer tokens.
     pub token_file: Option<PathBuf>,
+    /// The webhook that authenticates bearer tokens.
+    pub token_webhook: Option<TokenWebhookOptions>,
     /// The options for service account tokens.
     pub tokens: TokenOptions,
     /// The audit log, if requests are audited.
@@ -55,6 +59,8 @@ pub struct Options {
     pub anonymous: bool,
     /// The authorization modes, in order.
     pub authorization: Vec<AuthorizationMode>,
+    /// The webhook of the mode `Webhook`.
+    pub access_webhook: Option<AccessWebhookOptions>,
     /// The policies of the ABAC authorizer.
     pub policies: Arc<AbacPolicies>,
     /// The minimum TLS version and the allowed cipher suites.
@@ -102,6 +108,7 @@ impl Options {
             kubelets: KubeletOptions::default(),
             store_tls: EtcdTls::default(),
             token_file: None,
+            token_webhook: None,
             tokens: TokenOptions::default(),
             audit: None,
             bootstrap_tokens: false,
@@ -111,6 +118,7 @@ impl Options {
             admission: AdmissionOptions::default(),
             anonymous: true,
             authorization: vec![AuthorizationMode::AlwaysAllow],
+            access_webhook: None,
             policies: Arc::default(),
             tls: TlsLimits::default(),
             connections_max: CONNECTIONS_MAX,

@@ -15,6 +15,8 @@ use resources::KINDS;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::authorization::Authorization;
+use super::background;
 use super::bootstrap::{self, ClusterAssumptions};
 use super::identity::ServerIdentity;
 use super::issuance::Issuance;
@@ -23,8 +25,9 @@ use super::options::Options;
 use super::pki::{PkiError, token_key_file};
 use super::readiness::StartupSteps;
 use super::tls::ServingTls;
-use super::{authorization, background};
+use crate::authenticators::token_webhook::TokenWebhook;
 use crate::authenticators::{AccountTokenCheck, BootstrapTokenCheck, LegacyTokenCheck};
+use crate::configuration::ConfigurationError;
 use crate::controllers::flow_control;
 use crate::resource_metrics;
 use crate::rest::{
@@ -40,6 +43,9 @@ pub enum ServeError {
     /// A certificate or key file could not be read.
     #[error(transparent)]
     File(#[from] credentials::reload::FileError),
+    /// A configuration file cannot be used.
+    #[error(transparent)]
+    Configuration(#[from] ConfigurationError),
     /// The token file could not be read.
     #[error(transparent)]
     Tokens(#[from] TokensError),
@@ -113,16 +119,15 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     if options.simulated_metrics {
         resource_metrics::serve(&registry);
     }
-    let checks = token_checks(&registry, &issuer, options.bootstrap_tokens);
+    let checks = token_checks(&registry, &issuer, &options)?;
     let authenticator = authenticator.with_checks(checks, issuer.audiences().to_vec());
     let compacting = background::run_compactor(
         Arc::clone(&registry),
         storage.clone(),
         options.compaction_interval,
     );
-    let (authorizers, following) =
-        authorization::authorizers(&options.authorization, &registry, &options.policies);
-    let steps = StartupSteps::new(&options.authorization);
+    let authorization = Authorization::open(&options)?;
+    let steps = StartupSteps::new(&authorization.modes);
     let health = steps.health(options.kms_check).with(options.more_checks);
     let shutdown = CancellationToken::new();
     let aggregator = identity.aggregator();
@@ -136,7 +141,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         nodes,
         certificates,
         authenticator,
-        authorizers,
+        authorizers: Arc::clone(&authorization.authorizers),
         health: health.clone(),
         metrics: ApiMetrics::new(),
         audit: options.audit,
@@ -145,6 +150,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         shutdown: shutdown.clone(),
         registry: Arc::clone(&registry),
     });
+    let following = authorization.follow(Arc::clone(&registry));
     let assumed = cluster_assumptions(&identity, cidr, options.advertise, address);
     let maintaining =
         bootstrap::maintain(registry, assumed, Arc::clone(&steps.objects), shutdown.clone());
@@ -183,24 +189,28 @@ fn inflight_limits(options: &Options) -> Result<InflightLimits, ServeError> {
     }
 }
 
-/// Builds the authenticators for tokens that are backed by API objects, the most common kind first.
+/// Builds the authenticators for tokens. Order: the webhook is last, so that it never receives a
+/// token that this server accepts itself.
 fn token_checks(
     registry: &Arc<Registry>,
     issuer: &Arc<Issuer>,
-    bootstrap: bool,
-) -> Vec<Arc<dyn TokenCheck>> {
+    options: &Options,
+) -> Result<Vec<Arc<dyn TokenCheck>>, ConfigurationError> {
     let both = || (Arc::clone(registry), Arc::clone(issuer));
     let (registry, issuer) = both();
     let bound = AccountTokenCheck { registry, issuer };
     let (registry, issuer) = both();
     let mut checks: Vec<Arc<dyn TokenCheck>> =
         vec![Arc::new(bound), Arc::new(LegacyTokenCheck { registry, issuer })];
-    if bootstrap {
+    if options.bootstrap_tokens {
         let (registry, issuer) = both();
         let audiences = issuer.audiences().to_vec();
         checks.push(Arc::new(BootstrapTokenCheck { registry, audiences }));
     }
-    checks
+    if let Some(webhook) = &options.token_webhook {
+        checks.push(Arc::new(TokenWebhook::open(webhook, both().1.audiences().to_vec())?));
+    }
+    Ok(checks)
 }
 
 impl Server {

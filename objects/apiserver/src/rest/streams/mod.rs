@@ -113,9 +113,8 @@ impl<'a> StreamRequest<'a> {
         }
         // A WebSocket starts with GET, but permission to read must not imply permission to run a
         // command.
-        self.state
-            .authorizers
-            .check(&Action { verb: "create", ..self.info.attributes.action() })?;
+        let create = Action { verb: "create", ..self.info.attributes.action() };
+        self.state.authorizers.require(&create, self.info.attributes.details()).await?;
         kubelet::session(self, &options).await
     }
 
