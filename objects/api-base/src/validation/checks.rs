@@ -60,6 +60,38 @@ pub fn optional_one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
     }
 }
 
+/// Checks that a string has the given format, unless it is absent. The empty string is checked too.
+pub fn format_if_set(at: &At, errors: &mut FieldErrors, rule: Format) {
+    if at.is_set() {
+        format(at, errors, rule);
+    }
+}
+
+/// Checks that a string is set and has the form `example.com/path`.
+pub fn domain_prefixed_path(at: &At, errors: &mut FieldErrors) {
+    const PATH: &str = r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+";
+    if !required(at, errors) {
+        return;
+    }
+    let (host, path) = at.text().split_once('/').unwrap_or_default();
+    if host.is_empty() || path.is_empty() {
+        return at.invalid(errors, "must be a domain-prefixed path (such as \"acme.io/foo\")");
+    }
+    for fault in formats::dns_subdomain(host) {
+        at.invalid_as(errors, host, fault);
+    }
+    if !path.bytes().all(|it| it.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&it)) {
+        at.invalid_as(errors, path, formats::mismatch("Invalid path", PATH, &[]));
+    }
+}
+
+/// Checks that a string is in `allowed`, unless it is absent. An empty string is checked.
+pub fn one_of_if_set(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
+    if at.is_set() {
+        one_of(at, errors, allowed);
+    }
+}
+
 /// Checks that a string is set and is in `allowed`.
 pub fn required_one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
     if required(at, errors) {

@@ -11,13 +11,6 @@ const NOT_AN_ADDRESS: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001
 
 const NOT_A_NETWORK: &str = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
 
-/// Validates an IP address, accepting the legacy IPv4 form with leading zeros.
-pub fn legacy(at: &At, errors: &mut FieldErrors) {
-    if parse(at.text()).is_none() {
-        at.invalid_as(errors, at.text(), NOT_AN_ADDRESS);
-    }
-}
-
 /// Parses an IP address. Leading zeros are read as decimal, as Kubernetes has always done.
 pub fn parse(text: &str) -> Option<IpAddr> {
     if text.contains(':') {
@@ -69,7 +62,7 @@ pub fn canonical(at: &At, errors: &mut FieldErrors) {
 /// Rejects addresses that other hosts cannot use as a destination: unspecified, loopback and
 /// link-local addresses.
 pub fn usable(at: &At, errors: &mut FieldErrors) {
-    let Some(address) = parse(at.text()) else { return };
+    let Some(address) = parse(at.text()).map(|it| it.to_canonical()) else { return };
     let (link_local, multicast) = match address {
         IpAddr::V4(v4) => (v4.is_link_local(), v4.octets()[..3] == [224, 0, 0]),
         IpAddr::V6(v6) => {
@@ -92,13 +85,6 @@ pub fn usable(at: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Validates a CIDR: an address and a prefix length.
-pub fn network(at: &At, errors: &mut FieldErrors) {
-    if parse_network(at.text()).is_none() {
-        at.invalid_as(errors, at.text(), NOT_A_NETWORK);
-    }
-}
-
 /// Parses a CIDR into its address and prefix length.
 pub fn parse_network(text: &str) -> Option<IpNet> {
     let (address, bits) = text.split_once('/')?;
@@ -110,6 +96,89 @@ pub fn parse_network(text: &str) -> Option<IpNet> {
 /// Returns whether `inner` is a strict subnet of `outer`.
 pub fn is_strictly_inside(inner: IpNet, outer: IpNet) -> bool {
     inner.prefix_len() > outer.prefix_len() && outer.contains(&inner)
+}
+
+/// Validates an IP address, and rejects the forms that programs read in different ways. Returns
+/// whether the address is valid.
+pub fn unambiguous(at: &At, errors: &mut FieldErrors) -> bool {
+    let fault = match (parse(at.text()), at.text().parse::<IpAddr>()) {
+        (None, _) => NOT_AN_ADDRESS,
+        (_, Err(_)) => "must not have leading 0s",
+        (_, Ok(address)) if address != address.to_canonical() => {
+            "must not be an IPv4-mapped IPv6 address"
+        }
+        _ => return true,
+    };
+    at.invalid_as(errors, at.text(), fault);
+    false
+}
+
+/// Validates an IP address that must be in canonical form. Returns whether the address is valid.
+pub fn unambiguous_and_canonical(at: &At, errors: &mut FieldErrors) -> bool {
+    if !unambiguous(at, errors) {
+        return false;
+    }
+    canonical(at, errors);
+    parse(at.text()).is_some_and(|address| address.to_string() == at.text())
+}
+
+/// Validates a CIDR, and rejects the forms that programs read in different ways. Returns whether
+/// the CIDR is valid.
+pub fn unambiguous_network(at: &At, errors: &mut FieldErrors) -> bool {
+    let fault = match parse_network(at.text()) {
+        None => NOT_A_NETWORK,
+        Some(_) if has_leading_zeros(at.text()) => {
+            "must not have leading 0s in IP or prefix length"
+        }
+        Some(network) if network.addr() != network.addr().to_canonical() => {
+            "must not have an IPv4-mapped IPv6 address"
+        }
+        Some(network) if network != network.trunc() => {
+            "must not have bits set beyond the prefix length"
+        }
+        Some(_) => return true,
+    };
+    at.invalid_as(errors, at.text(), fault);
+    false
+}
+
+fn has_leading_zeros(network: &str) -> bool {
+    let (address, bits) = network.split_once('/').unwrap_or_default();
+    address.parse::<IpAddr>().is_err() || (bits.len() > 1 && bits.starts_with('0'))
+}
+
+/// Converts a range of IPv4-mapped addresses to IPv4, and returns any other range unchanged.
+pub fn unmap_network(network: IpNet) -> IpNet {
+    let address = network.addr().to_canonical();
+    let bits = network.prefix_len().checked_sub(96).filter(|_| address != network.addr());
+    bits.and_then(|bits| IpNet::new(address, bits).ok()).unwrap_or(network)
+}
+
+/// Returns the canonical form of a CIDR, if it differs from the text.
+pub fn respell_network(text: &str) -> Option<String> {
+    Some(unmap_network(parse_network(text)?).trunc().to_string()).filter(|it| it != text)
+}
+
+/// Returns the warnings for a CIDR that is accepted, but that other programs may read differently.
+pub fn network_warnings(at: &At) -> Vec<String> {
+    let text = at.text();
+    let (Some(given), Some(canonical)) = (parse_network(text), respell_network(text)) else {
+        return Vec::new();
+    };
+    let (network, mut messages) = (unmap_network(given), Vec::new());
+    if network != network.trunc() {
+        let choices = format!("should be \"{canonical}\" or \"{}\"?", IpNet::from(network.addr()));
+        messages.push(format!("CIDR value \"{text}\" is ambiguous in this context ({choices})"));
+    }
+    if network != given || has_leading_zeros(text) {
+        messages
+            .push(format!("non-standard CIDR value \"{text}\" is invalid: use \"{canonical}\""));
+    }
+    if messages.is_empty() {
+        let form = format!("RFC 5952 canonical format (\"{canonical}\")");
+        messages.push(format!("IPv6 CIDR value \"{text}\" should be in {form}"));
+    }
+    messages.iter().map(|message| format!("{}: {message}", at.path())).collect()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub mod checks;
 pub mod conditions;
 pub mod edit;
 pub(crate) mod field_check;
+pub mod go_value;
 pub mod ip;
 pub mod metadata;
 pub mod url;
