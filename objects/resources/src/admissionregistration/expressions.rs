@@ -84,7 +84,7 @@ pub(super) fn report_compile_error(at: &At, expression: &Expression, errors: &mu
     }
 }
 
-/// Validates a policy's `validate_variables` and defines them in the compiler, so that later
+/// Validates a policy's `variables` and defines them in the compiler, so that later
 /// expressions can use them.
 pub(super) fn validate_variables(
     list: &At,

@@ -27,18 +27,18 @@ pub(super) fn default_match_resources(object: &mut Value, field: &'static str) {
 
 /// Validates `matchConstraints` or `matchResources`.
 pub(super) fn validate_match_resources(at: &At, errors: &mut FieldErrors) {
-    checks::required_one_of(&at.at("matchPolicy"), errors, &["Equivalent", "Exact"]);
+    checks::one_of(&at.at("matchPolicy"), errors, &["Equivalent", "Exact"]);
     checks::label_selector(&at.at("namespaceSelector"), errors);
     checks::label_selector(&at.at("objectSelector"), errors);
     for rules in ["resourceRules", "excludeResourceRules"] {
         for rule in at.at(rules).items() {
-            let names = rule.at("resourceNames");
-            for name in names.items() {
+            let mut seen = HashSet::new();
+            for name in rule.at("resourceNames").items() {
                 checks::format(&name, errors, formats::path_segment);
+                if !seen.insert(name.text()) {
+                    name.duplicate(errors);
+                }
             }
-            checks::unique(names.items().map(|it| it.text()), errors, |index, errors, name| {
-                names.index(index).duplicate_as(errors, name);
-            });
             self::validate_rule(&rule, errors);
         }
     }
@@ -72,7 +72,7 @@ pub(super) fn validate_rule(rule: &At, errors: &mut FieldErrors) {
         checks::required(&version, errors);
     }
     validate_resources(&rule.at("resources"), errors);
-    checks::optional_one_of(&rule.at("scope"), errors, &["*", "Cluster", "Namespaced"]);
+    checks::one_of_if_set(&rule.at("scope"), errors, &["*", "Cluster", "Namespaced"]);
 }
 
 /// Validates that a list is not empty, and that `*`, if present, is its only entry.

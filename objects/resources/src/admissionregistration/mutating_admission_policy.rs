@@ -18,6 +18,7 @@ use super::validating_admission_policy::{PARAM_KIND, default_policy, validate_co
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
+        warnings: super::warn_reserved_name,
         default: default_policy,
         create: |new, errors| {
             validate_policy(&new.at("spec"), None, errors);

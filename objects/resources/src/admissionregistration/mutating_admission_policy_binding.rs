@@ -13,6 +13,7 @@ use super::validating_admission_policy_binding::{COLUMNS, default_binding, valid
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
+        warnings: super::warn_reserved_name,
         default: default_binding,
         create: |binding, errors| {
             self::validate_binding(&binding.at("spec"), errors);

@@ -1,12 +1,14 @@
 //! ValidatingAdmissionPolicy: CEL expressions that reject writes during admission.
 
+use std::collections::HashSet;
+
 use api_base::status::FieldErrors;
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::{at, count, text};
 use api_base::validation::at::At;
-use api_base::validation::checks;
 use api_base::validation::conditions::conditions;
 use api_base::validation::edit::{fill, with};
+use api_base::validation::{checks, go_value};
 use cel_rules::admission::{AdmissionCompiler, Purpose};
 use registry::kind::{Hooks, Kind, NAMED};
 use registry::rules::{Generation, ResourceRule, StatusMetadata};
@@ -22,6 +24,7 @@ use super::parameters;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
+        warnings: super::warn_reserved_name,
         default: default_policy,
         create: |new, errors| {
             validate_policy(new, None, errors);
@@ -57,7 +60,7 @@ pub(super) fn validate_common_spec(
     old: Option<&At>,
     errors: &mut FieldErrors,
 ) -> AdmissionCompiler {
-    checks::required_one_of(&spec.at("failurePolicy"), errors, &["Fail", "Ignore"]);
+    checks::one_of(&spec.at("failurePolicy"), errors, &["Fail", "Ignore"]);
     if spec.has("paramKind") {
         parameters::validate_param_kind(&spec.at("paramKind"), errors);
     }
@@ -78,7 +81,6 @@ pub(super) fn validate_common_spec(
 }
 
 fn validate_policy(policy: &At, old: Option<&At>, errors: &mut FieldErrors) {
-    const VALUE_BYTES_MAX: usize = 5 * 1024;
     const ANNOTATIONS_MAX: usize = 20;
     let spec = policy.at("spec");
     let mut compiler = validate_common_spec(&spec, old, errors);
@@ -92,30 +94,46 @@ fn validate_policy(policy: &At, old: Option<&At>, errors: &mut FieldErrors) {
         self::validate_rule(&validation, &mut compiler, errors);
     }
     if annotations.len() > ANNOTATIONS_MAX {
-        annotations.invalid(errors, "must not have more than 20 auditAnnotations");
+        let bad_value =
+            go_value::format(annotations.value, "admissionregistration/v1.AuditAnnotation");
+        annotations.invalid_as(errors, bad_value, "must not have more than 20 auditAnnotations");
     }
+    let mut seen = HashSet::new();
     for annotation in annotations.items() {
+        validate_annotation(&annotation, policy.text_of("metadata.name"), &mut compiler, errors);
         let key = annotation.at("key");
-        let name = format!("{}/{}", policy.text_of("metadata.name"), key.text());
-        for fault in formats::qualified_name(&name) {
-            key.invalid_as(errors, name.as_str(), fault);
-        }
-        let value = annotation.at("valueExpression");
-        match value.text().trim() {
-            "" => value.required(errors, "valueExpression is not specified"),
-            text if text.len() > VALUE_BYTES_MAX => {
-                value
-                    .required(errors, format!("must not exceed {VALUE_BYTES_MAX} bytes in length"));
-            }
-            text => {
-                report_compile_error(&value, &compiler.compile(text, Purpose::Annotation), errors)
-            }
+        if !seen.insert(key.text()) {
+            key.duplicate_as(errors, key.text());
         }
     }
-    let keys = annotations.items().map(|it| it.text_of("key"));
-    checks::unique(keys, errors, |index, errors, key| {
-        annotations.index(index).at("key").duplicate_as(errors, key);
-    });
+}
+
+fn validate_annotation(
+    annotation: &At,
+    policy_name: &str,
+    compiler: &mut AdmissionCompiler,
+    errors: &mut FieldErrors,
+) {
+    const VALUE_BYTES_MAX: usize = 5 * 1024;
+    let (key, value) = (annotation.at("key"), annotation.at("valueExpression"));
+    if policy_name.is_empty() {
+        key.invalid_as(errors, key.text(), "requires metadata.name be non-empty");
+    } else if !errors.is_full() {
+        let name = Value::from(format!("{policy_name}/{}", key.text()));
+        checks::format(&key.with(&name), errors, formats::qualified_name);
+    }
+    match value.text().trim() {
+        "" => value.required(errors, "valueExpression is not specified"),
+        text if text.len() > VALUE_BYTES_MAX => {
+            value.required(errors, format!("must not exceed {VALUE_BYTES_MAX} bytes in length"));
+        }
+        text => {
+            let mut expression = compiler.compile(text, Purpose::Annotation);
+            // Compat: the error quotes the expression with its surrounding whitespace.
+            expression.text = value.text().to_owned();
+            report_compile_error(&value, &expression, errors);
+        }
+    }
 }
 
 fn validate_rule(rule: &At, compiler: &mut AdmissionCompiler, errors: &mut FieldErrors) {
@@ -138,13 +156,15 @@ fn validate_rule(rule: &At, compiler: &mut AdmissionCompiler, errors: &mut Field
         message.invalid(errors, "must not contain line breaks");
     }
     let reasons = ["Forbidden", "Invalid", "RequestEntityTooLarge"];
-    checks::optional_one_of(&rule.at("reason"), errors, &reasons);
+    checks::one_of_if_set(&rule.at("reason"), errors, &reasons);
 }
 
 fn validate_status(status: &At, errors: &mut FieldErrors) {
     for warning in status.at("typeChecking.expressionWarnings").items() {
         checks::required(&warning.at("warning"), errors);
-        checks::required(&warning.at("fieldRef"), errors);
+        if warning.text_of("fieldRef").trim().is_empty() {
+            warning.at("fieldRef").required(errors, "");
+        }
     }
     conditions(&status.at("conditions"), errors);
 }

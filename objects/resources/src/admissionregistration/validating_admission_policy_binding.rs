@@ -23,6 +23,7 @@ use super::parameters;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
+        warnings: super::warn_reserved_name,
         default: default_binding,
         create: |binding, errors| {
             self::validate_binding(&binding.at("spec"), errors);

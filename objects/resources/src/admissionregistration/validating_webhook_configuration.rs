@@ -5,13 +5,14 @@ use api_base::validation::metadata::NameRule;
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::{Generation, ResourceRule};
 
-use super::webhooks::{COLUMNS, default_webhook, validate_webhooks};
+use super::webhooks::{COLUMNS, default_webhook, validate_webhooks, warnings};
 
 /// The definition of the ValidatingWebhookConfiguration kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         known_finalizers: false,
+        warnings,
         default: |object| each(object, "webhooks", default_webhook),
         create: |object, errors| {
             validate_webhooks(object, None, errors);

@@ -25,6 +25,35 @@ pub(super) fn default_webhook(webhook: &mut Value) {
     with(webhook, "clientConfig.service", |service| fill(service, "port", 443));
 }
 
+/// The groups and resources of the reviews, for which no webhook is called.
+const EXCLUDED: [(&str, &str); 6] = [
+    ("authentication.k8s.io", "selfsubjectreviews"),
+    ("authentication.k8s.io", "tokenreviews"),
+    ("authorization.k8s.io", "localsubjectaccessreviews"),
+    ("authorization.k8s.io", "selfsubjectaccessreviews"),
+    ("authorization.k8s.io", "selfsubjectrulesreviews"),
+    ("authorization.k8s.io", "subjectaccessreviews"),
+];
+
+pub(super) fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
+    const MESSAGE: &str = "is excluded from admission webhooks; this rule will have no effect";
+    let mut warnings = super::warn_reserved_name(new, old);
+    for webhook in At::root(new).at("webhooks").items() {
+        for rule in webhook.at("rules").items() {
+            let has = |list, name: &str| rule.at(list).items().any(|item| item.text() == name);
+            if has("apiGroups", "*") || has("resources", "*") {
+                continue;
+            }
+            for (group, resource) in EXCLUDED {
+                if has("apiGroups", group) && has("resources", resource) {
+                    warnings.push(format!("{}: {resource}.{group} {MESSAGE}", rule.path()));
+                }
+            }
+        }
+    }
+    warnings
+}
+
 pub(super) fn validate_webhooks(object: &At, old: Option<&At>, errors: &mut FieldErrors) {
     fn conditions(object: &Value) -> impl Iterator<Item = &Value> {
         items(object, "webhooks").iter().map(|webhook| &webhook["matchConditions"])
@@ -40,8 +69,8 @@ pub(super) fn validate_webhooks(object: &At, old: Option<&At>, errors: &mut Fiel
         if !keeps_conditions {
             validate_match_conditions(&webhook.at("matchConditions"), false, errors);
         }
-        checks::optional_one_of(&webhook.at("failurePolicy"), errors, &["Fail", "Ignore"]);
-        checks::optional_one_of(&webhook.at("matchPolicy"), errors, &["Equivalent", "Exact"]);
+        checks::one_of_if_set(&webhook.at("failurePolicy"), errors, &["Fail", "Ignore"]);
+        checks::one_of_if_set(&webhook.at("matchPolicy"), errors, &["Equivalent", "Exact"]);
         let effects = webhook.at("sideEffects");
         if effects.is_set() {
             checks::one_of(&effects, errors, &["None", "NoneOnDryRun"]);

@@ -7,7 +7,7 @@ use api_base::validation::at::At;
 use api_base::validation::checks;
 use api_base::validation::edit::{fill, set, with};
 use registry::kind::{GENERIC, Hooks, Kind};
-use registry::rules::ResourceRule;
+use registry::rules::{ResourceRule, StatusMetadata};
 use schema::Value;
 use serde_json::json;
 use values::formats;
@@ -20,11 +20,17 @@ pub(crate) const KIND: Kind = Kind {
         prepare_create: mark_local_available,
         create: validate_api_service,
         update: |new, _, errors| validate_api_service(new, errors),
+        status: |new, _, errors| {
+            for condition in new.at("status.conditions").items() {
+                checks::one_of(&condition.at("status"), errors, &["True", "False", "Unknown"]);
+            }
+        },
         ..GENERIC
     },
     rule: ResourceRule {
         prefix: "apiregistration.k8s.io/apiservices",
         unconditional_update: false,
+        status_metadata: StatusMetadata::KeepAll,
         ..ResourceRule::BASE
     },
     printer: COLUMNS,

@@ -13,6 +13,7 @@ use schema::Value;
 use serde_json::json;
 use values::selector::LabelSelector;
 
+use super::workload;
 use crate::core::pod;
 use crate::core::workload::columns::{CONTAINERS, IMAGES, SELECTOR};
 use crate::core::workload::replicas::{
@@ -24,16 +25,19 @@ use crate::core::workload::template::{format_strategy, validate_restart_always};
 /// The definition of the DaemonSet kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
+        drop_disabled_fields: pod::drop_disabled_workload_fields,
         name: NameRule::Subdomain,
         default,
         default_stored: |object| set_template_generation(object, template_generation(object)),
-        prepare_create: |object| set_template_generation(object, 1),
+        prepare_create: |object| {
+            set_template_generation(object, template_generation(object).max(1))
+        },
         prepare_update,
         prepare_status: |new, old| {
             edit::take_from(new, old, "spec");
             set_template_generation(new, template_generation(old));
         },
-        warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
+        warnings: |new, old| pod::template_warnings(new, old, "spec.template"),
         create: |object, errors| validate_spec(&object.at("spec"), errors),
         update: validate_update,
         status: validate_status,
@@ -82,12 +86,14 @@ fn template_generation(object: &Value) -> i64 {
 
 fn prepare_update(new: &mut Value, old: &Value) {
     let previous = template_generation(old);
-    let changed = new.pointer("/spec/template") != old.pointer("/spec/template");
-    set_template_generation(new, previous + i64::from(changed));
+    let (template, before) = (&new["spec"]["template"], &old["spec"]["template"]);
+    let changed =
+        !registry::quantities::have_same_meaning("core/v1.PodTemplateSpec", template, before);
+    set_template_generation(new, previous.saturating_add(changed.into()));
 }
 
 fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
-    checks::immutable(&new.at("spec").at("selector"), &old.at("spec.selector"), errors);
+    workload::validate_selector_update(new, old, errors);
     validate_spec(&new.at("spec"), errors);
 }
 

@@ -12,6 +12,7 @@ use registry::rules::{Generation, ResourceRule, Scale, StatusMetadata};
 use schema::Value;
 use serde_json::json;
 
+use super::workload;
 use crate::core::pod;
 use crate::core::workload::columns::{CONTAINERS, IMAGES, READY_OF_DESIRED, SELECTOR};
 use crate::core::workload::replicas::{
@@ -23,14 +24,15 @@ use crate::core::workload::template::{format_strategy, validate_selector_and_tem
 /// The definition of the Deployment kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
+        drop_disabled_fields: pod::drop_disabled_workload_fields,
         name: NameRule::Subdomain,
         default,
         prepare_status: |new, old| {
             edit::take_from(new, old, "spec");
             edit::keep_labels(new, old);
         },
-        warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
-        create: |object, errors| validate_spec(&object.at("spec"), errors),
+        warnings: workload::warnings,
+        create: validate_deployment,
         update: validate_update,
         status: validate_status,
         ..GENERIC
@@ -45,7 +47,17 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("apps", "Deployment")
 };
 
+/// The annotation that holds `spec.rollbackTo`, which was a field in older API versions.
+const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
+
 fn default(object: &mut Value) {
+    edit::with(object, "metadata.annotations", |annotations| {
+        if let Some(Ok(revision)) =
+            annotations.get(ROLLBACK_TO).and_then(Value::as_str).map(str::parse::<i64>)
+        {
+            edit::set(annotations, ROLLBACK_TO, revision.to_string());
+        }
+    });
     pod::default_template(object, "spec.template");
     let Some(spec) = ensure_object(object, "spec") else { return };
     fill(spec, "replicas", 1);
@@ -62,8 +74,23 @@ fn default(object: &mut Value) {
 }
 
 fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
-    validate_spec(&new.at("spec"), errors);
-    checks::immutable(&new.at("spec.selector"), &old.at("spec.selector"), errors);
+    validate_deployment(new, errors);
+    workload::validate_selector_update(new, old, errors);
+}
+
+fn validate_deployment(deployment: &At, errors: &mut FieldErrors) {
+    validate_spec(&deployment.at("spec"), errors);
+    let annotations = deployment.at("metadata.annotations");
+    let rollback = annotations.key(ROLLBACK_TO);
+    match rollback.text().parse::<i64>() {
+        Ok(revision @ ..0) => {
+            let place = deployment.reported_as("spec.rollback.version");
+            place.invalid_as(errors, revision, checks::NEGATIVE);
+        }
+        // kube-apiserver cannot decode such an object, so it must not be stored.
+        Err(_) if !rollback.is_empty() => rollback.invalid(errors, "must be an integer"),
+        _ => {}
+    }
 }
 
 fn validate_spec(spec: &At, errors: &mut FieldErrors) {

@@ -10,6 +10,7 @@ use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::{Generation, ResourceRule, Scale};
 use schema::Value;
 
+use super::workload;
 use crate::core::pod;
 use crate::core::workload::columns::{CONTAINERS, CURRENT, DESIRED, IMAGES, READY, SELECTOR};
 use crate::core::workload::replicas::{validate_counts, validate_replica_subsets};
@@ -18,10 +19,11 @@ use crate::core::workload::template::validate_selector_and_template;
 /// The definition of the ReplicaSet kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
+        drop_disabled_fields: pod::drop_disabled_workload_fields,
         name: NameRule::Subdomain,
         default,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
+        warnings: workload::warnings,
         create: |object, errors| validate_spec(&object.at("spec"), errors),
         update: validate_update,
         status: validate_status,
@@ -52,7 +54,7 @@ fn validate_spec(spec: &At, errors: &mut FieldErrors) {
 
 fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     validate_spec(&new.at("spec"), errors);
-    checks::immutable(&new.at("spec.selector"), &old.at("spec.selector"), errors);
+    workload::validate_selector_update(new, old, errors);
 }
 
 fn validate_status(new: &At, _: &At, errors: &mut FieldErrors) {

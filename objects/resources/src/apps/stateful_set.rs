@@ -15,6 +15,7 @@ use serde_json::json;
 use values::formats;
 use values::selector::LabelSelector;
 
+use super::workload;
 use crate::core::persistent_volume_claim::{
     add_claim_spec_warnings, default_claim, validate_claim_spec,
 };
@@ -29,6 +30,7 @@ use crate::core::workload::template::{format_strategy, validate_restart_always};
 /// The definition of the StatefulSet kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
+        drop_disabled_fields: pod::drop_disabled_workload_fields,
         name: NameRule::Label,
         default,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
@@ -48,10 +50,13 @@ pub(crate) const KIND: Kind = Kind {
 };
 
 fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
-    let mut warnings = pod::template_warnings(new, old, "spec.template");
+    let mut warnings = Vec::new();
+    if workload::is_new_generation(new, old) {
+        warnings = pod::template_warnings(new, None, "spec.template");
+    }
     for claim in At::root(new).at("spec.volumeClaimTemplates").items() {
         let spec = claim.at("spec").value;
-        // Compat: the field path in these warnings omits `validate_spec` on create and contains
+        // Compat: the field path in these warnings omits `spec` on create and contains
         // `Spec` on update.
         let claim_spec =
             if old.is_some() { claim.reported_as("Spec").with(spec) } else { claim.with(spec) };
@@ -199,13 +204,15 @@ fn with_claimed_volumes(spec: &Value) -> Option<Value> {
     let pod = template.get_mut("spec")?;
     edit::remove(pod, "subdomain");
     edit::remove(pod, "hostname");
-    let names: Vec<&str> = claims.iter().map(|claim| edit::text(claim, "metadata.name")).collect();
-    let mut list: Vec<Value> = names
+    let mut names = HashSet::new();
+    let mut list: Vec<Value> = claims
         .iter()
+        .map(|claim| edit::text(claim, "metadata.name"))
+        .filter(|name| names.insert(*name))
         .map(|name| json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }))
         .collect();
     let own = pod.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
-    let names: HashSet<&str> = names.into_iter().collect();
+
     list.extend(own.into_iter().filter(|volume| !names.contains(edit::text(volume, "name"))));
     set(pod, "volumes", list);
     Some(template)
@@ -214,7 +221,9 @@ fn with_claimed_volumes(spec: &Value) -> Option<Value> {
 fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     let (spec_new, spec_old) = (new.at("spec"), old.at("spec"));
     validate_spec(&spec_new, errors);
-    for field in ["podManagementPolicy", "selector", "serviceName", "volumeClaimTemplates"] {
+    workload::validate_selector_update(new, old, errors);
+    checks::immutable_text(&spec_new.at("serviceName"), &spec_old.at("serviceName"), errors);
+    for field in ["podManagementPolicy", "volumeClaimTemplates"] {
         checks::immutable(&spec_new.at(field), &spec_old.at(field), errors);
     }
 }

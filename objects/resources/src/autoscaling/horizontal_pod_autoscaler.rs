@@ -33,6 +33,9 @@ pub(crate) const KIND: Kind = Kind {
             for field in ["currentReplicas", "desiredReplicas"] {
                 checks::non_negative(&status.at(field), errors);
             }
+            for condition in status.at("conditions").items() {
+                checks::non_negative(&condition.at("observedGeneration"), errors);
+            }
         },
         ..GENERIC
     },
@@ -95,7 +98,7 @@ fn validate_spec(spec: &At, errors: &mut FieldErrors) {
         max.invalid_as(errors, max.int(), "must be greater than or equal to `minReplicas`");
     }
     let target = spec.at("scaleTargetRef");
-    validate_target_ref(&target, errors);
+    validate_reference(&target, target.text_of("kind") != "ReplicationController", errors);
     for metric in spec.at("metrics").items() {
         self::validate_metric(&metric, errors);
     }
@@ -121,19 +124,16 @@ fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn validate_target_ref(target: &At, errors: &mut FieldErrors) {
+fn validate_reference(reference: &At, needs_group: bool, errors: &mut FieldErrors) {
     for field in ["kind", "name"] {
-        checks::required_format(&target.at(field), errors, formats::path_segment);
+        checks::required_format(&reference.at(field), errors, formats::path_segment);
     }
-    let version = target.at("apiVersion");
-    match version.text().matches('/').count() {
-        0 if target.text_of("kind") == "ReplicationController" => {}
-        0 => version.invalid_as(errors, version.text(), "apiVersion must specify API group"),
-        1 => {}
-        _ => {
-            let message = format!("unexpected GroupVersion string: {}", version.text());
-            version.invalid(errors, message);
-        }
+    let version = reference.at("apiVersion");
+    let (group, rest) = version.text().split_once('/').unwrap_or_default();
+    if rest.contains('/') {
+        version.invalid(errors, format!("unexpected GroupVersion string: {}", version.text()));
+    } else if needs_group && group.is_empty() {
+        version.invalid_as(errors, version.text(), "apiVersion must specify API group");
     }
 }
 
@@ -181,6 +181,11 @@ fn validate_metric_source(kind: &str, source: &At, errors: &mut FieldErrors) {
     if by_resource && source.at("name").is_empty() {
         source.at("name").required(errors, "must specify a resource name");
     }
+    match kind {
+        "object" => validate_reference(&source.at("describedObject"), false, errors),
+        "containerResource" => validate_container_source(source, errors),
+        _ => {}
+    }
     let target = source.at("target");
     let target_type = target.at("type");
     if target_type.is_empty() {
@@ -216,6 +221,17 @@ fn validate_metric_source(kind: &str, source: &At, errors: &mut FieldErrors) {
     }
 }
 
+fn validate_container_source(source: &At, errors: &mut FieldErrors) {
+    let (name, container) = (source.at("name"), source.at("container"));
+    if !name.is_empty() {
+        amounts::validate_container_resource_name(name.text(), &name, errors);
+    }
+    if container.is_empty() {
+        container.required(errors, "must specify a container");
+    }
+    checks::optional_format(&container, errors, formats::dns_label);
+}
+
 /// Validates the name and the target value of a pods, object or external metric.
 fn validate_named_metric(kind: &str, source: &At, errors: &mut FieldErrors) {
     let (name, target) = (source.at("metric.name"), source.at("target"));
@@ -247,7 +263,7 @@ fn validate_scaling_rules(rules: &At, errors: &mut FieldErrors) {
         window.invalid(errors, "must be less than or equal to 3600");
     }
     let select = rules.at("selectPolicy");
-    checks::optional_one_of(&select, errors, &["Disabled", "Max", "Min"]);
+    checks::one_of_if_set(&select, errors, &["Disabled", "Max", "Min"]);
     let policies = rules.at("policies");
     if policies.is_empty() {
         policies.required(errors, NO_POLICY);
@@ -264,6 +280,7 @@ fn validate_scaling_rules(rules: &At, errors: &mut FieldErrors) {
             period.invalid(errors, "must be less than or equal to 1800");
         }
     }
+    amounts::validate_non_negative_quantity(&rules.at("tolerance"), errors);
 }
 
 const COLUMNS: Printer = Printer::of(&[

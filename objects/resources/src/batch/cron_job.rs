@@ -15,6 +15,7 @@ use serde_json::json;
 use values::cron::Schedule;
 
 use super::job::{self, policies};
+use crate::apps::workload;
 use crate::core::pod;
 
 /// The definition of the CronJob kind.
@@ -23,6 +24,10 @@ pub(crate) const KIND: Kind = Kind {
         name: NameRule::Subdomain,
         default,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
+        drop_disabled_fields: |new, old| {
+            edit::drop_disabled(new, old, "spec.jobTemplate.spec", &["scheduling"]);
+            pod::drop_disabled_template_fields(new, old, "spec.jobTemplate.spec.template");
+        },
         warnings,
         create: validate_create,
         update: |new, old, errors| validate_spec(&new.at("spec"), Some(&old.at("spec")), errors),
@@ -53,14 +58,18 @@ fn default(object: &mut Value) {
 }
 
 fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
+    // Compat: kube-apiserver repeats `spec` in this path.
+    const ZONE_IN_SCHEDULE: &str = "cannot use TZ or CRON_TZ in spec.spec.schedule, use timeZone \
+        instead, see https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more \
+        details";
     let mut warnings = if old.is_none() { pod::pod_name_warnings(new) } else { Vec::new() };
-    if edit::text(new, "spec.schedule").contains("TZ") {
-        warnings.push(
-            "spec.schedule: cannot use TZ or CRON_TZ in schedule, use timeZone field instead"
-                .to_owned(),
-        );
+    if workload::is_new_generation(new, old) {
+        warnings.extend(job::warn_size(&At::root(new).at("spec.jobTemplate.spec")));
+        warnings.extend(pod::template_warnings(new, None, "spec.jobTemplate.spec.template"));
     }
-    warnings.extend(pod::template_warnings(new, old, "spec.jobTemplate.spec.template"));
+    if edit::text(new, "spec.schedule").contains("TZ") {
+        warnings.push(ZONE_IN_SCHEDULE.to_owned());
+    }
     warnings
 }
 

@@ -2,8 +2,10 @@
 //!
 //! Must not know: which component signs the certificates.
 
+use std::collections::HashSet;
+
 use api_base::selector::{FieldLabels, UnknownFieldMessage};
-use api_base::status::FieldErrors;
+use api_base::status::{FieldErrors, quoted};
 use api_base::tables::age::human;
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::{at, condition, items, text, text_or};
@@ -11,7 +13,7 @@ use api_base::validation::at::At;
 use api_base::validation::checks;
 use api_base::validation::edit::{self, ensure_object, set};
 use api_base::validation::metadata::NameRule;
-use credentials::CertificateRequest;
+use credentials::{Certificate, CertificateRequest};
 use registry::kind::{GENERIC, Hooks, Kind, ObjectPart, Requester};
 use registry::rules::ResourceRule;
 use registry::selectable::{Fields, NAME_FIELD, scalars};
@@ -134,9 +136,10 @@ fn validate_request(object: &At, errors: &mut FieldErrors) {
     for usage in usages.items() {
         checks::one_of(&usage, errors, &USAGES);
     }
-    checks::unique(usages.items().map(|it| it.text()), errors, |index, errors, text| {
-        usages.index(index).duplicate_as(errors, text);
-    });
+    let mut seen = HashSet::new();
+    for usage in usages.items().filter(|usage| !seen.insert(usage.text())) {
+        usage.duplicate(errors);
+    }
     let signer = spec.at("signerName");
     if signer.text() == "kubernetes.io/legacy-unknown" {
         signer.invalid(errors, "the legacy signerName is not allowed via this API version");
@@ -150,15 +153,37 @@ fn validate_request(object: &At, errors: &mut FieldErrors) {
     }
     changes::validate_conditions(&object.at("status.conditions"), errors);
     let certificate = object.at("status.certificate");
-    if !certificate.is_empty() && !has_certificate(certificate.text()) {
-        let message = "must contain at least one CERTIFICATE PEM block";
+    if !certificate.is_empty()
+        && let Some(message) = find_chain_fault(&decode_base64(certificate.value))
+    {
         certificate.invalid_as(errors, "<certificate data>", message);
     }
 }
 
-fn has_certificate(text: &str) -> bool {
-    let bytes = values::base64::decode(text).unwrap_or_default();
-    credentials::pem::blocks(&bytes).flatten().any(|it| it.label == "CERTIFICATE")
+/// Returns the reason why a text is not a chain of PEM certificates.
+fn find_chain_fault(chain: &[u8]) -> Option<String> {
+    let mut fault = Some("must contain at least one CERTIFICATE PEM block");
+    for block in credentials::pem::blocks(chain).flatten() {
+        if block.label != "CERTIFICATE" {
+            return Some(format!(
+                "only CERTIFICATE PEM blocks are allowed, found {}",
+                quoted(&block.label)
+            ));
+        }
+        fault = if block.has_headers {
+            Some("no PEM block headers are permitted")
+        } else if block.contents.is_empty() {
+            Some("found CERTIFICATE PEM block containing 0 certificates")
+        } else {
+            Certificate::from_der(&block.contents)
+                .is_none()
+                .then_some("x509: malformed certificate")
+        };
+        if fault.is_some() {
+            break;
+        }
+    }
+    fault.map(str::to_owned)
 }
 
 const COLUMNS: Printer = Printer::of(&[

@@ -1,6 +1,6 @@
 //! ClusterTrustBundle: a set of CA certificates that pods can trust.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use api_base::status::FieldErrors;
 use api_base::tables::columns::{Column, NAME, Printer};
@@ -61,10 +61,14 @@ fn validate_bundle(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
     }
     let trusted = new.at("spec.trustBundle");
     if let Some(old) = old {
-        checks::immutable(&signer, &old.at("spec.signerName"), errors);
+        checks::immutable_text(&signer, &old.at("spec.signerName"), errors);
         if old.text_of("spec.trustBundle") == trusted.text() {
             return;
         }
+    }
+    const BYTES_MAX: usize = 1024 * 1024;
+    if trusted.text().len() > BYTES_MAX {
+        return trusted.too_long(errors, BYTES_MAX);
     }
     for fault in bundle_errors(trusted.text()) {
         trusted.invalid_as(errors, "<value omitted>", fault);
@@ -73,11 +77,15 @@ fn validate_bundle(new: &At, old: Option<&At>, errors: &mut FieldErrors) {
 
 /// Returns the errors in a PEM bundle, which must consist of CA certificates without duplicates.
 fn bundle_errors(text: &str) -> Vec<String> {
-    let mut anchors: HashMap<Vec<u8>, usize> = HashMap::new();
-    let (mut faults, mut duplicates) = (Vec::new(), Vec::new());
+    let mut anchors: BTreeMap<Vec<u8>, Vec<String>> = BTreeMap::new();
+    let mut faults = Vec::new();
     for (index, pem) in credentials::pem::blocks(text.as_bytes()).flatten().enumerate() {
         if pem.label != "CERTIFICATE" {
             faults.push(format!("entry {index} has bad block type: {}", pem.label));
+            continue;
+        }
+        if pem.has_headers {
+            faults.push(format!("entry {index} has PEM block headers"));
             continue;
         }
         let Some(certificate) = credentials::Certificate::from_der(&pem.contents) else {
@@ -88,15 +96,17 @@ fn bundle_errors(text: &str) -> Vec<String> {
             faults.push(format!("entry {index} does not have the CA bit set"));
             continue;
         }
-        let first = *anchors.entry(pem.contents).or_insert(index);
-        if first != index {
-            duplicates.push(format!("duplicate trust anchor (indices [{first} {index}])"));
-        }
+        anchors.entry(pem.contents).or_default().push(index.to_string());
     }
     if faults.is_empty() && anchors.is_empty() {
         faults.push("at least one trust anchor must be provided".to_owned());
     }
-    if faults.is_empty() { duplicates } else { faults }
+    if faults.is_empty() {
+        for indices in anchors.values().filter(|indices| indices.len() > 1) {
+            faults.push(format!("duplicate trust anchor (indices [{}])", indices.join(" ")));
+        }
+    }
+    faults
 }
 
 const COLUMNS: Printer = Printer::of(&[

@@ -57,10 +57,13 @@ pub(super) fn validate_status_update(new: &At, old: &At, seams: &Seams, errors: 
 /// be `True`.
 fn validate_terminal_conditions(list: &At, errors: &mut FieldErrors) {
     let mut count = 0;
-    for condition in list.items() {
+    // Compat: the paths in these errors have a dot before the index.
+    for (index, condition) in list.items().enumerate() {
+        let index = format!("[{index}]");
+        let condition = list.reported_as(&index).with(condition.value);
         let (kind, status) = (condition.at("type"), condition.at("status"));
         if !TERMINAL_CONDITIONS.contains(&kind.text()) {
-            kind.not_supported(errors, &["Denied", "Failed", "Issued"]);
+            kind.not_supported(errors, &TERMINAL_CONDITIONS);
             continue;
         }
         count += 1;

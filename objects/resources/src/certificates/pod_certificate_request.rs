@@ -21,6 +21,7 @@ use values::formats;
 use super::pod_certificate;
 use super::signers::{
     LIFE_SECONDS_MIN, is_authorized_for_signer, life_seconds_max, validate_signer_name,
+    validate_user_annotations,
 };
 
 /// The definition of the PodCertificateRequest kind.
@@ -85,6 +86,7 @@ fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     const UID_BYTES_MAX: usize = 128;
     let signer = spec.at("signerName");
     validate_signer_name(&signer, errors);
+    validate_user_annotations(&spec.at("unverifiedUserAnnotations"), errors);
     for (name, uid) in [
         ("podName", "podUID"),
         ("serviceAccountName", "serviceAccountUID"),

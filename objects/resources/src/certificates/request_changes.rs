@@ -124,9 +124,9 @@ pub(super) fn validate_conditions(list: &At, errors: &mut FieldErrors) {
         }
     }
     if DECISIONS.iter().all(|kind| seen.contains(kind)) {
-        let last = list.items().filter(|one| DECISIONS.contains(&one.text_of("type"))).last();
-        let message = "Approved and Denied conditions are mutually exclusive";
-        list.invalid_as(errors, last.map_or("", |one| one.text_of("type")), message);
+        let [a, b] = DECISIONS.map(|kind| format!("conditions[{{\"type\": \"{kind}\"}}]"));
+        let message = format!("must specify at most one of: `{a}`, `{b}`");
+        list.invalid_as(errors, format!("{{{a}, {b}}}"), message);
     }
 }
 

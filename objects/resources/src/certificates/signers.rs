@@ -9,6 +9,7 @@ use api_base::status::FieldErrors;
 use api_base::validation::at::At;
 use api_base::validation::checks;
 use registry::RequestContext;
+use schema::Value;
 use values::formats;
 
 /// The shortest certificate lifetime that a pod may request.
@@ -46,6 +47,11 @@ pub(super) fn validate_signer_name(name: &At, errors: &mut FieldErrors) {
             'example.com/signer-name'";
         return name.invalid(errors, message);
     };
+    const DOMAIN_BYTES_MAX: usize = 253;
+    const NAME_BYTES_MAX: usize = 571;
+    if domain.len() > DOMAIN_BYTES_MAX {
+        name.too_long(errors, DOMAIN_BYTES_MAX);
+    }
     for (part, form) in [
         (domain, formats::dns_label as formats::Format),
         (path, formats::dns_subdomain as formats::Format),
@@ -61,5 +67,26 @@ pub(super) fn validate_signer_name(name: &At, errors: &mut FieldErrors) {
     if !domain.contains('.') {
         let message = "should be a domain with at least two segments separated by dots";
         name.invalid_as(errors, domain, message);
+    }
+    if name.text().len() > NAME_BYTES_MAX {
+        name.too_long(errors, NAME_BYTES_MAX);
+    }
+}
+
+/// Validates the annotations that a pod passes to its signer.
+pub(super) fn validate_user_annotations(annotations: &At, errors: &mut FieldErrors) {
+    const BYTES_MAX: usize = 256 * 1024;
+    let mut bytes = 0;
+    for (key, value) in annotations.entries() {
+        bytes += key.len() + value.text().len();
+        let key = Value::from(key.to_lowercase());
+        let key = annotations.with(&key);
+        checks::required_format(&key, errors, formats::qualified_name);
+        if !key.text().contains('/') && formats::qualified_name(key.text()).is_empty() {
+            key.invalid(errors, "must be a domain-prefixed key (such as \"acme.io/foo\")");
+        }
+    }
+    if bytes > BYTES_MAX {
+        annotations.too_long(errors, BYTES_MAX);
     }
 }

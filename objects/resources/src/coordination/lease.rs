@@ -4,8 +4,8 @@ use api_base::status::FieldErrors;
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::text;
 use api_base::validation::at::At;
-use api_base::validation::checks;
 use api_base::validation::metadata::NameRule;
+use api_base::validation::{checks, edit};
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
 use serde_json::json;
@@ -18,6 +18,11 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         known_finalizers: false,
+        drop_disabled_fields: |new, old| {
+            for field in ["strategy", "preferredHolder"] {
+                edit::drop_disabled(new, old, "spec", &[field]);
+            }
+        },
         create: |lease, errors| self::validate_spec(&lease.at("spec"), errors),
         update: |lease, _, errors| self::validate_spec(&lease.at("spec"), errors),
         ..GENERIC

@@ -6,7 +6,7 @@ use api_base::status::FieldErrors;
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::{SHOWN_MAX, at, items, present_or, scalar_or, text, texts, with_more};
 use api_base::validation::at::At;
-use api_base::validation::edit::{each, fill};
+use api_base::validation::edit::{self, each, fill};
 use api_base::validation::metadata::NameRule;
 use api_base::validation::{checks, ip};
 use registry::kind::{GENERIC, Hooks, Kind};
@@ -22,6 +22,9 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: slice_default,
+        prepare_create: |slice| drop_topology(slice, &Value::Null),
+        prepare_update: drop_topology,
+        warnings,
         create: |object, errors| validate_slice(object, None, errors),
         update: |new, old, errors| {
             validate_slice(new, Some(old), errors);
@@ -34,11 +37,49 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("discovery.k8s.io", "EndpointSlice")
 };
 
+const HINTS_MAX: usize = 8;
+
 fn slice_default(slice: &mut Value) {
     each(slice, "ports", |port| {
         fill(port, "name", "");
         fill(port, "protocol", "TCP");
     });
+}
+
+/// Removes `deprecatedTopology` from changed endpoints, because only `v1beta1` could write that
+/// field. A node that the old slice named there moves to `nodeName`.
+fn drop_topology(new: &mut Value, old: &Value) {
+    fn node_in_topology(endpoint: &Value) -> Option<&str> {
+        endpoint["deprecatedTopology"]["kubernetes.io/hostname"].as_str()
+    }
+    if new.get("endpoints") == old.get("endpoints") {
+        return;
+    }
+    let nodes: HashSet<&str> =
+        items(old, "endpoints").iter().filter_map(node_in_topology).collect();
+    each(new, "endpoints", |endpoint| {
+        let node = node_in_topology(endpoint).and_then(|node| nodes.get(node));
+        if let Some(node) = node.filter(|node| formats::dns_subdomain(node).is_empty()) {
+            fill(endpoint, "nodeName", *node);
+        }
+        edit::remove(endpoint, "deprecatedTopology");
+    });
+}
+
+fn warnings(slice: &Value, old: Option<&Value>) -> Vec<String> {
+    const CONTROLLERS: [&str; 2] =
+        ["endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io"];
+    let (slice, mut warnings) = (At::root(slice), Vec::new());
+    if old.is_none() && slice.text_of("addressType") == "FQDN" {
+        warnings.push("spec.addressType: FQDN endpoints are deprecated".to_owned());
+    }
+    let manager = slice.at("metadata.labels").key("endpointslice.kubernetes.io/managed-by").text();
+    if !CONTROLLERS.contains(&manager) {
+        for endpoint in slice.at("endpoints").items() {
+            warnings.extend(endpoint.at("addresses").items().filter_map(|it| ip::warning(&it)));
+        }
+    }
+    warnings
 }
 
 fn validate_slice(slice: &At, old: Option<&At>, errors: &mut FieldErrors) {
@@ -53,8 +94,9 @@ fn validate_slice(slice: &At, old: Option<&At>, errors: &mut FieldErrors) {
 }
 
 fn validate_slice_ports(ports: &At, errors: &mut FieldErrors) {
-    if ports.len() > 100 {
-        return ports.too_many(errors, 100);
+    const PORTS_MAX: usize = 20_000;
+    if ports.len() > PORTS_MAX {
+        return ports.too_many(errors, PORTS_MAX);
     }
     let mut names = HashSet::new();
     for port in ports.items() {
@@ -87,7 +129,10 @@ fn validate_slice_endpoints(endpoints: &At, kind: &str, errors: &mut FieldErrors
             checks::format(&endpoint.at("hostname"), errors, formats::dns_label);
         }
         validate_hints(&endpoint.at("hints.forZones"), formats::label_value, errors);
-        validate_hints(&endpoint.at("hints.forNodes"), formats::dns_subdomain, errors);
+        // Compat: too many zones end the validation of all hints.
+        if endpoint.at("hints.forZones").len() <= HINTS_MAX {
+            validate_hints(&endpoint.at("hints.forNodes"), formats::dns_subdomain, errors);
+        }
         if addresses.is_empty() {
             addresses.required(errors, "");
         } else if addresses.len() > 100 {
@@ -98,7 +143,6 @@ fn validate_slice_endpoints(endpoints: &At, kind: &str, errors: &mut FieldErrors
 
 /// Validates an endpoint's hints.
 fn validate_hints(list: &At, rule: Format, errors: &mut FieldErrors) {
-    const HINTS_MAX: usize = 8;
     if list.len() > HINTS_MAX {
         return list.too_many(errors, HINTS_MAX);
     }
@@ -115,23 +159,36 @@ fn validate_hints(list: &At, rule: Format, errors: &mut FieldErrors) {
 }
 
 fn validate_slice_address(list: &At, address: &At, kind: &str, errors: &mut FieldErrors) {
-    if kind == "FQDN" {
-        for fault in formats::dns_subdomain(address.text()) {
-            address.invalid_as(errors, address.text(), fault);
+    let is_address = match kind {
+        "FQDN" => return validate_domain_name(address, errors),
+        "IPv4" => ip::unambiguous(address, errors),
+        "IPv6" => ip::unambiguous_and_canonical(address, errors),
+        _ => false,
+    };
+    if is_address {
+        if address.text().contains(':') != (kind == "IPv6") {
+            list.with(address.value).invalid(errors, format!("must be an {kind} address"));
         }
+        ip::usable(address, errors);
+    }
+}
+
+fn validate_domain_name(at: &At, errors: &mut FieldErrors) {
+    if !checks::required(at, errors) {
         return;
     }
-    match (ip::parse(address.text()), kind) {
-        (None, "IPv4" | "IPv6") => ip::legacy(address, errors),
-        (Some(number), "IPv4" | "IPv6") => {
-            if number.is_ipv4() != (kind == "IPv4") {
-                let message = format!("must be an {kind} address");
-                list.with(address.value).invalid(errors, message);
-            }
-            ip::canonical(address, errors);
-            ip::usable(address, errors);
-        }
-        _ => {}
+    let name = at.text().strip_suffix('.').unwrap_or(at.text());
+    let faults = formats::dns_subdomain(name);
+    if !faults.is_empty() {
+        return at.invalid_as(errors, name, faults.join(","));
+    }
+    if !name.contains('.') {
+        let message = "should be a domain with at least two segments separated by dots";
+        return at.invalid_as(errors, name, message);
+    }
+    let mut labels = name.split('.').map(|label| (label, formats::dns_label(label)));
+    if let Some((label, faults)) = labels.find(|(_, faults)| !faults.is_empty()) {
+        at.invalid_as(errors, label, faults.join(","));
     }
 }
 

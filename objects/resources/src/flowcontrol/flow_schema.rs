@@ -30,6 +30,7 @@ pub(crate) const KIND: Kind = Kind {
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         create: validate_schema,
         update: |it, _, errors| validate_schema(it, errors),
+        status: validation::validate_status,
         ..GENERIC
     },
     rule: ResourceRule {
@@ -74,7 +75,7 @@ fn validate_schema(object: &At, errors: &mut FieldErrors) {
         }
         validation::validate_rule(&rule, errors);
     }
-    validation::validate_mandatory(object, &SCHEMAS, errors);
+    validation::validate_mandatory(object, &SCHEMAS, "flowcontrol/v1.FlowSchemaSpec", errors);
 }
 
 const COLUMNS: Printer =

@@ -23,6 +23,7 @@ pub(crate) const KIND: Kind = Kind {
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         create: validate_level,
         update: |it, _, errors| validate_level(it, errors),
+        status: validation::validate_status,
         ..GENERIC
     },
     rule: ResourceRule {
@@ -52,55 +53,60 @@ fn default_level(level: &mut Value) {
 }
 
 fn validate_level(object: &At, errors: &mut FieldErrors) {
+    const ZERO_SHARES: &str = "flowcontrol.k8s.io/v1beta3-preserve-zero-concurrency-shares";
+    let annotations = object.at("metadata.annotations");
+    if annotations.key(ZERO_SHARES).is_set() {
+        annotations.forbidden(errors, format!("annotation '{ZERO_SHARES}' is forbidden"));
+    }
     let spec = object.at("spec");
     let (kind, limited) = (spec.at("type"), spec.at("limited"));
-    let exempt = object.text_of("metadata.name") == "exempt";
-    let known = matches!(kind.text(), "Exempt" | "Limited");
-    if known && (kind.text() == "Exempt") != exempt {
-        kind.invalid(errors, "must be 'Exempt' if and only if `name` is 'exempt'");
-    }
-    if kind.text() == "Limited" && spec.has("exempt") {
-        spec.at("exempt").forbidden(errors, "");
+    if (kind.text() == "Exempt") != (object.text_of("metadata.name") == "exempt") {
+        kind.invalid_as(errors, kind.text(), "must be 'Exempt' if and only if `name` is 'exempt'");
     }
     match kind.text() {
-        "Limited" if !limited.is_set() => limited.required(errors, ""),
-        "Limited" => validate_limited(&limited, errors),
-        "Exempt" => {
-            validate_shares(&spec.at("exempt"), errors);
-            if limited.is_set() {
-                limited.forbidden(errors, "must be nil if the type is not Limited");
-            }
-        }
-        _ => {
-            checks::required_one_of(&kind, errors, &["Exempt", "Limited"]);
-            for part in ["exempt", "limited"].map(|field| spec.at(field)) {
-                if part.is_set() {
-                    part.forbidden(errors, "");
-                }
-            }
-            let response = limited.at("limitResponse");
-            let (kind, queuing) = (response.at("type"), response.at("queuing"));
-            if limited.is_set() {
-                checks::required(&kind, errors);
-            }
-            if queuing.is_set() && kind.text() != "Queue" {
-                queuing.forbidden(errors, "");
-            }
-        }
+        "Limited" if limited.is_set() => validate_limited(&limited, errors),
+        "Exempt" => validate_shares(&spec.at("exempt"), errors),
+        _ => checks::optional_one_of(&kind, errors, &["Exempt", "Limited"]),
     }
-    validation::validate_mandatory(object, &LEVELS, errors);
+    validation::validate_mandatory(
+        object,
+        &LEVELS,
+        "flowcontrol/v1.PriorityLevelConfigurationSpec",
+        errors,
+    );
+    validate_members(&spec, errors);
+}
+
+/// Validates that the members of the spec match their types. Compat: kube-apiserver generates these
+/// rules, so they run last and their errors have no detail.
+fn validate_members(spec: &At, errors: &mut FieldErrors) {
+    let (kind, exempt, limited) = (spec.at("type"), spec.at("exempt"), spec.at("limited"));
+    if exempt.is_set() && kind.text() != "Exempt" {
+        exempt.forbidden(errors, "");
+    }
+    validate_member(&kind, "Limited", &limited, errors);
+    if limited.is_set() {
+        let response = limited.at("limitResponse");
+        validate_member(&response.at("type"), "Queue", &response.at("queuing"), errors);
+    }
+}
+
+fn validate_member(kind: &At, owner: &str, member: &At, errors: &mut FieldErrors) {
+    match (kind.text() == owner, member.is_set()) {
+        (true, false) => member.required(errors, ""),
+        (false, true) => member.forbidden(errors, ""),
+        _ => {}
+    }
+    checks::required(kind, errors);
 }
 
 fn validate_limited(limited: &At, errors: &mut FieldErrors) {
     validate_shares(limited, errors);
     let response = limited.at("limitResponse");
     let (kind, queuing) = (response.at("type"), response.at("queuing"));
-    checks::required_one_of(&kind, errors, &["Queue", "Reject"]);
-    match (kind.text(), queuing.is_set()) {
-        ("Queue", false) => queuing.required(errors, ""),
-        ("Queue", true) => validate_queues(&queuing, errors),
-        (_, false) => {}
-        _ => queuing.forbidden(errors, ""),
+    checks::optional_one_of(&kind, errors, &["Queue", "Reject"]);
+    if kind.text() == "Queue" && queuing.is_set() {
+        validate_queues(&queuing, errors);
     }
     let borrowing = limited.at("borrowingLimitPercent");
     if borrowing.int() < 0 {
@@ -126,7 +132,7 @@ fn validate_queues(queuing: &At, errors: &mut FieldErrors) {
     if count > 10_000_000 {
         queues.invalid(errors, "must not be greater than 10000000");
     }
-    if size > count.max(0) {
+    if size > 0 && size > count {
         hand.invalid(errors, format!("should not be greater than queues ({count})"));
     } else if (count as f64).log2() * size as f64 > 60.0 {
         let bits = format!("required entropy bits of deckSize {count} and handSize {size}");

@@ -1,8 +1,10 @@
 //! Validation of FlowSchema rules, and of the mandatory objects that cannot be changed.
 
+use std::collections::HashSet;
+
 use api_base::status::FieldErrors;
 use api_base::validation::at::At;
-use api_base::validation::checks;
+use api_base::validation::{checks, go_value};
 use api_storage::cache::ByName;
 use schema::Value;
 use values::formats;
@@ -16,13 +18,31 @@ const SUBJECTS: [(&str, &str); 3] =
     [("Group", "group"), ("ServiceAccount", "serviceAccount"), ("User", "user")];
 
 /// Rejects a mandatory object whose spec differs from the default.
-pub(super) fn validate_mandatory(object: &At, defaults: &ByName<Value>, errors: &mut FieldErrors) {
+pub(super) fn validate_mandatory(
+    object: &At,
+    defaults: &ByName<Value>,
+    spec_type: &str,
+    errors: &mut FieldErrors,
+) {
     let name = object.text_of("metadata.name");
     let Some(default) = defaults.get(name).filter(|_| MANDATORY.contains(&name)) else { return };
     if defaults::spec_for(default, object.value) != object.value["spec"] {
         let free = default["spec"].get(EXEMPT).map_or("", |_| " except the 'spec.exempt' field");
         let message = format!("spec of '{name}'{free} must equal the fixed value");
-        object.at("spec").invalid(errors, message);
+        let spec = object.at("spec");
+        spec.invalid_as(errors, go_value::format(spec.value, spec_type), message);
+    }
+}
+
+/// Validates that each condition has a type of its own.
+pub(super) fn validate_status(new: &At, _: &At, errors: &mut FieldErrors) {
+    let mut seen = HashSet::new();
+    for condition in new.at("status.conditions").items() {
+        let kind = condition.at("type");
+        if !seen.insert(kind.text()) {
+            kind.duplicate_as(errors, kind.text());
+        }
+        checks::required(&kind, errors);
     }
 }
 

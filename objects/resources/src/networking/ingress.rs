@@ -20,7 +20,12 @@ pub(crate) const KIND: Kind = Kind {
         name: NameRule::Subdomain,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings,
-        create: |object, errors| validate_ingress(&object.at("spec"), errors),
+        status_warnings,
+        create: |object, errors| {
+            validate_ingress(&object.at("spec"), errors);
+            validate_class_annotation(object, errors);
+        },
+        status: validate_status,
         update: |object, _, errors| validate_ingress(&object.at("spec"), errors),
         ..GENERIC
     },
@@ -39,6 +44,40 @@ fn warnings(ingress: &Value, old: Option<&Value>) -> Vec<String> {
     let warning =
         (old.is_none() && is_annotated).then(|| format!("annotation {CLASS:?} {message}"));
     warning.into_iter().collect()
+}
+
+fn status_warnings(ingress: &At) -> Vec<String> {
+    // Compat: the path in the warning omits `ip`.
+    let entries = ingress.at("status.loadBalancer.ingress");
+    entries.items().filter_map(|entry| ip::warning(&entry.with(entry.at("ip").value))).collect()
+}
+
+fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
+    let known = old.at("status.loadBalancer.ingress").texts_of("ip");
+    for entry in new.at("status.loadBalancer.ingress").items() {
+        let (address, hostname) = (entry.at("ip"), entry.at("hostname"));
+        if !address.is_empty() && !known.contains(address.text()) {
+            ip::unambiguous(&address, errors);
+        }
+        checks::optional_format(&hostname, errors, formats::dns_subdomain);
+        if ip::parse(hostname.text()).is_some() {
+            hostname.invalid(errors, "must be a DNS name, not an IP address");
+        }
+    }
+}
+
+fn validate_class_annotation(ingress: &At, errors: &mut FieldErrors) {
+    let (annotations, class) =
+        (ingress.at("metadata.annotations"), ingress.at("spec.ingressClassName"));
+    let annotation = annotations.key(CLASS);
+    if annotation.is_set() && class.is_set() && annotation.value != class.value {
+        let message = "must match `ingressClassName` when both are specified";
+        ingress.reported_as("annotations").reported_as(CLASS).invalid_as(
+            errors,
+            annotation.value,
+            message,
+        );
+    }
 }
 
 fn validate_ingress(spec: &At, errors: &mut FieldErrors) {
@@ -131,7 +170,7 @@ fn validate_backend(backend: &At, errors: &mut FieldErrors) {
         }
         (false, false) => backend.invalid_as(errors, "", "resource or service backend is required"),
         (false, true) => {
-            checks::optional_format(&resource.at("apiGroup"), errors, formats::dns_subdomain);
+            checks::format_if_set(&resource.at("apiGroup"), errors, formats::dns_subdomain);
             checks::required_format(&resource.at("kind"), errors, formats::path_segment);
             checks::required_format(&resource.at("name"), errors, formats::path_segment);
         }

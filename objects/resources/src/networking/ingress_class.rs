@@ -41,22 +41,12 @@ fn validate_class(spec: &At, errors: &mut FieldErrors) {
     if controller.text().len() > 250 {
         controller.too_long(errors, 250);
     }
-    if checks::required(&controller, errors) {
-        match controller.text().split_once('/') {
-            Some((host, path)) if !host.is_empty() && !path.is_empty() => {
-                for fault in formats::dns_subdomain(host) {
-                    controller.invalid_as(errors, host, fault);
-                }
-            }
-            _ => controller
-                .invalid(errors, "must be a domain-prefixed path (such as \"acme.io/foo\")"),
-        }
-    }
+    checks::domain_prefixed_path(&controller, errors);
     let parameters = spec.at("parameters");
     if !parameters.is_set() {
         return;
     }
-    checks::optional_format(&parameters.at("apiGroup"), errors, formats::dns_subdomain);
+    checks::format_if_set(&parameters.at("apiGroup"), errors, formats::dns_subdomain);
     checks::required_format(&parameters.at("kind"), errors, formats::path_segment);
     checks::required_format(&parameters.at("name"), errors, formats::path_segment);
     let (scope, namespace) = (parameters.at("scope"), parameters.at("namespace"));
@@ -65,7 +55,7 @@ fn validate_class(spec: &At, errors: &mut FieldErrors) {
         "Namespace" if !namespace.is_set() => {
             namespace.required(errors, "`parameters.scope` is set to 'Namespace'");
         }
-        "Namespace" => checks::required_format(&namespace, errors, formats::dns_label),
+        "Namespace" => checks::format(&namespace, errors, formats::dns_label),
         "Cluster" if namespace.is_set() => {
             namespace.forbidden(errors, "`parameters.scope` is set to 'Cluster'");
         }

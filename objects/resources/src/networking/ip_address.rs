@@ -16,31 +16,19 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Any,
         create: |address, errors| {
-            validate_name(&address.at("metadata.name"), errors);
+            ip::unambiguous_and_canonical(&address.at("metadata.name"), errors);
             validate_parent(&address.at("spec.parentRef"), errors);
         },
         update: |new, old, errors| {
             let field = "spec.parentRef";
             checks::immutable_without_value(&new.at(field), &old.at(field), errors);
+            validate_parent(&new.at(field), errors);
         },
         ..GENERIC
     },
     printer: COLUMNS,
     ..Kind::of("networking.k8s.io", "IPAddress")
 };
-
-/// Validates that the name is an IP address in canonical form.
-fn validate_name(name: &At, errors: &mut FieldErrors) {
-    let text = name.text();
-    match ip::parse(text) {
-        None => ip::legacy(name, errors),
-        Some(address) if address.to_string() == text => {}
-        Some(address) if address.is_ipv4() => name.invalid(errors, "must not have leading 0s"),
-        Some(address) => {
-            name.invalid(errors, format!("must be in canonical form (\"{address}\")"));
-        }
-    }
-}
 
 fn validate_parent(parent: &At, errors: &mut FieldErrors) {
     if !parent.is_set() {

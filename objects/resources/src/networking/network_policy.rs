@@ -1,5 +1,7 @@
 //! NetworkPolicy: controls which pods may communicate with each other.
 
+use std::collections::HashSet;
+
 use api_base::status::FieldErrors;
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::selector;
@@ -17,8 +19,13 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: default_policy,
-        create: |policy, errors| validate_policy(&policy.at("spec"), errors),
-        update: |policy, _, errors| validate_policy(&policy.at("spec"), errors),
+        warnings,
+        create: |policy, errors| validate_policy(&policy.at("spec"), &HashSet::new(), errors),
+        update: |new, old, errors| {
+            let mut known = HashSet::new();
+            each_network(&old.at("spec"), |network| _ = known.insert(network.text()));
+            validate_policy(&new.at("spec"), &known, errors);
+        },
         ..GENERIC
     },
     rule: ResourceRule {
@@ -42,7 +49,35 @@ fn default_policy(policy: &mut Value) {
     }
 }
 
-fn validate_policy(spec: &At, errors: &mut FieldErrors) {
+/// Visits each `ipBlock` of a policy.
+fn each_block<'v>(spec: &At<'_, 'v>, mut visit: impl FnMut(&At<'_, 'v>)) {
+    for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
+        for rule in spec.at(direction).items() {
+            for peer in rule.at(peers).items().filter(|peer| peer.has("ipBlock")) {
+                visit(&peer.at("ipBlock"));
+            }
+        }
+    }
+}
+
+/// Visits each CIDR of a policy, including the exceptions.
+fn each_network<'v>(spec: &At<'_, 'v>, mut visit: impl FnMut(&At<'_, 'v>)) {
+    each_block(spec, |block| {
+        visit(&block.at("cidr"));
+        block.at("except").items().for_each(|except| visit(&except));
+    });
+}
+
+fn warnings(policy: &Value, _: Option<&Value>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    each_network(&At::root(policy).at("spec"), |network| {
+        warnings.extend(ip::network_warnings(network))
+    });
+    warnings
+}
+
+/// Validates a policy. The CIDRs in `known` were stored earlier, and stay valid.
+fn validate_policy(spec: &At, known: &HashSet<&str>, errors: &mut FieldErrors) {
     checks::label_selector(&spec.at("podSelector"), errors);
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         for rule in spec.at(direction).items() {
@@ -50,33 +85,24 @@ fn validate_policy(spec: &At, errors: &mut FieldErrors) {
                 validate_policy_port(&port, errors);
             }
             for peer in rule.at(peers).items() {
-                validate_policy_peer(&peer, errors);
+                validate_policy_peer(&peer, known, errors);
             }
         }
     }
     let types = spec.at("policyTypes");
     if types.len() > 2 {
-        return types.invalid(errors, "may not specify more than two policyTypes");
-    }
-    for kind in types.items() {
-        checks::one_of(&kind, errors, &["Ingress", "Egress"]);
-    }
-    require_cidrs(spec, errors);
-}
-
-/// Requires a `cidr` in each `ipBlock`. Compat: this error is reported after all others.
-fn require_cidrs(spec: &At, errors: &mut FieldErrors) {
-    for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
-        for rule in spec.at(direction).items() {
-            for peer in rule.at(peers).items().filter(|peer| peer.has("ipBlock")) {
-                checks::required(&peer.at("ipBlock.cidr"), errors);
-            }
+        types.invalid(errors, "may not specify more than two policyTypes");
+    } else {
+        for kind in types.items() {
+            checks::one_of(&kind, errors, &["Ingress", "Egress"]);
         }
     }
+    // Compat: this error is reported after all others.
+    each_block(spec, |block| _ = checks::required(&block.at("cidr"), errors));
 }
 
 fn validate_policy_port(port: &At, errors: &mut FieldErrors) {
-    checks::optional_one_of(&port.at("protocol"), errors, &["TCP", "UDP", "SCTP"]);
+    checks::one_of_if_set(&port.at("protocol"), errors, &["TCP", "UDP", "SCTP"]);
     let (first, last) = (port.at("port"), port.at("endPort"));
     if first.value.is_string() && last.is_set() {
         last.invalid(errors, "may not be specified when `port` is non-numeric");
@@ -97,35 +123,34 @@ fn validate_policy_port(port: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn validate_policy_peer(peer: &At, errors: &mut FieldErrors) {
+fn validate_policy_peer(peer: &At, known: &HashSet<&str>, errors: &mut FieldErrors) {
     let block = peer.at("ipBlock");
     for selector in ["podSelector", "namespaceSelector"] {
         checks::label_selector(&peer.at(selector), errors);
     }
-    let selectors = peer.has("podSelector") || peer.has("namespaceSelector");
-    if block.is_set() {
-        let network = block.at("cidr");
-        if !network.is_empty() {
-            ip::network(&network, errors);
-        }
-        // Compat: `except` is not validated if `cidr` is invalid.
-        let is_network = ip::parse_network(network.text()).is_some();
-        for except in block.at("except").items().filter(|_| is_network) {
-            ip::network(&except, errors);
-            let inside = match (ip::parse_network(network.text()), ip::parse_network(except.text()))
-            {
-                (Some(outer), Some(inner)) => ip::is_strictly_inside(inner, outer),
-                _ => true,
-            };
-            if !inside {
-                except.invalid(errors, "must be a strict subset of `cidr`");
-            }
-        }
+    if !block.at("cidr").is_empty() {
+        validate_block(&block, known, errors);
     }
-    match (block.is_set(), selectors) {
+    match (block.is_set(), peer.has("podSelector") || peer.has("namespaceSelector")) {
         (false, false) => peer.required(errors, "must specify a peer"),
         (true, true) => peer.forbidden(errors, "may not specify both ipBlock and another peer"),
         _ => {}
+    }
+}
+
+fn validate_block(block: &At, known: &HashSet<&str>, errors: &mut FieldErrors) {
+    let parse = |network: &At, errors: &mut FieldErrors| {
+        if !known.contains(network.text()) {
+            ip::unambiguous_network(network, errors);
+        }
+        ip::parse_network(network.text()).map(ip::unmap_network)
+    };
+    // Compat: `except` is not validated if `cidr` cannot be parsed.
+    let Some(outer) = parse(&block.at("cidr"), errors) else { return };
+    for except in block.at("except").items() {
+        if parse(&except, errors).is_some_and(|inner| !ip::is_strictly_inside(inner, outer)) {
+            except.invalid(errors, "must be a strict subset of `cidr`");
+        }
     }
 }
 

@@ -25,8 +25,7 @@ pub(crate) const KIND: Kind = Kind {
                 checks::immutable(&network, &before, errors);
             }
             if adds_family {
-                // Compat: kube-apiserver repeats the field's name in the path.
-                validate_networks(&now.reported_as("cidrs").with(now.value), errors);
+                validate_networks(&now, errors);
             }
         },
         ..GENERIC
@@ -46,12 +45,16 @@ fn validate_networks(list: &At, errors: &mut FieldErrors) {
         return list.invalid_as(errors, bad_value, "may only hold up to 2 values");
     }
     for network in list.items() {
-        ip::network(&network, errors);
+        if ip::unambiguous_network(&network, errors)
+            && let Some(canonical) = ip::respell_network(network.text())
+        {
+            network.invalid(errors, format!("must be in canonical form (\"{canonical}\")"));
+        }
     }
     let v4: Vec<bool> = list
         .items()
         .filter_map(|network| ip::parse_network(network.text()))
-        .map(|network| network.addr().is_ipv4())
+        .map(|network| network.addr().to_canonical().is_ipv4())
         .collect();
     if v4.len() == 2 && v4[0] == v4[1] {
         let message = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and \

@@ -1,24 +1,28 @@
 //! RuntimeClass: selects the container runtime that runs a pod's containers.
 
+use std::collections::HashSet;
+
 use api_base::status::FieldErrors;
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::text;
 use api_base::validation::at::At;
-use api_base::validation::checks;
 use api_base::validation::metadata::NameRule;
+use api_base::validation::{checks, go_value};
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
+use schema::Value;
 use serde_json::json;
 use values::formats;
 
-use crate::core::amounts;
 use crate::core::pod::scheduling;
+use crate::core::{amounts, node};
 
 /// The validation, storage rules and table columns of RuntimeClass.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         known_finalizers: false,
+        warnings,
         create: |class, errors| {
             // Compat: on create, kube-apiserver's generated rule for `handler` runs last and
             // measures length in bytes. The rule on update does not.
@@ -42,6 +46,14 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("node.k8s.io", "RuntimeClass")
 };
 
+fn warnings(class: &Value, _: Option<&Value>) -> Vec<String> {
+    let class = At::root(class);
+    let selector = class.at("scheduling.nodeSelector");
+    let messages =
+        selector.entries().filter_map(|(label, _)| node::deprecated_label_warning(label));
+    messages.map(|message| format!("scheduling.nodeSelector: {message}")).collect()
+}
+
 fn validate_runtime(class: &At, errors: &mut FieldErrors) {
     // Compat: the field path in these errors is `overhead.limits`, not `overhead.podFixed`.
     let overhead = class.reported_as("overhead.limits");
@@ -51,7 +63,14 @@ fn validate_runtime(class: &At, errors: &mut FieldErrors) {
         amounts::validate_resource_quantity(name, &amount, errors);
     }
     checks::labels(&class.at("scheduling.nodeSelector"), errors);
-    scheduling::validate_tolerations(&class.at("scheduling.tolerations"), errors);
+    let (tolerations, mut seen) = (class.at("scheduling.tolerations"), HashSet::new());
+    scheduling::validate_tolerations(&tolerations, errors);
+    for toleration in tolerations.items() {
+        if !seen.insert(["key", "operator", "value", "effect"].map(|it| toleration.text_of(it))) {
+            toleration
+                .duplicate_as(errors, go_value::format(toleration.value, "core/v1.Toleration"));
+        }
+    }
 }
 
 const COLUMNS: Printer = Printer::of(&[

@@ -67,7 +67,7 @@ fn validate_priority(class: &At, errors: &mut FieldErrors) {
         value.forbidden(errors, format!("{message} {PRIORITY_MAX}"));
     }
     let policy = class.at("preemptionPolicy");
-    checks::optional_one_of(&policy, errors, &["PreemptLowerPriority", "Never"]);
+    checks::required_one_of(&policy, errors, &["PreemptLowerPriority", "Never"]);
 }
 
 fn system_class_error(value: i64, expected: i64, class: &At) -> Option<String> {

@@ -19,6 +19,7 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: default_driver,
+        warnings,
         create: |it, errors| validate_driver(&it.at("spec"), errors),
         update: |new, old, errors| {
             let (spec, was) = (new.at("spec"), old.at("spec"));
@@ -62,18 +63,29 @@ fn default_driver(driver: &mut Value) {
     }
 }
 
+fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
+    const MESSAGE: &str = "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI \
+        driver, set to true to prevent possible logging of tokens in volume attributes";
+    let tokens = items(new, "spec.tokenRequests");
+    let has_new_tokens =
+        !tokens.is_empty() && old.is_none_or(|old| items(old, "spec.tokenRequests") != tokens);
+    let is_unset = at(new, "spec.serviceAccountTokenInSecrets").is_null();
+    (has_new_tokens && is_unset).then(|| MESSAGE.to_owned()).into_iter().collect()
+}
+
 fn validate_driver(spec: &At, errors: &mut FieldErrors) {
     let policies = ["File", "None", "ReadWriteOnceWithFSType"];
-    checks::optional_one_of(&spec.at("fsGroupPolicy"), errors, &policies);
+    checks::one_of_if_set(&spec.at("fsGroupPolicy"), errors, &policies);
     let tokens = spec.at("tokenRequests");
     let mut audiences = HashSet::new();
     for token in tokens.items() {
         let (audience, seconds) = (token.at("audience"), token.at("expirationSeconds"));
         if !audiences.insert(audience.text()) {
             audience.duplicate_as(errors, audience.text());
-        }
-        if seconds.is_set() && seconds.int() < 600 {
+        } else if seconds.is_set() && seconds.int() < 600 {
             seconds.invalid(errors, "may not specify a duration less than 10 minutes");
+        } else if seconds.int() > 1 << 32 {
+            seconds.invalid(errors, "may not specify a duration larger than 2^32 seconds");
         }
     }
     let modes = spec.at("volumeLifecycleModes");
@@ -84,6 +96,11 @@ fn validate_driver(spec: &At, errors: &mut FieldErrors) {
     let period = spec.at("nodeAllocatableUpdatePeriodSeconds");
     if period.is_set() && period.int() < 10 {
         period.invalid(errors, "must be greater than or equal to 10 seconds");
+    }
+    let in_secrets = spec.at("serviceAccountTokenInSecrets");
+    if in_secrets.is_set() && tokens.is_empty() {
+        let message = "serviceAccountTokenInSecrets is set but no tokenRequests are specified";
+        in_secrets.invalid(errors, message);
     }
 }
 

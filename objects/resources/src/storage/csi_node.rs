@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
-use api_base::status::{BadValue, FieldErrors};
+use api_base::status::FieldErrors;
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::count;
 use api_base::validation::at::At;
-use api_base::validation::checks;
 use api_base::validation::metadata::NameRule;
+use api_base::validation::{checks, edit, go_value};
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::{ResourceRule, StatusMetadata};
 use serde_json::json;
@@ -19,6 +19,9 @@ use crate::core::volumes;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
+        drop_disabled_fields: |new, old| {
+            edit::drop_disabled(new, old, "status", &["storageHealth"])
+        },
         create: |node, errors| validate_drivers(&node.at("spec.drivers"), errors),
         update: validate_node_update,
         ..GENERIC
@@ -44,7 +47,7 @@ fn validate_drivers(list: &At, errors: &mut FieldErrors) {
         let count = driver.at("allocatable.count");
         checks::non_negative(&count, errors);
         if !names.insert(name.text()) {
-            name.duplicate(errors);
+            name.duplicate_as(errors, name.text());
         }
         validate_topology_keys(&driver, errors);
     }
@@ -78,15 +81,13 @@ fn validate_node_update(new: &At, old: &At, errors: &mut FieldErrors) {
         };
         let fixed = ["nodeID", "topologyKeys"];
         if fixed.iter().any(|field| now.at(field).value != before.at(field).value) {
-            let field = |name: &'static str| now.at(name).value.to_string();
-            let bad_value = format!(
-                "{{\"Name\":{},\"NodeID\":{},\"TopologyKeys\":{},\"Allocatable\":{}}}",
-                field("name"),
-                field("nodeID"),
-                field("topologyKeys"),
-                field("allocatable"),
+            let mut driver = now.value.clone();
+            edit::remove(&mut driver, "allocatable");
+            list.invalid_as(
+                errors,
+                go_value::format(&driver, "storage/v1.CSINodeDriver"),
+                checks::IMMUTABLE,
             );
-            list.invalid_as(errors, BadValue::Raw(bad_value), checks::IMMUTABLE);
         }
     }
 }

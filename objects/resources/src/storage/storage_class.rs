@@ -11,9 +11,11 @@ use api_base::validation::edit::fill;
 use api_base::validation::metadata::NameRule;
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
+use schema::Value;
 use serde_json::json;
 use values::formats;
 
+use crate::core::node;
 use crate::default_class;
 
 /// The defaults, validation, storage rules and table columns of StorageClass.
@@ -24,6 +26,7 @@ pub(crate) const KIND: Kind = Kind {
             fill(object, "reclaimPolicy", "Delete");
             fill(object, "volumeBindingMode", "Immediate");
         },
+        warnings,
         create: |class, errors| {
             validate_storage(class, errors);
             checks::required(&class.at("provisioner"), errors);
@@ -42,14 +45,30 @@ pub(crate) const KIND: Kind = Kind {
     ..Kind::of("storage.k8s.io", "StorageClass")
 };
 
-fn validate_storage(class: &At, errors: &mut FieldErrors) {
-    let provisioner = class.at("provisioner");
+fn warnings(class: &Value, _: Option<&Value>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for term in At::root(class).at("allowedTopologies").items() {
+        for expression in term.at("matchLabelExpressions").items() {
+            let key = expression.at("key");
+            let message = node::deprecated_label_warning(key.text());
+            warnings.extend(message.map(|message| format!("{}: {message}", key.path())));
+        }
+    }
+    warnings
+}
+
+/// Validates the name of a provisioner or driver, unless it is empty.
+pub(super) fn validate_provisioner(provisioner: &At, errors: &mut FieldErrors) {
     let lower = provisioner.text().to_lowercase();
     if !lower.is_empty() {
         for fault in formats::qualified_name(&lower) {
             provisioner.invalid_as(errors, lower.as_str(), fault);
         }
     }
+}
+
+fn validate_storage(class: &At, errors: &mut FieldErrors) {
+    validate_provisioner(&class.at("provisioner"), errors);
     validate_parameters(&class.at("parameters"), errors);
     checks::optional_one_of(&class.at("reclaimPolicy"), errors, &["Delete", "Retain"]);
     let binding = class.at("volumeBindingMode");
@@ -64,7 +83,7 @@ const PARAMETERS_BYTES_MAX: usize = 256 * 1024;
 
 const PARAMETERS_MAX: usize = 512;
 
-fn validate_parameters(map: &At, errors: &mut FieldErrors) {
+pub(super) fn validate_parameters(map: &At, errors: &mut FieldErrors) {
     if map.len() > PARAMETERS_MAX {
         map.too_long(errors, PARAMETERS_MAX);
         return;

@@ -4,7 +4,7 @@ use api_base::status::FieldErrors;
 use api_base::tables::columns::{Column, NAME, Printer};
 use api_base::tables::read::{at, items, text};
 use api_base::validation::at::At;
-use api_base::validation::checks;
+use api_base::validation::{checks, go_value};
 use registry::kind::{Hooks, Kind, NAMED};
 use registry::rules::{ResourceRule, StatusMetadata};
 use serde_json::json;
@@ -59,19 +59,24 @@ fn validate_status_update(new: &At, old: &At, errors: &mut FieldErrors) {
         conditions.items().any(|it| it.text_of("type") == wanted && it.text_of("status") == "True")
     };
     let (revision, conditions) = (new.at("status.resourceVersion"), new.at("status.conditions"));
+    let text = revision.text();
+    if text.starts_with('0') || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        revision.invalid(errors, format!("resource version is not well formed: {text}"));
+    }
+    let formatted = || go_value::format(conditions.value, "meta/v1.Condition");
     api_base::validation::conditions::conditions(&conditions, errors);
     let before = old.text_of("status.resourceVersion");
     if !before.is_empty() && before != revision.text() {
-        revision.invalid(errors, checks::IMMUTABLE);
+        revision.invalid_as(errors, text, checks::IMMUTABLE);
     }
     if is(new, "Succeeded") && is(new, "Failed") {
         let message = "Both success and failed conditions cannot be true at the same time";
-        conditions.invalid(errors, message);
+        conditions.invalid_as(errors, formatted(), message);
     }
     for (condition, name) in [("Succeeded", "Success"), ("Failed", "Failed")] {
         if is(old, condition) && !is(new, condition) {
             let message = format!("{name} condition cannot be set to false once it is true");
-            conditions.invalid(errors, message);
+            conditions.invalid_as(errors, formatted(), message);
         }
     }
 }

@@ -9,6 +9,7 @@ use api_base::status::FieldErrors;
 use api_base::validation::at::At;
 use api_base::validation::checks;
 use api_base::validation::edit::{self, ensure_object, fill, set};
+use api_base::validation::go_value;
 use api_base::validation::metadata::NameRule;
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::{DefaultPropagation, Generation, ResourceRule};
@@ -20,6 +21,7 @@ use values::selector::LabelSelector;
 
 use self::columns::COLUMNS;
 use self::status::holds;
+use crate::apps::workload;
 use crate::core::pod;
 
 /// The definition of the Job kind.
@@ -30,7 +32,17 @@ pub(crate) const KIND: Kind = Kind {
         prepare_create,
         prepare_update: |new, _| default_labels_from_template(new),
         prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        warnings: |new, old| pod::named_template_warnings(new, old, "spec.template"),
+        drop_disabled_fields: |new, old| {
+            edit::drop_disabled(new, old, "spec", &["scheduling"]);
+            pod::drop_disabled_workload_fields(new, old);
+        },
+        warnings: |new, old| {
+            let mut warnings = workload::warnings(new, old);
+            if workload::is_new_generation(new, old) {
+                warnings.extend(warn_size(&At::root(new).at("spec")));
+            }
+            warnings
+        },
         create: validate_create,
         update: validate_update,
         status: status::validate,
@@ -118,6 +130,17 @@ fn prepare_create(object: &mut Value) {
     }
 }
 
+/// Returns the warning for an indexed Job whose status may become too large.
+pub(super) fn warn_size(spec: &At) -> Option<String> {
+    const MESSAGE: &str = "In Indexed Jobs with a number of completions higher than 10^5 and a \
+        parallelism higher than 10^4, Kubernetes might not be able to track completedIndexes when \
+        a big number of indexes fail";
+    let is_large = spec.text_of("completionMode") == "Indexed"
+        && spec.at("completions").int() > 100_000
+        && spec.at("parallelism").int() > 10_000;
+    is_large.then(|| format!("{}: {MESSAGE}", spec.path()))
+}
+
 fn validate_create(object: &At, errors: &mut FieldErrors) {
     let spec = object.at("spec");
     validate_generated_selector(object, errors);
@@ -150,7 +173,11 @@ fn validate_generated_selector(object: &At, errors: &mut FieldErrors) {
     });
     let parsed = LabelSelector::from_object(selector.value);
     if parsed.is_ok_and(|parsed| !parsed.matches(&expected)) {
-        selector.invalid(errors, "`selector` not auto-generated");
+        selector.invalid_as(
+            errors,
+            checks::format_selector(&selector),
+            "`selector` not auto-generated",
+        );
     }
 }
 
@@ -205,25 +232,17 @@ pub(super) fn validate_spec(spec: &At, errors: &mut FieldErrors) {
     policies::validate_success_policy(spec, errors);
     let replacement = spec.at("podReplacementPolicy");
     if spec.has("podFailurePolicy") {
-        checks::optional_one_of(&replacement, errors, &["Failed"]);
+        checks::one_of_if_set(&replacement, errors, &["Failed"]);
     } else {
-        checks::optional_one_of(&replacement, errors, &["Failed", "TerminatingOrFailed"]);
+        checks::one_of_if_set(&replacement, errors, &["Failed", "TerminatingOrFailed"]);
     }
     pod::validate_template(&spec.at("template"), errors);
     validate_restart_policy(spec, errors);
 }
 
 fn validate_managed_by(at: &At, errors: &mut FieldErrors) {
-    if !at.is_set() || !checks::required(at, errors) {
-        return;
-    }
-    match at.text().split_once('/') {
-        Some((host, path)) if !host.is_empty() && !path.is_empty() => {
-            for fault in formats::dns_subdomain(host) {
-                at.invalid_as(errors, host, fault);
-            }
-        }
-        _ => at.invalid(errors, "must be a domain-prefixed path (such as \"acme.io/foo\")"),
+    if at.is_set() {
+        checks::domain_prefixed_path(at, errors);
     }
     if at.text().len() > 63 {
         at.too_long(errors, 63);
@@ -233,11 +252,11 @@ fn validate_managed_by(at: &At, errors: &mut FieldErrors) {
 fn validate_completion_mode(spec: &At, errors: &mut FieldErrors) {
     const PARALLEL_MAX: i64 = 100_000;
     let (mode, completions) = (spec.at("completionMode"), spec.at("completions"));
-    checks::optional_one_of(&mode, errors, &["NonIndexed", "Indexed"]);
+    checks::one_of_if_set(&mode, errors, &["NonIndexed", "Indexed"]);
     let (parallelism, failed) = (spec.at("parallelism"), spec.at("maxFailedIndexes"));
     if mode.text() != "Indexed" {
         // Compat: these errors are not reported if the completion mode is unknown.
-        let is_non_indexed = matches!(mode.text(), "" | "NonIndexed");
+        let is_non_indexed = !mode.is_set() || mode.text() == "NonIndexed";
         for field in ["backoffLimitPerIndex", "maxFailedIndexes"] {
             if is_non_indexed && spec.has(field) {
                 spec.at(field).invalid(errors, "requires indexed completion mode");
@@ -293,27 +312,30 @@ fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     let (spec, old_spec) = (new.at("spec"), old.at("spec"));
     validate_spec_with_selector(&spec, errors);
     validate_completions_update(&spec, &old_spec, errors);
-    checks::immutable(&spec.at("selector"), &old_spec.at("selector"), errors);
+    workload::validate_selector_update(new, old, errors);
     validate_template_update(&spec, &old_spec, old, errors);
-    for field in
-        ["completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"]
-    {
+    for (field, type_name) in [
+        ("podFailurePolicy", "batch/v1.PodFailurePolicy"),
+        ("successPolicy", "batch/v1.SuccessPolicy"),
+    ] {
+        go_value::immutable(&spec.at(field), &old_spec.at(field), type_name, errors);
+    }
+    for field in ["completionMode", "backoffLimitPerIndex", "managedBy"] {
         checks::immutable(&spec.at(field), &old_spec.at(field), errors);
     }
     validate_indexed_pod_names(new, errors);
 }
 
-/// Validates a change of `validate_completions_update`. Only an indexed Job may change the field,
-/// and only if the new value equals `parallelism`.
+/// Validates a change of `completions`. Only an indexed Job may change the field, and only if
+/// the new value equals `parallelism`.
 fn validate_completions_update(spec: &At, old_spec: &At, errors: &mut FieldErrors) {
     let (new, old) = (spec.at("completions"), old_spec.at("completions"));
     if new.value == old.value {
         return;
     }
-    let elastic = new.is_set() && old.is_set() && spec.text_of("completionMode") == "Indexed";
-    if !elastic {
+    if spec.text_of("completionMode") != "Indexed" {
         new.invalid(errors, checks::IMMUTABLE);
-    } else if new.int() != spec.at("parallelism").int() {
+    } else if new.is_set() && new.int() != spec.at("parallelism").int() {
         let message =
             format!("can only be modified in tandem with {}", spec.at("parallelism").path());
         new.invalid(errors, message);

@@ -6,6 +6,7 @@ use api_base::status::{BadValue, FieldErrors};
 use api_base::validation::at::At;
 use api_base::validation::checks;
 use api_base::validation::edit::{each, fill_zero};
+use api_base::validation::go_value;
 use schema::Value;
 use values::formats;
 
@@ -115,7 +116,7 @@ pub(super) fn validate_success_policy(spec: &At, errors: &mut FieldErrors) {
         return;
     }
     if spec.text_of("completionMode") != "Indexed" {
-        let formatted = BadValue::Raw(format_success_policy(&policy));
+        let formatted = go_value::format(policy.value, "batch/v1.SuccessPolicy");
         return policy.invalid_as(errors, formatted, "requires indexed completion mode");
     }
     let rules = policy.at("rules");
@@ -161,17 +162,4 @@ fn validate_success_rule(rule: &At, completions: i64, errors: &mut FieldErrors) 
         let of = "the number of indexes in the specified succeededIndexes field";
         count.invalid(errors, format!("{must} {total} ({of})"));
     }
-}
-
-/// Formats a success policy for an error message. Compat: the output uses Go's field names.
-fn format_success_policy(policy: &At) -> String {
-    let rules: Vec<String> = policy
-        .at("rules")
-        .items()
-        .map(|rule| {
-            let (indexes, count) = (rule.at("succeededIndexes").value, rule.at("succeededCount"));
-            format!("{{\"SucceededIndexes\":{indexes},\"SucceededCount\":{}}}", count.value)
-        })
-        .collect();
-    format!("{{\"Rules\":[{}]}}", rules.join(","))
 }

@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use api_base::status::{BadValue, FieldErrors};
 use api_base::validation::at::At;
 use api_base::validation::checks;
+use api_base::validation::go_value;
 
 /// Validates an update of a Job's status.
 pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
@@ -146,7 +147,8 @@ impl StatusChange<'_, '_> {
         let uncounted = self.status.at("uncountedTerminatedPods");
         let left = uncounted.at("failed").len() + uncounted.at("succeeded").len();
         if left > 0 && self.finished_or_field_changed("uncountedTerminatedPods") {
-            uncounted.invalid(errors, "must be empty for finished job");
+            let bad_value = go_value::format(uncounted.value, "batch/v1.UncountedTerminatedPods");
+            uncounted.invalid_as(errors, bad_value, "must be empty for finished job");
         }
     }
 
@@ -188,16 +190,7 @@ impl StatusChange<'_, '_> {
         {
             return;
         }
-        // Parse errors are reported above.
-        let ranges = |list: &At| parse_index_ranges(list.text(), total.int()).unwrap_or_default();
-        let (done, failed_ranges) = (ranges(&done), ranges(&failed));
-        let shared = done.iter().find_map(|(first, last)| {
-            // The ranges are sorted in ascending order, so a binary search is possible.
-            let (from, _) =
-                failed_ranges.get(failed_ranges.partition_point(|(_, to)| to < first))?;
-            (from <= last).then(|| first.max(from))
-        });
-        if let Some(index) = shared {
+        if let Some(index) = find_shared_index(done.text(), failed.text(), total.int()) {
             let message = format!("failedIndexes and completedIndexes overlap at index: {index}");
             failed.invalid(errors, message);
         }
@@ -259,7 +252,10 @@ impl StatusChange<'_, '_> {
             checks::immutable(&end, &self.old_status.at("completionTime"), errors);
         }
         let start = self.status.at("startTime");
-        let resumed = holds(&self.old_status, "Suspended") && !self.has_condition("Suspended");
+        let is_resumed =
+            |it: At| it.text_of("type") == "Suspended" && it.text_of("status") == "False";
+        let resumed = holds(&self.old_status, "Suspended")
+            && self.status.at("conditions").items().any(is_resumed);
         let suspended = job.at("spec.suspend").flag();
         if self.old_status.has("startTime")
             && self.changed(&["startTime"])
@@ -275,6 +271,14 @@ impl StatusChange<'_, '_> {
                 errors,
                 "cannot disable the SuccessCriteriaMet=True condition",
             );
+        }
+        if holds(&self.old_status, "Complete")
+            && self.has_condition("SuccessCriteriaMet")
+            && self.changed(&["SuccessCriteriaMet"])
+        {
+            let message =
+                "cannot set SuccessCriteriaMet=True for Job already has Complete=true conditions";
+            self.report_invalid_conditions(errors, message);
         }
     }
 }
@@ -301,25 +305,48 @@ pub(super) fn parse_index_ranges(
     text: &str,
     total: i64,
 ) -> Result<Vec<(i64, i64)>, InvalidIndexes> {
-    let number = |part: &str| {
+    let mut ranges: Vec<(i64, i64)> = Vec::new();
+    for interval in text.split(',').filter(|_| !text.is_empty()) {
+        let (current, last) = parse_interval(interval, total)?;
+        if let Some(&(_, previous)) = ranges.last().filter(|(_, previous)| *previous >= current) {
+            return Err(InvalidIndexes::Order { previous, current });
+        }
+        ranges.push((current, last));
+    }
+    Ok(ranges)
+}
+
+fn parse_interval(interval: &str, total: i64) -> Result<(i64, i64), InvalidIndexes> {
+    let parse = |part: &str| {
         let number: i64 = part.parse().map_err(|_| InvalidIndexes::NotANumber(part.to_owned()))?;
         if number < total { Ok(number) } else { Err(InvalidIndexes::TooLarge(part.to_owned())) }
     };
-    let mut last: Option<i64> = None;
-    let mut ranges = Vec::new();
-    for interval in text.split(',').filter(|_| !text.is_empty()) {
-        let parts: Vec<&str> = interval.split('-').collect();
-        if parts.len() > 2 {
-            return Err(InvalidIndexes::Interval(interval.to_owned()));
-        }
-        for part in &parts {
-            let number = number(part)?;
-            if let Some(last) = last.filter(|last| *last >= number) {
-                return Err(InvalidIndexes::Order { previous: last, current: number });
+    match interval.split_once('-') {
+        None => parse(interval).map(|index| (index, index)),
+        Some((_, last)) if last.contains('-') => Err(InvalidIndexes::Interval(interval.to_owned())),
+        Some((first, last)) => match (parse(first)?, parse(last)?) {
+            (previous, current) if previous >= current => {
+                Err(InvalidIndexes::Order { previous, current })
             }
-            last = Some(number);
-        }
-        ranges.push((number(parts[0])?, last.unwrap_or_default()));
+            range => Ok(range),
+        },
     }
-    Ok(ranges)
+}
+
+/// Returns the first index that two ascending lists share. Skips the intervals that are invalid.
+fn find_shared_index(left: &str, right: &str, total: i64) -> Option<i64> {
+    let parse = |interval| parse_interval(interval, total).ok();
+    let [mut left, mut right] =
+        [left, right].map(|list| list.split(',').filter_map(parse).peekable());
+    loop {
+        let (a, b) = (*left.peek()?, *right.peek()?);
+        if a.0 <= b.1 && b.0 <= a.1 {
+            return Some(a.0.max(b.0));
+        }
+        if a.0 <= b.0 {
+            left.next();
+        } else {
+            right.next();
+        }
+    }
 }
