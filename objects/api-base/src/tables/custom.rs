@@ -20,20 +20,18 @@ pub struct CustomColumn {
 }
 
 impl CustomColumn {
-    /// Parses the printer columns of a CRD version. Compat: if any path is invalid, the resource
-    /// gets the default columns, as if it defined none.
+    /// Parses the printer columns of a CRD version. Compat: the columns end before the first
+    /// column whose path is invalid.
     #[must_use]
     pub fn all_of(columns: &[Value]) -> Vec<Self> {
-        let read: Option<Vec<Self>> = columns.iter().map(Self::read).collect();
-        read.filter(|read| !read.is_empty()).unwrap_or_else(|| {
-            let age = json!({
-                "name": "Age",
-                "type": "date",
-                "description": "When the object was created, by the server's clock.",
-                "jsonPath": ".metadata.creationTimestamp",
-            });
-            Self::read(&age).into_iter().collect()
-        })
+        let age = [json!({
+            "name": "Age",
+            "type": "date",
+            "description": "When the object was created, by the server's clock.",
+            "jsonPath": ".metadata.creationTimestamp",
+        })];
+        let columns = if columns.is_empty() { &age } else { columns };
+        columns.iter().map_while(Self::read).collect()
     }
 
     fn read(column: &Value) -> Option<Self> {
@@ -91,8 +89,24 @@ fn whole(value: &Value) -> Value {
 /// Formats a value as kubectl's templates print it.
 fn format_value(value: &Value) -> String {
     match value {
-        Value::String(text) => text.clone(),
-        Value::Null => "<nil>".to_owned(),
-        other => other.to_string(),
+        Value::Null => "<no value>".to_owned(),
+        Value::Array(_) | Value::Object(_) => crate::status::json_html(value),
+        scalar => schema::patch::go_text(scalar),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cells_are_printed_as_go_does_up_to_the_first_invalid_path() {
+        let paths = [".none", ".null", ".large", ".map", ".a[", ".map"];
+        let columns =
+            CustomColumn::all_of(&paths.map(|it| json!({"type": "string", "jsonPath": it})));
+        let object = json!({"null": null, "large": 2_000_000.5, "map": {"a": "<"}});
+        let cells: Value =
+            columns.iter().map(|it| it.cell(&object, Timestamp::UNIX_EPOCH)).collect();
+        assert_eq!(cells, json!([null, "<no value>", "2.0000005e+06", r#"{"a":"\u003c"}"#]));
     }
 }

@@ -1,10 +1,14 @@
 //! JSONPath expressions, as the printer columns of custom resources use them:
 //! `.spec.parts[0].name`, `.status.conditions[?(@.type=="Ready")].status`.
 //!
-//! *Source*: client-go's `util/jsonpath`, without templates. Invariant: each step of a search
-//! visits each value of the object at most once.
+//! *Source*: client-go's `util/jsonpath`. Invariant: a search ends after [`VISITS_MAX`] values,
+//! although unions and `..` can multiply the values that a path selects.
+
+mod parse;
 
 use schema::Value;
+
+const VISITS_MAX: usize = 1 << 20;
 
 /// A parsed JSONPath expression.
 #[derive(Clone, Debug, PartialEq)]
@@ -14,182 +18,192 @@ pub(crate) struct JsonPath(Vec<JsonPathStep>);
 enum JsonPathStep {
     /// Selects a field of an object by name.
     Field(String),
-    /// Selects a list element by index. A negative index counts from the end.
-    Index(i64),
-    /// Selects all elements or fields of the current value (`*`).
+    Slice(Slice),
+    /// Selects all elements or fields of the current value (`.*`).
     All,
-    /// Selects the current value and all its descendants (`..`).
+    /// Selects the current value and its descendants, if they are not empty (`..`).
     Below,
-    /// Selects the list elements that match a condition.
-    Filter { path: JsonPath, operator: Operator, value: Value },
+    /// Selects the values of each of several paths (`[0,2]`).
+    Union(Vec<Vec<JsonPathStep>>),
+    Filter(Filter),
+    Literal(Value),
+    /// The keyword `range`, which passes the selected values on.
+    Range,
+    /// A word without quotes, which parses but fails the search.
+    UnknownWord,
 }
 
+/// Selects elements of a list. A negative index counts from the end.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Operator {
-    Exists,
-    Equal,
-    Unequal,
-    Less,
-    Greater,
-    LessOrEqual,
-    GreaterOrEqual,
+struct Slice {
+    start: i64,
+    /// The index after the last element, or `None` for the end of the list.
+    end: Option<i64>,
+    step: i64,
 }
 
-const OPERATORS: [(&str, Operator); 6] = [
-    ("==", Operator::Equal),
-    ("!=", Operator::Unequal),
-    ("<=", Operator::LessOrEqual),
-    (">=", Operator::GreaterOrEqual),
-    ("<", Operator::Less),
-    (">", Operator::Greater),
-];
+/// Selects the list elements that match a condition.
+#[derive(Clone, Debug, PartialEq)]
+struct Filter {
+    left: Vec<JsonPathStep>,
+    /// The comparison, or "" if `left` only has to exist.
+    operator: String,
+    right: Vec<JsonPathStep>,
+}
 
 impl JsonPath {
     /// Parses a JSONPath expression. Returns `None` if it is invalid.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let mut steps = Vec::new();
-        let mut rest = text.trim();
-        while !rest.is_empty() {
-            let step;
-            (step, rest) = match rest.as_bytes()[0] {
-                b'.' if rest.starts_with("..") => (Some(JsonPathStep::Below), &rest[1..]),
-                b'.' => field(&rest[1..]),
-                b'[' => {
-                    let end = find_closing_bracket(rest)?;
-                    (Some(bracket(&rest[1..end])?), &rest[end + 1..])
+        parse::parse_expression(text, 0).map(Self)
+    }
+
+    /// Returns the first value that the path selects in `object`. Compat: there is no result if the
+    /// search fails anywhere, for example at an index that is out of range.
+    pub(crate) fn first<'a>(&'a self, object: &'a Value) -> Option<&'a Value> {
+        let mut search = Search { visits: 0 };
+        let found = search.follow(&self.0, vec![object])?;
+        found.first().copied().filter(|_| search.visits <= VISITS_MAX)
+    }
+}
+
+/// One search in an object. Its methods return `None` if the search fails.
+struct Search {
+    visits: usize,
+}
+
+impl Search {
+    fn follow<'a>(
+        &mut self,
+        steps: &'a [JsonPathStep],
+        mut values: Vec<&'a Value>,
+    ) -> Option<Vec<&'a Value>> {
+        for step in steps {
+            let mut found = Vec::new();
+            self.count_visits(values.len() + 1)?;
+            match step {
+                JsonPathStep::Field(name) => {
+                    found.extend(values.iter().filter_map(|v| v.get(name)))
                 }
-                _ => return None,
-            };
-            steps.extend(step);
-        }
-        Some(Self(steps))
-    }
-
-    /// Returns the first value that the path selects in `object`.
-    pub(crate) fn first<'a>(&self, object: &'a Value) -> Option<&'a Value> {
-        self.all(object).into_iter().next()
-    }
-
-    fn all<'a>(&self, object: &'a Value) -> Vec<&'a Value> {
-        self.0.iter().fold(vec![object], |found, step| {
-            found.into_iter().flat_map(|value| step.take(value)).collect()
-        })
-    }
-}
-
-/// Parses a field name up to the next step. A path may end in a dot.
-fn field(rest: &str) -> (Option<JsonPathStep>, &str) {
-    let mut is_escaped = false;
-    let end = rest.find(|c| {
-        let ends = !is_escaped && (c == '.' || c == '[');
-        is_escaped = c == '\\' && !is_escaped;
-        ends
-    });
-    let (name, rest) = rest.split_at(end.unwrap_or(rest.len()));
-    let step = match name {
-        "" => None,
-        "*" => Some(JsonPathStep::All),
-        name => Some(JsonPathStep::Field(name.replace('\\', ""))),
-    };
-    (step, rest)
-}
-
-/// Returns the position of the bracket that closes the leading bracket, skipping quoted text.
-fn find_closing_bracket(text: &str) -> Option<usize> {
-    let (mut depth, mut quote) = (0, None);
-    for (at, c) in text.char_indices() {
-        match (quote, c) {
-            (Some(open), _) => quote = quote.filter(|_| c != open),
-            (None, '\'' | '"') => quote = Some(c),
-            (None, '[') => depth += 1,
-            (None, ']') if depth == 1 => return Some(at),
-            (None, ']') => depth -= 1,
-            _ => {}
-        }
-    }
-    None
-}
-
-fn bracket(inner: &str) -> Option<JsonPathStep> {
-    let inner = inner.trim();
-    if inner == "*" {
-        return Some(JsonPathStep::All);
-    }
-    if let Ok(index) = inner.parse() {
-        return Some(JsonPathStep::Index(index));
-    }
-    if let Some(name) = unquote(inner) {
-        return Some(JsonPathStep::Field(name.to_owned()));
-    }
-    let condition = inner.strip_prefix("?(")?.strip_suffix(')')?.trim().strip_prefix('@')?;
-    let found = OPERATORS.iter().filter_map(|(word, it)| Some((condition.find(word)?, word, it)));
-    let Some((at, word, operator)) =
-        found.min_by_key(|(at, word, _)| (*at, usize::MAX - word.len()))
-    else {
-        let path = JsonPath::parse(condition)?;
-        return Some(JsonPathStep::Filter { path, operator: Operator::Exists, value: Value::Null });
-    };
-    let right = condition[at + word.len()..].trim();
-    let value = match unquote(right) {
-        Some(text) => text.into(),
-        None => serde_json::from_str(right).ok()?,
-    };
-    let path = JsonPath::parse(&condition[..at])?;
-    Some(JsonPathStep::Filter { path, operator: *operator, value })
-}
-
-fn unquote(text: &str) -> Option<&str> {
-    let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
-    inside('\'').or_else(|| inside('"'))
-}
-
-impl JsonPathStep {
-    fn take<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
-        let list = value.as_array().map_or(&[][..], Vec::as_slice);
-        let members = || value.as_object().into_iter().flat_map(|map| map.values());
-        match self {
-            Self::Field(name) => value.get(name).into_iter().collect(),
-            Self::Index(index) => {
-                let at = if *index < 0 { *index + list.len() as i64 } else { *index };
-                usize::try_from(at).ok().and_then(|at| list.get(at)).into_iter().collect()
-            }
-            Self::All => list.iter().chain(members()).collect(),
-            Self::Below => {
-                let mut found = vec![value];
-                let mut next = 0;
-                while let Some(value) = found.get(next).copied() {
-                    found.extend(value.as_array().into_iter().flatten());
-                    found.extend(value.as_object().into_iter().flat_map(|map| map.values()));
-                    next += 1;
+                JsonPathStep::Slice(slice) => self.take_slices(*slice, &values, &mut found)?,
+                JsonPathStep::All => {
+                    for value in values {
+                        self.count_visits(list_children(value).count())?;
+                        found.extend(list_children(value));
+                    }
                 }
-                found
+                JsonPathStep::Below => found = self.descend(values)?,
+                JsonPathStep::Union(paths) => {
+                    for path in paths {
+                        found.extend(self.follow(path, values.clone())?);
+                    }
+                }
+                JsonPathStep::Filter(filter) => {
+                    for value in values {
+                        for item in value.as_array()? {
+                            found.extend(self.test(filter, item)?.then_some(item));
+                        }
+                    }
+                }
+                JsonPathStep::Literal(text @ Value::String(_)) => found.push(text),
+                JsonPathStep::Literal(value) => found.resize(values.len(), value),
+                JsonPathStep::Range => found = values,
+                JsonPathStep::UnknownWord => return None,
             }
-            Self::Filter { path, operator, value } => {
-                let fits = |item: &&Value| operator.holds(path.first(item), value);
-                list.iter().filter(fits).collect()
+            values = found;
+        }
+        Some(values)
+    }
+
+    fn count_visits(&mut self, count: usize) -> Option<()> {
+        self.visits = self.visits.saturating_add(count);
+        (self.visits <= VISITS_MAX).then_some(())
+    }
+
+    fn take_slices<'a>(
+        &mut self,
+        slice: Slice,
+        lists: &[&'a Value],
+        found: &mut Vec<&'a Value>,
+    ) -> Option<()> {
+        for list in lists.iter().filter(|list| !list.is_null()) {
+            let list = list.as_array()?;
+            let length = i64::try_from(list.len()).ok()?;
+            let resolve = |index: i64| if index < 0 { index + length } else { index };
+            let (start, end) = (resolve(slice.start), slice.end.map_or(length, resolve));
+            if start == end {
+                // Compat: an empty slice also skips the lists that follow.
+                break;
             }
+            let items = list.get(usize::try_from(start).ok()?..usize::try_from(end).ok()?)?;
+            self.count_visits(items.len())?;
+            let step = usize::try_from(slice.step).ok().filter(|step| *step > 0)?;
+            found.extend(items.iter().step_by(step));
+        }
+        Some(())
+    }
+
+    /// Returns the values and their descendants that are not empty, each before its children.
+    fn descend<'a>(&mut self, mut waiting: Vec<&'a Value>) -> Option<Vec<&'a Value>> {
+        let mut found = Vec::new();
+        waiting.reverse();
+        while let Some(value) = waiting.pop() {
+            let children = list_children(value).count();
+            self.count_visits(children)?;
+            if children > 0 || value.as_str().is_some_and(|text| !text.is_empty()) {
+                found.push(value);
+            }
+            waiting.extend(list_children(value).rev());
+        }
+        Some(found)
+    }
+
+    /// Returns whether a list element matches a filter.
+    fn test(&mut self, filter: &Filter, item: &Value) -> Option<bool> {
+        self.count_visits(1)?;
+        let left = self.follow(&filter.left, vec![item]);
+        if filter.operator.is_empty() {
+            // Compat: a path that fails counts as existing.
+            return Some(left.is_none_or(|left| !left.is_empty()));
+        }
+        let left = left?;
+        if left.is_empty() {
+            return Some(false);
+        }
+        match (left.as_slice(), self.follow(&filter.right, vec![item])?.as_slice()) {
+            ([_], []) => Some(false),
+            ([left], [right]) => {
+                // Comparing two long strings takes as long as many visits.
+                self.count_visits(left.as_str().map_or(0, str::len) / 64)?;
+                compare(left, &filter.operator, right)
+            }
+            _ => None,
         }
     }
 }
 
-impl Operator {
-    fn holds(self, left: Option<&Value>, right: &Value) -> bool {
-        let Some(left) = left else { return false };
-        let order = match (left, right) {
-            (Value::String(left), Value::String(right)) => Some(left.cmp(right)),
-            _ => {
-                left.as_f64().zip(right.as_f64()).and_then(|(left, right)| left.partial_cmp(&right))
-            }
-        };
-        match self {
-            Self::Exists => true,
-            Self::Equal => left == right || order.is_some_and(|order| order.is_eq()),
-            Self::Unequal => left != right && !order.is_some_and(|order| order.is_eq()),
-            Self::Less => order.is_some_and(|order| order.is_lt()),
-            Self::Greater => order.is_some_and(|order| order.is_gt()),
-            Self::LessOrEqual => order.is_some_and(|order| order.is_le()),
-            Self::GreaterOrEqual => order.is_some_and(|order| order.is_ge()),
+fn list_children(value: &Value) -> impl DoubleEndedIterator<Item = &Value> {
+    let members = value.as_object().into_iter().flat_map(|map| map.values());
+    value.as_array().into_iter().flatten().chain(members)
+}
+
+/// Compares two scalars. Compat: they must have the same type, and an integer is not a float.
+fn compare(left: &Value, operator: &str, right: &Value) -> Option<bool> {
+    let order = match (left, right) {
+        (Value::String(left), Value::String(right)) => left.cmp(right),
+        (Value::Bool(left), Value::Bool(right)) if matches!(operator, "==" | "!=") => {
+            left.cmp(right)
         }
+        _ if left.is_f64() && right.is_f64() => left.as_f64().partial_cmp(&right.as_f64())?,
+        _ => left.as_i64()?.cmp(&right.as_i64()?),
+    };
+    match operator {
+        "==" => Some(order.is_eq()),
+        "!=" => Some(order.is_ne()),
+        "<" => Some(order.is_lt()),
+        "<=" => Some(order.is_le()),
+        ">" => Some(order.is_gt()),
+        ">=" => Some(order.is_ge()),
+        _ => None,
     }
 }
 
@@ -199,31 +213,50 @@ mod tests {
 
     use super::*;
 
+    fn find(path: &str, object: &Value) -> Option<Value> {
+        JsonPath::parse(path).expect(path).first(object).cloned()
+    }
+
     #[test]
-    fn json_paths_select_fields_indexes_wildcards_and_filters() {
-        let object = json!({
-            "metadata": {"labels": {"a.b/c": "l"}},
-            "spec": {"ports": [{"n": 1}, {"n": 2}]},
-            "status": {"conditions": [
-                {"type": "Ready", "status": "False"}, {"type": "Synced", "status": "True"},
-            ]},
-        });
+    fn json_paths_select_the_values_that_kube_apiserver_prints() {
+        let object = json!({"labels": {"a.b/c": "l"}, "ports": [1, 2, 3], "parts": [
+            {"type": "A", "n": 1, "most": 1}, {"type": "B)", "n": 2, "most": 5, "spare": true},
+        ]});
         let table = [
-            (".spec.ports[1].n", json!(2)),
-            (".spec.ports[-1].n", json!(2)),
-            (".spec.ports[*].n", json!(1)),
-            (".status.conditions[?(@.type==\"Synced\")].status", json!("True")),
-            (".status.conditions[?(@.type=='Ready')].status", json!("False")),
-            (".spec.ports[?(@.n>1)].n", json!(2)),
-            (".metadata.labels['a.b/c']", json!("l")),
-            (r".metadata.labels.a\.b/c", json!("l")),
-            ("..status", json!({"conditions": object["status"]["conditions"]})),
+            (".ports[1]", json!(2)),
+            (".ports[-1]", json!(3)),
+            (".ports[*]", json!(1)),
+            (".ports[]", json!(1)),
+            (".ports[-2:]", json!(2)),
+            (".ports[1:3:2]", json!(2)),
+            (".ports[2, 0]", json!(3)),
+            (".ports[?(@>1)]", json!(2)),
+            (".ports[0]}/{.ports[1]", json!(1)),
+            (".parts[*] range}{.type}{end", json!("A")),
+            (".parts[?(@.type==\"B)\")].n", json!(2)),
+            (r".parts[?(@.type == '\x41')].n", json!(1)),
+            (".parts[?(@.n<@.most)].n", json!(2)),
+            (".parts[?(@.spare)].n", json!(2)),
+            (".labels['none','a\\.b/c']", json!("l")),
+            (r".labels.a\.b/c", json!("l")),
+            ("..spare", json!(true)),
         ];
         for (path, wanted) in table {
-            let read = JsonPath::parse(path).expect(path);
-            assert_eq!(read.first(&object), Some(&wanted), "{path}");
+            assert_eq!(find(path, &object), Some(wanted), "{path}");
         }
-        assert_eq!(JsonPath::parse(".spec.absent").expect("a path").first(&object), None);
-        assert!(["spec", ".a[", ".a[?(b)]"].iter().all(|text| JsonPath::parse(text).is_none()));
+        let failing = [".ports[1:9]", ".ports[::0]", ".labels[*]", ".parts[?(@.n<1.5)]"];
+        for path in failing.into_iter().chain([".absent", ".", ".labels['a.b/c']", ".ports x"]) {
+            assert_eq!(find(path, &object), None, "{path}");
+        }
+        for path in [".a[", ".a[b]", ".a[\"b\"]", ".a{", ".a,.b", ".a....b", ".a[?(@.b=='c)]"] {
+            assert_eq!(JsonPath::parse(path), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_search_that_multiplies_its_values_ends() {
+        let object = (0..60).fold(json!(1), |inner, _| json!([inner]));
+        assert_eq!(find(&"[0,0]".repeat(60), &object), None);
+        assert_eq!(find(&"[0]".repeat(60), &object), Some(json!(1)));
     }
 }
