@@ -186,7 +186,7 @@ impl Checker<'_> {
                 self.open.assign(&Type::Dyn, open);
                 Type::Dyn
             }
-            Type::Dyn | Type::Error => Type::Dyn,
+            Type::Dyn | Type::Any | Type::Error => Type::Dyn,
             other => {
                 self.report(id, format!("type '{other}' does not support field selection"));
                 Type::Dyn
@@ -275,7 +275,7 @@ impl Checker<'_> {
             fitting.push(overload);
             let given = self.open.apply(&given, false);
             result = Some(match result {
-                Some(known) if known != Type::Dyn && known != given => Type::Dyn,
+                Some(known) if !known.is_dynamic() && known != given => Type::Dyn,
                 Some(known) => known,
                 None => given,
             });
@@ -322,7 +322,7 @@ impl Checker<'_> {
             return of_type;
         }
         let (inner, is_optional) = unwrap_optional(&of_type);
-        if !is_optional && inner != Type::Dyn {
+        if !is_optional && !inner.is_dynamic() {
             let wanted = Type::optional(inner.clone());
             self.mismatch(value.id, &wanted, &inner);
         }

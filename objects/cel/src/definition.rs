@@ -20,6 +20,7 @@ use crate::shape::Shape;
 use crate::types::Type;
 
 pub use check::check_rules;
+pub use evaluate::NodeRules;
 pub use fault::{FaultReason, FaultValue, RuleFault};
 
 /// The compiled rules of a schema, including the rules of all nested schemas.
@@ -58,7 +59,8 @@ struct CompiledRule {
     name: String,
     /// The error message for an object that violates the rule.
     message: String,
-    message_program: Option<Program>,
+    /// The compiled `messageExpression`, and its source text.
+    message_program: Option<(Program, String)>,
     reason: FaultReason,
     /// The path, relative to this node, at which a violation is reported; empty for the node
     /// itself.
@@ -75,6 +77,13 @@ impl SchemaRules {
     #[must_use]
     pub fn compile(schema: &Json) -> Option<SchemaRules> {
         RuleNode::compile(schema, true).map(|root| SchemaRules { root })
+    }
+
+    /// Compiles the rules of a schema that [`check_rules`] has not accepted yet. Returns `None` if
+    /// the schema is too large for that.
+    #[must_use]
+    pub fn compile_if_bounded(schema: &Json) -> Option<SchemaRules> {
+        check::has_bounded_paths(schema).then(|| Self::compile(schema)).flatten()
     }
 }
 
@@ -138,8 +147,8 @@ impl CompiledRule {
         let message = if by_message { message.to_owned() } else { format!("failed rule: {name}") };
         let message_expression = Some(text(rule, "messageExpression")).filter(|it| !it.is_empty());
         let message_program = message_expression
-            .and_then(|text| Program::compile(text, environment).ok())
-            .filter(|program| *program.result_type() == Type::String);
+            .and_then(|text| Some((Program::compile(text, environment).ok()?, text.to_owned())))
+            .filter(|(program, _)| *program.result_type() == Type::String);
         Ok(CompiledRule {
             uses_old: program.uses("oldSelf"),
             program,

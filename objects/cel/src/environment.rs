@@ -23,6 +23,8 @@ pub struct Environment {
     pub(crate) objects: HashMap<Arc<str>, Arc<ObjectShape>>,
     /// The shape from which the cost estimator takes sizes: the shape of `self`.
     pub(crate) sizes: Option<Arc<Shape>>,
+    /// Whether `sizes` applies only to paths that start at a variable, as in device selectors.
+    pub(crate) sizes_only_paths: bool,
     pub(crate) binds: bool,
     /// Whether `jsonpatch.escapeKey`, `JSONPatch` and `Object` exist, as in mutating policies.
     pub(crate) patches: bool,

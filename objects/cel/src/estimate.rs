@@ -44,6 +44,8 @@ struct Local<'s> {
 struct Estimator<'s> {
     checked: &'s CheckedTree,
     root: Option<&'s Shape>,
+    /// The shape of a field, element or key of a value that the expression computed.
+    inside_computed: Option<&'s Shape>,
     locals: Vec<Local<'s>>,
     // These three vectors are indexed by node ID.
     places: Vec<ValueOrigin<'s>>,
@@ -57,6 +59,7 @@ pub(crate) fn estimate(checked: &CheckedTree, environment: &Environment) -> Rang
     let mut estimator = Estimator {
         checked,
         root: environment.sizes.as_deref(),
+        inside_computed: environment.sizes.as_deref().filter(|_| !environment.sizes_only_paths),
         locals: Vec::new(),
         places: vec![ValueOrigin::Made; nodes],
         sizes: vec![None; nodes],
@@ -141,12 +144,18 @@ impl<'s> Estimator<'s> {
     /// gets the root shape, because cel-go treats the first name of any path as the root variable.
     fn within(&self, place: ValueOrigin<'s>, part: &Into<'_>) -> ValueOrigin<'s> {
         let shape = match place {
-            ValueOrigin::Made => return ValueOrigin::Given(self.root),
+            ValueOrigin::Made => return ValueOrigin::Given(self.inside_computed),
             ValueOrigin::Given(shape) => shape,
         };
         ValueOrigin::Given(shape.and_then(|shape| match (&shape.kind, part) {
             (ShapeKind::List(inner, _) | ShapeKind::Map(inner), Into::Element) => Some(&**inner),
             (ShapeKind::Map(_), Into::Key) => Some(&size::KEY),
+            (ShapeKind::ConstructedMap(key, _), Into::Key) => Some(&**key),
+            (ShapeKind::ConstructedMap(_, value), Into::Element) => Some(&**value),
+            // Compat: of all map values, only an attribute keeps its size after a dot.
+            (ShapeKind::ConstructedMap(_, value), Into::Field(_)) => {
+                (value.kind == ShapeKind::Constructed(Type::Any)).then_some(&**value)
+            }
             (ShapeKind::Object(object), Into::Field(name)) => {
                 object.fields.get(*name).map(|field| &*field.shape)
             }

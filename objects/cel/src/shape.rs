@@ -50,6 +50,10 @@ pub(crate) enum ShapeKind {
     List(Arc<Shape>, ListKind),
     Map(Arc<Shape>),
     Object(Arc<ObjectShape>),
+    /// A value of this type that the caller constructs.
+    Constructed(Type),
+    /// A map that the caller constructs, with the shapes of its keys and of its values.
+    ConstructedMap(Arc<Shape>, Arc<Shape>),
 }
 
 /// The `x-kubernetes-list-type` of a list, which decides when two lists are equal.
@@ -157,6 +161,11 @@ impl Shape {
         })
     }
 
+    /// Returns a shape with a maximum size, for a value that no schema describes.
+    pub(crate) fn bounded(kind: ShapeKind, elements_max: u64) -> Arc<Shape> {
+        Arc::new(Shape { kind, elements_max, ..ANY.clone() })
+    }
+
     /// Returns the CEL type of values with this shape.
     #[must_use]
     pub fn cel_type(&self) -> Type {
@@ -172,6 +181,8 @@ impl Shape {
             ShapeKind::List(element, _) => Type::list(element.cel_type()),
             ShapeKind::Map(value) => Type::map(Type::String, value.cel_type()),
             ShapeKind::Object(object) => Type::Object(object.name.clone()),
+            ShapeKind::Constructed(of_type) => of_type.clone(),
+            ShapeKind::ConstructedMap(key, value) => Type::map(key.cel_type(), value.cel_type()),
         }
     }
 

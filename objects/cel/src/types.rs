@@ -8,6 +8,9 @@ use std::sync::Arc;
 pub enum Type {
     /// The dynamic type: any value, checked at evaluation time.
     Dyn,
+    /// `google.protobuf.Any`, the type of a device's attributes. It fits wherever `dyn` does,
+    /// except as the range of a comprehension and as an argument of `format`.
+    Any,
     /// The type of an invalid expression whose error has already been reported.
     Error,
     /// The type of `null`.
@@ -83,6 +86,11 @@ impl Type {
         }
     }
 
+    /// Returns whether a value's type is known only at evaluation time.
+    pub(crate) fn is_dynamic(&self) -> bool {
+        matches!(self, Type::Dyn | Type::Any)
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         matches!(self, Type::Open(_) | Type::Variable(_))
     }
@@ -114,6 +122,7 @@ impl Type {
     pub(crate) fn runtime_name(&self) -> &str {
         match self {
             Type::Dyn => "dyn",
+            Type::Any => "any",
             Type::Error => "error",
             Type::Null => "null_type",
             Type::Bool => "bool",

@@ -14,6 +14,7 @@ fn format_fault(fault: &RuleFault) -> String {
         FaultReason::Forbidden => "Forbidden",
         FaultReason::Required => "Required value",
         FaultReason::Duplicate => "Duplicate value",
+        FaultReason::Internal => "Internal error",
     };
     let value = match &fault.value {
         Some(FaultValue::Json(value)) => format!(": {value}"),

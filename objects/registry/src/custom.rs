@@ -20,6 +20,7 @@ use schema::types::{Name, Schema};
 
 pub(crate) use self::behaviour::{CUSTOM, CUSTOM_WITH_STATUS};
 pub(super) use self::storage::VersionStorage;
+pub use self::validation::validate_embedded_resources;
 pub use self::versions::{ConversionError, CustomVersions, VersionConverter};
 use api_base::tables::CustomColumn;
 

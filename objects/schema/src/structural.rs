@@ -29,7 +29,6 @@ use std::collections::BTreeMap;
 
 use ::values::regex::{Regex, RegexError};
 
-pub use self::checks::paths::FieldPathError;
 pub use self::faults::{Fault, FaultKind};
 pub use self::formats::is_known as is_known_format;
 pub use self::read::UnsupportedSchema;
@@ -47,6 +46,10 @@ pub struct StructuralSchema {
     kind: Name,
     is_nullable: bool,
     keeps_unknown: bool,
+    /// Whether a node above this node has `x-kubernetes-preserve-unknown-fields`.
+    is_below_unknown: bool,
+    /// Whether the node has a format other than `byte`, even a format that is not checked.
+    has_special_format: bool,
     /// Whether unknown fields and nulls are kept, regardless of the schema.
     is_unpruned: bool,
     is_resource: bool,
@@ -164,6 +167,21 @@ impl StructuralSchema {
     #[must_use]
     pub fn keeps_unknown_fields(&self) -> bool {
         self.keeps_unknown
+    }
+
+    /// Returns whether server-side apply accepts members for which the node has no schema. Compat:
+    /// apply accepts more members than pruning keeps.
+    pub(crate) fn accepts_unlisted_members(&self) -> bool {
+        let is_open = self.is_below_unknown || self.properties.is_empty();
+        self.keeps_unknown
+            || match self.additional {
+                AdditionalProperties::Any(is_allowed) => is_allowed,
+                AdditionalProperties::Unstated | AdditionalProperties::Of(_) => is_open,
+            }
+    }
+
+    pub(crate) fn has_special_format(&self) -> bool {
+        self.has_special_format
     }
 
     /// Returns whether `x-kubernetes-embedded-resource` is set.

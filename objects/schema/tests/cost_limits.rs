@@ -71,7 +71,7 @@ fn an_error_that_shows_all_list_map_keys_is_reported_once() {
     let list = json!({"type": "array", "items": {"type": "object"},
         "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": keys});
     let schema = json!({"type": "object", "properties": {"list": list}});
-    let faults = checks::check(&SchemaPath::Root("schema"), &schema, false);
+    let faults = checks::check(&SchemaPath::Root("schema"), &schema).faults;
     assert_eq!(faults.len(), 2);
     assert_eq!(faults[0].detail, "entries must all be names of item properties");
     assert_eq!(faults[1].detail, "must not contain duplicate entries");
@@ -79,12 +79,12 @@ fn an_error_that_shows_all_list_map_keys_is_reported_once() {
 
 #[test]
 fn crd_schema_errors_use_bounded_memory() {
-    for field in [json!({"id": ""}), json!({}), json!({"type": "string", "default": 1})] {
+    for field in [json!({"id": ""}), json!({})] {
         let fields = (0..4000).map(|at| (format!("p{at}"), field.clone())).collect();
         let object = |fields: Value| json!({"type": "object", "properties": fields});
         let schema =
             (0..10).fold(object(fields), |inner, _| object(json!({"x".repeat(1000): inner})));
-        let faults = checks::check(&SchemaPath::Root("schema"), &schema, false);
+        let faults = checks::check(&SchemaPath::Root("schema"), &schema).faults;
         let bytes: usize = faults.iter().map(|fault| fault.path.len()).sum();
         assert!((1..9 << 20).contains(&bytes), "{bytes}");
     }

@@ -8,9 +8,11 @@
 //! quota accounting.
 
 pub mod cron;
+pub mod field_path;
 pub mod formats;
 pub mod quantity;
 pub mod regex;
+pub mod schema_duration;
 pub mod selector;
 pub mod shell;
 pub mod time;

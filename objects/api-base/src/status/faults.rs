@@ -27,6 +27,7 @@ impl From<RuleFault> for FieldError {
         let kind = match fault.reason {
             FaultReason::Duplicate => FieldErrorKind::Duplicate,
             FaultReason::Forbidden => FieldErrorKind::Forbidden,
+            FaultReason::Internal => FieldErrorKind::Internal,
             FaultReason::Invalid => FieldErrorKind::Invalid,
             FaultReason::Required => FieldErrorKind::Required,
         };

@@ -125,6 +125,9 @@ impl Validation<'_> {
         let of_type = self.checked.type_of(&element.value);
         let accepted = match letter {
             _ if *of_type == Type::Dyn => true,
+            _ if *of_type == Type::Any => {
+                return Some((element.value.id, "google.protobuf.Any".into()));
+            }
             's' => !matches!(of_type, Type::Object(_) | Type::Optional(_)),
             'd' | 'o' => matches!(of_type, Type::Int | Type::Uint),
             'f' | 'e' => matches!(of_type, Type::Double | Type::String),

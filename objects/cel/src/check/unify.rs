@@ -63,7 +63,9 @@ impl Substitutions {
             return self.substitutes(wanted, given).0;
         }
         match (given, wanted) {
-            (Type::Dyn | Type::Error, _) | (_, Type::Dyn | Type::Error) => true,
+            (Type::Dyn | Type::Any | Type::Error, _) | (_, Type::Dyn | Type::Any | Type::Error) => {
+                true
+            }
             (Type::Null, other) | (other, Type::Null) => is_nullable(other),
             (Type::Type(_), Type::Type(_)) => true,
             (Type::List(_), Type::List(_))
@@ -138,11 +140,11 @@ pub(crate) fn most_general(one: Type, other: Type) -> Type {
 }
 
 fn is_at_least_as_general(one: &Type, other: &Type) -> bool {
-    if matches!(one, Type::Dyn) || one.is_open() {
+    if one.is_dynamic() || one.is_open() {
         return true;
     }
     match (one, other) {
-        (_, Type::Dyn) => false,
+        (_, Type::Dyn | Type::Any) => false,
         (_, other) if other.is_open() => false,
         (Type::Type(_), Type::Type(_)) => true,
         (Type::List(_), Type::List(_))

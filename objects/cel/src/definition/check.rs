@@ -38,6 +38,11 @@ pub fn check_rules(schema: &Json, path: &str) -> Vec<RuleFault> {
     check.finish(path)
 }
 
+/// Returns whether the paths in a schema are short enough for its rules to be compiled.
+pub(super) fn has_bounded_paths(schema: &Json) -> bool {
+    measure(schema, 0).1 <= PATH_BYTES_MAX
+}
+
 /// Returns the number of rules in a schema, and the bytes in the paths of all its fields and rules.
 fn measure(schema: &Json, own_path_bytes: u64) -> (u64, u64) {
     let rules = schema.get("x-kubernetes-validations").and_then(Json::as_array);
@@ -78,9 +83,14 @@ impl RuleChecker {
         let rules = part.schema.get("x-kubernetes-validations").and_then(Json::as_array);
         let Some(rules) = rules.filter(|rules| !rules.is_empty()) else { return };
         let place = format!("{}.x-kubernetes-validations", part.path);
-        let Some(shape) = Shape::from_schema(part.schema, "self", is_resource) else {
-            let detail = "unable to convert structural schema to CEL declarations";
-            return self.report(place, FaultReason::Invalid, None, detail);
+        let has_type = part.schema.get("type").is_some()
+            || part.schema.get("x-kubernetes-int-or-string").is_some();
+        let shape = Shape::from_schema(part.schema, "self", is_resource);
+        let Some(shape) = shape.filter(|_| has_type) else {
+            let detail = "internal error: failed to construct type information for \
+                          x-kubernetes-validations rules: unable to convert structural schema to \
+                          CEL declarations";
+            return self.report(place, FaultReason::Internal, None, detail);
         };
         let environments = RuleEnvironments::new(&shape);
         for (index, rule) in rules.iter().enumerate() {
@@ -103,17 +113,19 @@ impl RuleChecker {
         let source = text(rule, "rule");
         let environment = all.of(rule);
         let path = format!("{place}.rule");
-        let program = match Program::compile(source, environment) {
-            Ok(program) if *program.result_type() == Type::Bool => program,
-            Ok(_) => {
-                let detail = "cel expression must evaluate to a bool";
-                return self.report(path, FaultReason::Invalid, Some(format_rule(rule)), detail);
+        let compiled = match Program::compile(source, environment) {
+            Ok(program) if *program.result_type() == Type::Bool => Ok(program),
+            Ok(_) => Err("cel expression must evaluate to a bool".to_owned()),
+            Err(error) if error.problems.is_empty() => {
+                Err(format!("program instantiation failed: {error}"))
             }
-            Err(error) => {
-                let stage =
-                    if error.problems.is_empty() { "program instantiation" } else { "compilation" };
-                let detail = format!("{stage} failed: {error}");
-                return self.report(path, FaultReason::Invalid, Some(format_rule(rule)), detail);
+            Err(error) => Err(format!("compilation failed: {error}")),
+        };
+        let program = match compiled {
+            Ok(program) => program,
+            Err(detail) => {
+                self.report(path, FaultReason::Invalid, Some(format_rule(rule)), detail);
+                return self.reject_optional_old(rule, place);
             }
         };
         let times = part.times_max.unwrap_or_else(|| all.shape.cardinality_max());
@@ -133,7 +145,14 @@ impl RuleChecker {
                     detail,
                 );
             }
-        } else if let Some(flag) = rule.get("optionalOldSelf").filter(|flag| !flag.is_null()) {
+        } else {
+            self.reject_optional_old(rule, place);
+        }
+    }
+
+    /// Rejects `optionalOldSelf` in a rule that does not use `oldSelf`, or does not compile.
+    fn reject_optional_old(&mut self, rule: &Json, place: &str) {
+        if let Some(flag) = rule.get("optionalOldSelf").filter(|flag| !flag.is_null()) {
             let detail = "may not be set if oldSelf is not used in rule";
             let path = format!("{place}.optionalOldSelf");
             self.report(path, FaultReason::Invalid, Some(FaultValue::Json(flag.clone())), detail);
@@ -152,6 +171,9 @@ impl RuleChecker {
                 return self.charge(path, "estimated messageExpression cost", cost);
             }
             Ok(_) => "messageExpression must evaluate to a string".to_owned(),
+            Err(error) if error.problems.is_empty() => {
+                format!("messageExpression instantiation failed: {error}")
+            }
             Err(error) => format!("messageExpression compilation failed: {error}"),
         };
         self.report(path, FaultReason::Invalid, Some(format_rule(rule)), detail);
@@ -193,7 +215,7 @@ impl<'j> SchemaPart<'j> {
         let limit = |name: &str| schema.get(name).map(|limit| limit.as_u64().unwrap_or(0));
         let values = schema.get("additionalProperties").filter(|values| values.is_object());
         let more = match text(schema, "type") {
-            "object" if values.is_some() => limit("maxProperties"),
+            "object" if schema.get("additionalProperties").is_some() => limit("maxProperties"),
             "array" => limit("maxItems"),
             _ => Some(1),
         };

@@ -46,9 +46,10 @@ enum MessageCostError {
     Budget,
     #[error(
         "no further validation rules will be run due to call cost exceeds limit for \
-         messageExpression"
+         messageExpression: {}",
+        values::quote::quoted(.0)
     )]
-    CallLimit,
+    CallLimit(String),
 }
 
 struct RuleRun<'r> {
@@ -68,6 +69,40 @@ impl SchemaRules {
         let before = Before { value: old, is_unchanged: old == Some(object) };
         // Errors that were found before the evaluation stopped are kept.
         let _ = run.node(&self.root, "", object, before);
+        faults
+    }
+
+    /// Returns the rules at and below the root of the schema.
+    #[must_use]
+    pub fn root(&self) -> NodeRules<'_> {
+        NodeRules(&self.root)
+    }
+}
+
+/// The rules at and below one node of a schema.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeRules<'r>(&'r RuleNode);
+
+impl NodeRules<'_> {
+    /// Returns the rules of the named property, or of a list's items if there is no name.
+    #[must_use]
+    pub fn child(self, name: Option<&str>) -> Option<Self> {
+        name.map_or(self.0.items.as_deref(), |name| self.0.properties.get(name)).map(Self)
+    }
+
+    /// Evaluates the rules on the node's default, first as an unchanged value and then as a new
+    /// value. The cost is subtracted from `budget`, which becomes 0 if the evaluation is stopped.
+    #[must_use]
+    pub fn evaluate_default(self, path: &str, default: &Json, budget: &mut u64) -> Vec<RuleFault> {
+        let (mut faults, available) = (Vec::new(), *budget);
+        for value in [Some(default), None] {
+            let mut run = RuleRun { budget: available, faults: &mut faults, counts: [0; 2] };
+            let outcome = run.node(self.0, path, default, Before { value, is_unchanged: false });
+            *budget = if outcome.is_ok() { run.budget.min(*budget) } else { 0 };
+            if !faults.is_empty() {
+                break;
+            }
+        }
         faults
     }
 }
@@ -271,13 +306,15 @@ impl RuleRun<'_> {
         rule: &CompiledRule,
         bindings: &Bindings<'_>,
     ) -> Result<String, MessageCostError> {
-        let Some(program) = &rule.message_program else { return Ok(rule.message.clone()) };
+        let Some((program, source)) = &rule.message_program else {
+            return Ok(rule.message.clone());
+        };
         let evaluation = program.evaluate(bindings, CALL_COST_MAX);
         let Some(budget) = self.budget.checked_sub(evaluation.cost) else {
             return Err(MessageCostError::Budget);
         };
         if evaluation.outcome.as_ref().err() == Some(&Failure::TooExpensive) {
-            return Err(MessageCostError::CallLimit);
+            return Err(MessageCostError::CallLimit(source.clone()));
         }
         self.budget = budget;
         let text =

@@ -14,6 +14,8 @@ pub enum FaultReason {
     Required,
     /// A value that must be unique occurs twice.
     Duplicate,
+    /// The schema gives the rules no type to work on.
+    Internal,
 }
 
 impl FaultReason {

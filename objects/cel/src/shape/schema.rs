@@ -1,7 +1,8 @@
 //! Derives shapes from OpenAPI schemas, including the schemas of custom resources.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
 
@@ -13,6 +14,9 @@ const TIME_BYTES_MAX: u64 = 32;
 const DURATION_BYTES_MIN: u64 = 3;
 const DATE_BYTES: u64 = 12;
 const TIME_BYTES_MIN: u64 = 21;
+
+/// The maximum length of an object's name, in characters.
+const NAME_MAX: u64 = 253;
 
 /// A string may be as long as a request, less its quotes.
 const TEXT_MAX: u64 = REQUEST_BYTES_MAX - 2;
@@ -132,12 +136,12 @@ fn object(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
     let mut bytes_min = 2;
     let mut fields = BTreeMap::new();
     for (json_name, field) in properties(schema, is_resource) {
-        let Some(inner) = shape(field, &format!("{name}.{json_name}"), false) else { continue };
+        let Some(inner) = shape(&field, &format!("{name}.{json_name}"), false) else { continue };
         if is_required(json_name) && field.get("default").is_none() {
             bytes_min += json_name.len() as u64 + inner.bytes_min + 4;
         }
         if let Some(escaped) = field_name(json_name) {
-            let json_name = json_name.clone();
+            let json_name = json_name.to_owned();
             fields.insert(escaped, ShapeField { json_name, shape: Arc::new(inner) });
         }
     }
@@ -152,15 +156,11 @@ fn object(schema: &Json, name: &str, is_resource: bool) -> Option<Shape> {
 
 /// Returns the properties of an object. A resource always has `kind`, `apiVersion` and the names in
 /// `metadata`.
-fn properties(schema: &Json, is_resource: bool) -> BTreeMap<&String, &Json> {
-    static OF_RESOURCES: LazyLock<Json> = LazyLock::new(|| {
-        let text = json!({"type": "string"});
-        let metadata =
-            json!({"type": "object", "properties": {"name": text, "generateName": text}});
-        json!({"kind": text, "apiVersion": text, "metadata": metadata})
-    });
+fn properties(schema: &Json, is_resource: bool) -> BTreeMap<&str, Cow<'_, Json>> {
     let declared = &schema["properties"];
-    let mut properties: BTreeMap<_, _> = declared.as_object().into_iter().flatten().collect();
+    let members = declared.as_object().into_iter().flatten();
+    let mut properties: BTreeMap<_, _> =
+        members.map(|(name, field)| (name.as_str(), Cow::Borrowed(field))).collect();
     let is_text =
         |field: Option<&Json>| field.is_some_and(|f| f.get("type") == Some(&"string".into()));
     let has_name = |metadata: &Json| {
@@ -171,7 +171,17 @@ fn properties(schema: &Json, is_resource: bool) -> BTreeMap<&String, &Json> {
         && is_text(declared.get("apiVersion"))
         && declared.get("metadata").is_some_and(has_name);
     if is_resource && !complete {
-        properties.extend(OF_RESOURCES.as_object().into_iter().flatten());
+        let name = |field: &str, most: u64| {
+            let own = number(&declared["metadata"]["properties"][field], "maxLength");
+            json!({"type": "string", "maxLength": own.map_or(most, |own| own.min(most))})
+        };
+        // A generated name is at least one character longer than its prefix.
+        let (name, prefix) = (name("name", NAME_MAX), name("generateName", NAME_MAX - 1));
+        let names = json!({"name": name, "generateName": prefix});
+        properties.insert("metadata", Cow::Owned(json!({"type": "object", "properties": names})));
+        for field in ["kind", "apiVersion"] {
+            properties.insert(field, Cow::Owned(json!({"type": "string"})));
+        }
     }
     properties
 }

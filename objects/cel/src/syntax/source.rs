@@ -96,6 +96,9 @@ impl SourceText {
         if *line == 0 {
             return format!("ERROR: <input>:-1:0: {message}");
         }
+        if self.text.is_empty() {
+            return format!("ERROR: <input>:1:0: {message}");
+        }
         let mut formatted = format!("ERROR: <input>:{line}:{}: {message}", column + 1);
         let text = self.text.split('\n').nth(*line as usize - 1).unwrap_or_default();
         if text.len() <= PRINTED_LINE_BYTES_MAX {

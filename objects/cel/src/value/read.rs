@@ -1,7 +1,7 @@
 //! Converts JSON to CEL values according to a shape.
 
 use serde_json::Value as Json;
-use values::duration;
+use values::schema_duration;
 
 use super::list::JsonList;
 use super::map::{FieldShapes, JsonMap};
@@ -22,7 +22,7 @@ pub(crate) fn read<'a>(json: &'a Json, shape: &'a Shape) -> Value<'a> {
             bytes.map_or_else(|_| borrowed(text), |bytes| Value::Bytes(bytes.into()))
         }
         (Json::String(text), ShapeKind::Duration) => {
-            duration::parse(text).map_or_else(|_| borrowed(text), Value::Duration)
+            schema_duration::parse(text).map_or_else(|| borrowed(text), Value::Duration)
         }
         (Json::String(text), ShapeKind::Timestamp) => {
             time::parse_date_or_moment(text).map_or_else(|| borrowed(text), Value::Timestamp)
@@ -73,6 +73,7 @@ pub(crate) fn schema_mismatch(
         | (ShapeKind::Double, Value::Double(_))
         | (ShapeKind::List(..), Value::List(_))
         | (ShapeKind::Map(_) | ShapeKind::Object(_), Value::Map(_))
+        | (ShapeKind::Constructed(_) | ShapeKind::ConstructedMap(..), _)
         | (ShapeKind::Bytes | ShapeKind::Duration | ShapeKind::Timestamp, _) => return None,
         (ShapeKind::Any, _) => {
             "expected XIntOrString value to be either a string or integer".to_owned()

@@ -59,7 +59,7 @@ impl CustomRules {
     /// Normalizes the metadata of embedded objects, applies defaults, and returns the unknown
     /// fields of that metadata.
     ///
-    /// Compat: the result of an apply goes through only this step, so its nulls are validated
+    /// Compat: the result of an apply is only pruned before this step, so its nulls are validated
     /// rather than dropped.
     pub(crate) fn complete(&self, value: &mut Value) -> Result<Vec<String>, FieldError> {
         let mut unknown = Vec::new();

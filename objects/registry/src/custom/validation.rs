@@ -4,7 +4,7 @@ use api_base::status::{FieldError, FieldErrorKind, FieldErrors, FieldPath};
 use api_base::validation::at::At;
 use api_base::validation::metadata;
 use schema::Value;
-use schema::structural::{Fault, SchemaPath};
+use schema::structural::{Fault, SchemaPath, StructuralSchema};
 
 use super::{CustomRules, replicas};
 use crate::kind::NameRule;
@@ -43,7 +43,7 @@ impl CustomRules {
             replicas::validate(paths, new, is_status, errors);
         }
         if !is_status && self.schema.has_resources() {
-            self.validate_resources(new, errors);
+            validate_embedded_resources(&self.schema, new, errors);
         }
         // Duplicates are tolerated if the old object already had duplicates.
         let duplicates = self.schema.duplicates(new);
@@ -77,28 +77,30 @@ impl CustomRules {
         }
         warnings
     }
+}
 
-    /// Validates the resources embedded in an object.
-    fn validate_resources(&self, new: &Value, errors: &mut FieldErrors) {
-        let mut metadata_errors = FieldErrors::new();
-        let faults = self.schema.check_resources(
-            &mut new.clone(),
-            &mut |schema_path: &SchemaPath<'_>, it| {
-                let mut it = it.clone();
-                if it["name"].as_str().unwrap_or_default().is_empty() {
-                    it["name"] = "fakename".into();
-                }
-                let (path, root) = (schema_path.text(), At::root(&it));
-                let is_namespaced = !root.text_of("namespace").is_empty();
-                let mut found = FieldErrors::new();
-                metadata::validate(&root, NameRule::PathSegment, is_namespaced, &mut found);
-                for mut error in found {
-                    error.path = format!("{path}.{}", error.path);
-                    metadata_errors.push(error);
-                }
-            },
-        );
-        faults.into_iter().for_each(|fault| errors.push(fault.into()));
-        errors.append(metadata_errors);
-    }
+/// Validates the resources embedded in a value, whose metadata has been normalized.
+pub fn validate_embedded_resources(
+    schema: &StructuralSchema,
+    value: &Value,
+    errors: &mut FieldErrors,
+) {
+    let mut metadata_errors = FieldErrors::new();
+    let faults =
+        schema.check_resources(&mut value.clone(), &mut |schema_path: &SchemaPath<'_>, it| {
+            let mut it = it.clone();
+            if it["name"].as_str().unwrap_or_default().is_empty() {
+                it["name"] = "fakename".into();
+            }
+            let (path, root) = (schema_path.text(), At::root(&it));
+            let is_namespaced = !root.text_of("namespace").is_empty();
+            let mut found = FieldErrors::new();
+            metadata::validate(&root, NameRule::PathSegment, is_namespaced, &mut found);
+            for mut error in found {
+                error.path = format!("{path}.{}", error.path);
+                metadata_errors.push(error);
+            }
+        });
+    faults.into_iter().for_each(|fault| errors.push(fault.into()));
+    errors.append(metadata_errors);
 }

@@ -139,6 +139,8 @@ impl Registry {
         let mut new = to_typed(resource, new)
             .map_err(|reason| failed(&conversion_error(resource, patch, &reason.to_string())))?;
         if let Some(rules) = &resource.custom {
+            // Apply accepts unknown fields in places where they are not stored.
+            rules.schema.prune(&mut new);
             rules.complete(&mut new).map_err(Status::bad_request)?;
         }
         object::set(&mut new, "managedFields", owners.into_value());

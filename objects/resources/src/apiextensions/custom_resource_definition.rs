@@ -8,13 +8,15 @@ use api_base::tables::read::{is_condition_true, items, text, texts};
 use api_base::validation::at::At;
 use api_base::validation::checks;
 use api_base::validation::edit::{ensure_object, fill, set, with};
+use credentials::certificate::Certificate;
+use credentials::pem;
 use registry::kind::{Hooks, Kind, NAMED};
 use registry::rules::{Generation, ResourceRule};
 use schema::Value;
 use serde_json::json;
 use values::formats;
 
-use super::{conditions, deletion, versions};
+use super::{conditions, deletion, schemas, versions};
 use crate::admissionregistration::webhooks;
 
 /// The definition of the CustomResourceDefinition kind.
@@ -33,8 +35,10 @@ pub(crate) const KIND: Kind = Kind {
         update: |new, old, errors| {
             self::validate_definition(new, Some(old), errors);
             validate_immutable_fields(new, old, errors);
+            validate_ca_bundle(new, old, errors);
         },
-        warnings: versions::warnings,
+        status: |new, _, errors| validate_names(&new.at("status.acceptedNames"), errors),
+        warnings: schemas::warnings,
         deletion: deletion::next_deletion_step,
         ..NAMED
     },
@@ -80,10 +84,12 @@ fn record_stored_version(definition: &mut Value) {
 /// settings.
 fn validate_definition(object: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let spec = object.at("spec");
-    let (group, names, name) = (spec.at("group"), spec.at("names"), object.at("metadata.name"));
+    let (group, names) = (spec.at("group"), spec.at("names"));
     let expected_name = format!("{}.{}", names.text_of("plural"), group.text());
-    if old.is_none() && !name.is_empty() && name.text() != expected_name {
-        name.invalid(errors, "must be spec.names.plural+\".\"+spec.group");
+    for name in [object.at("metadata.generateName"), object.at("metadata.name")] {
+        if old.is_none() && !name.is_empty() && name.text() != expected_name {
+            name.invalid(errors, "must be spec.names.plural+\".\"+spec.group");
+        }
     }
     let faults = formats::dns_subdomain(group.text());
     if group.is_empty() {
@@ -102,12 +108,25 @@ fn validate_definition(object: &At, old: Option<&At>, errors: &mut FieldErrors) 
     self::validate_names(&object.at("status.acceptedNames"), errors);
     validate_stored_versions(object, errors);
     conditions::check_approval(object, old, errors);
-    if spec.at("preserveUnknownFields").flag()
-        && !old.is_some_and(|old| old.at("spec.preserveUnknownFields").flag())
-    {
+    if spec.at("preserveUnknownFields").flag() {
+        validate_without_pruning(object, old, errors);
+    }
+}
+
+/// Validates a CRD that sets `spec.preserveUnknownFields`, which only a stored CRD may keep.
+fn validate_without_pruning(object: &At, old: Option<&At>, errors: &mut FieldErrors) {
+    let flag = object.at("spec.preserveUnknownFields");
+    if schemas::has_defaults(object.value) {
+        flag.invalid(errors, "must be false in order to use defaults in the schema");
+    }
+    let strategy = object.at("spec.conversion.strategy");
+    if strategy.text() != "None" {
+        strategy.invalid(errors, "must be None if spec.preserveUnknownFields is true");
+    }
+    if !old.is_some_and(|old| old.at("spec.preserveUnknownFields").flag()) {
         let message = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in \
-                     spec.versions[*].schema instead";
-        spec.at("preserveUnknownFields").invalid(errors, message);
+                       spec.versions[*].schema instead";
+        flag.invalid(errors, message);
     }
 }
 
@@ -176,6 +195,41 @@ fn validate_conversion(conversion: &At, errors: &mut FieldErrors) {
     } else {
         webhooks::validate_review_versions(&reported_versions.with(versions.value), errors);
     }
+}
+
+/// Rejects an update that breaks the CA bundle of an established CRD. Compat: a new CRD may have a
+/// placeholder, which a controller replaces later.
+fn validate_ca_bundle(new: &At, old: &At, errors: &mut FieldErrors) {
+    const BUNDLE: &str = "spec.conversion.webhook.clientConfig.caBundle";
+    if new.text_of("spec.conversion.strategy") == "Webhook"
+        && is_condition_true(old.value, "Established")
+        && let Some(fault) = find_bundle_fault(new.text_of(BUNDLE))
+        && find_bundle_fault(old.text_of(BUNDLE)).is_none()
+    {
+        let message = format!("unable to load root certificates: {fault}");
+        let place = new.reported_as("spec.conversion.webhookClientConfig.caBundle");
+        place.invalid_as(errors, new.text_of(BUNDLE), message);
+    }
+}
+
+/// Returns the reason why a CA bundle that is not empty holds no certificate.
+fn find_bundle_fault(base64: &str) -> Option<&'static str> {
+    let bundle = values::base64::decode(base64).unwrap_or_default();
+    let mut fault = (!bundle.is_empty()).then_some("unable to parse bytes as PEM block");
+    let mut has_malformed = false;
+    for block in pem::blocks(&bundle).flatten() {
+        if block.label == "CERTIFICATE" && !block.has_headers {
+            if Certificate::from_der(&block.contents).is_some() {
+                return None;
+            }
+            has_malformed = true;
+        }
+        fault = Some(match has_malformed {
+            true => "failed to parse certificate: x509: malformed certificate",
+            false => "no valid certificate authority data seen",
+        });
+    }
+    fault
 }
 
 /// Validates `status.storedVersions`. A version must remain in the spec as long as objects may be

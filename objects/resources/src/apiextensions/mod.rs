@@ -2,6 +2,9 @@
 
 pub mod conditions;
 pub(super) mod custom_resource_definition;
+mod defaults;
 mod deletion;
+mod internal_form;
 pub mod names;
+mod schemas;
 pub mod versions;

@@ -3,14 +3,16 @@
 
 use std::collections::HashSet;
 
-use api_base::status::{BadValue, FieldErrors};
-use api_base::tables::read::{items, text};
+use api_base::status::{BadValue, FieldErrors, FieldPath, json_html};
+use api_base::tables::read::items;
 use api_base::validation::at::At;
-use cel_rules::definition::check_rules;
+use api_base::validation::edit::remove;
 use schema::Value;
-use schema::structural::{SchemaPath, StructuralSchema, checks as schemas, is_known_format};
+use schema::structural::StructuralSchema;
 use values::formats;
 use values::quote::quoted;
+
+use super::{internal_form, schemas};
 
 const COLUMN_TYPES: &str = "boolean,date,integer,number,string";
 const COLUMN_FORMATS: &str = "byte,date,date-time,double,float,int32,int64,password";
@@ -26,6 +28,7 @@ pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let old_versions = old.map(|old| old.at("spec.versions"));
     let old_versions = old_versions.as_ref().map(At::by_name).unwrap_or_default();
     let per_version: Vec<_> = VersionPart::per_version_parts(spec).collect();
+    let has_common_schema = SCHEMA.is_common(spec);
     for version in versions.items() {
         let name = version.at("name");
         let faults = formats::dns_1035_label(name.text());
@@ -34,25 +37,27 @@ pub(super) fn check(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
         }
         validate_deprecation(&version, errors);
         let before = old_versions.get(name.text()).map(|before| before.value);
+        let context = PartContext {
+            schema: if has_common_schema { &Value::Null } else { schema_of(version.value) },
+            has_status: version.has("subresources.status"),
+            is_common: false,
+            before,
+        };
         for part in &per_version {
-            part.check(&version.at(part.version_path), version.value, before, errors);
+            part.check(&version.at(part.version_path), &context, errors);
         }
     }
     let unique_names: HashSet<_> = versions.items().map(|it| it.text_of("name")).collect();
     if unique_names.len() < versions.len() {
-        versions.invalid_as(
-            errors,
-            format_versions(&versions),
-            "must contain unique version names",
-        );
+        versions.invalid_as(errors, format_versions(spec), "must contain unique version names");
     }
     if versions.items().filter(|version| version.at("storage").flag()).count() != 1 {
         let message = "must have exactly one version marked as storage version";
-        versions.invalid_as(errors, format_versions(&versions), message);
+        versions.invalid_as(errors, format_versions(spec), message);
     }
     let first = versions.index(0);
     let faults = formats::dns_1035_label(first.text_of("name"));
-    if first.is_set() && !faults.is_empty() {
+    if !first.text_of("name").is_empty() && !faults.is_empty() {
         spec.reported_as("version").invalid_as(errors, first.text_of("name"), faults.join(","));
     }
 }
@@ -82,10 +87,15 @@ fn starts_pruning(spec: &At, old: &At) -> bool {
 pub(super) fn check_common(spec: &At, old: Option<&At>, errors: &mut FieldErrors) {
     let Some(first) = spec.value["versions"].get(0) else { return };
     let old = old.filter(|old| !starts_pruning(spec, old));
-    let before = old.and_then(|old| old.value["spec"]["versions"].get(0).cloned());
+    let context = PartContext {
+        schema: if SCHEMA.is_common(spec) { schema_of(first) } else { &Value::Null },
+        has_status: spec.at("versions").items().any(|it| it.has("subresources.status")),
+        is_common: true,
+        before: old.and_then(|old| old.value["spec"]["versions"].get(0)),
+    };
     for part in PARTS.iter().filter(|part| part.is_common(spec)) {
         let value = part.version_path.split('.').fold(first, |value, name| &value[name]);
-        part.check(&spec.reported_as(part.common_path).with(value), first, before.as_ref(), errors);
+        part.check(&spec.reported_as(part.common_path).with(value), &context, errors);
     }
 }
 
@@ -95,24 +105,37 @@ pub(super) fn check_common(spec: &At, old: Option<&At>, errors: &mut FieldErrors
 struct VersionPart {
     version_path: &'static str,
     common_path: &'static str,
-    check: fn(&At, &Value, Option<&Value>, &mut FieldErrors),
+    check: fn(&At, &PartContext<'_>, &mut FieldErrors),
 }
 
+/// The information about a version, or about all versions, that the check of a part needs.
+struct PartContext<'v> {
+    /// The schema, or null unless the internal type holds it at the same level as the part.
+    schema: &'v Value,
+    has_status: bool,
+    /// Whether the part is identical in all versions.
+    is_common: bool,
+    /// The stored version, in an update.
+    before: Option<&'v Value>,
+}
+
+const SCHEMA: VersionPart = VersionPart {
+    version_path: "schema.openAPIV3Schema",
+    common_path: "validation.openAPIV3Schema",
+    check: validate_schema,
+};
+
 const PARTS: [VersionPart; 4] = [
-    VersionPart {
-        version_path: "schema.openAPIV3Schema",
-        common_path: "validation.openAPIV3Schema",
-        check: validate_schema,
-    },
+    SCHEMA,
     VersionPart {
         version_path: "subresources",
         common_path: "subresources",
-        check: |place, _, _, errors| validate_scale(place, errors),
+        check: |place, _, errors| validate_scale(place, errors),
     },
     VersionPart {
         version_path: "additionalPrinterColumns",
         common_path: "additionalPrinterColumns",
-        check: |place, _, _, errors| place.items().for_each(|one| validate_column(&one, errors)),
+        check: |place, _, errors| place.items().for_each(|one| validate_column(&one, errors)),
     },
     VersionPart {
         version_path: "selectableFields",
@@ -137,50 +160,30 @@ impl VersionPart {
         all.all(|other| other == first)
     }
 
-    fn check(&self, place: &At, version: &Value, before: Option<&Value>, errors: &mut FieldErrors) {
+    fn check(&self, place: &At, context: &PartContext<'_>, errors: &mut FieldErrors) {
         if place.is_set() {
-            (self.check)(place, version, before, errors);
+            (self.check)(place, context, errors);
         }
     }
 }
 
-fn validate_schema(place: &At, version: &Value, before: Option<&Value>, errors: &mut FieldErrors) {
-    if before.is_some_and(|before| before["schema"]["openAPIV3Schema"] == *place.value) {
-        return;
+fn validate_schema(place: &At, context: &PartContext<'_>, errors: &mut FieldErrors) {
+    if context.has_status {
+        schemas::validate_root_with_status(place, errors);
     }
-    let has_status = version["subresources"]["status"].is_object();
-    let path = place.path();
-    let faults = schemas::check(&SchemaPath::Root(&path), place.value, has_status);
-    if faults.is_empty() {
-        // CEL rules get their types from the schema, so they are checked only if the schema is
-        // valid.
-        check_rules(place.value, &path).into_iter().for_each(|fault| errors.push(fault.into()));
+    if context.before.is_none_or(|before| schema_of(before) != place.value) {
+        schemas::validate(place, errors);
     }
-    faults.into_iter().for_each(|fault| errors.push(fault.into()));
 }
 
-/// Formats the versions for an error message as kube-apiserver prints its internal type when the
-/// versions have no per-version parts.
-fn format_versions(versions: &At) -> BadValue {
-    let one = |version: At| {
-        let (name, flag) = (version.at("name"), |name| version.at(name).flag());
-        let warning = version.at("deprecationWarning");
-        format!(
-            "{{\"Name\":{},\"Served\":{},\"Storage\":{},\"Deprecated\":{},\
-             \"DeprecationWarning\":{},\"Schema\":null,\"Subresources\":null,\
-             \"AdditionalPrinterColumns\":null,\"SelectableFields\":null}}",
-            name.value,
-            flag("served"),
-            flag("storage"),
-            flag("deprecated"),
-            warning.value
-        )
-    };
-    if !versions.is_set() {
-        return Value::Null.into();
+/// Formats the versions for an error message, without the parts that all versions have in common.
+fn format_versions(spec: &At) -> BadValue {
+    let mut versions = spec.at("versions").value.clone();
+    for part in PARTS.iter().filter(|part| part.is_common(spec)) {
+        let field = part.version_path.split('.').next().unwrap_or_default();
+        versions.as_array_mut().into_iter().flatten().for_each(|version| remove(version, field));
     }
-    let all: Vec<String> = versions.items().map(one).collect();
-    BadValue::Raw(format!("[{}]", all.join(",")))
+    if versions.is_null() { versions.into() } else { internal_form::format_versions(&versions) }
 }
 
 fn validate_deprecation(version: &At, errors: &mut FieldErrors) {
@@ -198,10 +201,13 @@ fn validate_deprecation(version: &At, errors: &mut FieldErrors) {
     if text.is_empty() {
         warning.invalid(errors, "must not be an empty string");
     }
-    if let Some((index, _)) = text.char_indices().find(|(_, c)| c.is_control()) {
+    // Go escapes quotes, backslashes, and the characters that it does not consider printable.
+    let is_printable = |c: char| matches!(c, '"' | '\\') || !quoted(&c.to_string()).contains('\\');
+    if let Some(index) = text.find(|c| !is_printable(c)) {
         let message = "must only contain printable UTF-8 characters; non-printable character found at \
                      index";
-        warning.invalid(errors, format!("{message} {index}"));
+        let shown = BadValue::Raw(json_html(warning.value));
+        warning.invalid_as(errors, shown, format!("{message} {index}"));
     }
 }
 
@@ -266,13 +272,15 @@ fn validate_column(column: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn validate_selectable_fields(
-    fields: &At,
-    version: &Value,
-    before: Option<&Value>,
-    errors: &mut FieldErrors,
-) {
-    let Ok(schema) = StructuralSchema::read(&version["schema"]["openAPIV3Schema"]) else { return };
+fn validate_selectable_fields(fields: &At, context: &PartContext<'_>, errors: &mut FieldErrors) {
+    if context.schema.is_null() {
+        let message = match context.is_common {
+            true => "may only be set when validations.schema is included",
+            false => "may only be set when `version.schema.openAPIV3Schema` is not included",
+        };
+        return fields.invalid_as(errors, "", message);
+    }
+    let Ok(schema) = StructuralSchema::read(context.schema) else { return };
     let mut seen = HashSet::new();
     for field in fields.items() {
         let path = field.at("jsonPath");
@@ -280,17 +288,17 @@ fn validate_selectable_fields(
             path.required(errors, "");
             continue;
         }
-        let (first, found) = match schema.at_path(path.text(), false) {
-            Ok(found) => found,
+        let kind = match schema.find_type(path.text(), false) {
+            Ok(kind) => kind,
             Err(reason) => {
                 path.invalid(errors, format!("is an invalid path: {reason}"));
                 continue;
             }
         };
-        if first == "metadata" {
+        if path.text().split('.').nth(1) == Some("metadata") {
             path.invalid(errors, "must not point to fields in metadata");
         }
-        if !["string", "boolean", "integer"].contains(&found.kind()) {
+        if !["string", "boolean", "integer"].contains(&kind) {
             let message = "must point to a field of type string, boolean or integer. Enum string \
                          fields and strings with formats are allowed.";
             path.invalid(errors, message);
@@ -299,61 +307,11 @@ fn validate_selectable_fields(
             path.duplicate_as(errors, path.text());
         }
     }
-    let is_unchanged = before.is_some_and(|before| before["selectableFields"] == *fields.value);
+    let is_unchanged =
+        context.before.is_some_and(|before| before["selectableFields"] == *fields.value);
     if seen.len() > SELECTABLE_MAX && !is_unchanged {
-        fields.too_many(errors, SELECTABLE_MAX);
+        errors.too_many(&FieldPath::new(&fields.path()), seen.len(), SELECTABLE_MAX);
     }
-}
-
-/// Returns warnings about newly added parts of a CRD that have no effect.
-pub(super) fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
-    let mut found = schema_warnings(new);
-    let before = old.map(schema_warnings).unwrap_or_default();
-    found.retain(|warning| !before.contains(warning));
-    found
-}
-
-fn schema_warnings(definition: &Value) -> Vec<String> {
-    let (mut formats, mut sets) = (Vec::new(), Vec::new());
-    for version in items(definition, "spec.versions") {
-        each_schema(&version["schema"]["openAPIV3Schema"], &mut |schema| {
-            let (kind, format) = (text(schema, "type"), text(schema, "format"));
-            if !format.is_empty() && !is_known_format(kind, format) {
-                formats.push(format!("unrecognized format {}", quoted(format)));
-            }
-            let kind = text(schema, "items.type");
-            let is_set = schema["x-kubernetes-list-type"] == "set";
-            if is_set && ["object", "array"].contains(&kind) {
-                sets.push(format!(
-                    "x-kubernetes-list-type: set for items of type {} is not supported by \
-                     server-side apply or CEL validation rules",
-                    quoted(kind)
-                ));
-            }
-        });
-    }
-    sets.sort_unstable();
-    sets.dedup();
-    formats.extend(sets);
-    formats
-}
-
-fn each_schema(schema: &Value, visit: &mut dyn FnMut(&Value)) {
-    if !schema.is_object() {
-        return;
-    }
-    visit(schema);
-    for name in ["items", "not", "additionalProperties"] {
-        each_schema(&schema[name], visit);
-    }
-    for name in ["allOf", "anyOf", "oneOf"] {
-        schema[name].as_array().into_iter().flatten().for_each(|one| each_schema(one, visit));
-    }
-    schema["properties"]
-        .as_object()
-        .into_iter()
-        .flat_map(|map| map.values())
-        .for_each(|one| each_schema(one, visit));
 }
 
 /// Returns whether the CRD sets `spec.preserveUnknownFields`, which is the default for CRDs created
@@ -364,5 +322,9 @@ pub fn preserves_unknown_fields(definition: &Value) -> bool {
 
 /// Returns whether a version of a CRD has a schema.
 pub fn has_schema(version: &Value) -> bool {
-    version["schema"]["openAPIV3Schema"].is_object()
+    schema_of(version).is_object()
+}
+
+fn schema_of(version: &Value) -> &Value {
+    &version["schema"]["openAPIV3Schema"]
 }

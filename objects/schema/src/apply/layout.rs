@@ -115,7 +115,9 @@ impl<'s> Layout<'s> {
                 }
                 Self::Custom(schema, id, own) => {
                     let known = Self::Type(schema, id).member(name);
-                    known.or_else(|| Self::Structural(own).member(name))
+                    // The root is never a bare object, because it has the fields of every resource.
+                    let has_rule = own.has_property(name) || own.keeps_unknown_fields();
+                    known.or_else(|| Self::Structural(own).member(name).filter(|_| has_rule))
                 }
                 Self::Structural(schema)
                     if schema.is_embedded_resource()
@@ -126,7 +128,7 @@ impl<'s> Layout<'s> {
                 }
                 Self::Structural(schema) => match schema.member(name) {
                     Some(inside) => Some((Self::Structural(inside), schema.has_property(name))),
-                    None => schema.keeps_unknown_fields().then_some((Self::Free, false)),
+                    None => schema.accepts_unlisted_members().then_some((Self::Free, false)),
                 },
                 Self::Whole => Some((Self::Whole, false)),
                 _ => Some((Self::Free, false)),
@@ -165,7 +167,9 @@ impl<'s> Layout<'s> {
     pub(super) fn scalar(self) -> Option<Scalar> {
         if let Self::Structural(schema) = self {
             return match schema.kind() {
+                "" => None,
                 _ if schema.is_int_or_string() => Some(Scalar::Any),
+                "string" if schema.has_special_format() => Some(Scalar::Any),
                 "string" => Some(Scalar::Text),
                 "integer" | "number" => Some(Scalar::Number),
                 "boolean" => Some(Scalar::Bool),

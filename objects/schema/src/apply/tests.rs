@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::Value;
+use crate::structural::StructuralSchema;
 use crate::types::Schema;
 
 fn layout(group: &str, kind: &str) -> Layout<'static> {
@@ -207,4 +208,29 @@ fn untyped_objects_merge_by_member_and_untyped_lists_are_atomic() {
     assert_eq!(live, json!({"a": {"b": 3, "c": 2}, "l": [4]}));
     let fields = fields_of(Layout::Free, &applied).expect("anything has fields");
     assert_eq!(fields.into_value(), json!({"f:a": {".": {}, "f:b": {}}, "f:l": {}}));
+}
+
+#[test]
+fn apply_accepts_unlisted_members_wherever_kube_apiserver_does() {
+    let listed = json!({"type": "object", "properties": {"a": {"type": "string"}}});
+    let with = |keyword: &str, value: bool| {
+        let mut schema = listed.clone();
+        schema[keyword] = value.into();
+        schema
+    };
+    let below_unknown = json!({"type": "object", "additionalProperties": listed,
+        "x-kubernetes-preserve-unknown-fields": true});
+    for (schema, is_accepted) in [
+        (json!({"type": "object"}), true),
+        (json!({"x-kubernetes-int-or-string": true}), true),
+        (with("additionalProperties", true), true),
+        (below_unknown, true),
+        (json!({"type": "object", "additionalProperties": false}), false),
+        (json!({"type": "object", "additionalProperties": listed}), false),
+        (listed.clone(), false),
+    ] {
+        let read = StructuralSchema::read(&schema).expect("a structural schema");
+        let error = validation_error(Layout::Structural(&read), &json!({"x": {"y": 1}}));
+        assert_eq!(error.is_none(), is_accepted, "{schema}: {error:?}");
+    }
 }

@@ -276,23 +276,7 @@ fn is_date_time(text: &str) -> bool {
 
 /// Accepts Go's duration syntax, and spelled-out units such as `2 weeks`.
 fn is_duration(text: &str) -> bool {
-    const UNITS: [&str; 17] = [
-        "ns", "us", "µs", "ms", "s", "m", "h", "hr", "d", "w", "wk", "nano", "micro", "milli",
-        "sec", "min", "hour",
-    ];
-    static COUNTED: LazyLock<Option<Regex>> =
-        LazyLock::new(|| Regex::new(r"([0-9]+)\s*([A-Za-zµ]+)").ok());
-    let is_unit = |unit: &str| {
-        UNITS.contains(&unit)
-            || ["nano", "micro", "milli", "sec", "min", "hour", "day", "week"]
-                .iter()
-                .any(|word| unit.starts_with(word))
-    };
-    let counted = |regex: &Regex| {
-        let mut found = regex.captures_iter(text).map(|found| found[2].to_lowercase());
-        found.any(|unit| is_unit(&unit))
-    };
-    values::duration::parse(text).is_ok() || COUNTED.as_ref().is_some_and(counted)
+    values::schema_duration::parse(text).is_some()
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ impl StructuralSchema {
     }
 
     /// Removes unknown fields from a part of an object, without recording their paths.
-    pub(super) fn prune_part(&self, value: &mut Value) {
+    pub fn prune_part(&self, value: &mut Value) {
         Pruning { dropped: Vec::new(), bytes_left: 0 }.value(
             Some(self),
             false,

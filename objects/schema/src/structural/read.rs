@@ -38,13 +38,15 @@ impl StructuralSchema {
                 return Err(UnsupportedSchema::Keyword(name));
             }
         }
-        if map.get("items").is_some_and(Value::is_array) {
+        if !list(map, "items").is_empty() {
             return Err(UnsupportedSchema::ItemsArray);
         }
         let mut read = Self {
             kind: text(map, "type").into(),
             is_nullable: flag(map, "nullable"),
             keeps_unknown: flag(map, "x-kubernetes-preserve-unknown-fields"),
+            is_below_unknown: false,
+            has_special_format: !matches!(text(map, "format"), "" | "byte"),
             is_unpruned: false,
             is_resource: flag(map, "x-kubernetes-embedded-resource"),
             is_int_or_string: flag(map, "x-kubernetes-int-or-string"),
@@ -65,7 +67,26 @@ impl StructuralSchema {
             read.prune_part(&mut default);
             read.default = Some(default);
         }
+        if read.keeps_unknown {
+            read.mark_descendants();
+        }
         Ok(read)
+    }
+
+    /// Sets `is_below_unknown` on all nodes below this node.
+    fn mark_descendants(&mut self) {
+        let additional = match &mut self.additional {
+            AdditionalProperties::Of(schema) => Some(&mut **schema),
+            _ => None,
+        };
+        let children = self.properties.values_mut().chain(self.items.as_deref_mut());
+        for child in children.chain(additional) {
+            child.is_below_unknown = true;
+            // A child that keeps unknown fields has marked its own descendants.
+            if !child.keeps_unknown {
+                child.mark_descendants();
+            }
+        }
     }
 }
 

@@ -108,10 +108,9 @@ fn non_structural_schema_is_rejected() {
         "untyped": {"description": "x"},
         "list": {"type": "array"},
         "limited": {"type": "string", "anyOf": [{"type": "string"}], "pattern": "("},
-        "default": {"type": "integer", "default": "a"},
         "odd": {"type": "strange", "uniqueItems": true},
     }});
-    let found = texts(&checks::check(&SchemaPath::Root("s"), &schema, false));
+    let found = texts(&checks::check(&SchemaPath::Root("s"), &schema).faults);
     let wanted = [
         "s.properties[limited].anyOf[0].type: Forbidden: must be empty to be structural",
         "s.properties[limited].pattern: Invalid: must be a valid regular expression, but isn't: \
@@ -123,12 +122,6 @@ fn non_structural_schema_is_rejected() {
         "s.properties[odd].uniqueItems: Forbidden: uniqueItems cannot be set to true since the \
          runtime complexity becomes quadratic",
     ];
-    assert_eq!(found, wanted);
-    let default =
-        json!({"type": "object", "properties": {"a": {"type": "integer", "default": "b"}}});
-    let found = texts(&checks::check(&SchemaPath::Root("s"), &default, false));
-    let wanted =
-        ["s.properties[a].default: InvalidType:  in body must be of type integer: \"string\""];
     assert_eq!(found, wanted);
 }
 

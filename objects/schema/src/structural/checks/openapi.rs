@@ -11,6 +11,8 @@ use crate::structural::{Fault, SchemaPath};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 const META_FIELDS: [&str; 3] = ["metadata", "kind", "apiVersion"];
+/// The message for `x-kubernetes-preserve-unknown-fields: false`.
+pub(super) const TRUE_OR_UNDEFINED: &str = "must be true or undefined";
 
 /// Returns the keyword errors of a schema, from the root downwards.
 pub(super) fn check(at: &SchemaPath<'_>, schema: &Value) -> Vec<Fault> {
@@ -47,7 +49,7 @@ fn check_node(
     check_children(at, map, context, faults);
     if map.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(false)) {
         let place = at.field("x-kubernetes-preserve-unknown-fields");
-        faults.push(Fault::invalid(&place, false, "must be true or undefined"));
+        faults.push(Fault::invalid(&place, false, TRUE_OR_UNDEFINED));
     }
     check_collection_types(at, map, faults);
     check_list_map_keys(at, map, faults);
@@ -94,7 +96,7 @@ fn check_children(
     if let Some(schema) = child_schema(map, "not") {
         check_node(&at.field("not"), members(schema), &inner, faults);
     }
-    for name in ["allOf", "oneOf", "anyOf"] {
+    for name in ["allOf", "oneOf", "anyOf", "items"] {
         let all = at.field(name);
         for (index, schema) in list(map, name).iter().enumerate() {
             check_node(&all.index(index), members(schema), &inner, faults);
@@ -102,6 +104,11 @@ fn check_children(
     }
     if let Some(schema) = child_schema(map, "items") {
         check_node(&at.field("items"), members(schema), &inner, faults);
+    }
+    for keyword in ["definitions", "dependencies"] {
+        for (name, schema) in map.get(keyword).into_iter().flat_map(members) {
+            check_node(&at.field(keyword).key(name), members(schema), &inner, faults);
+        }
     }
 }
 
@@ -138,7 +145,7 @@ fn check_standard_keywords(
         let detail = "type cannot be set to null, use nullable as an alternative";
         faults.push(Fault::forbidden(&at.field("type"), detail));
     }
-    if map.get("items").is_some_and(Value::is_array) {
+    if !list(map, "items").is_empty() {
         let detail = "items must be a schema object and not an array";
         faults.push(Fault::forbidden(&at.field("items"), detail));
     }
@@ -176,7 +183,10 @@ fn check_collection_types(at: &SchemaPath<'_>, map: &Map<String, Value>, faults:
 fn check_set_element(at: &SchemaPath<'_>, map: &Map<String, Value>) -> Option<Fault> {
     let items = members(child_schema(map, "items")?);
     let (name, is_atomic) = match text(items, "type") {
-        "array" => ("x-kubernetes-list-type", ["", "atomic"].contains(&list_type(items))),
+        "array" => {
+            let name = "x-kubernetes-list-type";
+            (name, items.get(name).is_none_or(|declared| declared == "atomic"))
+        }
         "object" => ("x-kubernetes-map-type", text(items, "x-kubernetes-map-type") == "atomic"),
         _ => return None,
     };
@@ -196,9 +206,9 @@ fn check_list_map_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &m
     let (declared, place) = (list_type(map), at.field("x-kubernetes-list-type"));
     if !keys.is_empty() && declared != "map" {
         let detail = "must be map if x-kubernetes-list-map-keys is non-empty";
-        faults.push(match declared {
-            "" => Fault::required(&place, detail),
-            declared => Fault::invalid(&place, declared, detail),
+        faults.push(match map.get("x-kubernetes-list-type") {
+            None => Fault::required(&place, detail),
+            Some(_) => Fault::invalid(&place, declared, detail),
         });
     }
     if declared != "map" {
@@ -211,8 +221,14 @@ fn check_list_map_keys(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &m
     }
     let all = at.field("items");
     let Some(items) = child_schema(map, "items").map(members) else {
-        let detail = "must have a schema if x-kubernetes-list-type is map";
-        faults.push(Fault::required(&all, detail));
+        let condition = "if x-kubernetes-list-type is map";
+        faults.push(match map.get("items") {
+            None => Fault::required(&all, format!("must have a schema {condition}")),
+            Some(items) => {
+                let detail = format!("must only have a single schema {condition}");
+                Fault::invalid(&all, items.clone(), detail)
+            }
+        });
         return;
     };
     let kind = text(items, "type");

@@ -115,7 +115,7 @@ fn check_type(
     }
 }
 
-/// Checks that the schema does not redefine `kind`, `apiVersion` or `check_metadata`, which every
+/// Checks that the schema does not redefine `kind`, `apiVersion` or `metadata`, which every
 /// object has.
 fn check_metadata(
     at: &SchemaPath<'_>,
@@ -224,7 +224,7 @@ fn check_nested(
         check_nested(&all.key(name), members(schema), false, SchemaLevel::Field, faults);
     }
     for (name, message) in ONLY_IN_STRUCTURE {
-        if map.get(name).is_some_and(|value| *value != false && *value != "") {
+        if map.get(name).is_some_and(|value| *value != false || name == "default") {
             faults.push(Fault::forbidden(&at.field(name), message));
         }
     }
