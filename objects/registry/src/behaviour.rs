@@ -31,6 +31,9 @@ pub trait Behaviour: Send + Sync {
         Ok(())
     }
 
+    /// Prepares an update through the main resource, before the hooks do.
+    fn prepare_update(&self, _registry: &Registry, _new: &mut Value, _old: &Value) {}
+
     /// Prepares an update through `status` or a kind-specific subresource, before the hooks do.
     fn prepare_subresource(&self, _registry: &Registry, _new: &mut Value, _old: &Value) {}
 

@@ -1,53 +1,84 @@
 //! Defaults and validation for the device requests in ResourceClaims, their templates and
-//! DeviceClasses.
-//!
-//! CEL expressions are not compiled.
+//! DeviceClasses, and the rules that allocations and ResourceSlices share with them.
 
 use std::collections::{HashMap, HashSet};
 
-use api_base::status::{BadValue, FieldErrors};
+use api_base::status::FieldErrors;
 use api_base::validation::at::At;
 use api_base::validation::checks;
-use api_base::validation::edit::{each, fill, fill_zero, text, with};
+use api_base::validation::edit::{each, fill_zero, text, with};
+use cel_rules::device::{SelectorError, check_selector};
 use schema::Value;
 use values::formats;
 
-/// The maximum number of entries in a list. *Source*: the limits of the Kubernetes API.
-const LIST_MAX: usize = 32;
-const ALTERNATIVES_MAX: usize = 8;
-const ID_BYTES_MAX: usize = 32;
+use super::{go_json, names};
 
-/// Defaults the allocation mode and device count of each request.
+/// The maximum numbers of entries in lists. *Source*: the limits of the Kubernetes API.
+pub(super) const LIST_MAX: usize = 32;
+const ALTERNATIVES_MAX: usize = 8;
+const BINDING_CONDITIONS_MAX: usize = 4;
+/// The maximum size of a CEL expression, or of the JSON that belongs to a driver. *Units*: bytes.
+const TEXT_MAX: usize = 10 * 1024;
+
+const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
+
+/// The fields of a claim's spec that belong to the feature gate DRADerivedAttributes.
+pub(super) const DERIVED_ATTRIBUTES: &[&str] = &[
+    "devices.requests.exactly.derivedAttributes",
+    "devices.requests.firstAvailable.derivedAttributes",
+];
+
+/// Defaults the allocation mode, the device count and the tolerations of each request.
 pub(super) fn default_claim(spec: &mut Value) {
-    let count = |request: &mut Value| {
-        fill(request, "allocationMode", "ExactCount");
+    let default_request = |request: &mut Value| {
+        fill_zero(request, "allocationMode", "ExactCount");
         if text(request, "allocationMode") == "ExactCount" {
             fill_zero(request, "count", 1);
         }
+        default_tolerations(request);
     };
     each(spec, "devices.requests", |request| {
-        with(request, "exactly", count);
-        each(request, "firstAvailable", count);
+        with(request, "exactly", default_request);
+        each(request, "firstAvailable", default_request);
     });
 }
 
-/// The names of a claim's requests, each with the names of its `firstAvailable` subrequests.
-struct Names<'v>(HashMap<&'v str, HashSet<&'v str>>);
+/// Defaults the tolerations of a request or of an allocated device.
+pub(super) fn default_tolerations(parent: &mut Value) {
+    each(parent, "tolerations", |toleration| fill_zero(toleration, "operator", "Equal"));
+}
 
-impl<'v> Names<'v> {
-    fn of(requests: &At<'_, 'v>) -> Self {
-        let name = |request: At<'_, 'v>| {
-            let alternatives = request.at("firstAvailable");
-            let alternatives = alternatives.items().map(|it| it.at("name").text()).collect();
-            (request.at("name").text(), alternatives)
-        };
-        Self(requests.items().map(name).collect())
+/// The names of a claim's requests, each with the names of its `firstAvailable` subrequests.
+pub(super) struct RequestNames<'v>(HashMap<&'v str, HashSet<&'v str>>);
+
+impl<'v> RequestNames<'v> {
+    pub(super) fn of(requests: &At<'_, 'v>) -> Self {
+        let names = |it: At<'_, 'v>| (it.text_of("name"), it.at("firstAvailable").texts_of("name"));
+        Self(requests.items().map(names).collect())
     }
 
-    fn has(&self, name: &str) -> bool {
-        match name.split_once('/') {
-            None => self.0.contains_key(name),
+    /// Validates a reference of the form `request` or `request/subrequest`.
+    pub(super) fn validate_reference(&self, name: &At, errors: &mut FieldErrors) {
+        if name.text().matches('/').count() <= 1 {
+            for part in name.text().split('/') {
+                names::report_faults(name, part, "", formats::dns_label(part), errors);
+            }
+        }
+        let exists = match name.text().split_once('/') {
+            None => self.0.contains_key(name.text()),
             Some((request, one)) => self.0.get(request).is_some_and(|all| all.contains(one)),
+        };
+        if !exists {
+            let message = "must be the name of a request in the claim or the name of a request \
+                           and a subrequest separated by '/'";
+            name.invalid_as(errors, name.text(), message);
+        }
+    }
+
+    pub(super) fn validate_references(&self, list: &At, errors: &mut FieldErrors) {
+        if check_max_items(list, LIST_MAX, errors) {
+            list.items().for_each(|name| self.validate_reference(&name, errors));
+            check_unique_texts(list, errors);
         }
     }
 }
@@ -56,22 +87,22 @@ impl<'v> Names<'v> {
 pub(super) fn validate_claim(spec: &At, errors: &mut FieldErrors) {
     let devices = spec.at("devices");
     let requests = devices.at("requests");
-    let names = Names::of(&requests);
+    let names = RequestNames::of(&requests);
     if check_max_items(&requests, LIST_MAX, errors) {
         requests.items().for_each(|request| validate_request(&request, errors));
-        validate_unique_names(&requests, errors);
+        check_unique_by(&requests, "DeviceRequest", "name", errors);
     }
     let constraints = devices.at("constraints");
     if check_max_items(&constraints, LIST_MAX, errors) {
         for constraint in constraints.items() {
-            validate_references(&constraint.at("requests"), &names, errors);
+            names.validate_references(&constraint.at("requests"), errors);
             validate_constraint(&constraint, errors);
         }
     }
     let configs = devices.at("config");
     if check_max_items(&configs, LIST_MAX, errors) {
         for config in configs.items() {
-            validate_references(&config.at("requests"), &names, errors);
+            names.validate_references(&config.at("requests"), errors);
             validate_config(&config, errors);
         }
     }
@@ -85,60 +116,52 @@ pub(super) fn check_max_items(list: &At, most: usize, errors: &mut FieldErrors) 
     list.len() <= most
 }
 
-fn validate_unique_names(list: &At, errors: &mut FieldErrors) {
-    checks::unique(list.items().map(|it| it.text_of("name")), errors, |index, errors, _| {
-        let item = list.index(index);
-        item.duplicate_as(errors, BadValue::Raw(format_request(item.value)));
-    });
+/// Checks that no string of a list repeats.
+pub(super) fn check_unique_texts(list: &At, errors: &mut FieldErrors) {
+    let mut seen = HashSet::new();
+    list.items().filter(|item| !seen.insert(item.text())).for_each(|item| item.duplicate(errors));
 }
 
-/// Formats a request for an error. Compat: the fields are in the order of the Go struct.
-fn format_request(value: &Value) -> String {
-    const FIRST: [&str; 5] = ["name", "exactly", "firstAvailable", "deviceClassName", "selectors"];
-    match value {
-        Value::Object(map) => {
-            let place = |name: &str| FIRST.iter().position(|it| *it == name);
-            let mut members: Vec<_> = map.iter().collect();
-            members.sort_by_key(|(name, _)| place(name).unwrap_or(FIRST.len()));
-            let member =
-                |(name, value): (&String, &Value)| format!("{name:?}:{}", format_request(value));
-            format!("{{{}}}", members.into_iter().map(member).collect::<Vec<_>>().join(","))
-        }
-        Value::Array(items) => {
-            format!("[{}]", items.iter().map(format_request).collect::<Vec<_>>().join(","))
-        }
-        other => other.to_string(),
+/// Checks that the field `key` is unique in a list of structs. The error shows the whole struct.
+pub(super) fn check_unique_by(
+    list: &At,
+    type_name: &str,
+    key: &'static str,
+    errors: &mut FieldErrors,
+) {
+    let mut seen = HashSet::new();
+    for item in list.items().filter(|item| !seen.insert(item.text_of(key))) {
+        item.duplicate_as(errors, go_json::format_versioned(type_name, item.value));
     }
 }
 
 fn validate_request(request: &At, errors: &mut FieldErrors) {
+    const ONE: &str = "exactly one of `exactly` or `firstAvailable` is required";
     checks::format(&request.at("name"), errors, formats::dns_label);
     let (exactly, any) = (request.at("exactly"), request.at("firstAvailable"));
     match (exactly.is_set(), !any.is_empty()) {
-        (false, false) => {
-            let message = "exactly one of `exactly` or `firstAvailable` is required";
-            request.required(errors, message);
-        }
+        (false, false) => request.required(errors, ONE),
         (true, true) => {
-            let message = "exactly one of `exactly` or `firstAvailable` is required, but multiple \
-                         fields are set";
-            request.invalid_as(errors, Value::Null, message);
+            request.invalid_as(errors, Value::Null, format!("{ONE}, but multiple fields are set"));
         }
-        (true, false) => validate_exact_request(&exactly, errors),
+        (true, false) => {
+            checks::required_format(&exactly.at("deviceClassName"), errors, formats::dns_subdomain);
+            validate_wanted_devices(&exactly, errors);
+        }
         (false, true) if check_max_items(&any, ALTERNATIVES_MAX, errors) => {
             for one in any.items() {
                 checks::format(&one.at("name"), errors, formats::dns_label);
-                validate_exact_request(&one, errors);
+                checks::required_format(&one.at("deviceClassName"), errors, formats::long_name);
+                validate_wanted_devices(&one, errors);
             }
-            validate_unique_names(&any, errors);
+            check_unique_by(&any, "DeviceSubRequest", "name", errors);
         }
         (false, true) => {}
     }
 }
 
-/// Validates the device class, selectors, count and tolerations of a request.
-fn validate_exact_request(at: &At, errors: &mut FieldErrors) {
-    checks::required_format(&at.at("deviceClassName"), errors, formats::dns_subdomain);
+/// Validates the selectors, count and tolerations of a request.
+fn validate_wanted_devices(at: &At, errors: &mut FieldErrors) {
     validate_selectors(&at.at("selectors"), errors);
     let (mode, count) = (at.at("allocationMode"), at.at("count"));
     match mode.text() {
@@ -146,102 +169,58 @@ fn validate_exact_request(at: &At, errors: &mut FieldErrors) {
             count.invalid(errors, "must not be specified when allocationMode is 'All'");
         }
         "All" => {}
-        "ExactCount" if count.int() <= 0 => {
-            count.invalid_as(errors, count.int(), "must be greater than zero");
-        }
-        "ExactCount" => {}
+        "ExactCount" => checks::positive(&count, errors),
         _ => mode.not_supported(errors, &["All", "ExactCount"]),
     }
-    at.at("tolerations").items().for_each(|it| validate_toleration(&it, errors));
+    validate_tolerations(at, errors);
 }
 
-fn validate_toleration(at: &At, errors: &mut FieldErrors) {
-    let (key, operator, value) = (at.at("key"), at.at("operator"), at.at("value"));
-    match operator.text() {
-        "Exists" if !value.is_empty() => {
-            value.invalid(errors, "must be empty for operator `Exists`");
+/// Validates the tolerations of a request or of an allocated device.
+pub(super) fn validate_tolerations(parent: &At, errors: &mut FieldErrors) {
+    for at in parent.at("tolerations").items() {
+        let (key, operator, value) = (at.at("key"), at.at("operator"), at.at("value"));
+        match operator.text() {
+            "Exists" if !value.is_empty() => {
+                value.invalid(errors, "must be empty for operator `Exists`");
+            }
+            "Exists" => {}
+            "Equal" => checks::format(&value, errors, formats::label_value),
+            _ => checks::required_one_of(&operator, errors, &["Equal", "Exists"]),
         }
-        "Exists" => {}
-        "Equal" => checks::format(&value, errors, formats::label_value),
-        _ => checks::required_one_of(&operator, errors, &["Equal", "Exists"]),
+        checks::optional_format(&key, errors, formats::qualified_name);
+        checks::optional_one_of(&at.at("effect"), errors, &EFFECTS);
     }
-    checks::optional_format(&key, errors, formats::qualified_name);
-    checks::optional_one_of(&at.at("effect"), errors, &["NoExecute", "NoSchedule", "None"]);
 }
 
-/// Validates a list of device selectors.
+/// Validates a list of device selectors, and compiles their expressions.
 pub(super) fn validate_selectors(list: &At, errors: &mut FieldErrors) {
-    if check_max_items(list, LIST_MAX, errors) {
-        for selector in list.items().filter(|selector| !selector.has("cel")) {
-            selector.at("cel").required(errors, "");
-        }
-    }
-}
-
-fn validate_references(list: &At, names: &Names<'_>, errors: &mut FieldErrors) {
-    const MESSAGE: &str = "must be the name of a request in the claim or the name of a request and \
-                         a subrequest separated by '/'";
     if !check_max_items(list, LIST_MAX, errors) {
         return;
     }
-    for name in list.items() {
-        let parts: Vec<&str> = name.text().split('/').collect();
-        if parts.len() <= 2 {
-            for fault in parts.into_iter().flat_map(formats::dns_label) {
-                name.invalid(errors, fault);
+    for selector in list.items() {
+        let expression = selector.at("cel.expression");
+        if !selector.has("cel") {
+            selector.at("cel").required(errors, "");
+        } else if expression.text().len() > TEXT_MAX {
+            expression.too_long(errors, TEXT_MAX);
+        } else if let Err(error) = check_selector(expression.text()) {
+            match error {
+                SelectorError::TooExpensive => expression.forbidden(errors, error.to_string()),
+                _ => expression.invalid_as(errors, expression.text(), error.to_string()),
             }
         }
-        if !names.has(name.text()) {
-            name.invalid(errors, MESSAGE);
-        }
     }
-    checks::unique(list.items().map(|it| it.text()), errors, |index, errors, name| {
-        list.index(index).duplicate_as(errors, name);
-    });
 }
 
 fn validate_constraint(at: &At, errors: &mut FieldErrors) {
-    let (matching, distinct) = (at.at("matchAttribute"), at.at("distinctAttribute"));
-    match (matching.is_set(), distinct.is_set()) {
-        (true, _) => validate_full_name(&matching, errors),
-        (_, true) => validate_full_name(&distinct, errors),
-        _ => {
-            let message = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, \
-                         but multiple fields are set";
-            at.required(errors, message);
-        }
+    let attributes = [at.at("matchAttribute"), at.at("distinctAttribute")];
+    for attribute in attributes.iter().filter(|attribute| attribute.is_set()) {
+        names::validate_attribute_reference(attribute, errors);
     }
-}
-
-/// Validates an attribute name qualified by its domain.
-fn validate_full_name(at: &At, errors: &mut FieldErrors) {
-    validate_attribute_name(at, at.text(), errors);
-    if !at.text().contains('/') {
-        let message = "a fully qualified name must be a domain and a name separated by a slash";
-        at.invalid(errors, message);
-    }
-}
-
-/// Validates an attribute name of the form `name` or `domain/name`.
-pub(super) fn validate_attribute_name(at: &At, name: &str, errors: &mut FieldErrors) {
-    let (domain, id) = name.split_once('/').map_or((None, name), |(domain, id)| (Some(domain), id));
-    match domain {
-        Some("") => at.invalid_as(errors, "", "the domain must not be empty"),
-        Some(domain) => {
-            for fault in formats::any_case_subdomain(domain) {
-                at.invalid_as(errors, domain, fault);
-            }
-        }
-        None => {}
-    }
-    if domain.is_some() && id.is_empty() {
-        return at.invalid_as(errors, "", "the name must not be empty");
-    }
-    if id.len() > ID_BYTES_MAX {
-        at.too_long(errors, ID_BYTES_MAX);
-    }
-    for fault in formats::c_identifier(id) {
-        at.invalid_as(errors, id, fault);
+    if !attributes.iter().any(At::is_set) {
+        let message = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, \
+                       but multiple fields are set";
+        at.required(errors, message);
     }
 }
 
@@ -251,28 +230,18 @@ pub(super) fn validate_config(config: &At, errors: &mut FieldErrors) {
     if !opaque.is_set() {
         return opaque.required(errors, "");
     }
-    checks::required_format(&opaque.at("driver"), errors, formats::any_case_subdomain);
-    let parameters = opaque.at("parameters");
-    if !parameters.is_set() {
-        parameters.required(errors, "");
-    } else if !parameters.value.is_object() {
-        parameters.invalid_as(errors, "<value omitted>", "must be a valid JSON object");
-    }
+    names::validate_declared_driver(&opaque.at("driver"), errors);
+    validate_driver_data(&opaque.at("parameters"), errors);
 }
 
-/// Validates the name of a device pool: DNS subdomains separated by slashes.
-pub(super) fn validate_pool_name(at: &At, errors: &mut FieldErrors) {
-    const BYTES_MAX: usize = 253;
-    if !checks::required(at, errors) {
-        return;
-    }
-    if at.text().len() > BYTES_MAX {
-        at.too_long(errors, BYTES_MAX);
-    }
-    for part in at.text().split('/') {
-        for fault in formats::dns_subdomain(part) {
-            at.invalid_as(errors, part, fault);
-        }
+/// Validates JSON that only a driver understands.
+pub(super) fn validate_driver_data(at: &At, errors: &mut FieldErrors) {
+    if !at.is_set() {
+        at.required(errors, "");
+    } else if at.value.to_string().len() > TEXT_MAX {
+        at.too_long(errors, TEXT_MAX);
+    } else if !at.value.is_object() {
+        at.invalid_as(errors, "<value omitted>", "must be a valid JSON object");
     }
 }
 
@@ -282,6 +251,27 @@ pub(super) fn validate_taint(at: &At, effect_before: Option<&str>, errors: &mut 
     checks::optional_format(&at.at("value"), errors, formats::label_value);
     let effect = at.at("effect");
     if effect_before != Some(effect.text()) {
-        checks::required_one_of(&effect, errors, &["NoExecute", "NoSchedule", "None"]);
+        checks::required_one_of(&effect, errors, &EFFECTS);
+    }
+}
+
+/// Validates the conditions that tell the scheduler when a device is ready, or has failed.
+pub(super) fn validate_binding_conditions(device: &At, errors: &mut FieldErrors) {
+    let (ready, failed) = (device.at("bindingConditions"), device.at("bindingFailureConditions"));
+    for list in [&ready, &failed] {
+        if check_max_items(list, BINDING_CONDITIONS_MAX, errors) {
+            list.items().for_each(|name| checks::format(&name, errors, formats::qualified_name));
+        }
+        check_unique_texts(list, errors);
+    }
+    let ready_names: HashSet<&str> = ready.items().map(|name| name.text()).collect();
+    for name in failed.items().filter(|name| ready_names.contains(name.text())) {
+        name.invalid(errors, "bindingFailureConditions must not overlap with bindingConditions");
+    }
+    if ready.is_empty() && !failed.is_empty() {
+        ready.invalid(errors, "bindingConditions are required to use bindingFailureConditions");
+    }
+    if failed.is_empty() && !ready.is_empty() {
+        failed.invalid(errors, "bindingFailureConditions are required to use bindingConditions");
     }
 }

@@ -3,7 +3,7 @@
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::{at, count, is_being_deleted};
 use api_base::validation::checks;
-use api_base::validation::edit::with;
+use api_base::validation::edit::{drop_disabled, each, with};
 use registry::kind::{Hooks, Kind, NAMED};
 use registry::rules::{ResourceRule, StatusMetadata};
 use schema::Value;
@@ -15,7 +15,14 @@ use super::{claim_status, devices};
 /// The defaults, validation, storage rules and table columns of ResourceClaim.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
-        default: |claim| with(claim, "spec", devices::default_claim),
+        default: |claim| {
+            with(claim, "spec", devices::default_claim);
+            each(claim, "status.allocation.devices.results", devices::default_tolerations);
+        },
+        drop_disabled_fields: |new, old| {
+            drop_disabled(new, old, "spec", devices::DERIVED_ATTRIBUTES);
+            drop_disabled(new, old, "status.allocation.devices", &["results.skipNodeOperations"]);
+        },
         create: |claim, errors| devices::validate_claim(&claim.at("spec"), errors),
         update: |new, old, errors| {
             checks::immutable_without_value(&new.at("spec"), &old.at("spec"), errors);
