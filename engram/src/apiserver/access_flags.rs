@@ -10,7 +10,7 @@ use apiserver::serve::{
 };
 use go_text::duration;
 
-use super::authorization_modes;
+use super::{authorization_modes, oidc_flags};
 use crate::component::flags::{Flag, GivenFlags, supported};
 
 /// The table of flags for authentication and authorization by other servers.
@@ -43,6 +43,7 @@ pub(crate) const ACCESS_FLAGS: &[Flag] = &[
 /// user.
 pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
     options.anonymous = given.is_on("anonymous-auth", true);
+    options.authentication = oidc_flags::read(given)?;
     if let Some(kubeconfig) = given.existing_file("authentication-token-webhook-config-file")? {
         let version = given.parsed("authentication-token-webhook-version")?.unwrap_or_default();
         let cache_ttl = read_duration(given, "authentication-token-webhook-cache-ttl")?;

@@ -5,10 +5,10 @@ use super::admission_flags::ADMISSION_FLAGS;
 use super::audit_flags::AUDIT_FLAGS;
 use super::front_proxy_flags::FRONT_PROXY_FLAGS;
 use super::kubelet_flags::KUBELET_FLAGS;
+use super::oidc_flags::OIDC_FLAGS;
 use super::token_flags::TOKEN_FLAGS;
 use crate::component::flags::{Flag, ignored, not_enforced, rejected, supported};
 
-const UNSUPPORTED_AUTHENTICATION: &str = "this authentication method is not supported";
 const AUDIT_BUFFER_BOUNDED: &str =
     "the buffer of pending audit events is limited by their total size";
 const NO_SUCH_SETTING: &str = "Engram has no such setting";
@@ -123,16 +123,6 @@ pub(crate) const NOT_ENFORCED: &[Flag] = &[
 /// Flags that are rejected, because it would be unsafe to ignore them.
 pub(crate) const REJECTED: &[Flag] = &[
     rejected("etcd-servers-overrides", "all resources live in one store"),
-    rejected("authentication-config", UNSUPPORTED_AUTHENTICATION),
-    rejected("oidc-ca-file", UNSUPPORTED_AUTHENTICATION),
-    rejected("oidc-client-id", UNSUPPORTED_AUTHENTICATION),
-    rejected("oidc-groups-claim", UNSUPPORTED_AUTHENTICATION),
-    rejected("oidc-groups-prefix", UNSUPPORTED_AUTHENTICATION),
-    rejected("oidc-issuer-url", UNSUPPORTED_AUTHENTICATION),
-    rejected("oidc-required-claim", UNSUPPORTED_AUTHENTICATION),
-    rejected("oidc-signing-algs", UNSUPPORTED_AUTHENTICATION),
-    rejected("oidc-username-claim", UNSUPPORTED_AUTHENTICATION),
-    rejected("oidc-username-prefix", UNSUPPORTED_AUTHENTICATION),
     rejected("authorization-config", "select authorizers with --authorization-mode"),
     rejected("egress-selector-config-file", "kubelets, pods and webhooks are reached directly"),
     rejected("tls-sni-cert-key", "all clients get the same serving certificate"),
@@ -192,10 +182,11 @@ pub(crate) const IGNORED: &[Flag] = &[
 ];
 
 /// All flag tables of `engram apiserver`.
-pub(crate) const TABLES: [&[Flag]; 10] = [
+pub(crate) const TABLES: [&[Flag]; 11] = [
     HONOURED,
     ADMISSION_FLAGS,
     TOKEN_FLAGS,
+    OIDC_FLAGS,
     ACCESS_FLAGS,
     AUDIT_FLAGS,
     FRONT_PROXY_FLAGS,

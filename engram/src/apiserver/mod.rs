@@ -8,6 +8,7 @@ mod authorization_modes;
 pub(crate) mod flags;
 mod front_proxy_flags;
 mod kubelet_flags;
+mod oidc_flags;
 mod token_flags;
 
 use std::ffi::OsString;

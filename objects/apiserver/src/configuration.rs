@@ -19,6 +19,9 @@ pub enum ConfigurationError {
     /// The content of the file is invalid.
     #[error("{}: {}", .0.display(), .1)]
     Invalid(PathBuf, InvalidSetting),
+    /// The flags for OpenID Connect describe an invalid issuer.
+    #[error("invalid --oidc flags: {0}")]
+    Oidc(InvalidSetting),
 }
 
 /// A setting that is invalid. The message names the field.
@@ -35,6 +38,14 @@ impl InvalidSetting {
 /// Rejects the value of `field` unless `is_valid` is true.
 pub(crate) fn require(is_valid: bool, field: &str, reason: &str) -> Result<(), InvalidSetting> {
     if is_valid { Ok(()) } else { Err(InvalidSetting::new(field, reason)) }
+}
+
+/// Checks that a file has the kind `wanted`, in a known version of `apiserver.config.k8s.io`.
+pub(crate) fn require_kind(version: &str, kind: &str, wanted: &str) -> Result<(), InvalidSetting> {
+    let version = version.strip_prefix("apiserver.config.k8s.io/");
+    let is_known = matches!(version, Some("v1" | "v1beta1" | "v1alpha1"));
+    require(is_known, "apiVersion", "must be apiserver.config.k8s.io/v1")?;
+    require(kind == wanted, "kind", &format!("must be {wanted}"))
 }
 
 /// Reads a YAML or JSON file, and builds a value from its content.

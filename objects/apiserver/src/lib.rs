@@ -14,6 +14,7 @@ mod authenticators;
 mod authorizers;
 mod configuration;
 mod controllers;
+mod expression;
 mod fairness;
 mod resource_metrics;
 pub mod rest;

@@ -15,6 +15,7 @@ mod extensions;
 pub mod handshake;
 pub mod key;
 mod key_info;
+pub mod key_set;
 pub mod names;
 pub mod pem;
 pub mod possession;

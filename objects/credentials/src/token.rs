@@ -8,7 +8,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
 use crate::key::{PublicKey, SigningKey};
-use crate::token_keys::{Signer, Verifier};
+use crate::key_set::KeySet;
+use crate::token_keys::{Method, Signer, Verifier};
 
 /// The reason why a token is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +51,8 @@ pub struct Token<'a> {
     message: &'a str,
     algorithm: String,
     key_id: String,
+    /// Whether the header names extensions that a recipient must understand.
+    has_critical: bool,
     claims: Value,
     signature: Vec<u8>,
 }
@@ -66,7 +69,9 @@ impl<'a> Token<'a> {
         let text = |name: &str| header[name].as_str().unwrap_or_default().to_owned();
         let (algorithm, key_id) = (text("alg"), text("kid"));
         let signature = decode(signature)?;
-        claims.is_object().then_some(Token { message, algorithm, key_id, claims, signature })
+        let has_critical = !header["crit"].is_null();
+        let token = Token { message, algorithm, key_id, has_critical, claims, signature };
+        token.claims.is_object().then_some(token)
     }
 
     /// Returns the issuer claim, which is not verified.
@@ -86,6 +91,18 @@ impl<'a> Token<'a> {
         }
         keys.find_map(|key| self.verify_with(key.token_verifier()))
             .ok_or(TokenError::WrongSignature)
+    }
+
+    /// Returns the signing method that the header names, if it is known.
+    #[must_use]
+    pub fn method(&self) -> Option<Method> {
+        Method::from_name(&self.algorithm)
+    }
+
+    /// Returns the claims if a key in the set signed them, and the token needs no extension.
+    #[must_use]
+    pub fn verify_in(&self, keys: &KeySet) -> Option<&Value> {
+        keys.find(&self.key_id).find_map(|key| self.verify_with(key)).filter(|_| !self.has_critical)
     }
 
     /// Returns the claims if this key signed them, whichever key the header names.

@@ -201,6 +201,12 @@ impl Verifier {
         (method.family() != Family::Hmac).then_some(Verifier { method, key })
     }
 
+    /// Uses the bits of a public key. `method` must not need a secret.
+    pub(crate) fn from_bits(method: Method, key: Vec<u8>) -> Self {
+        assert!(method.family() != Family::Hmac, "a public key is not a secret");
+        Verifier { method, key }
+    }
+
     /// Returns the only signing method that this key accepts.
     #[must_use]
     pub fn method(&self) -> Method {

@@ -90,7 +90,7 @@ impl LoginRig {
     fn flags(flags: &str) -> String {
         format!(
             "--token-auth-file=tokens.csv --service-account-issuer={AUDIENCE} \
-             --service-account-key-file=client.key --service-account-signing-key-file=client.key \
+             --service-account-key-file=client.crt --service-account-signing-key-file=client.key \
              --endpoint-reconciler-type=none {flags}"
         )
     }

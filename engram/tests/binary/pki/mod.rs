@@ -7,6 +7,7 @@ mod fabric8;
 mod identities;
 mod key_encodings;
 mod login;
+mod oidc;
 mod review_webhooks;
 mod rig;
 mod rotation;

@@ -69,6 +69,8 @@ pub struct Authenticator {
     audiences: Vec<String>,
     /// Whether requests without a credential are accepted as anonymous.
     anonymous: bool,
+    /// The only paths on which anonymous requests are accepted. Empty for all paths.
+    anonymous_paths: Vec<String>,
     client_cas: ClientCaFiles,
     request_headers: Option<RequestHeaders>,
 }
@@ -82,8 +84,26 @@ impl Authenticator {
         request_headers: Option<RequestHeaders>,
         anonymous: bool,
     ) -> Self {
-        let (checks, audiences) = (Vec::new(), Vec::new());
-        Authenticator { tokens, checks, audiences, anonymous, client_cas, request_headers }
+        Authenticator {
+            tokens,
+            checks: Vec::new(),
+            audiences: Vec::new(),
+            anonymous,
+            anonymous_paths: Vec::new(),
+            client_cas,
+            request_headers,
+        }
+    }
+
+    /// Sets whether anonymous requests are accepted, and on which paths. An empty list stands for
+    /// all paths.
+    pub fn with_anonymous(self, anonymous: bool, anonymous_paths: Vec<String>) -> Self {
+        Authenticator { anonymous, anonymous_paths, ..self }
+    }
+
+    fn accepts_anonymous(&self, path: &str) -> bool {
+        let paths = &self.anonymous_paths;
+        self.anonymous && (paths.is_empty() || paths.iter().any(|allowed| allowed == path))
     }
 
     /// Returns the configuration of the headers in which front proxies identify users.
@@ -103,6 +123,7 @@ impl Authenticator {
         &self,
         certificates: &ClientCertificates,
         headers: &HeaderMap,
+        path: &str,
     ) -> Result<User, BadCredential> {
         let verdict = certificates.verify(self.client_cas.current(), UnixTime::now());
         let mut is_invalid = verdict.user.is_err();
@@ -122,7 +143,7 @@ impl Authenticator {
                 tracing::debug!(fault = fault.to_string(), "rejected a bearer token");
                 BadCredential
             }),
-            None if is_invalid || !self.anonymous => Err(BadCredential),
+            None if is_invalid || !self.accepts_anonymous(path) => Err(BadCredential),
             None => Ok(User::anonymous()),
         }
     }

@@ -5,6 +5,7 @@
 mod bootstrap_token;
 mod error;
 mod legacy_token;
+pub(crate) mod oidc;
 mod service_account;
 pub(crate) mod token_webhook;
 

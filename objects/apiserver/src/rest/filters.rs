@@ -138,10 +138,12 @@ impl ApiState {
     ) -> Result<User, Rejection> {
         let form = request_info::error_form(&head.headers, None);
         let status = match websocket::move_token(&mut head.headers) {
-            Ok(()) => match self.authenticator.user(presented, &head.headers).await {
-                Ok(user) => return Ok(user),
-                Err(_) => Status::unauthorized(),
-            },
+            Ok(()) => {
+                match self.authenticator.user(presented, &head.headers, head.uri.path()).await {
+                    Ok(user) => return Ok(user),
+                    Err(_) => Status::unauthorized(),
+                }
+            }
             Err(status) => status,
         };
         if let Some(log) = &self.audit

@@ -1,12 +1,14 @@
 //! Configures, starts and stops an API server.
 //!
 //! `identity` collects the credentials, `pki` manages the certificate folder, `issuance` fills and
-//! renews it, `authorization` builds the authorizers, `bootstrap` creates the objects that clients
-//! expect, `background` runs the controllers, and `kubeconfig` gives users the settings to connect.
+//! renews it, `authentication` and `authorization` build the authenticators and the authorizers,
+//! `bootstrap` creates the objects that clients expect, `background` runs the controllers, and
+//! `kubeconfig` gives users the settings to connect.
 //!
 //! Startup order: certificates → port → registry and caches → listening → system objects → ready.
 //! Must not know: flags, environment, how the store works.
 
+mod authentication;
 mod authorization;
 mod background;
 pub(crate) mod bootstrap;
@@ -25,6 +27,7 @@ mod server;
 mod tls;
 mod tls_limits;
 
+pub use crate::authenticators::oidc::{AuthenticationSource, OidcOptions};
 pub use crate::authenticators::token_webhook::TokenWebhookOptions;
 pub use crate::authorizers::webhook::AccessWebhookOptions;
 pub use crate::configuration::{ConfigurationError, InvalidSetting};

@@ -16,6 +16,7 @@ use super::front_proxy::FrontProxyOptions;
 use super::kubelets::KubeletOptions;
 use super::tls_limits::TlsLimits;
 use crate::audit::AuditLog;
+use crate::authenticators::oidc::AuthenticationSource;
 use crate::authenticators::token_webhook::TokenWebhookOptions;
 use crate::authorizers::webhook::AccessWebhookOptions;
 use crate::rest::{Health, RuntimeConfig};
@@ -39,6 +40,8 @@ pub struct Options {
     pub store_tls: EtcdTls,
     /// The file of static bearer tokens.
     pub token_file: Option<PathBuf>,
+    /// The OpenID providers whose tokens are accepted.
+    pub authentication: Option<AuthenticationSource>,
     /// The webhook that authenticates bearer tokens.
     pub token_webhook: Option<TokenWebhookOptions>,
     /// The options for service account tokens.
@@ -108,6 +111,7 @@ impl Options {
             kubelets: KubeletOptions::default(),
             store_tls: EtcdTls::default(),
             token_file: None,
+            authentication: None,
             token_webhook: None,
             tokens: TokenOptions::default(),
             audit: None,

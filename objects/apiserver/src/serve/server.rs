@@ -4,7 +4,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use admission;
-use api_base::access::authn::TokenCheck;
 use api_base::access::issuer::{Issuer, KeyFileError};
 use api_base::access::tokens::TokensError;
 use api_storage::storage::Storage;
@@ -15,6 +14,7 @@ use resources::KINDS;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::authentication::add_token_checks;
 use super::authorization::Authorization;
 use super::background;
 use super::bootstrap::{self, ClusterAssumptions};
@@ -25,8 +25,6 @@ use super::options::Options;
 use super::pki::{PkiError, token_key_file};
 use super::readiness::StartupSteps;
 use super::tls::ServingTls;
-use crate::authenticators::token_webhook::TokenWebhook;
-use crate::authenticators::{AccountTokenCheck, BootstrapTokenCheck, LegacyTokenCheck};
 use crate::configuration::ConfigurationError;
 use crate::controllers::flow_control;
 use crate::resource_metrics;
@@ -119,8 +117,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     if options.simulated_metrics {
         resource_metrics::serve(&registry);
     }
-    let checks = token_checks(&registry, &issuer, &options)?;
-    let authenticator = authenticator.with_checks(checks, issuer.audiences().to_vec());
+    let (authenticator, logins) = add_token_checks(authenticator, &options, &registry, &issuer)?;
     let compacting = background::run_compactor(
         Arc::clone(&registry),
         storage.clone(),
@@ -150,7 +147,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         shutdown: shutdown.clone(),
         registry: Arc::clone(&registry),
     });
-    let following = authorization.follow(Arc::clone(&registry));
+    let following = join(logins, authorization.follow(Arc::clone(&registry)));
     let assumed = cluster_assumptions(&identity, cidr, options.advertise, address);
     let maintaining =
         bootstrap::maintain(registry, assumed, Arc::clone(&steps.objects), shutdown.clone());
@@ -187,30 +184,6 @@ fn inflight_limits(options: &Options) -> Result<InflightLimits, ServeError> {
         )),
         seats => Ok(InflightLimits::Fair(flow_control::with_defaults(seats))),
     }
-}
-
-/// Builds the authenticators for tokens. Order: the webhook is last, so that it never receives a
-/// token that this server accepts itself.
-fn token_checks(
-    registry: &Arc<Registry>,
-    issuer: &Arc<Issuer>,
-    options: &Options,
-) -> Result<Vec<Arc<dyn TokenCheck>>, ConfigurationError> {
-    let both = || (Arc::clone(registry), Arc::clone(issuer));
-    let (registry, issuer) = both();
-    let bound = AccountTokenCheck { registry, issuer };
-    let (registry, issuer) = both();
-    let mut checks: Vec<Arc<dyn TokenCheck>> =
-        vec![Arc::new(bound), Arc::new(LegacyTokenCheck { registry, issuer })];
-    if options.bootstrap_tokens {
-        let (registry, issuer) = both();
-        let audiences = issuer.audiences().to_vec();
-        checks.push(Arc::new(BootstrapTokenCheck { registry, audiences }));
-    }
-    if let Some(webhook) = &options.token_webhook {
-        checks.push(Arc::new(TokenWebhook::open(webhook, both().1.audiences().to_vec())?));
-    }
-    Ok(checks)
 }
 
 impl Server {
