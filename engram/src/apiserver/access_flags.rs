@@ -24,6 +24,10 @@ pub(crate) const ACCESS_FLAGS: &[Flag] = &[
         "the version of its TokenReviews: v1beta1 (default) or v1",
     ),
     supported("authentication-token-webhook-cache-ttl", "how long its results are cached (2m0s)"),
+    supported(
+        "authorization-config",
+        "an AuthorizationConfiguration, instead of --authorization-mode; reloaded when it changes",
+    ),
     supported("authorization-webhook-config-file", "the kubeconfig of the Webhook authorizer"),
     supported(
         "authorization-webhook-version",
@@ -55,7 +59,18 @@ pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
 
 fn read_authorization(given: &GivenFlags, options: &mut Options) -> Result<()> {
     let policies = given.last("authorization-policy-file").filter(|path| !path.is_empty());
-    options.authorization = authorization_modes::read(given.all("authorization-mode"), policies)?;
+    options.authorization_file = given.existing_file("authorization-config")?;
+    if options.authorization_file.is_some() {
+        let names = ACCESS_FLAGS.iter().map(|flag| flag.name);
+        let names = names.filter(|name| name.starts_with("authorization-webhook-"));
+        if names.chain(["authorization-mode"]).any(|name| given.last(name).is_some()) {
+            let others = "--authorization-mode or --authorization-webhook-* flags are defined";
+            bail!("--authorization-config can not be specified when {others}");
+        }
+    } else {
+        let modes = given.all("authorization-mode");
+        options.authorization = authorization_modes::read(modes, policies)?;
+    }
     if let Some(path) = policies {
         options.policies = Arc::new(AbacPolicies::read(Path::new(path))?);
     }

@@ -17,20 +17,13 @@ pub(crate) fn read(values: &[String], policy_file: Option<&str>) -> Result<Vec<A
     let names: Vec<&str> = given.flat_map(|value| value.split(',')).collect();
     let (mut modes, mut errors) = (Vec::new(), Vec::new());
     for name in &names {
-        match *name {
-            "AlwaysAllow" => modes.push(AuthorizationMode::AlwaysAllow),
-            "AlwaysDeny" => modes.push(AuthorizationMode::AlwaysDeny),
-            "RBAC" => modes.push(AuthorizationMode::Rbac),
-            "Node" => modes.push(AuthorizationMode::Node),
-            "ABAC" => {
-                modes.push(AuthorizationMode::Abac);
-                if policy_file.is_none() {
-                    let text = "authorization-mode ABAC's authorization policy file not passed";
-                    errors.push(text.to_owned());
-                }
+        match AuthorizationMode::from_name(name) {
+            Some(AuthorizationMode::Abac) if policy_file.is_none() => {
+                let text = "authorization-mode ABAC's authorization policy file not passed";
+                errors.push(text.to_owned());
             }
-            "Webhook" => modes.push(AuthorizationMode::Webhook),
-            other => errors.push(format!("authorization-mode {other:?} is not a valid mode")),
+            Some(mode) => modes.push(mode),
+            None => errors.push(format!("authorization-mode {name:?} is not a valid mode")),
         }
     }
     if policy_file.is_some() && !names.contains(&"ABAC") {

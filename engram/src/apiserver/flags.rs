@@ -123,7 +123,6 @@ pub(crate) const NOT_ENFORCED: &[Flag] = &[
 /// Flags that are rejected, because it would be unsafe to ignore them.
 pub(crate) const REJECTED: &[Flag] = &[
     rejected("etcd-servers-overrides", "all resources live in one store"),
-    rejected("authorization-config", "select authorizers with --authorization-mode"),
     rejected("egress-selector-config-file", "kubelets, pods and webhooks are reached directly"),
     rejected("tls-sni-cert-key", "all clients get the same serving certificate"),
 ];

@@ -3,17 +3,20 @@
 //! Invariant: a call that fails never allows an action.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api_base::access::action::{Action, ActionDetails, ActionObject};
 use api_base::access::authz::{RemoteAuthorizer, Verdict};
 use api_base::selector::{FieldTerm, LabelSelector, Operator, Requirement};
 use async_trait::async_trait;
+use cel_rules::Shape;
 use schema::Value;
 use serde::Deserialize;
 use serde_json::{Map, json};
 
-use crate::configuration::ConfigurationError;
+use crate::configuration::{ConfigurationError, InvalidSetting};
+use crate::expression::{ConfiguredExpression, user_shape};
 use crate::webhook::{ReviewClient, ReviewVersion, WebhookClient};
 
 /// The options of a webhook that authorizes actions.
@@ -50,6 +53,17 @@ pub(crate) struct AccessWebhook {
     name: String,
     options: AccessWebhookOptions,
     reviews: ReviewClient<AccessReviewStatus>,
+    failure_policy: FailurePolicy,
+    /// The webhook is called only if all of these conditions are true.
+    conditions: Vec<ConfiguredExpression>,
+}
+
+/// The decision when a call fails, or a match condition cannot be evaluated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+pub(crate) enum FailurePolicy {
+    /// The next authorizer decides.
+    NoOpinion,
+    Deny,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -68,7 +82,41 @@ impl AccessWebhook {
         let client = WebhookClient::open(&options.kubeconfig, options.timeout)?;
         let kind = "SubjectAccessReview";
         let reviews = ReviewClient::new(client, "authorization.k8s.io", options.version, kind);
-        Ok(Self { name: name.to_owned(), options, reviews })
+        let (failure_policy, conditions) = (FailurePolicy::NoOpinion, Vec::new());
+        Ok(Self { name: name.to_owned(), options, reviews, failure_policy, conditions })
+    }
+
+    /// Sets the failure policy, and compiles the match conditions.
+    pub(crate) fn with_policy<'a>(
+        self,
+        failure_policy: FailurePolicy,
+        conditions: impl Iterator<Item = &'a str>,
+    ) -> Result<Self, InvalidSetting> {
+        let compile = |(index, text)| {
+            let field = format!("matchConditions[{index}]");
+            ConfiguredExpression::compile_condition(&field, text, ("request", spec_shape()))
+        };
+        let conditions = conditions.enumerate().map(compile).collect::<Result<_, _>>()?;
+        Ok(Self { failure_policy, conditions, ..self })
+    }
+
+    /// Returns the decision if the match conditions exclude a review. A false condition takes
+    /// precedence over errors in other conditions.
+    fn exclude(&self, spec: &Map<String, Value>) -> Option<Verdict> {
+        let (spec, mut failure) = (Value::Object(spec.clone()), None);
+        for condition in &self.conditions {
+            match condition.is_true(&spec) {
+                Ok(true) => {}
+                Ok(false) => return Some(Verdict::default()),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        failure.map(|error| self.apply_failure_policy(&error))
+    }
+
+    fn apply_failure_policy(&self, error: &dyn std::error::Error) -> Verdict {
+        let is_denied = self.failure_policy == FailurePolicy::Deny;
+        Verdict { is_denied, error: Some(error.to_string()), ..Verdict::default() }
     }
 
     async fn review(&self, mut spec: Map<String, Value>) -> Verdict {
@@ -90,7 +138,7 @@ impl AccessWebhook {
                 error: (status.allowed && status.denied)
                     .then(|| "the webhook both allowed and denied the request".to_owned()),
             },
-            Err(error) => Verdict { error: Some(error.to_string()), ..Verdict::default() },
+            Err(error) => self.apply_failure_policy(&error),
         }
     }
 }
@@ -102,8 +150,35 @@ impl RemoteAuthorizer for AccessWebhook {
     }
 
     async fn decide(&self, action: &Action<'_>, details: ActionDetails<'_>) -> Verdict {
-        self.review(review_spec(action, details)).await
+        let spec = review_spec(action, details);
+        match self.exclude(&spec) {
+            Some(verdict) => verdict,
+            None => self.review(spec).await,
+        }
     }
+}
+
+/// Returns the type of the variable `request` in match conditions.
+fn spec_shape() -> Arc<Shape> {
+    let object = |name: &str, texts: &[&'static str], others: Vec<(&'static str, Arc<Shape>)>| {
+        let texts = texts.iter().map(|field| (*field, Shape::string()));
+        Shape::object(&format!("kubernetes.{name}"), texts.chain(others))
+    };
+    let selector = |name| {
+        let values = vec![("values", Shape::list(Shape::string(), 0))];
+        let requirement = object("SelectorRequirement", &["key", "operator"], values);
+        object(name, &["rawSelector"], vec![("requirements", Shape::list(requirement, 0))])
+    };
+    let selectors = vec![
+        ("fieldSelector", selector("FieldSelectorAttributes")),
+        ("labelSelector", selector("LabelSelectorAttributes")),
+    ];
+    let texts = ["namespace", "verb", "group", "version", "resource", "subresource", "name"];
+    let targets = [
+        ("resourceAttributes", object("ResourceAttributes", &texts, selectors)),
+        ("nonResourceAttributes", object("NonResourceAttributes", &["path", "verb"], Vec::new())),
+    ];
+    user_shape("kubernetes.SubjectAccessReviewSpec", "user", targets)
 }
 
 /// Returns the `spec` of a SubjectAccessReview in the version `v1`, including its empty fields.
@@ -149,8 +224,8 @@ fn label_requirement(requirement: &Requirement) -> Option<Value> {
     let operator = match requirement.operator() {
         Operator::In | Operator::Equals | Operator::DoubleEquals => "In",
         Operator::NotIn | Operator::NotEquals => "NotIn",
-        Operator::Exists => return Some(json!({"key": key, "operator": "Exists"})),
-        Operator::DoesNotExist => return Some(json!({"key": key, "operator": "DoesNotExist"})),
+        Operator::Exists => "Exists",
+        Operator::DoesNotExist => "DoesNotExist",
         Operator::GreaterThan | Operator::LessThan => return None,
     };
     Some(json!({"key": key, "operator": operator, "values": requirement.values()}))
@@ -158,10 +233,17 @@ fn label_requirement(requirement: &Requirement) -> Option<Value> {
 
 /// Compat: kube-apiserver omits empty fields, and policies test for their absence.
 fn remove_empty_fields(spec: &mut Map<String, Value>) {
-    spec.retain(|_, value| *value != "" && *value != json!([]) && *value != json!({}));
-    for name in ["resourceAttributes", "nonResourceAttributes"] {
-        if let Some(Value::Object(attributes)) = spec.get_mut(name) {
-            attributes.retain(|_, value| *value != "");
+    spec.retain(|name, value| {
+        let items = match &mut *value {
+            Value::Array(items) => items.as_mut_slice(),
+            other => std::slice::from_mut(other),
+        };
+        for fields in items.iter_mut().filter_map(Value::as_object_mut) {
+            if name != "extra" {
+                remove_empty_fields(fields);
+            }
         }
-    }
+        let is_empty = *value == "" || *value == json!([]) || *value == json!({});
+        !is_empty || name.ends_with("Attributes")
+    });
 }

@@ -10,6 +10,7 @@
 
 mod authentication;
 mod authorization;
+mod authorization_file;
 mod background;
 pub(crate) mod bootstrap;
 mod encryption;

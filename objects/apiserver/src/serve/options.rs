@@ -62,6 +62,8 @@ pub struct Options {
     pub anonymous: bool,
     /// The authorization modes, in order.
     pub authorization: Vec<AuthorizationMode>,
+    /// An AuthorizationConfiguration, which replaces the modes and their webhook.
+    pub authorization_file: Option<PathBuf>,
     /// The webhook of the mode `Webhook`.
     pub access_webhook: Option<AccessWebhookOptions>,
     /// The policies of the ABAC authorizer.
@@ -122,6 +124,7 @@ impl Options {
             admission: AdmissionOptions::default(),
             anonymous: true,
             authorization: vec![AuthorizationMode::AlwaysAllow],
+            authorization_file: None,
             access_webhook: None,
             policies: Arc::default(),
             tls: TlsLimits::default(),
