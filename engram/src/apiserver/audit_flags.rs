@@ -1,13 +1,15 @@
 //! The flags of `engram apiserver` that configure the audit log.
 
 use std::io::{self, Write};
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow, bail};
-use apiserver::audit::{AuditLog, AuditMode, AuditPolicy};
+use apiserver::audit::{AuditLog, AuditMode, AuditPolicy, AuditWebhook};
 use server::config::LogRotation;
 
+use super::access_flags::read_duration;
 use crate::component::flags::{Flag, GivenFlags, supported};
 use crate::logging::file::LogFile;
 
@@ -36,26 +38,29 @@ pub(crate) const AUDIT_FLAGS: &[Flag] = &[
          blocking-strict: requests that cannot be recorded fail; batch: nothing waits, and events \
          that overflow a 64 MiB buffer are lost",
     ),
+    supported("audit-webhook-config-file", "the kubeconfig of a webhook that receives the events"),
+    supported("audit-webhook-version", "audit.k8s.io/v1"),
+    supported("audit-webhook-mode", "the same modes as for the file, but the default is batch"),
+    supported("audit-webhook-batch-max-size", "the maximum number of events in a request (400)"),
+    supported("audit-webhook-batch-max-wait", "how long an event waits for a full batch (30s)"),
+    supported("audit-webhook-initial-backoff", "the pause before the first of four retries (10s)"),
 ];
 
 const MEGABYTE: u64 = 1024 * 1024;
 
 /// Opens the audit log that the flags describe. *Errors*: a message for the user.
 pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>> {
-    for (name, only) in [("audit-log-format", "json"), ("audit-log-version", "audit.k8s.io/v1")] {
+    for (name, only) in [
+        ("audit-log-format", "json"),
+        ("audit-log-version", "audit.k8s.io/v1"),
+        ("audit-webhook-version", "audit.k8s.io/v1"),
+    ] {
         if let Some(other) = given.last(name).filter(|value| *value != only) {
             bail!("invalid argument {other:?} for --{name}: only {only} is supported");
         }
     }
-    let mode = match given.last("audit-log-mode") {
-        None | Some("blocking") => AuditMode::Blocking,
-        Some("blocking-strict") => AuditMode::BlockingStrict,
-        Some("batch") => AuditMode::Batch,
-        Some(other) => {
-            let all = "\"batch,blocking,blocking-strict\"";
-            bail!("invalid audit log mode {other}, allowed modes are {all}");
-        }
-    };
+    let mode = read_mode(given, "audit-log-mode")?.unwrap_or_default();
+    let webhook = open_webhook(given)?;
     let rotation = rotation(given)?;
     let policy = match given.last("audit-policy-file") {
         None => None,
@@ -65,18 +70,51 @@ pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>> {
         }
     };
     let path = given.last("audit-log-path").filter(|path| !path.is_empty());
-    let (Some(policy), Some(path)) = (policy, path) else {
-        if path.is_some() {
-            given.warnings.push("no --audit-policy-file is given: nothing is recorded".to_owned());
-        }
+    if path.is_none() && webhook.is_none() {
+        return Ok(None);
+    }
+    let Some(policy) = policy else {
+        given.warnings.push("no --audit-policy-file is given: nothing is recorded".to_owned());
         return Ok(None);
     };
-    let file: io::Result<Box<dyn Write + Send>> = match path {
-        "-" => Ok(Box::new(io::stdout())),
-        path => LogFile::open(Path::new(path), Some(rotation)).map(|file| Box::new(file) as _),
+    let file: Option<Box<dyn Write + Send>> = match path {
+        None => None,
+        Some("-") => Some(Box::new(io::stdout())),
+        Some(path) => {
+            let file = LogFile::open(Path::new(path), Some(rotation));
+            Some(Box::new(file.map_err(|error| anyhow!("--audit-log-path={path}: {error}"))?))
+        }
     };
-    let log = file.and_then(|file| AuditLog::start(policy, mode, file));
-    log.map(|log| Some(Arc::new(log))).map_err(|error| anyhow!("--audit-log-path={path}: {error}"))
+    Ok(Some(Arc::new(AuditLog::start(policy, file.map(|file| (mode, file)), webhook)?)))
+}
+
+fn read_mode(given: &GivenFlags, name: &str) -> Result<Option<AuditMode>> {
+    Ok(Some(match given.last(name) {
+        None => return Ok(None),
+        Some("blocking") => AuditMode::Blocking,
+        Some("blocking-strict") => AuditMode::BlockingStrict,
+        Some("batch") => AuditMode::Batch,
+        Some(other) => {
+            let (name, all) = (name.replace('-', " "), "\"batch,blocking,blocking-strict\"");
+            bail!("invalid {name} {other}, allowed modes are {all}");
+        }
+    }))
+}
+
+fn open_webhook(given: &GivenFlags) -> Result<Option<AuditWebhook>> {
+    let Some(path) = given.existing_file("audit-webhook-config-file")? else { return Ok(None) };
+    let mut webhook = AuditWebhook::open(&path)?;
+    webhook.mode = read_mode(given, "audit-webhook-mode")?.unwrap_or(webhook.mode);
+    if let Some(count) = given.parsed::<NonZeroUsize>("audit-webhook-batch-max-size")? {
+        webhook.batch_events_max = count.get();
+    }
+    for (name, duration) in [
+        ("audit-webhook-batch-max-wait", &mut webhook.batch_wait),
+        ("audit-webhook-initial-backoff", &mut webhook.backoff),
+    ] {
+        *duration = read_duration(given, name)?.unwrap_or(*duration);
+    }
+    Ok(Some(webhook))
 }
 
 fn rotation(given: &GivenFlags) -> Result<LogRotation> {

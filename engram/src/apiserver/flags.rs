@@ -11,12 +11,13 @@ use crate::component::flags::{Flag, ignored, not_enforced, rejected, supported};
 
 const AUDIT_BUFFER_BOUNDED: &str =
     "the buffer of pending audit events is limited by their total size";
+const AUDIT_IN_TURN: &str = "one batch of audit events is written at a time";
+const AUDIT_WHOLE: &str = "audit events are not truncated";
 const NO_SUCH_SETTING: &str = "Engram has no such setting";
 const ADMISSION: &str = "pods tolerate lost nodes for five minutes";
 const METRICS: &str = "metrics cannot be filtered";
 const SIGNED_WITH_KEY_FILE: &str = "tokens are signed with a key from a file";
 const NO_MORE_CHECKS: &str = "no admission plugins are added to the default set";
-const NO_AUDIT: &str = "requests are recorded in a file, not sent to a server";
 
 /// The kube-apiserver flags that Engram supports.
 pub(crate) const HONOURED: &[Flag] = &[
@@ -111,7 +112,6 @@ pub(crate) const HONOURED: &[Flag] = &[
 pub(crate) const NOT_ENFORCED: &[Flag] = &[
     not_enforced("allow-privileged", "true", "privileged containers are always allowed").switch(),
     not_enforced("admission-control", "", NO_MORE_CHECKS),
-    not_enforced("audit-webhook-config-file", "", NO_AUDIT),
     not_enforced(
         "feature-gates",
         "",
@@ -140,6 +140,19 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("audit-log-batch-buffer-size", AUDIT_BUFFER_BOUNDED),
     ignored("audit-log-batch-max-size", AUDIT_BUFFER_BOUNDED),
     ignored("audit-log-batch-max-wait", AUDIT_BUFFER_BOUNDED),
+    ignored("audit-webhook-batch-buffer-size", AUDIT_BUFFER_BOUNDED),
+    ignored("audit-log-batch-throttle-burst", AUDIT_IN_TURN),
+    ignored("audit-log-batch-throttle-enable", AUDIT_IN_TURN).switch(),
+    ignored("audit-log-batch-throttle-qps", AUDIT_IN_TURN),
+    ignored("audit-log-truncate-enabled", AUDIT_WHOLE).switch(),
+    ignored("audit-log-truncate-max-batch-size", AUDIT_WHOLE),
+    ignored("audit-log-truncate-max-event-size", AUDIT_WHOLE),
+    ignored("audit-webhook-batch-throttle-burst", AUDIT_IN_TURN),
+    ignored("audit-webhook-batch-throttle-enable", AUDIT_IN_TURN).switch(),
+    ignored("audit-webhook-batch-throttle-qps", AUDIT_IN_TURN),
+    ignored("audit-webhook-truncate-enabled", AUDIT_WHOLE).switch(),
+    ignored("audit-webhook-truncate-max-batch-size", AUDIT_WHOLE),
+    ignored("audit-webhook-truncate-max-event-size", AUDIT_WHOLE),
     ignored("contention-profiling", NO_SUCH_SETTING).switch(),
     ignored("coordinated-leadership-lease-duration", NO_SUCH_SETTING),
     ignored("cors-allowed-origins", NO_SUCH_SETTING),

@@ -14,6 +14,7 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use rustix::process::Signal;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use serde_json::{Value, json};
@@ -109,6 +110,11 @@ impl LoginRig {
         self.server = Some(started.await);
         let is_ready = async || (self.get("admin", "/readyz").await.0 == 200).then_some(());
         eventually("kube-apiserver is ready", is_ready).await;
+    }
+
+    /// Stops the API server gracefully.
+    pub(super) async fn stop(&mut self) {
+        self.server.take().expect("started").stop(Signal::TERM).await;
     }
 
     /// Returns the error with which Engram fails to start.

@@ -23,7 +23,6 @@ use schema::{Value, protobuf};
 use serde_json::{Map, json};
 
 use super::policy::{AuditLevel, Scope, Stage};
-use super::writer::AuditMode;
 use super::{Annotations, AuditLog, AuditSubject};
 
 /// The maximum recorded length of the `User-Agent` header, in bytes.
@@ -192,7 +191,7 @@ impl Record {
     /// false only in `blocking-strict` mode, if the event could not be written.
     pub(crate) async fn log_received(&self) -> bool {
         let Some(line) = self.serialize_event(Stage::RequestReceived, None) else { return true };
-        self.log.lines.put(line).await || self.log.lines.mode() != AuditMode::BlockingStrict
+        self.log.put(line).await
     }
 
     /// Writes the final event for a completed response.
@@ -218,7 +217,7 @@ impl Record {
 
     async fn put(&self, stage: Stage, response: &AuditedResponse) {
         if let Some(line) = self.serialize_event(stage, Some(response)) {
-            self.log.lines.put(line).await;
+            self.log.put(line).await;
         }
     }
 
@@ -379,7 +378,7 @@ impl Drop for Record {
         let Some(code) = self.unfinished_code else { return };
         let response = AuditedResponse { code, json: Vec::new() };
         if let Some(line) = self.serialize_event(Stage::ResponseComplete, Some(&response)) {
-            self.log.lines.try_put(line);
+            self.log.try_put(line);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Writes the audit log file. Requests queue lines, and a dedicated thread writes them.
+//! The queue of an audit backend. Requests queue lines, and a dedicated thread writes them.
 //!
 //! Invariants: the queue is bounded in bytes, no request waits for the disk indefinitely, and every
 //! dropped line is counted.
@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 /// The maximum total size of the queued lines, in KiB. A single larger line is counted as this
 /// size.
@@ -27,10 +28,33 @@ pub enum AuditMode {
     BlockingStrict,
 }
 
-struct AuditLine {
-    bytes: Vec<u8>,
+pub(super) struct AuditLine {
+    pub(super) bytes: Vec<u8>,
     _permit: OwnedSemaphorePermit,
     written: Option<oneshot::Sender<bool>>,
+}
+
+impl AuditLine {
+    /// Counts the line, and reports the result to the request that waits for it.
+    pub(super) fn finish(self, is_written: bool, counts: &LineCounts) {
+        if is_written {
+            counts.written.fetch_add(1, Ordering::Relaxed);
+        }
+        match self.written {
+            // The waiting request counts a loss itself, and may have timed out.
+            Some(waiting) => _ = waiting.send(is_written),
+            None if !is_written => counts.count_dropped(),
+            None => {}
+        }
+    }
+}
+
+/// The end of the queue from which a backend takes lines.
+pub(super) struct QueuedLines {
+    pub(super) receiver: mpsc::UnboundedReceiver<AuditLine>,
+    pub(super) counts: Arc<LineCounts>,
+    /// The token that is cancelled when the server stops, after which no line may be held back.
+    pub(super) flushing: CancellationToken,
 }
 
 /// The queue that passes audit lines to the writer thread.
@@ -42,6 +66,7 @@ pub(super) struct AuditQueue {
     capacity: Arc<Semaphore>,
     sender: mpsc::UnboundedSender<AuditLine>,
     counts: Arc<LineCounts>,
+    flushing: CancellationToken,
 }
 
 /// The numbers of written and dropped lines.
@@ -55,22 +80,36 @@ impl LineCounts {
     pub(super) fn read(&self) -> [u64; 2] {
         [&self.written, &self.lost].map(|count| count.load(Ordering::Relaxed))
     }
+
+    fn count_dropped(&self) {
+        // Log only when the count reaches a power of two, so that a full disk does not also flood
+        // the server log.
+        let lost = self.lost.fetch_add(1, Ordering::Relaxed) + 1;
+        if lost.is_power_of_two() {
+            tracing::error!(lost, "dropped audit events: cannot write the audit log");
+        }
+    }
 }
 
 impl AuditQueue {
-    /// Starts the writer thread. *Errors*: the thread cannot be created.
+    pub(super) fn new(mode: AuditMode, wait_max: Duration) -> (Self, QueuedLines) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let (counts, flushing) = (Arc::new(LineCounts::default()), CancellationToken::new());
+        let lines = QueuedLines { receiver, counts: counts.clone(), flushing: flushing.clone() };
+        let capacity = Arc::new(Semaphore::new(WAITING_KIB_MAX as usize));
+        (AuditQueue { mode, wait_max, capacity, sender, counts, flushing }, lines)
+    }
+
+    /// Starts the thread that writes to a file. *Errors*: the thread cannot be created.
     pub(super) fn start(
         mode: AuditMode,
         wait_max: Duration,
         file: Box<dyn Write + Send>,
     ) -> std::io::Result<Self> {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        let counts = Arc::new(LineCounts::default());
-        let thread_counts = Arc::clone(&counts);
+        let (queue, lines) = Self::new(mode, wait_max);
         let thread = std::thread::Builder::new().name("audit".to_owned());
-        thread.spawn(move || write(file, receiver, &thread_counts))?;
-        let capacity = Arc::new(Semaphore::new(WAITING_KIB_MAX as usize));
-        Ok(AuditQueue { mode, wait_max, capacity, sender, counts })
+        thread.spawn(move || write(file, lines))?;
+        Ok(queue)
     }
 
     pub(super) fn mode(&self) -> AuditMode {
@@ -97,7 +136,7 @@ impl AuditQueue {
         let written = tokio::time::timeout(self.wait_max, write).await;
         let is_written = matches!(written, Ok(Some(true)));
         if !is_written {
-            self.count_dropped();
+            self.counts.count_dropped();
         }
         is_written
     }
@@ -108,24 +147,16 @@ impl AuditQueue {
         let line = capacity.map(|capacity| AuditLine { bytes, _permit: capacity, written: None });
         let is_sent = line.is_ok_and(|line| self.sender.send(line).is_ok());
         if !is_sent {
-            self.count_dropped();
+            self.counts.count_dropped();
         }
         is_sent
     }
 
     pub(super) async fn flush(&self) {
+        self.flushing.cancel();
         drop(
             tokio::time::timeout(self.wait_max, self.capacity.acquire_many(WAITING_KIB_MAX)).await,
         );
-    }
-
-    fn count_dropped(&self) {
-        // Log only when the count reaches a power of two, so that a full disk does not also flood
-        // the server log.
-        let lost = self.counts.lost.fetch_add(1, Ordering::Relaxed) + 1;
-        if lost.is_power_of_two() {
-            tracing::error!(lost, "dropped audit events: cannot write the audit log");
-        }
     }
 }
 
@@ -134,20 +165,10 @@ fn kib(bytes: &[u8]) -> u32 {
     kib.min(WAITING_KIB_MAX)
 }
 
-fn write(
-    mut file: Box<dyn Write + Send>,
-    mut lines: mpsc::UnboundedReceiver<AuditLine>,
-    counts: &LineCounts,
-) {
-    while let Some(line) = lines.blocking_recv() {
+fn write(mut file: Box<dyn Write + Send>, mut lines: QueuedLines) {
+    while let Some(line) = lines.receiver.blocking_recv() {
         let written = file.write_all(&line.bytes).and_then(|()| file.flush());
-        if written.is_ok() {
-            counts.written.fetch_add(1, Ordering::Relaxed);
-        }
-        if let Some(waiting) = line.written {
-            // The waiting request may have timed out.
-            let _ = waiting.send(written.is_ok());
-        }
+        line.finish(written.is_ok(), &lines.counts);
     }
 }
 
