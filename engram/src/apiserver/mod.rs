@@ -162,6 +162,8 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
     if let Some(count) = given.parsed::<NonZeroUsize>("max-connections")? {
         options.connections_max = count.get();
     }
+    let delay = access_flags::read_duration(given, "shutdown-delay-duration")?;
+    options.shutdown_delay = delay.unwrap_or_default();
     let apis = RuntimeConfig::parse(&given.list("runtime-config"));
     options.apis = Arc::new(apis?);
     for key in options.apis.unknown_keys() {

@@ -9,6 +9,9 @@ use tokio::sync::watch;
 use super::query::Query;
 use super::response::{self, HttpResponse};
 
+/// The name of the check that fails while a shutdown is delayed. Compat: only `/readyz` has it.
+pub(crate) const SHUTDOWN_CHECK: &str = "shutdown";
+
 /// A single health check, which passes or fails.
 pub trait HealthCheck: Send + Sync {
     /// Returns the name of the check as used in paths, such as `etcd`.
@@ -137,8 +140,12 @@ impl Health {
 
     /// Handles a request to a health endpoint. `/livez` runs only the liveness checks.
     pub(crate) fn respond(&self, page: &str, one: Option<&str>, query: &Query) -> HttpResponse {
-        let vital = page == "livez";
-        let checks: Vec<_> = self.0.iter().filter(|check| !vital || check.is_vital()).collect();
+        let checks = self.0.iter().filter(|check| match page {
+            "livez" => check.is_vital(),
+            "healthz" => check.name() != SHUTDOWN_CHECK,
+            _ => true,
+        });
+        let checks: Vec<_> = checks.collect();
         match one {
             None => report(page, &checks, query),
             Some(name) => match checks.iter().find(|check| check.name() == name) {
@@ -151,7 +158,9 @@ impl Health {
     pub(crate) fn paths(&self) -> Vec<String> {
         let mut paths = vec!["/healthz".to_owned(), "/livez".to_owned(), "/readyz".to_owned()];
         for check in &self.0 {
-            paths.push(format!("/healthz/{}", check.name()));
+            if check.name() != SHUTDOWN_CHECK {
+                paths.push(format!("/healthz/{}", check.name()));
+            }
             paths.push(format!("/readyz/{}", check.name()));
             if check.is_vital() {
                 paths.push(format!("/livez/{}", check.name()));

@@ -52,6 +52,7 @@ pub use certificate_expiry::CertificateExpiries;
 pub(crate) use completion::RunningWrites;
 pub(crate) use connections::{listen, serve};
 pub(crate) use documents::Documents;
+pub(crate) use health::SHUTDOWN_CHECK;
 pub use health::{Health, HealthCheck, Ping, StartupStep};
 pub(crate) use inflight::InflightLimits;
 pub(crate) use large::LargeRequests;

@@ -25,6 +25,7 @@ pub mod pki;
 mod private_file;
 mod readiness;
 mod server;
+mod shutdown;
 mod tls;
 mod tls_limits;
 

@@ -93,6 +93,8 @@ pub struct Options {
     /// How often this server takes its turn at compacting the store's history; `None` disables
     /// compaction.
     pub compaction_interval: Option<Duration>,
+    /// How long the server keeps serving after it has begun to stop.
+    pub shutdown_delay: Duration,
 }
 
 /// The default connection limit: twenty for each of the 5,000 nodes in the largest cluster that
@@ -138,6 +140,7 @@ impl Options {
             reads_max: 400,
             writes_max: 200,
             compaction_interval: Some(COMPACTION_INTERVAL),
+            shutdown_delay: Duration::ZERO,
         }
     }
 }

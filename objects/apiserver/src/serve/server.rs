@@ -12,7 +12,6 @@ use futures::future::{join, join5};
 use registry::{Cidr, InvalidCidr, Registry, RegistryOptions};
 use resources::KINDS;
 use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 
 use super::authentication::add_token_checks;
 use super::authorization::Authorization;
@@ -24,6 +23,7 @@ use super::kubeconfig::Kubeconfig;
 use super::options::Options;
 use super::pki::{PkiError, token_key_file};
 use super::readiness::StartupSteps;
+use super::shutdown::ServerShutdown;
 use super::tls::ServingTls;
 use crate::configuration::ConfigurationError;
 use crate::controllers::flow_control;
@@ -84,7 +84,7 @@ pub struct Server {
     identity: ServerIdentity,
     health: Health,
     steps: StartupSteps,
-    shutdown: CancellationToken,
+    shutdown: ServerShutdown,
     serving: JoinHandle<()>,
 }
 
@@ -125,8 +125,8 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     );
     let authorization = Authorization::open(&options)?;
     let steps = StartupSteps::new(&authorization.modes);
-    let health = steps.health(options.kms_check).with(options.more_checks);
-    let shutdown = CancellationToken::new();
+    let shutdown = ServerShutdown::new(options.shutdown_delay);
+    let health = steps.health(options.kms_check).with(options.more_checks).with(shutdown.health());
     let aggregator = identity.aggregator();
     let state = Arc::new(ApiState {
         watch_turns: WatchTurns::start(),
@@ -144,13 +144,13 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         audit: options.audit,
         seats,
         address: advertised_address(options.advertise, address),
-        shutdown: shutdown.clone(),
+        shutdown: shutdown.closing.clone(),
         registry: Arc::clone(&registry),
     });
     let following = join(logins, authorization.follow(Arc::clone(&registry)));
     let assumed = cluster_assumptions(&identity, cidr, options.advertise, address);
     let maintaining =
-        bootstrap::maintain(registry, assumed, Arc::clone(&steps.objects), shutdown.clone());
+        bootstrap::maintain(registry, assumed, steps.objects.clone(), shutdown.announced.clone());
     let controllers = background::run_controllers(Arc::clone(&state), steps.clone());
     let cas = identity.client_cas.clone();
     let tls = move || tls.config(cas.current());
@@ -219,10 +219,10 @@ impl Server {
         self.health.faults()
     }
 
-    /// Stops the server: accepts no new connections, ends watches, and completes in-flight
-    /// requests.
+    /// Stops the server: waits for the shutdown delay, then accepts no new connections, ends
+    /// watches, and completes in-flight requests.
     pub async fn stop(self) {
-        self.shutdown.cancel();
+        self.shutdown.begin().await;
         // A panic of the serving task has been logged; there is nothing more to wait for.
         drop(self.serving.await);
     }

@@ -1,0 +1,56 @@
+//! The two phases of a shutdown.
+//!
+//! First the server reports that it is not ready and withdraws its endpoint, so that clients move
+//! to other servers. After the configured delay, it stops accepting connections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use crate::rest::{Health, HealthCheck, SHUTDOWN_CHECK};
+
+/// The state of a server's shutdown.
+#[derive(Debug, Clone)]
+pub(super) struct ServerShutdown {
+    delay: Duration,
+    /// The token that is cancelled when the first phase begins.
+    pub(super) announced: CancellationToken,
+    /// The token that is cancelled when the second phase begins.
+    pub(super) closing: CancellationToken,
+}
+
+impl ServerShutdown {
+    pub(super) fn new(delay: Duration) -> Self {
+        Self { delay, announced: CancellationToken::new(), closing: CancellationToken::new() }
+    }
+
+    /// Returns the readiness check, which exists only if there is a delay.
+    pub(super) fn health(&self) -> Health {
+        let check = || Arc::new(self.clone()) as Arc<dyn HealthCheck>;
+        Health::new(Vec::from_iter((!self.delay.is_zero()).then(check)))
+    }
+
+    /// Begins both phases in turn.
+    pub(super) async fn begin(&self) {
+        self.announced.cancel();
+        if !self.delay.is_zero() {
+            tokio::time::sleep(self.delay).await;
+        }
+        self.closing.cancel();
+    }
+}
+
+impl HealthCheck for ServerShutdown {
+    fn name(&self) -> &'static str {
+        SHUTDOWN_CHECK
+    }
+
+    fn fault(&self) -> Option<String> {
+        self.announced.is_cancelled().then(|| "process is shutting down".to_owned())
+    }
+
+    fn is_vital(&self) -> bool {
+        false
+    }
+}
