@@ -42,9 +42,10 @@ Usage: engram <command> [flags]
   man          print the man page, or write all pages to a directory
   version      print the versions
 
-Run a command with --help for details. When invoked as `etcd`, `kube-apiserver` or
-`kube-controller-manager`, it is `engram server`, `engram apiserver` or `engram controllers`;
-as `etcdctl` or `etcdutl`, it is `engram ctl` or `engram util` with those tools' output.
+Run a command with --help for details. When invoked as `etcd` or `kube-apiserver`, it is
+`engram server` or `engram apiserver`; as `kube-controller-manager` or `kube-scheduler`, it runs
+that part of `engram controllers`; as `etcdctl` or `etcdutl`, it is `engram ctl` or `engram util`
+with those tools' output.
 ";
 
 /// Prints the help.

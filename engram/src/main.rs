@@ -56,6 +56,9 @@ fn run_command() -> ExitCode {
     if is_invoked_as(&program, "kube-controller-manager") {
         return controllers::run(args, controllers::CalledAs::ControllerManager);
     }
+    if is_invoked_as(&program, "kube-scheduler") {
+        return controllers::run(args, controllers::CalledAs::Scheduler);
+    }
     let Some(command) = args.next() else { return help::print() };
     match command.to_str().unwrap_or_default() {
         "dev" => dev::run(args),

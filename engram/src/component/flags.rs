@@ -144,10 +144,16 @@ impl GivenFlags {
         self.values.get(name).and_then(|values| values.last()).map(String::as_str)
     }
 
+    /// Returns the last value given for a flag, unless that value is empty. Compat: in Kubernetes,
+    /// an empty value is the default of most flags that name something.
+    pub(crate) fn non_empty(&self, name: &str) -> Option<&str> {
+        self.last(name).filter(|value| !value.is_empty())
+    }
+
     /// Returns the path that a flag names, without reading the file. *Errors*: the file does not
     /// exist.
     pub(crate) fn existing_file(&self, name: &str) -> Result<Option<PathBuf>> {
-        let Some(path) = self.last(name).filter(|path| !path.is_empty()) else { return Ok(None) };
+        let Some(path) = self.non_empty(name) else { return Ok(None) };
         std::fs::metadata(path).map_err(|error| anyhow!("--{name}={path}: {error}"))?;
         Ok(Some(path.into()))
     }
@@ -212,7 +218,7 @@ fn page(components: &[(&str, &str, &[&'static [Flag]])]) -> String {
          missing. A warning is logged at each start. Do not rely on such a flag.\n",
     );
     for (command, upstream, tables) in components {
-        page += &format!("\n## `engram {command}`\n\nThe flags of {upstream}.\n\n");
+        page += &format!("\n## `{command}`\n\nThe flags of {upstream}.\n\n");
         page += "| flag | state | note |\n|---|---|---|\n";
         let rows = tables.iter().flat_map(|table| table.iter());
         let row = |flag: &Flag| {
@@ -237,8 +243,9 @@ mod tests {
     #[test]
     fn component_flags_reference_page_matches_the_flag_tables() {
         let page = page(&[
-            ("apiserver", "kube-apiserver 1.37", &crate::apiserver::flags::TABLES),
-            ("controllers", "kube-controller-manager 1.37", &crate::controllers::TABLES),
+            ("engram apiserver", "kube-apiserver 1.37", &crate::apiserver::flags::TABLES),
+            ("engram controllers", "kube-controller-manager 1.37", &crate::controllers::TABLES),
+            ("kube-scheduler", "kube-scheduler 1.37", &crate::controllers::SCHEDULER_TABLES),
         ]);
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/component-flags.md");
         let written = std::fs::read_to_string(path).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! The flags of kube-controller-manager for address ranges, endpoint slices, volumes and legacy
-//! service account tokens.
+//! The flags of kube-controller-manager for address ranges, endpoint slices, volumes, quotas and
+//! legacy service account tokens.
 
 use anyhow::{Result, anyhow, bail};
 use controllers::Options;
@@ -9,9 +9,18 @@ use controllers::node::ranges::NodeRangeSettings;
 use super::node_flags::duration;
 use crate::component::flags::{Flag, GivenFlags, supported};
 
+const MIRRORED_MAX: &str = "mirroring-max-endpoints-per-subset";
+const ENDPOINTS_BATCH: &str = "endpoint-updates-batch-period";
+const SLICE_BATCH: &str = "endpointslice-updates-batch-period";
+const MIRRORING_BATCH: &str = "mirroring-endpointslice-updates-batch-period";
+const HOST_PATH_MIN: &str = "pv-recycler-minimum-timeout-hostpath";
+const HOST_PATH_PER_GIB: &str = "pv-recycler-timeout-increment-hostpath";
+const NFS_MIN: &str = "pv-recycler-minimum-timeout-nfs";
+const NFS_PER_GIB: &str = "pv-recycler-increment-timeout-nfs";
+const QUOTA_PERIOD: &str = "resource-quota-sync-period";
 const TOKEN_PERIOD: &str = "legacy-service-account-token-clean-up-period";
 
-/// The table of flags for address ranges, endpoint slices, volumes and legacy tokens.
+/// The table of flags for address ranges, endpoint slices, volumes, quotas and legacy tokens.
 pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
     supported("allocate-node-cidrs", "whether each node gets a range of pod addresses").switch(),
     supported("cidr-allocator-type", "only RangeAllocator is supported"),
@@ -34,11 +43,20 @@ pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
         "the addresses for Services of type LoadBalancer; one range for each IP family",
     ),
     supported("max-endpoints-per-slice", "how many pods an EndpointSlice lists (100)"),
+    supported(MIRRORED_MAX, "how many addresses of a subset of Endpoints are mirrored (1000)"),
+    supported(ENDPOINTS_BATCH, "how long changes of pods are collected for Endpoints (0s)"),
+    supported(SLICE_BATCH, "how long changes of pods are collected for EndpointSlices (0s)"),
+    supported(MIRRORING_BATCH, "how long changes of Endpoints are collected for mirroring (0s)"),
     supported("enable-dynamic-provisioning", "whether volumes are provisioned dynamically")
         .switch(),
     supported("pvclaimbinder-sync-period", "how often a pending claim repeats its event (15s)"),
     supported("disable-force-detach-on-timeout", "whether a lost node keeps its mounted disks")
         .switch(),
+    supported(HOST_PATH_MIN, "the least time in seconds for recycling a hostPath volume (60)"),
+    supported(HOST_PATH_PER_GIB, "the seconds per GiB for recycling a hostPath volume (30)"),
+    supported(NFS_MIN, "the least time in seconds for recycling an NFS volume (300)"),
+    supported(NFS_PER_GIB, "the seconds per GiB for recycling an NFS volume (30)"),
+    supported(QUOTA_PERIOD, "how often all quotas are recounted (5m); 0s for never"),
     supported(TOKEN_PERIOD, "how long a generated token Secret may be unused (8760h)"),
 ];
 
@@ -54,10 +72,31 @@ pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
     {
         bail!("--load-balancer-range: {range} has no address for a host");
     }
-    match given.parsed("max-endpoints-per-slice")? {
-        Some(size @ 1..=1000) => options.slice_endpoints_max = size,
-        Some(_) => bail!("--max-endpoints-per-slice must be from 1 to 1000"),
-        None => {}
+    let Options { endpoints, volumes, quota_period, .. } = options;
+    for (flag, size) in [
+        ("max-endpoints-per-slice", &mut endpoints.slice_endpoints_max),
+        (MIRRORED_MAX, &mut endpoints.mirrored_endpoints_max),
+    ] {
+        *size = given.parsed(flag)?.unwrap_or(*size);
+        if !(1..=1000).contains(size) {
+            bail!("--{flag} must be from 1 to 1000");
+        }
+    }
+    for (flag, period) in [
+        (ENDPOINTS_BATCH, &mut endpoints.endpoints_batch_period),
+        (SLICE_BATCH, &mut endpoints.slice_batch_period),
+        (MIRRORING_BATCH, &mut endpoints.mirroring_batch_period),
+        (QUOTA_PERIOD, quota_period),
+    ] {
+        *period = duration(given, flag)?.unwrap_or(*period);
+    }
+    for (flag, seconds) in [
+        (HOST_PATH_MIN, &mut volumes.host_path_recycling.seconds_min),
+        (HOST_PATH_PER_GIB, &mut volumes.host_path_recycling.seconds_per_gib),
+        (NFS_MIN, &mut volumes.nfs_recycling.seconds_min),
+        (NFS_PER_GIB, &mut volumes.nfs_recycling.seconds_per_gib),
+    ] {
+        *seconds = given.parsed(flag)?.unwrap_or(*seconds);
     }
     options.volumes.provisions = given.is_on("enable-dynamic-provisioning", true);
     options.volumes.forces_detach = !given.is_on("disable-force-detach-on-timeout", false);

@@ -12,6 +12,7 @@ use std::time::Duration;
 use accept::AcceptLoop;
 use anyhow::{Context as _, Result, bail};
 use apiserver::rest::{CertificateExpiries, HealthCheck};
+use apiserver::serve::TlsLimits;
 use controller_runtime::Client;
 use controller_runtime::api::reviews::authorize_path;
 use controller_runtime::health::Health;
@@ -32,24 +33,30 @@ use tokio_rustls::TlsAcceptor;
 use super::CalledAs;
 use crate::component::flags::{Flag, GivenFlags, supported};
 
-/// The default port for health checks and metrics. Compat: this is kube-controller-manager's port,
-/// which kubeadm probes.
-const DEFAULT_PORT: u16 = 10257;
+/// The default ports for health checks and metrics. Compat: these are the ports of
+/// kube-controller-manager and kube-scheduler, which kubeadm probes.
+const CONTROLLERS_PORT: u16 = 10257;
+const SCHEDULER_PORT: u16 = 10259;
 const CONNECTIONS_MAX: usize = 256;
 /// The maximum lifetime of a connection. Each connection carries a single request.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) const HEALTH_FLAGS: &[Flag] = &[
-    supported("secure-port", "the HTTPS port of health checks and metrics (10257); 0 for none"),
+    supported(
+        "secure-port",
+        "the HTTPS port of health checks and metrics (10257; 10259 for kube-scheduler); 0 for none",
+    ),
     supported(
         "bind-address",
-        "the address of that port (127.0.0.1; 0.0.0.0 when invoked as kube-controller-manager)",
+        "the address of that port (0.0.0.0; 127.0.0.1 for engram controllers)",
     ),
     supported(
         "tls-cert-file",
         "the serving certificate of that port (a self-signed one, kept in memory)",
     ),
     supported("tls-private-key-file", "the key of that certificate"),
+    supported("tls-min-version", "the minimum TLS version: VersionTLS12 (default) or VersionTLS13"),
+    supported("tls-cipher-suites", "the TLS 1.2 cipher suites; weak suites are never offered"),
     supported(
         "authorization-always-allow-paths",
         "the paths that need no token; a trailing * matches any suffix (/healthz,/readyz,/livez)",
@@ -89,6 +96,10 @@ pub(crate) struct HealthSettings {
     address: IpAddr,
     /// The value of `--secure-port`, or `None` if the flag was not given.
     port: Option<u16>,
+    default_port: u16,
+    only_tls_13: bool,
+    /// The names of the allowed TLS 1.2 cipher suites; empty allows all.
+    cipher_suites: Vec<String>,
     certificate: Option<Arc<Reloading<CertifiedKey>>>,
     open_paths: Vec<String>,
 }
@@ -105,11 +116,16 @@ impl HealthSettings {
     /// Reads the settings from the flags. *Errors*: a flag has an invalid value, or the certificate
     /// and the key are not a pair.
     pub(crate) fn read(given: &GivenFlags, invoked_as: CalledAs) -> Result<Self> {
-        let default_address = match invoked_as {
-            CalledAs::Engram => Ipv4Addr::LOCALHOST,
-            CalledAs::ControllerManager => Ipv4Addr::UNSPECIFIED,
+        let (default_address, default_port) = match invoked_as {
+            CalledAs::Engram => (Ipv4Addr::LOCALHOST, CONTROLLERS_PORT),
+            CalledAs::ControllerManager => (Ipv4Addr::UNSPECIFIED, CONTROLLERS_PORT),
+            CalledAs::Scheduler => (Ipv4Addr::UNSPECIFIED, SCHEDULER_PORT),
         };
-        let file = |flag| given.last(flag).filter(|path| !path.is_empty()).map(str::to_owned);
+        let version_min = given.last("tls-min-version").unwrap_or_default();
+        let cipher_suites = given.list("tls-cipher-suites");
+        // Reject the same names as the API server.
+        TlsLimits::read(version_min, &cipher_suites)?;
+        let file = |flag| given.non_empty(flag).map(str::to_owned);
         let certificate = match (file("tls-cert-file"), file("tls-private-key-file")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
@@ -132,6 +148,9 @@ impl HealthSettings {
         Ok(Self {
             address: address.unwrap_or(default_address.into()),
             port,
+            default_port,
+            only_tls_13: version_min == "VersionTLS13",
+            cipher_suites,
             certificate,
             open_paths,
         })
@@ -151,7 +170,7 @@ impl HealthSettings {
         certificates: Arc<CertificateExpiries>,
         client: Client,
     ) -> Result<()> {
-        let address = SocketAddr::new(self.address, self.port.unwrap_or(DEFAULT_PORT));
+        let address = SocketAddr::new(self.address, self.port.unwrap_or(self.default_port));
         if address.port() == 0 {
             return Ok(());
         }
@@ -183,8 +202,15 @@ impl HealthSettings {
                 Arc::new(SingleCertAndKey::from(pair))
             }
         };
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let config = ServerConfig::builder_with_provider(provider)
+        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+        provider.cipher_suites.retain(|suite| {
+            // Two suites also have a name without their suffix.
+            let name = format!("{:?}", suite.suite());
+            let is_listed = self.cipher_suites.iter().any(|listed| name.starts_with(listed));
+            let is_allowed = is_listed || self.cipher_suites.is_empty();
+            suite.tls13().is_some() || (is_allowed && !self.only_tls_13)
+        });
+        let config = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(certificate);

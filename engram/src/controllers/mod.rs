@@ -1,22 +1,27 @@
 //! `engram controllers`: runs the controllers, the scheduler and simulated nodes as clients of any
-//! Kubernetes API server, configured by kube-controller-manager's flags.
+//! Kubernetes API server, configured by kube-controller-manager's flags. Under the names
+//! `kube-controller-manager` and `kube-scheduler`, it runs only the part of that program.
 
 mod autoscaler_flags;
 mod cluster_flags;
+mod connection;
+mod election_flags;
 pub(crate) mod health;
+mod ignored_flags;
 mod node_flags;
+mod scheduler_flags;
 mod signing_flags;
+mod worker_flags;
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use apiserver::rest::CertificateExpiries;
+use apiserver::rest::{CertificateExpiries, KUBERNETES_VERSION};
 use controller_runtime::Client;
-use controller_runtime::connect::{self, AnonymousClient};
 use controllers::Options;
 use credentials::reload::Reloading;
 use scheduler::SchedulerConfig;
@@ -24,46 +29,47 @@ use tokio_util::sync::CancellationToken;
 
 use self::autoscaler_flags::{AUTOSCALER_FLAGS, read_autoscaler_settings};
 use self::cluster_flags::CLUSTER_FLAGS;
+use self::connection::ApiServerConnection;
+use self::election_flags::ELECTION_FLAGS;
 use self::health::{HEALTH_FLAGS, HealthSettings};
-use self::node_flags::{NODE_FLAGS, read_node_lifecycle_settings};
+use self::ignored_flags::{IGNORED_BY_BOTH, IGNORED_BY_CONTROLLERS};
+use self::node_flags::{NODE_FLAGS, duration, read_node_lifecycle_settings};
+use self::scheduler_flags::SCHEDULER_FLAGS;
 use self::signing_flags::SIGNING_FLAGS;
+use self::worker_flags::WORKER_FLAGS;
 use crate::component::Component;
-use crate::component::flags::{self, Flag, GivenFlags, ignored, supported};
+use crate::component::flags::{self, Flag, GivenFlags, supported};
 use crate::help;
 use crate::system::signals::ShutdownSignals;
 
 const EXIT_INVALID_FLAG: u8 = 1;
-/// How long work in progress may delay the shutdown.
+/// How long work in progress may delay the shutdown by default.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between attempts to reach the API server at startup.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-const LEASE_MIN: Duration = Duration::from_secs(3);
 const USAGE: &str = "Usage: engram controllers --kubeconfig=FILE [flags]\n\n\
     Runs the controllers, the scheduler and simulated nodes against a Kubernetes API server.\n\
     When invoked as `kube-controller-manager`, it runs the simulated nodes and the scheduler\n\
     only if --controllers lists them.";
+const SCHEDULER_USAGE: &str = "Usage: kube-scheduler --kubeconfig=FILE [flags]\n\n\
+    Runs Engram's scheduler against a Kubernetes API server.";
 
-const NO_SUCH_SETTING: &str = "Engram has no such setting";
-const REVIEWS: &str = "tokens are reviewed with the credentials of --kubeconfig";
-const TOKENS_ONLY: &str = "metrics are served only to holders of bearer tokens";
-
-const HONOURED: &[Flag] = &[
+const PROCESS_FLAGS: &[Flag] = &[
     supported("kubeconfig", "the API server's address and the credentials to use"),
     supported("master", "the API server's address; overrides the one in the kubeconfig"),
+    supported("logging-format", "text or json"),
+    supported("v", "the log verbosity; 4 or higher enables debug messages"),
+    supported("version", "prints the version of Kubernetes and exits").switch(),
+];
+
+const CONTROLLER_FLAGS: &[Flag] = &[
     supported("scheduler-config", "a KubeSchedulerConfiguration: profiles, plugins and extenders"),
     supported("controllers", "the controllers to run: *, name, -name (separated by commas)"),
     supported("sim-nodes", "the number of simulated nodes (3)"),
-    supported("leader-elect", "whether only the elected leader runs the controllers (true)")
-        .switch(),
-    supported(
-        "leader-elect-lease-duration",
-        "how long a leader that stops renewing keeps the lease (15s; at least 3s)",
-    ),
-    supported(
-        "leader-elect-resource-name",
-        "the name of the lease (engram-controllers; kube-controller-manager with \
-         --use-service-account-credentials)",
-    ),
+    supported("cloud-provider", "external leaves Services of type LoadBalancer to the cloud"),
+    supported("enable-garbage-collector", "whether the garbage collector runs (true)").switch(),
+    supported("controller-start-interval", "the pause between the starts of two controllers (0s)"),
+    supported("controller-shutdown-timeout", "how long work in progress may delay the exit (2s)"),
     supported(
         "use-service-account-credentials",
         "whether each controller uses its own service account in kube-system, with only the \
@@ -72,40 +78,26 @@ const HONOURED: &[Flag] = &[
     .switch(),
     supported("root-ca-file", "a CA that every namespace gets as kube-root-ca.crt"),
     supported("terminated-pod-gc-threshold", "how many finished pods are kept (12500); 0 for all"),
-    supported("logging-format", "text or json"),
-    supported("v", "the log verbosity; 4 or higher enables debug messages"),
 ];
 
-const IGNORED: &[Flag] = &[
-    ignored("authentication-kubeconfig", REVIEWS),
-    ignored("authentication-skip-lookup", TOKENS_ONLY).switch(),
-    ignored("authentication-tolerate-lookup-failure", TOKENS_ONLY).switch(),
-    ignored("authorization-kubeconfig", REVIEWS),
-    ignored("cert-dir", "the self-signed certificate is kept in memory"),
-    ignored("client-ca-file", TOKENS_ONLY),
-    ignored("cluster-name", NO_SUCH_SETTING),
-    ignored("concurrent-deployment-syncs", NO_SUCH_SETTING),
-    ignored("concurrent-gc-syncs", NO_SUCH_SETTING),
-    ignored("concurrent-job-syncs", NO_SUCH_SETTING),
-    ignored("concurrent-namespace-syncs", NO_SUCH_SETTING),
-    ignored("concurrent-replicaset-syncs", NO_SUCH_SETTING),
-    ignored("concurrent-resource-quota-syncs", NO_SUCH_SETTING),
-    ignored("feature-gates", NO_SUCH_SETTING),
-    ignored("kube-api-burst", NO_SUCH_SETTING),
-    ignored("kube-api-content-type", NO_SUCH_SETTING),
-    ignored("kube-api-qps", NO_SUCH_SETTING),
-    ignored("leader-elect-renew-deadline", NO_SUCH_SETTING),
-    ignored("leader-elect-resource-lock", NO_SUCH_SETTING),
-    ignored("leader-elect-retry-period", NO_SUCH_SETTING),
-    ignored("min-resync-period", NO_SUCH_SETTING),
-    ignored("profiling", NO_SUCH_SETTING).switch(),
-    ignored("requestheader-client-ca-file", TOKENS_ONLY),
-    ignored("resource-quota-sync-period", NO_SUCH_SETTING),
+/// All flag tables of `engram controllers` and `kube-controller-manager`.
+pub(crate) const TABLES: [&[Flag]; 11] = [
+    PROCESS_FLAGS,
+    CONTROLLER_FLAGS,
+    ELECTION_FLAGS,
+    HEALTH_FLAGS,
+    AUTOSCALER_FLAGS,
+    NODE_FLAGS,
+    CLUSTER_FLAGS,
+    SIGNING_FLAGS,
+    WORKER_FLAGS,
+    IGNORED_BY_CONTROLLERS,
+    IGNORED_BY_BOTH,
 ];
 
-/// All flag tables of `engram controllers`.
-pub(crate) const TABLES: [&[Flag]; 7] =
-    [HONOURED, HEALTH_FLAGS, AUTOSCALER_FLAGS, NODE_FLAGS, CLUSTER_FLAGS, SIGNING_FLAGS, IGNORED];
+/// All flag tables of `kube-scheduler`.
+pub(crate) const SCHEDULER_TABLES: [&[Flag]; 5] =
+    [PROCESS_FLAGS, SCHEDULER_FLAGS, ELECTION_FLAGS, HEALTH_FLAGS, IGNORED_BY_BOTH];
 
 /// The name under which the program was invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,15 +106,16 @@ pub(crate) enum CalledAs {
     Engram,
     /// Invoked as `kube-controller-manager`.
     ControllerManager,
+    /// Invoked as `kube-scheduler`.
+    Scheduler,
 }
 
 #[derive(Debug)]
 struct ControllersSetup {
     options: Options,
-    /// The path and the contents of the kubeconfig file.
-    kubeconfig: Option<(PathBuf, String)>,
-    master: Option<String>,
+    connection: ApiServerConnection,
     own_accounts: bool,
+    shutdown_timeout: Duration,
     serving: HealthSettings,
     component: Component,
 }
@@ -130,8 +123,18 @@ struct ControllersSetup {
 /// Runs `engram controllers` until a signal stops it.
 pub(crate) fn run(args: impl Iterator<Item = OsString>, invoked_as: CalledAs) -> ExitCode {
     let args: Vec<String> = args.map(|arg| arg.to_string_lossy().into_owned()).collect();
-    if args.iter().any(|arg| arg == "--help" || arg == "-h") {
-        return help::print_stdout(&flags::help(USAGE, &TABLES));
+    for arg in &args {
+        let text = match arg.as_str() {
+            "--help" | "-h" if invoked_as == CalledAs::Scheduler => {
+                flags::help(SCHEDULER_USAGE, &SCHEDULER_TABLES)
+            }
+            "--help" | "-h" => flags::help(USAGE, &TABLES),
+            "--version" | "--version=true" | "--version=raw" => {
+                format!("Kubernetes {KUBERNETES_VERSION}\n")
+            }
+            _ => continue,
+        };
+        return help::print_stdout(&text);
     }
     let setup = match ControllersSetup::read(&args, invoked_as) {
         Ok(setup) => setup,
@@ -150,28 +153,16 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>, invoked_as: CalledAs) ->
 }
 
 fn run_with_setup(setup: ControllersSetup) -> Result<()> {
-    let ControllersSetup { mut options, kubeconfig, master, own_accounts, serving, component } =
-        setup;
+    let ControllersSetup { mut options, serving, component, .. } = setup;
     component.run(async {
-        let master = master.as_deref();
+        let (client, anonymous, expiries) = setup.connection.connect().await?;
+        options.accounts_by = setup.own_accounts.then_some(anonymous);
         let mut certificates = list_certificates(&options, &serving);
-        let (client, anonymous) = match &kubeconfig {
-            Some((path, text)) => {
-                let (client, anonymous, expiries) =
-                    connect::connect_following(path, text, master).await?;
-                certificates.add_source("apiserver", "client", expiries);
-                (client, anonymous)
-            }
-            None => {
-                let client = connect::connect_plainly(master.unwrap_or_default())?;
-                (client.clone(), AnonymousClient(client))
-            }
-        };
-        options.accounts_by = own_accounts.then_some(anonymous);
+        certificates.add_source("apiserver", "client", expiries);
         let certificates = Arc::new(certificates);
         serving.serve(options.health.clone(), Arc::clone(&certificates), client.clone()).await?;
         tokio::spawn(async move { certificates.warn_regularly().await });
-        run_until_signal(client, options).await
+        run_until_signal(client, options, setup.shutdown_timeout).await
     })
 }
 
@@ -196,69 +187,98 @@ fn list_certificates(options: &Options, serving: &HealthSettings) -> Certificate
 
 impl ControllersSetup {
     fn read(args: &[String], invoked_as: CalledAs) -> Result<Self> {
-        let given = GivenFlags::read(args, &TABLES)?;
         let mut options = Options::default();
-        let mut selected = given.list("controllers");
-        if invoked_as == CalledAs::ControllerManager {
-            // Compat: in Kubernetes the scheduler and the nodes are separate programs, so they are
-            // off by default under this name.
-            if selected.is_empty() {
-                selected.push("*".to_owned());
-            }
-            for other in ["scheduler", "simulated-nodes"] {
-                if !selected.iter().any(|name| name == other) {
-                    selected.push(format!("-{other}"));
-                }
-            }
-        }
-        if !selected.is_empty() {
-            options.select(&selected).map_err(|error| anyhow!("--controllers: {error}"))?;
-        }
-        options.autoscaler = read_autoscaler_settings(&given)?;
-        options.sim_nodes = given.parsed("sim-nodes")?.unwrap_or(options.sim_nodes);
-        options.leader_elect = given.is_on("leader-elect", true);
-        let lease = node_flags::duration(&given, "leader-elect-lease-duration")?;
-        options.lease_duration = lease.map_or(options.lease_duration, |it| it.max(LEASE_MIN));
-        let own_accounts = given.is_on("use-service-account-credentials", false);
-        match given.last("leader-elect-resource-name") {
-            Some(name) => options.lease_name = name.to_owned(),
-            // The role `system:kube-controller-manager` permits only the lease with this name.
-            None if own_accounts => options.lease_name = "kube-controller-manager".to_owned(),
-            None => {}
-        }
-        if let Some(threshold) = given.parsed::<i32>("terminated-pod-gc-threshold")? {
-            // Compat: a negative threshold keeps all finished pods, as 0 does.
-            options.finished_pods_max = usize::try_from(threshold).unwrap_or_default();
-        }
-        let read = |path: &str| {
-            std::fs::read_to_string(Path::new(path))
-                .map_err(|error| anyhow!("cannot read {path}: {error}"))
+        let mut given = match invoked_as {
+            CalledAs::Scheduler => scheduler_flags::read(args, &mut options)?,
+            _ => read_controller_flags(args, invoked_as, &mut options)?,
         };
-        options.node_lifecycle = read_node_lifecycle_settings(&given)?;
-        if let Some(path) = given.last("root-ca-file").map(PathBuf::from) {
-            let root_ca = Reloading::new(move |reader| reader.read_ca_text(&path));
-            options.root_ca_pem = Some(root_ca?);
-        }
-        cluster_flags::read(&given, &mut options)?;
-        signing_flags::read(&given, &mut options)?;
-        if let Some(path) = given.last("scheduler-config") {
-            options.scheduler = SchedulerConfig::parse(&read(path)?)
-                .map_err(|error| anyhow!("--scheduler-config: {path}: {error}"))?;
-        }
-        let kubeconfig = given.last("kubeconfig");
-        let kubeconfig = kubeconfig.map(|it| read(it).map(|text| (it.into(), text))).transpose()?;
-        let master = given.last("master").map(str::to_owned);
-        if kubeconfig.is_none() && master.is_none() {
-            bail!("--kubeconfig or --master must be specified");
-        }
-        let serving =
-            HealthSettings::read(&given, invoked_as).map_err(|error| anyhow!("{error:#}"))?;
-        let component = Component::read("controllers", given)?;
-        Ok(ControllersSetup { options, kubeconfig, master, own_accounts, serving, component })
+        options.elections = election_flags::read(&mut given, invoked_as, &options.identity)?;
+        let shutdown_timeout = duration(&given, "controller-shutdown-timeout")?;
+        Ok(ControllersSetup {
+            options,
+            connection: ApiServerConnection::read(&given)?,
+            own_accounts: given.is_on("use-service-account-credentials", false),
+            shutdown_timeout: shutdown_timeout.unwrap_or(SHUTDOWN_TIMEOUT),
+            serving: HealthSettings::read(&given, invoked_as).map_err(|it| anyhow!("{it:#}"))?,
+            component: Component::read("controllers", given)?,
+        })
     }
 }
 
-async fn run_until_signal(client: Client, options: Options) -> Result<()> {
+/// Reads kube-controller-manager's command line into `options`, and returns its flags.
+fn read_controller_flags(
+    args: &[String],
+    invoked_as: CalledAs,
+    options: &mut Options,
+) -> Result<GivenFlags> {
+    let mut given = GivenFlags::read(args, &TABLES)?;
+    select_controllers(&mut given, invoked_as, options)?;
+    options.autoscaler = read_autoscaler_settings(&given)?;
+    options.sim_nodes = given.parsed("sim-nodes")?.unwrap_or(options.sim_nodes);
+    options.start_interval = duration(&given, "controller-start-interval")?.unwrap_or_default();
+    if let Some(threshold) = given.parsed::<i32>("terminated-pod-gc-threshold")? {
+        // Compat: a negative threshold keeps all finished pods, as 0 does.
+        options.finished_pods_max = usize::try_from(threshold).unwrap_or_default();
+    }
+    options.node_lifecycle = read_node_lifecycle_settings(&given)?;
+    if let Some(path) = given.non_empty("root-ca-file").map(PathBuf::from) {
+        let root_ca = Reloading::new(move |reader| reader.read_ca_text(&path));
+        options.root_ca_pem = Some(root_ca?);
+    }
+    cluster_flags::read(&given, options)?;
+    signing_flags::read(&given, options)?;
+    worker_flags::read(&given, options)?;
+    if let Some(path) = given.last("scheduler-config") {
+        options.scheduler = SchedulerConfig::parse(&read_file(path)?)
+            .map_err(|error| anyhow!("--scheduler-config: {path}: {error}"))?;
+    }
+    Ok(given)
+}
+
+fn select_controllers(
+    given: &mut GivenFlags,
+    invoked_as: CalledAs,
+    options: &mut Options,
+) -> Result<()> {
+    let mut selected = given.list("controllers");
+    if selected.is_empty() {
+        selected.push("*".to_owned());
+    }
+    if invoked_as == CalledAs::ControllerManager {
+        // Compat: in Kubernetes the scheduler and the nodes are separate programs, so they are off
+        // by default under this name.
+        for other in ["scheduler", "simulated-nodes"] {
+            if !selected.iter().any(|name| name == other) {
+                selected.push(format!("-{other}"));
+            }
+        }
+    }
+    options.select(&selected).map_err(|error| anyhow!("--controllers: {error}"))?;
+    if !given.is_on("enable-garbage-collector", true) {
+        options.controllers.remove("garbage-collector-controller");
+    }
+    let ignored = match given.non_empty("cloud-provider") {
+        None => None,
+        Some("external") => {
+            options.controllers.remove("service-lb-controller");
+            let range = given.non_empty("load-balancer-range");
+            range.map(|_| "--load-balancer-range has no effect: the cloud assigns the addresses")
+        }
+        Some(_) => Some("--cloud-provider has no effect: only external is supported"),
+    };
+    given.warnings.extend(ignored.map(str::to_owned));
+    Ok(())
+}
+
+fn read_file(path: &str) -> Result<String> {
+    std::fs::read_to_string(path).map_err(|error| anyhow!("cannot read {path}: {error}"))
+}
+
+async fn run_until_signal(
+    client: Client,
+    options: Options,
+    shutdown_timeout: Duration,
+) -> Result<()> {
     let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
     let names: Vec<_> = options.controllers.iter().copied().collect();
     tracing::info!(controllers = names.join(","), nodes = options.sim_nodes, "starting");
@@ -272,7 +292,7 @@ async fn run_until_signal(client: Client, options: Options) -> Result<()> {
     tracing::info!(signal, "stopping");
     shutdown.cancel();
     // The next instance repeats work that does not finish in time.
-    drop(tokio::time::timeout(SHUTDOWN_TIMEOUT, running).await);
+    drop(tokio::time::timeout(shutdown_timeout, running).await);
     tracing::info!("stopped");
     Ok(())
 }
@@ -315,8 +335,30 @@ mod tests {
     }
 
     #[test]
+    fn invoked_as_kube_scheduler_only_the_scheduler_runs() {
+        let setup = read("--master=http://127.0.0.1:1", CalledAs::Scheduler).expect("valid");
+        assert_eq!(setup.options.controllers, ["scheduler"].into());
+        assert!(read("--master=http://127.0.0.1:1 --sim-nodes=1", CalledAs::Scheduler).is_err());
+    }
+
+    #[test]
+    fn flags_switch_off_the_load_balancers_and_the_garbage_collector() {
+        let table = [
+            ("--cloud-provider=external", "service-lb-controller"),
+            ("--controllers=*,-service,-route,-cloud-node-lifecycle", "service-lb-controller"),
+            ("--enable-garbage-collector=false", "garbage-collector-controller"),
+        ];
+        for (flag, controller) in table {
+            let setup = read(&format!("--master=http://a:1 {flag}"), CalledAs::Engram).expect(flag);
+            let all = Options::default().controllers;
+            assert!(all.difference(&setup.options.controllers).eq([&controller]), "{flag}");
+        }
+        let other = read("--master=http://a:1 --cloud-provider=aws", CalledAs::Engram);
+        assert_eq!(other.expect("it starts").component.warnings.len(), 1);
+    }
+
+    #[test]
     fn missing_or_invalid_controller_flags_are_rejected() {
-        assert!(read("", CalledAs::Engram).is_err());
         assert!(read("--master=http://a:1 --controllers=nonsense", CalledAs::Engram).is_err());
         assert!(read("--master=http://a:1 --sim-nodes=x", CalledAs::Engram).is_err());
     }

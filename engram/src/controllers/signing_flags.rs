@@ -48,14 +48,14 @@ const SIGNERS_WITH_OWN_CA: [(&str, &str); 3] = [
 
 /// Reads the signing flags into `options`. *Errors*: a message for the user.
 pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
-    if let Some(path) = given.last("service-account-private-key-file").map(PathBuf::from) {
+    if let Some(path) = given.non_empty("service-account-private-key-file").map(PathBuf::from) {
         let key = Reloading::new(move |reader| reader.read_signing_key(&path));
         options.token_key = Some(key?);
     }
     let authority = |middle: &str| {
         let flag = |end: &str| format!("cluster-signing-{middle}{end}-file");
         let (certificate, key) = (flag("cert"), flag("key"));
-        match (given.last(&certificate), given.last(&key)) {
+        match (given.non_empty(&certificate), given.non_empty(&key)) {
             (None, None) => Ok(None),
             (Some(certificate), Some(key)) => {
                 let files = PairFiles { certificate: certificate.into(), key: key.into() };
@@ -117,6 +117,12 @@ mod tests {
         assert_eq!(signers.seconds_max, 3600);
         let token = options("--service-account-private-key-file=key").expect("valid");
         assert!(token.token_key.is_some());
+    }
+
+    #[test]
+    fn empty_file_names_of_kubeadm_with_an_external_ca_disable_signing() {
+        let line = "--cluster-signing-cert-file= --cluster-signing-key-file=";
+        assert!(options(line).expect("valid").signers.authorities.is_empty());
     }
 
     #[test]

@@ -13,6 +13,7 @@ use api_storage::storage::Storage;
 use apiserver::rest::Health;
 use apiserver::serve::{self, Server};
 use controller_runtime::connect;
+use controller_runtime::leader::Election;
 use controllers::access::service_accounts::wait_for_default_account;
 use controllers::network::ip_range::IpRange;
 use tokio::runtime::Runtime;
@@ -143,12 +144,10 @@ async fn start(
     let mut controllers = controllers::Options {
         sim_nodes: options.sim_nodes,
         health,
-        leader_elect: true,
-        lease_name: "kube-controller-manager".to_owned(),
-        lease_duration: LEASE_DURATION,
         // A fixed identity lets a restart after a crash proceed without waiting for the old lease
         // to expire.
         identity: "engram-dev".to_owned(),
+        elections: vec![Election::new("kube-controller-manager", "engram-dev", LEASE_DURATION)],
         accounts_by: Some(connect::connect_anonymously(&kubeconfig, None).await?),
         ..controllers::Options::default()
     };

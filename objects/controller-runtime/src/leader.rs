@@ -36,22 +36,30 @@ const LEASE_NAMESPACE: &str = "kube-system";
 pub struct Election {
     /// The name of the Lease.
     pub lease: String,
+    /// The namespace of the Lease.
+    pub namespace: String,
     /// The holder identity of this process.
     pub identity: String,
     /// How long a holder keeps the Lease without renewing it. This must be at least 3 seconds.
     pub duration: Duration,
+    /// The time within which a holder must renew or stop leading. It is less than `duration`.
+    pub renew_deadline: Duration,
+    /// The interval between attempts to acquire or renew the Lease.
+    pub retry_period: Duration,
 }
 
 impl Election {
-    /// Returns the time within which a holder must renew or stop leading. As in Kubernetes, it is
-    /// two thirds of the lease duration.
-    fn renew_deadline(&self) -> Duration {
-        self.duration * 2 / 3
-    }
-
-    /// Returns the interval between attempts to acquire or renew the Lease.
-    fn retry_period(&self) -> Duration {
-        self.duration * 2 / 15
+    /// Returns an election in `kube-system`. The renew deadline and the retry period have the same
+    /// ratios to `duration` as Kubernetes' defaults of 15, 10 and 2 seconds.
+    pub fn new(lease: &str, identity: &str, duration: Duration) -> Self {
+        Self {
+            lease: lease.to_owned(),
+            namespace: LEASE_NAMESPACE.to_owned(),
+            identity: identity.to_owned(),
+            duration,
+            renew_deadline: duration * 2 / 3,
+            retry_period: duration * 2 / 15,
+        }
     }
 }
 
@@ -102,10 +110,11 @@ where
     F: FnOnce(Term) -> W,
     W: Future<Output = ()>,
 {
-    let api = Api::<Lease>::namespaced(client, LEASE_NAMESPACE);
+    assert!(election.renew_deadline < election.duration, "a leader stops before its lease ends");
+    let api = Api::<Lease>::namespaced(client, &election.namespace);
     let mut candidate = Candidate { api, election, seen: None };
     let Some(deadline) = shutdown.run_until_cancelled(candidate.acquire()).await else { return };
-    tracing::info!(identity = candidate.election.identity, "leading");
+    tracing::info!(lease = candidate.election.lease, "acquired the lease");
     let term = Term {
         stop: shutdown.child_token(),
         lost: CancellationToken::new(),
@@ -137,13 +146,13 @@ impl Candidate {
         loop {
             // Compute the deadline before the request. Other candidates count from the write, which
             // may happen long before its response arrives.
-            let deadline = Instant::now() + self.election.renew_deadline();
+            let deadline = Instant::now() + self.election.renew_deadline;
             match tokio::time::timeout_at(deadline, self.try_hold()).await {
                 Ok(Ok(true)) => return deadline,
                 Ok(Err(error)) => tracing::warn!(%error, "the lease was not acquired"),
                 Ok(Ok(false)) | Err(_) => {}
             }
-            tokio::time::sleep(self.election.retry_period()).await;
+            tokio::time::sleep(self.election.retry_period).await;
         }
     }
 
@@ -152,13 +161,13 @@ impl Candidate {
         loop {
             let deadline = *term.deadline.lock();
             let renewal = async {
-                tokio::time::sleep(self.election.retry_period()).await;
+                tokio::time::sleep(self.election.retry_period).await;
                 (Instant::now(), self.try_hold().await)
             };
             let outcome = tokio::time::timeout_at(deadline, renewal).await.ok();
             match outcome.filter(|_| Instant::now() < deadline) {
                 Some((began, Ok(true))) => {
-                    *term.deadline.lock() = began + self.election.renew_deadline();
+                    *term.deadline.lock() = began + self.election.renew_deadline;
                 }
                 Some((_, Ok(false))) => {
                     return tracing::warn!("another instance took the leader lease");
@@ -179,7 +188,15 @@ impl Candidate {
         let spec = lease.spec.clone().unwrap_or_default();
         let holder = spec.holder_identity.clone().unwrap_or_default();
         let is_holder = holder == self.election.identity;
+        let is_first_look = self.seen.is_none();
         if !is_holder && !holder.is_empty() && !self.has_expired(&lease, &spec) {
+            if is_first_look {
+                tracing::info!(
+                    lease = self.election.lease,
+                    holder,
+                    "another process has the lease"
+                );
+            }
             return Ok(false);
         }
         let mut wanted = lease;
@@ -220,10 +237,11 @@ impl Candidate {
     fn acquired_spec(&self, before: &LeaseSpec, is_holder: bool) -> LeaseSpec {
         let now = MicroTime(Clock::SYSTEM.now());
         let transitions = before.lease_transitions.unwrap_or_default();
+        let seconds = i32::try_from(self.election.duration.as_secs()).unwrap_or(i32::MAX);
         let first = before.holder_identity.is_none();
         LeaseSpec {
             holder_identity: Some(self.election.identity.clone()),
-            lease_duration_seconds: i32::try_from(self.election.duration.as_secs()).ok(),
+            lease_duration_seconds: Some(seconds),
             acquire_time: if is_holder { before.acquire_time.clone() } else { Some(now.clone()) },
             renew_time: Some(now),
             lease_transitions: Some(transitions.saturating_add((!is_holder && !first).into())),

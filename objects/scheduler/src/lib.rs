@@ -49,7 +49,7 @@ pub use framework::config::{SchedulerConfig, SchedulerConfigError};
 
 /// Runs the scheduler until shutdown.
 pub async fn run(context: Context, config: SchedulerConfig) {
-    for field in &config.ignored_fields {
+    for field in config.process_fields.keys() {
         tracing::warn!(field, "this field of the scheduler's configuration has no effect");
     }
     let (runtime, stop) = (tokio::runtime::Handle::current(), context.shutdown.child_token());
@@ -91,7 +91,7 @@ impl Scheduler {
         Self {
             inbox,
             writer: Arc::new(SchedulerWriter::new(context, config.extenders.clone(), sender)),
-            queue: PodQueue::new(config.backoff_first, config.backoff_max),
+            queue: PodQueue::new(config.backoff_first, config.backoff_max, config.parked_max),
             snapshot: Snapshot::default(),
             volumes: VolumeReservations::default(),
             devices: DeviceInventory::default(),

@@ -16,9 +16,6 @@ use tokio::time::Instant;
 use crate::events::FailureSeries;
 use crate::snapshot::PodInfo;
 
-/// How long an unschedulable pod stays parked before it is retried even though nothing changed.
-const PARKED_MAX: Duration = Duration::from_secs(300);
-
 /// A kind of change that may let a rejected pod fit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Trigger {
@@ -39,6 +36,7 @@ type QueueRank = (bool, Reverse<i32>, u64);
 pub(super) struct PodQueue {
     backoff_first: Duration,
     backoff_max: Duration,
+    parked_max: Duration,
     /// The queued pods by UID. The collections below refer to pods by UID too.
     pods: HashMap<String, QueueEntry>,
     ready: BTreeMap<QueueRank, String>,
@@ -65,10 +63,15 @@ pub(super) struct QueueEntry {
 }
 
 impl PodQueue {
-    pub(super) fn new(backoff_first: Duration, backoff_max: Duration) -> Self {
+    pub(super) fn new(
+        backoff_first: Duration,
+        backoff_max: Duration,
+        parked_max: Duration,
+    ) -> Self {
         Self {
             backoff_first,
             backoff_max,
+            parked_max,
             pods: HashMap::new(),
             ready: BTreeMap::new(),
             timers: BTreeSet::new(),
@@ -143,7 +146,10 @@ impl PodQueue {
         if entry.changed_since_pop || triggers.iter().any(has_fired) {
             return self.make_ready(uid);
         }
-        let due = if triggers.is_empty() { entry.backoff_end } else { Instant::now() + PARKED_MAX };
+        let due = match triggers {
+            [] => entry.backoff_end,
+            _ => entry.backoff_end.max(Instant::now() + self.parked_max),
+        };
         entry.timer = Some(due);
         self.timers.insert((due, uid.to_owned()));
         for trigger in triggers {
@@ -192,9 +198,21 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn unschedulable_pod_is_retried_after_the_configured_time_but_not_during_backoff() {
+        let seconds = Duration::from_secs;
+        for (parked_max, retried_after) in [(30, 30), (0, 1)] {
+            let mut queue = PodQueue::new(seconds(1), seconds(10), seconds(parked_max));
+            queue.put(PodInfo::with_uid("a"), false);
+            queue.pop();
+            queue.park("a", &[Trigger::Node]);
+            assert_eq!(queue.next_timer(), Some(Instant::now() + seconds(retried_after)));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     #[should_panic(expected = "no two pods have the same turn")]
     async fn giving_two_pods_the_same_turn_panics() {
-        let mut queue = PodQueue::new(Duration::ZERO, Duration::ZERO);
+        let mut queue = PodQueue::new(Duration::ZERO, Duration::ZERO, Duration::ZERO);
         queue.put(PodInfo::with_uid("a"), false);
         queue.clock -= 1;
         queue.put(PodInfo::with_uid("b"), false);

@@ -3,12 +3,12 @@
 //! Invariant: a client reloads the certificate files that its kubeconfig names when they change.
 
 mod field_owners;
+mod proxy;
 mod retry;
 mod tls;
 mod transport;
 
 use std::fmt;
-use std::net::IpAddr;
 use std::path::Path;
 
 use credentials::reload::ExpirySource;
@@ -48,8 +48,8 @@ pub enum ConnectError {
     /// The server address is invalid.
     #[error("{0:?} is not a valid API server address")]
     Address(String),
-    /// Proxies are not supported.
-    #[error("the API server cannot be reached through the proxy {0}")]
+    /// The proxy with this host name has an unsupported scheme.
+    #[error("the proxy {0} cannot be used: only http:// and socks5:// proxies are supported")]
     Proxy(String),
     /// The client cannot be built from the configuration.
     #[error("cannot create the client: {0}")]
@@ -57,9 +57,9 @@ pub enum ConnectError {
 }
 
 /// Builds a client from the text of a kubeconfig. `server` overrides the server address. No
-/// connection is opened yet. Must be called within a Tokio runtime.
+/// connection is opened yet, and proxy variables are ignored. Needs a Tokio runtime.
 pub async fn connect(kubeconfig: &str, server: Option<&str>) -> Result<Client, ConnectError> {
-    let (config, source) = load_config(kubeconfig, server).await?;
+    let (config, source) = load_config(parse_kubeconfig(kubeconfig, None)?, server).await?;
     client(&config, source)
 }
 
@@ -69,22 +69,24 @@ pub async fn connect_anonymously(
     kubeconfig: &str,
     server: Option<&str>,
 ) -> Result<AnonymousClient, ConnectError> {
-    let (config, source) = load_config(kubeconfig, server).await?;
+    let (config, source) = load_config(parse_kubeconfig(kubeconfig, None)?, server).await?;
     anonymous_client(config, source)
 }
 
-/// Returns an authenticated and an anonymous client for a kubeconfig that was read from `path`,
-/// and the expiries of its certificates. Both clients also reload the certificates that are
-/// embedded in that file.
+/// Returns an authenticated and an anonymous client for a kubeconfig, and the expiries of its
+/// certificates. If the kubeconfig was read from `path`, both clients also reload the certificates
+/// that are embedded in that file. Unless the kubeconfig has a `proxy-url`, `choose_proxy` returns
+/// the proxy for the server's address.
 pub async fn connect_following(
-    path: &Path,
+    path: Option<&Path>,
     kubeconfig: &str,
     server: Option<&str>,
+    choose_proxy: impl FnOnce(&Uri) -> Option<Uri>,
 ) -> Result<(Client, AnonymousClient, ExpirySource), ConnectError> {
-    let (config, source) = load_config(kubeconfig, server).await?;
+    let (mut config, source) = load_config(parse_kubeconfig(kubeconfig, path)?, server).await?;
+    config.proxy_url = config.proxy_url.or_else(|| choose_proxy(&config.cluster_url));
     // A pipe cannot be read again.
-    let source = TlsSource { file: path.is_file().then(|| path.to_owned()), ..source };
-    check_proxy(&config)?;
+    let source = TlsSource { file: path.filter(|it| it.is_file()).map(Path::to_owned), ..source };
     let (client, expiries) = transport::client(&config, source.clone())?;
     Ok((client, anonymous_client(config, source)?, expiries))
 }
@@ -105,19 +107,43 @@ pub async fn connect_directly(kubeconfig: Kubeconfig) -> Result<Client, ConnectE
     client(&config, TlsSource { kubeconfig, ..TlsSource::default() })
 }
 
+/// Parses a kubeconfig. If it was read from `path`, its file names are relative to that folder.
+fn parse_kubeconfig(text: &str, path: Option<&Path>) -> Result<Kubeconfig, ConnectError> {
+    let mut kubeconfig = Kubeconfig::from_yaml(text)?;
+    let Some(folder) = path.and_then(Path::parent) else { return Ok(kubeconfig) };
+    let clusters = kubeconfig.clusters.iter_mut().filter_map(|it| it.cluster.as_mut());
+    let mut names: Vec<_> = clusters.map(|it| &mut it.certificate_authority).collect();
+    for user in kubeconfig.auth_infos.iter_mut().filter_map(|it| it.auth_info.as_mut()) {
+        names.extend([&mut user.client_certificate, &mut user.client_key, &mut user.token_file]);
+        // A command without a slash is looked up in `PATH`.
+        let command = user.exec.as_mut().map(|it| &mut it.command);
+        names.extend(command.filter(|it| it.as_ref().is_some_and(|name| name.contains('/'))));
+    }
+    for name in names.into_iter().flatten().filter(|name| !name.is_empty()) {
+        let resolved = folder.join(&*name);
+        // Compat: Engram 0.2.0 looked in the working directory, which remains the fallback.
+        if resolved.exists() || !Path::new(name).exists() {
+            *name = resolved.to_string_lossy().into_owned();
+        }
+    }
+    Ok(kubeconfig)
+}
+
 async fn load_config(
-    kubeconfig: &str,
+    mut kubeconfig: Kubeconfig,
     server: Option<&str>,
 ) -> Result<(Config, TlsSource), ConnectError> {
-    let mut kubeconfig = Kubeconfig::from_yaml(kubeconfig)?;
     if let Some(server) = server {
         for cluster in kubeconfig.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
             cluster.server = Some(server.to_owned());
         }
     }
     let options = KubeConfigOptions::default();
-    let config = Config::from_custom_kubeconfig(kubeconfig.clone(), &options).await?;
-    Ok((config, TlsSource { kubeconfig, ..TlsSource::default() }))
+    let mut config = Config::from_custom_kubeconfig(kubeconfig.clone(), &options).await?;
+    let source = TlsSource { kubeconfig, ..TlsSource::default() };
+    // The `kube` crate falls back to `HTTPS_PROXY` without reading `NO_PROXY`.
+    config.proxy_url.take_if(|_| !source.has_proxy_url());
+    Ok((config, source))
 }
 
 /// Builds a client without credentials, for a server that requires none.
@@ -127,43 +153,5 @@ pub fn connect_plainly(server: &str) -> Result<Client, ConnectError> {
 }
 
 fn client(config: &Config, source: TlsSource) -> Result<Client, ConnectError> {
-    check_proxy(config)?;
     Ok(transport::client(config, source)?.0)
-}
-
-fn check_proxy(config: &Config) -> Result<(), ConnectError> {
-    // Compat: as in Go, a server on the loopback interface is never reached through a proxy.
-    if let Some(proxy) = config.proxy_url.as_ref().filter(|_| !is_loopback(&config.cluster_url)) {
-        // Report only the host, because the full proxy URL may contain a password.
-        return Err(ConnectError::Proxy(proxy.host().unwrap_or_default().to_owned()));
-    }
-    Ok(())
-}
-
-fn is_loopback(address: &Uri) -> bool {
-    let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn proxy_is_rejected_unless_the_server_is_on_loopback() {
-        let table = [
-            ("https://127.0.0.1:6443", true),
-            ("https://[::1]:6443", true),
-            ("http://localhost:8080", true),
-            ("https://10.0.0.1:6443", false),
-            ("https://kubernetes.example.com", false),
-        ];
-        for (address, works) in table {
-            let mut config = Config::new(address.parse().expect("an address"));
-            config.proxy_url = Some("http://proxy.example.com:3128".parse().expect("an address"));
-            let rejected =
-                matches!(client(&config, TlsSource::default()), Err(ConnectError::Proxy(_)));
-            assert_eq!(rejected, !works, "{address}");
-        }
-    }
 }

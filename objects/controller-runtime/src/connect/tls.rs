@@ -16,7 +16,7 @@ use rustls::client::ResolvesClientCert;
 use rustls::sign::SingleCertAndKey;
 use serde_json::{Value, json};
 
-use super::ConnectError;
+use super::{ConnectError, parse_kubeconfig};
 
 const CA: &str = "certificate-authority";
 const CERTIFICATE: &str = "client-certificate";
@@ -79,22 +79,30 @@ impl TlsSource {
         reader.record_expiry(path, name == CA, &pem::certificates(content).unwrap_or_default());
     }
 
+    /// Returns whether the selected cluster has a `proxy-url`.
+    pub(super) fn has_proxy_url(&self) -> bool {
+        text_of(&self.select(&self.kubeconfig).0, "proxy-url").is_some()
+    }
+
     /// Returns the cluster entry and the user entry of the context that was selected at startup. A
     /// missing entry is returned as JSON null.
-    fn entries(&self, reader: &mut FileReader) -> Result<(Value, Value), ConnectError> {
+    fn select(&self, file: &Kubeconfig) -> (Value, Value) {
         let Kubeconfig { contexts, current_context, .. } = &self.kubeconfig;
         let context = contexts.iter().find(|it| Some(&it.name) == current_context.as_ref());
         let Some(context) = context.and_then(|it| it.context.as_ref()) else {
-            return Ok((Value::Null, Value::Null));
+            return (Value::Null, Value::Null);
         };
-        let find = |file: &Kubeconfig| {
-            let cluster = file.clusters.iter().find(|it| it.name == context.cluster);
-            let user = file.auth_infos.iter().find(|it| Some(&it.name) == context.user.as_ref());
-            (json!(cluster.map(|it| &it.cluster)), json!(user.map(|it| &it.auth_info)))
-        };
-        let at_start = find(&self.kubeconfig);
+        let cluster = file.clusters.iter().find(|it| it.name == context.cluster);
+        let user = file.auth_infos.iter().find(|it| Some(&it.name) == context.user.as_ref());
+        (json!(cluster.map(|it| &it.cluster)), json!(user.map(|it| &it.auth_info)))
+    }
+
+    /// Returns the selected entries as they are now in the kubeconfig's file.
+    fn entries(&self, reader: &mut FileReader) -> Result<(Value, Value), ConnectError> {
+        let at_start = self.select(&self.kubeconfig);
         let Some(path) = &self.file else { return Ok(at_start) };
-        let current = find(&Kubeconfig::from_yaml(&String::from_utf8_lossy(&reader.read(path)?))?);
+        let text = reader.read(path)?;
+        let current = self.select(&parse_kubeconfig(&String::from_utf8_lossy(&text), Some(path))?);
         // Truncated YAML is often still valid. If the CA were missing, the client would trust the
         // system's CAs instead.
         let is_lost =

@@ -26,6 +26,7 @@ use tower::{BoxError, ServiceBuilder, service_fn};
 
 use super::ConnectError;
 use super::field_owners::FieldOwnersFilter;
+use super::proxy::{Connector, build_connector};
 use super::retry::RetryAfter;
 use super::tls::TlsSource;
 
@@ -54,7 +55,7 @@ fn build_pool(
     config: &Config,
     source: &TlsSource,
     reader: &mut FileReader,
-) -> Result<HttpClient<HttpsConnector<HttpConnector>, Body>, ConnectError> {
+) -> Result<HttpClient<HttpsConnector<Connector>, Body>, ConnectError> {
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);
     tcp.enforce_http(false);
@@ -73,7 +74,9 @@ fn build_pool(
     Ok(HttpClient::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_MAX)
-        .build(https.enable_http1().wrap_connector(tcp)))
+        .build(
+            https.enable_http1().wrap_connector(build_connector(tcp, config.proxy_url.as_ref())?),
+        ))
 }
 
 /// Builds a client from a configuration, and returns it with the expiries of its certificates. No

@@ -83,6 +83,8 @@ struct QueueState<T> {
     delayed: BTreeSet<(Instant, T)>,
     /// The entries of `delayed` that [`Queue::revisit`] created.
     revisits: HashMap<T, Instant>,
+    /// The entries of `delayed` that [`Queue::add_batched`] created.
+    batches: HashMap<T, Instant>,
     /// Keys that were added again while being processed and are now held back by the pacing. They
     /// stay in `dirty`.
     resting: BTreeSet<(Instant, T)>,
@@ -110,6 +112,7 @@ impl<T: QueueKey> Queue<T> {
             working: HashSet::new(),
             delayed: BTreeSet::new(),
             revisits: HashMap::new(),
+            batches: HashMap::new(),
             resting: BTreeSet::new(),
             failures: HashMap::new(),
         };
@@ -151,6 +154,18 @@ impl<T: QueueKey> Queue<T> {
         }
         state.delayed.insert((at, key));
         self.inner.changed.notify_one();
+    }
+
+    /// Queues the key after `period`. Further calls within that period do not queue it again.
+    pub fn add_batched(&self, key: T, period: Duration) {
+        if period.is_zero() {
+            return self.add(key);
+        }
+        let (mut state, at) = (self.inner.state.lock(), Instant::now() + period.min(DELAY_MAX));
+        let at = *state.batches.entry(key.clone()).or_insert(at);
+        if state.delayed.insert((at, key)) {
+            self.inner.changed.notify_one();
+        }
     }
 
     /// Queues the key again after a failure, with exponential backoff.
@@ -243,6 +258,9 @@ impl<T: QueueKey> QueueState<T> {
         {
             if self.revisits.get(&key) == Some(&at) {
                 self.revisits.remove(&key);
+            }
+            if self.batches.get(&key) == Some(&at) {
+                self.batches.remove(&key);
             }
             self.add(key);
         }
@@ -388,5 +406,19 @@ mod tests {
         tokio::task::yield_now().await;
         queue.add_after("early", Duration::from_secs(1));
         assert_eq!(waiting.await.expect("the task ends"), "early");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_within_a_batch_period_queue_the_key_once() {
+        let (queue, period) = (Queue::new(), Duration::from_secs(10));
+        for _ in 0..2 {
+            let began = Instant::now();
+            queue.add_batched("a", period);
+            tokio::time::advance(period / 2).await;
+            queue.add_batched("a", period);
+            queue.done(&queue.next().await);
+            assert_eq!(began.elapsed(), period);
+            assert!(tokio::time::timeout(period * 2, queue.next()).await.is_err());
+        }
     }
 }

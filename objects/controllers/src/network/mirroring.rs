@@ -18,30 +18,32 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort
 use kube::ResourceExt;
 
 use super::slices::{EndpointGroup, SliceTemplate, SliceWriter, TRIGGER_TIME};
-use super::subsets;
+use super::{EndpointSettings, subsets};
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 /// The annotation on Endpoints that older programs use as a leader election lock.
 const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
-/// The maximum number of addresses mirrored per subset, which is the capacity of a slice.
-const ADDRESSES_MAX: usize = 1000;
 
 /// Runs the EndpointSlice mirroring controller until shutdown.
-pub async fn run(context: Context) {
+pub async fn run(context: Context, settings: EndpointSettings) {
     let queue = Queue::new();
     let mirror = Arc::new(EndpointsMirror {
         recorder: context.recorder("endpoint-slice-mirroring-controller"),
         services: context.informer(),
         endpoints: context.informer(),
-        slices: SliceWriter::new(&context, MANAGER, ADDRESSES_MAX, &queue),
+        slices: SliceWriter::new(&context, MANAGER, settings.mirrored_endpoints_max, &queue),
+        addresses_max: settings.mirrored_endpoints_max,
     });
     if !all_synced!(context, mirror.services, mirror.endpoints, context.informer::<EndpointSlice>())
     {
         return;
     }
     queue_changes(&mirror.services, &queue, |_| true);
-    queue_changes(&mirror.endpoints, &queue, |_| true);
+    let batches = queue.clone();
+    mirror.endpoints.subscribe(move |change| {
+        batches.add_batched(ObjectKey::of(&**change.object()), settings.mirroring_batch_period);
+    });
     let (name, workers) = ("endpointslice-mirroring", context.workers);
     reconcile_keys(&context, name, workers, &queue, &mirror, |it, key| it.reconcile(key).boxed())
         .await;
@@ -52,6 +54,8 @@ struct EndpointsMirror {
     services: Informer<Service>,
     endpoints: Informer<Endpoints>,
     slices: Arc<SliceWriter>,
+    /// The maximum number of addresses mirrored per subset, which is the capacity of a slice.
+    addresses_max: usize,
 }
 
 impl EndpointsMirror {
@@ -69,8 +73,8 @@ impl EndpointsMirror {
         for subset in subsets::canonical(source.subsets.as_deref().unwrap_or_default()) {
             let mut valid: Vec<_> = subsets::addresses(&subset).filter_map(endpoint).collect();
             invalid += subsets::addresses(&subset).count() - valid.len();
-            surplus += valid.len().saturating_sub(ADDRESSES_MAX);
-            valid.truncate(ADDRESSES_MAX);
+            surplus += valid.len().saturating_sub(self.addresses_max);
+            valid.truncate(self.addresses_max);
             let (v6, v4) =
                 valid.into_iter().partition(|it| it.addresses.iter().any(|ip| ip.contains(':')));
             groups.extend([("IPv4", v4), ("IPv6", v6)].map(|(family, endpoints)| EndpointGroup {
@@ -86,8 +90,9 @@ impl EndpointsMirror {
         }
         if surplus > 0 {
             let message = format!(
-                "A max of {ADDRESSES_MAX} addresses can be mirrored to EndpointSlices per \
+                "A max of {} addresses can be mirrored to EndpointSlices per \
                  Endpoints subset. {} addresses were skipped",
+                self.addresses_max,
                 surplus + invalid
             );
             self.recorder.warning(source, "TooManyAddressesToMirror", message);

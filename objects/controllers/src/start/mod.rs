@@ -12,6 +12,7 @@ use controller_runtime::clock::Clock;
 use controller_runtime::connect::AnonymousClient;
 use controller_runtime::context::{Context, ContextOptions};
 use controller_runtime::leader::{self, Election, Term};
+use futures::future::BoxFuture;
 use kube::Client;
 use tokio_util::sync::CancellationToken;
 
@@ -24,23 +25,27 @@ pub use options::Options;
 /// it also returns immediately when leadership is lost, and nothing is written after that.
 ///
 /// The API server may start later; the controllers wait for it.
-pub async fn run(client: Client, mut options: Options, shutdown: CancellationToken) {
+pub async fn run(client: Client, options: Options, shutdown: CancellationToken) {
     let health = options.health.clone();
-    if options.leader_elect {
-        let election = Election {
-            lease: options.lease_name.clone(),
-            identity: options.identity.clone(),
-            duration: options.lease_duration,
-        };
-        let work = |term: Term| {
-            options.accounts_by = options.accounts_by.map(|it| AnonymousClient(term.fence(&it.0)));
-            run_now(term.fence(&client), options, term.stop)
-        };
-        leader::lead(client.clone(), election, shutdown, work).await;
-    } else {
-        run_now(client, options, shutdown).await;
-    }
+    run_elected(client, options.elections.clone(), options, shutdown).await;
     health.set_leading(false);
+}
+
+/// Wins each of the elections in turn, and then runs the controllers until any lease is lost.
+fn run_elected(
+    client: Client,
+    mut elections: Vec<Election>,
+    mut options: Options,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    if elections.is_empty() {
+        return Box::pin(run_now(client, options, shutdown));
+    }
+    let first = elections.remove(0);
+    Box::pin(leader::lead(client.clone(), first, shutdown, move |term: Term| {
+        options.accounts_by = options.accounts_by.map(|it| AnonymousClient(term.fence(&it.0)));
+        run_elected(term.fence(&client), elections, options, term.stop)
+    }))
 }
 
 /// Like [`run`], but for a process that must not exit. After losing leadership it campaigns again,
@@ -52,6 +57,9 @@ pub async fn run_campaigning(client: Client, options: Options, shutdown: Cancell
 }
 
 async fn run_now(client: Client, options: Options, shutdown: CancellationToken) {
+    if !options.elections.is_empty() {
+        tracing::info!(identity = options.identity, "leading");
+    }
     names::warn_of_missing(&options.controllers);
     options.health.set_leading(true);
     let shared = ContextOptions {
@@ -65,6 +73,12 @@ async fn run_now(client: Client, options: Options, shutdown: CancellationToken) 
     for controller in CONTROLLERS.iter().filter(|entry| options.controllers.contains(entry.name)) {
         let health = context.health.controller(controller.name);
         context.tasks.spawn(health.supervise(start(controller, context.clone(), options.clone())));
+        if !options.start_interval.is_zero() {
+            let pause = tokio::time::sleep(options.start_interval);
+            if context.shutdown.run_until_cancelled(pause).await.is_none() {
+                break;
+            }
+        }
     }
     context.shutdown.cancelled().await;
     context.tasks.close();
@@ -73,6 +87,7 @@ async fn run_now(client: Client, options: Options, shutdown: CancellationToken) 
 
 async fn start(controller: &Controller, context: Context, options: Arc<Options>) {
     let mut context = context.with_own_events();
+    context.workers = options.workers_of(controller.name);
     if let Some(account) = controller.account {
         context = context.with_account(account);
     }

@@ -29,6 +29,8 @@ const ALIASES: &[(&str, &str)] = &[
     ("pvc-protection", "persistentvolumeclaim-protection"),
     ("resource-claim-controller", "resourceclaim"),
     ("root-ca-cert-publisher", "root-ca-certificate-publisher"),
+    ("route", "node-route"),
+    ("service", "service-lb"),
     ("storage-version-gc", "storageversion-garbage-collector"),
     ("svm", "storage-version-migrator"),
     ("tokencleaner", "token-cleaner"),
@@ -38,8 +40,12 @@ const ALIASES: &[(&str, &str)] = &[
 const OFF_BY_DEFAULT: [&str; 2] = ["bootstrap-signer-controller", "token-cleaner-controller"];
 
 /// The controllers of kube-controller-manager that Engram does not implement.
-/// kube-controller-manager does not run them by default either.
+/// kube-controller-manager does not run them by default either. The first three have moved to
+/// cloud-controller-manager, but distributions still disable them by name.
 const UNIMPLEMENTED: &[&str] = &[
+    "cloud-node-controller",
+    "cloud-node-lifecycle-controller",
+    "node-route-controller",
     "podgroup-protection-controller",
     "resourcepoolstatusrequest-controller",
     "selinux-warning-controller",

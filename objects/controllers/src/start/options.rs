@@ -1,18 +1,19 @@
 //! The options that select and configure the controllers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::connect::AnonymousClient;
 use controller_runtime::health::Health;
-use controller_runtime::leader;
+use controller_runtime::leader::Election;
 use credentials::SigningKey;
 use credentials::reload::Reloading;
 use scheduler::SchedulerConfig;
 
 use crate::access::certificates::Signers;
 use crate::autoscaling::AutoscalerSettings;
+use crate::network::EndpointSettings;
 use crate::network::ip_range::IpRange;
 use crate::node::lifecycle::NodeLifecycleSettings;
 use crate::node::ranges::NodeRangeSettings;
@@ -31,15 +32,16 @@ pub struct Options {
     pub sim_nodes: usize,
     /// The maximum number of keys of one kind and namespace that are reconciled concurrently.
     pub workers: usize,
-    /// Whether to run the controllers only while holding the leader Lease. This is required as soon
-    /// as two of these processes run.
-    pub leader_elect: bool,
-    /// The holder identity of this process in the Lease. It must be unique among processes.
+    /// The controllers whose number of workers differs from `workers`, by name.
+    pub workers_by_controller: BTreeMap<&'static str, usize>,
+    /// The pause between the starts of two controllers.
+    pub start_interval: Duration,
+    /// The leases that this process must hold while it runs the controllers. At least one is
+    /// required as soon as two of these processes run. Order: all processes acquire their leases in
+    /// the same order, or each could wait for a lease that the other holds.
+    pub elections: Vec<Election>,
+    /// The name of this process in events and leases. It must be unique among processes.
     pub identity: String,
-    /// How long a leader keeps the Lease without renewing it.
-    pub lease_duration: Duration,
-    /// The name of the Lease.
-    pub lease_name: String,
     /// The client through which each controller authenticates as its own ServiceAccount. If absent,
     /// all controllers act as the user of the main client.
     pub accounts_by: Option<AnonymousClient>,
@@ -53,8 +55,10 @@ pub struct Options {
     pub signers: Signers,
     /// How long a generated token Secret may be unused before it is marked invalid.
     pub legacy_token_period: Duration,
-    /// The maximum number of pod endpoints in an EndpointSlice.
-    pub slice_endpoints_max: usize,
+    /// The settings for Endpoints and EndpointSlices.
+    pub endpoints: EndpointSettings,
+    /// The interval at which all quotas are recounted. 0 turns that off.
+    pub quota_period: Duration,
     /// The ranges from which nodes get their pod address ranges.
     pub node_ranges: NodeRangeSettings,
     /// The address ranges for Services of type LoadBalancer, one per IP family.
@@ -84,16 +88,18 @@ impl Default for Options {
             scheduler: SchedulerConfig::default(),
             sim_nodes: 3,
             workers: 5,
-            leader_elect: false,
+            // The garbage collector spends most of its time waiting for the server.
+            workers_by_controller: [("garbage-collector-controller", 20)].into(),
+            start_interval: Duration::ZERO,
+            elections: Vec::new(),
             identity: new_identity(),
-            lease_duration: Duration::from_secs(15),
-            lease_name: leader::LEASE_NAME.to_owned(),
             accounts_by: None,
             root_ca_pem: None,
             token_key: None,
             signers: Signers::default(),
             legacy_token_period: Duration::from_secs(365 * 24 * 3600),
-            slice_endpoints_max: 100,
+            endpoints: EndpointSettings::default(),
+            quota_period: Duration::from_secs(300),
             node_ranges: NodeRangeSettings::default(),
             load_balancer_ranges: Vec::new(),
             volumes: VolumeSettings::default(),
@@ -106,6 +112,11 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Returns the number of workers of the named controller.
+    pub fn workers_of(&self, controller: &str) -> usize {
+        self.workers_by_controller.get(controller).copied().unwrap_or(self.workers)
+    }
+
     /// Selects controllers like kube-controller-manager's `--controllers`: `*` enables all default
     /// controllers, `name` enables one, and `-name` disables one. An explicit name takes precedence
     /// over `*`.

@@ -100,14 +100,17 @@ pub(crate) static CONTROLLERS: &[Controller] = &[
     entry!("namespace-controller", core::namespace::run),
     entry!("pod-garbage-collector-controller", core::pod_collector::run(finished_pods_max))
         .account("pod-garbage-collector"),
-    entry!("resourcequota-controller", core::quota::run),
+    entry!("resourcequota-controller", core::quota::run(quota_period)),
     entry!("storage-version-migrator-controller", migration::run),
-    entry!("endpointslice-controller", network::endpoints::run(controllers, slice_endpoints_max)),
-    entry!("endpoints-controller", network::endpoints::run_legacy(controllers))
+    entry!(
+        "endpointslice-controller",
+        network::endpoints::run(controllers, workers_by_controller, endpoints)
+    ),
+    entry!("endpoints-controller", network::endpoints::run_legacy(controllers, endpoints))
         .account("endpoint-controller"),
     entry!("service-lb-controller", network::load_balancers::run(load_balancer_ranges))
         .account("service-controller"),
-    entry!("endpointslice-mirroring-controller", network::mirroring::run)
+    entry!("endpointslice-mirroring-controller", network::mirroring::run(endpoints))
         .account("endpointslicemirroring-controller"),
     entry!("service-cidr-controller", network::service_ranges::run)
         .account("service-cidrs-controller"),

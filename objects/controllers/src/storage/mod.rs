@@ -21,10 +21,29 @@ pub struct VolumeSettings {
     pub provisions: bool,
     /// Whether a volume is detached from a lost node that has not unmounted it for six minutes.
     pub forces_detach: bool,
+    /// The timeout for recycling a `hostPath` volume.
+    pub host_path_recycling: RecyclingTimeout,
+    /// The timeout for recycling an NFS volume.
+    pub nfs_recycling: RecyclingTimeout,
+}
+
+/// The time that a recycler pod gets, which grows with the size of its volume.
+#[derive(Debug, Clone, Copy)]
+pub struct RecyclingTimeout {
+    /// The timeout for a small volume.
+    pub seconds_min: u32,
+    /// The time for each whole GiB.
+    pub seconds_per_gib: u32,
 }
 
 impl Default for VolumeSettings {
     fn default() -> Self {
-        Self { retry_period: Duration::from_secs(15), provisions: true, forces_detach: true }
+        Self {
+            retry_period: Duration::from_secs(15),
+            provisions: true,
+            forces_detach: true,
+            host_path_recycling: RecyclingTimeout { seconds_min: 60, seconds_per_gib: 30 },
+            nfs_recycling: RecyclingTimeout { seconds_min: 300, seconds_per_gib: 30 },
+        }
     }
 }

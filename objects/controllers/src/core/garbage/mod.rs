@@ -54,9 +54,7 @@ pub async fn run(context: Context) {
     }
     let discover = rediscover(monitors, context.shutdown.clone());
 
-    // Use as many workers as kube-controller-manager, because most of the time is spent waiting for
-    // the server.
-    let workers = context.workers * 4;
+    let workers = context.workers;
     let work = reconcile_keys(
         &context,
         "garbage-collector",

@@ -42,11 +42,10 @@ use object_counts::ObjectCounts;
 /// The minimum interval between two recounts of a quota. It batches changes, because the objects of
 /// a namespace tend to change together.
 const PACE: Duration = Duration::from_millis(200);
-/// The interval at which all quotas are recounted. Compat: the same as in kube-controller-manager.
-const RECOUNT: Duration = Duration::from_secs(300);
 
-/// Runs the resource quota controller until shutdown.
-pub async fn run(context: Context) {
+/// Runs the resource quota controller until shutdown. It recounts all quotas after each
+/// `recount_period`, unless that is 0.
+pub async fn run(context: Context, recount_period: Duration) {
     let wake = QuotaWaker { quotas: context.informer(), queue: Queue::paced(PACE) };
     let controller = Arc::new(QuotaCounter {
         clock: context.clock,
@@ -78,7 +77,11 @@ pub async fn run(context: Context) {
     wake.follow(&controller.device_claims, |_, _| false);
     on_change(&controller.device_classes, &controller, |it, _| it.wake.all());
 
-    let recount = every(&context, RECOUNT, || wake.all());
+    let recount = async {
+        if !recount_period.is_zero() {
+            every(&context, recount_period, || wake.all()).await;
+        }
+    };
     let quotas = reconcile_keys(
         &context,
         "resourcequota",

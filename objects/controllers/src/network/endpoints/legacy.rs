@@ -24,7 +24,7 @@ use kube::{Client, ResourceExt};
 use super::membership::{ServiceMembers, TriggerTimes};
 use super::{PACE, resolve};
 use crate::network::slices::{TRIGGER_TIME, annotate};
-use crate::network::subsets;
+use crate::network::{EndpointSettings, subsets};
 
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
@@ -35,7 +35,11 @@ const ELECTION_RECORD: &str = "control-plane.alpha.kubernetes.io/leader";
 /// the object's size.
 const ADDRESSES_MAX: usize = 1000;
 
-pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
+pub(super) async fn run(
+    context: Context,
+    members: Arc<ServiceMembers>,
+    settings: EndpointSettings,
+) {
     let it = Arc::new(EndpointsPublisher {
         client: context.client.clone(),
         recorder: context.recorder(MANAGER),
@@ -47,7 +51,7 @@ pub(super) async fn run(context: Context, members: Arc<ServiceMembers>) {
         return;
     }
     let (queue, workers) = (Queue::paced(PACE), context.workers);
-    it.members.subscribe(&queue);
+    it.members.subscribe(&queue, settings.endpoints_batch_period);
     queue_changes(&it.endpoints, &queue, |change| both_states(change).any(is_managed));
     // Queue all existing Endpoints, because their Service may have been deleted while no controller
     // was running.

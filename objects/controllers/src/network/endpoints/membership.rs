@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use controller_runtime::context::Context;
-use controller_runtime::controller::{on_change, queue_all, queue_changes};
+use controller_runtime::controller::{on_change, queue_changes};
 use controller_runtime::informer::lookup::{Lookup, both_states};
 use controller_runtime::informer::{Change, Informer};
 use controller_runtime::key::ObjectKey;
@@ -30,15 +31,18 @@ impl ServiceMembers {
         Self { pods_by_label: Lookup::new(&pods, pod_terms), services, pods }
     }
 
-    /// Queues a Service whenever it or one of its pods changes.
-    pub(super) fn subscribe(self: &Arc<Self>, queue: &Queue<ObjectKey>) {
+    /// Queues a Service whenever it or one of its pods changes. Changes of pods are collected for
+    /// `batch_period`.
+    pub(super) fn subscribe(self: &Arc<Self>, queue: &Queue<ObjectKey>, batch_period: Duration) {
         queue_changes(&self.services, queue, |_| true);
         let queue = queue.clone();
         on_change(&self.pods, self, move |members, change| {
             if !matches!(change, Change::Updated { old, new }
                 if resolve::has_same_endpoints(old, new))
             {
-                both_states(change).for_each(|pod| queue_all(&queue, members.services_of(pod)));
+                for service in both_states(change).flat_map(|pod| members.services_of(pod)) {
+                    queue.add_batched(ObjectKey::of(&*service), batch_period);
+                }
             }
         });
     }

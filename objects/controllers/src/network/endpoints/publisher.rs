@@ -22,16 +22,21 @@ use parking_lot::Mutex;
 use super::hints::{self, ZoneCapacities};
 use super::membership::{ServiceMembers, TriggerTimes};
 use super::{PACE, resolve};
+use crate::network::EndpointSettings;
 use crate::network::slices::{EndpointGroup, SliceTemplate, SliceWriter};
 
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 
-pub(super) async fn run(context: Context, members: Arc<ServiceMembers>, endpoints_max: usize) {
+pub(super) async fn run(
+    context: Context,
+    members: Arc<ServiceMembers>,
+    settings: EndpointSettings,
+) {
     let queue = Queue::paced(PACE);
     let it = Arc::new(SlicePublisher {
         recorder: context.recorder("endpoint-slice-controller"),
         nodes: context.informer(),
-        slices: SliceWriter::new(&context, MANAGER, endpoints_max, &queue),
+        slices: SliceWriter::new(&context, MANAGER, settings.slice_endpoints_max, &queue),
         balanced_services: Lookup::new(&members.services, |service| {
             Vec::from_iter(hints::wants_balance(service).then(String::new))
         }),
@@ -45,7 +50,7 @@ pub(super) async fn run(context: Context, members: Arc<ServiceMembers>, endpoint
     if !all_synced!(context, it.members.services, it.members.pods, it.nodes, slices) {
         return;
     }
-    it.members.subscribe(&it.queue);
+    it.members.subscribe(&it.queue, settings.slice_batch_period);
     on_change(&it.nodes, &it, SlicePublisher::node_changed);
     let workers = context.workers;
     reconcile_keys(&context, "endpointslice", workers, &it.queue, &it, |it, key| {

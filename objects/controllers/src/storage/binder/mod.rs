@@ -37,7 +37,7 @@ const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 
 /// Runs the volume binder until shutdown.
 pub async fn run(context: Context, settings: VolumeSettings) {
-    let binder = Arc::new(VolumeBinder::new(&context, settings.provisions));
+    let binder = Arc::new(VolumeBinder::new(&context, settings.clone()));
     if !all_synced!(context, binder.claims, binder.volumes, binder.classes, binder.pods) {
         return;
     }
@@ -64,7 +64,7 @@ pub async fn run(context: Context, settings: VolumeSettings) {
 struct VolumeBinder {
     client: Client,
     recorder: Recorder,
-    provisions: bool,
+    settings: VolumeSettings,
     claims: Informer<PersistentVolumeClaim>,
     volumes: Informer<PersistentVolume>,
     classes: Informer<StorageClass>,
@@ -83,14 +83,14 @@ struct VolumeBinder {
 }
 
 impl VolumeBinder {
-    fn new(context: &Context, provisions: bool) -> Self {
+    fn new(context: &Context, settings: VolumeSettings) -> Self {
         let claims = context.informer::<PersistentVolumeClaim>();
         let volumes = context.informer::<PersistentVolume>();
         let pods = context.informer();
         Self {
             client: context.client.clone(),
             recorder: context.recorder("persistentvolume-controller"),
-            provisions,
+            settings,
             pending_claims: Lookup::new(&claims, |claim| {
                 let class = || claim.class().unwrap_or_default().to_owned();
                 Vec::from_iter((claim.phase() == "Pending").then(class))

@@ -64,7 +64,7 @@ impl VolumeBinder {
         } else if self.waits_for_consumer(class) && !claim.annotations().contains_key(SELECTED_NODE)
         {
             self.report_wait_for_consumer(&claim);
-        } else if self.provisions {
+        } else if self.settings.provisions {
             match self.provisioner_of(class) {
                 Ok(provisioner) => self.assign_provisioner(&provisioner, claim).await?,
                 Err(error) => {

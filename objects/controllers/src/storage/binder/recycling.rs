@@ -15,6 +15,7 @@ use kube::ResourceExt;
 use serde_json::json;
 
 use super::VolumeBinder;
+use crate::storage::VolumeSettings;
 use crate::storage::fields::VolumeFields;
 
 const POD_PREFIX: &str = "recycler-for-";
@@ -24,7 +25,6 @@ const FORMER_CLAIM: &str = "engram/recycled-claim";
 /// The recycler image. Compat: kube-controller-manager uses the same image, so air-gapped clusters
 /// have mirrored it.
 const IMAGE: &str = "registry.k8s.io/build-image/debian-base:bookworm-v1.0.6";
-const SECONDS_PER_GIB: i128 = 30;
 
 impl VolumeBinder {
     pub(super) fn recycler_changed(&self, change: &Change<Pod>) {
@@ -51,7 +51,7 @@ impl VolumeBinder {
             );
             return Ok(());
         }
-        let Some(wanted) = recycler_pod(volume) else {
+        let Some(wanted) = recycler_pod(volume, &self.settings) else {
             return self
                 .fail(volume, FAILED, "No recycler plugin found for the volume!".into())
                 .await;
@@ -92,15 +92,18 @@ impl VolumeBinder {
 }
 
 /// Builds the recycler pod for a volume. Returns `None` for volume types that cannot be recycled.
-fn recycler_pod(volume: &PersistentVolume) -> Option<Pod> {
+fn recycler_pod(volume: &PersistentVolume, settings: &VolumeSettings) -> Option<Pod> {
     let spec = volume.spec.as_ref()?;
-    let (kind, source, seconds_min) = match (&spec.host_path, &spec.nfs) {
-        (Some(host), _) => ("hostPath", json!({"path": host.path}), 60),
-        (_, Some(nfs)) => ("nfs", json!({"server": nfs.server, "path": nfs.path}), 300),
+    let (kind, source, timeout) = match (&spec.host_path, &spec.nfs) {
+        (Some(host), _) => ("hostPath", json!({"path": host.path}), settings.host_path_recycling),
+        (_, Some(nfs)) => {
+            ("nfs", json!({"server": nfs.server, "path": nfs.path}), settings.nfs_recycling)
+        }
         _ => return None,
     };
     let gib = (volume.size().amount().thousandths() / 1000) >> 30;
-    let seconds = i32::try_from(gib * SECONDS_PER_GIB).unwrap_or(i32::MAX).max(seconds_min);
+    let seconds = gib.saturating_mul(timeout.seconds_per_gib.into());
+    let seconds = i32::try_from(seconds.max(timeout.seconds_min.into())).unwrap_or(i32::MAX);
     let pod = json!({
         "metadata": {
             "name": format!("{POD_PREFIX}{}", volume.name_any()),

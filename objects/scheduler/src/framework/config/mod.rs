@@ -24,8 +24,8 @@ pub(crate) use profile::SchedulerProfile;
 
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
 const KIND: &str = "KubeSchedulerConfiguration";
-/// The fields that configure the kube-scheduler process. Engram ignores them and uses the
-/// controllers' flags instead.
+/// The fields that configure the kube-scheduler process. The scheduler ignores them, but its
+/// caller may take them.
 const PROCESS_FIELDS: [&str; 6] = [
     "clientConnection",
     "delayCacheUntilActive",
@@ -57,7 +57,9 @@ pub struct SchedulerConfig {
     pub(crate) extenders: Arc<[Extender]>,
     pub(crate) backoff_first: Duration,
     pub(crate) backoff_max: Duration,
-    pub(crate) ignored_fields: Vec<&'static str>,
+    /// How long an unschedulable pod waits before it is retried even though nothing changed.
+    pub parked_max: Duration,
+    pub(crate) process_fields: BTreeMap<&'static str, Value>,
 }
 
 #[derive(Default, Deserialize)]
@@ -90,9 +92,16 @@ impl SchedulerConfig {
             let is_right = take(field).is_some_and(|given| given == wanted);
             require(is_right, field, MustBe(wanted))?;
         }
-        let ignored_fields = PROCESS_FIELDS.into_iter().filter(|it| take(it).is_some()).collect();
+        let process_fields = PROCESS_FIELDS.into_iter().filter_map(|it| Some((it, take(it)?)));
+        let process_fields = process_fields.collect();
         let file: SchedulerFile = serde_json::from_value(tree)?;
-        Ok(Self { ignored_fields, ..file.resolve()? })
+        Ok(Self { process_fields, ..file.resolve()? })
+    }
+
+    /// Takes a field that configures the process, such as `leaderElection`. The scheduler warns
+    /// about the fields that were not taken.
+    pub fn take_process_field(&mut self, name: &str) -> Option<Value> {
+        self.process_fields.remove(name)
     }
 }
 
@@ -132,7 +141,8 @@ impl SchedulerFile {
             extenders: self.extenders.into(),
             backoff_first: Duration::from_secs(first.into()),
             backoff_max: Duration::from_secs(max.into()),
-            ignored_fields: Vec::new(),
+            parked_max: Duration::from_secs(300),
+            process_fields: BTreeMap::new(),
         })
     }
 }
