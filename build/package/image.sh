@@ -35,7 +35,7 @@ image_files() {
   mkdir -p "$1"/{usr/local/bin,etc/ssl/certs,var/lib/etcd,root}
   mkdir -m 1777 "$1/tmp"
   ln "$binary" "$1/usr/local/bin/engram"
-  for program in etcd etcdctl etcdutl kube-apiserver kube-controller-manager; do
+  for program in etcd etcdctl etcdutl kube-apiserver kube-controller-manager kube-scheduler; do
     ln -s engram "$1/usr/local/bin/$program"
   done
   copy_libraries "$binary" "$1"

@@ -65,6 +65,9 @@ holds_now "it has the licences" has_licences files/usr/share/doc/engram
 
 launch plain "$image" plain
 holds "without a command it is a member" inside plain etcdctl put greeting hello
+for program in kube-controller-manager kube-scheduler; do
+  holds_now "it has $program" inside plain $program --version
+done
 holds_now "as the first process it ends cleanly on SIGTERM" terminate plain $!
 
 make_certificates 2>openssl.log
