@@ -13,13 +13,13 @@ use crate::component::flags::{Flag, GivenFlags, supported};
 pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
     supported(
         "enable-admission-plugins",
-        "NodeRestriction, in addition to the default plugins; any other name causes a warning",
+        "plugins to run in addition to the default ones; a plugin that Engram lacks causes a warning",
     ),
     supported("disable-admission-plugins", "plugins to disable; NamespaceLifecycle always runs"),
     supported(
         "admission-control-config-file",
-        "plugin configuration: the defaults and exemptions of PodSecurity; settings for other \
-         plugins cause a warning",
+        "the settings of PodSecurity, EventRateLimit, PodNodeSelector and \
+         PodTolerationRestriction; settings for other plugins cause a warning",
     ),
 ];
 
@@ -45,9 +45,14 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> 
         given.warnings.push(format!("--disable-admission-plugins={name} has no effect: {reason}"));
     }
     if let Some(path) = given.last("admission-control-config-file").filter(|it| !it.is_empty()) {
-        let read = AdmissionConfiguration::read(Path::new(path));
+        let read = AdmissionConfiguration::read(Path::new(path), &admission.enabled);
         admission.configuration =
             read.map_err(|reason| anyhow!("failed to apply admission: {reason}"))?;
+    }
+    if admission.runs("EventRateLimit") && !admission.configuration.has_event_limits() {
+        let warning =
+            "EventRateLimit is NOT ENFORCED: --admission-control-config-file has no limits";
+        given.warnings.push(warning.to_owned());
     }
     given.warnings.extend(admission.configuration.ignored_plugins.iter().map(|name| {
         format!("--admission-control-config-file: the configuration of {name} is NOT ENFORCED")
@@ -60,9 +65,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn event_rate_limit_without_limits_causes_a_warning() {
+        let args = ["--enable-admission-plugins=EventRateLimit".to_owned()];
+        let mut given = GivenFlags::read(&args, &[ADMISSION_FLAGS]).expect("valid");
+        read(&mut given, &mut Options::new(([127, 0, 0, 1], 0).into(), "x".into())).expect("valid");
+        assert!(given.warnings.concat().starts_with("EventRateLimit is NOT ENFORCED"));
+    }
+
+    #[test]
     fn admission_plugins_are_enabled_and_disabled_by_name() {
-        let args = "--enable-admission-plugins=NodeRestriction,PodSecurity,AlwaysPullImages \
-                     --disable-admission-plugins=Priority,NamespaceLifecycle,AlwaysPullImages";
+        let args = "--enable-admission-plugins=NodeRestriction,PodSecurity,ImagePolicyWebhook \
+                     --disable-admission-plugins=Priority,NamespaceLifecycle,ImagePolicyWebhook";
         let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
         let mut given = GivenFlags::read(&args, &[ADMISSION_FLAGS]).expect("valid");
         let mut options = Options::new(([127, 0, 0, 1], 0).into(), "x".into());
@@ -70,12 +83,12 @@ mod tests {
         let names = ["NodeRestriction", "NamespaceLifecycle", "Priority"];
         assert_eq!(names.map(|name| options.admission.runs(name)), [true, true, false]);
         let warnings_text = given.warnings.join("\n");
-        assert!(warnings_text.contains("=AlwaysPullImages is NOT ENFORCED"), "{warnings_text}");
+        assert!(warnings_text.contains("=ImagePolicyWebhook is NOT ENFORCED"), "{warnings_text}");
         assert!(
             warnings_text.contains("=NamespaceLifecycle has no effect: it always runs"),
             "{warnings_text}"
         );
-        assert!(warnings_text.contains("=AlwaysPullImages has no effect"), "{warnings_text}");
+        assert!(warnings_text.contains("=ImagePolicyWebhook has no effect"), "{warnings_text}");
         assert_eq!(given.warnings.len(), 3, "{warnings_text}");
     }
 }

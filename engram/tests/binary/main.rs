@@ -38,6 +38,7 @@ mod lost_nodes;
 mod members;
 mod migration;
 mod node;
+mod optional_admission;
 mod pings;
 mod pki;
 mod pods;

@@ -9,19 +9,28 @@ use api_base::status::{UnregisteredKind, quoted};
 use schema::Value;
 use schema::decode::{self, DecodeError, Limits};
 
+use super::event_rate_limit::{self, EventLimit, EventRateLimit};
+use super::pod_node_selector::PodNodeSelector;
 use super::pod_security::configuration::{
     self as pod_security, InvalidPodSecurity, PodSecurityConfiguration,
 };
+use super::pod_toleration_restriction::{self, PodTolerationRestriction};
 
 const KIND: &str = "AdmissionConfiguration";
 const VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
 const MEMBERS: [(&str, &[&str]); 1] = [("", &["apiVersion", "kind", "plugins"])];
+/// The plugins that are off by default and have a configuration.
+const OPTIONAL_PLUGINS: [&str; 3] =
+    ["EventRateLimit", "PodNodeSelector", "PodTolerationRestriction"];
 const PLUGIN_FIELDS: [&str; 3] = ["name", "path", "configuration"];
 
 /// The parsed admission configuration file.
 #[derive(Debug, Clone, Default)]
 pub struct AdmissionConfiguration {
     pub(super) pod_security: PodSecurityConfiguration,
+    pub(super) event_limits: Vec<EventLimit>,
+    pub(super) node_selector: PodNodeSelector,
+    pub(super) tolerations: PodTolerationRestriction,
     /// The names of the plugins that the file configures but whose configuration Engram ignores.
     pub ignored_plugins: Vec<String>,
 }
@@ -32,8 +41,8 @@ pub struct AdmissionConfiguration {
 pub enum AdmissionFileError {
     #[error("failed to read plugin config: {0}")]
     File(InvalidDocument),
-    #[error("couldn't init admission plugin \"PodSecurity\": {0}")]
-    PodSecurityFile(InvalidDocument),
+    #[error("couldn't init admission plugin {}: {}", quoted(.0), .1)]
+    PluginFile(String, InvalidDocument),
     #[error("failed to initialize admission plugin \"PodSecurity\": {0}")]
     PodSecurity(InvalidPodSecurity),
 }
@@ -59,11 +68,14 @@ pub enum InvalidDocument {
     UnknownField(String),
     #[error("{0} must be a string: quote it")]
     NotText(String),
+    #[error(transparent)]
+    Field(#[from] serde_json::Error),
 }
 
 impl AdmissionConfiguration {
-    /// Reads the file, and those that it names.
-    pub fn read(path: &Path) -> Result<Self, AdmissionFileError> {
+    /// Reads the file, and those that it names. Compat: the configuration of an optional plugin is
+    /// read only if the plugin is among the `enabled` ones.
+    pub fn read(path: &Path, enabled: &[String]) -> Result<Self, AdmissionFileError> {
         let in_file = AdmissionFileError::File;
         let text = std::fs::read_to_string(path)
             .map_err(|error| in_file(InvalidDocument::Open { path: path.to_owned(), error }))?;
@@ -87,7 +99,7 @@ impl AdmissionConfiguration {
             // Compat: if a plugin has several entries, only the first is used.
             if !seen.contains(&name) {
                 seen.push(name);
-                read.read_plugin(name, plugin, path)?;
+                read.read_plugin(name, plugin, path, enabled)?;
             }
         }
         Ok(read)
@@ -98,17 +110,19 @@ impl AdmissionConfiguration {
         name: &str,
         plugin: &Value,
         file: &Path,
+        enabled: &[String],
     ) -> Result<(), AdmissionFileError> {
         let (inline, path) =
             (&plugin["configuration"], plugin["path"].as_str().unwrap_or_default());
         if inline.is_null() && path.is_empty() {
             return Ok(());
         }
-        if name != super::pod_security::NAME {
+        let is_optional = OPTIONAL_PLUGINS.contains(&name) && enabled.iter().any(|it| it == name);
+        if name != super::pod_security::NAME && !is_optional {
             self.ignored_plugins.push(name.to_owned());
             return Ok(());
         }
-        let failed = AdmissionFileError::PodSecurityFile;
+        let failed = |error| AdmissionFileError::PluginFile(name.to_owned(), error);
         let (value, text) = if inline.is_null() {
             let path = file.parent().unwrap_or(Path::new("")).join(path);
             let text = std::fs::read_to_string(&path)
@@ -117,6 +131,9 @@ impl AdmissionConfiguration {
         } else {
             (inline.clone(), inline.to_string())
         };
+        if is_optional {
+            return self.read_optional_plugin(name, &value, &text).map_err(failed);
+        }
         let versions = ["v1", "v1beta1", "v1alpha1"];
         let versions = versions.map(|version| format!("{}/{version}", pod_security::GROUP));
         let versions = versions.each_ref().map(String::as_str);
@@ -125,6 +142,37 @@ impl AdmissionConfiguration {
         self.pod_security =
             PodSecurityConfiguration::read(&value).map_err(AdmissionFileError::PodSecurity)?;
         Ok(())
+    }
+
+    fn read_optional_plugin(
+        &mut self,
+        name: &str,
+        value: &Value,
+        text: &str,
+    ) -> Result<(), InvalidDocument> {
+        match name {
+            "EventRateLimit" => {
+                check_type(value, text, &[event_rate_limit::API_VERSION], "Configuration")?;
+                self.event_limits = EventRateLimit::read_limits(value)?;
+            }
+            "PodTolerationRestriction" => {
+                check_type(
+                    value,
+                    text,
+                    &[pod_toleration_restriction::API_VERSION],
+                    "Configuration",
+                )?;
+                self.tolerations = PodTolerationRestriction::read(value)?;
+            }
+            _ => self.node_selector = PodNodeSelector::read(value)?,
+        }
+        Ok(())
+    }
+
+    /// Returns whether EventRateLimit has any limit to enforce.
+    #[must_use]
+    pub fn has_event_limits(&self) -> bool {
+        !self.event_limits.is_empty()
     }
 }
 
@@ -179,7 +227,7 @@ mod tests {
         std::fs::write(folder.path().join("own"), own).expect("written");
         let path = folder.path().join("file");
         std::fs::write(&path, text).expect("written");
-        AdmissionConfiguration::read(&path)
+        AdmissionConfiguration::read(&path, &["EventRateLimit".to_owned()])
     }
 
     #[test]
@@ -189,6 +237,23 @@ mod tests {
         let read = read(&text).expect("valid");
         assert_eq!(read.ignored_plugins, ["X"]);
         assert!(format!("{:?}", read.pod_security).contains("namespaces: [\"a\"]"));
+    }
+
+    #[test]
+    fn invalid_configuration_of_an_optional_plugin_is_an_error_only_if_it_is_enabled() {
+        let disabled = format!("{HEAD}plugins: [{{name: PodNodeSelector, path: missing}}]");
+        assert_eq!(read(&disabled).expect("not read").ignored_plugins, ["PodNodeSelector"]);
+        let head = format!("apiVersion: {}, kind: Configuration", event_rate_limit::API_VERSION);
+        for limit in ["type: Node, qps: 1, burst: 1", "type: User, qps: 0, burst: 1", "type: User"]
+        {
+            let own = format!("{{{head}, limits: [{{{limit}}}]}}");
+            let text = format!("{HEAD}plugins: [{{name: EventRateLimit, configuration: {own}}}]");
+            let error = read(&text).expect_err(limit).to_string();
+            assert!(
+                error.starts_with("couldn't init admission plugin \"EventRateLimit\""),
+                "{error}"
+            );
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //!
 //! Must not know: how requests are parsed, flags.
 
+mod always_pull_images;
 mod certificate_approval;
 mod certificate_signing;
 mod certificate_subject_restriction;
@@ -18,14 +19,21 @@ mod default_class;
 mod default_ingress_class;
 mod default_storage_class;
 pub mod default_toleration_seconds;
+mod deny_service_external_ips;
+mod event_rate_limit;
+mod extended_resource_toleration;
+mod limit_pod_hard_anti_affinity_topology;
 mod limit_ranger;
 mod namespace_lifecycle;
 mod node_declared_feature_validator;
 mod node_restriction;
+mod owner_references_permission_enforcement;
 mod persistent_volume_claim_resize;
 mod plugins;
+mod pod_node_selector;
 mod pod_resize_validator;
 mod pod_security;
+mod pod_toleration_restriction;
 mod pod_topology_labels;
 mod policies;
 mod priority;
@@ -35,14 +43,28 @@ mod runtime_class;
 mod service_account;
 pub mod storage_object_in_use_protection;
 pub mod taint_nodes_by_condition;
+mod tolerations;
 mod webhooks;
 
 pub use configuration::{AdmissionConfiguration, AdmissionFileError, InvalidDocument};
 pub use plugins::install;
 pub use plugins::{AdmissionOptions, Enablement};
 
-use registry::admission::ResourceId;
+use api_base::status::Status;
+use registry::admission::{AdmissionAttributes, ClusterView, ResourceId};
 
 const NAMESPACES: ResourceId = ("", "v1", "namespaces");
 const NODES: ResourceId = ("", "v1", "nodes");
 const PODS: ResourceId = ("", "v1", "pods");
+
+/// Returns an annotation of the request's namespace. *Errors*: 404 if the namespace is missing.
+async fn read_namespace_annotation(
+    cluster: ClusterView<'_>,
+    request: &AdmissionAttributes<'_>,
+    annotation: &str,
+) -> Result<Option<String>, Status> {
+    let name = &request.target.namespace;
+    let namespace = cluster.get(NAMESPACES, "", name).await?;
+    let namespace = namespace.ok_or_else(|| Status::not_found("", "namespaces", name))?;
+    Ok(namespace["metadata"]["annotations"][annotation].as_str().map(str::to_owned))
+}

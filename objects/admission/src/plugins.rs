@@ -7,6 +7,7 @@ use registry::Registry;
 use registry::admission::Plugin;
 
 use self::Enablement::{Always, Off, On};
+use super::always_pull_images::AlwaysPullImages;
 use super::certificate_approval::CertificateApproval;
 use super::certificate_signing::CertificateSigning;
 use super::certificate_subject_restriction::CertificateSubjectRestriction;
@@ -15,10 +16,15 @@ use super::configuration::AdmissionConfiguration;
 use super::default_ingress_class::DefaultIngressClass;
 use super::default_storage_class::DefaultStorageClass;
 use super::default_toleration_seconds::DefaultTolerationSeconds;
+use super::deny_service_external_ips::DenyServiceExternalIPs;
+use super::event_rate_limit::EventRateLimit;
+use super::extended_resource_toleration::ExtendedResourceToleration;
+use super::limit_pod_hard_anti_affinity_topology::LimitPodHardAntiAffinityTopology;
 use super::limit_ranger::LimitRanger;
 use super::namespace_lifecycle::NamespaceLifecycle;
 use super::node_declared_feature_validator::NodeDeclaredFeatureValidator;
 use super::node_restriction::NodeRestriction;
+use super::owner_references_permission_enforcement::OwnerReferencesPermissionEnforcement;
 use super::persistent_volume_claim_resize::PersistentVolumeClaimResize;
 use super::pod_resize_validator::PodResizeValidator;
 use super::pod_security::PodSecurity;
@@ -38,15 +44,24 @@ use super::webhooks::{MutatingAdmissionWebhook, ValidatingAdmissionWebhook, Webh
 /// *Source*: `AllOrderedPlugins` in Kubernetes' `pkg/kubeapiserver/options/plugins.go`.
 const PLUGINS: &[(&str, Enablement, NewPlugin)] = &[
     ("NamespaceLifecycle", Always, |_| Box::new(NamespaceLifecycle)),
+    ("LimitPodHardAntiAffinityTopology", Off, |_| Box::new(LimitPodHardAntiAffinityTopology)),
     ("LimitRanger", On, |_| Box::new(LimitRanger)),
     ("ServiceAccount", On, |_| Box::new(ServiceAccount)),
     ("NodeRestriction", Off, |_| Box::new(NodeRestriction)),
     ("TaintNodesByCondition", On, |_| Box::new(TaintNodesByCondition)),
+    ("AlwaysPullImages", Off, |_| Box::new(AlwaysPullImages)),
     ("PodSecurity", On, |it| Box::new(PodSecurity(it.configuration.pod_security.clone()))),
+    ("PodNodeSelector", Off, |it| Box::new(it.configuration.node_selector.clone())),
     ("Priority", On, |_| Box::new(Priority)),
     ("DefaultTolerationSeconds", On, |_| Box::new(DefaultTolerationSeconds)),
+    ("PodTolerationRestriction", Off, |it| Box::new(it.configuration.tolerations.clone())),
+    ("EventRateLimit", Off, |it| Box::new(EventRateLimit::new(&it.configuration.event_limits))),
+    ("ExtendedResourceToleration", Off, |_| Box::new(ExtendedResourceToleration)),
     ("DefaultStorageClass", On, |_| Box::new(DefaultStorageClass)),
     ("StorageObjectInUseProtection", On, |_| Box::new(StorageObjectInUseProtection)),
+    ("OwnerReferencesPermissionEnforcement", Off, |_| {
+        Box::new(OwnerReferencesPermissionEnforcement)
+    }),
     ("PersistentVolumeClaimResize", On, |_| Box::new(PersistentVolumeClaimResize)),
     ("RuntimeClass", On, |_| Box::new(RuntimeClass)),
     ("CertificateApproval", On, |_| Box::new(CertificateApproval)),
@@ -54,6 +69,7 @@ const PLUGINS: &[(&str, Enablement, NewPlugin)] = &[
     ("ClusterTrustBundleAttest", On, |_| Box::new(ClusterTrustBundleAttest)),
     ("CertificateSubjectRestriction", On, |_| Box::new(CertificateSubjectRestriction)),
     ("DefaultIngressClass", On, |_| Box::new(DefaultIngressClass)),
+    ("DenyServiceExternalIPs", Off, |_| Box::new(DenyServiceExternalIPs)),
     ("PodTopologyLabels", On, |_| Box::new(PodTopologyLabels)),
     ("NodeDeclaredFeatureValidator", On, |_| Box::new(NodeDeclaredFeatureValidator)),
     ("PodResizeValidator", On, |_| Box::new(PodResizeValidator)),
@@ -174,7 +190,7 @@ mod tests {
 
     #[test]
     fn options_select_plugins_relative_to_their_defaults() {
-        let names = ["NamespaceLifecycle", "Priority", "NodeRestriction", "AlwaysPullImages"];
+        let names = ["NamespaceLifecycle", "Priority", "NodeRestriction", "ImagePolicyWebhook"];
         let all = names.map(str::to_owned).to_vec();
         let runs = |options: AdmissionOptions| names.map(|name| options.runs(name));
         assert_eq!(runs(AdmissionOptions::default()), [true, true, false, false]);

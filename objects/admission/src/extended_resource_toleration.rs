@@ -1,0 +1,52 @@
+//! The ExtendedResourceToleration admission plugin: a pod that requests an extended resource, such
+//! as a GPU, tolerates the `NoSchedule` taint with the name of that resource.
+
+use std::collections::BTreeSet;
+
+use api_base::status::Status;
+use api_base::validation::edit::{self, set};
+use async_trait::async_trait;
+use registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
+use schema::Value;
+use serde_json::json;
+use values::usage::is_extended;
+
+/// The ExtendedResourceToleration admission plugin.
+#[derive(Debug)]
+pub(super) struct ExtendedResourceToleration;
+
+#[async_trait]
+impl Plugin for ExtendedResourceToleration {
+    fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
+        phase == Phase::Mutating && request.writes("", "pods")
+    }
+
+    async fn mutate(
+        &self,
+        _cluster: ClusterView<'_>,
+        _request: &AdmissionAttributes<'_>,
+        pod: &mut Value,
+    ) -> Result<(), Status> {
+        edit::with(pod, "spec", add_tolerations);
+        Ok(())
+    }
+}
+
+fn add_tolerations(spec: &mut Value) {
+    let lists = ["containers", "initContainers"].map(|list| spec[list].as_array());
+    let containers = lists.into_iter().flatten().flatten();
+    let requests = containers.filter_map(|it| it["resources"]["requests"].as_object());
+    let names = requests.flat_map(|requests| requests.keys().map(String::as_str));
+    let mut missing: BTreeSet<&str> = names.filter(|name| is_extended(name)).collect();
+    let mut tolerations = spec["tolerations"].as_array().cloned().unwrap_or_default();
+    for it in &tolerations {
+        if it["operator"] == "Exists" && it["effect"] == "NoSchedule" {
+            missing.remove(edit::text(it, "key"));
+        }
+    }
+    if !missing.is_empty() {
+        let tolerate = |key| json!({"key": key, "operator": "Exists", "effect": "NoSchedule"});
+        tolerations.extend(missing.into_iter().map(tolerate));
+        set(spec, "tolerations", tolerations);
+    }
+}
