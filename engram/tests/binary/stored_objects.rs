@@ -26,6 +26,25 @@ fn controllers(api: &ApiServer) -> Process {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
+async fn an_object_that_breaks_a_newer_rule_can_be_updated_but_not_made_worse() {
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
+    let volume = json!({
+        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "old", "uid": "u"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
+            "hostPath": {"path": "/data"}, "storageClassName": "Not_Valid"},
+    });
+    store.put("/registry/persistentvolumes/old", &volume.to_string()).await;
+    let api = api_server(folder.path(), port).await;
+    let kubectl = Kubectl::find(&api.kubeconfig);
+    kubectl.ok("label pv old a=b").await;
+    let (_, error) =
+        kubectl.run(r#"patch pv old -p {"spec":{"storageClassName":"Also_Bad"}}"#).await;
+    assert!(error.contains("spec.storageClassName: Invalid value"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
 async fn labeling_a_custom_object_keeps_its_spec_if_kube_apiserver_stored_the_crd() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;

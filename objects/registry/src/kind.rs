@@ -172,6 +172,11 @@ pub struct Hooks {
     pub default_stored: fn(&mut Value),
     /// Records the requesting user in the object, for kinds that store that user.
     pub record_requester: fn(&mut Value, &Requester),
+    /// Removes the fields whose feature gate is off in Kubernetes, before every write. The second
+    /// argument is the old object, or null.
+    pub drop_disabled_fields: fn(&mut Value, &Value),
+    /// Returns warnings for an update of the status.
+    pub status_warnings: fn(&At) -> Vec<String>,
     /// Returns warnings for a new object before `prepare_create` rewrites it.
     pub early_warnings: fn(&Value) -> Vec<String>,
     /// Drops the fields that a client may not set on create, and adds the fields that the server
@@ -204,6 +209,8 @@ pub const GENERIC: Hooks = Hooks {
     default: |_| {},
     default_stored: |_| {},
     record_requester: |_, _| {},
+    drop_disabled_fields: |_, _| {},
+    status_warnings: |_| Vec::new(),
     early_warnings: |_| Vec::new(),
     prepare_create: |_| {},
     prepare_update: |_, _| {},

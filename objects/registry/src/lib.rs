@@ -33,6 +33,7 @@ pub mod object;
 pub mod options;
 mod patch;
 pub mod prepare;
+pub mod quantities;
 mod read;
 pub mod request;
 pub mod rules;

@@ -135,6 +135,7 @@ impl Registry {
         if !matches!(resource.rule.generation, Generation::Uncounted | Generation::SpecFromNone) {
             object::set(new, "generation", Value::from(1));
         }
+        (resource.hooks.drop_disabled_fields)(new, &Value::Null);
         (resource.hooks.prepare_create)(new);
         self.normalize_stored(resource, new)
     }
@@ -147,6 +148,7 @@ impl Registry {
         old: &Value,
     ) -> Result<(), Status> {
         let resource = &*spec.target.resource;
+        (resource.hooks.drop_disabled_fields)(new, old);
         match spec.part {
             UpdatePart::Whole => {
                 self.prepare_update(resource, new, old)?;
@@ -191,6 +193,7 @@ impl Registry {
         if resource.has_status() {
             object::keep_top(new, old, "status");
         }
+        resource.behaviour.prepare_update(self, new, old);
         (resource.hooks.prepare_update)(new, old);
         self.normalize_stored(resource, new)?;
         count_generation(resource, new, old);
@@ -250,7 +253,10 @@ impl Registry {
 
 /// Increments the generation if the resource's rule counts this change.
 pub(crate) fn count_generation(resource: &ServedResource, new: &mut Value, old: &Value) {
-    if is_new_generation(resource.rule.generation, new, old) {
+    let differs_from = |old: &Value| is_new_generation(resource.rule.generation, new, old);
+    if differs_from(old)
+        && super::quantities::respell(resource, new, old).is_none_or(|old| differs_from(&old))
+    {
         next_generation(new, old);
     }
 }

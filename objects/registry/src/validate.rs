@@ -7,7 +7,7 @@ use schema::Value;
 use super::request::RequestContext;
 use super::served_resource::ServedResource;
 use super::write::{UpdatePart, WriteSpec};
-use super::{Registry, object};
+use super::{Registry, object, quantities};
 
 /// The maximum number of warnings to keep, which is already more than the headers of a response can
 /// hold.
@@ -25,11 +25,13 @@ impl Registry {
     ) -> Result<(), Status> {
         self.validate_fields(context, spec, new, old)?;
         let (target, resource) = (spec.target, &*spec.target.resource);
-        if matches!(spec.part, UpdatePart::Whole) {
-            let mut warnings = (resource.hooks.warnings)(new, old);
-            warnings.truncate(WARNINGS_MAX);
-            context.warnings.add(&warnings);
-        }
+        let mut warnings = match spec.part {
+            UpdatePart::Whole => (resource.hooks.warnings)(new, old),
+            UpdatePart::Status => (resource.hooks.status_warnings)(&At::root(new)),
+            _ => Vec::new(),
+        };
+        warnings.truncate(WARNINGS_MAX);
+        context.warnings.add(&warnings);
         match (spec.part, old) {
             (UpdatePart::Status, Some(old)) => {
                 resource.behaviour.validate_status(self, context, target, new, old).await
@@ -49,21 +51,14 @@ impl Registry {
         old: Option<&Value>,
     ) -> Result<(), Status> {
         let resource = &*spec.target.resource;
-        let (hooks, namespaced) = (resource.hooks, resource.namespaced());
-        let mut errors = FieldErrors::new();
-        let root = &At::root(new);
-        match (spec.part, &old.map(At::root)) {
-            (_, None) => hooks.validate_create(root, namespaced, &mut errors),
-            (UpdatePart::Whole, Some(old)) => {
-                hooks.validate_update(root, old, namespaced, &mut errors);
+        let mut errors = apply_kind_rules(spec, new, old);
+        if let Some(old) = old.filter(|_| !errors.is_empty()) {
+            if let Some(respelt) = quantities::respell(resource, new, old) {
+                errors = apply_kind_rules(spec, new, Some(&respelt));
             }
-            (UpdatePart::Status | UpdatePart::Finalizers, Some(old)) => {
-                hooks.validate_status_update(root, old, namespaced, &mut errors);
-            }
-            (UpdatePart::KindSpecific(part), Some(old)) => {
-                hooks.validate_part(part, root, old, namespaced, &mut errors);
-            }
-            (UpdatePart::Prepared, Some(_)) => {}
+            // An earlier release may have stored an object that today's rules reject. It must stay
+            // possible to update that object, for example to remove its finalizers.
+            errors.remove_known(&apply_kind_rules(spec, old, None));
         }
         if let (UpdatePart::Whole, Some(parts)) = (spec.part, spec.empty_parts) {
             parts.reject_empty(resource.rule.non_empty_lists, &mut errors);
@@ -92,4 +87,24 @@ impl Registry {
         // Compat: the error names the group of the stored version.
         Status::invalid(&resource.stored.0, resource.kind(), object::text(object, "name"), errors)
     }
+}
+
+/// Returns the errors that the kind's hooks find in a new object, or in an update of `old`.
+fn apply_kind_rules(spec: &WriteSpec<'_>, new: &Value, old: Option<&Value>) -> FieldErrors {
+    let resource = &*spec.target.resource;
+    let (hooks, namespaced) = (resource.hooks, resource.namespaced());
+    let mut errors = FieldErrors::new();
+    let root = &At::root(new);
+    match (spec.part, &old.map(At::root)) {
+        (_, None) => hooks.validate_create(root, namespaced, &mut errors),
+        (UpdatePart::Whole, Some(old)) => hooks.validate_update(root, old, namespaced, &mut errors),
+        (UpdatePart::Status | UpdatePart::Finalizers, Some(old)) => {
+            hooks.validate_status_update(root, old, namespaced, &mut errors);
+        }
+        (UpdatePart::KindSpecific(part), Some(old)) => {
+            hooks.validate_part(part, root, old, namespaced, &mut errors);
+        }
+        (UpdatePart::Prepared, Some(_)) => {}
+    }
+    errors
 }

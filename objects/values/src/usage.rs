@@ -15,7 +15,7 @@ use serde_json::Value;
 
 pub use amounts::{Amounts, is_extended, is_native};
 pub use devices::{charged_to_pod, pod_of_claim};
-pub use pods::{ResourceSide, resources_of_spec};
+pub use pods::{ResourceSide, is_pod_level_resource, resources_of_containers, resources_of_spec};
 pub use quota::QuotaMeasure;
 
 fn items(value: &Value) -> impl Iterator<Item = &Value> {

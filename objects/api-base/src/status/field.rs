@@ -307,6 +307,15 @@ impl FieldErrors {
         }
     }
 
+    /// Removes the errors that `known` has too. A full collection is left as it is, because it may
+    /// have dropped other errors.
+    pub fn remove_known(&mut self, known: &Self) {
+        if !self.is_full {
+            let known: HashSet<&FieldError> = known.iter().collect();
+            self.errors.retain(|error| !known.contains(error));
+        }
+    }
+
     /// Adds all errors of another list.
     pub fn append(&mut self, other: Self) {
         other.errors.into_iter().for_each(|error| self.push(error));

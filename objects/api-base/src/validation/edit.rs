@@ -56,6 +56,41 @@ pub fn remove(object: &mut Value, field: &str) {
     }
 }
 
+/// Removes fields whose feature gate is off in Kubernetes. `paths` belong to one gate, start below
+/// `parent`, and pass through lists. Nothing is removed if `old` already uses one of the fields.
+pub fn drop_disabled(new: &mut Value, old: &Value, parent: &'static str, paths: &[&'static str]) {
+    let Some(new) = (if parent.is_empty() { Some(new) } else { find(new, parent) }) else { return };
+    let old = parent.split_terminator('.').fold(old, |value, name| &value[name]);
+    if has_any(new, paths) && !has_any(old, paths) {
+        paths.iter().for_each(|path| remove_path(new, path));
+    }
+}
+
+/// Returns whether an object has a value at one of the dotted paths, which pass through lists.
+pub fn has_any(object: &Value, paths: &[&str]) -> bool {
+    paths.iter().any(|path| has_path(object, path))
+}
+
+fn has_path(value: &Value, path: &str) -> bool {
+    match (value, path.split_once('.')) {
+        (Value::Array(items), _) => items.iter().any(|item| has_path(item, path)),
+        (_, Some((name, rest))) => value.get(name).is_some_and(|inner| has_path(inner, rest)),
+        (_, None) => !value[path].is_null(),
+    }
+}
+
+fn remove_path(value: &mut Value, path: &str) {
+    match (value, path.split_once('.')) {
+        (Value::Array(items), _) => items.iter_mut().for_each(|item| remove_path(item, path)),
+        (value, Some((name, rest))) => {
+            if let Some(inner) = value.get_mut(name) {
+                remove_path(inner, rest);
+            }
+        }
+        (value, None) => remove(value, path),
+    }
+}
+
 /// Returns whether a field is absent, null, "", 0, false, or an empty list.
 pub fn is_zero(value: Option<&Value>) -> bool {
     match value {

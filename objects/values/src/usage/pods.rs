@@ -32,10 +32,14 @@ impl ResourceSide {
 /// Returns the total requests or limits in a pod's spec, excluding the pod overhead.
 pub fn resources_of_spec(pod: &Value, side: ResourceSide) -> Amounts {
     let spec = &pod["spec"];
-    let of_container = |it: &Value| Amounts::from_json(&it["resources"][side.field()]);
-    let mut sum = total(spec, of_container);
+    let mut sum = resources_of_containers(spec, side);
     apply_pod_level_resources(&mut sum, spec, side);
     sum
+}
+
+/// Returns the total requests or limits of the containers in a pod's spec.
+pub fn resources_of_containers(spec: &Value, side: ResourceSide) -> Amounts {
+    total(spec, |container| Amounts::from_json(&container["resources"][side.field()]))
 }
 
 /// Overrides the sums with the pod-level resources in `spec.resources`.
@@ -47,7 +51,7 @@ pub(super) fn apply_pod_level_resources(sum: &mut Amounts, spec: &Value, side: R
 }
 
 /// Returns whether a resource can be set at pod level.
-pub(super) fn is_pod_level_resource(name: &str) -> bool {
+pub fn is_pod_level_resource(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 
