@@ -2,9 +2,12 @@
 
 use api_base::status::FieldErrors;
 use api_base::validation::at::At;
-use api_base::validation::checks;
+use api_base::validation::{checks, go_value};
+use values::formats;
 
-use super::signers::{LIFE_SECONDS_MIN, life_seconds_max, validate_signer_name};
+use super::signers::{
+    LIFE_SECONDS_MIN, life_seconds_max, validate_signer_name, validate_user_annotations,
+};
 
 /// The fields of a projection source that hold file paths within the volume.
 pub(crate) const PATHS: [&str; 4] = [
@@ -35,13 +38,27 @@ fn validate_trust_bundle(bundle: &At, errors: &mut FieldErrors) {
     let (name, signer) = (bundle.at("name"), bundle.at("signerName"));
     let selector = bundle.at("labelSelector");
     match (name.is_set(), signer.is_set()) {
-        (true, true) => bundle.invalid(errors, "only one of name and signerName may be used"),
-        (true, false) if name.is_empty() => name.required(errors, "must be a valid object name"),
-        (true, false) if selector.is_set() => {
-            selector.invalid(errors, "labelSelector must be unset if name is specified");
+        (true, true) => {
+            let formatted = go_value::format(bundle.value, "core/v1.ClusterTrustBundleProjection");
+            bundle.invalid_as(errors, formatted, "only one of name and signerName may be used");
         }
-        (true, false) => {}
+        (true, false) => {
+            if name.is_empty() {
+                name.required(errors, "must be a valid object name");
+            }
+            // The name of a bundle that has a signer starts with the signer's name and a colon.
+            for fault in formats::dns_subdomain(name.text().rsplit(':').next().unwrap_or_default())
+            {
+                name.invalid(errors, format!("not a valid clustertrustbundlename: {fault}"));
+            }
+            if selector.is_set() {
+                selector.invalid(errors, "labelSelector must be unset if name is specified");
+            }
+        }
         (false, true) => {
+            if signer.is_empty() {
+                signer.required(errors, "must be a valid signer name");
+            }
             validate_signer_name(&signer, errors);
             checks::label_selector(&selector, errors);
         }
@@ -53,6 +70,7 @@ fn validate_trust_bundle(bundle: &At, errors: &mut FieldErrors) {
 fn validate_pod_certificate(certificate: &At, errors: &mut FieldErrors) {
     let (signer, key_type) = (certificate.at("signerName"), certificate.at("keyType"));
     validate_signer_name(&signer, errors);
+    validate_user_annotations(&certificate.at("userAnnotations"), errors);
     if !KEY_TYPES.contains(&key_type.text()) {
         key_type.not_supported(errors, &KEY_TYPES);
     }

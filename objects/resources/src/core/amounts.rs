@@ -137,7 +137,7 @@ pub(crate) fn is_quota_name(name: &str) -> bool {
 /// Returns whether a resource is a pod count or a compute resource of pods, which a scoped quota
 /// can limit for a subset of pods.
 pub(crate) fn is_pod_resource(name: &str) -> bool {
-    COMPUTE.contains(&name) || name == "pods"
+    (COMPUTE.contains(&name) && !name.ends_with("ephemeral-storage")) || name == "pods"
 }
 
 /// Rejects a negative capacity. Compat: the error reports the value as an integer, rounded away

@@ -22,6 +22,7 @@ pub(crate) const KIND: Kind = Kind {
                 each(subset, "ports", |port| fill_zero(port, "protocol", "TCP"));
             });
         },
+        warnings: |object, _| warnings(&At::root(object)),
         create: |object, errors| validate_subsets(&object.at("subsets"), errors),
         update: |new, old, errors| {
             if new.at("subsets").value != old.at("subsets").value {
@@ -41,6 +42,18 @@ pub(crate) const KIND: Kind = Kind {
 
 pub(crate) const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 
+/// Returns warnings for addresses that are not in canonical form, unless a controller wrote them.
+fn warnings(endpoints: &At) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let manager = endpoints.at("metadata.labels").key("endpoints.kubernetes.io/managed-by").text();
+    for subset in endpoints.at("subsets").items().filter(|_| manager != "endpoint-controller") {
+        for list in ["addresses", "notReadyAddresses"] {
+            warnings.extend(subset.at(list).items().filter_map(|it| ip::warning(&it.at("ip"))));
+        }
+    }
+    warnings
+}
+
 fn validate_subsets(list: &At, errors: &mut FieldErrors) {
     for subset in list.items() {
         let (ready, not_ready) = (subset.at("addresses"), subset.at("notReadyAddresses"));
@@ -49,7 +62,7 @@ fn validate_subsets(list: &At, errors: &mut FieldErrors) {
         }
         for address in ready.items().chain(not_ready.items()) {
             let number = address.at("ip");
-            ip::legacy(&number, errors);
+            ip::unambiguous(&number, errors);
             checks::optional_format(&address.at("hostname"), errors, formats::dns_label);
             if address.has("nodeName") {
                 checks::format(&address.at("nodeName"), errors, formats::dns_subdomain);

@@ -150,15 +150,35 @@ fn validate_limit_order(limit: &At, errors: &mut FieldErrors) {
                 );
             }
         }
-        let ratios = limit.at("maxLimitRequestRatio");
-        let ratio = ratios.key(name);
-        if Amount::from_json(ratio.value) < Some(Amount::ONE) && ratio.is_set() {
-            let bad_value = amounts::format_quantity(ratio.value);
-            ratio.invalid_as(
-                errors,
-                bad_value.clone(),
-                format!("ratio {bad_value} is less than 1"),
-            );
+        validate_ratio_and_defaults(limit, name, errors);
+    }
+}
+
+fn validate_ratio_and_defaults(limit: &At, name: &str, errors: &mut FieldErrors) {
+    let amount = |field| Amount::from_json(limit.at(field).key(name).value);
+    let text = |field| limit.at(field).key(name).text();
+    let mut reject = |field, message| limit.at(field).key(name).invalid(errors, message);
+    if let Some(ratio) = amount("maxLimitRequestRatio") {
+        let shown = text("maxLimitRequestRatio");
+        if ratio < Amount::ONE {
+            reject("maxLimitRequestRatio", format!("ratio {shown} is less than 1"));
         }
+        if let (Some(max), Some(min)) = (amount("max"), amount("min")) {
+            let highest = max.thousandths() as f64 / min.thousandths() as f64;
+            if ratio.thousandths() as f64 / 1000.0 > highest {
+                reject(
+                    "maxLimitRequestRatio",
+                    format!("ratio {shown} is greater than max/min = {highest:.6}"),
+                );
+            }
+        }
+    }
+    let defaults = amount("default").zip(amount("defaultRequest"));
+    if !amounts::can_be_overcommitted(name) && defaults.is_some_and(|(one, other)| one != other) {
+        let (one, other) = (text("default"), text("defaultRequest"));
+        reject(
+            "defaultRequest",
+            format!("default value {one} must equal to defaultRequest value {other} in {name}"),
+        );
     }
 }

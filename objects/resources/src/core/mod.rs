@@ -23,5 +23,6 @@ pub(crate) mod service_account;
 pub mod simulated;
 pub(crate) mod taints;
 pub(crate) mod volume_columns;
+mod volume_sources;
 pub(crate) mod volumes;
 pub(crate) mod workload;

@@ -6,6 +6,7 @@ use api_base::status::{FieldErrors, Status};
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::text;
 use api_base::validation::at::At;
+use api_base::validation::checks;
 use api_base::validation::edit::{self, ensure_object, set};
 use api_base::validation::metadata::{self, NameRule};
 use jiff::Timestamp;
@@ -153,7 +154,13 @@ fn validate_finalizers(namespace: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn validate_status(new: &At, _: &At, errors: &mut FieldErrors) {
+/// Validates an update through the `status` or `finalize` subresource.
+fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
+    let finalizers = new.at("spec.finalizers");
+    for item in finalizers.items().filter(|_| finalizers.value != old.at("spec.finalizers").value) {
+        checks::format(&item, errors, formats::qualified_name);
+        metadata::known_finalizer(&item, item.text(), errors);
+    }
     let (phase, reported_path) = (new.at("status.phase"), new.reported_as("status.Phase"));
     let (expected, state) = if new.has("metadata.deletionTimestamp") {
         ("Terminating", "is not empty")

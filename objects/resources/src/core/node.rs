@@ -3,29 +3,31 @@
 use std::collections::{BTreeSet, HashSet};
 
 use api_base::selector::FieldLabels;
-use api_base::status::{BadValue, FieldErrors, quoted};
+use api_base::status::{BadValue, FieldErrors, FieldPath, quoted};
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::{at, boolean_or, condition, items, text, text_or};
 use api_base::validation::at::At;
 use api_base::validation::edit::{self, set};
-use api_base::validation::ip;
 use api_base::validation::metadata::NameRule;
+use api_base::validation::{checks, ip};
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
 use registry::selectable::{Fields, NAME_FIELD, scalar_or_absent};
 use schema::Value;
 use serde_json::json;
 
-use super::{amounts, taints};
+use super::{amounts, pod, taints};
 
 /// The definition of the Node kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default,
-        prepare_create: drop_dynamic_config,
-        prepare_update: |new, old| edit::take_from(new, old, "status"),
-        prepare_status: |new, old| edit::take_from(new, old, "spec"),
+        drop_disabled_fields: |new, old| {
+            for path in ["spec.configSource", "status.config", "spec.podPreemptionPolicy"] {
+                edit::drop_disabled(new, old, "", &[path]);
+            }
+        },
         warnings,
         create: validate_create,
         update: validate_update,
@@ -63,12 +65,6 @@ fn default(node: &mut Value) {
     });
 }
 
-/// Drops the dynamic kubelet configuration fields, which kubelets have stopped reading.
-fn drop_dynamic_config(node: &mut Value) {
-    edit::with(node, "spec", |spec| edit::remove(spec, "configSource"));
-    edit::with(node, "status", |status| edit::remove(status, "config"));
-}
-
 /// Returns the warning for a deprecated node label, or `None` for any other label.
 pub(crate) fn deprecated_label_warning(label: &str) -> Option<&'static str> {
     Some(match label {
@@ -92,23 +88,63 @@ pub(crate) fn deprecated_label_warning(label: &str) -> Option<&'static str> {
     })
 }
 
-fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let newly = |path: &str| {
-        new.pointer(path).is_some_and(|value| !value.is_null())
-            && old.is_none_or(|old| old.pointer(path).is_none())
-    };
-    if newly("/spec/configSource") {
-        warnings.push("spec.configSource: the feature is no longer supported".to_owned());
+fn warnings(new: &Value, _: Option<&Value>) -> Vec<String> {
+    let (node, mut warnings) = (At::root(new), Vec::new());
+    if node.has("spec.configSource") {
+        warnings.push("spec.configSource: the feature is removed".to_owned());
     }
-    if newly("/spec/externalID") {
+    if !node.at("spec.externalID").is_empty() {
         warnings
             .push("spec.externalID: this field is deprecated, and is unused by Kubernetes".into());
     }
+    warnings.extend(node.at("spec.podCIDRs").items().flat_map(|it| ip::network_warnings(&it)));
     warnings
 }
 
+/// Validates the annotations that held taints and preferences before the API had fields for them.
+fn validate_annotations(annotations: &At, errors: &mut FieldErrors) {
+    const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
+    const AVOID_PODS: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
+    if let Some(list) = pod::annotations::parse_list(annotations, TAINTS, errors) {
+        taints::validate(&annotations.reported_as(TAINTS).with(&list), errors);
+    }
+    let text = annotations.key(AVOID_PODS).text();
+    let document = match schema::decode::json(text.as_bytes(), schema::decode::Limits::default()) {
+        _ if text.is_empty() => return,
+        Ok(document) => document.value,
+        Err(error) => {
+            return annotations.reported_as("AvoidPods").invalid_as(
+                errors,
+                AVOID_PODS,
+                error.to_string(),
+            );
+        }
+    };
+    let document = At::without_schema(&document);
+    let reported = annotations.reported_as(AVOID_PODS);
+    for (index, entry) in document.at("preferAvoidPods").items().enumerate() {
+        let (owner, place) = (entry.at("podSignature.podController"), reported.index(index));
+        if !owner.is_set() {
+            place.reported_as("PodSignature").required(errors, "");
+        } else if !owner.at("controller").flag() {
+            place.reported_as("PodSignature.PodController.Controller").invalid_as(
+                errors,
+                false,
+                "must point to a controller",
+            );
+        }
+    }
+}
+
 fn validate_create(node: &At, errors: &mut FieldErrors) {
+    validate_annotations(&node.at("metadata.annotations"), errors);
+    let swap = node.at("status.nodeInfo.swap.capacity");
+    if swap.is_set() {
+        checks::positive(
+            &node.reported_as("metadata.nodeSwapStatus.capacity").with(swap.value),
+            errors,
+        );
+    }
     // Compat: kube-apiserver reports errors in taints under `metadata.taints`.
     taints::validate(
         &node.reported_as("metadata.taints").with(node.at("spec.taints").value),
@@ -118,14 +154,23 @@ fn validate_create(node: &At, errors: &mut FieldErrors) {
     validate_declared_features(&node.at("status.declaredFeatures"), errors);
     let networks = node.at("spec.podCIDRs");
     for network in networks.items() {
-        ip::network(&network, errors);
+        ip::unambiguous_network(&network, errors);
     }
-    let families: Vec<bool> = networks
-        .items()
-        .filter_map(|network| ip::parse_network(network.text()))
-        .map(|network| network.addr().is_ipv4())
-        .collect();
-    if families.len() > 2 || (families.len() == 2 && families[0] == families[1]) {
+    if networks.len() < 2 {
+        return;
+    }
+    let is_ipv4 = |network: &At| ip::parse_network(network.text()).map(|it| it.addr().is_ipv4());
+    let malformed = networks.items().enumerate().find(|(_, network)| is_ipv4(network).is_none());
+    if let Some((index, text)) = malformed.map(|(index, network)| (index, network.text())) {
+        let cause = format!("invalid CIDR[{index}]: <nil> (invalid CIDR address: {text})");
+        let message =
+            format!("invalid PodCIDRs. failed to check with dual stack with error:{cause}");
+        errors.internal(&FieldPath::new(&networks.path()), message);
+    }
+    if malformed.is_some()
+        || networks.len() > 2
+        || is_ipv4(&networks.index(0)) == is_ipv4(&networks.index(1))
+    {
         networks.invalid(errors, "may specify no more than one CIDR for each IP family");
     }
 }
@@ -138,12 +183,23 @@ fn validate_declared_features(list: &At, errors: &mut FieldErrors) {
     let mut last = None;
     for feature in list.items() {
         let name = feature.text();
-        let is_plain =
-            |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        let is_plain = |part: &str| {
+            part.starts_with(|letter: char| letter.is_ascii_alphabetic())
+                && part.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        };
         let is_upper = name.starts_with(|letter: char| letter.is_ascii_uppercase());
-        if !is_upper || !name.split('/').all(is_plain) {
+        if name.len() > 253 {
+            feature.invalid(
+                errors,
+                format!(
+                    "invalid feature name {}: must be no more than 253 characters",
+                    quoted(name)
+                ),
+            );
+        } else if !is_upper || !name.split('/').all(is_plain) {
             feature.invalid(errors, format!("invalid feature name {}: {SHAPE}", quoted(name)));
-        } else if last == Some(name) {
+        }
+        if last == Some(name) {
             feature.duplicate(errors);
         } else if last > Some(name) {
             feature.invalid(errors, "list must be sorted alphabetically");
@@ -166,8 +222,10 @@ fn validate_resources(node: &At, errors: &mut FieldErrors) {
 }
 
 fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
-    validate_resources(new, errors);
-    validate_declared_features(&new.at("status.declaredFeatures"), errors);
+    validate_create(new, errors);
+    if new.text_of("spec.externalID") != old.text_of("spec.externalID") {
+        new.at("spec.externalID").forbidden(errors, "may not be updated");
+    }
     let addresses = new.at("status.addresses");
     let mut seen = HashSet::new();
     for address in addresses.items() {
@@ -182,12 +240,12 @@ fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
     if !old_networks.is_empty() && networks.value != old_networks.value {
         networks.forbidden(errors, "node updates may not change podCIDR except from \"\" to valid");
     }
-    taints::validate(&new.reported_as("metadata.taints").with(new.at("spec.taints").value), errors);
+
     let (provider, before) = (new.at("spec.providerID"), old.text_of("spec.providerID"));
     if !before.is_empty() && provider.text() != before {
         let change = if provider.is_empty() { "cleared" } else { "modified" };
         let message = format!("field cannot be {change} once set");
-        provider.invalid_as(errors, BadValue::Value(Value::from(provider.text())), message);
+        provider.invalid_as(errors, Value::Null, message);
     }
 }
 

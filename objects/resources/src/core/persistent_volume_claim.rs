@@ -27,16 +27,19 @@ pub(crate) const KIND: Kind = Kind {
             set(claim, "status", json!({ "phase": "Pending" }));
             edit::with(claim, "spec", normalize_data_sources);
         },
-        prepare_status: |new, old| edit::take_from(new, old, "spec"),
-        create: |claim, errors| validate_claim_spec(&claim.at("spec"), errors),
-        update: validate_claim_update,
-        status: |claim, _, errors| {
-            for amounts in ["status.capacity", "status.allocatedResources"].map(|it| claim.at(it)) {
-                amounts
-                    .entries()
-                    .for_each(|(_, amount)| amounts::validate_capacity(&amount, errors));
+        prepare_update: |new, old| {
+            if edit::has_any(old, &["spec.dataSource", "spec.dataSourceRef"]) {
+                with(new, "spec", copy_data_source);
+            } else {
+                with(new, "spec", normalize_data_sources);
             }
         },
+        drop_disabled_fields: |new, old| {
+            edit::drop_disabled(new, old, "", &["status.healthStatus"])
+        },
+        create: |claim, errors| validate_claim_spec(&claim.at("spec"), errors),
+        update: validate_claim_update,
+        status: |claim, _, errors| validate_status(&claim.at("status"), errors),
         warnings: |claim, _| warnings(&At::root(claim)),
         ..GENERIC
     },
@@ -99,13 +102,8 @@ pub(crate) fn validate_access_modes(modes: &At, errors: &mut FieldErrors) {
     }
 }
 
-/// Validates the spec of a new claim.
+/// Validates the spec of a claim or of a claim template.
 pub(crate) fn validate_claim_spec(spec: &At, errors: &mut FieldErrors) {
-    validate_spec(spec, true, errors);
-}
-
-/// Validates a claim's spec. The data source is immutable, so it is validated only for a new claim.
-fn validate_spec(spec: &At, is_new: bool, errors: &mut FieldErrors) {
     let modes = spec.at("accessModes");
     if modes.is_empty() {
         modes.required(errors, "at least 1 access mode is required");
@@ -125,10 +123,8 @@ fn validate_spec(spec: &At, is_new: bool, errors: &mut FieldErrors) {
         );
     }
     checks::optional_format(&spec.at("storageClassName"), errors, formats::dns_subdomain);
-    checks::optional_one_of(&spec.at("volumeMode"), errors, &["Block", "Filesystem"]);
-    if is_new {
-        validate_data_sources(spec, errors);
-    }
+    checks::one_of(&spec.at("volumeMode"), errors, &["Block", "Filesystem"]);
+    validate_data_sources(spec, errors);
     let attributes = spec.at("volumeAttributesClassName");
     checks::optional_format(&attributes, errors, formats::dns_subdomain);
 }
@@ -140,7 +136,7 @@ fn validate_data_sources(spec: &At, errors: &mut FieldErrors) {
         checks::required(&at.at("name"), errors);
         checks::required(&at.at("kind"), errors);
         let (group, kind) = (at.at("apiGroup"), at.text_of("kind"));
-        if group.is_empty() && !matches!(kind, "" | "PersistentVolumeClaim") {
+        if group.is_empty() && kind != "PersistentVolumeClaim" {
             let message = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
             at.invalid_as(errors, kind, message);
         }
@@ -157,7 +153,7 @@ fn validate_data_sources(spec: &At, errors: &mut FieldErrors) {
         spec.invalid_as(errors, empty(), message);
     } else if ["apiGroup", "kind", "name"]
         .iter()
-        .any(|field| source.text_of(field) != reference.text_of(field))
+        .any(|field| source.at(field).value != reference.at(field).value)
     {
         spec.invalid_as(errors, empty(), "must match dataSourceRef");
     }
@@ -202,13 +198,28 @@ fn normalize_data_sources(spec: &mut Value) {
 
 fn validate_claim_update(new: &At, old: &At, errors: &mut FieldErrors) {
     let (spec, old_spec) = (new.at("spec"), old.at("spec"));
-    validate_spec(&spec, false, errors);
+    validate_claim_spec(&spec, errors);
     let mut allowed = old_spec.value.clone();
     if old_spec.text_of("volumeName").is_empty() {
         edit::take_from(&mut allowed, spec.value, "volumeName");
     }
-    if old_spec.at("storageClassName").is_empty() {
+    // The class can be set once. If the deprecated annotation names one, it must be that class.
+    let [annotated, old_annotated] =
+        [new, old].map(|it| &it.at("metadata.annotations").value[BETA_CLASS_ANNOTATION]);
+    let class = spec.at("storageClassName");
+    let sets_class = !old_spec.has("storageClassName")
+        && class.is_set()
+        && (old_annotated.is_null() || old_annotated == class.value);
+    if sets_class {
         edit::take_from(&mut allowed, spec.value, "storageClassName");
+    }
+    let text = annotated.as_str().unwrap_or_default();
+    if text != old_annotated.as_str().unwrap_or_default() && !(sets_class && annotated.is_null()) {
+        new.at("metadata.annotations").reported_as(BETA_CLASS_ANNOTATION).invalid_as(
+            errors,
+            text,
+            checks::IMMUTABLE,
+        );
     }
     if old.text_of("status.phase") == "Bound" {
         edit::take_from(&mut allowed, spec.value, "volumeAttributesClassName");
@@ -231,6 +242,52 @@ fn validate_claim_update(new: &At, old: &At, errors: &mut FieldErrors) {
     // Compat: the error's field path omits the `spec` prefix.
     let (mode, before) = (spec.at("volumeMode"), old_spec.at("volumeMode"));
     checks::immutable(&new.reported_as("volumeMode").with(mode.value), &before, errors);
+    let attributes = spec.at("volumeAttributesClassName");
+    let is_cleared =
+        attributes.is_empty() && attributes.value != old_spec.at("volumeAttributesClassName").value;
+    if is_cleared && old.has("status.currentVolumeAttributesClassName") {
+        let value = if attributes.is_set() { "empty string" } else { "nil" };
+        let reason = "when status.currentVolumeAttributesClassName is not nil";
+        attributes.forbidden(errors, format!("update to {value} is forbidden {reason}"));
+    }
+}
+
+fn validate_status(status: &At, errors: &mut FieldErrors) {
+    const RESIZE_STATES: [&str; 5] = [
+        "ControllerResizeInProgress",
+        "ControllerResizeInfeasible",
+        "NodeResizeInProgress",
+        "NodeResizeInfeasible",
+        "NodeResizePending",
+    ];
+    for (_, amount) in status.at("capacity").entries() {
+        amounts::validate_capacity(&amount, errors);
+    }
+    let (states, allocated) =
+        (status.at("allocatedResourceStatuses"), status.at("allocatedResources"));
+    for (name, state) in states.entries() {
+        validate_resource_key(&states, name, errors);
+        if !RESIZE_STATES.contains(&state.text()) {
+            // Compat: the error shows the name of the resource, not the state.
+            states.not_supported_as(errors, name.into(), &RESIZE_STATES);
+        }
+    }
+    for (name, amount) in allocated.entries() {
+        if validate_resource_key(&allocated, name, errors) {
+            amounts::validate_capacity(&amount, errors);
+        }
+    }
+}
+
+/// Validates that a key of a map is `storage` or has a third party's domain, and returns whether
+/// it is valid.
+fn validate_resource_key(map: &At, name: &str, errors: &mut FieldErrors) -> bool {
+    let (key, known) = (Value::from(name), errors.len());
+    checks::format(&map.with(&key), errors, formats::qualified_name);
+    if errors.len() == known && values::usage::is_native(name) {
+        checks::one_of(&map.with(&key), errors, &["storage"]);
+    }
+    errors.len() == known
 }
 
 const COLUMNS: Printer = Printer::of(&[

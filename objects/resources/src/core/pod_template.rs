@@ -12,6 +12,9 @@ use super::pod::{default_template, template_warnings, validate_template};
 /// The definition of the PodTemplate kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
+        drop_disabled_fields: |new, old| {
+            super::pod::drop_disabled_template_fields(new, old, "template")
+        },
         name: NameRule::Subdomain,
         default: |object| default_template(object, "template"),
         warnings: |new, old| template_warnings(new, old, "template"),

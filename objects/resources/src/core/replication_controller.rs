@@ -23,6 +23,7 @@ use crate::core::workload::template::validate_restart_always;
 /// The definition of the ReplicationController kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
+        drop_disabled_fields: pod::drop_disabled_workload_fields,
         name: NameRule::Any,
         default,
         prepare_status: |new, old| edit::take_from(new, old, "spec"),

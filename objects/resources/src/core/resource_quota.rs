@@ -6,12 +6,15 @@ use api_base::status::FieldErrors;
 use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::{at, scalar_or};
 use api_base::validation::at::At;
+use api_base::validation::checks;
+use api_base::validation::go_value;
 use api_base::validation::metadata::NameRule;
-use api_base::validation::{checks, edit};
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
 use schema::Value;
 use serde_json::json;
+
+use values::quantity::Amount;
 
 use super::amounts;
 
@@ -24,7 +27,13 @@ pub(crate) const KIND: Kind = Kind {
                 amounts::round_up(quota, field);
             }
         },
-        prepare_status: |new, old| edit::take_from(new, old, "spec"),
+        warnings: |quota, old| {
+            if old.is_none() { warnings(&At::root(quota).at("spec.hard")) } else { Vec::new() }
+        },
+        status: |quota, _, errors| {
+            validate_amounts(&quota.at("status.hard"), errors);
+            validate_amounts(&quota.at("status.used"), errors);
+        },
         create: |object, errors| validate_spec(&object.at("spec"), errors),
         update: |new, old, errors| {
             validate_spec(&new.at("spec"), errors);
@@ -50,39 +59,68 @@ const SCOPES: [&str; 7] = [
     "VolumeAttributesClass",
 ];
 
-fn validate_spec(spec: &At, errors: &mut FieldErrors) {
-    let hard = spec.at("hard");
-    for (name, amount) in hard.entries() {
+/// Returns a warning for each resource whose requests may add up to more than its limits.
+fn warnings(hard: &At) -> Vec<String> {
+    let warn = |name: &str| {
+        let (mut requests, limits) = (format!("requests.{name}"), format!("limits.{name}"));
+        if !hard.key(&requests).is_set() && matches!(name, "cpu" | "memory") {
+            name.clone_into(&mut requests);
+        }
+        let (request, limit) = (hard.key(&requests), hard.key(&limits));
+        let is_above = Amount::from_json(request.value)? > Amount::from_json(limit.value)?;
+        let (request, limit) = (request.text(), limit.text());
+        is_above.then(|| {
+            format!("ResourceQuota {requests} ({request}) should be less than {limits} ({limit})")
+        })
+    };
+    ["cpu", "memory", "storage", "ephemeral-storage"].into_iter().filter_map(warn).collect()
+}
+
+fn validate_amounts(list: &At, errors: &mut FieldErrors) {
+    for (name, amount) in list.entries() {
         amounts::validate_resource_name(name, &amount, errors);
         if !name.contains('/') && !amounts::is_quota_name(name) {
             amount.invalid_as(errors, name, "must be a standard resource for quota");
         }
         amounts::validate_resource_quantity(name, &amount, errors);
     }
-    let scopes = spec.at("scopes");
-    let has = |name: &str| scopes.items().any(|scope| scope.text() == name);
-    let mut seen = HashSet::new();
-    for scope in scopes.items() {
-        if !SCOPES.contains(&scope.text()) {
-            scopes.invalid(errors, "unsupported scope");
-            continue;
-        }
-        // Skip a repeated scope, which would only repeat the same errors.
-        if !seen.insert(scope.text()) {
-            continue;
-        }
-        for (name, _) in hard.entries() {
-            if amounts::is_quota_name(name) && !scope_applies_to(scope.text(), name) {
-                scopes.invalid(errors, "unsupported scope applied to resource");
-            }
-        }
+}
+
+fn validate_spec(spec: &At, errors: &mut FieldErrors) {
+    let (hard, scopes, selector) = (spec.at("hard"), spec.at("scopes"), spec.at("scopeSelector"));
+    validate_amounts(&hard, errors);
+    let names: HashSet<&str> = scopes.items().map(|scope| scope.text()).collect();
+    if names.iter().any(|name| !SCOPES.contains(name)) {
+        scopes.invalid(errors, "unsupported scope");
     }
-    for (one, other) in [("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating")] {
-        if has(one) && has(other) {
-            scopes.invalid(errors, "conflicting scopes");
-        }
+    if !scopes_apply_to(&names, &hard) {
+        scopes.invalid(errors, "unsupported scope applied to resource");
     }
-    validate_scope_selector(&spec.at("scopeSelector"), errors);
+    if has_conflict(&names) {
+        scopes.invalid(errors, "conflicting scopes");
+    }
+    validate_scope_selector(&selector, errors);
+    let list = selector.at("matchExpressions");
+    let names = list.texts_of("scopeName");
+    if !scopes_apply_to(&names, &hard) {
+        let formatted = go_value::format(selector.value, "core/v1.ScopeSelector");
+        list.invalid_as(errors, formatted, "unsupported scope applied to resource");
+    }
+    if has_conflict(&names) {
+        list.invalid_as(errors, scopes.value, "conflicting scopes");
+    }
+}
+
+fn has_conflict(scopes: &HashSet<&str>) -> bool {
+    let opposites = [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
+    opposites.iter().any(|pair| pair.iter().all(|scope| scopes.contains(scope)))
+}
+
+fn scopes_apply_to(scopes: &HashSet<&str>, hard: &At) -> bool {
+    let mut names = hard.entries().map(|(name, _)| name).filter(|it| amounts::is_quota_name(it));
+    names.all(|name| {
+        SCOPES.iter().all(|scope| !scopes.contains(scope) || scope_applies_to(scope, name))
+    })
 }
 
 fn scope_applies_to(scope: &str, name: &str) -> bool {
@@ -91,8 +129,7 @@ fn scope_applies_to(scope: &str, name: &str) -> bool {
         "VolumeAttributesClass" => {
             matches!(name, "persistentvolumeclaims" | "requests.storage")
         }
-        _ if SCOPES.contains(&scope) => amounts::is_pod_resource(name),
-        _ => true,
+        _ => amounts::is_pod_resource(name),
     }
 }
 
@@ -104,6 +141,13 @@ fn validate_scope_selector(selector: &At, errors: &mut FieldErrors) {
         let (scope, operator) = (expression.at("scopeName"), expression.at("operator"));
         if !SCOPES.contains(&scope.text()) {
             list.reported_as("scopeName").invalid_as(errors, scope.text(), "unsupported scope");
+        }
+        let has_values = matches!(scope.text(), "PriorityClass" | "VolumeAttributesClass");
+        if SCOPES.contains(&scope.text()) && !has_values && operator.text() != "Exists" {
+            let message = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, \
+                ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, \
+                ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity";
+            list.reported_as("operator").invalid_as(errors, operator.text(), message);
         }
         let values = expression.at("values");
         match operator.text() {
@@ -118,7 +162,11 @@ fn validate_scope_selector(selector: &At, errors: &mut FieldErrors) {
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
             text => {
-                list.at("operator").invalid_as(errors, text, "not a valid selector operator");
+                list.reported_as("operator").invalid_as(
+                    errors,
+                    text,
+                    "not a valid selector operator",
+                );
             }
         }
     }

@@ -1,19 +1,17 @@
-//! Validation of pod volumes and storage claims, for the volume sources that are common in small
-//! clusters.
-//!
-//! Vendor-specific sources are recognized and counted, but their fields are not checked.
+//! Validation of a pod's volumes.
 
 use std::collections::{HashMap, HashSet};
 
 use api_base::status::FieldErrors;
 use api_base::validation::at::At;
-use api_base::validation::checks;
+use api_base::validation::{checks, metadata};
 use schema::Value;
 use values::formats;
 use values::quantity::Amount;
 
 use super::persistent_volume_claim::validate_claim_spec;
 use super::pod::environment;
+use super::volume_sources::{self, SourceOwner};
 use crate::certificates::projections;
 
 const FILE_MODE: &str = "must be a number between 0 and 0777 (octal), both inclusive";
@@ -106,20 +104,11 @@ const SOURCES: [&str; 30] = [
 fn validate_source(volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
     let mut given = 0;
     for name in SOURCES.iter().filter(|name| volume.has(name)) {
-        let source = volume.at(name);
         given += 1;
         if given > 1 {
-            // Compat: kube-apiserver spells two of the source names differently in its errors.
-            let reported_name = match *name {
-                "downwardAPI" => "downwarAPI",
-                "cephfs" => "cephFS",
-                name => name,
-            };
-            volume
-                .reported_as(reported_name)
-                .forbidden(errors, "may not specify more than 1 volume type");
+            volume_sources::reject_second(volume, name, errors);
         } else {
-            validate_source_fields(name, &source, volume, pod_name, errors);
+            validate_source_fields(name, volume, pod_name, errors);
         }
     }
     if given == 0 {
@@ -128,12 +117,12 @@ fn validate_source(volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors
 }
 
 fn validate_source_fields(
-    name: &str,
-    source: &At,
+    name: &'static str,
     volume: &At,
     pod_name: Option<&str>,
     errors: &mut FieldErrors,
 ) {
+    let source = &volume.at(name);
     match name {
         "emptyDir" => {
             let limit = source.at("sizeLimit");
@@ -141,19 +130,14 @@ fn validate_source_fields(
                 limit.forbidden(errors, "SizeLimit field must be a valid resource quantity");
             }
         }
-        "hostPath" => validate_host_path(source, errors),
+        "gitRepo" => {
+            checks::required(&source.at("repository"), errors);
+            validate_relative_path(&source.at("directory"), errors);
+        }
         "secret" => validate_files(source, "secretName", errors),
         "configMap" => validate_files(source, "name", errors),
         "persistentVolumeClaim" => {
             checks::required(&source.at("claimName"), errors);
-        }
-        "nfs" => {
-            checks::required(&source.at("server"), errors);
-            checks::required(&source.at("path"), errors);
-            if !source.text_of("path").starts_with('/') {
-                let path = source.at("path");
-                path.invalid_as(errors, path.text(), "must be an absolute path");
-            }
         }
         "downwardAPI" => {
             validate_mode(&source.at("defaultMode"), errors);
@@ -168,26 +152,9 @@ fn validate_source_fields(
             let policy = source.at("pullPolicy");
             checks::required_one_of(&policy, errors, &["Always", "IfNotPresent", "Never"]);
         }
-        "csi" => validate_driver_name(&source.at("driver"), errors),
-        _ => {}
-    }
-}
-
-fn validate_host_path(source: &At, errors: &mut FieldErrors) {
-    const TYPES: [&str; 8] = [
-        "",
-        "BlockDevice",
-        "CharDevice",
-        "Directory",
-        "DirectoryOrCreate",
-        "File",
-        "FileOrCreate",
-        "Socket",
-    ];
-    let path = source.at("path");
-    if checks::required(&path, errors) {
-        validate_no_backsteps(&path, errors);
-        checks::one_of(&source.at("type"), errors, &TYPES);
+        _ => {
+            volume_sources::validate(volume, name, SourceOwner::Pod(volume.text_of("name")), errors)
+        }
     }
 }
 
@@ -307,15 +274,29 @@ fn validate_service_token(source: &At, token: &At, errors: &mut FieldErrors) {
 fn validate_ephemeral(source: &At, volume: &At, pod_name: Option<&str>, errors: &mut FieldErrors) {
     let template = source.at("volumeClaimTemplate");
     if template.is_set() {
+        validate_claim_metadata(&template.at("metadata"), errors);
         validate_claim_spec(&template.at("spec"), errors);
     } else {
         template.required(errors, "");
     }
-    if let Some(pod) = pod_name {
-        let name = volume.at("name");
+    let name = volume.at("name");
+    if let Some(pod) = pod_name.filter(|pod| !pod.is_empty() && !name.is_empty()) {
         let claim = format!("{pod}-{}", name.text());
         for fault in formats::dns_subdomain(&claim) {
             name.invalid(errors, format!("PVC name \"{claim}\": {fault}"));
+        }
+    }
+}
+
+/// Validates the metadata of a claim template, which may have only labels and annotations.
+fn validate_claim_metadata(at: &At, errors: &mut FieldErrors) {
+    metadata::annotations(&at.at("annotations"), errors);
+    checks::labels(&at.at("labels"), errors);
+    for (field, _) in at.entries().filter(|(_, value)| !value.is_empty()) {
+        if !matches!(field, "annotations" | "labels") {
+            // Compat: the path is Go's name of the field, with its first letter in lower case.
+            at.reported_as(if field == "uid" { "uID" } else { field })
+                .forbidden(errors, "cannot be set");
         }
     }
 }

@@ -14,8 +14,9 @@ use schema::Value;
 use serde_json::json;
 use values::formats;
 
+use crate::core::node;
 use crate::core::pod::scheduling;
-use crate::core::{amounts, node};
+use crate::core::pod::validate_overhead;
 
 /// The validation, storage rules and table columns of RuntimeClass.
 pub(crate) const KIND: Kind = Kind {
@@ -55,13 +56,8 @@ fn warnings(class: &Value, _: Option<&Value>) -> Vec<String> {
 }
 
 fn validate_runtime(class: &At, errors: &mut FieldErrors) {
-    // Compat: the field path in these errors is `overhead.limits`, not `overhead.podFixed`.
-    let overhead = class.reported_as("overhead.limits");
-    let overhead = overhead.with(class.at("overhead.podFixed").value);
-    for (name, amount) in overhead.entries() {
-        amounts::validate_container_resource_name(name, &amount, errors);
-        amounts::validate_resource_quantity(name, &amount, errors);
-    }
+    // Compat: the field paths in these errors omit `podFixed`.
+    validate_overhead(&class.at("overhead").with(class.at("overhead.podFixed").value), errors);
     checks::labels(&class.at("scheduling.nodeSelector"), errors);
     let (tolerations, mut seen) = (class.at("scheduling.tolerations"), HashSet::new());
     scheduling::validate_tolerations(&tolerations, errors);

@@ -11,6 +11,7 @@ use registry::rules::{ResourceRule, StatusMetadata};
 use serde_json::json;
 use values::formats;
 
+use crate::core::persistent_volume::validate_source;
 use crate::core::persistent_volume_claim::validate_access_modes;
 use crate::core::volumes;
 
@@ -94,6 +95,7 @@ fn validate_inline_volume(spec: &At, errors: &mut FieldErrors) {
     }
     checks::required(&spec.at("accessModes"), errors);
     validate_access_modes(&spec.at("accessModes"), errors);
+    validate_source(spec, "", errors);
     let (policy, mode) = (spec.at("persistentVolumeReclaimPolicy"), spec.at("volumeMode"));
     if !policy.is_empty() && policy.text() != "Retain" {
         policy.forbidden(errors, format!("may only be Retain {CONTEXT}"));

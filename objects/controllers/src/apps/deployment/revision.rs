@@ -10,6 +10,7 @@ use controller_runtime::objects::selector::Labels;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::Value;
+use values::quantity::Quantity;
 
 pub(super) const HASH_LABEL: &str = "pod-template-hash";
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -53,8 +54,35 @@ pub(super) fn sort_and_find(
     let template = canonical(Some(&deployment.spec.template));
     sets.iter().position(|set| {
         let own = set.spec.template.as_ref();
-        canonical(own) == template
+        has_same_meaning(&canonical(own), &template, ["", ""])
     })
+}
+
+/// Returns whether two parts of templates are equal, apart from the spelling of quantities. `path`
+/// holds the last two field names that lead to the parts.
+fn has_same_meaning(one: &Value, other: &Value, path: [&str; 2]) -> bool {
+    match (one, other, path) {
+        (Value::Object(members), Value::Object(others), [_, parent]) => {
+            let is_same = |(name, member): (&String, _)| {
+                has_same_meaning(member, &other[name], [parent, name])
+            };
+            members.len() == others.len() && members.iter().all(is_same)
+        }
+        (Value::Array(items), Value::Array(others), _) => {
+            items.len() == others.len()
+                && items.iter().zip(others).all(|(a, b)| has_same_meaning(a, b, path))
+        }
+        (
+            Value::String(one),
+            Value::String(other),
+            ["limits" | "requests" | "overhead", _]
+            | ["emptyDir", "sizeLimit"]
+            | ["resourceFieldRef", "divisor"],
+        ) if one != other => {
+            matches!((Quantity::parse(one), Quantity::parse(other)), (Ok(a), Ok(b)) if a == b)
+        }
+        _ => one == other,
+    }
 }
 
 /// Compares ReplicaSets by creation time, then by name.
@@ -196,6 +224,15 @@ mod tests {
     fn a_new_template_matches_no_existing_replica_set() {
         let mut sets = [set("a", "demo:1", "2026-01-01T00:00:00Z", "1")];
         assert_eq!(sort_and_find(&deployment("demo:3"), &mut sets), None);
+    }
+
+    #[test]
+    fn another_spelling_of_a_quantity_is_the_same_template() {
+        let with = |limit: &str, text: &str| serde_json::json!({"limits": {"a": limit}, "b": text});
+        let is_same = |other| has_same_meaning(&with("1Gi", "1k"), &other, ["", ""]);
+        assert!(is_same(with("1073741824", "1k")));
+        assert!(!is_same(with("1G", "1k")));
+        assert!(!is_same(with("1Gi", "1000")));
     }
 
     #[test]

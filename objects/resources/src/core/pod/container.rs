@@ -24,7 +24,7 @@ pub(super) fn validate_regular(list: &At, context: &PodContext, errors: &mut Fie
         }
         probe::validate_lifecycle(&container.at("lifecycle"), context, errors);
         probe::validate_probes(&container, context, errors);
-        validate_restart_policy(&container, false, errors);
+        validate_restart_policy(&container, errors);
     }
     validate_host_port_conflicts(list.items(), errors);
 }
@@ -41,7 +41,7 @@ pub(super) fn validate_init(
     let mut names: HashSet<&str> = regular.items().map(|it| it.text_of("name")).collect();
     for container in list.items() {
         validate_common_fields(&container, context, errors);
-        validate_restart_policy(&container, true, errors);
+        validate_restart_policy(&container, errors);
         let name = container.at("name");
         if names.contains(name.text()) {
             name.duplicate_as(errors, name.text());
@@ -56,6 +56,13 @@ pub(super) fn validate_init(
             for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
                 if container.has(field) {
                     container.at(field).forbidden(errors, SIDECARS_ONLY);
+                }
+            }
+            for policy in container.at("resizePolicy").items() {
+                if policy.text_of("restartPolicy") == "RestartContainer" {
+                    let message =
+                        "must not be set to 'RestartContainer' for non-sidecar initContainers";
+                    policy.at("restartPolicy").invalid(errors, message);
                 }
             }
         }
@@ -93,7 +100,8 @@ pub(super) fn validate_ephemeral(spec: &At, context: &PodContext, errors: &mut F
             target.not_found(errors);
         }
         for field in FORBIDDEN {
-            if !container.at(field).is_empty() {
+            // Compat: `resources` is the only one of these fields that Go cannot tell from absent.
+            if container.has(field) && !(field == "resources" && container.at(field).is_empty()) {
                 container.at(field).forbidden(errors, NOT_FOR_EPHEMERAL);
             }
         }
@@ -181,18 +189,13 @@ fn validate_host_port_conflicts<'p, 'v: 'p>(
     }
 }
 
-fn validate_restart_policy(container: &At, is_init: bool, errors: &mut FieldErrors) {
+fn validate_restart_policy(container: &At, errors: &mut FieldErrors) {
     let policy = container.at("restartPolicy");
     let rules = container.at("restartPolicyRules");
     if policy.is_set() {
         checks::one_of(&policy, errors, &["Always", "Never", "OnFailure"]);
     } else if !rules.is_empty() {
         policy.required(errors, "must specify restartPolicy when restart rules are used");
-    }
-    if is_init && policy.text() == "Always" && !rules.is_empty() {
-        let message = "restartPolicyRules are not allowed for init containers with restart policy \
-            Always";
-        rules.forbidden(errors, message);
     }
     if rules.len() > 20 {
         rules.too_many(errors, 20);
@@ -230,9 +233,9 @@ fn validate_resize_policy(list: &At, context: &PodContext, errors: &mut FieldErr
         checks::required_one_of(&resource, errors, &["cpu", "memory"]);
         let restart = list.with(policy.at("restartPolicy").value);
         checks::required_one_of(&restart, errors, &["NotRequired", "RestartContainer"]);
-        if context.restart_policy == "Never" && restart.text() == "RestartContainer" {
-            let message = "must be 'NotRequired' when `restartPolicy` is 'Never'";
-            policy.invalid_as(errors, restart.text(), message);
+        if context.restart_policy == "Never" && restart.text() != "NotRequired" {
+            let message = "must be 'NotRequired' when pod `restartPolicy` is 'Never'";
+            list.invalid_as(errors, restart.text(), message);
         }
     }
 }

@@ -143,7 +143,7 @@ fn default_volume(volume: &mut Value) {
 }
 
 /// Sets the defaults of rarely used, vendor-specific network volume sources.
-fn default_network_volume(volume: &mut Value) {
+pub(crate) fn default_network_volume(volume: &mut Value) {
     with(volume, "iscsi", |iscsi| fill_zero(iscsi, "iscsiInterface", "default"));
     with(volume, "rbd", |rbd| {
         fill_zero(rbd, "pool", "rbd");

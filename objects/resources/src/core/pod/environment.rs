@@ -130,7 +130,18 @@ pub(super) fn validate_env_from(list: &At, errors: &mut FieldErrors) {
                 continue;
             }
             given += 1;
-            checks::required_format(&reference.at("name"), errors, formats::dns_subdomain);
+            let name = reference.at("name");
+            if checks::required(&name, errors) {
+                // Compat: the name is checked as a prefix, so it may end with a dash.
+                let masked = name
+                    .text()
+                    .strip_suffix('-')
+                    .filter(|rest| !rest.is_empty())
+                    .map(|rest| format!("{rest}a"));
+                for fault in formats::dns_subdomain(masked.as_deref().unwrap_or(name.text())) {
+                    name.invalid(errors, fault);
+                }
+            }
         }
         match given {
             0 => list.invalid_as(errors, "", "must specify one of: `configMapRef` or `secretRef`"),
@@ -149,10 +160,14 @@ pub(crate) fn validate_field_ref(at: &At, in_file: bool, errors: &mut FieldError
         return;
     }
     let text = field.text();
+    if version.text() != "v1" {
+        let reason = format!("unsupported pod version: {}", version.text());
+        return field.invalid(errors, format!("error converting fieldPath: {reason}"));
+    }
     if let Some((path, key)) = text.strip_suffix("']").and_then(|text| text.split_once("['")) {
         match path {
             "metadata.annotations" | "metadata.labels" => {
-                let lower = if path.ends_with('s') && path.contains("annotations") {
+                let lower = if path == "metadata.annotations" {
                     key.to_lowercase()
                 } else {
                     key.to_owned()
@@ -171,16 +186,14 @@ pub(crate) fn validate_field_ref(at: &At, in_file: bool, errors: &mut FieldError
         return;
     }
     let known = ENV_FIELD_PATHS.iter().chain(&VOLUME_FIELD_PATHS).chain(&UNEXPOSED_FIELD_PATHS);
-    if version.text() != "v1" || !known.into_iter().any(|name| *name == text) {
-        let reason = if version.text() == "v1" {
-            format!("field label not supported: {text}")
-        } else {
-            format!("unsupported pod version: {}", version.text())
-        };
+    // Compat: `spec.host` is an old name of `spec.nodeName`.
+    let text = if text == "spec.host" { "spec.nodeName" } else { text };
+    if !known.into_iter().any(|name| *name == text) {
+        let reason = format!("field label not supported: {text}");
         return field.invalid(errors, format!("error converting fieldPath: {reason}"));
     }
     let supported: &[&str] = if in_file { &VOLUME_FIELD_PATHS } else { &ENV_FIELD_PATHS };
-    checks::one_of(&field, errors, supported);
+    checks::one_of(&field.with(&text.into()), errors, supported);
 }
 
 /// Validates a `resourceFieldRef`, which exposes a container's resource request or limit in an
@@ -199,27 +212,22 @@ pub(crate) fn validate_resource_field_ref(at: &At, in_file: bool, errors: &mut F
 }
 
 fn validate_divisor(at: &At, errors: &mut FieldErrors) {
-    let divisor = at.at("divisor");
-    let allowed: &[&str] = match at.text_of("resource") {
-        "limits.cpu" | "requests.cpu" => &["1m", "1"],
-        "" => return,
-        _ => &["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"],
+    const BYTES: [&str; 13] =
+        ["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
+    let (divisor, resource) = (at.at("divisor"), at.text_of("resource"));
+    let name = resource.strip_prefix("limits.").or_else(|| resource.strip_prefix("requests."));
+    let (allowed, separator, noun): (&[&str], _, _) = match name {
+        Some("cpu") => (&["1m", "1"], " and ", "cpu"),
+        Some("memory") => (&BYTES, ", ", "memory"),
+        Some("ephemeral-storage") => (&BYTES, ", ", "local ephemeral storage"),
+        Some(name) if name.starts_with("hugepages-") => (&BYTES, ", ", "hugepages"),
+        _ => return,
     };
-    let text = divisor.text();
-    if matches!(text, "" | "0") || allowed.contains(&text) {
-        return;
+    if !matches!(divisor.text(), "" | "0") && !allowed.contains(&divisor.text()) {
+        let values = allowed.join(separator);
+        // Compat: the error reports the resource name as the invalid value, not the divisor.
+        let message =
+            format!("only divisor's values {values} are supported with the {noun} resource");
+        divisor.invalid_as(errors, resource, message);
     }
-    let message = if allowed.len() == 2 {
-        "only divisor's values 1m and 1 are supported with the cpu resource"
-    } else {
-        "only divisor's values 1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei are \
-         supported with the local ephemeral storage resource"
-    };
-    let message = if at.text_of("resource").ends_with("memory") {
-        message.replace("local ephemeral storage", "memory")
-    } else {
-        message.to_owned()
-    };
-    // Compat: the error reports the resource name as the invalid value, not the divisor.
-    divisor.invalid_as(errors, at.text_of("resource"), message);
 }

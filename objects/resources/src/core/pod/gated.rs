@@ -7,8 +7,10 @@
 use api_base::status::FieldErrors;
 use api_base::validation::at::At;
 use api_base::validation::edit;
+use api_base::validation::go_value;
 use schema::Value;
 
+const TERM_TYPE: &str = "core/v1.NodeSelectorTerm";
 const TERMS: &str =
     "affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms";
 
@@ -27,11 +29,12 @@ pub(super) fn validate(spec: &At, old: &At, errors: &mut FieldErrors) {
     let (terms, before) = (spec.at(TERMS), old.at(TERMS));
     if !before.is_empty() && terms.len() != before.len() {
         let message = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
-        return terms.invalid_as(errors, terms.value, message);
+        return terms.invalid_as(errors, go_value::format(terms.value, TERM_TYPE), message);
     }
     for (term, old_entry) in terms.items().zip(before.items()) {
         if !narrows(term.value, old_entry.value) {
-            term.invalid(errors, "only additions are allowed (no mutations or deletions)");
+            let message = "only additions are allowed (no mutations or deletions)";
+            term.invalid_as(errors, go_value::format(term.value, TERM_TYPE), message);
         }
     }
 }

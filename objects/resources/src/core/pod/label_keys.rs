@@ -3,7 +3,7 @@
 //! Schedulers read only the selectors. Clusters use these keys to keep the pods of different
 //! tenants on different nodes.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
 use api_base::validation::edit;
 use schema::Value;
@@ -32,9 +32,13 @@ pub(super) fn merge(pod: &mut Value) {
 fn merge_term(term: &mut Value, labels: &Value) {
     let mut added = Vec::new();
     for (field, operator) in [("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")] {
-        let mut seen = HashSet::new();
+        let mut counts: HashMap<&str, usize> = HashMap::new();
         let keys = term[field].as_array().into_iter().flatten().filter_map(Value::as_str);
-        for key in keys.filter(|key| seen.insert(*key)) {
+        for key in keys {
+            // Validation rejects a key that is merged twice; more copies would only use memory.
+            if *counts.entry(key).and_modify(|count| *count += 1).or_insert(1) > 2 {
+                continue;
+            }
             if let Some(value) = labels[key].as_str().filter(|it| it.len() <= VALUE_BYTES_MAX) {
                 added.push(json!({"key": key, "operator": operator, "values": [value]}));
             }

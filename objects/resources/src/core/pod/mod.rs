@@ -2,12 +2,15 @@
 //!
 //! The pod templates of other kinds share the defaults, warnings and validation in this module.
 
+pub(crate) mod annotations;
 mod apparmor;
 pub(crate) mod binding;
 mod columns;
 mod container;
+mod container_statuses;
 mod defaults;
 pub(crate) mod deprecations;
+mod disabled_fields;
 pub(crate) mod environment;
 mod eviction;
 mod gated;
@@ -15,12 +18,14 @@ mod image_name;
 mod label_keys;
 mod mounts;
 mod overlaps;
+mod pod_resources;
 mod probe;
 mod resize;
 mod resources;
 pub(crate) mod scheduling;
 mod security;
 mod spec;
+mod status;
 mod update;
 mod warnings;
 mod windows;
@@ -29,7 +34,7 @@ use api_base::selector::{FieldLabels, UnknownFieldMessage};
 use api_base::status::{FieldErrors, Status};
 use api_base::validation::at::At;
 use api_base::validation::checks;
-use api_base::validation::edit::{self, ensure_object, set};
+use api_base::validation::edit::{self, set};
 use api_base::validation::metadata::{self, NameRule};
 use async_trait::async_trait;
 use registry::kind::{GENERIC, Hooks, Kind, ObjectPart};
@@ -44,7 +49,12 @@ use values::quantity::Amount;
 
 use self::columns::COLUMNS;
 
-pub(crate) use defaults::template as default_template;
+pub(crate) use defaults::{default_network_volume, template as default_template};
+pub(crate) use disabled_fields::{
+    drop_from_template as drop_disabled_template_fields,
+    drop_from_workload as drop_disabled_workload_fields,
+};
+pub(crate) use resources::validate_overhead;
 pub(crate) use warnings::{
     named_template as named_template_warnings, pod_name as pod_name_warnings,
     template as template_warnings,
@@ -54,6 +64,9 @@ pub(crate) use warnings::{
 /// from a file.
 pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 
+/// The lists of containers in a pod's spec, in the order in which Kubernetes visits them.
+const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+
 /// The definition of the Pod kind.
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
@@ -62,11 +75,13 @@ pub(crate) const KIND: Kind = Kind {
         early_warnings: |pod| apparmor::warnings(&At::root(pod)),
         prepare_create,
         prepare_update,
-        prepare_status,
+        prepare_status: status::prepare,
+        drop_disabled_fields: disabled_fields::drop_from_pod,
         warnings: warnings::pod,
+        status_warnings: status::warnings,
         create: validate_create,
         update: update::validate,
-        status: update::validate_status,
+        status: status::validate,
         ..GENERIC
     },
     rule: ResourceRule {
@@ -127,8 +142,11 @@ impl Behaviour for PodBehaviour {
 /// Validates a complete pod, except for its generic object metadata.
 fn validate_pod(pod: &At, errors: &mut FieldErrors) {
     let spec = pod.at("spec");
-    apparmor::validate_annotations(&pod.at("metadata.annotations"), &spec, errors);
+    annotations::validate(&pod.at("metadata.annotations"), &spec, errors);
     spec::validate(&spec, Some(pod.text_of("metadata.name")), errors);
+    if update::is_static(pod) && !spec.at("resourceClaims").is_empty() {
+        forbid(pod, "static pods do not support resource claims", errors);
+    }
     if spec.text_of("serviceAccountName").is_empty() {
         for volume in spec.at("volumes").items() {
             let projected = volume.at("projected");
@@ -149,6 +167,11 @@ fn validate_pod(pod: &At, errors: &mut FieldErrors) {
     }
 }
 
+/// Rejects a pod as a whole. Compat: the path of the error is `[]`.
+fn forbid(pod: &At, message: &str, errors: &mut FieldErrors) {
+    pod.key("").forbidden(errors, message);
+}
+
 fn validate_create(pod: &At, errors: &mut FieldErrors) {
     validate_pod(pod, errors);
     let spec = pod.at("spec");
@@ -159,12 +182,7 @@ fn validate_create(pod: &At, errors: &mut FieldErrors) {
         let message = "cannot be set until all schedulingGates have been cleared";
         spec.at("nodeName").forbidden(errors, message);
     }
-    let annotations = pod.at("metadata.annotations");
-    let mirror = annotations.key(MIRROR_ANNOTATION);
-    if mirror.is_set() && spec.text_of("nodeName").is_empty() {
-        mirror.invalid(errors, "must set spec.nodeName if mirror pod annotation is set");
-    }
-    apparmor::validate_annotations_match_fields(&annotations, &spec, errors);
+    annotations::validate_match_fields(&pod.at("metadata.annotations"), &spec, errors);
 }
 
 /// Validates a pod template.
@@ -176,9 +194,9 @@ pub(crate) fn validate_template(template: &At, errors: &mut FieldErrors) {
     let reported_path = template.reported_as("annotations");
     let annotations = reported_path.with(annotations);
     metadata::annotations(&annotations, errors);
-    apparmor::validate_annotations(&annotations, &template.at("spec"), errors);
+    annotations::validate(&annotations, &template.at("spec"), errors);
     spec::validate(&template.at("spec"), None, errors);
-    apparmor::validate_annotations_match_fields(&annotations, &template.at("spec"), errors);
+    annotations::validate_match_fields(&annotations, &template.at("spec"), errors);
     let added = template.at("spec").at("ephemeralContainers").len();
     if added > 0 {
         let message = "ephemeral containers not allowed in pod template";
@@ -189,6 +207,7 @@ pub(crate) fn validate_template(template: &At, errors: &mut FieldErrors) {
 fn prepare_create(pod: &mut Value) {
     apparmor::copy_annotations_to_fields(pod);
     label_keys::merge(pod);
+    pod_resources::set_defaults(pod);
     let mut status = json!({ "phase": "Pending", "qosClass": qos_class(pod) });
     let gates = pod.pointer("/spec/schedulingGates");
     if gates.and_then(Value::as_array).is_some_and(|gates| !gates.is_empty()) {
@@ -203,26 +222,9 @@ fn prepare_create(pod: &mut Value) {
 }
 
 fn prepare_update(new: &mut Value, old: &Value) {
-    edit::take_from(new, old, "status");
-}
-
-fn prepare_status(new: &mut Value, old: &Value) {
-    edit::take_from(new, old, "spec");
-    if let (Some(metadata), Some(previous)) = (new.get_mut("metadata"), old.get("metadata")) {
-        edit::take_from(metadata, previous, "ownerReferences");
-    }
-    if let (Some(status), Some(previous)) = (ensure_object(new, "status"), old.get("status"))
-        && edit::is_zero(status.get("qosClass"))
-    {
-        edit::take_from(status, previous, "qosClass");
-    }
-    // Compat: a client that does not know these status fields must not clear them.
-    for field in ["resourceClaimStatuses", "extendedResourceClaimStatus"] {
-        if let (Some(status), Some(previous)) = (ensure_object(new, "status"), old.get("status"))
-            && status[field].is_null()
-        {
-            edit::take_from(status, previous, field);
-        }
+    // Compat: a client that does not know pod-level resources must not clear them.
+    if let Some(spec) = edit::find(new, "spec").filter(|spec| spec["resources"].is_null()) {
+        edit::take_from(spec, &old["spec"], "resources");
     }
 }
 

@@ -29,7 +29,7 @@ fn validate_mounts(container: &At, context: &PodContext, errors: &mut FieldError
             name.required(errors, "");
         }
         if !context.volumes.contains_key(name.text()) {
-            name.not_found(errors);
+            name.not_found_as(errors, name.text(), "");
         }
         if point.is_empty() {
             point.required(errors, "");
@@ -111,7 +111,7 @@ fn validate_devices(container: &At, context: &PodContext, errors: &mut FieldErro
             name.invalid(errors, "must be unique");
         }
         match context.volumes.get(name.text()) {
-            None => name.not_found(errors),
+            None => name.not_found_as(errors, name.text(), ""),
             Some(volume) if !volume.has("persistentVolumeClaim") && !volume.has("ephemeral") => {
                 name.invalid(
                     errors,
@@ -125,7 +125,7 @@ fn validate_devices(container: &At, context: &PodContext, errors: &mut FieldErro
             path.required(errors, "");
         }
         if paths.contains(path.text()) {
-            path.invalid(errors, "must be unique");
+            path.invalid_as(errors, path.text(), "must be unique");
         }
         if path.text().split('/').any(|part| part == "..") {
             path.invalid(errors, "can not contain backsteps ('..')");

@@ -8,6 +8,7 @@ use api_base::validation::checks;
 use values::formats;
 use values::quantity::Amount;
 
+use super::pod_resources;
 use crate::core::amounts;
 
 /// Validates the resources of a container.
@@ -21,7 +22,7 @@ pub(super) fn validate_container_resources(
 }
 
 fn validate_claims(at: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) {
-    let mut seen = HashSet::new();
+    let (mut seen, mut names) = (HashSet::new(), HashSet::new());
     for claim in at.at("claims").items() {
         let name = claim.at("name");
         if name.is_empty() {
@@ -29,10 +30,15 @@ fn validate_claims(at: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) {
             continue;
         }
         let request = claim.at("request");
-        checks::optional_format(&request, errors, formats::dns_label);
-        if !seen.insert((name.text(), request.text())) {
-            let formatted = [name.text(), request.text()].join("/");
-            claim.duplicate_as(errors, formatted.trim_end_matches('/'));
+        // A reference to a whole claim overlaps with every other reference to that claim.
+        let is_named_again = !names.insert(name.text());
+        if seen.contains(&(name.text(), "")) || (request.is_empty() && is_named_again) {
+            claim.duplicate_as(errors, name.text());
+        } else {
+            checks::optional_format(&request, errors, formats::dns_label);
+        }
+        if !seen.insert((name.text(), request.text())) && !request.is_empty() {
+            claim.duplicate_as(errors, format!("{}/{}", name.text(), request.text()));
         }
         if !claims.contains(name.text()) && !errors.is_full() {
             let message = if claims.is_empty() {
@@ -48,26 +54,34 @@ fn validate_claims(at: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) {
 }
 
 /// Validates the pod-level resources.
-pub(super) fn validate_pod_resources(at: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) {
+pub(super) fn validate_pod_resources(spec: &At, claims: &HashSet<&str>, errors: &mut FieldErrors) {
+    let at = &spec.at("resources");
     if !at.is_set() {
         return;
+    }
+    if spec.text_of("os.name") == "windows" {
+        return at.forbidden(errors, "may not be set for a windows pod");
     }
     if !at.at("claims").is_empty() {
         let message = "claims may not be set for Resources at pod-level";
         at.at("claims").forbidden(errors, message);
     }
     validate_requirements(at, validate_pod_resource_name, errors);
-    self::validate_claims(at, claims, errors);
+    validate_claims(at, claims, errors);
+    pod_resources::validate_totals(spec, errors);
 }
 
 /// Validates the pod overhead, which is the resources that a pod uses in addition to its
 /// containers.
-pub(super) fn validate_overhead(at: &At, errors: &mut FieldErrors) {
+pub(crate) fn validate_overhead(at: &At, errors: &mut FieldErrors) {
     // Compat: errors in the overhead are reported under `limits`.
-    let reported_path = at.reported_as("limits");
-    for (name, amount) in reported_path.with(at.value).entries() {
-        amounts::validate_container_resource_name(name, &amount, errors);
-        amounts::validate_resource_quantity(name, &amount, errors);
+    if at.is_set() {
+        let requirements = serde_json::json!({"limits": at.value});
+        validate_requirements(
+            &at.with(&requirements),
+            amounts::validate_container_resource_name,
+            errors,
+        );
     }
 }
 
@@ -88,11 +102,11 @@ fn validate_requirements(
     let (limits, requests) = (at.at("limits"), at.at("requests"));
     for (name, limit) in limits.entries() {
         check_name(name, &limit, errors);
-        amounts::validate_resource_quantity(name, &limit, errors);
+        validate_quantity(name, &limit, errors);
     }
     for (name, request) in requests.entries() {
         check_name(name, &request, errors);
-        amounts::validate_resource_quantity(name, &request, errors);
+        validate_quantity(name, &request, errors);
         let limit = limits.key(name);
         let over = Amount::from_json(request.value) > Amount::from_json(limit.value);
         let equal = Amount::from_json(request.value) == Amount::from_json(limit.value);
@@ -110,6 +124,23 @@ fn validate_requirements(
         requests.invalid_as(errors, amounts::format_quantity(request.value), message);
     }
     validate_huge_pages(at, errors);
+}
+
+/// Validates a request or limit. An amount of huge pages must be a multiple of their size.
+fn validate_quantity(name: &str, at: &At, errors: &mut FieldErrors) {
+    amounts::validate_resource_quantity(name, at, errors);
+    let Some(size) = name.strip_prefix("hugepages-") else { return };
+    let size = Amount::parse(size).ok().filter(|size| size.is_whole() && *size > Amount::ZERO);
+    let bytes = |amount: Amount| amount.thousandths().unsigned_abs().div_ceil(1000);
+    let amount = Amount::from_json(at.value).map_or(0, bytes);
+    if size.is_none_or(|size| !amount.is_multiple_of(bytes(size))) {
+        let text = amounts::format_quantity(at.value);
+        at.invalid_as(
+            errors,
+            text.as_str(),
+            format!("{text} is not positive integer multiple of {name}"),
+        );
+    }
 }
 
 fn validate_huge_pages(at: &At, errors: &mut FieldErrors) {

@@ -1,6 +1,6 @@
 //! Validation of a pod's scheduling constraints: affinity, tolerations and topology spread.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use api_base::status::FieldErrors;
 use api_base::validation::at::At;
@@ -115,16 +115,34 @@ fn validate_pod_term(term: &At, errors: &mut FieldErrors) {
 }
 
 fn validate_match_label_keys(term: &At, errors: &mut FieldErrors) {
-    let selects = term.has("labelSelector");
     let term = term.of_any_type();
-    for name in ["matchLabelKeys", "mismatchLabelKeys"] {
-        let keys = term.at(name);
-        if !keys.is_empty() && !selects {
+    let (matched, mismatched) = (term.at("matchLabelKeys"), term.at("mismatchLabelKeys"));
+    let selector = term.at("labelSelector");
+    for keys in [matched, mismatched].iter().filter(|keys| !keys.is_empty()) {
+        if selector.is_set() {
+            keys.items().for_each(|key| checks::format(&key, errors, formats::qualified_name));
+        } else {
             keys.forbidden(errors, "must not be specified when labelSelector is not set");
         }
-        for key in keys.items() {
-            checks::format(&key, errors, formats::qualified_name);
+    }
+    if matched.is_empty() {
+        return;
+    }
+    // A new pod's selector has one requirement for each of its keys, so only a second one counts.
+    let indexes: HashMap<&str, usize> = matched.items().map(|key| key.text()).zip(0..).collect();
+    let mut selected: HashSet<&str> = selector.at("matchLabels").entries().map(|it| it.0).collect();
+    for key in selector.at("matchExpressions").items().map(|it| it.text_of("key")) {
+        if let (false, Some(index)) = (selected.insert(key), indexes.get(key)) {
+            term.index(*index).invalid_as(
+                errors,
+                key,
+                "exists in both matchLabelKeys and labelSelector",
+            );
         }
+    }
+    let excluded: HashSet<&str> = mismatched.items().map(|key| key.text()).collect();
+    for key in matched.items().filter(|key| excluded.contains(key.text())) {
+        key.invalid(errors, "exists in both matchLabelKeys and mismatchLabelKeys");
     }
 }
 
@@ -194,7 +212,7 @@ pub(super) fn validate_topology_spread(list: &At, errors: &mut FieldErrors) {
             }
         }
         for policy in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
-            checks::optional_one_of(&constraint.at(policy), errors, &["Honor", "Ignore"]);
+            checks::one_of_if_set(&constraint.at(policy), errors, &["Honor", "Ignore"]);
         }
         validate_match_label_keys(&constraint, errors);
         checks::label_selector(&constraint.at("labelSelector"), errors);

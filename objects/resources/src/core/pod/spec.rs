@@ -4,8 +4,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use api_base::status::{BadValue, FieldErrors};
+use api_base::status::FieldErrors;
 use api_base::validation::at::At;
+use api_base::validation::go_value;
 use api_base::validation::{checks, ip};
 use values::formats;
 
@@ -35,20 +36,28 @@ pub(super) fn validate(spec: &At, pod_name: Option<&str>, errors: &mut FieldErro
         volumes: volumes::validate_all(&volume_list, pod_name, errors),
         grace_seconds: grace.value.as_i64(),
         host_users: spec.at("hostUsers").value.as_bool().unwrap_or(true),
-        claims: claim_list.items().map(|claim| claim.text_of("name")).collect(),
+        claims: claim_list
+            .items()
+            .map(|it| it.text_of("name"))
+            .filter(|it| !it.is_empty())
+            .collect(),
         restart_policy: spec.text_of("restartPolicy"),
     };
     validate_resource_claims(&claim_list, errors);
     container::validate_regular(&spec.at("containers"), &context, errors);
     container::validate_init(&spec.at("initContainers"), &spec.at("containers"), &context, errors);
     container::validate_ephemeral(spec, &context, errors);
-    resources::validate_pod_resources(&spec.at("resources"), &context.claims, errors);
+    resources::validate_pod_resources(spec, &context.claims, errors);
     validate_host_network_ports(spec, pod_name.is_some(), errors);
-    require_one_of(&spec.at("restartPolicy"), errors, &["Always", "OnFailure", "Never"]);
+    checks::required_one_of(&spec.at("restartPolicy"), errors, &["Always", "OnFailure", "Never"]);
     let dns = spec.at("dnsPolicy");
-    require_one_of(&dns, errors, &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"]);
+    checks::required_one_of(
+        &dns,
+        errors,
+        &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"],
+    );
     checks::labels(&spec.at("nodeSelector"), errors);
-    security::validate_pod_context(&spec.at("securityContext"), errors);
+    security::validate_pod_context(spec, errors);
     if spec.at("hostPID").flag() && spec.at("shareProcessNamespace").flag() {
         let message = "ShareProcessNamespace and HostPID cannot both be enabled";
         spec.at("shareProcessNamespace").invalid(errors, message);
@@ -71,54 +80,43 @@ pub(super) fn validate(spec: &At, pod_name: Option<&str>, errors: &mut FieldErro
         checks::format(&spec.at("runtimeClassName"), errors, formats::dns_subdomain);
     }
     let preemption = spec.at("preemptionPolicy");
-    checks::optional_one_of(&preemption, errors, &["PreemptLowerPriority", "Never"]);
+    if preemption.is_set() {
+        checks::required_one_of(&preemption, errors, &["PreemptLowerPriority", "Never"]);
+    }
     resources::validate_overhead(&spec.at("overhead"), errors);
     validate_os(&spec.at("os"), errors);
+    windows::validate_fields_of_os(spec, errors);
     environment::validate_file_key_volumes(spec, errors);
-}
-
-fn require_one_of(at: &At, errors: &mut FieldErrors, allowed: &[&str]) {
-    checks::required_one_of(at, errors, allowed);
 }
 
 fn validate_resource_claims(list: &At, errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
     for claim in list.items() {
         let name = claim.at("name");
-        checks::required_format(&name, errors, formats::dns_label);
         if !name.is_empty() && !seen.insert(name.text()) {
             name.duplicate(errors);
+        } else {
+            checks::required_format(&name, errors, formats::dns_label);
         }
         let sources = ["resourceClaimName", "resourceClaimTemplateName"];
         match sources.iter().filter(|source| claim.has(source)).count() {
             0 => claim.invalid_as(
                 errors,
-                format_claim(&claim),
+                go_value::format(claim.value, "core/v1.PodResourceClaim"),
                 "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`",
             ),
             1 => {}
             _ => claim.invalid_as(
                 errors,
-                format_claim(&claim),
+                go_value::format(claim.value, "core/v1.PodResourceClaim"),
                 "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be \
                  specified",
             ),
         }
-        for source in sources {
-            checks::optional_format(&claim.at(source), errors, formats::dns_subdomain);
+        for source in sources.into_iter().filter(|source| claim.has(source)) {
+            checks::format(&claim.at(source), errors, formats::dns_subdomain);
         }
     }
-}
-
-/// Formats a resource claim for an error message. Compat: the output uses Go's field names.
-fn format_claim(claim: &At) -> BadValue {
-    let value_of = |field| claim.at(field).value;
-    BadValue::Raw(format!(
-        "{{\"Name\":{},\"ResourceClaimName\":{},\"ResourceClaimTemplateName\":{}}}",
-        value_of("name"),
-        value_of("resourceClaimName"),
-        value_of("resourceClaimTemplateName"),
-    ))
 }
 
 fn validate_host_network_ports(spec: &At, is_pod: bool, errors: &mut FieldErrors) {
@@ -152,7 +150,7 @@ fn validate_dns_config(spec: &At, errors: &mut FieldErrors) {
         servers.invalid(errors, "must not have more than 3 nameservers");
     }
     for server in servers.items() {
-        ip::legacy(&server, errors);
+        ip::unambiguous(&server, errors);
     }
     let searches = config.at("searches");
     if searches.len() > 32 {
@@ -201,6 +199,11 @@ fn validate_host_users(spec: &At, errors: &mut FieldErrors) {
             spec.reported_as(reported_field).forbidden(errors, "when `hostUsers` is false");
         }
     }
+    for list in super::CONTAINER_LISTS {
+        for container in spec.at(list).items().filter(|it| !it.at("volumeDevices").is_empty()) {
+            container.at("volumeDevices").forbidden(errors, "when `hostUsers` is false");
+        }
+    }
 }
 
 /// Validates `hostnameOverride`, which sets the hostname that the pod sees regardless of its name
@@ -235,7 +238,7 @@ fn validate_names_and_deadline(spec: &At, errors: &mut FieldErrors) {
 
 fn validate_host_aliases(list: &At, errors: &mut FieldErrors) {
     for alias in list.items() {
-        ip::legacy(&alias.at("ip"), errors);
+        ip::unambiguous(&alias.at("ip"), errors);
         for name in alias.at("hostnames").items() {
             checks::format(&name, errors, formats::dns_subdomain);
         }

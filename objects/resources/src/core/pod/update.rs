@@ -3,13 +3,11 @@
 
 use std::collections::HashSet;
 
-use api_base::status::{BadValue, FieldErrors};
+use api_base::status::FieldErrors;
 use api_base::validation::at::At;
-use api_base::validation::checks::{self, IMMUTABLE};
-use api_base::validation::{edit, ip};
+use api_base::validation::{checks, edit};
 use registry::object;
 use schema::Value;
-use values::formats;
 
 use super::{apparmor, gated};
 
@@ -152,84 +150,6 @@ fn collect_diff(old: &Value, new: &Value, path: &str, lines: &mut Vec<String>) {
     }
 }
 
-/// Validates an update of a pod's status.
-pub(super) fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {
-    apparmor::validate_immutable_annotations(
-        &new.at("metadata.annotations"),
-        &old.at("metadata.annotations"),
-        errors,
-    );
-    let (status, previous) = (new.at("status"), old.at("status"));
-    for condition in status.at("conditions").items() {
-        let kind = condition.at("type");
-        // Compat: the error's field path uses the Go field name `Type`.
-        checks::format(
-            &condition.reported_as("Type").with(kind.value),
-            errors,
-            formats::qualified_name,
-        );
-    }
-    let nominated = status.at("nominatedNodeName");
-    if nominated.text() != previous.text_of("nominatedNodeName") {
-        checks::optional_format(&nominated, errors, formats::dns_subdomain);
-    }
-    if status.at("observedGeneration").int() < 0 {
-        status.at("observedGeneration").invalid(errors, "must be a non-negative integer");
-    }
-    let class = status.at("qosClass");
-    if class.text() != previous.text_of("qosClass") {
-        class.invalid_as(errors, class.text(), IMMUTABLE);
-    }
-    validate_claim_statuses(
-        &status.at("resourceClaimStatuses"),
-        &new.at("spec.resourceClaims"),
-        errors,
-    );
-    validate_pod_ips(&status, errors);
-}
-
-/// Validates `resourceClaimStatuses`. The pod's node is authorized to read the claims that this
-/// list names.
-fn validate_claim_statuses(statuses: &At, claims: &At, errors: &mut FieldErrors) {
-    let known: HashSet<&str> = claims.items().map(|claim| claim.text_of("name")).collect();
-    let mut seen = HashSet::new();
-    for status in statuses.items() {
-        let name = status.at("name");
-        if !known.contains(name.text()) {
-            name.invalid(errors, "must match the name of an entry in `spec.resourceClaims`");
-        }
-        if !seen.insert(name.text()) {
-            name.duplicate(errors);
-        }
-        checks::optional_format(&status.at("resourceClaimName"), errors, formats::dns_subdomain);
-    }
-}
-
-fn validate_pod_ips(status: &At, errors: &mut FieldErrors) {
-    let list = status.at("podIPs");
-    for entry in list.items() {
-        let address = entry.text_of("ip");
-        if ip::parse(address).is_none() {
-            ip::legacy(&entry.with(entry.at("ip").value), errors);
-        }
-    }
-    let (single, first) = (status.text_of("podIP"), list.index(0));
-    let first = first.at("ip");
-    if single.is_empty() != (list.is_empty()) {
-        list.invalid(errors, "podIP and podIPs must either both be set or both be unset");
-    } else if !list.is_empty() && first.text() != single {
-        first.invalid(errors, "must be equal to `podIP`");
-    }
-    let families: Vec<bool> =
-        list.items().filter_map(|it| ip::parse(it.text_of("ip"))).map(|ip| ip.is_ipv4()).collect();
-    if families.len() > 2 || (families.len() == 2 && families[0] == families[1]) {
-        let formatted: Vec<String> =
-            list.items().map(|it| format!("{{\"IP\":{}}}", it.at("ip").value)).collect();
-        let formatted = BadValue::Raw(format!("[{}]", formatted.join(",")));
-        list.invalid_as(errors, formatted, "may specify no more than one IP for each IP family");
-    }
-}
-
 /// Restores everything from the old pod except its ephemeral containers.
 pub(super) fn keep_all_but_ephemeral(new: &mut Value, old: &Value) {
     let mut updated = old.clone();
@@ -250,7 +170,7 @@ pub(super) fn is_static(pod: &At) -> bool {
 /// changed or removed.
 pub(super) fn validate_ephemeral(new: &At, old: &At, errors: &mut FieldErrors) {
     if is_static(old) {
-        return new.forbidden(errors, "static pods do not support ephemeral containers");
+        return super::forbid(new, "static pods do not support ephemeral containers", errors);
     }
     super::validate_pod(new, errors);
     apparmor::validate_immutable_annotations(

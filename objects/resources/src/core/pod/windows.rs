@@ -115,6 +115,60 @@ pub(super) fn validate_host_process(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
+/// The fields of a pod's spec that only Linux has.
+const LINUX_POD_FIELDS: [&str; 15] = [
+    "securityContext.appArmorProfile",
+    "securityContext.seLinuxOptions",
+    "securityContext.seccompProfile",
+    "securityContext.fsGroup",
+    "securityContext.fsGroupChangePolicy",
+    "securityContext.sysctls",
+    "securityContext.runAsUser",
+    "securityContext.runAsGroup",
+    "securityContext.supplementalGroups",
+    "securityContext.supplementalGroupsPolicy",
+    "securityContext.seLinuxChangePolicy",
+    "hostUsers",
+    "hostPID",
+    "hostIPC",
+    "shareProcessNamespace",
+];
+
+/// The fields of a container that only Linux has.
+const LINUX_CONTAINER_FIELDS: [&str; 10] = [
+    "securityContext.appArmorProfile",
+    "securityContext.seLinuxOptions",
+    "securityContext.seccompProfile",
+    "securityContext.capabilities",
+    "securityContext.readOnlyRootFilesystem",
+    "securityContext.privileged",
+    "securityContext.allowPrivilegeEscalation",
+    "securityContext.procMount",
+    "securityContext.runAsUser",
+    "securityContext.runAsGroup",
+];
+
+/// Rejects the fields that do not exist on the operating system that a pod names.
+pub(super) fn validate_fields_of_os(spec: &At, errors: &mut FieldErrors) {
+    const OPTIONS: &[&str] = &["securityContext.windowsOptions"];
+    let (of_pod, of_container, message) = match spec.text_of("os.name") {
+        "linux" => (OPTIONS, OPTIONS, "windows options cannot be set for a linux pod"),
+        "windows" => {
+            (&LINUX_POD_FIELDS[..], &LINUX_CONTAINER_FIELDS[..], "cannot be set for a windows pod")
+        }
+        _ => return,
+    };
+    let mut reject = |owner: &At, fields: &[&'static str]| {
+        for field in fields.iter().filter(|field| owner.has(field)) {
+            owner.at(field).forbidden(errors, message);
+        }
+    };
+    reject(spec, of_pod);
+    for list in super::CONTAINER_LISTS {
+        spec.at(list).items().for_each(|container| reject(&container, of_container));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

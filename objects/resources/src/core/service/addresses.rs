@@ -42,7 +42,7 @@ impl ServiceAddresses {
         }
         addresses.retain(|address| !address.is_empty() && address != "None");
         let list = spec["ports"].as_array().into_iter().flatten();
-        let health = spec["healthCheckNodePort"].as_u64();
+        let health = spec["healthCheckNodePort"].as_u64().filter(|_| wants_health_port(service));
         let ports = list.filter_map(|port| port["nodePort"].as_u64()).chain(health);
         let mut ports: Vec<u16> =
             ports.filter_map(|port| u16::try_from(port).ok()).filter(|port| *port != 0).collect();
@@ -225,7 +225,7 @@ impl Allocator<'_> {
             service["spec"]["ports"][at]["nodePort"] = Value::from(port);
             taken.ports.push(port);
         }
-        let health = service["spec"]["healthCheckNodePort"].as_u64().unwrap_or(0);
+        let health = service["spec"]["healthCheckNodePort"].as_i64().unwrap_or(0);
         if wants_health_port(service) && health == 0 {
             let port = self.take_any_port().await?;
             service["spec"]["healthCheckNodePort"] = Value::from(port);

@@ -11,7 +11,9 @@ mod validation;
 
 use api_base::selector::FieldLabels;
 use api_base::status::Status;
+use api_base::validation::at::At;
 use api_base::validation::edit::{self, each, ensure_object, fill, fill_zero, is_zero, set};
+use api_base::validation::ip;
 use api_base::validation::metadata::NameRule;
 use async_trait::async_trait;
 use registry::kind::{GENERIC, Hooks, Kind};
@@ -32,11 +34,15 @@ pub(crate) const KIND: Kind = Kind {
         default_stored: |service| edit::with(service, "spec", default_stored),
         prepare_create: |service| edit::with(service, "spec", sync_cluster_ips),
         prepare_update,
-        prepare_status: |new, old| edit::take_from(new, old, "spec"),
         warnings,
+        status_warnings: |service| {
+            let ingress = service.at("status.loadBalancer.ingress");
+            ingress.items().filter_map(|it| ip::warning(&it.with(it.at("ip").value))).collect()
+        },
         create: validation::validate,
         update: |new, old, errors| {
             validation::validate_cluster_ips_update(&new.at("spec"), &old.at("spec"), errors);
+            validation::validate_load_balancer_update(&new.at("spec"), &old.at("spec"), errors);
             validation::validate(new, errors);
         },
         status: |new, _, errors| {
@@ -115,6 +121,11 @@ fn default(service: &mut Value) {
     }
     if kind == "LoadBalancer" {
         fill(spec, "allocateLoadBalancerNodePorts", true);
+        each(service, "status.loadBalancer.ingress", |ingress| {
+            if !is_zero(ingress.get("ip")) {
+                fill(ingress, "ipMode", "VIP");
+            }
+        });
     }
 }
 
@@ -200,6 +211,11 @@ fn warnings(new: &Value, _: Option<&Value>) -> Vec<String> {
     let sticky = edit::text(spec, "sessionAffinity") != "None";
     let candidates = [
         (
+            !new["metadata"]["annotations"][validation::TOPOLOGY_HINTS].is_null(),
+            "annotation service.kubernetes.io/topology-aware-hints is deprecated, please use \
+             service.kubernetes.io/topology-mode instead",
+        ),
+        (
             headless && !edit::text(spec, "loadBalancerIP").is_empty(),
             "spec.loadBalancerIP is ignored for headless services",
         ),
@@ -216,7 +232,16 @@ fn warnings(new: &Value, _: Option<&Value>) -> Vec<String> {
         ),
         (close, "spec.trafficDistribution: \"PreferClose\" is deprecated; use \"PreferSameZone\""),
     ];
-    candidates.iter().filter(|(is, _)| *is).map(|(_, message)| (*message).to_owned()).collect()
+    let messages =
+        candidates.iter().filter(|(is, _)| *is).map(|(_, message)| (*message).to_owned());
+    let service = At::root(new);
+    let (external, balancer) = (service.at("spec.externalIPs"), service.at("spec.loadBalancerIP"));
+    let ranges = service.at("spec.loadBalancerSourceRanges");
+    let of_addresses = external.items().chain([balancer]).filter_map(|it| ip::warning(&it));
+    messages
+        .chain(of_addresses)
+        .chain(ranges.items().flat_map(|it| ip::network_warnings(&it)))
+        .collect()
 }
 
 const FIELDS: FieldLabels =

@@ -51,7 +51,8 @@ pub(crate) fn wants_health_port(service: &Value) -> bool {
 
 fn is_external(service: &Value) -> bool {
     may_have_ports(service)
-        || spec(service, "externalIPs").as_array().is_some_and(|list| !list.is_empty())
+        || (kind_of(service) == "ClusterIP"
+            && spec(service, "externalIPs").as_array().is_some_and(|list| !list.is_empty()))
 }
 
 fn has_class(service: &Value) -> bool {
@@ -187,7 +188,7 @@ fn is_empty(value: &Value) -> bool {
 }
 
 fn is_zero(value: &Value) -> bool {
-    value.as_u64().unwrap_or(0) == 0
+    value.as_i64().unwrap_or(0) == 0
 }
 
 fn set(service: &mut Value, field: &str, value: Value) {

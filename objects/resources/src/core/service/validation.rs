@@ -11,6 +11,9 @@ use values::formats;
 /// The maximum timeout of `ClientIP` session affinity. *Units*: seconds.
 const AFFINITY_MAX: i64 = 86_400;
 
+/// The deprecated name of the annotation that turns on topology-aware routing.
+pub(super) const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
+
 fn is_headless(spec: &At) -> bool {
     spec.at("clusterIPs").index(0).text() == "None"
 }
@@ -19,6 +22,15 @@ fn is_headless(spec: &At) -> bool {
 pub(crate) fn validate(service: &At, errors: &mut FieldErrors) {
     let spec = service.at("spec");
     let kind = spec.text_of("type");
+    let annotations = service.at("metadata.annotations");
+    let (mode, hints) =
+        (annotations.key("service.kubernetes.io/topology-mode"), annotations.key(TOPOLOGY_HINTS));
+    if mode.is_set() && hints.is_set() && mode.value != hints.value {
+        mode.invalid(
+            errors,
+            format!("must match annotations[{TOPOLOGY_HINTS}] when both are specified"),
+        );
+    }
     let ports = spec.at("ports");
     if ports.is_empty() && !is_headless(&spec) && kind != "ExternalName" {
         ports.required(errors, "");
@@ -32,15 +44,14 @@ pub(crate) fn validate(service: &At, errors: &mut FieldErrors) {
     validate_affinity(&spec, errors);
     validate_cluster_ips(&spec, errors);
     for address in spec.at("externalIPs").items() {
-        match ip::parse(address.text()) {
-            None => ip::legacy(&address, errors),
-            Some(_) => ip::usable(&address, errors),
+        if ip::unambiguous(&address, errors) {
+            ip::usable(&address, errors);
         }
     }
     let types = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
     checks::required_one_of(&spec.at("type"), errors, &types);
     validate_port_numbers(&ports, kind, errors);
-    validate_load_balancer(&spec, kind, errors);
+    validate_load_balancer(&spec, &annotations, kind, errors);
     validate_traffic_policies(&spec, kind, errors);
 }
 
@@ -150,7 +161,7 @@ fn validate_cluster_ips(spec: &At, errors: &mut FieldErrors) {
                 list.invalid(errors, "'None' must be the first and only value");
             }
         } else {
-            ip::legacy(&address, errors);
+            ip::unambiguous(&address, errors);
         }
     }
     let all_good = errors.len() == before;
@@ -215,7 +226,7 @@ fn validate_port_numbers(ports: &At, kind: &str, errors: &mut FieldErrors) {
     }
 }
 
-fn validate_load_balancer(spec: &At, kind: &str, errors: &mut FieldErrors) {
+fn validate_load_balancer(spec: &At, annotations: &At, kind: &str, errors: &mut FieldErrors) {
     const ONLY: &str = "may only be used when `type` is 'LoadBalancer'";
     let (ranges, reported) =
         (spec.at("loadBalancerSourceRanges"), spec.reported_as("LoadBalancerSourceRanges"));
@@ -224,9 +235,15 @@ fn validate_load_balancer(spec: &At, kind: &str, errors: &mut FieldErrors) {
         reported.forbidden(errors, ONLY);
     }
     for range in reported.items() {
-        let text = range.text().trim();
-        if ip::parse_network(text).is_none() {
-            ip::network(&range.with(&Value::from(text)), errors);
+        ip::unambiguous_network(&range.with(&Value::from(range.text().trim())), errors);
+    }
+    let annotation = annotations.key("service.beta.kubernetes.io/load-balancer-source-ranges");
+    if ranges.is_empty() && annotation.is_set() {
+        if kind != "LoadBalancer" {
+            annotation.forbidden(errors, ONLY);
+        }
+        for range in annotation.text().split(',').filter(|_| !annotation.text().trim().is_empty()) {
+            ip::unambiguous_network(&annotation.with(&Value::from(range.trim())), errors);
         }
     }
     if kind != "LoadBalancer" {
@@ -237,7 +254,7 @@ fn validate_load_balancer(spec: &At, kind: &str, errors: &mut FieldErrors) {
         }
     }
     let class = spec.at("loadBalancerClass");
-    if class.is_set() {
+    if class.is_set() && kind == "LoadBalancer" {
         checks::format(&class, errors, formats::qualified_name);
     }
 }
@@ -283,6 +300,10 @@ pub(crate) fn validate_cluster_ips_update(new: &At, old: &At, errors: &mut Field
         return;
     }
     let (now, was) = (new.at("clusterIPs"), old.at("clusterIPs"));
+    // A malformed address is reported only as such.
+    if now.items().any(|it| it.text() != "None" && ip::parse(it.text()).is_none()) {
+        return;
+    }
     if was.len() > now.len() && now.is_empty() {
         let place = now.index(0);
         place.with(now.value).invalid(errors, "primary clusterIP can not be unset");
@@ -295,12 +316,35 @@ pub(crate) fn validate_cluster_ips_update(new: &At, old: &At, errors: &mut Field
     }
 }
 
+/// Rejects an update that changes the class or the health check port of a load balancer.
+pub(crate) fn validate_load_balancer_update(new: &At, old: &At, errors: &mut FieldErrors) {
+    let both_have = |field, value| new.text_of(field) == value && old.text_of(field) == value;
+    if !both_have("type", "LoadBalancer") {
+        return;
+    }
+    let (class, port) = (new.at("loadBalancerClass"), new.at("healthCheckNodePort"));
+    if class.value != old.at("loadBalancerClass").value {
+        class.invalid(errors, "may not change once set");
+    }
+    if both_have("externalTrafficPolicy", "Local")
+        && port.int() != old.at("healthCheckNodePort").int()
+    {
+        port.forbidden(errors, checks::IMMUTABLE);
+    }
+}
+
 /// Validates the load balancer status.
 pub(crate) fn validate_load_balancer_status(status: &At, errors: &mut FieldErrors) {
     for ingress in status.at("ingress").items() {
         let (address, name) = (ingress.at("ip"), ingress.at("hostname"));
         if !address.is_empty() {
-            ip::legacy(&address, errors);
+            ip::unambiguous(&address, errors);
+        }
+        let mode = ingress.at("ipMode");
+        if mode.is_set() && address.is_empty() {
+            mode.forbidden(errors, "may not be specified when `ip` is not set");
+        } else {
+            checks::one_of_if_set(&mode, errors, &["Proxy", "VIP"]);
         }
         if !name.is_empty() {
             checks::format(&name, errors, formats::dns_subdomain);

@@ -18,6 +18,7 @@ use schema::Value;
 pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
+        warnings,
         prepare_create: strip_secret_references,
         prepare_update: |new, _| strip_secret_references(new),
         ..GENERIC
@@ -27,6 +28,17 @@ pub(crate) const KIND: Kind = Kind {
     behaviour: &Accounts,
     ..Kind::of("", "ServiceAccount")
 };
+
+/// Returns a warning if the request adds the deprecated annotation that limits mountable Secrets.
+fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
+    const KEY: &str = "kubernetes.io/enforce-mountable-secrets";
+    const ADVICE: &str = "prefer separate namespaces to isolate access to mounted secrets";
+    let has_key = |account: &Value| !account["metadata"]["annotations"][KEY].is_null();
+    let is_added = has_key(new) && !old.is_some_and(has_key);
+    Vec::from_iter(
+        is_added.then(|| format!("metadata.annotations[{KEY}]: deprecated in v1.32+; {ADVICE}")),
+    )
+}
 
 struct Accounts;
 
