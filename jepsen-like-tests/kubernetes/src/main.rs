@@ -2,11 +2,11 @@
 //!
 //! Must not know: how a suite works; this file only parses, runs and prints.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use engram_kubernetes_harness::controllers::{self, ScenarioFlags, bench::BenchSizes};
 use engram_kubernetes_harness::diff::accepted::Occurrence;
@@ -14,6 +14,7 @@ use engram_kubernetes_harness::diff::conversation::Conversation;
 use engram_kubernetes_harness::diff::steps::Scenario;
 use engram_kubernetes_harness::diff::{self, bad_input, report::DiffReport};
 use engram_kubernetes_harness::process::{self, Programs};
+use engram_kubernetes_harness::record::RecordingMode::{Check, Record, Replay};
 use engram_kubernetes_harness::sides::{Api, Side, Store, WITH_WEBHOOKS};
 use engram_kubernetes_harness::{
     bench, control_plane, cost, ecosystem, encrypted, extremes, front_end, job_handover, kubectl,
@@ -142,14 +143,20 @@ enum Suite {
         #[arg(long, default_value_t = 100)]
         large_percent: usize,
     },
-    /// Record kube-apiserver's responses to the golden test cases of each kind.
+    /// Record kube-apiserver's responses to the cases of each kind.
     Record {
-        /// The folder of the recordings.
-        #[arg(default_value = "objects/apiserver/src/tests/golden")]
-        folder: PathBuf,
+        /// The files of cases, or their folders.
+        #[arg(default_values = record::FOLDERS)]
+        paths: Vec<PathBuf>,
         /// Write nothing, and fail if a response differs from the recording.
         #[arg(long)]
         check: bool,
+    },
+    /// Compare Engram's responses with the recorded responses of kube-apiserver.
+    Replay {
+        /// The files of cases, or their folders.
+        #[arg(default_values = record::FOLDERS)]
+        paths: Vec<PathBuf>,
     },
     /// Send the extreme values of every field to `engram dev`.
     Extremes(extremes::ExtremesFlags),
@@ -264,7 +271,7 @@ fn main() -> ExitCode {
 async fn run(suite: Suite) -> Result<()> {
     let programs = match suite {
         Suite::Page { comparisons } => return print_page(comparisons),
-        Suite::Extremes(_) => Programs::with_peers(&[])?,
+        Suite::Extremes(_) | Suite::Replay { .. } => Programs::with_peers(&[])?,
         _ => process::find()?,
     };
     match suite {
@@ -303,9 +310,8 @@ async fn run(suite: Suite) -> Result<()> {
         Suite::TakeOver { against } => take_over::run(&programs, against.api()).await,
         Suite::Walk { against, store } => walk_through(&programs, against, store).await,
         Suite::ControlPlane { maps, replicas, flag } => {
-            let folder = tempfile::tempdir()?;
             let plan = control_plane::ControlPlanePlan { maps, replicas, flags: flag };
-            let walked = control_plane::run(&programs, folder.path(), &plan).await?;
+            let walked = control_plane::run(&programs, tempfile::tempdir()?.path(), &plan).await?;
             report_checks("control plane", &walked, "engram-kubernetes control-plane")
         }
         Suite::Bench { rounds, created, clients, listed, watchers, replicas, large_percent } => {
@@ -318,11 +324,12 @@ async fn run(suite: Suite) -> Result<()> {
                 replicas,
                 large_percent,
             };
-            let folder = tempfile::tempdir()?;
-            let rows = bench::run(&programs, folder.path(), plan).await?;
+            let rows = bench::run(&programs, tempfile::tempdir()?.path(), plan).await?;
             finish("Kubernetes bench", rows as u64, 0, "engram-kubernetes bench")
         }
-        Suite::Record { folder, check } => record_responses(&programs, &folder, check).await,
+        Suite::Record { paths, check: true } => record::run(&programs, &paths, Check).await,
+        Suite::Record { paths, .. } => record::run(&programs, &paths, Record).await,
+        Suite::Replay { paths } => record::run(&programs, &paths, Replay).await,
         Suite::Webhooks { seed, random, only, against } => {
             run_webhooks(&programs, seed, random, only.as_deref(), &against).await
         }
@@ -403,38 +410,6 @@ async fn run_bad_input(programs: &Programs, only: Option<&str>, against: &Agains
     show(&held.report, against)?;
     failed += count_unused(&held.report.unused(Occurrence::InBadInput), only.is_none(), against);
     finish("Kubernetes bad input", passed, failed, "engram-kubernetes bad-input")
-}
-
-async fn record_responses(programs: &Programs, golden: &Path, check: bool) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let side =
-        Side::start(programs, folder.path(), "upstream", Api::Upstream, Store::Etcd, &[]).await?;
-    let mut files: Vec<PathBuf> = std::fs::read_dir(golden)
-        .with_context(|| golden.display().to_string())?
-        .map(|entry| Ok(entry?.path()))
-        .collect::<Result<_>>()?;
-    files.retain(|file| file.extension().is_some_and(|extension| extension == "txt"));
-    files.sort();
-    let (mut cases, mut changed) = (0, 0);
-    for file in files {
-        let text = std::fs::read_to_string(&file)?;
-        let recorded = record::record(&side.client, &text)
-            .await
-            .with_context(|| format!("{}\n{}", file.display(), side.logs()))?;
-        for line in &recorded.changed {
-            println!("{}: {line}", file.display());
-        }
-        if !check {
-            std::fs::write(&file, &recorded.text)?;
-        }
-        cases += recorded.cases;
-        changed += recorded.changed.len() as u64;
-    }
-    if check {
-        return finish("recorded responses", cases - changed, changed, "engram-kubernetes record");
-    }
-    println!("{cases} responses recorded, {changed} of them changed");
-    Ok(())
 }
 
 async fn transcribe(

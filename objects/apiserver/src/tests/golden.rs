@@ -1,15 +1,9 @@
 //! Compares defaulting and validation of the built-in kinds with recorded responses of
 //! kube-apiserver 1.37.0. `engram-kubernetes record` records them again.
 //!
-//! Format of `golden/*.txt`: a line `base <version> <kind> <scope>` and an object, followed by
-//! cases that modify the object. `create` and `show` post the modified object, `update` replaces
-//! the base object with it, and `status` does so through the status subresource. `given` modifies
-//! the old object that is replaced. Changes are `path=json` or `path-` (remove), joined by ` ; `;
-//! `repeat("x",n)` produces a long string.
-//!
-//! The expected result is listed below each case: the first line of each error cause, or `ok` and
-//! the warnings, or for `show` the object. `# differs:` before a case skips it and gives the
-//! reason.
+//! `jepsen-like-tests/kubernetes/cases/README.md` describes the format of `golden/*.txt`. These
+//! tests call a kind's hooks without a server, so they know only the verbs `create`, `show`,
+//! `update`, `status` and `given`.
 
 use admission::{
     default_toleration_seconds, storage_object_in_use_protection, taint_nodes_by_condition,

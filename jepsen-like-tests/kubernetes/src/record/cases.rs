@@ -1,24 +1,24 @@
-//! Records kube-apiserver's responses to the golden test cases of each kind. The requests in
-//! `objects/apiserver/src/tests/golden/*.txt` are kept, and the responses below them are
-//! rewritten.
-//!
-//! `golden.rs` beside those files describes their format.
+//! Sends the cases of one file to an API server, and compares its responses with the recorded ones.
+//! `cases/README.md` describes the format.
 //!
 //! Invariants: a case is sent with `dryRun=All` and changes nothing; values that differ between
 //! runs (UIDs, times, long texts) are normalized; messages about a whole version, rather than an
 //! object, are omitted.
 //!
-//! Must not know: Engram's responses.
+//! Must not know: which server it talks to.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use http::HeaderMap;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use super::changes::changed;
 use crate::client::{ApiHttpResponse, Client};
+use crate::pause;
 
 /// The placeholder that replaces every UID.
 const UID: &str = "uid-0";
@@ -32,22 +32,35 @@ const CUT_BYTES: usize = 19;
 const GIVEN: [&str; 5] =
     ["uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"];
 
-/// The result of re-recording a golden file.
+/// How long a kind may take to appear in discovery after its definition was created.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often an update is repeated because a controller of the server changed the object.
+const CONFLICTS_MAX: usize = 5;
+
+/// The result of sending the cases of a file.
+#[derive(Debug, Default)]
+pub(super) struct RecordedFile {
+    /// The file's text, with the server's responses.
+    pub(super) text: String,
+    pub(super) cases: Vec<SentCase>,
+}
+
+/// One case, and how the server's response compares with the recorded one.
 #[derive(Debug)]
-pub struct RecordedFile {
-    /// The file's text.
-    pub text: String,
-    /// The number of cases in the file.
-    pub cases: u64,
-    /// One line for each case whose response differs from the previous recording.
-    pub changed: Vec<String>,
+pub(super) struct SentCase {
+    pub(super) name: String,
+    /// Whether a `# differs:` comment precedes the case.
+    pub(super) is_known_difference: bool,
+    /// The lines that only the recording (`-`) or only the response (`+`) has.
+    pub(super) differences: Vec<String>,
 }
 
 /// Sends the cases of a file and replaces their recorded responses.
 ///
 /// *Errors*: the file is malformed, or a request cannot be sent.
-pub async fn record(client: &Client, text: &str) -> Result<RecordedFile> {
-    let mut recorded = RecordedFile { text: String::new(), cases: 0, changed: Vec::new() };
+pub(super) async fn send_cases(client: &Client, text: &str) -> Result<RecordedFile> {
+    let mut recorded = RecordedFile::default();
+    let mut is_known_difference = false;
     let mut paths = HashMap::new();
     let mut base: Option<Base> = None;
     let mut lines = text.lines().peekable();
@@ -55,7 +68,12 @@ pub async fn record(client: &Client, text: &str) -> Result<RecordedFile> {
         writeln!(recorded.text, "{line}")?;
         let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
         match word {
-            "" | "#" => {}
+            "" => {}
+            "#" => is_known_difference = rest.starts_with("differs:"),
+            "keep" => {
+                let mut base = base.take().context("no base before `keep`")?;
+                base.stored(client).await?;
+            }
             "base" => {
                 let object = lines.next().context("a file ends with a base")?;
                 writeln!(recorded.text, "{object}")?;
@@ -70,19 +88,20 @@ pub async fn record(client: &Client, text: &str) -> Result<RecordedFile> {
             }
             verb => {
                 let base = base.as_mut().with_context(|| format!("no base before {line:?}"))?;
-                let mut response =
+                let response =
                     base.run_case(client, verb, rest).await.with_context(|| line.to_owned())?;
                 let mut had = Vec::new();
                 while let Some(line) = lines.next_if(|line| line.starts_with("  ")) {
                     had.push(line.trim_start().to_owned());
                 }
-                recorded.cases += 1;
-                if is_reordered(&had, &response) {
-                    response = had;
-                } else if had != response {
-                    recorded.changed.push(format!("{} {line}", base.kind));
-                }
-                for line in response {
+                let differences = compare(&had, &response);
+                let lines = if differences.is_empty() { had } else { response };
+                recorded.cases.push(SentCase {
+                    name: format!("{} {}: {line}", base.kind, base.name),
+                    is_known_difference: std::mem::take(&mut is_known_difference),
+                    differences,
+                });
+                for line in lines {
                     writeln!(recorded.text, "  {line}")?;
                 }
             }
@@ -94,15 +113,20 @@ pub async fn record(client: &Client, text: &str) -> Result<RecordedFile> {
     Ok(recorded)
 }
 
-/// Returns whether the lines differ only in order. kube-apiserver returns some lines in map order,
-/// which varies between runs.
-fn is_reordered(had: &[String], response: &[String]) -> bool {
-    let sorted = |lines: &[String]| {
-        let mut lines = lines.to_vec();
-        lines.sort_unstable();
-        lines
-    };
-    had != response && sorted(had) == sorted(response)
+/// Returns the lines that only one side has. Their order does not count, because kube-apiserver
+/// returns some lines in the order of a Go map, which varies between runs.
+fn compare(recorded: &[String], response: &[String]) -> Vec<String> {
+    let parse = |line: &str| serde_json::from_str(line).unwrap_or_else(|_| Value::from(line));
+    let mut surplus: Vec<&String> = response.iter().collect();
+    let mut differences = Vec::new();
+    for line in recorded {
+        match surplus.iter().position(|other| parse(other) == parse(line)) {
+            Some(index) => _ = surplus.remove(index),
+            None => differences.push(format!("- {line}")),
+        }
+    }
+    differences.extend(surplus.iter().map(|line| format!("+ {line}")));
+    differences
 }
 
 /// The base object that cases modify, and its API path.
@@ -130,7 +154,8 @@ impl Base {
         };
         let object: Value = serde_json::from_str(object).context("the object of a base")?;
         if !paths.contains_key(line) {
-            paths.insert(line.to_owned(), path(client, version, kind, scope).await?);
+            let find = async || path(client, version, kind, scope).await.map_err(|e| e.to_string());
+            paths.insert(line.to_owned(), pause::until(line, DISCOVERY_TIMEOUT, find).await?);
         }
         let folder = paths[line].clone();
         let name = object["metadata"]["name"].as_str().context("a base has a name")?.to_owned();
@@ -143,22 +168,60 @@ impl Base {
             let made = send_json(client, "POST", &self.folder, Some(&self.object)).await?;
             let reply = String::from_utf8_lossy(&made.body);
             ensure!(made.status.is_success(), "{} was not created: {reply}", self.kind);
-            self.stored = Some(body(&made)?);
+            self.stored = Some(match self.kind.as_str() {
+                "CustomResourceDefinition" => self.wait_until_established(client).await?,
+                _ => body(&made)?,
+            });
         }
         self.stored.as_ref().context("it was just created")
+    }
+
+    /// Returns a stored definition once the server has established it, or has declined to.
+    async fn wait_until_established(&self, client: &Client) -> Result<Value> {
+        let path = format!("{}/{}", self.folder, self.name);
+        let poll = async || {
+            let response = send_json(client, "GET", &path, None).await;
+            let object = response.and_then(|it| body(&it)).map_err(|error| error.to_string())?;
+            let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+            let is_decided =
+                conditions.any(|it| it["type"] == "Established" && it["reason"] != "Installing");
+            if is_decided { Ok(object) } else { Err(object["status"].to_string()) }
+        };
+        pause::until(&path, DISCOVERY_TIMEOUT, poll).await
     }
 
     /// Applies changes to the stored object, including its status.
     async fn give(&mut self, client: &Client, changes: &str) -> Result<()> {
         for part in ["", "/status"] {
-            let path = format!("{}/{}{part}", self.folder, self.name);
-            let wanted = changed(self.stored(client).await?, changes)?;
-            let response = send_json(client, "PUT", &path, Some(&wanted)).await?;
+            let response = self.update(client, part, changes).await?;
+            if response.status == 404 && !part.is_empty() {
+                break;
+            }
             let reply = String::from_utf8_lossy(&response.body);
             ensure!(response.status.is_success(), "given {changes}: {reply}");
             self.stored = Some(body(&response)?);
         }
         Ok(())
+    }
+
+    /// Replaces the stored object with a changed copy. `suffix` is a subresource, a query or both.
+    async fn update(
+        &mut self,
+        client: &Client,
+        suffix: &str,
+        changes: &str,
+    ) -> Result<ApiHttpResponse> {
+        let own = format!("{}/{}", self.folder, self.name);
+        let mut conflicts = 0;
+        loop {
+            let object = changed(self.stored(client).await?, changes)?;
+            let response = send_json(client, "PUT", &(own.clone() + suffix), Some(&object)).await?;
+            if response.status != 409 || conflicts == CONFLICTS_MAX {
+                return Ok(response);
+            }
+            conflicts += 1;
+            self.stored = Some(body(&send_json(client, "GET", &own, None).await?)?);
+        }
     }
 
     /// Sends a case and returns the lines of its response.
@@ -168,31 +231,29 @@ impl Base {
         verb: &str,
         changes: &str,
     ) -> Result<Vec<String>> {
-        let (folder, own) = (self.folder.clone(), format!("{}/{}", self.folder, self.name));
-        let (method, path, object) = match verb {
-            "create" | "show" => ("POST", folder, &self.object),
-            "update" => ("PUT", own, self.stored(client).await?),
-            "status" => ("PUT", format!("{own}/status"), self.stored(client).await?),
+        let response = match verb.trim_start_matches("show-") {
+            "create" | "show" => {
+                let path = format!("{}?dryRun=All", self.folder);
+                send_json(client, "POST", &path, Some(&changed(&self.object, changes)?)).await?
+            }
+            "update" => self.update(client, "?dryRun=All", changes).await?,
+            part @ ("status" | "resize" | "ephemeralcontainers" | "approval" | "finalize") => {
+                self.update(client, &format!("/{part}?dryRun=All"), changes).await?
+            }
             other => bail!("{other:?} is not a verb"),
         };
-        let object = changed(object, changes)?;
-        let response =
-            send_json(client, method, &format!("{path}?dryRun=All"), Some(&object)).await?;
         let reply = body(&response)?;
         if !response.status.is_success() {
-            let causes = reply["details"]["causes"].as_array();
-            return causes.with_context(|| reply.to_string())?.iter().map(cause).collect();
+            let message = reply["message"].as_str().unwrap_or_default();
+            return Ok(match reply["details"]["causes"].as_array() {
+                Some(causes) if !causes.is_empty() => causes.iter().map(format_cause).collect(),
+                _ => vec![first_line(&format!("{} {message}", response.status.as_u16()))],
+            });
         }
-        let mut lines = match verb {
-            "show" => vec![format_object(reply)],
-            _ => vec!["ok".to_owned()],
-        };
-        if matches!(verb, "create" | "show") {
-            let of_version = format!("{} {} is deprecated", self.version, self.kind);
-            let reply = warnings(&response.headers).filter(|text| !text.starts_with(&of_version));
-            lines.extend(reply.map(|text| format!("warning {text}")));
-        }
-        Ok(lines)
+        let result = if verb.starts_with("show") { format_object(reply) } else { "ok".to_owned() };
+        let of_version = format!("{} {} is deprecated", self.version, self.kind);
+        let warnings = warnings(&response.headers).filter(|text| !text.starts_with(&of_version));
+        Ok([result].into_iter().chain(warnings.map(|text| format!("warning {text}"))).collect())
     }
 
     async fn remove(self, client: &Client) -> Result<()> {
@@ -233,17 +294,21 @@ fn body(response: &ApiHttpResponse) -> Result<Value> {
 }
 
 /// Formats a status cause as one line.
-fn cause(cause: &Value) -> Result<String> {
+fn format_cause(cause: &Value) -> String {
     let text = |name: &str| cause[name].as_str().unwrap_or_default();
-    let line = format!("{} {}: {}", text("reason"), text("field"), text("message"));
-    let first = line.lines().next().context("a cause has a line")?;
-    Ok(shortened(&with_one_uid(first)))
+    first_line(&format!("{} {}: {}", text("reason"), text("field"), text("message")))
+}
+
+fn first_line(message: &str) -> String {
+    shortened(&with_one_uid(message.lines().next().unwrap_or_default()))
 }
 
 /// Truncates long quoted strings.
 fn shortened(line: &str) -> String {
     let quoted = line.split('"').enumerate().map(|(index, part)| match index % 2 {
-        1 if part.len() >= LONG_BYTES => format!("{}...", &part[..CUT_BYTES]),
+        1 if part.len() >= LONG_BYTES => {
+            format!("{}...", &part[..part.floor_char_boundary(CUT_BYTES)])
+        }
         _ => part.to_owned(),
     });
     quoted.collect::<Vec<_>>().join("\"")
@@ -286,89 +351,15 @@ fn format_object(mut object: Value) -> String {
 
 /// Extracts the texts from `Warning` headers of the form `299 - "text"`.
 fn warnings(headers: &HeaderMap) -> impl Iterator<Item = String> {
-    let values = headers.get_all("warning").iter().filter_map(|value| value.to_str().ok());
+    let values = headers.get_all("warning").iter().flat_map(|it| str::from_utf8(it.as_bytes()));
     let quoted = values.filter_map(|value| value.split_once('"')?.1.strip_suffix('"'));
     quoted.map(|text| text.replace("\\\"", "\"").replace("\\\\", "\\"))
 }
 
-/// Returns a copy of the object with the changes applied.
-fn changed(object: &Value, changes: &str) -> Result<Value> {
-    let mut object = object.clone();
-    for change in changes.split(" ; ").map(str::trim).filter(|change| !change.is_empty()) {
-        match change.split_once('=') {
-            Some((path, value)) => change_at(&mut object, path, Some(literal(value)?))?,
-            None => change_at(&mut object, change.trim_end_matches('-'), None)?,
-        }
-    }
-    Ok(object)
-}
-
-fn literal(text: &str) -> Result<Value> {
-    if let Some(inner) = text.strip_prefix("repeat(").and_then(|text| text.strip_suffix(')')) {
-        let (part, count) = inner.rsplit_once(',').context("repeat(text,count)")?;
-        let part: String = serde_json::from_str(part)?;
-        return Ok(json!(part.repeat(count.parse()?)));
-    }
-    serde_json::from_str(text).with_context(|| text.to_owned())
-}
-
-/// Splits a path such as `a.b[0]["c.d"]` into its steps.
-fn steps(path: &str) -> Result<Vec<&str>> {
-    let mut steps = Vec::new();
-    let mut rest = path;
-    while !rest.is_empty() {
-        let bracket = [("[\"", "\"]"), ("[", "]")].into_iter().find_map(|(open, close)| {
-            rest.strip_prefix(open).map(|inner| inner.split_once(close).context("an open bracket"))
-        });
-        let (step, after) = match bracket {
-            Some(found) => found?,
-            None => {
-                let from = rest.trim_start_matches('.');
-                from.split_at(from.find(['.', '[']).unwrap_or(from.len()))
-            }
-        };
-        steps.push(step);
-        rest = after;
-    }
-    Ok(steps)
-}
-
-fn change_at(object: &mut Value, path: &str, value: Option<Value>) -> Result<()> {
-    let steps = steps(path)?;
-    let (last, above) = steps.split_last().context("a path has steps")?;
-    let mut at = object;
-    for (step, next) in above.iter().zip(&steps[1..]) {
-        at = child(at, step)?;
-        if at.is_null() {
-            let is_list = next.bytes().all(|byte| byte.is_ascii_digit());
-            *at = if is_list { json!([]) } else { json!({}) };
-        }
-    }
-    match (value, at) {
-        (Some(value), at) => *child(at, last)? = value,
-        (None, Value::Array(list)) => drop(list.remove(last.parse()?)),
-        (None, Value::Object(map)) => drop(map.remove(*last)),
-        (None, _) => {}
-    }
-    Ok(())
-}
-
-fn child<'v>(at: &'v mut Value, step: &str) -> Result<&'v mut Value> {
-    match at {
-        Value::Array(list) => {
-            let index: usize = step.parse()?;
-            if list.len() <= index {
-                list.resize(index + 1, Value::Null);
-            }
-            Ok(&mut list[index])
-        }
-        Value::Object(map) => Ok(map.entry(step).or_insert(Value::Null)),
-        other => bail!("{other} has no {step:?}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -380,6 +371,8 @@ mod tests {
             "a": {"b": [{"c": 1, "x.y": true}], "new": [null, "z"]}, "long": "abab",
         });
         assert_eq!(changed(&object, changes).expect("well formed"), wanted);
+        let many = changed(&json!({}), r#"l=list("n#",2) ; m=map({"k#":1},2)"#).expect("valid");
+        assert_eq!(many, json!({"l": ["n0", "n1"], "m": {"k0": 1, "k1": 1}}));
         for bad in ["a=x", "a[0=1", "a.b[x]=1", "gone.deeper=1", "long=repeat(1)"] {
             assert!(changed(&object, bad).is_err(), "{bad}");
         }
@@ -397,7 +390,7 @@ mod tests {
             "FieldValueInvalid spec: Invalid value: \"uid-0\", \"{}...\" and 'é'",
             "a".repeat(19)
         );
-        assert_eq!(cause(&reported).expect("a line"), wanted);
+        assert_eq!(format_cause(&reported), wanted);
         assert_eq!(with_one_uid(&long), long);
         let object = json!({
             "metadata": {"name": "a", "uid": uid, "creationTimestamp": "2031-05-06T07:08:09Z"},
@@ -412,9 +405,9 @@ mod tests {
     #[test]
     fn reordered_lines_count_as_the_same_response() {
         let lines = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        assert!(is_reordered(&lines("ok b a"), &lines("ok a b")));
-        assert!(!is_reordered(&lines("ok a"), &lines("ok a b")));
-        assert!(!is_reordered(&lines("ok a a"), &lines("ok a b")));
+        assert!(compare(&lines("ok b a"), &lines("ok a b")).is_empty());
+        assert_eq!(compare(&lines("ok a"), &lines("ok a b")), ["+ b"]);
+        assert_eq!(compare(&lines("ok a a"), &lines("ok a b")), ["- a", "+ b"]);
     }
 
     #[test]

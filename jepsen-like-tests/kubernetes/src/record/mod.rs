@@ -1,0 +1,85 @@
+//! Records kube-apiserver's responses to the cases in text files, and replays the cases on Engram.
+
+mod cases;
+mod changes;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use programs::finish;
+
+use crate::process::Programs;
+use crate::sides::{Api, Side, Store};
+
+/// The folders with the files of cases.
+pub const FOLDERS: [&str; 2] =
+    ["objects/apiserver/src/tests/golden", "jepsen-like-tests/kubernetes/cases"];
+
+/// What a run does with the responses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecordingMode {
+    /// Writes kube-apiserver's responses into the files.
+    Record,
+    /// Compares kube-apiserver's responses with the files.
+    Check,
+    /// Compares Engram's responses with the files.
+    Replay,
+}
+
+/// Sends the cases of the given files, and of the files in the given folders.
+///
+/// *Errors*: a file is malformed, or a comparison failed.
+pub async fn run(programs: &Programs, paths: &[PathBuf], mode: RecordingMode) -> Result<()> {
+    let is_replay = mode == RecordingMode::Replay;
+    let (api, store) =
+        if is_replay { (Api::Engram, Store::Engram) } else { (Api::Upstream, Store::Etcd) };
+    let folder = tempfile::tempdir()?;
+    let side = Side::start(programs, folder.path(), "server", api, store, &[]).await?;
+    let (mut passed, mut failed, mut known) = (0, 0, 0);
+    for file in paths.iter().map(|path| list_files(path)).collect::<Result<Vec<_>>>()?.concat() {
+        let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+        let recorded = cases::send_cases(&side.client, &text)
+            .await
+            .with_context(|| format!("{}\n{}", file.display(), side.logs()))?;
+        if mode == RecordingMode::Record {
+            std::fs::write(&file, &recorded.text)?;
+        }
+        for case in recorded.cases {
+            match (case.differences.is_empty(), is_replay && case.is_known_difference) {
+                (true, false) => passed += 1,
+                (false, true) => known += 1,
+                (is_equal, _) => {
+                    failed += 1;
+                    let note = if is_equal { " no longer differs" } else { "" };
+                    println!("{}: {}{note}", file.display(), case.name);
+                    case.differences.iter().for_each(|line| println!("  {line}"));
+                }
+            }
+        }
+    }
+    match mode {
+        RecordingMode::Record => {
+            println!("{} responses recorded, {failed} of them changed", passed + failed);
+            Ok(())
+        }
+        RecordingMode::Check => {
+            finish("recorded responses", passed, failed, "engram-kubernetes record")
+        }
+        RecordingMode::Replay => {
+            println!("{known} cases differ for the reasons that their files give");
+            finish("recorded cases", passed, failed, "engram-kubernetes replay")
+        }
+    }
+}
+
+/// Returns the path itself if it is a file, and otherwise the folder's files of cases in order.
+fn list_files(path: &Path) -> Result<Vec<PathBuf>> {
+    if path.is_file() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let entries = std::fs::read_dir(path).with_context(|| path.display().to_string())?;
+    let mut files = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "txt"));
+    files.sort();
+    Ok(files)
+}
