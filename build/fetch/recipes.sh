@@ -257,6 +257,16 @@ get_addons() {
   addon_image rsyslog busybox deb:rsyslog -- rsyslogd -n -iNONE
 }
 
+get_coverage() {
+  local home=$cache/coverage version program
+  version=$(go -C peers/kubernetes list -m -f '{{.Version}}' k8s.io/kubernetes)
+  go_build "$home/bin/kube-apiserver" peers/kubernetes -cover -coverpkg "$(paste -sd, coverage/packages.txt)" \
+    -ldflags "-s -X k8s.io/component-base/version.gitVersion=$version" k8s.io/kubernetes/cmd/kube-apiserver
+  for program in etcd etcdctl kubectl kube-controller-manager kube-scheduler; do
+    make_link "$cache/peers/bin/$program" "$home/bin/$program"
+  done
+}
+
 get_conformance() {
   local home=$cache/conformance version major minor variables flags tests
   cd conformance || exit

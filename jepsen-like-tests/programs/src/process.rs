@@ -108,17 +108,23 @@ impl Process {
 
 /// The environment variable that makes an instrumented binary write its PGO profile (see
 /// `build/profile.sh`).
-const COUNTS: &str = "LLVM_PROFILE_FILE";
-/// How long an instrumented binary may take to write its profile on exit.
+const PROFILE_VARIABLE: &str = "LLVM_PROFILE_FILE";
+/// The environment variable that makes a Go program write its coverage counters.
+const COVERAGE_VARIABLE: &str = "GOCOVERDIR";
+/// How long an instrumented binary may take to write its counters on exit.
 const COUNTS_WITHIN: Duration = Duration::from_secs(10);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if std::env::var_os(COUNTS).is_some() && self.signal(Signal::TERM).is_ok() {
-            let signalled_at = Instant::now();
-            while matches!(self.child.try_wait(), Ok(None))
-                && signalled_at.elapsed() < COUNTS_WITHIN
-            {
+        let [has_profile, has_coverage] =
+            [PROFILE_VARIABLE, COVERAGE_VARIABLE].map(|name| std::env::var_os(name).is_some());
+        if has_profile || has_coverage {
+            let (start, mut is_signalled) = (Instant::now(), false);
+            while matches!(self.child.try_wait(), Ok(None)) && start.elapsed() < COUNTS_WITHIN {
+                // Kubernetes' programs skip their graceful shutdown at a second signal.
+                if has_coverage || !is_signalled {
+                    is_signalled = self.signal(Signal::TERM).is_ok();
+                }
                 pause_here(POLL);
             }
         }
