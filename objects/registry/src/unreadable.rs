@@ -128,7 +128,8 @@ fn authorize_unsafe_delete(context: &RequestContext, target: &Target) -> Result<
         name: &target.name,
         ..ActedOn::default()
     };
-    if authorizers.verdict(&Action::on(&context.user, UNSAFE_DELETE, object)).is_allowed {
+    let action = Action::on(&context.user, UNSAFE_DELETE, object);
+    if authorizers.verdict_for_version(&action, &resource.facts.version).is_allowed {
         return Ok(());
     }
     let reason = format!(

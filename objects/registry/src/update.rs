@@ -159,7 +159,8 @@ fn check_may_create(context: &RequestContext, spec: &WriteSpec<'_>) -> Result<()
         name: &target.name,
         ..ActedOn::default()
     };
-    let verdict = authorizers.verdict(&Action::on(&context.user, "create", objects));
+    let action = Action::on(&context.user, "create", objects);
+    let verdict = authorizers.verdict_for_version(&action, &resource.facts.version);
     if verdict.is_allowed {
         return Ok(());
     }

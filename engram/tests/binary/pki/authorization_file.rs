@@ -63,6 +63,23 @@ async fn failure_policy_applies_to_errors_and_timeouts_and_is_reloaded() {
 }
 
 #[tokio::test]
+async fn a_create_through_an_update_is_reviewed_with_its_version() {
+    let mut login = LoginRig::new(authorize).await;
+    let conditions = [
+        "has(request.resourceAttributes) && request.resourceAttributes.verb == 'create'",
+        "has(request.resourceAttributes) && request.resourceAttributes.version == 'v1'",
+        "'shop' in request.groups",
+    ];
+    write_file(&login, &[webhook(&login, "Deny", &conditions), mode("AlwaysAllow")]);
+    login.start(FILE).await;
+    let (line, object) = (
+        "PUT /api/v1/namespaces/default/limitranges/denied",
+        json!({"metadata": {"name": "denied"}}),
+    );
+    assert_eq!(login.send("ann", line, &object).await.0, 403);
+}
+
+#[tokio::test]
 async fn authorization_file_with_rbac_creates_the_default_roles_and_can_gain_a_webhook() {
     let mut login = LoginRig::new(authorize).await;
     write_file(&login, &[mode("Node"), mode("RBAC")]);

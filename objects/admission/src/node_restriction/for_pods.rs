@@ -137,7 +137,9 @@ impl RequestingNode<'_> {
         let namespace = &self.request.target.namespace;
         let objects = ActedOn { group, resource, namespace, name, ..ActedOn::default() };
         let authorizers = context.authorizers.as_ref();
-        authorizers.is_some_and(|them| them.allow(&Action::on(&context.user, verb, objects)))
+        let (action, version) =
+            (Action::on(&context.user, verb, objects), &self.request.target.resource.facts.version);
+        authorizers.is_some_and(|them| them.verdict_for_version(&action, version).is_allowed)
     }
 
     /// Checks that a PodCertificateRequest is for a pod that runs on the node, and for a signer

@@ -178,7 +178,13 @@ impl Authorizers {
     /// expression. If a webhook must be called, this thread hands its other tasks to a new thread
     /// and waits, so the caller must hold no lock.
     pub fn verdict(&self, action: &Action<'_>) -> Verdict {
-        let mut decision = pin!(self.decide(action, ActionDetails::default()));
+        self.verdict_for_version(action, ActionDetails::default().version)
+    }
+
+    /// Like [`Self::verdict`], for an action on one version of an API.
+    pub fn verdict_for_version(&self, action: &Action<'_>, version: &str) -> Verdict {
+        let details = ActionDetails { version, ..ActionDetails::default() };
+        let mut decision = pin!(self.decide(action, details));
         if let Some(verdict) = decision.as_mut().now_or_never() {
             return verdict;
         }
