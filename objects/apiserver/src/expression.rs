@@ -25,6 +25,11 @@ pub(crate) struct ConfiguredExpression {
 #[error("expression '{0}' resulted in error: {1}")]
 pub(crate) struct ExpressionFailure(String, String);
 
+/// The words that kube-apiserver unescapes between two pairs of underscores: the names of four
+/// characters, and the reserved words of CEL.
+const ESCAPED: &str = "dot dash slash underscores as break const continue else false for function \
+    if import in let loop namespace null package return true var void while";
+
 impl ConfiguredExpression {
     /// Compiles the expression in `field`.
     pub(crate) fn compile(
@@ -34,9 +39,9 @@ impl ConfiguredExpression {
     ) -> Result<Self, InvalidSetting> {
         // kube-apiserver reads `a__dash__b` as the key `a-b`. Here that key would seem to be
         // absent, which could turn a rule off.
-        let escapes = ["__dot__", "__dash__", "__slash__", "__underscores__"];
         let reason = "escaped names are not supported: write a['b-c'] instead of a.b__dash__c";
-        require(!escapes.iter().any(|escape| text.contains(escape)), field, reason)?;
+        let has_escape = ESCAPED.split(' ').any(|word| text.contains(&format!("__{word}__")));
+        require(!has_escape, field, reason)?;
         let program = Program::compile(text, &Environment::new().variable(variable.0, &variable.1))
             .map_err(|error| InvalidSetting::new(field, format!("compilation failed: {error}")))?;
         Ok(Self { text: text.to_owned(), program, variable })

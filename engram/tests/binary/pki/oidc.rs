@@ -109,6 +109,7 @@ async fn oidc_flags_accept_only_valid_tokens_of_the_issuer() {
         json!({"aud": null}),
         json!({"exp": now() - 5}),
         json!({"exp": null}),
+        json!({"exp": 1e30}),
         json!({"nbf": now() + 600}),
         json!({"sub": null}),
         json!({"sub": 7}),

@@ -265,6 +265,7 @@ mod tests {
             ("claimMappings.username.expression", json!("claims.email"), "email_verified"),
             ("claimMappings.username.expression", json!("claims."), "compilation failed"),
             ("claimMappings.username.expression", json!("claims.a__dash__b"), "escaped names"),
+            ("claimMappings.username.expression", json!("claims.__namespace__"), "escaped names"),
             ("claimMappings.extra", extra("tenant"), "domain-prefixed"),
             ("claimMappings.extra", extra("authentication.kubernetes.io/node-name"), "reserved"),
             ("claimValidationRules", json!([{"requiredValue": "a"}]), "needs claim or expression"),

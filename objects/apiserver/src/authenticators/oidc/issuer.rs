@@ -12,6 +12,8 @@ use super::mapping::{UserMapping, strings_of};
 /// How many seconds before its `nbf` claim a token is accepted. Compat: kube-apiserver's value. The
 /// expiry has no such leeway.
 const LEEWAY_S: f64 = 60.0;
+/// The latest expiry. Compat: kube-apiserver reads a later time as one in the past.
+const END_S_MAX: f64 = 9.2e18;
 
 /// An issuer whose tokens are accepted.
 #[derive(Debug)]
@@ -43,7 +45,7 @@ fn check_claims(claims: &Value, audiences: &[String], now_s: f64) -> Result<(), 
     if !strings_of(&claims["aud"]).unwrap_or_default().iter().any(|it| audiences.contains(it)) {
         return Err("the token is for another audience");
     }
-    if claims["exp"].as_f64().is_none_or(|end_s| end_s < now_s) {
+    if claims["exp"].as_f64().is_none_or(|end_s| !(now_s..END_S_MAX).contains(&end_s)) {
         return Err("token is expired");
     }
     let start = &claims["nbf"];
