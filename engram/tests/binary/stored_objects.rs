@@ -27,10 +27,12 @@ fn controllers(api: &ApiServer) -> Process {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn an_object_that_breaks_a_newer_rule_can_be_updated_but_not_made_worse() {
+    const OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
     let volume = json!({
-        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "old", "uid": "u"},
+        "apiVersion": "v1", "kind": "PersistentVolume",
+        "metadata": {"name": "old", "uid": "u", "annotations": {OPTIONS: "a"}},
         "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
             "hostPath": {"path": "/data"}, "storageClassName": "Not_Valid"},
     });
@@ -41,6 +43,8 @@ async fn an_object_that_breaks_a_newer_rule_can_be_updated_but_not_made_worse() 
     let (_, error) =
         kubectl.run(r#"patch pv old -p {"spec":{"storageClassName":"Also_Bad"}}"#).await;
     assert!(error.contains("spec.storageClassName: Invalid value"), "{error}");
+    let (_, error) = kubectl.run(&format!("annotate pv old --overwrite {OPTIONS}=b")).await;
+    assert!(error.contains("may not specify mount options"), "{error}");
 }
 
 #[tokio::test]

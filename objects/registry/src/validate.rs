@@ -1,6 +1,6 @@
 //! The validation stage of a write, which applies the rules of the object's kind.
 
-use api_base::status::{FieldErrors, Status};
+use api_base::status::{BadValue, FieldError, FieldErrors, Status};
 use api_base::validation::at::At;
 use schema::Value;
 
@@ -58,7 +58,12 @@ impl Registry {
             }
             // An earlier release may have stored an object that today's rules reject. It must stay
             // possible to update that object, for example to remove its finalizers.
-            errors.remove_known(&apply_kind_rules(spec, old, None));
+            let known = apply_kind_rules(spec, old, None);
+            // An error without a value would still be equal after its field has changed.
+            let is_same = |it: &&FieldError| {
+                it.value != BadValue::Omitted || is_unchanged(&it.path, new, old)
+            };
+            errors.remove_known(known.iter().filter(is_same));
         }
         if let (UpdatePart::Whole, Some(parts)) = (spec.part, spec.empty_parts) {
             parts.reject_empty(resource.rule.non_empty_lists, &mut errors);
@@ -107,4 +112,20 @@ fn apply_kind_rules(spec: &WriteSpec<'_>, new: &Value, old: Option<&Value>) -> F
         (UpdatePart::Prepared, Some(_)) => {}
     }
     errors
+}
+
+/// Returns whether two objects are equal at the path of an error. If the path leaves both objects,
+/// the last values on it are compared.
+fn is_unchanged<'a>(path: &str, mut new: &'a Value, mut old: &'a Value) -> bool {
+    for step in path.split(['.', '[', ']']).filter(|step| !step.is_empty()) {
+        let [inner, old_inner] = [new, old].map(|value| match step.parse::<usize>() {
+            Ok(index) if value.is_array() => &value[index],
+            _ => &value[step],
+        });
+        if inner.is_null() && old_inner.is_null() {
+            break;
+        }
+        (new, old) = (inner, old_inner);
+    }
+    new == old
 }

@@ -309,9 +309,9 @@ impl FieldErrors {
 
     /// Removes the errors that `known` has too. A full collection is left as it is, because it may
     /// have dropped other errors.
-    pub fn remove_known(&mut self, known: &Self) {
+    pub fn remove_known<'a>(&mut self, known: impl Iterator<Item = &'a FieldError>) {
         if !self.is_full {
-            let known: HashSet<&FieldError> = known.iter().collect();
+            let known: HashSet<&FieldError> = known.collect();
             self.errors.retain(|error| !known.contains(error));
         }
     }
