@@ -111,7 +111,16 @@ fn validate_annotations(annotations: &At, errors: &mut FieldErrors) {
     let text = annotations.key(AVOID_PODS).text();
     let document = match schema::decode::json(text.as_bytes(), schema::decode::Limits::default()) {
         _ if text.is_empty() => return,
-        Ok(document) => document.value,
+        Ok(document) if document.value.is_object() || document.value.is_null() => {
+            pod::annotations::fold_case(document.value)
+        }
+        Ok(_) => {
+            return annotations.reported_as("AvoidPods").invalid_as(
+                errors,
+                AVOID_PODS,
+                "must be a JSON object",
+            );
+        }
         Err(error) => {
             return annotations.reported_as("AvoidPods").invalid_as(
                 errors,
@@ -137,7 +146,7 @@ fn validate_annotations(annotations: &At, errors: &mut FieldErrors) {
 }
 
 fn validate_create(node: &At, errors: &mut FieldErrors) {
-    validate_annotations(&node.at("metadata.annotations"), errors);
+    validate_node(node, errors);
     let swap = node.at("status.nodeInfo.swap.capacity");
     if swap.is_set() {
         checks::positive(
@@ -145,6 +154,10 @@ fn validate_create(node: &At, errors: &mut FieldErrors) {
             errors,
         );
     }
+}
+
+fn validate_node(node: &At, errors: &mut FieldErrors) {
+    validate_annotations(&node.at("metadata.annotations"), errors);
     // Compat: kube-apiserver reports errors in taints under `metadata.taints`.
     taints::validate(
         &node.reported_as("metadata.taints").with(node.at("spec.taints").value),
@@ -222,7 +235,7 @@ fn validate_resources(node: &At, errors: &mut FieldErrors) {
 }
 
 fn validate_update(new: &At, old: &At, errors: &mut FieldErrors) {
-    validate_create(new, errors);
+    validate_node(new, errors);
     if new.text_of("spec.externalID") != old.text_of("spec.externalID") {
         new.at("spec.externalID").forbidden(errors, "may not be updated");
     }

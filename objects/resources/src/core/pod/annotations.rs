@@ -40,11 +40,26 @@ pub(crate) fn parse_list(annotations: &At, key: &str, errors: &mut FieldErrors) 
     let text = Some(annotations.key(key).text()).filter(|text| !text.is_empty())?;
     let limits = schema::decode::Limits::default();
     match schema::decode::json(text.as_bytes(), limits).map(|decoded| decoded.value) {
-        Ok(list @ (Value::Array(_) | Value::Null)) => return Some(list),
+        Ok(list @ (Value::Array(_) | Value::Null)) => return Some(fold_case(list)),
         Ok(_) => annotations.invalid_as(errors, key, "must be a JSON list"),
         Err(error) => annotations.invalid_as(errors, key, error.to_string()),
     }
     None
+}
+
+/// Corrects the letter case of the field names in an annotation's JSON, which Go ignores.
+pub(crate) fn fold_case(value: Value) -> Value {
+    const NAMES: [&str; 4] =
+        ["tolerationSeconds", "preferAvoidPods", "podSignature", "podController"];
+    let fold = |(name, member): (String, Value)| {
+        let known = NAMES.into_iter().find(|known| known.eq_ignore_ascii_case(&name));
+        (known.map_or_else(|| name.to_lowercase(), str::to_owned), fold_case(member))
+    };
+    match value {
+        Value::Array(items) => items.into_iter().map(fold_case).collect(),
+        Value::Object(members) => members.into_iter().map(fold).collect(),
+        other => other,
+    }
 }
 
 fn validate_seccomp_name(at: &At, name: &str, errors: &mut FieldErrors) {
