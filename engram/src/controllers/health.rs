@@ -97,9 +97,7 @@ pub(crate) struct HealthSettings {
     /// The value of `--secure-port`, or `None` if the flag was not given.
     port: Option<u16>,
     default_port: u16,
-    only_tls_13: bool,
-    /// The names of the allowed TLS 1.2 cipher suites; empty allows all.
-    cipher_suites: Vec<String>,
+    tls: TlsLimits,
     certificate: Option<Arc<Reloading<CertifiedKey>>>,
     open_paths: Vec<String>,
 }
@@ -122,9 +120,7 @@ impl HealthSettings {
             CalledAs::Scheduler => (Ipv4Addr::UNSPECIFIED, SCHEDULER_PORT),
         };
         let version_min = given.last("tls-min-version").unwrap_or_default();
-        let cipher_suites = given.list("tls-cipher-suites");
-        // Reject the same names as the API server.
-        TlsLimits::read(version_min, &cipher_suites)?;
+        let tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?;
         let file = |flag| given.non_empty(flag).map(str::to_owned);
         let certificate = match (file("tls-cert-file"), file("tls-private-key-file")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -149,8 +145,7 @@ impl HealthSettings {
             address: address.unwrap_or(default_address.into()),
             port,
             default_port,
-            only_tls_13: version_min == "VersionTLS13",
-            cipher_suites,
+            tls,
             certificate,
             open_paths,
         })
@@ -202,16 +197,8 @@ impl HealthSettings {
                 Arc::new(SingleCertAndKey::from(pair))
             }
         };
-        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
-        provider.cipher_suites.retain(|suite| {
-            // Two suites also have a name without their suffix.
-            let name = format!("{:?}", suite.suite());
-            let is_listed = self.cipher_suites.iter().any(|listed| name.starts_with(listed));
-            let is_allowed = is_listed || self.cipher_suites.is_empty();
-            suite.tls13().is_some() || (is_allowed && !self.only_tls_13)
-        });
-        let config = ServerConfig::builder_with_provider(Arc::new(provider))
-            .with_safe_default_protocol_versions()?
+        let config = ServerConfig::builder_with_provider(Arc::new(self.tls.provider()))
+            .with_protocol_versions(&self.tls.versions())?
             .with_no_client_auth()
             .with_cert_resolver(certificate);
         Ok(Arc::new(config).into())

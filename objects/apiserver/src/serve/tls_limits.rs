@@ -76,7 +76,7 @@ impl TlsLimits {
 
     /// Returns the crypto provider with only the allowed suites. Compat: the TLS 1.3 suites are
     /// always kept.
-    pub(super) fn provider(&self) -> CryptoProvider {
+    pub fn provider(&self) -> CryptoProvider {
         let mut provider = aws_lc_rs::default_provider();
         provider.cipher_suites.retain(|suite| {
             matches!(suite, SupportedCipherSuite::Tls13(_))
@@ -87,7 +87,7 @@ impl TlsLimits {
     }
 
     /// Returns the allowed TLS versions.
-    pub(super) fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
+    pub fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
         let tls_12 = (!self.only_tls_13).then_some(&version::TLS12);
         [&version::TLS13].into_iter().chain(tls_12).collect()
     }
