@@ -15,7 +15,7 @@ use crate::sides::{Api, Side, Store};
 pub const FOLDERS: [&str; 2] =
     ["objects/apiserver/src/tests/golden", "jepsen-like-tests/kubernetes/cases"];
 
-/// What a run does with the responses.
+/// Selects the server that receives the cases, and whether its responses are recorded or compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordingMode {
     /// Writes kube-apiserver's responses into the files.
