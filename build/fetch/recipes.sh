@@ -267,6 +267,20 @@ get_coverage() {
   done
 }
 
+get_coverage_controllers() {
+  local home=$cache/coverage-controllers module=k8s.io/kubernetes version program
+  local -A packages=(
+    [kube-controller-manager]="$module/pkg/controller/...,k8s.io/endpointslice/..."
+    [kube-scheduler]="$module/pkg/scheduler/framework/plugins/...,$module/pkg/scheduler/framework/preemption"
+  )
+  version=$(go -C peers/kubernetes list -m -f '{{.Version}}' "$module")
+  for program in "${!packages[@]}"; do
+    go_build "$home/bin/$program" peers/kubernetes -cover -coverpkg "$module/cmd/$program,${packages[$program]}" \
+      -ldflags "-s -X k8s.io/component-base/version.gitVersion=$version" "$module/cmd/$program"
+  done
+  for program in etcd etcdctl kubectl kube-apiserver; do make_link "$cache/peers/bin/$program" "$home/bin/$program"; done
+}
+
 get_conformance() {
   local home=$cache/conformance version major minor variables flags tests
   cd conformance || exit
