@@ -94,6 +94,32 @@ get_node() {
   go_build "$cache/peers/bin/coredns" peers/node .
 }
 
+get_kubeadm() {
+  local home=$cache/kubeadm version major minor variables source image parts
+  # shellcheck source=/dev/null
+  . "$PWD/cluster/image.sh"
+  PATH=$home:$cache/peers/bin:$PATH:/usr/sbin
+  read -r version source < <(go -C peers/kubeadm list -m -f '{{.Version}} {{.Dir}}' k8s.io/kubernetes)
+  # Without a major version, kubeadm does not know which releases it supports.
+  IFS=. read -r major minor _ <<<"${version#v}"
+  variables=$(printf ' -X k8s.io/component-base/version.git%s' "Version=$version" "Major=$major" "Minor=$minor")
+  go_build "$cache/peers/bin/kubeadm" peers/kubeadm -ldflags "-s$variables" k8s.io/kubernetes/cmd/kubeadm
+  go_build "$home/coredns" peers/kubeadm -ldflags -s .
+  cc -o "$home/pause" "$source/build/pause/linux/pause.c"
+  for image in $(kubeadm config images list --kubernetes-version "$version"); do
+    case $image in
+      */kube-proxy:*) parts=(deb:{iptables,netbase} program:{kube-proxy,iptables,iptables-save,iptables-restore}) ;;
+      */coredns:*) parts=(program:coredns -- coredns) ;;
+      */pause:*) parts=(program:pause -- pause) ;;
+      *) continue ;;
+    esac
+    make_image "$home/$(basename "${image%:*}").tar" "$image" "${parts[@]}"
+  done
+  provides "$home"/{kube-proxy,coredns,pause}.tar
+}
+
+get_oidc_provider() { from_npm "$cache/oidc-provider" peers/oidc-provider; }
+
 get_porcupine() { go_build "$cache/peers/bin/porcupine" peers/porcupine .; }
 
 get_clients_go() { go_build "$cache/clients/go/clientv3" clients/go .; }
