@@ -54,9 +54,10 @@ pub(crate) const HONOURED: &[Flag] = &[
     supported("token-auth-file", "bearer tokens: token,user,uid,\"group1,group2\""),
     supported(
         "service-cluster-ip-range",
-        "the IPv4 range of Services (10.0.0.0/24). IPv6 is not supported: a second range is \
-         ignored with a warning, and startup fails if the first range is IPv6",
+        "the range of Service addresses (10.0.0.0/24), or an IPv4 and an IPv6 range",
     ),
+    supported("service-node-port-range", "the range of node ports (30000-32767)"),
+    supported("allow-privileged", "whether containers may be privileged (true)").switch(),
     supported(
         "enable-priority-and-fairness",
         "whether priority levels share the sum of the next two limits, with queues (true)",
@@ -114,7 +115,6 @@ pub(crate) const HONOURED: &[Flag] = &[
 /// Flags that are accepted with a warning, although the protection that they promise is not
 /// enforced.
 pub(crate) const NOT_ENFORCED: &[Flag] = &[
-    not_enforced("allow-privileged", "true", "privileged containers are always allowed").switch(),
     not_enforced("admission-control", "", NO_MORE_CHECKS),
     not_enforced(
         "feature-gates",
@@ -196,7 +196,6 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("profiling", NO_SUCH_SETTING).switch(),
     ignored("request-timeout", "requests time out after a minute"),
     ignored("runtime-config-emulation-forward-compatible", NO_SUCH_SETTING).switch(),
-    ignored("service-node-port-range", "the range is always 30000-32767"),
     ignored("shutdown-send-retry-after", NO_SUCH_SETTING).switch(),
     ignored("shutdown-watch-termination-grace-period", NO_SUCH_SETTING),
     ignored("storage-backend", NO_SUCH_SETTING),

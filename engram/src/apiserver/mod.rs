@@ -9,6 +9,7 @@ pub(crate) mod flags;
 mod front_proxy_flags;
 mod kubelet_flags;
 mod oidc_flags;
+mod service_flags;
 mod token_flags;
 
 use std::ffi::OsString;
@@ -30,7 +31,7 @@ use crate::component::flags::GivenFlags;
 use crate::component::{self, Component};
 use crate::help;
 use crate::system::signals::ShutdownSignals;
-use crate::system::{file_limit, machine, notify};
+use crate::system::{file_limit, notify};
 
 /// The exit code for an invalid flag, the same as in kube-apiserver.
 const EXIT_INVALID_FLAG: u8 = 1;
@@ -135,19 +136,14 @@ impl ApiServerSetup {
         options.token_file = given.last("token-auth-file").map(PathBuf::from);
         token_flags::read(&mut given, &mut options)?;
         options.audit = audit_flags::open(&mut given)?;
-        read_service_range(&mut given, &mut options);
+        service_flags::read(&mut given, &mut options)?;
+        options.allow_privileged = given.is_on("allow-privileged", true);
         options.fairness = given.is_on("enable-priority-and-fairness", true);
         options.reads_max = given.parsed("max-requests-inflight")?.unwrap_or(options.reads_max);
         let writes_max = given.parsed("max-mutating-requests-inflight")?;
         options.writes_max = writes_max.unwrap_or(options.writes_max);
         if let Some(interval) = access_flags::read_duration(&given, "etcd-compaction-interval")? {
             options.compaction_interval = Some(interval).filter(|interval| !interval.is_zero());
-        }
-        options.advertise = given.parsed("advertise-address")?;
-        if options.advertise.is_none() && (ip.is_loopback() || ip.is_unspecified()) {
-            // Compat: like kube-apiserver, advertise the machine's default address unless a flag
-            // gives a better one, even when listening on a loopback address.
-            options.advertise = machine::address();
         }
         options.names = given.last("external-hostname").map(str::to_owned).into_iter().collect();
         let store = store_options(&given)?;
@@ -170,21 +166,6 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
         given.warnings.push(format!("--runtime-config={key} has no effect: there is no such API"));
     }
     Ok(())
-}
-
-/// Reads the Service IP range. Of a dual-stack pair, uses the first range and warns about the
-/// second.
-fn read_service_range(given: &mut GivenFlags, options: &mut Options) {
-    let Some(ranges) = given.last("service-cluster-ip-range") else { return };
-    let (first, rest) = ranges.split_once(',').unwrap_or((ranges, ""));
-    options.service_cidr = first.to_owned();
-    if !rest.is_empty() {
-        let warning = format!(
-            "--service-cluster-ip-range: {rest} is ignored: Services get IPv4 addresses from \
-             {first} only"
-        );
-        given.warnings.push(warning);
-    }
 }
 
 fn store_options(given: &GivenFlags) -> Result<EtcdOptions> {

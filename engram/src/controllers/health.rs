@@ -170,7 +170,7 @@ impl HealthSettings {
             return Ok(());
         }
         let acceptor = self.acceptor()?;
-        let listener = match TcpListener::bind(address).await {
+        let listener = match apiserver::serve::listen(address) {
             Err(error) if self.port.is_none() => {
                 tracing::warn!(%address, %error, "health checks are not served: set --secure-port");
                 return Ok(());

@@ -44,7 +44,12 @@ impl Machine for ThisMachine {
 /// Returns the address at which others see this machine: the source address of its default route.
 /// IPv4 is preferred.
 pub(crate) fn address() -> Option<IpAddr> {
-    DEFAULT_ROUTE_TARGETS.into_iter().find_map(|target| {
+    addresses().next()
+}
+
+/// Returns the source addresses of the default routes for IPv4 and IPv6, in that order.
+pub(crate) fn addresses() -> impl Iterator<Item = IpAddr> {
+    DEFAULT_ROUTE_TARGETS.into_iter().filter_map(|target| {
         let any: IpAddr = match target {
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),

@@ -49,6 +49,7 @@ mod released;
 mod request_costs;
 mod scheduler;
 mod server;
+mod service_ranges;
 mod shutdown;
 mod signing_requests;
 mod simulated_nodes;

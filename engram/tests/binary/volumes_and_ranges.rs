@@ -325,7 +325,7 @@ async fn controllers_remove_a_half_deleted_pod_and_orphaned_endpoints() {
 }
 
 #[tokio::test]
-async fn the_api_server_warns_that_it_ignores_a_second_service_range() {
+async fn the_api_server_warns_that_it_ignores_a_second_service_range_of_one_family() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let _store = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
     let args = [
@@ -334,9 +334,9 @@ async fn the_api_server_warns_that_it_ignores_a_second_service_range() {
         "--bind-address=127.0.0.1",
         &format!("--secure-port={}", port + 100),
         &format!("--cert-dir={}", folder.path().join("api").display()),
-        "--service-cluster-ip-range=10.0.0.0/24,fd00::/108",
+        "--service-cluster-ip-range=10.0.0.0/24,10.1.0.0/24",
     ];
     let child = command(engram(), &args).spawn().expect("it starts");
-    let warning = "fd00::/108 is ignored: Services get IPv4 addresses from 10.0.0.0/24 only";
+    let warning = "--service-cluster-ip-range: 10.1.0.0/24 is ignored";
     Process::once_logged(child, port + 100, warning).await;
 }

@@ -11,12 +11,17 @@ use async_trait::async_trait;
 use schema::Value;
 
 use super::Registry;
+use super::cidr::IpFamily;
 use super::options::{GetOptions, ListOptions};
 use super::request::{Creation, RequestContext, Target, VerbResponse};
 
 /// The kind-specific logic that needs access to the registry.
 #[async_trait]
 pub trait Behaviour: Send + Sync {
+    /// Applies the defaults of a stored object that depend on the cluster's primary IP family,
+    /// after the hooks have applied theirs.
+    fn default_stored(&self, _object: &mut Value, _primary: IpFamily) {}
+
     /// Authorizes the content of a create or update, after mutating admission.
     ///
     /// *Errors*: 403 if the user may not write this content.

@@ -32,6 +32,7 @@ pub mod names;
 pub mod object;
 pub mod options;
 mod patch;
+mod port_range;
 pub mod prepare;
 pub mod quantities;
 mod read;
@@ -64,7 +65,7 @@ use parking_lot::Mutex;
 
 pub use behaviour::Behaviour;
 pub use catalogue::{Catalogue, PathTaken};
-pub use cidr::{Cidr, InvalidCidr};
+pub use cidr::{Cidr, InvalidCidr, IpFamily, ServiceRanges};
 pub use custom::{CustomResource, CustomRules};
 pub use errors::from_watch_error;
 pub use kind::{Conversion, Convert, Hooks, Kind, Kinds, NameRule, ObjectPart, Requester};
@@ -72,11 +73,12 @@ pub use options::{
     CreateOptions, DeleteOptions, FieldValidation, GetOptions, ListOptions, PatchOptions,
     Preconditions, Propagation, Query, UpdateOptions, WriteOptions,
 };
+pub use port_range::{InvalidPortRange, PortRange};
 pub use request::{Body, Creation, Input, PatchKind, RequestContext, Target, VerbResponse};
 pub use rules::{DefaultPropagation, Generation, Grace, ResourceRule, Scale, StatusMetadata};
 pub use seams::{Clock, Entropy, Seams, SystemClock, SystemEntropy};
 pub use served_resource::{BodyType, ServedResource};
-pub use serving::{RegistryError, RegistryOptions};
+pub use serving::{ClusterPolicy, RegistryError, RegistryOptions};
 
 /// The implementation of all API resources on top of one storage. `serving` creates it, and `verbs`
 /// has its entry points.
@@ -84,7 +86,9 @@ pub struct Registry {
     kinds: Kinds,
     storage: Arc<dyn Storage>,
     seams: Seams,
-    addresses: Option<Cidr>,
+    service_ranges: Option<ServiceRanges>,
+    node_ports: PortRange,
+    policy: Option<ClusterPolicy>,
     plugins: OnceLock<Vec<Box<dyn admission::Plugin>>>,
     issuer: Option<Arc<Issuer>>,
     catalogue: ArcSwap<Catalogue>,

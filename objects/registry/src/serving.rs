@@ -6,7 +6,8 @@
 use std::sync::{Arc, OnceLock};
 
 use api_base::access::issuer::Issuer;
-use api_base::status::Status;
+use api_base::status::{FieldErrors, Status};
+use api_base::validation::at::At;
 use api_storage::cache::{Cache, ObjectShape, Restores, StoredReader};
 use api_storage::storage::{Revision, Storage};
 use arc_swap::ArcSwap;
@@ -16,9 +17,10 @@ use schema::types::Schema;
 use super::Registry;
 use super::admission::Plugin;
 use super::catalogue::{Catalogue, PathTaken};
-use super::cidr::{Cidr, InvalidCidr};
+use super::cidr::{InvalidCidr, IpFamily, ServiceRanges};
 use super::custom::{CustomResource, VersionStorage};
 use super::kind::Kinds;
+use super::port_range::PortRange;
 use super::request::Target;
 use super::seams::Seams;
 use super::served_resource::{BodyType, ResourceOrigin, ServedResource};
@@ -27,14 +29,22 @@ use super::stored::BuiltInReader;
 /// The configuration of a registry.
 #[derive(Debug, Clone, Default)]
 pub struct RegistryOptions {
-    /// The range for Service cluster IPs, such as `10.0.0.0/24`. If empty, Services get no cluster
-    /// IP.
+    /// The ranges for Service cluster IPs, such as `10.0.0.0/24,fd00::/108`. If empty, Services get
+    /// no cluster IP.
     pub service_cidr: String,
+    /// The range for the node ports of Services.
+    pub node_ports: PortRange,
+    /// The validation that the operator adds to the rules of the kinds.
+    pub policy: Option<ClusterPolicy>,
     /// The clock and the random source.
     pub seams: Seams,
     /// The issuer of service account tokens. `None` if no tokens are issued.
     pub issuer: Option<Arc<Issuer>>,
 }
+
+/// A function that validates an object, given its API group and kind. Unlike the rules of a kind,
+/// it also rejects an update that keeps an error of the stored object.
+pub type ClusterPolicy = fn(&str, &str, &At, &mut FieldErrors);
 
 /// A registry cannot be created.
 #[derive(Debug, thiserror::Error)]
@@ -75,16 +85,18 @@ impl Registry {
         options: RegistryOptions,
     ) -> Result<Arc<Self>, RegistryError> {
         let catalogue = Catalogue::built_in(schema, kinds)?;
-        let addresses = match options.service_cidr.as_str() {
+        let service_ranges = match options.service_cidr.as_str() {
             "" => None,
-            cidr => Some(Cidr::parse(cidr)?),
+            cidr => Some(ServiceRanges::parse(cidr)?),
         };
-        let RegistryOptions { seams, issuer, .. } = options;
+        let RegistryOptions { seams, issuer, node_ports, policy, .. } = options;
         Ok(Arc::new(Self {
             kinds,
             storage,
             seams,
-            addresses,
+            service_ranges,
+            node_ports,
+            policy,
             plugins: OnceLock::new(),
             issuer,
             catalogue: ArcSwap::from_pointee(catalogue),
@@ -163,12 +175,13 @@ impl Registry {
     /// Returns the cache of a resource, starting the cache on first use.
     pub fn cache<'r>(&self, resource: &'r ServedResource) -> &'r Arc<Cache> {
         resource.slot.get_or_init(|| {
+            let primary = self.service_ranges.map_or(IpFamily::V4, |it| it.primary.family());
             let shape = ObjectShape {
                 prefix: resource.folder.clone(),
                 namespaced: resource.namespaced(),
                 reader: Some(match &resource.custom {
                     Some(rules) => Arc::clone(rules) as Arc<dyn StoredReader>,
-                    None => Arc::new(BuiltInReader::new(resource, self.kinds)),
+                    None => Arc::new(BuiltInReader::new(resource, self.kinds, primary)),
                 }),
                 fields: None,
             };
@@ -204,9 +217,14 @@ impl Registry {
         &self.seams
     }
 
-    /// Returns the range of Service cluster IPs, if one is configured.
-    pub fn addresses(&self) -> Option<Cidr> {
-        self.addresses
+    /// Returns the ranges of Service cluster IPs, if any are configured.
+    pub fn service_ranges(&self) -> Option<ServiceRanges> {
+        self.service_ranges
+    }
+
+    /// Returns the range of the node ports of Services.
+    pub fn node_ports(&self) -> PortRange {
+        self.node_ports
     }
 
     /// Sets the admission plugins, in the order in which they run. Some plugins need a handle on

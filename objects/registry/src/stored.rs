@@ -14,6 +14,8 @@ use bytes::Bytes;
 use schema::types::{Schema, TypeId};
 use schema::{Value, protobuf, typed};
 
+use super::behaviour::Behaviour;
+use super::cidr::IpFamily;
 use super::kind::{Hooks, Kinds, OldVersion};
 use super::served_resource::ServedResource;
 
@@ -26,6 +28,8 @@ pub(super) struct BuiltInReader {
     hooks: &'static Hooks,
     extract: Option<Extract>,
     kinds: Kinds,
+    behaviour: &'static dyn Behaviour,
+    primary_family: IpFamily,
 }
 
 /// A stored value does not fit the schema of its resource.
@@ -58,7 +62,7 @@ impl std::fmt::Debug for BuiltInReader {
 }
 
 impl BuiltInReader {
-    pub(super) fn new(resource: &ServedResource, kinds: Kinds) -> Self {
+    pub(super) fn new(resource: &ServedResource, kinds: Kinds, primary_family: IpFamily) -> Self {
         Self {
             schema: Arc::clone(&resource.schema),
             type_id: resource.stored_type_id,
@@ -67,6 +71,8 @@ impl BuiltInReader {
             hooks: resource.hooks,
             extract: resource.rule.extract,
             kinds,
+            behaviour: resource.behaviour,
+            primary_family,
         }
     }
 
@@ -138,6 +144,7 @@ impl StoredReader for BuiltInReader {
         let decoded = value.clone();
         (self.hooks.default)(&mut value);
         (self.hooks.default_stored)(&mut value);
+        self.behaviour.default_stored(&mut value, self.primary_family);
         let mut lacks_defaults = value != decoded;
         if lacks_defaults {
             value = self.normalize(value)?;

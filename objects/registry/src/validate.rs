@@ -65,6 +65,11 @@ impl Registry {
             };
             errors.remove_known(known.iter().filter(is_same));
         }
+        if let (UpdatePart::Whole | UpdatePart::KindSpecific(_), Some(policy)) =
+            (spec.part, self.policy)
+        {
+            policy(&resource.stored.0, resource.kind(), &At::root(new), &mut errors);
+        }
         if let (UpdatePart::Whole, Some(parts)) = (spec.part, spec.empty_parts) {
             parts.reject_empty(resource.rule.non_empty_lists, &mut errors);
         }

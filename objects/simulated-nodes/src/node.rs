@@ -49,10 +49,19 @@ fn number_of(node: &Node) -> Option<u32> {
     node.metadata.name.as_ref()?.strip_prefix("node-")?.parse().ok()
 }
 
-/// Returns the `InternalIP` address from a node's status.
+/// Returns the first `InternalIP` address of each IP family from a node's status.
+pub(super) fn addresses_of(node: &Node) -> impl Iterator<Item = &str> {
+    let all = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    let mut internal = all.filter(|it| it.type_ == "InternalIP").map(|it| it.address.as_str());
+    let first = internal.next();
+    let second =
+        first.and_then(|first| internal.find(|it| it.contains(':') != first.contains(':')));
+    first.into_iter().chain(second)
+}
+
+/// Returns a node's primary address.
 pub(super) fn address_of(node: &Node) -> Option<&str> {
-    let addresses = node.status.as_ref()?.addresses.as_ref()?;
-    addresses.iter().find(|it| it.type_ == "InternalIP").map(|it| it.address.as_str())
+    addresses_of(node).next()
 }
 
 /// Returns whether the node is simulated and is not left over from an earlier run with a larger

@@ -98,7 +98,8 @@ impl PodRunner {
             }
             _ => {}
         }
-        if let Some(address) = pod.status.as_ref().and_then(|it| it.pod_ip.as_ref()?.parse().ok()) {
+        let stored = pod.status.iter().flat_map(|status| status.pod_ips.iter().flatten());
+        for address in stored.filter_map(|it| it.ip.parse().ok()) {
             self.addresses.lock().record(uid, address);
         }
         self.queue.add(ObjectKey::of(&**pod));
@@ -133,20 +134,19 @@ impl PodRunner {
     fn build_environment(&self, pod: &Pod, node: &Node) -> PodEnvironment {
         let now = Timestamp::from_second(self.context.clock.now().as_second()).unwrap_or_default();
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-        let host_ip = node::address_of(node).unwrap_or_default().to_owned();
-        let pod_ip = if pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true) {
-            host_ip.clone()
+        let host_ips: Vec<_> = node::addresses_of(node).map(str::to_owned).collect();
+        let pod_ips = if pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true) {
+            host_ips.clone()
         } else {
-            self.addresses
-                .lock()
-                .get_or_allocate(uid, addresses::range_of(node, &host_ip))
-                .to_string()
+            let ranges = addresses::ranges_of(node, node::address_of(node).unwrap_or_default());
+            let mut addresses = self.addresses.lock();
+            ranges.into_iter().map(|it| addresses.get_or_allocate(uid, it).to_string()).collect()
         };
         let mut probes_annotated = now;
         if pod.annotations().contains_key(probes::FAILING) {
             probes_annotated = *self.annotated.lock().entry(uid.to_owned()).or_insert(now);
         }
-        PodEnvironment { now, host_ip, pod_ip, probes_annotated, resize_deferral: None }
+        PodEnvironment { now, host_ips, pod_ips, probes_annotated, resize_deferral: None }
     }
 
     /// Performs the action, and returns whether anything was written.

@@ -72,7 +72,8 @@ impl MockCluster {
         let flags = [&files[..], &others.map(str::to_owned)].concat();
         let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
         let (client, server) = tls(&ca, hosts);
-        let kubelet = MockServer::start(&format!("{}:0", hosts[0]), Some(server)).await;
+        let address = std::net::SocketAddr::new(hosts[0].parse().expect("an address"), 0);
+        let kubelet = MockServer::start(&address.to_string(), Some(server)).await;
         let cluster = Self { api, kubelet, tls: Arc::new(client).into(), _store: store, folder };
         cluster.create("/api/v1/nodes", "n", json!({})).await;
         cluster.move_node(hosts[0], cluster.kubelet.port).await;

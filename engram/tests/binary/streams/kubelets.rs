@@ -57,6 +57,13 @@ async fn log_requests_reach_the_kubelet_or_fail_with_a_clear_error() {
 }
 
 #[tokio::test]
+#[ignore = "needs ipv6"]
+async fn log_requests_reach_a_kubelet_at_an_ipv6_address() {
+    let cluster = MockCluster::start(&["::1"]).await;
+    cluster.wait_for_response(&format!("{PODS}/p/log?container=c"), &[], "200 GET").await;
+}
+
+#[tokio::test]
 async fn exec_needs_create_permission_passes_admission_and_is_audited_until_it_ends() {
     let cluster = MockCluster::start(LOOPBACK).await;
     let exec = format!("{PODS}/p/exec?container=c&command=ls&command=a%26b&stdin=true&error=1");

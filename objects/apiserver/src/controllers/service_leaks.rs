@@ -1,19 +1,20 @@
 //! Frees cluster IPs and node ports that no Service uses. They leak when a server or the store
-//! fails between writing a Service and writing its `IPAddress` or node ports.
+//! fails between writing a Service and writing its `IPAddress` or node ports. Also restores the
+//! allocations that a Service lacks, for example after a user has deleted its `IPAddress`.
 //!
 //! Invariant: an address is freed only after it has had no Service for the maximum duration of a
 //! request, and only after the store has confirmed this. The clocks of other servers are never
 //! used.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api_base::status::Status;
 use api_storage::storage::Revision;
 use registry::{Registry, errors, object};
-use resources::core::service::addresses::ServiceAddresses;
-use resources::core::service::node_ports::{free_ports_at, taken_ports};
+use resources::core::service::addresses::{ServiceAddresses, claim};
+use resources::core::service::node_ports::{replace_ports_at, taken_ports};
 use schema::Value;
 
 const PERIOD: Duration = Duration::from_secs(30);
@@ -26,14 +27,15 @@ const ADDRESSES: (&str, &str, &str) = ("networking.k8s.io", "v1", "ipaddresses")
 /// Periodically frees leaked cluster IPs and node ports, until the future is dropped.
 pub(crate) async fn free_leaked_addresses(registry: Arc<Registry>) {
     let (mut addresses, mut ports) = (UnusedAddresses::default(), UnusedPorts::default());
+    registry.ready().await;
     loop {
-        tokio::time::sleep(PERIOD).await;
         if let Err(error) = addresses.pass(&registry).await {
             tracing::warn!(error = error.message, "failed to look for leaked cluster addresses");
         }
         if let Err(error) = ports.pass(&registry).await {
             tracing::warn!(error = error.message, "failed to look for leaked node ports");
         }
+        tokio::time::sleep(PERIOD).await;
     }
 }
 
@@ -49,7 +51,14 @@ impl UnusedAddresses {
         let services = registry.list_cached(SERVICES, None).await?;
         let used: HashSet<String> =
             services.iter().flat_map(|it| ServiceAddresses::of(it).addresses).collect();
-        for address in registry.list_cached(ADDRESSES, None).await? {
+        let addresses = registry.list_cached(ADDRESSES, None).await?;
+        let allocated: HashSet<_> = addresses.iter().map(|it| object::text(it, "name")).collect();
+        for service in &services {
+            if ServiceAddresses::of(service).addresses.iter().any(|it| !allocated.contains(&**it)) {
+                restore_addresses(registry, service).await?;
+            }
+        }
+        for address in addresses {
             let manager = &address["metadata"]["labels"]["ipaddress.kubernetes.io/managed-by"];
             if manager != "ipallocator.k8s.io" || used.contains(object::text(&address, "name")) {
                 continue;
@@ -64,6 +73,22 @@ impl UnusedAddresses {
         }
         Ok(())
     }
+}
+
+/// Creates the missing `IPAddress` objects of a Service. Reads the Service from the store again,
+/// because the cache may be stale.
+async fn restore_addresses(registry: &Registry, cached: &Value) -> Result<(), Status> {
+    let Some(services) = registry.resource("", "v1", "services") else { return Ok(()) };
+    let (namespace, name) = (object::text(cached, "namespace"), object::text(cached, "name"));
+    let Some(service) = registry.get_latest(&services, namespace, name).await? else {
+        return Ok(());
+    };
+    for address in ServiceAddresses::of(&service.value).addresses {
+        if claim(registry, &service.value, &address).await? {
+            tracing::info!(address, "restored the allocation of a cluster address");
+        }
+    }
+    Ok(())
 }
 
 /// Deletes an `IPAddress` if its Service does not use it. Reads both objects from the store again,
@@ -97,7 +122,7 @@ pub(crate) struct UnusedPorts(Option<(Revision, u32)>);
 
 impl UnusedPorts {
     /// Frees the node ports that no Service uses, once the allocation has been unchanged for a
-    /// minute.
+    /// minute. Restores missing ports at once.
     pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
         let Some(resource) = registry.resource(SERVICES.0, SERVICES.1, SERVICES.2) else {
             return Ok(());
@@ -105,19 +130,24 @@ impl UnusedPorts {
         let (taken, revision) = taken_ports(registry, &resource).await?;
         let passes = self.0.filter(|(known, _)| *known == revision).map_or(1, |it| it.1 + 1);
         self.0 = Some((revision, passes.min(PASSES_UNUSED)));
-        let without_service = |services: Vec<Value>| {
-            let used: HashSet<u16> =
-                services.iter().flat_map(|it| ServiceAddresses::of(it).ports).collect();
-            Vec::from_iter(taken.iter().copied().filter(|port| !used.contains(port)))
+        let wanted_for = |services: Vec<Value>| -> BTreeSet<u16> {
+            let used = services.iter().flat_map(|it| ServiceAddresses::of(it).ports);
+            used.chain(taken.iter().copied().filter(|_| passes < PASSES_UNUSED)).collect()
         };
-        if passes < PASSES_UNUSED
-            || without_service(registry.list_cached(SERVICES, None).await?).is_empty()
-        {
+        if wanted_for(registry.list_cached(SERVICES, None).await?) == taken {
             return Ok(());
         }
-        let unused = without_service(registry.list_latest(SERVICES).await?);
-        if !unused.is_empty() && free_ports_at(registry, &resource, &unused, revision).await? {
+        let wanted = wanted_for(registry.list_latest(SERVICES).await?);
+        let (unused, missing) =
+            (Vec::from_iter(&taken - &wanted), Vec::from_iter(&wanted - &taken));
+        if wanted == taken || !replace_ports_at(registry, &resource, wanted, revision).await? {
+            return Ok(());
+        }
+        if !unused.is_empty() {
             tracing::info!(ports = ?unused, "freed node ports that no Service has");
+        }
+        if !missing.is_empty() {
+            tracing::info!(ports = ?missing, "restored the allocation of node ports");
         }
         Ok(())
     }

@@ -50,7 +50,7 @@ mod yaml;
 
 pub use certificate_expiry::CertificateExpiries;
 pub(crate) use completion::RunningWrites;
-pub(crate) use connections::{listen, serve};
+pub(crate) use connections::serve;
 pub(crate) use documents::Documents;
 pub(crate) use health::SHUTDOWN_CHECK;
 pub use health::{Health, HealthCheck, Ping, StartupStep};

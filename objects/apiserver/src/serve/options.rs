@@ -10,6 +10,7 @@ use api_base::access::abac::AbacPolicies;
 use api_base::access::issuer::TokenOptions;
 use api_storage::encryption::EncryptedStorage;
 use api_storage::storage::EtcdTls;
+use registry::PortRange;
 
 use super::authorization::AuthorizationMode;
 use super::front_proxy::FrontProxyOptions;
@@ -74,8 +75,12 @@ pub struct Options {
     pub connections_max: usize,
     /// The settings that disable built-in APIs.
     pub apis: Arc<RuntimeConfig>,
-    /// The CIDR range of Service cluster IPs.
+    /// The range of Service cluster IPs, or a comma-separated pair with a range of each IP family.
     pub service_cidr: String,
+    /// The range of the node ports of Services.
+    pub node_ports: PortRange,
+    /// Whether pods and pod templates may have privileged containers.
+    pub allow_privileged: bool,
     /// The address at which clients reach the server, if it differs from the listening address.
     pub advertise: Option<IpAddr>,
     /// Additional names and addresses for the serving certificate.
@@ -133,6 +138,8 @@ impl Options {
             connections_max: CONNECTIONS_MAX,
             apis: Arc::default(),
             service_cidr: "10.0.0.0/24".to_owned(),
+            node_ports: PortRange::default(),
+            allow_privileged: true,
             advertise: None,
             names: Vec::new(),
             kubeconfig: None,

@@ -1,6 +1,6 @@
 //! Starts and stops the API server.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use admission;
@@ -9,8 +9,10 @@ use api_base::access::tokens::TokensError;
 use api_storage::storage::Storage;
 use futures::FutureExt as _;
 use futures::future::{join, join5};
-use registry::{Cidr, InvalidCidr, Registry, RegistryOptions};
+use registry::{ClusterPolicy, InvalidCidr, IpFamily, Registry, RegistryOptions, ServiceRanges};
 use resources::KINDS;
+use resources::core::pod::privileges;
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use super::authentication::add_token_checks;
@@ -94,14 +96,12 @@ pub struct Server {
 /// *Errors*: invalid certificates or files, or the port cannot be bound. If the store is
 /// unreachable, the server waits for it.
 pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server, ServeError> {
-    let cidr = Cidr::parse(&options.service_cidr)?;
+    let ranges = ServiceRanges::parse(&options.service_cidr)?;
     let seats = inflight_limits(&options)?;
     // Order: bind the port first, so that a second server on the same port fails before it changes
     // anything.
-    let listener = rest::listen(options.address)
-        .map_err(|source| ServeError::Listen { address: options.address, source })?;
-    let address = listener.local_addr().unwrap_or(options.address);
-    let issuance = Issuance::new(&options, cidr, address);
+    let (listener, address) = open_port(options.address)?;
+    let issuance = Issuance::new(&options, ranges.primary, address);
     let identity = ServerIdentity::load(&options, &issuance)?;
     let authenticator = identity.authenticator(&options)?;
     let tls = ServingTls::new(Arc::clone(&identity.serving), &options.tls)?;
@@ -109,7 +109,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let certificates = identity.expiries(&options, &nodes);
     let issuer =
         Arc::new(Issuer::open(options.tokens.clone(), &token_key_file(&options.cert_dir))?);
-    let registry_config = registry_options(cidr, Arc::clone(&issuer));
+    let registry_config = registry_options(&options, Arc::clone(&issuer));
     let kinds = KINDS.with_more_kinds(resource_metrics::KINDS);
     let registry = Registry::new(kinds, Arc::clone(&storage), registry_config)
         .map_err(|error| ServeError::Option(error.to_string()))?;
@@ -148,7 +148,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         registry: Arc::clone(&registry),
     });
     let following = join(logins, authorization.follow(Arc::clone(&registry)));
-    let assumed = cluster_assumptions(&identity, cidr, options.advertise, address);
+    let assumed = cluster_assumptions(&identity, ranges, options.advertise, address);
     let maintaining =
         bootstrap::maintain(registry, assumed, steps.objects.clone(), shutdown.announced.clone());
     let controllers = background::run_controllers(Arc::clone(&state), steps.clone());
@@ -162,8 +162,22 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     Ok(Server { address, identity, health, steps, shutdown, serving })
 }
 
-fn registry_options(cidr: Cidr, issuer: Arc<Issuer>) -> RegistryOptions {
-    RegistryOptions { service_cidr: cidr.to_string(), issuer: Some(issuer), ..Default::default() }
+/// Listens on an address, and returns that address with the port that was bound.
+fn open_port(address: SocketAddr) -> Result<(TcpListener, SocketAddr), ServeError> {
+    let listener =
+        super::listen(address).map_err(|source| ServeError::Listen { address, source })?;
+    let port = listener.local_addr().unwrap_or(address).port();
+    Ok((listener, SocketAddr::new(address.ip(), port)))
+}
+
+fn registry_options(options: &Options, issuer: Arc<Issuer>) -> RegistryOptions {
+    RegistryOptions {
+        service_cidr: options.service_cidr.clone(),
+        node_ports: options.node_ports,
+        policy: (!options.allow_privileged).then_some::<ClusterPolicy>(privileges::reject),
+        issuer: Some(issuer),
+        ..Default::default()
+    }
 }
 
 /// Runs `main` to completion, and `beside` concurrently until then, because open requests depend on
@@ -233,13 +247,25 @@ fn advertised_address(advertise: Option<IpAddr>, address: SocketAddr) -> String 
     SocketAddr::new(advertise.unwrap_or(address.ip()), address.port()).to_string()
 }
 
-/// Returns the address to publish in the `kubernetes` endpoints. Compat: a loopback or wildcard
-/// address cannot be an endpoint.
-fn published_ip(advertise: Option<IpAddr>, address: SocketAddr) -> Option<Ipv4Addr> {
-    match advertise.unwrap_or(address.ip()) {
-        IpAddr::V4(ip) if !ip.is_loopback() && !ip.is_unspecified() => Some(ip),
-        _ => None,
+/// Returns the address to publish in the `kubernetes` endpoints. Compat: a loopback, link-local or
+/// wildcard address cannot be an endpoint.
+fn published_ip(ip: IpAddr, family: IpFamily) -> Option<IpAddr> {
+    let is_link_local = match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    if ip.is_loopback() || ip.is_unspecified() || is_link_local {
+        return None;
     }
+    if IpFamily::of(ip) != family {
+        tracing::warn!(
+            address = %ip,
+            "this server is not an endpoint of the kubernetes Service: --advertise-address must \
+             have the IP family of the first Service range"
+        );
+        return None;
+    }
+    Some(ip)
 }
 
 pub(super) fn url_of(address: SocketAddr) -> String {
@@ -250,15 +276,17 @@ pub(super) fn url_of(address: SocketAddr) -> String {
 
 fn cluster_assumptions(
     identity: &ServerIdentity,
-    cidr: Cidr,
+    ranges: ServiceRanges,
     advertise: Option<IpAddr>,
     address: SocketAddr,
 ) -> ClusterAssumptions {
     ClusterAssumptions {
-        service_cidr: cidr.to_string(),
-        service_ip: cidr.first().to_string(),
+        service_ranges: ranges,
         port: address.port(),
-        published: published_ip(advertise, address),
+        published: published_ip(
+            advertise.unwrap_or(address.ip()).to_canonical(),
+            ranges.primary.family(),
+        ),
         client_cas: identity.client_cas.clone(),
         request_headers: identity.front_proxy.headers.clone(),
     }

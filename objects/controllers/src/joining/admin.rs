@@ -131,7 +131,7 @@ impl ClusterAdmin {
         shutdown: CancellationToken,
     ) -> Result<(), JoinError> {
         let server: http::Uri = self.endpoint.server.parse().unwrap_or_default();
-        let host = server.host().unwrap_or_default().to_owned();
+        let host = server.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let mut ranges = vec![self.api.service_range().await?, IpAddr::V4(own_address).into()];
         ranges.extend(host.parse::<IpAddr>().map(IpRange::from));
         ranges.extend(self.server_addresses().await?.into_iter().map(IpRange::from));

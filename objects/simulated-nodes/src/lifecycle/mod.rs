@@ -30,8 +30,8 @@ const OVERDUE: &str = "Pod was active on the node longer than the specified dead
 pub(super) struct PodEnvironment {
     /// The current time, truncated to whole seconds like the times in a status.
     pub(super) now: Timestamp,
-    pub(super) host_ip: String,
-    pub(super) pod_ip: String,
+    pub(super) host_ips: Vec<String>,
+    pub(super) pod_ips: Vec<String>,
     /// The time of the last change to the pod's failing-probes annotation.
     pub(super) probes_annotated: Timestamp,
     /// The reason why the pod's requested resize cannot be granted yet, if any.

@@ -30,16 +30,19 @@ pub(super) fn build(
     let mut status = PodStatus {
         phase: Some(phase.to_owned()),
         observed_generation: pod.metadata.generation,
-        host_ip: Some(environment.host_ip.clone()),
-        host_ips: Some(vec![HostIP { ip: environment.host_ip.clone() }]),
+        host_ip: environment.host_ips.first().cloned(),
+        host_ips: Some(environment.host_ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect()),
         init_container_statuses: statuses(&[Init, Sidecar]),
         container_statuses: statuses(&[Main]),
         ephemeral_container_statuses: statuses(&[Ephemeral]),
         ..pod.status.clone().unwrap_or_default()
     };
     status.start_time.get_or_insert(Time(environment.now));
-    status.pod_ip.get_or_insert_with(|| environment.pod_ip.clone());
-    status.pod_ips.get_or_insert_with(|| vec![PodIP { ip: environment.pod_ip.clone() }]);
+    if status.pod_ip.is_none() {
+        status.pod_ip = environment.pod_ips.first().cloned();
+        status.pod_ips =
+            Some(environment.pod_ips.iter().map(|ip| PodIP { ip: ip.clone() }).collect());
+    }
 
     let listing = |reason, what: &str, is_listed: fn(&&SimulatedContainer<'_>) -> bool| {
         let names: Vec<_> =

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use api_base::calls::{Backend, CallBody, host_and_port};
 use api_base::status::{Status, quoted};
 use api_base::tables::read::{integer, items, text};
+use api_base::validation::ip;
 use http::header::{self, HOST, LOCATION};
 use http::{HeaderName, Method, Request, StatusCode};
 use resources::core::service::resolver::{no_endpoints, port_name, ready_endpoints};
@@ -170,12 +171,15 @@ async fn service_address(
         Err(_) => port,
     };
     let mut rejection = Status::unavailable(no_endpoints(name));
-    for endpoint in ready_endpoints(registry, namespace, name, port).await {
+    let family = registry.service_ranges().map(|ranges| ranges.primary.family());
+    for endpoint in ready_endpoints(registry, namespace, name, port, family).await {
         // Verify the address against the pod, because a user who can write EndpointSlices can put
         // any address in them.
         let Some(pod) = endpoint.pod(registry).await? else { continue };
+        let address = ip::parse(&endpoint.host);
+        let is_endpoint = |it: &Value| address.is_some() && ip::parse(text(it, "ip")) == address;
         let is_own = text(&pod, "metadata.namespace") == namespace
-            && items(&pod, "status.podIPs").iter().any(|it| it["ip"] == endpoint.host);
+            && items(&pod, "status.podIPs").iter().any(is_endpoint);
         if is_simulated_pod(registry, &pod).await? {
             rejection = simulated::not_simulated_error("proxy");
         } else if is_own {

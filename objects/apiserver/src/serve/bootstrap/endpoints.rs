@@ -7,13 +7,15 @@
 //! Invariant: the address of a crashed server expires, and a server that stops removes its own
 //! address.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api_base::status::{Reason, Status};
 use api_storage::storage::{PageRequest, Revision};
-use registry::{CreateOptions, GetOptions, Input, Registry, Target, UpdateOptions};
+use registry::{
+    CreateOptions, DeleteOptions, GetOptions, Input, IpFamily, Registry, Target, UpdateOptions,
+};
 use schema::{Value, typed};
 use serde_json::json;
 
@@ -27,7 +29,7 @@ const LEASE_TTL: Duration = Duration::from_secs(15);
 
 /// Renews the key of the server at this address, and updates the endpoints to list all live
 /// servers.
-pub(crate) async fn announce(registry: &Registry, ip: Ipv4Addr, port: u16) -> Result<(), Status> {
+pub(crate) async fn announce(registry: &Registry, ip: IpAddr, port: u16) -> Result<(), Status> {
     let (storage, key) = (registry.storage(), format!("{KEYS}{ip}"));
     let existing = storage.get(&key).await.map_err(failed)?.stored;
     let value = json!({
@@ -40,33 +42,39 @@ pub(crate) async fn announce(registry: &Registry, ip: Ipv4Addr, port: u16) -> Re
     let revision = existing.map_or(Revision::NONE, |existing| existing.revision);
     // A conflict is harmless: another process with the same address has just renewed the key.
     storage.replace(&key, revision, value, Some(LEASE_TTL)).await.map_err(failed)?;
-    reconcile_endpoints(registry, port).await
+    reconcile_endpoints(registry, IpFamily::of(ip), port).await
 }
 
 /// Removes the address of a stopping server from the endpoints.
-pub(crate) async fn withdraw(registry: &Registry, ip: Ipv4Addr, port: u16) -> Result<(), Status> {
+pub(crate) async fn withdraw(registry: &Registry, ip: IpAddr, port: u16) -> Result<(), Status> {
     let (storage, key) = (registry.storage(), format!("{KEYS}{ip}"));
     let Some(existing) = storage.get(&key).await.map_err(failed)?.stored else { return Ok(()) };
     storage.delete_if(&key, existing.revision).await.map_err(failed)?;
-    reconcile_endpoints(registry, port).await
+    reconcile_endpoints(registry, IpFamily::of(ip), port).await
 }
 
 fn failed(error: api_storage::storage::StorageError) -> Status {
     Status::unavailable(format!("the API servers of this cluster are not known: {error}"))
 }
 
-async fn reconcile_endpoints(registry: &Registry, port: u16) -> Result<(), Status> {
+async fn reconcile_endpoints(
+    registry: &Registry,
+    family: IpFamily,
+    port: u16,
+) -> Result<(), Status> {
     let page = PageRequest { prefix: KEYS, start: None, limit: 0, revision: Revision::NONE };
     let living = registry.storage().page(page).await.map_err(failed)?;
     // List the addresses in key order, as kube-apiserver does.
-    let ips: Vec<&str> = living.items.iter().filter_map(|it| it.key.strip_prefix(KEYS)).collect();
-    for wanted in endpoints(&ips, port) {
+    let mut ips: Vec<&str> =
+        living.items.iter().filter_map(|it| it.key.strip_prefix(KEYS)).collect();
+    ips.retain(|ip| IpFamily::of_text(ip) == Some(family));
+    for wanted in endpoints(&ips, family, port) {
         write(registry, wanted).await?;
     }
     Ok(())
 }
 
-fn endpoints(ips: &[&str], port: u16) -> [BootstrapObject; 2] {
+fn endpoints(ips: &[&str], family: IpFamily, port: u16) -> [BootstrapObject; 2] {
     let ports = json!([{"name": "https", "port": port, "protocol": "TCP"}]);
     let ready = |ip: &&str| json!({"addresses": [ip], "conditions": {"ready": true}});
     let mut slice = json!({
@@ -77,7 +85,7 @@ fn endpoints(ips: &[&str], port: u16) -> [BootstrapObject; 2] {
             "namespace": "default",
             "labels": {"kubernetes.io/service-name": "kubernetes"},
         },
-        "addressType": "IPv4",
+        "addressType": family.name(),
         "endpoints": ips.iter().map(ready).collect::<Vec<_>>(),
         "ports": ports,
     });
@@ -119,15 +127,22 @@ async fn write(registry: &Registry, wanted: BootstrapObject) -> Result<(), Statu
         name: "kubernetes".to_owned(),
         subresource: None,
     };
-    let existing: Value = match registry.get(&context(), &target, &GetOptions::default()).await {
+    let mut existing: Value = match registry.get(&context(), &target, &GetOptions::default()).await
+    {
         Ok(response) => serde_json::from_slice(response.body.bytes()).map_err(Status::internal)?,
-        Err(status) if status.reason == Reason::NotFound => {
-            target.name.clear();
-            let (input, options) = (input(wanted.object)?, CreateOptions::default());
-            return registry.create(&context(), &target, input, &options).await.map(drop);
-        }
+        Err(status) if status.reason == Reason::NotFound => Value::Null,
         Err(status) => return Err(status),
     };
+    // The family of an EndpointSlice is immutable.
+    if !existing.is_null() && existing["addressType"] != wanted.object["addressType"] {
+        registry.delete(&context(), &target, &DeleteOptions::default()).await?;
+        existing = Value::Null;
+    }
+    if existing.is_null() {
+        target.name.clear();
+        let (input, options) = (input(wanted.object)?, CreateOptions::default());
+        return registry.create(&context(), &target, input, &options).await.map(drop);
+    }
     let mut new = existing.clone();
     for part in ["subsets", "endpoints", "ports"] {
         if let Some(value) = wanted.object.get(part) {

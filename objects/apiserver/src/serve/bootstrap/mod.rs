@@ -1,14 +1,14 @@
 //! Creates the system objects that clients expect to exist, if they are missing.
 //!
-//! Invariants: existing objects are not changed, except the endpoints of `kubernetes` and the data
-//! that extension servers read, so any number of servers may do this concurrently and repeatedly. A
-//! deleted object is soon recreated.
+//! Invariants: existing objects are not changed, except the endpoints of `kubernetes`, the second
+//! range of the default ServiceCIDR and the data that extension servers read, so any number of
+//! servers may do this concurrently and repeatedly. A deleted object is soon recreated.
 
 mod authentication;
 pub(crate) mod endpoints;
 pub(super) mod roles;
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +16,10 @@ use api_base::access::client_certificate::ClientCaFiles;
 use api_base::access::front_proxy::RequestHeaders;
 use api_base::access::user::{MASTERS, User};
 use api_base::status::{Reason, Status};
-use registry::{CreateOptions, GetOptions, Input, Registry, RequestContext, Target};
+use registry::{
+    CreateOptions, GetOptions, Input, Registry, RequestContext, ServiceRanges, Target,
+    UpdateOptions,
+};
 use schema::{Value, typed};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -36,13 +39,11 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);
 /// The network and certificate settings from which the system objects are built.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterAssumptions {
-    pub(crate) service_cidr: String,
-    /// The cluster IP of the `kubernetes` Service: the first address of the service range.
-    pub(crate) service_ip: String,
+    pub(crate) service_ranges: ServiceRanges,
     /// The port of this server.
     pub(crate) port: u16,
     /// The address at which other machines reach this server; `None` if they cannot.
-    pub(crate) published: Option<Ipv4Addr>,
+    pub(crate) published: Option<IpAddr>,
     pub(crate) client_cas: ClientCaFiles,
     pub(crate) request_headers: Option<RequestHeaders>,
 }
@@ -95,10 +96,34 @@ async fn ensure(registry: &Registry, assumed: &ClusterAssumptions) -> Result<(),
     let others = others.map(|object| create_if_missing(registry, object));
     let others = futures::future::try_join_all(others);
     tokio::try_join!(others, authentication::publish(registry, assumed))?;
+    // Services get addresses from the ranges of the flag in any case, so a failure is not fatal.
+    if let Err(status) = add_secondary_range(registry, assumed.service_ranges).await {
+        tracing::warn!(error = status.message, "failed to add a range to the default ServiceCIDR");
+    }
     match assumed.published {
         Some(ip) => endpoints::announce(registry, ip, assumed.port).await,
         None => Ok(()),
     }
+}
+
+fn cidrs(ranges: ServiceRanges) -> Value {
+    ranges.iter().map(|range| range.to_string()).collect()
+}
+
+/// Adds the second range to the default ServiceCIDR of a cluster that has become dual-stack.
+async fn add_secondary_range(registry: &Registry, ranges: ServiceRanges) -> Result<(), Status> {
+    let resource = registry.resource("networking.k8s.io", "v1", "servicecidrs");
+    let Some(resource) = resource.filter(|_| ranges.secondary.is_some()) else { return Ok(()) };
+    let name = "kubernetes".to_owned();
+    let target = Target { resource, namespace: String::new(), name, subresource: None };
+    let found = registry.get(&context(), &target, &GetOptions::default()).await?;
+    let mut value: Value = serde_json::from_slice(found.body.bytes()).map_err(Status::internal)?;
+    if value["spec"]["cidrs"] != json!([ranges.primary.to_string()]) {
+        return Ok(());
+    }
+    value["spec"]["cidrs"] = cidrs(ranges);
+    let input = Input { value, ..Input::default() };
+    registry.update(&context(), &target, input, &UpdateOptions::default()).await.map(drop)
 }
 
 struct BootstrapObject {
@@ -186,7 +211,7 @@ fn objects(assumed: &ClusterAssumptions) -> Vec<BootstrapObject> {
                 "apiVersion": "networking.k8s.io/v1",
                 "kind": "ServiceCIDR",
                 "metadata": {"name": "kubernetes"},
-                "spec": {"cidrs": [assumed.service_cidr]},
+                "spec": {"cidrs": cidrs(assumed.service_ranges)},
             }),
         },
         BootstrapObject { group: "", plural: "services", object: service(assumed) },
@@ -214,7 +239,7 @@ fn service(assumed: &ClusterAssumptions) -> Value {
             "labels": {"component": "apiserver", "provider": "kubernetes"},
         },
         "spec": {
-            "clusterIP": assumed.service_ip,
+            "clusterIP": assumed.service_ranges.primary.first(),
             "ipFamilyPolicy": "SingleStack",
             "ports": [{
                 "name": "https", "port": 443, "protocol": "TCP", "targetPort": assumed.port,

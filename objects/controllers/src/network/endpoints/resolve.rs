@@ -4,6 +4,7 @@
 
 use std::cell::LazyCell;
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use controller_runtime::objects::ownership::is_being_deleted;
@@ -85,11 +86,16 @@ pub(super) fn groups(
     groups
 }
 
-/// Returns the pod's IP address in the given family.
+/// Returns the pod's IP address in the given family, in the canonical form that an EndpointSlice
+/// needs.
 pub(super) fn address(pod: &Pod, family: &str) -> Option<String> {
     let ips = pod.status.as_ref()?.pod_ips.as_deref()?;
     let is_six = family == "IPv6";
-    ips.iter().map(|ip| &ip.ip).find(|ip| ip.contains(':') == is_six).cloned()
+    let mut texts = ips.iter().map(|it| match it.ip.parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().to_string(),
+        Err(_) => it.ip.clone(),
+    });
+    texts.find(|ip| ip.contains(':') == is_six)
 }
 
 fn endpoint(

@@ -19,6 +19,7 @@ mod label_keys;
 mod mounts;
 mod overlaps;
 mod pod_resources;
+pub mod privileges;
 mod probe;
 mod resize;
 mod resources;

@@ -7,22 +7,24 @@
 //! Invariant: every address of a stored Service is allocated. Between the two writes an allocated
 //! address has no Service; if a server crashes at that point, `leaks` frees the address.
 
-use std::net::Ipv4Addr;
-
-use api_base::status::{FieldErrors, FieldPath, Status};
+use api_base::status::{FieldErrors, FieldPath, Status, quoted};
+use api_base::tables::read::items;
+use api_base::validation::ip;
 use api_storage::storage::WriteOutcome;
-use registry::{Cidr, Registry, ServedResource, errors, object};
+use registry::{Cidr, IpFamily, Registry, ServedResource, ServiceRanges, errors, object};
 use schema::Value;
 use serde_json::json;
 
-use super::node_ports::{NodePorts, PORT_MAX, PORT_MIN, change_ports};
+use super::node_ports::change_ports;
+use super::port_choice::PortChoice;
 use super::ranges::{candidates, open_ranges};
-use super::service_type::{self, wants_address, wants_health_port, wants_ports};
+use super::service_type::{may_have_ports, wants_health_port};
+use super::{ip_families, reject};
 
 /// The cluster addresses and node ports of a service.
 #[derive(Debug, Default, PartialEq)]
 pub struct ServiceAddresses {
-    /// The cluster IPs.
+    /// The cluster IPs in canonical form, which are the names of their `IPAddress` objects.
     pub addresses: Vec<String>,
     /// The node ports.
     pub ports: Vec<u16>,
@@ -32,16 +34,13 @@ impl ServiceAddresses {
     /// Reads the addresses and ports from a Service.
     pub fn of(service: &Value) -> Self {
         let spec = &service["spec"];
-        let list = spec["clusterIPs"].as_array().into_iter().flatten();
-        let mut addresses: Vec<String> =
-            list.filter_map(Value::as_str).map(str::to_owned).collect();
-        if let Some(one) = spec["clusterIP"].as_str()
-            && !addresses.iter().any(|known| known == one)
-        {
-            addresses.push(one.to_owned());
-        }
-        addresses.retain(|address| !address.is_empty() && address != "None");
-        let list = spec["ports"].as_array().into_iter().flatten();
+        let list = spec["clusterIPs"].as_array().into_iter().flatten().take(2);
+        let texts = [&spec["clusterIP"]].into_iter().chain(list);
+        let parsed = texts.filter_map(|text| ip::parse(text.as_str()?));
+        let mut addresses: Vec<String> = parsed.map(|it| it.to_canonical().to_string()).collect();
+        addresses.dedup();
+        let list = spec["ports"].as_array().filter(|_| may_have_ports(service));
+        let list = list.into_iter().flatten();
         let health = spec["healthCheckNodePort"].as_u64().filter(|_| wants_health_port(service));
         let ports = list.filter_map(|port| port["nodePort"].as_u64()).chain(health);
         let mut ports: Vec<u16> =
@@ -81,218 +80,161 @@ impl Allocator<'_> {
         service: &mut Value,
         old: Option<&Value>,
     ) -> Result<(), Status> {
-        match old {
-            Some(old) => service_type::prepare_for_update(service, old),
-            None => service_type::prepare_for_create(service),
-        }
-        let Some(addresses) = self.registry.addresses() else { return Ok(()) };
-        let had = old.map(ServiceAddresses::of).unwrap_or_default();
-        let requested = ServiceAddresses::of(service).without(&had);
+        let Some(ranges) = self.registry.service_ranges() else { return Ok(()) };
         let mut taken = ServiceAddresses::default();
-        let outcome = self.take_all(addresses, service, &requested, &mut taken).await;
+        let mut outcome = self.take_addresses(ranges, service, old, &mut taken.addresses).await;
+        if outcome.is_ok() && may_have_ports(service) {
+            outcome = self.take_ports(service, old).await;
+        }
         if outcome.is_err() && !self.dry_run {
             release_addresses(self.registry, service, taken).await;
         }
         outcome
     }
 
-    async fn take_all(
+    /// Allocates an address for each family that the Service gains. Validation rejects any other
+    /// change of the addresses.
+    async fn take_addresses(
         &self,
-        range: Cidr,
+        ranges: ServiceRanges,
         service: &mut Value,
-        requested: &ServiceAddresses,
-        taken: &mut ServiceAddresses,
+        old: Option<&Value>,
+        taken: &mut Vec<String>,
     ) -> Result<(), Status> {
-        // Validation rejects `clusterIPs` without `clusterIP`, so no address is allocated in that
-        // case.
-        let listed = service["spec"]["clusterIPs"].as_array().is_some_and(|list| !list.is_empty());
-        let single = service["spec"]["clusterIP"].as_str().unwrap_or_default();
-        if wants_address(service) && !(listed && single.is_empty()) {
-            for address in &requested.addresses {
-                self.take_named(range, service, address).await?;
-                taken.addresses.push(address.clone());
-            }
-            if service["spec"]["clusterIP"].as_str().unwrap_or_default().is_empty() {
-                let address = self.take_any(range, service).await?;
-                service["spec"]["clusterIP"] = Value::from(address.clone());
-                service["spec"]["clusterIPs"] = json!([address]);
-                taken.addresses.push(address);
-            }
-            if service["spec"]["clusterIPs"].is_null() {
-                service["spec"]["clusterIPs"] = json!([service["spec"]["clusterIP"]]);
-            }
-        }
-        service_type::default_ip_families(service);
-        self.take_ports(service, requested, taken).await
-    }
-
-    async fn take_named(&self, range: Cidr, service: &Value, address: &str) -> Result<(), Status> {
-        let reject = |reason: &str| {
-            let mut errors = FieldErrors::new();
-            let path = FieldPath::new("spec").child("clusterIPs");
-            let bad_value = service["spec"]["clusterIPs"].clone();
-            let bad_value = if bad_value.is_null() { json!([address]) } else { bad_value };
-            errors.invalid(&path, bad_value, format!("failed to allocate IP {address}: {reason}"));
-            self.registry.invalid(self.resource, service, errors)
-        };
-        let Ok(parsed) = address.parse::<Ipv4Addr>() else { return Ok(()) };
-        if !open_ranges(self.registry, range).await?.iter().any(|range| range.contains(parsed)) {
-            return Err(reject("the provided network does not match the current range"));
-        }
-        if let Some(reason) = missing_parent_error(service, address).filter(|_| !self.dry_run) {
-            return Err(reject(&reason));
-        }
-        if self.claim(service, address).await? {
+        let families =
+            ip_families::assign(service, old, ranges).map_err(|it| reject(service, it))?;
+        let held = old.map_or(0, |old| items(old, "spec.clusterIPs").len());
+        let is_headless = |it: &Value| it["spec"]["clusterIP"] == "None";
+        if families.len() <= held || is_headless(service) || old.is_some_and(is_headless) {
             return Ok(());
         }
-        Err(reject("provided IP is already allocated"))
-    }
-
-    async fn take_any(&self, range: Cidr, service: &Value) -> Result<String, Status> {
-        let ranges = open_ranges(self.registry, range).await?;
-        for address in candidates(self.registry, &ranges) {
-            let address = address.to_string();
-            if let Some(reason) = missing_parent_error(service, &address).filter(|_| !self.dry_run)
-            {
-                let mut errors = FieldErrors::new();
-                let path = FieldPath::new("spec").child("clusterIPs");
-                errors.invalid(&path, json!([""]), format!("failed to allocate IP: {reason}"));
-                return Err(self.registry.invalid(self.resource, service, errors));
-            }
-            if self.claim(service, &address).await? {
-                return Ok(address);
+        // Compat: errors show an empty string for each address that the server chooses.
+        let mut list = items(service, "spec.clusterIPs").to_vec();
+        list.resize(families.len(), "".into());
+        service["spec"]["clusterIPs"] = list.clone().into();
+        let configured = families.iter().filter_map(|family| ranges.get(*family));
+        for (entry, range) in list.iter_mut().zip(configured).skip(held) {
+            let open = open_ranges(self.registry, range).await?;
+            let requested = entry.as_str().unwrap_or_default();
+            if requested.is_empty() {
+                let address = self.take_any(&open, service).await?;
+                *entry = address.as_str().into();
+                taken.push(address);
+            } else {
+                taken.push(self.take_named(&open, service, requested).await?);
             }
         }
-        Err(Status::internal("failed to allocate a serviceIP: range is full"))
-    }
-
-    /// Creates the `IPAddress` object for an address. Returns false if the object already exists.
-    async fn claim(&self, service: &Value, address: &str) -> Result<bool, Status> {
-        let Some(resource) = self.registry.resource("networking.k8s.io", "v1", "ipaddresses")
-        else {
-            return Ok(true);
-        };
-        let key = resource.key("", address);
-        let failed = |error| errors::from_storage_error(&resource, "create", &error);
-        if self.dry_run {
-            let got = self.registry.storage().get(&key).await.map_err(failed)?;
-            return Ok(got.stored.is_none());
-        }
-        let object = json!({
-            "apiVersion": resource.stored_api_version(),
-            "kind": resource.kind(),
-            "metadata": {
-                "name": address,
-                "uid": self.registry.seams().uid(),
-                "creationTimestamp": self.registry.seams().now_text(),
-                "labels": {
-                    "ipaddress.kubernetes.io/ip-family": "IPv4",
-                    "ipaddress.kubernetes.io/managed-by": "ipallocator.k8s.io",
-                },
-            },
-            "spec": {"parentRef": {
-                "resource": "services",
-                "namespace": object::text(service, "namespace"),
-                "name": object::text(service, "name"),
-            }},
-        });
-        let bytes = serde_json::to_vec(&object).map_err(Status::internal)?;
-        let written =
-            self.registry.storage().create(&key, bytes.into(), None).await.map_err(failed)?;
-        Ok(matches!(written, WriteOutcome::Done { .. }))
-    }
-
-    async fn take_ports(
-        &self,
-        service: &mut Value,
-        requested: &ServiceAddresses,
-        taken: &mut ServiceAddresses,
-    ) -> Result<(), Status> {
-        if !requested.ports.is_empty() {
-            self.take_named_ports(service, &requested.ports).await?;
-            taken.ports.extend(&requested.ports);
-        }
-        if !wants_ports(service) {
-            return Ok(());
-        }
-        let count = service["spec"]["ports"].as_array().map_or(0, Vec::len);
-        for at in 0..count {
-            let port = &service["spec"]["ports"][at];
-            if port["nodePort"].as_u64().unwrap_or(0) != 0 {
-                continue;
-            }
-            let port = self.take_any_port().await?;
-            service["spec"]["ports"][at]["nodePort"] = Value::from(port);
-            taken.ports.push(port);
-        }
-        let health = service["spec"]["healthCheckNodePort"].as_i64().unwrap_or(0);
-        if wants_health_port(service) && health == 0 {
-            let port = self.take_any_port().await?;
-            service["spec"]["healthCheckNodePort"] = Value::from(port);
-            taken.ports.push(port);
-        }
+        service["spec"]["clusterIP"] = list[0].clone();
+        service["spec"]["clusterIPs"] = list.into();
         Ok(())
     }
 
-    async fn take_named_ports(&self, service: &Value, ports: &[u16]) -> Result<(), Status> {
-        let list = service["spec"]["ports"].as_array().into_iter().flatten();
-        let place = |wanted: u16| {
-            let index =
-                list.clone().position(|p| p["nodePort"].as_u64() == Some(u64::from(wanted)));
-            let path = FieldPath::new("spec");
-            match index {
-                Some(index) => path.child("ports").index(index).child("nodePort"),
-                None => path.child("healthCheckNodePort"),
-            }
+    /// Allocates a requested address, and returns its canonical form. Compat: a dry run only checks
+    /// the range.
+    async fn take_named(
+        &self,
+        open: &[Cidr],
+        service: &Value,
+        text: &str,
+    ) -> Result<String, Status> {
+        let fail = |reason: &str| {
+            Err(reject_addresses(service, format!("failed to allocate IP {text}: {reason}")))
         };
-        let reject = |port: u16, reason: &str| {
-            let mut errors = FieldErrors::new();
-            errors.invalid(&place(port), i64::from(port), reason);
-            self.registry.invalid(self.resource, service, errors)
-        };
-        if let Some(port) = ports.iter().find(|port| !(PORT_MIN..=PORT_MAX).contains(port)) {
-            let reason = format!(
-                "provided port is not in the valid range. The range of valid ports is \
-                 {PORT_MIN}-{PORT_MAX}"
-            );
-            return Err(reject(*port, &reason));
+        let parsed = ip::parse(text).ok_or_else(|| Status::internal("an invalid cluster IP"))?;
+        if !open.iter().any(|range| range.contains(parsed)) {
+            return match open.first().filter(|_| self.dry_run) {
+                Some(range) => fail(&format!(
+                    "the provided IP ({parsed}) is not in the valid range. The range of valid IPs \
+                     is {range}"
+                )),
+                None => fail("the provided network does not match the current range"),
+            };
         }
-        self.change_ports(|bits| {
-            if let Some(port) = ports.iter().find(|port| bits.has(**port)) {
-                return Err(reject(*port, "provided port is already allocated"));
-            }
-            ports.iter().for_each(|port| bits.set(*port, true));
-            Ok(())
-        })
-        .await
+        let address = parsed.to_string();
+        if let Some(reason) = missing_parent_error(service, &address).filter(|_| !self.dry_run) {
+            return fail(&reason);
+        }
+        if self.dry_run || claim(self.registry, service, &address).await? {
+            return Ok(address);
+        }
+        fail("provided IP is already allocated")
     }
 
-    async fn take_any_port(&self) -> Result<u16, Status> {
-        let random = self.registry.seams().entropy.next();
-        let mut found = 0;
-        self.change_ports(|bits| {
-            found = bits
-                .free_from(random)
-                .ok_or_else(|| Status::internal("failed to allocate a nodePort: range is full"))?;
-            bits.set(found, true);
+    /// Allocates a free address. Compat: a dry run gets the network address as a placeholder.
+    async fn take_any(&self, open: &[Cidr], service: &Value) -> Result<String, Status> {
+        if let Some(range) = open.first().filter(|_| self.dry_run) {
+            return Ok(range.network().to_string());
+        }
+        for address in candidates(self.registry, open) {
+            let address = address.to_string();
+            if let Some(reason) = missing_parent_error(service, &address) {
+                return Err(reject_addresses(service, format!("failed to allocate IP: {reason}")));
+            }
+            if claim(self.registry, service, &address).await? {
+                return Ok(address);
+            }
+        }
+        let name = quoted(object::text(service, "name"));
+        Err(Status::internal(format!(
+            "failed to allocate a serviceIP for Service {name}: range is full"
+        )))
+    }
+
+    /// Allocates all node ports of the Service in one write.
+    async fn take_ports(&self, service: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+        let (range, random) = (self.registry.node_ports(), self.registry.seams().entropy.next());
+        let mut assigned = Value::Null;
+        change_ports(self.registry, self.resource, self.dry_run, |taken| {
+            assigned = PortChoice::new(range, taken, random, self.dry_run).assign(service, old)?;
             Ok(())
         })
         .await?;
-        Ok(found)
+        *service = assigned;
+        Ok(())
     }
+}
 
-    async fn change_ports<F>(&self, f: F) -> Result<(), Status>
-    where
-        F: FnMut(&mut NodePorts) -> Result<(), Status> + Send,
-    {
-        change_ports(self.registry, self.resource, self.dry_run, f).await
-    }
+fn reject_addresses(service: &Value, message: String) -> Status {
+    let (mut errors, path) = (FieldErrors::new(), FieldPath::new("spec").child("clusterIPs"));
+    errors.invalid(&path, service["spec"]["clusterIPs"].clone(), message);
+    reject(service, errors)
+}
+
+/// Creates the `IPAddress` object for an address in canonical form. Returns false if the object
+/// already exists.
+pub async fn claim(registry: &Registry, service: &Value, address: &str) -> Result<bool, Status> {
+    let Some(resource) = registry.resource("networking.k8s.io", "v1", "ipaddresses") else {
+        return Ok(true);
+    };
+    let key = resource.key("", address);
+    let failed = |error| errors::from_storage_error(&resource, "create", &error);
+    let object = json!({
+        "apiVersion": resource.stored_api_version(),
+        "kind": resource.kind(),
+        "metadata": {
+            "name": address,
+            "uid": registry.seams().uid(),
+            "creationTimestamp": registry.seams().now_text(),
+            "labels": {
+                "ipaddress.kubernetes.io/ip-family": IpFamily::of_text(address).map(IpFamily::name),
+                "ipaddress.kubernetes.io/managed-by": "ipallocator.k8s.io",
+            },
+        },
+        "spec": {"parentRef": {
+            "resource": "services",
+            "namespace": object::text(service, "namespace"),
+            "name": object::text(service, "name"),
+        }},
+    });
+    let bytes = serde_json::to_vec(&object).map_err(Status::internal)?;
+    let written = registry.storage().create(&key, bytes.into(), None).await.map_err(failed)?;
+    Ok(matches!(written, WriteOutcome::Done { .. }))
 }
 
 /// Releases the cluster IPs and node ports of the Service `gone`, except those that the Service
 /// `stays` still uses.
 pub(crate) async fn release(registry: &Registry, gone: &Value, stays: Option<&Value>) {
-    if registry.addresses().is_none() {
+    if registry.service_ranges().is_none() {
         return;
     }
     let stays = stays.map(ServiceAddresses::of).unwrap_or_default();
@@ -307,8 +249,10 @@ async fn release_addresses(registry: &Registry, service: &Value, held: ServiceAd
     }
     let resource = registry.resource("", "v1", "services").filter(|_| !held.ports.is_empty());
     let Some(resource) = resource else { return };
-    let freed = change_ports(registry, &resource, false, |bits| {
-        held.ports.iter().for_each(|port| bits.set(*port, false));
+    let freed = change_ports(registry, &resource, false, |taken| {
+        for port in &held.ports {
+            taken.remove(port);
+        }
         Ok(())
     });
     if let Err(error) = freed.await {

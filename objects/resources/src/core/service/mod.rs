@@ -3,14 +3,16 @@
 
 pub mod addresses;
 pub(crate) mod columns;
+mod ip_families;
 pub mod node_ports;
+mod port_choice;
 mod ranges;
 pub mod resolver;
 mod service_type;
 mod validation;
 
 use api_base::selector::FieldLabels;
-use api_base::status::Status;
+use api_base::status::{FieldErrors, Status};
 use api_base::validation::at::At;
 use api_base::validation::edit::{self, each, ensure_object, fill, fill_zero, is_zero, set};
 use api_base::validation::ip;
@@ -19,7 +21,7 @@ use async_trait::async_trait;
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
 use registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalars};
-use registry::{Behaviour, Registry, Target};
+use registry::{Behaviour, IpFamily, Registry, Target, object};
 use schema::Value;
 use serde_json::json;
 
@@ -72,6 +74,10 @@ struct Services;
 
 #[async_trait]
 impl Behaviour for Services {
+    fn default_stored(&self, service: &mut Value, primary: IpFamily) {
+        edit::with(service, "spec", |spec| ip_families::default_stored(spec, primary));
+    }
+
     async fn allocate(
         &self,
         registry: &Registry,
@@ -86,6 +92,11 @@ impl Behaviour for Services {
     async fn release(&self, registry: &Registry, gone: &Value, stays: Option<&Value>) {
         addresses::release(registry, gone, stays).await;
     }
+}
+
+/// Builds the 422 error for a Service whose addresses or node ports cannot be allocated.
+fn reject(service: &Value, errors: FieldErrors) -> Status {
+    Status::invalid("", "Service", object::text(service, "name"), errors)
 }
 
 /// The default timeout of `ClientIP` session affinity. *Units*: seconds.
@@ -133,21 +144,7 @@ fn default(service: &mut Value) {
 fn default_stored(spec: &mut Value) {
     sync_cluster_ips(spec);
     if edit::text(spec, "type") == "ExternalName" {
-        return edit::remove(spec, "internalTrafficPolicy");
-    }
-    if !is_zero(spec.get("ipFamilies")) {
-        return;
-    }
-    let addresses = spec["clusterIPs"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let mut families: Vec<&str> =
-        addresses.map(|address| if address.contains(':') { "IPv6" } else { "IPv4" }).collect();
-    if edit::text(spec, "clusterIP") == "None" && spec.get("selector").is_none() {
-        families.push("IPv6");
-    }
-    if !families.is_empty() {
-        let policy = if families.len() == 1 { "SingleStack" } else { "RequireDualStack" };
-        set(spec, "ipFamilyPolicy", policy);
-        set(spec, "ipFamilies", families);
+        edit::remove(spec, "internalTrafficPolicy");
     }
 }
 
@@ -159,45 +156,11 @@ fn sync_cluster_ips(spec: &mut Value) {
     }
 }
 
-/// Keeps `clusterIP` and `clusterIPs` in sync on update, and preserves the allocated addresses for
-/// clients that set only one of the two fields or neither.
 fn prepare_update(new: &mut Value, old: &Value) {
     if new["spec"]["type"].as_str() != Some("LoadBalancer") {
         edit::with(new, "status", |status| set(status, "loadBalancer", json!({})));
     }
-    let (Some(spec), Some(was)) = (edit::find(new, "spec"), old.get("spec")) else { return };
-    let (single, before) = (edit::text(spec, "clusterIP").to_owned(), edit::text(was, "clusterIP"));
-    let same_list = spec.get("clusterIPs") == was.get("clusterIPs");
-    if single.is_empty() && same_list {
-        edit::remove(spec, "clusterIPs");
-    } else if single != before
-        && same_list
-        && let Some(first) = spec.pointer_mut("/clusterIPs/0")
-    {
-        *first = json!(single);
-    }
-    let allocated = |kind: &str| matches!(kind, "ClusterIP" | "NodePort" | "LoadBalancer");
-    if allocated(edit::text(spec, "type")) && allocated(edit::text(was, "type")) {
-        if single.is_empty() {
-            edit::take_from(spec, was, "clusterIP");
-        }
-        if is_zero(spec.get("clusterIPs")) && edit::text(spec, "clusterIP") == before {
-            edit::take_from(spec, was, "clusterIPs");
-        }
-        for field in ["ipFamilies", "ipFamilyPolicy"] {
-            if is_zero(spec.get(field)) && edit::text(spec, "clusterIP") == before {
-                edit::take_from(spec, was, field);
-            }
-        }
-    }
-    sync_cluster_ips(spec);
-    if edit::text(spec, "type") == "ExternalName" && edit::text(was, "type") != "ExternalName" {
-        for field in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
-            if spec.get(field) == was.get(field) {
-                edit::remove(spec, field);
-            }
-        }
-    }
+    service_type::prepare_for_update(new, old);
 }
 
 /// Returns warnings for fields that are deprecated, or ignored for this type of Service.

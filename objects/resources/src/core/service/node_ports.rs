@@ -1,19 +1,26 @@
 //! The allocated node ports: a single `RangeAllocation` in the store, updated with
 //! compare-and-swap.
 //!
+//! Invariant: Engram never changes the `range` of the allocation, because other servers depend on
+//! it: release 0.2 assumes the default range, and kube-apiserver expects the range that it wrote.
+//! Ports outside that range are kept in an annotation, which both preserve.
+//!
 //! Must not know: which Service uses a port.
 
+use std::collections::BTreeSet;
+
 use api_base::status::Status;
+use api_base::validation::edit;
 use api_storage::storage::{Revision, WriteOutcome};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use registry::{Registry, ServedResource, errors};
+use registry::{PortRange, Registry, ServedResource, errors};
 use schema::Value;
 use serde_json::json;
 
 const PORTS_KEY: &str = "/ranges/servicenodeports";
-pub(crate) const PORT_MIN: u16 = 30_000;
-pub(crate) const PORT_MAX: u16 = 32_767;
+/// The annotation with the ports outside the allocation's range, as a bitmap that starts at port 0.
+const OTHER_PORTS: &str = "engram.dev/other-ports";
 /// The maximum number of attempts to write the node port allocation.
 const ATTEMPTS_MAX: usize = 1000;
 
@@ -25,7 +32,7 @@ pub(crate) async fn change_ports<F>(
     mut f: F,
 ) -> Result<(), Status>
 where
-    F: FnMut(&mut NodePorts) -> Result<(), Status> + Send,
+    F: FnMut(&mut BTreeSet<u16>) -> Result<(), Status> + Send,
 {
     let failed = |error| errors::from_storage_error(resource, "update", &error);
     let storage = registry.storage();
@@ -35,8 +42,9 @@ where
             Some(stored) => NodePorts::read(&stored.value)?,
             None => NodePorts::empty(),
         };
-        f(&mut ports)?;
-        if dry_run {
+        let before = ports.taken.clone();
+        f(&mut ports.taken)?;
+        if dry_run || ports.taken == before {
             return Ok(());
         }
         let value = ports.write()?;
@@ -57,135 +65,94 @@ where
 pub async fn taken_ports(
     registry: &Registry,
     resource: &ServedResource,
-) -> Result<(Vec<u16>, Revision), Status> {
+) -> Result<(BTreeSet<u16>, Revision), Status> {
     let got = registry.storage().get(PORTS_KEY).await;
     let got = got.map_err(|error| errors::from_storage_error(resource, "get", &error))?;
-    let Some(stored) = got.stored else { return Ok((Vec::new(), Revision::NONE)) };
-    let ports = NodePorts::read(&stored.value)?;
-    Ok(((PORT_MIN..=PORT_MAX).filter(|port| ports.has(*port)).collect(), stored.revision))
+    let Some(stored) = got.stored else { return Ok((BTreeSet::new(), Revision::NONE)) };
+    Ok((NodePorts::read(&stored.value)?.taken, stored.revision))
 }
 
-/// Frees node ports, unless the allocation changed after `revision`. Returns whether the ports were
-/// freed.
-pub async fn free_ports_at(
+/// Replaces the allocated node ports, unless the allocation changed after `revision`. Returns
+/// whether they were replaced.
+pub async fn replace_ports_at(
     registry: &Registry,
     resource: &ServedResource,
-    unused: &[u16],
+    taken: BTreeSet<u16>,
     revision: Revision,
 ) -> Result<bool, Status> {
     let failed = |error| errors::from_storage_error(resource, "update", &error);
     let storage = registry.storage();
-    let Some(stored) = storage.get(PORTS_KEY).await.map_err(failed)?.stored else {
-        return Ok(false);
+    let ports = match storage.get(PORTS_KEY).await.map_err(failed)?.stored {
+        Some(stored) => NodePorts::read(&stored.value)?,
+        None => NodePorts::empty(),
     };
-    let mut ports = NodePorts::read(&stored.value)?;
-    unused.iter().for_each(|port| ports.set(*port, false));
-    let written = storage.replace(PORTS_KEY, revision, ports.write()?.into(), None).await;
+    let value = NodePorts { taken, ..ports }.write()?;
+    let written = storage.replace(PORTS_KEY, revision, value.into(), None).await;
     Ok(matches!(written.map_err(failed)?, WriteOutcome::Done { .. }))
 }
 
-/// The bitmap of allocated node ports. It is stored as a big-endian number without leading zero
-/// bytes, as Go's `big.Int` writes it. Bit n stands for the port `PORT_MIN + n`.
-pub(crate) struct NodePorts {
+/// A decoded `RangeAllocation`.
+struct NodePorts {
     object: Value,
-    /// The bitmap in little-endian order: port offset n is bit n%8 of byte n/8.
-    bits: Vec<u8>,
+    range: PortRange,
+    taken: BTreeSet<u16>,
 }
 
 impl NodePorts {
     fn empty() -> Self {
-        let range = format!("{PORT_MIN}-{PORT_MAX}");
+        let range = PortRange::default();
         let object = json!({
-            "apiVersion": "v1", "kind": "RangeAllocation", "metadata": {}, "range": range,
+            "apiVersion": "v1", "kind": "RangeAllocation", "metadata": {},
+            "range": range.to_string(),
         });
-        Self { object, bits: Vec::new() }
+        Self { object, range, taken: BTreeSet::new() }
     }
 
     fn read(value: &[u8]) -> Result<Self, Status> {
-        let object = if value.starts_with(&schema::protobuf::MAGIC) {
+        let object: Value = if value.starts_with(&schema::protobuf::MAGIC) {
             let schema = schema::types::Schema::builtin();
             schema::protobuf::decode(schema, value).map_err(Status::internal)?.1
         } else {
             serde_json::from_slice(value).map_err(Status::internal)?
         };
-        let text = object["data"].as_str().unwrap_or_default();
-        let mut bits = values::base64::decode(text).map_err(Status::internal)?;
-        bits.reverse();
-        Ok(Self { object, bits })
+        let range = object["range"].as_str().unwrap_or_default();
+        let range: PortRange = range.parse().map_err(Status::internal)?;
+        let mut taken = decode_bitmap(&object["data"], *range.ports().start())?;
+        taken.extend(decode_bitmap(&object["metadata"]["annotations"][OTHER_PORTS], 0)?);
+        Ok(Self { object, range, taken })
     }
 
-    fn write(&self) -> Result<Vec<u8>, Status> {
-        let mut bits = self.bits.clone();
-        while bits.last() == Some(&0) {
-            bits.pop();
+    fn write(mut self) -> Result<Vec<u8>, Status> {
+        let range = self.range.ports();
+        let (inside, outside): (Vec<u16>, Vec<u16>) =
+            self.taken.into_iter().partition(|port| range.contains(port));
+        edit::set(&mut self.object, "data", encode_bitmap(&inside, *range.start()));
+        if let Some(metadata) = edit::ensure_object(&mut self.object, "metadata") {
+            edit::remove(metadata, "annotations");
+            if !outside.is_empty() {
+                let annotations = json!({OTHER_PORTS: encode_bitmap(&outside, 0)});
+                edit::set(metadata, "annotations", annotations);
+            }
         }
-        bits.reverse();
-        let mut object = self.object.clone();
-        object["data"] = Value::from(STANDARD.encode(bits));
-        serde_json::to_vec(&object).map_err(Status::internal)
-    }
-
-    fn place(port: u16) -> (usize, u8) {
-        let n = usize::from(port - PORT_MIN);
-        (n / 8, 1 << (n % 8))
-    }
-
-    pub(crate) fn has(&self, port: u16) -> bool {
-        let (byte, bit) = Self::place(port);
-        self.bits.get(byte).is_some_and(|found| found & bit != 0)
-    }
-
-    pub(crate) fn set(&mut self, port: u16, taken: bool) {
-        if !(PORT_MIN..=PORT_MAX).contains(&port) {
-            return;
-        }
-        let (byte, bit) = Self::place(port);
-        if self.bits.len() <= byte {
-            self.bits.resize(byte + 1, 0);
-        }
-        if taken {
-            self.bits[byte] |= bit;
-        } else {
-            self.bits[byte] &= !bit;
-        }
-    }
-
-    /// Picks a free node port for a Service that does not request a specific port. The lowest ports
-    /// are used last, so that they stay free for Services that do.
-    ///
-    /// *Source*: kube-apiserver reserves 1/32 of its range in the same way: `calculateRangeOffset`.
-    pub(crate) fn free_from(&self, random: u64) -> Option<u16> {
-        const OTHERS: u16 = PORT_MIN + (PORT_MAX - PORT_MIN + 1) / 32;
-        let search = |from: u16, to: u16| {
-            let count = u64::from(to - from) + 1;
-            let places = (0..count).map(|step| (random % count + step) % count);
-            places
-                .filter_map(|n| u16::try_from(n).ok())
-                .map(|n| from + n)
-                .find(|port| !self.has(*port))
-        };
-        search(OTHERS, PORT_MAX).or_else(|| search(PORT_MIN, OTHERS - 1))
+        serde_json::to_vec(&self.object).map_err(Status::internal)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lowest_86_ports_are_auto_assigned_only_when_all_others_are_taken() {
-        let mut ports = NodePorts::empty();
-        ports.set(30_080, true);
-        for n in 0..2682 {
-            let port = ports.free_from(n * 7919).expect("a port is free");
-            assert!((30_086..=32_767).contains(&port), "{port}");
-            ports.set(port, true);
-        }
-        for n in 0..85 {
-            let port = ports.free_from(n * 7919).expect("a port is free");
-            assert!((30_000..30_086).contains(&port), "{port}");
-            ports.set(port, true);
-        }
-        assert_eq!(ports.free_from(1), None);
+/// Encodes ascending ports as a big-endian number without leading zero bytes, as Go's `big.Int`
+/// writes it. Bit n stands for the port `first + n`.
+fn encode_bitmap(ports: &[u16], first: u16) -> String {
+    let mut bytes = Vec::new();
+    for bit in ports.iter().map(|port| usize::from(port - first)) {
+        bytes.resize(bit / 8 + 1, 0_u8);
+        bytes[bit / 8] |= 1 << (bit % 8);
     }
+    bytes.reverse();
+    STANDARD.encode(bytes)
+}
+
+fn decode_bitmap(text: &Value, first: u16) -> Result<BTreeSet<u16>, Status> {
+    let bytes = values::base64::decode(text.as_str().unwrap_or_default());
+    let bytes = bytes.map_err(Status::internal)?.into_iter().rev();
+    let bits = bytes.flat_map(|byte| (0..8).map(move |bit| byte & (1 << bit) != 0));
+    Ok((first..=u16::MAX).zip(bits).filter_map(|(port, is_set)| is_set.then_some(port)).collect())
 }

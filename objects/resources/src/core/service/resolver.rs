@@ -10,7 +10,7 @@ use api_base::status::{Status, quoted};
 use api_base::tables::read::{items, text};
 use async_trait::async_trait;
 use rand::seq::SliceRandom as _;
-use registry::Registry;
+use registry::{IpFamily, Registry};
 use schema::Value;
 
 use crate::core::simulated::is_simulated_pod;
@@ -36,7 +36,8 @@ impl FindEndpoint for ServiceResolver<'_> {
         let port = port_name(&found, (*port).into());
         let port = port.map_err(|error| CallError::Service(error.to_string()))?;
         let mut reason = no_endpoints(name);
-        for endpoint in ready_endpoints(registry, namespace, name, port).await {
+        let family = found["spec"]["ipFamilies"][0].as_str().and_then(IpFamily::from_name);
+        for endpoint in ready_endpoints(registry, namespace, name, port, family).await {
             let is_simulated = match endpoint.pod(registry).await {
                 Ok(Some(pod)) => is_simulated_pod(registry, &pod).await,
                 // The pod is gone, so it is unknown whether its address was real.
@@ -95,12 +96,14 @@ impl ReadyEndpoint {
     }
 }
 
-/// Returns the ready endpoints for a named port of a Service, in random order.
+/// Returns the ready endpoints for a named port of a Service, in random order, but with those of
+/// the `preferred` family first.
 pub async fn ready_endpoints(
     registry: &Registry,
     namespace: &str,
     service: &str,
     port: &str,
+    preferred: Option<IpFamily>,
 ) -> Vec<ReadyEndpoint> {
     let mut ready = Vec::new();
     let Some(resource) = registry.resource("discovery.k8s.io", "v1", "endpointslices") else {
@@ -123,6 +126,7 @@ pub async fn ready_endpoints(
         }));
     }
     ready.shuffle(&mut rand::rng());
+    ready.sort_by_cached_key(|endpoint| IpFamily::of_text(&endpoint.host) != preferred);
     ready
 }
 

@@ -8,6 +8,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use api_base::tables::read::{items, text};
 use schema::Value;
 use serde_json::json;
 
@@ -24,11 +25,6 @@ fn in_cluster(service: &Value) -> bool {
     kind_of(service) != "ExternalName"
 }
 
-/// Returns whether the Service needs an allocated cluster IP.
-pub(crate) fn wants_address(service: &Value) -> bool {
-    in_cluster(service) && *spec(service, "clusterIP") != "None"
-}
-
 /// Returns whether node ports must be allocated for the Service.
 pub(crate) fn wants_ports(service: &Value) -> bool {
     match kind_of(service) {
@@ -39,7 +35,7 @@ pub(crate) fn wants_ports(service: &Value) -> bool {
 }
 
 /// Returns whether the Service's type allows node ports.
-fn may_have_ports(service: &Value) -> bool {
+pub(crate) fn may_have_ports(service: &Value) -> bool {
     matches!(kind_of(service), "NodePort" | "LoadBalancer")
 }
 
@@ -65,8 +61,6 @@ type Uses = fn(&Value) -> bool;
 /// The spec fields that depend on the Service's type, each with a predicate for the Services that
 /// use it.
 static BY_TYPE: &[(&str, Uses)] = &[
-    ("clusterIP", in_cluster),
-    ("clusterIPs", in_cluster),
     ("ipFamilies", in_cluster),
     ("ipFamilyPolicy", in_cluster),
     ("internalTrafficPolicy", in_cluster),
@@ -79,12 +73,7 @@ static BY_TYPE: &[(&str, Uses)] = &[
 /// Prepares an updated Service: carries over allocated addresses and ports, and drops fields that
 /// the new type does not use.
 pub(crate) fn prepare_for_update(new: &mut Value, old: &Value) {
-    sync_cluster_ips(new, old);
-    if wants_address(new) && wants_address(old) && is_empty(spec(new, "clusterIP")) {
-        for field in ["clusterIP", "clusterIPs"] {
-            new["spec"][field] = spec(old, field).clone();
-        }
-    }
+    keep_cluster_ips(new, old);
     if wants_ports(new) && wants_ports(old) {
         keep_ports(new, old);
     }
@@ -95,48 +84,26 @@ pub(crate) fn prepare_for_update(new: &mut Value, old: &Value) {
     drop_unused_fields(new, old);
 }
 
-/// Sets the default `ipFamilies` and `ipFamilyPolicy`. A Service gets IPv4, the family of the
-/// cluster IP range, but a headless Service without a selector gets both families.
-pub(crate) fn default_ip_families(service: &mut Value) {
-    if !in_cluster(service) || !spec(service, "ipFamilies").is_null() {
+/// Keeps `clusterIP` and `clusterIPs` in sync, for clients that set only one of the two fields or
+/// neither.
+fn keep_cluster_ips(new: &mut Value, old: &Value) {
+    let keeps_addresses = in_cluster(new) && in_cluster(old);
+    if keeps_addresses && is_empty(spec(new, "clusterIP")) {
+        set(new, "clusterIP", spec(old, "clusterIP").clone());
+    }
+    let is_same = text(new, "spec.clusterIP") == text(old, "spec.clusterIP");
+    if (keeps_addresses || is_same) && items(new, "spec.clusterIPs").is_empty() {
+        set(new, "clusterIPs", spec(old, "clusterIPs").clone());
+    }
+    if items(new, "spec.clusterIPs") != items(old, "spec.clusterIPs") {
         return;
     }
-    let given = spec(service, "clusterIP").as_str().unwrap_or_default();
-    if given.contains(':') {
-        // Address validation reports that IPv6 is not configured.
-        return;
+    if is_empty(spec(new, "clusterIP")) || (is_same && !in_cluster(new)) {
+        set(new, "clusterIP", Value::Null);
+        set(new, "clusterIPs", Value::Null);
+    } else if !is_same {
+        set(new, "clusterIPs", json!([spec(new, "clusterIP")]));
     }
-    let headless = given == "None";
-    let selects = spec(service, "selector").as_object().is_some_and(|map| !map.is_empty());
-    let policy = spec(service, "ipFamilyPolicy").clone();
-    let (families, default) = match headless && !selects && policy.is_null() {
-        true => (json!(["IPv4", "IPv6"]), json!("RequireDualStack")),
-        false => (json!(["IPv4"]), json!("SingleStack")),
-    };
-    set(service, "ipFamilies", families);
-    if policy.is_null() {
-        set(service, "ipFamilyPolicy", default);
-    }
-}
-
-/// Prepares a new Service: fills `clusterIPs` from `clusterIP` if only that field is set.
-pub(crate) fn prepare_for_create(new: &mut Value) {
-    if !is_empty(spec(new, "clusterIP")) && spec(new, "clusterIPs").is_null() {
-        new["spec"]["clusterIPs"] = json!([spec(new, "clusterIP")]);
-    }
-}
-
-/// Updates `clusterIPs` to match when an update changes only `clusterIP`.
-fn sync_cluster_ips(new: &mut Value, old: &Value) {
-    let same_list = spec(new, "clusterIPs") == spec(old, "clusterIPs");
-    if spec(new, "clusterIP") == spec(old, "clusterIP") || !same_list {
-        return prepare_for_create(new);
-    }
-    let list = match spec(new, "clusterIP") {
-        one if is_empty(one) => Value::Null,
-        one => json!([one]),
-    };
-    set(new, "clusterIPs", list);
 }
 
 fn drop_unused_fields(new: &mut Value, old: &Value) {
@@ -145,7 +112,7 @@ fn drop_unused_fields(new: &mut Value, old: &Value) {
     let had = node_ports(old);
     let no_new_ports = node_ports(new).is_subset(&had);
     if may_have_ports(old) && !may_have_ports(new) && no_new_ports {
-        for port in new["spec"]["ports"].as_array_mut().into_iter().flatten() {
+        for port in ports_mut(new) {
             if let Some(port) = port.as_object_mut() {
                 port.remove("nodePort");
             }
@@ -161,6 +128,10 @@ fn drop_unused_fields(new: &mut Value, old: &Value) {
     }
 }
 
+fn ports_mut(service: &mut Value) -> impl Iterator<Item = &mut Value> {
+    service.pointer_mut("/spec/ports").and_then(Value::as_array_mut).into_iter().flatten()
+}
+
 fn node_ports(service: &Value) -> HashSet<u64> {
     let ports = spec(service, "ports").as_array().into_iter().flatten();
     ports.filter_map(|port| port["nodePort"].as_u64()).filter(|number| *number != 0).collect()
@@ -172,7 +143,7 @@ fn keep_ports(new: &mut Value, old: &Value) {
     let before: HashMap<&Value, Option<u64>> =
         last_first.map(|port| (&port["name"], port["nodePort"].as_u64())).collect();
     let taken = node_ports(new);
-    for port in new["spec"]["ports"].as_array_mut().into_iter().flatten() {
+    for port in ports_mut(new) {
         if !is_zero(&port["nodePort"]) {
             continue;
         }

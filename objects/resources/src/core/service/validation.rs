@@ -127,7 +127,8 @@ fn validate_affinity(spec: &At, errors: &mut FieldErrors) {
     }
 }
 
-fn validate_cluster_ips(spec: &At, errors: &mut FieldErrors) {
+/// Validates the cluster IPs, the IP families and their policy, regardless of the cluster's ranges.
+pub(super) fn validate_cluster_ips(spec: &At, errors: &mut FieldErrors) {
     if spec.text_of("type") == "ExternalName" {
         return;
     }
@@ -153,7 +154,7 @@ fn validate_cluster_ips(spec: &At, errors: &mut FieldErrors) {
         }
     }
     let policies = ["PreferDualStack", "RequireDualStack", "SingleStack"];
-    checks::optional_one_of(&spec.at("ipFamilyPolicy"), errors, &policies);
+    checks::one_of_if_set(&spec.at("ipFamilyPolicy"), errors, &policies);
     let before = errors.len();
     for (index, address) in list.items().enumerate() {
         if index == 0 && address.text() == "None" {
@@ -175,13 +176,8 @@ fn validate_cluster_ips(spec: &At, errors: &mut FieldErrors) {
 
 fn validate_ip_families(list: &At, families: &At, errors: &mut FieldErrors) {
     let v4 = |address: &At| ip::parse(address.text()).is_some_and(|ip| ip.is_ipv4());
-    if list.len() == 2 && v4(&list.index(0)) == v4(&list.index(1)) {
+    if list.len() > 1 && list.items().all(|address| v4(&address) == v4(&list.index(0))) {
         list.invalid(errors, "may specify no more than one IP for each IP family");
-    }
-    for address in list.items().skip(families.len()).filter(|address| !v4(address)) {
-        if address.text() != "None" {
-            address.with(list.value).invalid(errors, "IPv6 is not configured on this cluster");
-        }
     }
     for (index, (address, family)) in list.items().zip(families.items()).enumerate() {
         let fits = match family.text() {
@@ -293,26 +289,27 @@ fn validate_traffic_policies(spec: &At, kind: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// Rejects an update that changes or unsets allocated cluster IPs.
+/// Rejects an update that changes an allocated cluster IP or its family. The second address and
+/// family may be added or removed.
 pub(crate) fn validate_cluster_ips_update(new: &At, old: &At, errors: &mut FieldErrors) {
     let name = |spec: &At| spec.text_of("type") == "ExternalName";
     if name(new) || name(old) || (is_headless(new) && is_headless(old)) {
         return;
     }
     let (now, was) = (new.at("clusterIPs"), old.at("clusterIPs"));
-    // A malformed address is reported only as such.
-    if now.items().any(|it| it.text() != "None" && ip::parse(it.text()).is_none()) {
-        return;
-    }
-    if was.len() > now.len() && now.is_empty() {
-        let place = now.index(0);
-        place.with(now.value).invalid(errors, "primary clusterIP can not be unset");
-    }
-    for (index, address) in was.items().enumerate().take(now.len()) {
-        let changed = now.index(index).text() != address.text();
-        if changed && (index == 0 || was.len() == now.len()) {
-            now.index(index).with(now.value).invalid(errors, "may not change once set");
+    for (address, before) in now.items().zip(was.items()) {
+        if address.text() != before.text() {
+            address.with(now.value).invalid(errors, "may not change once set");
         }
+    }
+    let (families, before) = (new.at("ipFamilies"), old.at("ipFamilies"));
+    // An earlier release could store families that do not match the addresses.
+    let is_changed = families.items().zip(before.items()).any(|(a, b)| a.value != b.value)
+        && now.value != was.value;
+    if is_changed && !is_headless(new) && !is_headless(old) {
+        // Compat: if the number of families changes, the error shows the addresses.
+        let shown = if families.len() == before.len() { families.value } else { now.value };
+        families.index(0).with(shown).invalid(errors, "may not change once set");
     }
 }
 
