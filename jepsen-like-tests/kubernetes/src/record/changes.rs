@@ -15,6 +15,14 @@ pub(super) fn changed(object: &Value, changes: &str) -> Result<Value> {
     Ok(object)
 }
 
+/// Returns the value at a path, or null if the object has none.
+pub(super) fn value_at<'v>(object: &'v Value, path: &str) -> Result<&'v Value> {
+    Ok(steps(path)?.into_iter().fold(object, |at, step| match step.parse::<usize>() {
+        Ok(index) if at.is_array() => &at[index],
+        _ => &at[step],
+    }))
+}
+
 fn literal(text: &str) -> Result<Value> {
     if let Some(inner) = text.strip_prefix("repeat(").and_then(|text| text.strip_suffix(')')) {
         let (part, count) = inner.rsplit_once(',').context("repeat(text,count)")?;
@@ -93,5 +101,26 @@ fn child<'v>(at: &'v mut Value, step: &str) -> Result<&'v mut Value> {
         }
         Value::Object(map) => Ok(map.entry(step).or_insert(Value::Null)),
         other => bail!("{other} has no {step:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_reach_into_lists_and_quoted_names() {
+        let object = json!({"a": {"b": [{"c": 1}, 2]}, "gone": 1});
+        let changes = "a.b[0][\"x.y\"]=true ; gone- ; a.new[1]=\"z\" ; a.b[1]- ; \
+                       long=repeat(\"ab\",2)";
+        let wanted = json!({
+            "a": {"b": [{"c": 1, "x.y": true}], "new": [null, "z"]}, "long": "abab",
+        });
+        assert_eq!(changed(&object, changes).expect("well formed"), wanted);
+        let many = changed(&json!({}), r#"l=list("n#",2) ; m=map({"k#":1},2)"#).expect("valid");
+        assert_eq!(many, json!({"l": ["n0", "n1"], "m": {"k0": 1, "k1": 1}}));
+        for bad in ["a=x", "a[0=1", "a.b[x]=1", "gone.deeper=1", "long=repeat(1)"] {
+            assert!(changed(&object, bad).is_err(), "{bad}");
+        }
     }
 }
