@@ -33,6 +33,7 @@ pub use api::listeners::{
     ClientRuntimes, ClientThreads, Connection, ConnectionFilter, Listener, ReservedAddress,
     incoming_peers, reserve, reserve_all, serve_client_http, serve_clients, serve_metrics,
 };
+pub use api::metrics::ProcessStats;
 pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
 pub use founding::check_founding;
 pub use member::disk_space::VolumeSpace;

@@ -139,6 +139,11 @@ impl GivenFlags {
         Ok(())
     }
 
+    /// Returns the flags that were given and are not ignored. Repeated values are joined by commas.
+    pub(super) fn summary(&self) -> BTreeMap<&'static str, String> {
+        self.values.iter().map(|(name, values)| (*name, values.join(","))).collect()
+    }
+
     /// Returns the last value given for a flag.
     pub(crate) fn last(&self, name: &str) -> Option<&str> {
         self.values.get(name).and_then(|values| values.last()).map(String::as_str)

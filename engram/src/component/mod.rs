@@ -3,7 +3,9 @@
 //! Must not know: what a component does.
 
 pub(crate) mod flags;
+pub(crate) mod process;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -25,6 +27,7 @@ pub(crate) struct Component {
     name: &'static str,
     format: LogFormat,
     level: &'static str,
+    flags: BTreeMap<&'static str, String>,
     /// Warnings about the component's flags, which are logged at startup.
     pub(crate) warnings: Vec<String>,
 }
@@ -43,7 +46,7 @@ impl Component {
             Some(4..) => "debug",
             _ => "info",
         };
-        Ok(Self { name, format, level, warnings: given.warnings })
+        Ok(Self { name, format, level, flags: given.summary(), warnings: given.warnings })
     }
 
     /// Starts logging and a runtime, and runs `work` to completion.
@@ -53,6 +56,7 @@ impl Component {
             tracing::warn!("{warning}");
         }
         crate::system::file_limit::raise();
+        process::publish(self.flags);
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(processors.max(WORKERS_MIN))

@@ -11,13 +11,19 @@ use std::time::Duration;
 
 use accept::AcceptLoop;
 use anyhow::{Context as _, Result, bail};
-use apiserver::rest::{CertificateExpiries, HealthCheck};
+use apiserver::rest::{
+    CertificateExpiries, CheckResult, Diagnostics, HealthCheck, serve_diagnostics,
+};
 use apiserver::serve::TlsLimits;
 use controller_runtime::Client;
 use controller_runtime::api::reviews::authorize_path;
 use controller_runtime::health::Health;
+use controller_runtime::leader;
+use controller_runtime::metrics::MetricFamily;
 use credentials::handshake::certified_key;
 use credentials::reload::{PairFiles, Reloading};
+use http_body_util::Full;
+use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::server::conn::http1;
@@ -80,7 +86,7 @@ impl HealthCheck for ControllersCheck {
         false
     }
 
-    fn metrics(&self) -> String {
+    fn metrics(&self) -> Vec<MetricFamily> {
         self.0.metrics()
     }
 }
@@ -93,6 +99,7 @@ fn describe_faults(checks: impl Iterator<Item = (String, Option<&'static str>)>)
 /// The settings of the HTTPS server for health checks and metrics.
 #[derive(Debug)]
 pub(crate) struct HealthSettings {
+    invoked_as: CalledAs,
     address: IpAddr,
     /// The value of `--secure-port`, or `None` if the flag was not given.
     port: Option<u16>,
@@ -103,6 +110,7 @@ pub(crate) struct HealthSettings {
 }
 
 struct HealthServer {
+    invoked_as: CalledAs,
     acceptor: TlsAcceptor,
     open_paths: Vec<String>,
     health: Health,
@@ -142,6 +150,7 @@ impl HealthSettings {
             .transpose()
             .context("cannot use --tls-cert-file with --tls-private-key-file")?;
         Ok(Self {
+            invoked_as,
             address: address.unwrap_or(default_address.into()),
             port,
             default_port,
@@ -178,8 +187,14 @@ impl HealthSettings {
             bound => bound.with_context(|| format!("cannot listen on {address}"))?,
         };
         tracing::info!(%address, "serving health checks and metrics");
-        let server =
-            HealthServer { acceptor, open_paths: self.open_paths, health, certificates, client };
+        let server = HealthServer {
+            acceptor,
+            invoked_as: self.invoked_as,
+            open_paths: self.open_paths,
+            health,
+            certificates,
+            client,
+        };
         tokio::spawn(Arc::new(server).accept(listener));
         Ok(())
     }
@@ -225,31 +240,21 @@ impl HealthServer {
         let service = service_fn(|request: Request<_>| {
             let server = Arc::clone(&self);
             async move {
-                let (status, text) = server.respond(&request.into_parts().0).await;
-                let mut response = Response::new(text);
-                *response.status_mut() = status;
-                let plain = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-                response.headers_mut().insert(CONTENT_TYPE, plain);
-                Ok::<_, Infallible>(response)
+                Ok::<_, Infallible>(server.respond(&request.into_parts().0).await.map(Full::new))
             }
         });
         Ok(http1::Builder::new().keep_alive(false).serve_connection(stream, service).await?)
     }
 
-    async fn respond(&self, request: &Parts) -> (StatusCode, String) {
-        let path = request.uri.path();
-        if let Err(status) = self.authorize(request).await {
-            return (status, status.canonical_reason().unwrap_or_default().to_owned());
-        }
-        match path {
-            "/metrics" => {
-                (StatusCode::OK, self.health.metrics() + &self.certificates.metrics_text())
-            }
-            "/healthz" | "/readyz" | "/livez" => {
-                report(&self.health, &path[1..], request.uri.query().unwrap_or_default())
-            }
-            _ => (StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
-        }
+    async fn respond(&self, request: &Parts) -> Response<Bytes> {
+        let Err(status) = self.authorize(request).await else {
+            return serve_diagnostics(self, &request.uri, &request.headers);
+        };
+        let mut response = Response::new(status.canonical_reason().unwrap_or_default().into());
+        *response.status_mut() = status;
+        let plain = HeaderValue::from_static("text/plain; charset=utf-8");
+        response.headers_mut().insert(CONTENT_TYPE, plain);
+        response
     }
 
     async fn authorize(&self, request: &Parts) -> Result<(), StatusCode> {
@@ -269,34 +274,31 @@ impl HealthServer {
     }
 }
 
-/// Renders the results of the health checks in Kubernetes' format. `/livez` omits the watches,
-/// because a restart does not fix their failures.
-fn report(health: &Health, page: &str, query: &str) -> (StatusCode, String) {
-    let mut checks = vec![("ping".to_owned(), None)];
-    checks.extend(
-        health.controller_faults().into_iter().map(|(it, fault)| (it, fault.map(Into::into))),
-    );
-    if page != "livez" {
-        checks.push(("watches".to_owned(), describe_faults(health.watch_faults().into_iter())));
+impl Diagnostics for HealthServer {
+    fn component(&self) -> &'static str {
+        match self.invoked_as {
+            CalledAs::Scheduler => "kube-scheduler",
+            CalledAs::Engram | CalledAs::ControllerManager => "kube-controller-manager",
+        }
     }
-    let (mut text, mut has_failed) = (String::new(), false);
-    for (name, fault) in checks {
-        text += &match fault {
-            _ if query.split('&').any(|it| it.strip_prefix("exclude=") == Some(&name)) => {
-                format!("[+]{name} excluded: ok\n")
-            }
-            None => format!("[+]{name} ok\n"),
-            Some(fault) => {
-                has_failed = true;
-                format!("[-]{name} failed: {fault}\n")
-            }
-        };
+
+    /// Liveness probes omit the watches, because a restart does not fix their failures. Under
+    /// Kubernetes' names, distributions use `/healthz` as a liveness probe.
+    fn run_checks(&self, probe: &str) -> Vec<CheckResult> {
+        let election = leader::is_renewal_overdue().then(|| "the lease was not renewed".to_owned());
+        let mut checks = vec![("ping".to_owned(), None), ("leaderElection".to_owned(), election)];
+        let controllers = self.health.controller_faults().into_iter();
+        checks.extend(controllers.map(|(name, fault)| (name, fault.map(Into::into))));
+        if probe == "readyz" || (probe == "healthz" && self.invoked_as == CalledAs::Engram) {
+            let fault = describe_faults(self.health.watch_faults().into_iter());
+            checks.push(("watches".to_owned(), fault));
+        }
+        checks
     }
-    if has_failed {
-        (StatusCode::INTERNAL_SERVER_ERROR, format!("{text}{page} check failed\n"))
-    } else if query.split(['&', '=']).any(|word| word == "verbose") {
-        (StatusCode::OK, format!("{text}{page} check passed\n"))
-    } else {
-        (StatusCode::OK, "ok".to_owned())
+
+    fn collect_metrics(&self) -> Vec<MetricFamily> {
+        let mut families = self.health.metrics();
+        families.push(self.certificates.metrics());
+        families
     }
 }

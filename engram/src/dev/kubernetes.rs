@@ -134,6 +134,7 @@ async fn start(
     storage: impl FnOnce() -> Result<Arc<dyn Storage>>,
 ) -> Result<(Server, CancellationToken, JoinHandle<()>)> {
     let began = Instant::now();
+    crate::component::process::publish([].into());
     let health = controller_runtime::health::Health::default();
     let more_checks = Health::new(vec![Arc::new(ControllersCheck(health.clone()))]);
     let apiserver = serve::Options { more_checks, ..options.apiserver() };

@@ -8,8 +8,9 @@
 pub mod access;
 pub mod audit;
 pub mod calls;
-pub mod metrics;
 pub mod selector;
 pub mod status;
 pub mod tables;
 pub mod validation;
+
+pub use instrumentation as metrics;

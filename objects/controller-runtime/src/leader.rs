@@ -9,10 +9,11 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use instrumentation::{Family, GaugeGuard, IntGauge};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::PostParams;
@@ -30,6 +31,23 @@ use crate::error::is_not_found;
 /// The default name of the Lease in `kube-system`.
 pub const LEASE_NAME: &str = "engram-controllers";
 const LEASE_NAMESPACE: &str = "kube-system";
+
+/// How long a term may outlive its deadline before the process is unhealthy. *Source*: the
+/// tolerance of kube-controller-manager's `leaderElection` check.
+const OVERDUE_AFTER: Duration = Duration::from_secs(20);
+
+static LEADING: LazyLock<&Family<IntGauge, 1>> = LazyLock::new(|| {
+    let help = "1 while this process holds the Lease.";
+    Family::gauge("leader_election_master_status", help, ["name"]).register()
+});
+/// The terms that [`lead`] is running in this process.
+static TERMS: Mutex<Vec<Weak<Term>>> = Mutex::new(Vec::new());
+
+/// Returns whether this process still runs as a leader long after it failed to renew its Lease.
+pub fn is_renewal_overdue() -> bool {
+    let terms = TERMS.lock();
+    terms.iter().filter_map(Weak::upgrade).any(|it| it.deadline.lock().elapsed() > OVERDUE_AFTER)
+}
 
 /// The parameters of a leader election.
 #[derive(Debug, Clone)]
@@ -112,18 +130,22 @@ where
 {
     assert!(election.renew_deadline < election.duration, "a leader stops before its lease ends");
     let api = Api::<Lease>::namespaced(client, &election.namespace);
+    let leading = LEADING.series([&election.lease]);
     let mut candidate = Candidate { api, election, seen: None };
     let Some(deadline) = shutdown.run_until_cancelled(candidate.acquire()).await else { return };
     tracing::info!(lease = candidate.election.lease, "acquired the lease");
-    let term = Term {
+    let _leading = GaugeGuard::new(&leading);
+    let term = Arc::new(Term {
         stop: shutdown.child_token(),
         lost: CancellationToken::new(),
         deadline: Arc::new(Mutex::new(deadline)),
-    };
+    });
+    TERMS.lock().retain(|other| other.strong_count() > 0);
+    TERMS.lock().push(Arc::downgrade(&term));
     let has_finished = tokio::select! {
         biased;
         () = candidate.keep_renewing(&term) => false,
-        () = work(term.clone()) => true,
+        () = work(Term::clone(&term)) => true,
     };
     // Order: no request of this term is sent after another process can get the Lease.
     term.lost.cancel();

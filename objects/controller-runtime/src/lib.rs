@@ -21,4 +21,5 @@ pub mod queue;
 pub mod recorder;
 pub mod times;
 
+pub use instrumentation as metrics;
 pub use kube::Client;

@@ -9,7 +9,7 @@ use api_base::access::issuer::Issuer;
 use api_base::status::{FieldErrors, Status};
 use api_base::validation::at::At;
 use api_storage::cache::{Cache, ObjectShape, Restores, StoredReader};
-use api_storage::storage::{Revision, Storage};
+use api_storage::storage::{MeasuredStorage, Revision, Storage};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use schema::types::Schema;
@@ -205,7 +205,8 @@ impl Registry {
 
     /// Returns the storage that presents a resource's objects in that resource's stored version.
     pub(crate) fn storage_of(&self, resource: &ServedResource) -> Arc<dyn Storage> {
-        let inner = Arc::clone(&self.storage);
+        let inner =
+            MeasuredStorage::wrap(Arc::clone(&self.storage), &resource.stored.0, resource.plural());
         match resource.custom.as_ref().filter(|rules| rules.versions.has_several_versions()) {
             Some(rules) => Arc::new(VersionStorage { inner, rules: Arc::clone(rules) }),
             None => inner,

@@ -116,7 +116,7 @@ impl Scheduler {
         let Some(profile) = self.config.profiles.get(pod.scheduler_name()) else { return };
         let has_gates = pod.spec().scheduling_gates.as_ref().is_some_and(|it| !it.is_empty());
         if has_gates && profile.waits_for_gates {
-            return;
+            return self.queue.count_gated(&pod.uid);
         }
         let nominated = nominated_node(&pod.object);
         if nominated != old.and_then(nominated_node) && !self.snapshot.is_placed(&pod.uid) {

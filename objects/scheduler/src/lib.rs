@@ -15,6 +15,7 @@ mod events;
 mod failure;
 mod framework;
 mod inputs;
+mod metrics;
 mod quantity;
 mod queue;
 mod snapshot;
@@ -52,6 +53,7 @@ pub async fn run(context: Context, config: SchedulerConfig) {
     for field in config.process_fields.keys() {
         tracing::warn!(field, "this field of the scheduler's configuration has no effect");
     }
+    metrics::register();
     let (runtime, stop) = (tokio::runtime::Handle::current(), context.shutdown.child_token());
     let _stops_when_dropped = stop.clone().drop_guard();
     // Scheduling is CPU-bound, and device allocation can take seconds, so the scheduler gets its
@@ -137,7 +139,10 @@ impl Scheduler {
     async fn schedule(&mut self, pod: Arc<PodInfo>) {
         match self.decide(&pod).await {
             Ok(Some(placement)) => self.start_binding(Arc::new(placement)),
-            Ok(None) => self.queue.park(&pod.uid, &[Trigger::Devices]),
+            Ok(None) => {
+                self.queue.park(&pod.uid, &[Trigger::Devices]);
+                self.queue.count_gated(&pod.uid);
+            }
             Err(failure) => self.fail(pod, failure),
         }
     }
@@ -160,8 +165,10 @@ impl Scheduler {
         if profile.waits_for_claims && dynamic_resources::claims_of(&cycle).is_none() {
             return Ok(None);
         }
-        let node = cycle.decide(&mut self.search_start).await?;
-        let placement = Placement::new(&cycle, pod.clone(), profile.clone(), node);
+        let attempt = self.queue.begin_attempt(&pod.uid);
+        let node = cycle.decide(&mut self.search_start).await;
+        attempt.record_search();
+        let placement = Placement::new(&cycle, pod.clone(), profile.clone(), node?);
         Ok(Some(placement?))
     }
 
@@ -179,9 +186,13 @@ impl Scheduler {
             self.slow_bindings.insert(placement.pod.uid.clone(), placement.clone());
         }
         let health = supervise::current();
+        let attempt = self.queue.entry(&placement.pod.uid).and_then(|entry| entry.attempt);
         self.writer.spawn(|writer| async move {
             let outcome = health.guard_async(&placement.pod.key, placement.write(&writer)).await;
             let outcome = outcome.unwrap_or(Err(BindingError::Panicked));
+            if let (Ok(()), Some(attempt)) = (&outcome, attempt) {
+                attempt.record_binding(placement.pod.scheduler_name());
+            }
             writer.send(SchedulerInput::BindingEnd(placement, outcome));
         });
     }
@@ -226,6 +237,9 @@ impl Scheduler {
         }
         self.nominate(&pod, failure.preemption.as_ref().map(|it| it.node.as_str()));
         let Some(entry) = self.queue.entry(&pod.uid) else { return };
+        if let Some(attempt) = entry.attempt {
+            attempt.record_failure(pod.scheduler_name(), failure.triggers.is_empty());
+        }
         let event_count = entry.series.count(&failure.message);
         let report = FailureReport { pod, failure, displaced, event_count };
         self.writer.spawn(|writer| report.write(writer, supervise::current()));

@@ -11,9 +11,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::metrics::GaugeGuard;
 use tokio::time::Instant;
 
 use crate::events::FailureSeries;
+use crate::metrics::{PendingState, SchedulingAttempt};
 use crate::snapshot::PodInfo;
 
 /// A kind of change that may let a rejected pod fit.
@@ -42,6 +44,8 @@ pub(super) struct PodQueue {
     ready: BTreeMap<QueueRank, String>,
     timers: BTreeSet<(Instant, String)>,
     parked: BTreeMap<Trigger, BTreeSet<String>>,
+    /// The pods with scheduling gates, which are counted but not queued.
+    gated: HashMap<String, GaugeGuard>,
     /// A logical clock that orders arrivals, pops and triggers.
     clock: u64,
     last_triggered: BTreeMap<Trigger, u64>,
@@ -51,6 +55,10 @@ pub(super) struct PodQueue {
 pub(super) struct QueueEntry {
     pub(super) pod: Arc<PodInfo>,
     pub(super) series: FailureSeries,
+    /// The pod's latest attempt.
+    pub(super) attempt: Option<SchedulingAttempt>,
+    /// The pod's share of `scheduler_pending_pods`. A popped pod has none.
+    pending: Option<GaugeGuard>,
     /// The logical clock at the pod's arrival or last pop.
     turn: u64,
     failures: u32,
@@ -76,6 +84,7 @@ impl PodQueue {
             ready: BTreeMap::new(),
             timers: BTreeSet::new(),
             parked: BTreeMap::new(),
+            gated: HashMap::new(),
             clock: 0,
             last_triggered: BTreeMap::new(),
         }
@@ -84,6 +93,7 @@ impl PodQueue {
     /// Adds or updates a pod. If `may_fit_now` is true, also wakes the pod if it is parked.
     pub(super) fn put(&mut self, pod: Arc<PodInfo>, may_fit_now: bool) {
         let uid = pod.uid.clone();
+        self.gated.remove(&uid);
         if let Some(entry) = self.pods.get_mut(&uid) {
             entry.pod = pod;
             entry.changed_since_pop |= may_fit_now;
@@ -96,6 +106,8 @@ impl PodQueue {
         let entry = QueueEntry {
             pod,
             series: FailureSeries::default(),
+            attempt: None,
+            pending: None,
             turn: self.clock,
             failures: 0,
             backoff_end: Instant::now(),
@@ -107,6 +119,22 @@ impl PodQueue {
         self.make_ready(&uid);
     }
 
+    /// Counts a pod as gated: it has scheduling gates, or it is parked until its claims exist.
+    pub(super) fn count_gated(&mut self, uid: &str) {
+        let guard = PendingState::Gated.count();
+        match self.pods.get_mut(uid) {
+            Some(entry) => entry.pending = Some(guard),
+            None => drop(self.gated.insert(uid.to_owned(), guard)),
+        }
+    }
+
+    pub(super) fn begin_attempt(&mut self, uid: &str) -> SchedulingAttempt {
+        match self.pods.get_mut(uid) {
+            Some(entry) => *entry.attempt.insert(SchedulingAttempt::begin(entry.attempt)),
+            None => SchedulingAttempt::begin(None),
+        }
+    }
+
     pub(super) fn entry(&mut self, uid: &str) -> Option<&mut QueueEntry> {
         self.pods.get_mut(uid)
     }
@@ -114,6 +142,7 @@ impl PodQueue {
     pub(super) fn remove(&mut self, uid: &str) {
         self.unlink(uid);
         self.pods.remove(uid);
+        self.gated.remove(uid);
     }
 
     pub(super) fn pop(&mut self) -> Option<Arc<PodInfo>> {
@@ -150,6 +179,9 @@ impl PodQueue {
             [] => entry.backoff_end,
             _ => entry.backoff_end.max(Instant::now() + self.parked_max),
         };
+        let state =
+            if triggers.is_empty() { PendingState::Backoff } else { PendingState::Unschedulable };
+        entry.pending = Some(state.count());
         entry.timer = Some(due);
         self.timers.insert((due, uid.to_owned()));
         for trigger in triggers {
@@ -171,6 +203,8 @@ impl PodQueue {
         let is_backing_off = entry.backoff_end > Instant::now();
         let rank = (is_backing_off, Reverse(entry.pod.priority), entry.turn);
         entry.rank = Some(rank);
+        let state = if is_backing_off { PendingState::Backoff } else { PendingState::Active };
+        entry.pending = Some(state.count());
         let other = self.ready.insert(rank, uid.to_owned());
         assert!(other.is_none(), "no two pods have the same turn");
         if is_backing_off {
@@ -181,6 +215,7 @@ impl PodQueue {
 
     fn unlink(&mut self, uid: &str) {
         let Some(entry) = self.pods.get_mut(uid) else { return };
+        entry.pending = None;
         if let Some(rank) = entry.rank.take() {
             self.ready.remove(&rank);
         }

@@ -18,6 +18,6 @@ mod grpc;
 pub(crate) mod http;
 pub(crate) mod in_process;
 pub(crate) mod listeners;
-mod metrics;
+pub(crate) mod metrics;
 mod plain_error;
 mod services;

@@ -162,11 +162,19 @@ pub(crate) const CRATES: &[Crate] = &[
         tests_use: &[],
     },
     Crate {
+        name: "instrumentation",
+        package: "engram-instrumentation",
+        folder: "objects/instrumentation",
+        is: "metrics of the control plane: families, exposition formats, work queues",
+        uses: &[],
+        tests_use: &[],
+    },
+    Crate {
         name: "api_base",
         package: "engram-api-base",
         folder: "objects/api-base",
         is: "the building blocks of the API server: errors, validation, tables, access, outgoing calls",
-        uses: &["values", "cel_rules", "schema", "credentials"],
+        uses: &["values", "cel_rules", "schema", "credentials", "instrumentation"],
         tests_use: &[],
     },
     Crate {
@@ -242,7 +250,7 @@ pub(crate) const CRATES: &[Crate] = &[
         package: "engram-controller-runtime",
         folder: "objects/controller-runtime",
         is: "the API client, informers, work queues and leader election that controllers share",
-        uses: &["values", "credentials"],
+        uses: &["values", "credentials", "instrumentation"],
         tests_use: &[],
     },
     Crate {

@@ -264,7 +264,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ),
     ("socket2", Only(&["server", "raft_transport", "api_base", "apiserver", "programs", "engram"])),
     ("ipnet", Only(&["cel_rules", "api_base", "registry", "controllers"])),
-    ("prometheus", Only(&["api_base"])),
+    ("prometheus", Only(&["instrumentation"])),
     ("uuid", Only(&["api_storage", "registry", "apiserver", "scheduler"])),
     ("url", Only(&["server", "api_base", "apiserver"])),
     (
@@ -303,7 +303,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ),
     // The schema has about ten thousand mostly short names, which this stores without heap
     // allocations.
-    ("compact_str", Only(&["schema"])),
+    ("compact_str", Only(&["schema", "instrumentation"])),
     // Digests.
     ("crc32c", Only(&["store", "store_rocks", "raft", "bbolt", "etcd_wal"])),
     ("rpds", Only(&["store"])),

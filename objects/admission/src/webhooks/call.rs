@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use api_base::calls::{CallError, CallLimits, Caller};
+use api_base::metrics::sli::ExcludedWait;
 use api_base::status::{Cause, Details, Reason, Status, quoted};
 use cel_rules::admission::PolicyVariables;
 use registry::ServedResource;
@@ -125,6 +126,7 @@ impl WebhookCaller {
         let query = format!("timeout={}s", webhook.timeout.as_secs());
         let limits =
             CallLimits { timeout: webhook.timeout, response_bytes_max: RESPONSE_BYTES_MAX };
+        let _excluded = ExcludedWait::begin();
         let response =
             self.caller.post(destination, &self.services, &query, request_body, limits).await;
         let response = response.map_err(|error| match error {

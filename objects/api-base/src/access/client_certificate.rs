@@ -71,13 +71,22 @@ pub(crate) struct CertificateVerdict {
 #[derive(Debug, Default)]
 pub struct ClientCertificates {
     chain: Vec<CertificateDer<'static>>,
+    /// The Unix time at which the client's own certificate expires.
+    expiry_s: Option<i64>,
     verdict: Mutex<Option<Arc<CertificateVerdict>>>,
 }
 
 impl ClientCertificates {
     /// Keeps the chain that a client presented in the handshake, if any.
     pub fn new(chain: Option<&[CertificateDer<'static>]>) -> Self {
-        ClientCertificates { chain: chain.unwrap_or_default().to_vec(), ..Self::default() }
+        let chain = chain.unwrap_or_default().to_vec();
+        let expiry_s = chain.first().and_then(|leaf| validity(leaf)).map(|period| period.end);
+        ClientCertificates { chain, expiry_s, ..Self::default() }
+    }
+
+    /// Returns the seconds until the client's certificate expires, if it presented a certificate.
+    pub fn remaining_seconds(&self) -> Option<i64> {
+        Some(self.expiry_s?.saturating_sub(seconds(UnixTime::now())))
     }
 
     /// Verifies the chain, or returns the cached result if that result is still valid.

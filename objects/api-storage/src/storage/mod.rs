@@ -16,6 +16,7 @@
 mod compaction;
 mod error;
 mod etcd;
+mod measured;
 #[cfg(any(test, feature = "testing"))]
 mod memory;
 #[cfg(any(test, feature = "testing"))]
@@ -33,6 +34,7 @@ use bytes::Bytes;
 pub use compaction::{CompactionRound, Compactor};
 pub use error::{StorageError, WriteCertainty};
 pub use etcd::{EtcdOptions, EtcdStorage, EtcdTls, GrpcService, ServiceError};
+pub use measured::MeasuredStorage;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryStorage;
 pub use types::{

@@ -111,10 +111,12 @@ impl Aggregator {
         });
     }
 
-    /// Returns the aggregator's section of `/metrics`.
-    pub(crate) fn metrics(&self) -> MetricFamily {
+    /// Returns the aggregator's section of `/metrics`. `local` names the APIServices that this
+    /// server serves itself, which are always available.
+    pub(crate) fn metrics(&self, local: impl Iterator<Item = String>) -> MetricFamily {
         let help = "1 while an extension server is down.";
         let unavailable = Family::gauge("aggregator_unavailable_apiservice", help, ["name"]);
+        local.for_each(|name| unavailable.series([&name]).set(0));
         for (name, extension) in self.extensions().iter() {
             unavailable.series([name]).set((!extension.findings.is_available).into());
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api_base::metrics::{self, Family, MetricFamily};
+use api_base::metrics::{Family, MetricFamily};
 use credentials::reload::{Expiry, ExpirySource, Reloading};
 
 /// The name of the expiry metric. The store exports the same metric, so one alert covers both.
@@ -32,13 +32,8 @@ impl CertificateExpiries {
         self.0.push((listener, usage, files));
     }
 
-    /// Returns the series in Prometheus' text format.
-    pub fn metrics_text(&self) -> String {
-        metrics::encode(&[self.metrics()])
-    }
-
     /// Returns the certificate expiry series for `/metrics`.
-    pub(crate) fn metrics(&self) -> MetricFamily {
+    pub fn metrics(&self) -> MetricFamily {
         let mut earliest = BTreeMap::new();
         for (listener, usage, source) in &self.0 {
             for Expiry { is_ca, not_after_s, .. } in source() {

@@ -2,37 +2,36 @@
 
 use api_base::access::path::ResourcePath;
 use api_base::status::Status;
+use api_base::tables::Headers;
 use http::StatusCode;
 use serde_json::json;
 
 use super::negotiate::ResponseForm;
+use super::resource_request::ResourceRequest;
 use super::response::{self, HttpResponse};
-use super::state::ApiState;
+use super::shapes::Shaper;
 use super::warnings::warn;
 
 /// Handles a get or list. Compat: the resource is deprecated since 1.19. The store is the only
 /// component reported.
 pub(super) fn handle(
-    state: &ApiState,
+    request: &ResourceRequest<'_>,
     path: &ResourcePath,
     form: ResponseForm,
 ) -> Result<HttpResponse, Status> {
     const STORE: &str = "etcd-0";
-    let (status, message) = match state.health.fault("etcd") {
-        None => ("True", "ok".to_owned()),
-        Some(fault) => ("False", fault),
+    let condition = match request.state.health.fault("etcd") {
+        None => json!({"type": "Healthy", "status": "True", "message": "ok"}),
+        Some(it) => json!({"type": "Healthy", "status": "False", "message": it, "error": it}),
     };
-    let conditions = json!([{"type": "Healthy", "status": status, "message": message}]);
-    let mut component = json!({"metadata": {"name": STORE}, "conditions": conditions});
+    let mut component = json!({"metadata": {"name": STORE}, "conditions": [condition]});
+    let shaper = Shaper::new(request)?;
     let document = match path.name.as_deref() {
-        None => json!({
-            "kind": "ComponentStatusList", "apiVersion": "v1", "metadata": {},
-            "items": [component],
-        }),
+        None => shaper.list([&component].into_iter(), &json!({}), form)?,
         Some(STORE) => {
             component["kind"] = "ComponentStatus".into();
             component["apiVersion"] = "v1".into();
-            component
+            shaper.single(&component, form, Headers::Shown)?
         }
         Some(name) => return Err(Status::not_found("", "componentstatuses", name)),
     };

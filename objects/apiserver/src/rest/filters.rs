@@ -13,6 +13,7 @@ use api_base::access::impersonation;
 use api_base::access::path::{self, Path};
 use api_base::access::user::User;
 use api_base::calls::CallBody;
+use api_base::metrics::sli::{self, ExcludedWait};
 use api_base::status::Status;
 use api_storage::storage::WriteProgress;
 use bytes::Bytes;
@@ -60,7 +61,7 @@ impl ApiState {
         early: Option<EarlyResponse>,
     ) -> HttpResponse {
         let (head, mut body) = request.into_parts();
-        let response = self.run_filters(head, &mut body, &presented, early).await;
+        let response = sli::track(pin!(self.run_filters(head, &mut body, &presented, early))).await;
         // An HTTP/2 stream whose request is not fully read is reset, often before its response is
         // sent. Without draining, a client that is rejected early would not see the reason.
         drain(&mut body).await;
@@ -98,9 +99,10 @@ impl ApiState {
                 return Ok(stream.await);
             }
             // WithRequestDeadline
-            let deadline = RequestDeadline::start(&info);
+            let deadline = RequestDeadline::start(&info)?;
             // WithPriorityAndFairness, or WithMaxInFlightLimit
-            let seat = self.take_seat(&info, notes.class.as_deref(), deadline).await?;
+            let seat = self.take_seat(&info, notes.class.as_deref(), deadline).await;
+            let seat = seat.inspect_err(|_| notes.is_dropped = true)?;
 
             let extension = self.aggregator.route(&info.attributes.path);
             let is_long_running = info.is_watch() && extension.is_none();
@@ -125,7 +127,8 @@ impl ApiState {
         if let Some(class) = notes.class {
             inflight::add_class_headers(&class, response.headers_mut());
         }
-        self.metrics.record_request(notes.labels, response.status(), began.elapsed());
+        let took = (!notes.is_dropped).then(|| began.elapsed());
+        self.metrics.record_request(&notes.labels, response.status(), took);
         response::compress(response, &accept_encoding).await
     }
 
@@ -136,6 +139,9 @@ impl ApiState {
         presented: &ClientCertificates,
         notes: &mut RequestNotes,
     ) -> Result<User, Rejection> {
+        if let Some(seconds) = presented.remaining_seconds() {
+            self.metrics.client_expiry.observe(seconds as f64);
+        }
         let form = request_info::error_form(&head.headers, None);
         let status = match websocket::move_token(&mut head.headers) {
             Ok(()) => {
@@ -210,7 +216,7 @@ impl ApiState {
             Err(status) => (Err(status), String::new()),
         };
         self.apply_decision(decision, &reason, info, notes)?;
-        notes.labels = Labels::of(&info.attributes);
+        notes.labels = Labels::of(info);
         Ok(())
     }
 
@@ -251,9 +257,13 @@ impl ApiState {
         class: Option<&'a RequestClass>,
         deadline: RequestDeadline,
     ) -> Result<InflightPermit<'a>, Rejection> {
+        let _excluded = ExcludedWait::begin();
         // Compat: a request waits for a seat for at most a quarter of its timeout.
         let seat = self.seats.take(class, &self.registry, info, deadline.timeout / 4).await;
-        seat.ok_or_else(|| response::too_many_requests().into())
+        seat.ok_or_else(|| {
+            self.metrics.record_termination(info, StatusCode::TOO_MANY_REQUESTS);
+            response::too_many_requests().into()
+        })
     }
 
     /// Runs a handler, and responds with 504 at the deadline. A handler that has begun to write to
@@ -271,6 +281,7 @@ impl ApiState {
         if let Ok(response) = tokio::time::timeout_at(deadline.at, &mut handler).await {
             return response;
         }
+        self.metrics.record_termination(info, StatusCode::GATEWAY_TIMEOUT);
         let mut late = response::from_status(&Status::timeout(TOO_LATE, 0), info.error_form());
         let has_written = WriteProgress::current().is_some_and(|it| it.has_started());
         let Some(early) = early.filter(|_| has_written) else { return late };
@@ -316,6 +327,8 @@ struct RequestNotes {
     record: Option<Record>,
     class: Option<Arc<RequestClass>>,
     is_impersonated: bool,
+    /// Whether the concurrency limits rejected the request.
+    is_dropped: bool,
 }
 
 /// The time by which a request that is not long-running must have a response.
@@ -326,9 +339,11 @@ struct RequestDeadline {
 }
 
 impl RequestDeadline {
-    fn start(info: &RequestInfo) -> Self {
-        let timeout = parse_timeout(info).unwrap_or(REQUEST_TIMEOUT);
-        RequestDeadline { timeout, at: tokio::time::Instant::now() + timeout }
+    /// *Errors*: 400, if the `timeout` parameter is not a duration.
+    fn start(info: &RequestInfo) -> Result<Self, Rejection> {
+        let timeout = parse_timeout(info)
+            .map_err(|status| response::from_status(&status, info.error_form()))?;
+        Ok(RequestDeadline { timeout, at: tokio::time::Instant::now() + timeout })
     }
 }
 
@@ -391,8 +406,16 @@ fn audit_id(headers: &HeaderMap) -> String {
 }
 
 /// Parses the `timeout` query parameter as a Go duration, capped at the server's request timeout.
-fn parse_timeout(info: &RequestInfo) -> Option<Duration> {
-    let nanos = values::duration::parse(info.query.first("timeout")?).ok()?;
-    let limit = Duration::from_nanos(u64::try_from(nanos).ok()?);
-    Some(limit.min(REQUEST_TIMEOUT)).filter(|limit| !limit.is_zero())
+fn parse_timeout(info: &RequestInfo) -> Result<Duration, Status> {
+    let text = info.query.first("timeout").filter(|text| !text.is_empty());
+    match text.map(values::duration::parse) {
+        Some(Ok(nanos @ 1..)) => {
+            Ok(Duration::from_nanos(nanos.unsigned_abs()).min(REQUEST_TIMEOUT))
+        }
+        Some(Err(error)) if !info.is_connection() && info.attributes.action().verb != "watch" => {
+            let message = format!("invalid timeout specified in the request URL - {error}");
+            Err(Status::bad_request(message))
+        }
+        _ => Ok(REQUEST_TIMEOUT),
+    }
 }

@@ -1,16 +1,20 @@
-//! Serves `/healthz`, `/livez` and `/readyz`, which report the result of each health check.
+//! The health checks of the API server, and the probes that each of them belongs to.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use http::StatusCode;
+use api_base::metrics::MetricFamily;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::query::Query;
-use super::response::{self, HttpResponse};
+use super::diagnostics::CheckResult;
 
-/// The name of the check that fails while a shutdown is delayed. Compat: only `/readyz` has it.
+/// The name of the check that fails once a shutdown has begun.
 pub(crate) const SHUTDOWN_CHECK: &str = "shutdown";
+/// Compat: only `/readyz` has these checks.
+const READINESS_ONLY: [&str; 2] = ["etcd-readiness", SHUTDOWN_CHECK];
+/// The interval at which the log is probed. *Source*: kube-apiserver's `log` check.
+const LOG_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A single health check, which passes or fails.
 pub trait HealthCheck: Send + Sync {
@@ -20,9 +24,9 @@ pub trait HealthCheck: Send + Sync {
     fn fault(&self) -> Option<String>;
     /// Returns whether this is a liveness check: a process that fails it should be stopped.
     fn is_vital(&self) -> bool;
-    /// Returns the series that the check adds to `/metrics`, in Prometheus' text format.
-    fn metrics(&self) -> String {
-        String::new()
+    /// Returns the series that the check adds to `/metrics`.
+    fn metrics(&self) -> Vec<MetricFamily> {
+        Vec::new()
     }
 }
 
@@ -49,6 +53,11 @@ impl StartupStep {
     pub fn vital(name: &'static str, reason: &str) -> Arc<Self> {
         let open = watch::Sender::new(Some(reason.to_owned()));
         Arc::new(StartupStep { name, vital: true, open })
+    }
+
+    /// Returns a check that reports the state of this step under another name.
+    pub(crate) fn alias(&self, name: &'static str) -> Arc<dyn HealthCheck> {
+        Arc::new(StartupStep { name, vital: self.vital, open: self.open.clone() })
     }
 
     /// Marks the step as done, so that the check passes.
@@ -100,6 +109,36 @@ impl HealthCheck for Ping {
     }
 }
 
+/// A health check that fails while a write to standard error has been blocked for minutes.
+pub(crate) struct LogCheck;
+
+/// The last time at which no write held the lock of standard error.
+static LOG_FREE_AT: LazyLock<Mutex<Instant>> = LazyLock::new(|| {
+    std::thread::spawn(|| {
+        loop {
+            std::thread::sleep(LOG_PROBE_INTERVAL);
+            drop(std::io::stderr().lock());
+            *LOG_FREE_AT.lock() = Instant::now();
+        }
+    });
+    Mutex::new(Instant::now())
+});
+
+impl HealthCheck for LogCheck {
+    fn name(&self) -> &'static str {
+        "log"
+    }
+
+    fn fault(&self) -> Option<String> {
+        let is_blocked = LOG_FREE_AT.lock().elapsed() > 2 * LOG_PROBE_INTERVAL;
+        is_blocked.then(|| "logging blocked".to_owned())
+    }
+
+    fn is_vital(&self) -> bool {
+        true
+    }
+}
+
 /// The set of all health checks of the server.
 #[derive(Clone, Default)]
 pub struct Health(Vec<Arc<dyn HealthCheck>>);
@@ -122,8 +161,8 @@ impl Health {
         self
     }
 
-    pub(crate) fn metrics(&self) -> String {
-        self.0.iter().map(|check| check.metrics()).collect()
+    pub(crate) fn metrics(&self) -> Vec<MetricFamily> {
+        self.0.iter().flat_map(|check| check.metrics()).collect()
     }
 
     /// Returns the failure reason of the named check, or `None` if it passes or does not exist.
@@ -138,104 +177,20 @@ impl Health {
         self.0.iter().filter_map(fault).collect()
     }
 
-    /// Handles a request to a health endpoint. `/livez` runs only the liveness checks.
-    pub(crate) fn respond(&self, page: &str, one: Option<&str>, query: &Query) -> HttpResponse {
-        let checks = self.0.iter().filter(|check| match page {
+    /// Runs the checks of `healthz`, `livez` or `readyz`.
+    pub(crate) fn run(&self, probe: &str) -> Vec<CheckResult> {
+        let checks = self.0.iter().filter(|check| match probe {
+            "readyz" => true,
+            _ if READINESS_ONLY.contains(&check.name()) => false,
             "livez" => check.is_vital(),
-            "healthz" => check.name() != SHUTDOWN_CHECK,
             _ => true,
         });
-        let checks: Vec<_> = checks.collect();
-        match one {
-            None => report(page, &checks, query),
-            Some(name) => match checks.iter().find(|check| check.name() == name) {
-                Some(check) => single(check.as_ref()),
-                None => response::no_such_page(),
-            },
-        }
+        checks.map(|check| (check.name().to_owned(), check.fault())).collect()
     }
 
     pub(crate) fn paths(&self) -> Vec<String> {
-        let mut paths = vec!["/healthz".to_owned(), "/livez".to_owned(), "/readyz".to_owned()];
-        for check in &self.0 {
-            if check.name() != SHUTDOWN_CHECK {
-                paths.push(format!("/healthz/{}", check.name()));
-            }
-            paths.push(format!("/readyz/{}", check.name()));
-            if check.is_vital() {
-                paths.push(format!("/livez/{}", check.name()));
-            }
-        }
-        paths
-    }
-}
-
-fn single(check: &dyn HealthCheck) -> HttpResponse {
-    match check.fault() {
-        // Compat: this response lacks the `X-Content-Type-Options` header of other plain-text
-        // responses.
-        None => response::typed(StatusCode::OK, "text/plain; charset=utf-8", Bytes::from("ok")),
-        Some(fault) => response::text(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            format!("internal server error: {fault}\n"),
-        ),
-    }
-}
-
-/// Builds the report of several checks. Compat: failing checks are listed without their reasons,
-/// which are in the log.
-fn report(page: &str, checks: &[&Arc<dyn HealthCheck>], query: &Query) -> HttpResponse {
-    let excluded: Vec<&str> = query.all("exclude").collect();
-    let mut text = String::new();
-    let mut failed = false;
-    for check in checks {
-        let name = check.name();
-        if excluded.contains(&name) {
-            text.push_str(&format!("[+]{name} excluded: ok\n"));
-        } else if check.fault().is_none() {
-            text.push_str(&format!("[+]{name} ok\n"));
-        } else {
-            failed = true;
-            text.push_str(&format!("[-]{name} failed: reason withheld\n"));
-        }
-    }
-    if failed {
-        text.push_str(&format!("{page} check failed\n"));
-        return response::text(StatusCode::INTERNAL_SERVER_ERROR, text);
-    }
-    match query.first("verbose") {
-        None => response::text(StatusCode::OK, "ok"),
-        Some(_) => response::text(StatusCode::OK, format!("{text}{page} check passed\n")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use http_body_util::BodyExt as _;
-
-    use super::*;
-
-    async fn get(health: &Health, page: &str, one: Option<&str>, query: &str) -> (u16, String) {
-        let response = health.respond(page, one, &Query::parse(Some(query)));
-        let code = response.status().as_u16();
-        let body = response.into_body().collect().await.expect("infallible").to_bytes();
-        (code, String::from_utf8_lossy(&body).into_owned())
-    }
-
-    #[tokio::test]
-    async fn pending_startup_step_fails_readyz_but_not_livez() {
-        let step = StartupStep::new("informer-sync", "caches are being filled");
-        let health = Health::new(vec![Arc::new(Ping), step.clone()]);
-        let (code, text) = get(&health, "readyz", None, "").await;
-        assert_eq!(code, 500);
-        assert!(text.contains("[-]informer-sync failed: reason withheld"), "{text}");
-        assert_eq!(get(&health, "livez", None, "").await, (200, "ok".to_owned()));
-        assert_eq!(get(&health, "readyz", None, "exclude=informer-sync").await.0, 200);
-        step.done();
-        assert_eq!(get(&health, "readyz", None, "").await, (200, "ok".to_owned()));
-        let (_, text) = get(&health, "readyz", None, "verbose").await;
-        assert_eq!(text, "[+]ping ok\n[+]informer-sync ok\nreadyz check passed\n");
-        assert_eq!(get(&health, "readyz", Some("ping"), "").await, (200, "ok".to_owned()));
-        assert_eq!(get(&health, "readyz", Some("nope"), "").await.0, 404);
+        let paths =
+            |probe| self.run(probe).into_iter().map(move |(name, _)| format!("/{probe}/{name}"));
+        ["healthz", "livez", "readyz"].into_iter().flat_map(paths).collect()
     }
 }

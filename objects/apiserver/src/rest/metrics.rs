@@ -5,25 +5,27 @@
 
 use std::time::{Duration, Instant};
 
+use api_base::access::Verb;
 use api_base::access::path::Path;
-use api_base::access::{Attributes, Verb};
-use api_base::metrics::{Family, Histogram, IntCounter, IntGauge, MetricFamily};
+pub(crate) use api_base::metrics::GaugeGuard;
+use api_base::metrics::{
+    Family, Histogram, IntCounter, IntGauge, MetricFamily, REQUEST_BUCKETS_SECONDS, sli,
+};
 use http::StatusCode;
 use schema::types::Name;
 
-/// Upper bounds of the duration buckets, in seconds.
-const BUCKETS_SECONDS: [f64; 10] = [0.005, 0.025, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0, 20.0, 60.0];
-const REQUEST_LABELS: [&str; 9] = [
-    "verb",
-    "group",
-    "version",
-    "resource",
-    "subresource",
-    "scope",
-    "code",
-    "component",
-    "dry_run",
-];
+use super::request_info::RequestInfo;
+
+/// The bounds for the remaining lifetime of client certificates. *Source*: kube-apiserver.
+const EXPIRY_BUCKETS_HOURS: [f64; 14] =
+    [0., 0.5, 1., 2., 6., 12., 24., 48., 96., 168., 720., 2160., 4320., 8640.];
+/// The limit for each histogram, because the series of a deleted custom resource remain.
+const SERIES_MAX: usize = 20_000;
+/// The labels that all request metrics have.
+const LABELS: [&str; 7] =
+    ["verb", "group", "version", "resource", "subresource", "scope", "component"];
+/// Compat: these paths are reported in the label `subresource`, without a component.
+const NAMED_PAGES: [&str; 3] = ["/healthz", "/livez", "/readyz"];
 
 /// The metric labels that describe a request. Labels may be empty.
 #[derive(Debug, Clone, Default)]
@@ -34,44 +36,74 @@ pub(crate) struct Labels {
     pub(crate) resource: Name,
     pub(crate) subresource: Name,
     pub(crate) scope: &'static str,
+    dry_run: &'static str,
 }
 
 impl Labels {
     /// Returns the labels of a request. Unknown resources get empty labels, so that clients cannot
     /// create series.
-    pub(crate) fn of(attributes: &Attributes) -> Self {
-        let Path::Resource(path) = &attributes.path else {
-            return Labels { verb: "GET", ..Labels::default() };
+    pub(crate) fn of(info: &RequestInfo) -> Self {
+        let attributes = &info.attributes;
+        let path = match &attributes.path {
+            Path::Resource(path) => path,
+            Path::Page(_) => {
+                let page = NAMED_PAGES.into_iter().find(|page| *page == info.uri.path());
+                let subresource = page.unwrap_or_default().into();
+                return Labels { verb: "GET", subresource, ..Labels::default() };
+            }
         };
         let Some(facts) = &attributes.facts else { return Labels::default() };
-        let scope = match (path.name.is_some(), path.namespace.is_empty()) {
+        let is_single = path.name.is_some() || attributes.verb == Some(Verb::Create);
+        let scope = match (is_single, path.namespace.is_empty()) {
             (true, _) => "resource",
             (_, false) => "namespace",
             _ => "cluster",
         };
+        let dry_run = match info.query.first("dryRun") {
+            None => "",
+            Some(_) if info.query.all("dryRun").all(|value| value == "All") => "All",
+            Some(_) => "invalid",
+        };
+        let verb = attributes.verb.map(|verb| verb_label(verb, info));
         let connection = super::verbs::connection_subresource(path);
         let sub = connection.or(path.subresource.as_deref()).and_then(|it| facts.subresource(it));
         Labels {
-            verb: connection.map(|_| "CONNECT").or(attributes.verb.map(verb)).unwrap_or_default(),
+            verb: connection.map(|_| "CONNECT").or(verb).unwrap_or_default(),
             group: facts.group.clone(),
             version: facts.version.clone(),
             resource: facts.plural.clone(),
             subresource: sub.map(|sub| sub.name.clone()).unwrap_or_default(),
             scope,
+            dry_run,
         }
+    }
+
+    /// Returns the values of [`LABELS`].
+    fn values(&self) -> [&str; 7] {
+        let Labels { verb, group, version, resource, subresource, scope, .. } = self;
+        let component = if subresource.starts_with('/') { "" } else { "apiserver" };
+        [verb, group, version, resource, subresource, scope, component]
     }
 }
 
-fn verb(verb: Verb) -> &'static str {
+/// Appends further names or values to those of [`LABELS`].
+fn append<'a, const N: usize>(common: [&'a str; 7], more: &[&'a str]) -> [&'a str; N] {
+    let mut all = [""; N];
+    all[..7].copy_from_slice(&common);
+    all[7..].copy_from_slice(more);
+    all
+}
+
+fn verb_label(verb: Verb, info: &RequestInfo) -> &'static str {
     match verb {
         Verb::Get => "GET",
         Verb::List => "LIST",
         Verb::Watch => "WATCH",
         Verb::Create => "POST",
         Verb::Update => "PUT",
+        Verb::Patch if info.content_type() == Some("application/apply-patch+yaml") => "APPLY",
         Verb::Patch => "PATCH",
-        Verb::Delete => "DELETE",
-        Verb::DeleteCollection => "DELETECOLLECTION",
+        Verb::Delete | Verb::DeleteCollection => "DELETE",
     }
 }
 
@@ -80,7 +112,11 @@ fn verb(verb: Verb) -> &'static str {
 pub(crate) struct ApiMetrics {
     began: Instant,
     requests: Family<IntCounter, 9>,
-    durations: Family<Histogram, 1>,
+    durations: Family<Histogram, 8>,
+    sli_durations: Family<Histogram, 7>,
+    terminations: Family<IntCounter, 8>,
+    expiries: Family<Histogram, 0>,
+    pub(crate) client_expiry: Histogram,
     inflight: Family<IntGauge, 1>,
     long_running: Family<IntGauge, 1>,
     pub(crate) reading: IntGauge,
@@ -101,19 +137,43 @@ impl ApiMetrics {
             "Open watches and connections to pods.",
             ["verb"],
         );
+        let expiries = Family::histogram(
+            "apiserver_client_certificate_expiration_seconds",
+            "Remaining lifetime of the client certificate of a request.",
+            [],
+            &EXPIRY_BUCKETS_HOURS.map(|hours| hours * 3600.0),
+        );
+        // Engram 0.2.0 had the bound 0.5, which kube-apiserver lacks.
+        let mut bounds = REQUEST_BUCKETS_SECONDS.to_vec();
+        bounds.insert(bounds.partition_point(|bound| *bound < 0.5), 0.5);
         ApiMetrics {
             began: Instant::now(),
             requests: Family::counter(
                 "apiserver_request_total",
                 "Requests handled.",
-                REQUEST_LABELS,
+                append(LABELS, &["dry_run", "code"]),
             ),
             durations: Family::histogram(
                 "apiserver_request_duration_seconds",
                 "Time until the response headers were ready.",
-                ["verb"],
-                &BUCKETS_SECONDS,
+                append(LABELS, &["dry_run"]),
+                &bounds,
+            )
+            .limit(SERIES_MAX),
+            sli_durations: Family::histogram(
+                "apiserver_request_sli_duration_seconds",
+                "Duration of requests, without the waits for webhooks and in queues.",
+                LABELS,
+                &REQUEST_BUCKETS_SECONDS[2..],
+            )
+            .limit(SERIES_MAX),
+            terminations: Family::counter(
+                "apiserver_request_terminations_total",
+                "Requests that the server ended because of overload or a timeout.",
+                append(LABELS, &["code"]),
             ),
+            client_expiry: expiries.series([]),
+            expiries,
             reading: inflight.series(["readOnly"]),
             mutating: inflight.series(["mutating"]),
             watching: long_running.series(["WATCH"]),
@@ -124,22 +184,26 @@ impl ApiMetrics {
     }
 
     /// Records a completed request. For a watch, the duration is the time until the response
-    /// headers.
-    pub(crate) fn record_request(&self, labels: Labels, code: StatusCode, took: Duration) {
-        let Labels { verb, group, version, resource, subresource, scope } = labels;
-        let values = [
-            verb,
-            &group,
-            &version,
-            &resource,
-            &subresource,
-            scope,
-            code.as_str(),
-            "apiserver",
-            "",
-        ];
-        self.requests.series(values).inc();
-        self.durations.series([verb]).observe(took.as_secs_f64());
+    /// headers. A request that the concurrency limits rejected has no duration.
+    pub(crate) fn record_request(&self, labels: &Labels, code: StatusCode, took: Option<Duration>) {
+        let values = labels.values();
+        self.requests.series(append(values, &[labels.dry_run, code.as_str()])).inc();
+        let Some(took) = took else { return };
+        self.durations.series(append(values, &[labels.dry_run])).observe(took.as_secs_f64());
+        if labels.dry_run.is_empty() {
+            let own_time = took.saturating_sub(sli::excluded_time());
+            self.sli_durations.series(values).observe(own_time.as_secs_f64());
+        }
+    }
+
+    /// Records a request that the concurrency limits rejected, or that timed out.
+    pub(crate) fn record_termination(&self, info: &RequestInfo, code: StatusCode) {
+        self.terminations.series(append(Labels::of(info).values(), &[code.as_str()])).inc();
+    }
+
+    /// Records a request for an extension server that is unavailable.
+    pub(crate) fn record_unavailable_extension(&self, group: &str, version: &str) {
+        self.terminations.series(["", group, version, "", "", "", "aggregator", "503"]).inc();
     }
 
     /// Counts an open watch until the returned guard is dropped.
@@ -159,25 +223,12 @@ impl ApiMetrics {
         vec![
             self.requests.collect(),
             self.durations.collect(),
+            self.sli_durations.collect(),
+            self.terminations.collect(),
+            self.expiries.collect(),
             self.inflight.collect(),
             self.long_running.collect(),
             uptime.collect(),
         ]
-    }
-}
-
-/// A guard that increments a gauge, and decrements it when dropped.
-pub(crate) struct GaugeGuard(IntGauge);
-
-impl GaugeGuard {
-    pub(crate) fn new(gauge: &IntGauge) -> Self {
-        gauge.inc();
-        GaugeGuard(gauge.clone())
-    }
-}
-
-impl Drop for GaugeGuard {
-    fn drop(&mut self) {
-        self.0.dec();
     }
 }

@@ -106,10 +106,8 @@ pub(crate) fn choose_among(
     if accept.trim().is_empty() {
         return Ok(ResponseForm { pretty: pretty.unwrap_or(false), ..ResponseForm::PLAIN });
     }
-    let mut clauses: Vec<Clause<'_>> = accept.split(',').filter_map(Clause::parse).collect();
-    clauses.sort_by(|a, b| b.quality.total_cmp(&a.quality));
     let mut error = NegotiationError::UnknownType;
-    for clause in &clauses {
+    for clause in &Clause::parse_all(accept) {
         let encoding = match clause.media {
             "*/*" | JSON => Encoding::Json,
             YAML if !matches!(offer, Offer::Watch | Offer::Json) => Encoding::Yaml,
@@ -148,13 +146,21 @@ pub(crate) fn wants_pretty(query: Option<&str>, user_agent: &str) -> Option<bool
     }
 }
 
-struct Clause<'a> {
-    media: &'a str,
+/// One media range of an `Accept` header.
+pub(super) struct Clause<'a> {
+    pub(super) media: &'a str,
     parameters: Vec<(&'a str, &'a str)>,
     quality: f32,
 }
 
 impl<'a> Clause<'a> {
+    /// Parses an `Accept` header, and returns the preferred clauses first.
+    pub(super) fn parse_all(accept: &'a str) -> Vec<Self> {
+        let mut clauses: Vec<Self> = accept.split(',').filter_map(Clause::parse).collect();
+        clauses.sort_by(|a, b| b.quality.total_cmp(&a.quality));
+        clauses
+    }
+
     fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.split(';').map(str::trim);
         let media = parts.next().filter(|media| !media.is_empty())?;
@@ -170,7 +176,7 @@ impl<'a> Clause<'a> {
         (clause.quality > 0.0).then_some(clause)
     }
 
-    fn parameter(&self, name: &str) -> Option<&'a str> {
+    pub(super) fn parameter(&self, name: &str) -> Option<&'a str> {
         self.parameters.iter().find(|(key, _)| *key == name).map(|(_, value)| *value)
     }
 

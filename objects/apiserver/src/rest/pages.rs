@@ -1,7 +1,7 @@
 //! Non-resource paths: discovery, OpenAPI, version, health, metrics, the list of paths.
 
 use api_base::access::issuer::Issuer;
-use api_base::metrics;
+use api_base::metrics::MetricFamily;
 use api_base::status::Status;
 use bytes::Bytes;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, LOCATION, VARY};
@@ -9,6 +9,7 @@ use http::{HeaderValue, Method, StatusCode};
 use schema::Value;
 use serde_json::json;
 
+use super::diagnostics::{self, CheckResult, Diagnostics};
 use super::discovery::{Discovery, TaggedDocument};
 use super::documents::DocumentSnapshot;
 use super::negotiate::{Offer, ResponseShape};
@@ -28,12 +29,6 @@ pub(crate) async fn handle(
 ) -> Result<HttpResponse, Status> {
     let documents = state.documents.current(&state.registry);
     match segments {
-        ["healthz" | "livez" | "readyz"] => {
-            Ok(state.health.respond(segments[0], None, &info.query))
-        }
-        ["healthz" | "livez" | "readyz", check @ ..] => {
-            Ok(state.health.respond(segments[0], Some(&check.join("/")), &info.query))
-        }
         ["version"] => version(info),
         [".well-known", "openid-configuration"] => {
             let page = state.registry.issuer().and_then(|it| it.configuration(&state.address));
@@ -43,16 +38,6 @@ pub(crate) async fn handle(
             let issuer = state.registry.issuer();
             let keys = issuer.filter(|it| it.configuration(&state.address).is_some());
             serve_issuer_document(info, "application/jwk-set+json", keys.map(Issuer::key_set))
-        }
-        ["metrics"] => {
-            let mut families = state.metrics.collect();
-            families.push(state.aggregator.metrics());
-            families.push(state.certificates.metrics());
-            families.extend(state.seats.fairness().iter().flat_map(|fairness| fairness.metrics()));
-            families.extend(state.audit.iter().flat_map(|log| log.metrics()));
-            families.extend(state.registry.plugin_metrics());
-            let page = metrics::encode(&families) + &state.health.metrics();
-            Ok(response::typed(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(page)))
         }
         [""] => paths(state, info, documents.discovery()),
         ["openapi", "v3", path @ ..] => open_api(info, &documents, path),
@@ -76,7 +61,31 @@ pub(crate) async fn handle(
             let is_built_in = state.registry.catalogue().is_built_in(group);
             resources(info, documents.discovery(), (group, version), is_built_in)
         }
-        _ => Ok(response::no_such_page()),
+        _ => Ok(diagnostics::handle(state, segments, &info.query, info.header(ACCEPT))),
+    }
+}
+
+impl Diagnostics for ApiState {
+    fn component(&self) -> &'static str {
+        "kube-apiserver"
+    }
+
+    fn run_checks(&self, probe: &str) -> Vec<CheckResult> {
+        self.health.run(probe)
+    }
+
+    fn collect_metrics(&self) -> Vec<MetricFamily> {
+        let catalogue = self.registry.catalogue();
+        let served = catalogue.resources().iter().filter(|it| self.apis.serves(it));
+        let local = served.map(|it| format!("{}.{}", it.facts.version, it.facts.group));
+        let mut families = self.metrics.collect();
+        families.push(self.aggregator.metrics(local));
+        families.push(self.certificates.metrics());
+        families.extend(self.seats.fairness().iter().flat_map(|fairness| fairness.metrics()));
+        families.extend(self.audit.iter().flat_map(|log| log.metrics()));
+        families.extend(self.registry.plugin_metrics());
+        families.extend(self.health.metrics());
+        families
     }
 }
 
@@ -147,7 +156,11 @@ fn serve_aggregated(
 fn version(info: &RequestInfo) -> Result<HttpResponse, Status> {
     require_get(info)?;
     let form = info.form(Offer::Json)?;
-    let document = json!({
+    Ok(response::document(StatusCode::OK, form, &version_document()))
+}
+
+pub(super) fn version_document() -> Value {
+    json!({
         "major": "1",
         "minor": "37",
         "emulationMajor": "1",
@@ -162,8 +175,7 @@ fn version(info: &RequestInfo) -> Result<HttpResponse, Status> {
         "compiler": "rustc",
         "platform": concat_platform(),
         "engramVersion": env!("CARGO_PKG_VERSION"),
-    });
-    Ok(response::document(StatusCode::OK, form, &document))
+    })
 }
 
 fn concat_platform() -> String {
@@ -183,7 +195,8 @@ fn paths(
     let form = info.form(Offer::Documents)?;
     let mut paths = discovery.paths();
     paths.extend(state.health.paths());
-    paths.extend(["/metrics", "/openapi/v3", "/openapi/v3/", "/version"].map(str::to_owned));
+    paths.extend(diagnostics::PATHS.map(str::to_owned));
+    paths.extend(["/openapi/v3", "/openapi/v3/", "/version"].map(str::to_owned));
     paths.push("/openapi/v2".to_owned());
     if state.registry.issuer().is_some_and(|it| it.configuration(&state.address).is_some()) {
         let pages = ["/.well-known/openid-configuration", "/openid/v1/jwks"];

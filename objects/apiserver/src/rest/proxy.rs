@@ -53,6 +53,10 @@ pub(super) async fn forward_request(
     };
     let response = exchange(state, info, extension, audit_id, body).await;
     response.unwrap_or_else(|error| {
+        if matches!(error, ProxyError::Unavailable) {
+            let server = &extension.server;
+            state.metrics.record_unavailable_extension(&server.group, &server.version);
+        }
         response::text(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
     })
 }

@@ -112,7 +112,7 @@ async fn dispatch(
         return Ok(Box::pin(reviews::handle(&request, body, form)).await?);
     }
     if facts.plural == "componentstatuses" && facts.group.is_empty() {
-        return Ok(component_statuses::handle(state, path, form)?);
+        return Ok(component_statuses::handle(&build_request(state, info, route)?, path, form)?);
     }
     let request = build_request(state, info, route)?;
     if verb == Verb::Patch {

@@ -8,8 +8,10 @@ use registry::Registry;
 
 use super::bootstrap;
 use super::readiness::StartupSteps;
-use crate::controllers::{api_services, custom_resources, flow_control, service_leaks};
-use crate::rest::{ApiState, StartupStep};
+use crate::controllers::{
+    api_services, custom_resources, flow_control, identity_lease, service_leaks,
+};
+use crate::rest::{ApiState, ProcessInfo, StartupStep};
 
 /// The interval and the timeout of the store's health probe.
 const STORE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -38,11 +40,17 @@ pub(super) async fn run_controllers(state: Arc<ApiState>, steps: StartupSteps) {
     let definitions = custom_resources::run_controller(Arc::clone(&registry), ready);
     let caches = async {
         registry.ready().await;
+        steps.built_in_caches.done();
         // Order: custom resources and extension APIs are served before the server reports that it
         // is ready.
-        if served.await.is_ok() && routed.await.is_ok() {
-            steps.caches.done();
-        }
+        tokio::join!(complete(&steps.definitions, served), complete(&steps.extensions, routed));
+        steps.caches.done();
+    };
+    let registration = async {
+        steps.built_in_caches.wait_done().await;
+        let (ready, registered) = tokio::sync::oneshot::channel();
+        let controller = api_services::local::run_controller(Arc::clone(&registry), ready);
+        tokio::join!(controller, complete(&steps.registration, registered));
     };
     let (of_roles, roles) = (Arc::clone(&registry), steps.roles.clone());
     let roles = async {
@@ -53,12 +61,33 @@ pub(super) async fn run_controllers(state: Arc<ApiState>, steps: StartupSteps) {
     };
     // Order: no request needs these objects, so startup does not wait for them to be written.
     let after_start = async {
-        steps.wait_done().await;
+        steps.wait_for_requirements().await;
+        steps.maintenance.done();
+        let lease = async {
+            if let Some(process) = ProcessInfo::current() {
+                identity_lease::run_controller(&registry, &process.host_name).await;
+            }
+        };
         let fairness = flow_control::run_controller(&registry, state.seats.fairness());
         let leaks = service_leaks::free_leaked_addresses(Arc::clone(&registry));
-        tokio::join!(fairness, leaks, api_services::local::run_controller(Arc::clone(&registry)));
+        tokio::join!(fairness, leaks, lease);
     };
-    tokio::join!(definitions, roles, extensions, after_start, state.certificates.warn_regularly());
+    tokio::join!(
+        definitions,
+        roles,
+        extensions,
+        registration,
+        after_start,
+        state.certificates.warn_regularly()
+    );
+}
+
+/// Completes a step once its controller is ready. Waits forever if the controller has stopped.
+async fn complete(step: &StartupStep, ready: tokio::sync::oneshot::Receiver<()>) {
+    match ready.await {
+        Ok(()) => step.done(),
+        Err(_) => std::future::pending().await,
+    }
 }
 
 /// Periodically probes the store and updates its health check.

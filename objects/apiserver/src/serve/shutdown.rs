@@ -25,10 +25,9 @@ impl ServerShutdown {
         Self { delay, announced: CancellationToken::new(), closing: CancellationToken::new() }
     }
 
-    /// Returns the readiness check, which exists only if there is a delay.
+    /// Returns the readiness check.
     pub(super) fn health(&self) -> Health {
-        let check = || Arc::new(self.clone()) as Arc<dyn HealthCheck>;
-        Health::new(Vec::from_iter((!self.delay.is_zero()).then(check)))
+        Health::new(vec![Arc::new(self.clone())])
     }
 
     /// Begins both phases in turn.

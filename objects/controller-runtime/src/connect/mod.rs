@@ -3,6 +3,7 @@
 //! Invariant: a client reloads the certificate files that its kubeconfig names when they change.
 
 mod field_owners;
+mod metrics;
 mod proxy;
 mod retry;
 mod tls;

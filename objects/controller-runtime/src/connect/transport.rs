@@ -7,7 +7,7 @@
 //! Must not know: the content of a request, except whether it is a watch.
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use credentials::reload::{ExpirySource, FileReader, Reloading};
 use http::{Request, Response, Uri};
@@ -26,6 +26,7 @@ use tower::{BoxError, ServiceBuilder, service_fn};
 
 use super::ConnectError;
 use super::field_owners::FieldOwnersFilter;
+use super::metrics::record_request;
 use super::proxy::{Connector, build_connector};
 use super::retry::RetryAfter;
 use super::tls::TlsSource;
@@ -117,6 +118,7 @@ where
 {
     let is_watch = is_watch(request.uri());
     let bytes_max = request.extensions().get::<ResponseBytesMax>().map_or(usize::MAX, |it| it.0);
+    let (method, uri, began) = (request.method().clone(), request.uri().clone(), Instant::now());
     let exchange = async {
         let response = http.request(request).await?;
         if is_watch && response.status().is_success() {
@@ -134,7 +136,10 @@ where
         let text = format!("the API server did not respond within {} s", CALL_MAX.as_secs());
         BoxError::from(io::Error::new(io::ErrorKind::TimedOut, text))
     };
-    tokio::time::timeout(CALL_MAX, exchange).await.map_err(timeout_error)?
+    let outcome = tokio::time::timeout(CALL_MAX, exchange).await.map_err(timeout_error).flatten();
+    let code = outcome.as_ref().ok().map(Response::status);
+    record_request(&method, &uri, code, (!is_watch).then(|| began.elapsed()));
+    outcome
 }
 
 fn is_watch(uri: &Uri) -> bool {

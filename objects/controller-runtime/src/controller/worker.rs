@@ -55,6 +55,7 @@ async fn run_workers<T>(
 ) where
     T: QueueKey + Display + Send + Sync + 'static,
 {
+    queue.report_as(name);
     queue.limit_each_namespace(workers.max(1));
     let workers = if workers > 1 { workers + 1 } else { 1 };
     let (tasks, health) = (TaskTracker::new(), supervise::current());

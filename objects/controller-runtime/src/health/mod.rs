@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use instrumentation::{Family, MetricFamily};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -80,8 +81,8 @@ impl Health {
             .collect()
     }
 
-    /// Returns the metrics in Prometheus' text format.
-    pub fn metrics(&self) -> String {
+    /// Returns the `engram_controllers_*` metrics.
+    pub fn metrics(&self) -> Vec<MetricFamily> {
         let (controllers, watches) = (&self.0.controllers, &self.0.watches);
         let up = |faults: Vec<(String, Option<&str>)>| {
             Vec::from_iter(faults.into_iter().map(|(name, it)| (name, u64::from(it.is_none()))))
@@ -90,9 +91,10 @@ impl Health {
             let table = table.lock();
             Vec::from_iter(table.iter().map(|(name, it)| (name.clone(), counter(it).load(Relaxed))))
         };
-        let leading = vec![(String::new(), self.0.is_leading.load(Relaxed).into())];
+        let help = "1 while this process runs the controllers.";
+        let leading = Family::gauge("engram_controllers_leading", help, []);
+        leading.series([]).set(self.0.is_leading.load(Relaxed).into());
         let families = [
-            ("leading", "1 while this process runs the controllers.", leading),
             ("up", "0 if the controller has stopped or is stuck.", up(self.controller_faults())),
             ("reconciles_total", "Reconciles.", count(controllers, |it| &it.reconciles)),
             ("failures_total", "Reconciles that failed.", count(controllers, |it| &it.failures)),
@@ -107,7 +109,8 @@ impl Health {
         ];
         families
             .into_iter()
-            .map(|(name, help, samples)| format_family(name, help, samples))
+            .map(|(name, help, samples)| build_family(name, help, &samples))
+            .chain([leading.collect()])
             .collect()
     }
 
@@ -138,19 +141,17 @@ fn entry(table: &Mutex<TaskTable>, name: &str) -> Arc<TaskHealth> {
     table.lock().entry(name.to_owned()).or_insert_with(new).clone()
 }
 
-/// Formats one metric family in Prometheus' text format. A sample with an empty name gets no label.
-fn format_family(name: &str, help: &str, samples: Vec<(String, u64)>) -> String {
+fn build_family(name: &str, help: &str, samples: &[(String, u64)]) -> MetricFamily {
     let label = if name.starts_with("watch_") { "resource" } else { "controller" };
-    let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
     let name = format!("engram_controllers_{name}");
-    let mut text = format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
-    for (subject, value) in samples {
-        text += &match subject.as_str() {
-            "" => format!("{name} {value}\n"),
-            _ => format!("{name}{{{label}=\"{subject}\"}} {value}\n"),
-        };
+    if name.ends_with("_total") {
+        let family = Family::counter(&name, help, [label]);
+        samples.iter().for_each(|(task, value)| family.series([task]).inc_by(*value));
+        return family.collect();
     }
-    text
+    let family = Family::gauge(&name, help, [label]);
+    samples.iter().for_each(|(task, value)| family.series([task]).set(value.cast_signed()));
+    family.collect()
 }
 
 impl TaskHealth {

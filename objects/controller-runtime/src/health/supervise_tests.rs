@@ -61,7 +61,11 @@ async fn a_worker_survives_a_panic_and_tries_the_key_again() {
     queue.add("bad");
     queue.add("good");
     assert_eq!([reconciled.recv().await, reconciled.recv().await], [Some("good"), Some("bad")]);
-    assert!(health.metrics().contains(&format!("{PANICS} 2\n")), "{}", health.metrics());
+    assert!(
+        instrumentation::encode(&health.metrics()).contains(&format!("{PANICS} 2\n")),
+        "{}",
+        instrumentation::encode(&health.metrics())
+    );
     assert_eq!(fault(&health), None);
 }
 
@@ -113,7 +117,7 @@ async fn panicking_handler_does_not_stop_other_handlers_from_receiving_a_change(
     informer.subscribe(move |_| target.add("seen"));
     informer.apply(Update::Applied(ConfigMap::default()));
     assert_eq!(queue.waiting(), 1);
-    assert!(health.metrics().contains(&format!("{PANICS} 1\n")));
+    assert!(instrumentation::encode(&health.metrics()).contains(&format!("{PANICS} 1\n")));
 }
 
 #[tokio::test(start_paused = true)]
@@ -122,7 +126,7 @@ async fn a_periodic_task_goes_on_after_a_panic() {
     let context = context(&health, 200);
     let ticks = every(&context, Duration::from_secs(2), || panic!("a bug"));
     tokio::time::timeout(Duration::from_secs(7), task.supervise(ticks)).await.unwrap_err();
-    assert!(health.metrics().contains(&format!("{PANICS} 3\n")));
+    assert!(instrumentation::encode(&health.metrics()).contains(&format!("{PANICS} 3\n")));
 }
 
 #[tokio::test]
@@ -130,7 +134,10 @@ async fn a_controller_whose_task_has_ended_is_unhealthy() {
     let (health, task) = leading();
     task.supervise(async { panic!("a bug") }).await;
     assert_eq!(fault(&health), Some("it has stopped after a panic"));
-    assert!(health.metrics().contains("engram_controllers_up{controller=\"test\"} 0\n"));
+    assert!(
+        instrumentation::encode(&health.metrics())
+            .contains("engram_controllers_up{controller=\"test\"} 0\n")
+    );
     health.set_leading(false);
     assert_eq!(fault(&health), None);
 }

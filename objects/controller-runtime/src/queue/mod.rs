@@ -12,13 +12,15 @@
 //!
 //! Must not know: what the keys mean, apart from their namespaces.
 
+mod metric_names;
 mod ready_keys;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
+use instrumentation::work_queue::{QueueMetrics, RunningItem, WaitingItem};
 use parking_lot::Mutex;
 use ready_keys::ReadyKeys;
 use tokio::sync::Notify;
@@ -78,8 +80,10 @@ struct SharedQueue<T> {
 struct QueueState<T> {
     ready: ReadyKeys<T>,
     /// Keys in `ready`, and keys being worked on that were added again.
-    dirty: HashSet<T>,
-    working: HashSet<T>,
+    dirty: HashMap<T, Option<WaitingItem>>,
+    working: HashMap<T, Option<RunningItem>>,
+    /// The metrics of the queue. This field and the guards above are `None` until it has a name.
+    metrics: Option<Arc<QueueMetrics>>,
     delayed: BTreeSet<(Instant, T)>,
     /// The entries of `delayed` that [`Queue::revisit`] created.
     revisits: HashMap<T, Instant>,
@@ -108,8 +112,9 @@ impl<T: QueueKey> Queue<T> {
     pub fn paced(pace: Duration) -> Self {
         let state = QueueState {
             ready: ReadyKeys::new(),
-            dirty: HashSet::new(),
-            working: HashSet::new(),
+            dirty: HashMap::new(),
+            working: HashMap::new(),
+            metrics: None,
             delayed: BTreeSet::new(),
             revisits: HashMap::new(),
             batches: HashMap::new(),
@@ -127,6 +132,16 @@ impl<T: QueueKey> Queue<T> {
         self.inner.state.lock().ready.taken_max = workers;
     }
 
+    /// Starts to report the queue's metrics under a controller's name, unless it has a name.
+    pub fn report_as(&self, controller: &'static str) {
+        let mut state = self.inner.state.lock();
+        if state.metrics.is_none() {
+            let metrics = QueueMetrics::named(metric_names::queue_name(controller));
+            state.dirty.values_mut().for_each(|item| *item = Some(metrics.record_add()));
+            state.metrics = Some(metrics);
+        }
+    }
+
     /// Queues the key for reconciliation.
     pub fn add(&self, key: T) {
         if self.inner.state.lock().add(key) {
@@ -139,7 +154,7 @@ impl<T: QueueKey> Queue<T> {
         if delay.is_zero() {
             return self.add(key);
         }
-        self.inner.state.lock().delayed.insert((Instant::now() + delay.min(DELAY_MAX), key));
+        self.inner.state.lock().delay(key, Instant::now() + delay.min(DELAY_MAX));
         // Wake a waiting worker, because this time may be earlier than the one that it is sleeping
         // until.
         self.inner.changed.notify_one();
@@ -152,7 +167,7 @@ impl<T: QueueKey> Queue<T> {
         if let Some(earlier) = state.revisits.insert(key.clone(), at) {
             state.delayed.remove(&(earlier, key.clone()));
         }
-        state.delayed.insert((at, key));
+        state.delay(key, at);
         self.inner.changed.notify_one();
     }
 
@@ -163,7 +178,7 @@ impl<T: QueueKey> Queue<T> {
         }
         let (mut state, at) = (self.inner.state.lock(), Instant::now() + period.min(DELAY_MAX));
         let at = *state.batches.entry(key.clone()).or_insert(at);
-        if state.delayed.insert((at, key)) {
+        if state.delay(key, at) {
             self.inner.changed.notify_one();
         }
     }
@@ -219,11 +234,11 @@ impl<T: QueueKey> Queue<T> {
     /// Marks a key returned by [`Queue::next`] as processed.
     pub fn done(&self, key: &T) {
         let mut state = self.inner.state.lock();
-        if !state.working.remove(key) {
+        if state.working.remove(key).is_none() {
             return;
         }
         state.ready.release(key);
-        let is_dirty = state.dirty.contains(key);
+        let is_dirty = state.dirty.contains_key(key);
         if is_dirty && self.inner.pace.is_zero() {
             state.ready.push(key.clone());
         } else if is_dirty {
@@ -244,11 +259,23 @@ impl<T: QueueKey> Queue<T> {
 impl<T: QueueKey> QueueState<T> {
     /// Adds the key. Returns whether it became newly available to a worker.
     fn add(&mut self, key: T) -> bool {
-        if !self.dirty.insert(key.clone()) || self.working.contains(&key) {
+        if self.dirty.contains_key(&key) {
+            return false;
+        }
+        self.dirty.insert(key.clone(), self.metrics.as_ref().map(QueueMetrics::record_add));
+        if self.working.contains_key(&key) {
             return false;
         }
         self.ready.push(key);
         true
+    }
+
+    /// Schedules the key to be added later. Returns whether it was not yet scheduled for that time.
+    fn delay(&mut self, key: T, until: Instant) -> bool {
+        if let Some(metrics) = &self.metrics {
+            metrics.record_retry();
+        }
+        self.delayed.insert((until, key))
     }
 
     fn promote_due_keys(&mut self, now: Instant) {
@@ -280,8 +307,9 @@ impl<T: QueueKey> QueueState<T> {
 
     fn take(&mut self) -> Option<T> {
         let key = self.ready.take()?;
-        assert!(self.dirty.remove(&key), "a key waits only once");
-        assert!(self.working.insert(key.clone()), "a key has only one worker");
+        let item = self.dirty.remove(&key).expect("a key waits only once");
+        let other = self.working.insert(key.clone(), item.map(WaitingItem::start));
+        assert!(other.is_none(), "a key has only one worker");
         Some(key)
     }
 }

@@ -12,7 +12,8 @@ use std::sync::atomic::Ordering;
 
 use crate::member::Member;
 use page::MetricsPage;
-pub(crate) use process::{ProcessStats, command_line};
+pub use process::ProcessStats;
+pub(crate) use process::command_line;
 
 /// Renders the body of `/metrics`.
 pub(crate) fn render(member: &Member) -> String {

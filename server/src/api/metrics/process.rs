@@ -2,16 +2,21 @@
 
 /// Resource usage statistics of this process.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct ProcessStats {
-    pub(crate) cpu_seconds: f64,
-    pub(crate) resident_bytes: u64,
-    pub(crate) virtual_bytes: u64,
+pub struct ProcessStats {
+    /// The processor time, in user and kernel mode.
+    pub cpu_seconds: f64,
+    /// The size of the resident memory.
+    pub resident_bytes: u64,
+    /// The size of the virtual memory.
+    pub virtual_bytes: u64,
     pub(crate) virtual_bytes_max: u64,
     /// The bytes received by the whole network namespace, which is also what Go programs report.
     pub(crate) received_bytes: u64,
     pub(crate) sent_bytes: u64,
-    pub(crate) open_fds: u64,
-    pub(crate) max_fds: u64,
+    /// The number of open file descriptors.
+    pub open_fds: u64,
+    /// The soft limit on open file descriptors.
+    pub max_fds: u64,
     /// The start time of the process, as Unix time in seconds.
     pub(crate) start_time_s: f64,
 }
@@ -23,7 +28,7 @@ const PAGE_BYTES: u64 = 4096;
 
 impl ProcessStats {
     /// Reads the statistics, or returns `None` on a system without `/proc`.
-    pub(crate) fn read() -> Option<Self> {
+    pub fn read() -> Option<Self> {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
         // The process name in parentheses may contain spaces, so parse the fields after it,
         // starting with field 3.

@@ -4,12 +4,13 @@
 //! Order: requests are proxied and discovery lists the resources before the condition reports the
 //! server as available. Compat: the reasons and messages are kube-aggregator's.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use api_base::calls::ServicePort;
+use api_base::metrics::{Family, IntCounter};
 use api_base::status::quoted;
-use api_base::tables::read::{items, text};
+use api_base::tables::read::{is_condition_true, items, text};
 use registry::Registry;
 use registry::system_objects::{SystemObjects, SystemWrite};
 use resources::core::service::resolver::ServiceResolver;
@@ -27,6 +28,16 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// failure.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// The limit of the metric below, because the series of a deleted APIService remain.
+const SERIES_MAX: usize = 1000;
+
+static OUTAGES: LazyLock<&Family<IntCounter, 2>> = LazyLock::new(|| {
+    let help = "Times that an available APIService became unavailable.";
+    Family::counter("aggregator_unavailable_apiservice_total", help, ["name", "reason"])
+        .limit(SERIES_MAX)
+        .register()
+});
 
 /// The reason and message that explain why an extension server is unavailable.
 type UnavailableReason = (&'static str, String);
@@ -89,7 +100,11 @@ async fn write_condition(
     let condition =
         json!({"type": "Available", "status": status, "reason": reason, "message": message});
     let write = objects.with_condition(&object, condition).map(SystemWrite::UpdateStatus);
-    objects.write_all(Vec::from_iter(write)).await
+    let is_written = objects.write_all(Vec::from_iter(write)).await;
+    if is_written && status == "False" && is_condition_true(&object, "Available") {
+        OUTAGES.series([&name, reason]).inc();
+    }
+    is_written
 }
 
 async fn check_availability(

@@ -14,7 +14,7 @@ use resources::apiregistration::api_service::local_condition;
 use schema::Value;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use crate::aggregation::priorities::{BUILT_IN, CUSTOM, REGISTRATION_GROUP};
 
@@ -42,8 +42,9 @@ struct VersionOutline {
     served: bool,
 }
 
-/// Keeps the local APIServices in sync with the served group versions, forever.
-pub(crate) async fn run_controller(registry: Arc<Registry>) {
+/// Keeps the local APIServices in sync with the served group versions, forever. Signals `ready`
+/// once the APIServices of the built-in groups exist.
+pub(crate) async fn run_controller(registry: Arc<Registry>, ready: oneshot::Sender<()>) {
     let (Some(objects), Some(definitions)) = (
         SystemObjects::for_resource(&registry, REGISTRATION_GROUP, "apiservices"),
         SystemObjects::for_resource(&registry, "apiextensions.k8s.io", "customresourcedefinitions"),
@@ -52,16 +53,21 @@ pub(crate) async fn run_controller(registry: Arc<Registry>) {
     };
     let (existing, defined, changed) = (Mirror::default(), Mirror::default(), Notify::new());
     let rounds = async {
+        let mut ready = Some(ready);
         loop {
             changed.notified().await;
             let (Some(existing), Some(defined)) = (existing.current(), defined.current()) else {
                 continue;
             };
-            if !objects
-                .write_all(plan_writes(&objects, &existing, desired_api_services(&defined)))
-                .await
-            {
+            let writes = plan_writes(&objects, &existing, desired_api_services(&defined));
+            let is_written = objects.write_all(writes).await;
+            if !is_written {
                 changed.notify_one();
+            }
+            let mut built_in =
+                BUILT_IN.iter().map(|(group, version, ..)| format!("{version}.{group}"));
+            if is_written || built_in.all(|name| existing.contains_key(&name)) {
+                ready.take().map(|ready| ready.send(()));
             }
             tokio::time::sleep(SYNC_PAUSE).await;
         }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_base::access::user::{MASTERS, User};
+use api_base::metrics::work_queue::QueueMetrics;
 use api_base::status::{Reason, Status};
 use api_base::tables::read::{is_condition_true, text};
 use api_storage::cache::{FollowEvent, Object};
@@ -41,8 +42,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(crate) async fn run_controller(registry: Arc<Registry>, ready: oneshot::Sender<()>) {
     let Some(resource) = definitions_resource(&registry) else { return };
     let (events, changed) = (Mutex::new(Vec::new()), Notify::new());
+    let queue = QueueMetrics::named("crdEstablishing");
     let follow = registry.cache(&resource).follow(|it| {
-        events.lock().push(it);
+        events.lock().push((it, queue.record_add()));
         changed.notify_one();
     });
     let serve = async {
@@ -55,6 +57,8 @@ pub(crate) async fn run_controller(registry: Arc<Registry>, ready: oneshot::Send
                 () = retry, if !served.failed_writes.is_empty() => {}
             }
             let events = std::mem::take(&mut *events.lock());
+            let (events, _running): (_, Vec<_>) =
+                events.into_iter().map(|(event, item)| (event, item.start())).unzip();
             let status_updates = served.apply_events(events);
             if let Some(ready) = ready.take() {
                 // If the server is already stopping, the receiver is gone.

@@ -46,6 +46,8 @@ pub async fn run(context: Context, settings: VolumeSettings) {
     on_change(&binder.classes, &binder, VolumeBinder::class_changed);
     on_change(&binder.pods, &binder, VolumeBinder::recycler_changed);
     let (name, workers) = ("persistentvolume-binder", context.workers);
+    binder.claim_queue.report_as("claims");
+    binder.volume_queue.report_as("volumes");
     // Claims get a single worker, because several workers would all choose the same volume.
     let claims = reconcile_keys(&context, name, 1, &binder.claim_queue, &binder, |it, key| {
         it.reconcile_claim(key).boxed()

@@ -1,4 +1,4 @@
-//! Families of metrics with labels, and Prometheus' text format.
+//! Families of metrics with labels.
 //!
 //! The `prometheus` crate supplies the counters, gauges, histograms and the encoder. Its own
 //! vectors are not used: they have no limit, and they identify a series by its concatenated label
@@ -9,13 +9,59 @@
 
 use std::collections::BTreeMap;
 
+use compact_str::CompactString as Name;
 use parking_lot::Mutex;
-use prometheus::core::Metric;
-pub use prometheus::proto::MetricFamily;
-use prometheus::proto::MetricType;
-pub use prometheus::{Histogram, IntCounter, IntGauge};
-use prometheus::{HistogramOpts, Opts, TextEncoder};
-use schema::types::Name;
+use prometheus::core::Metric as _;
+use prometheus::proto::{self, MetricType};
+use prometheus::{Counter, Gauge, HistogramOpts, IntCounter, IntGauge, Opts};
+
+use crate::histogram::{Histogram, NativeBuckets};
+
+/// The values of all series of one metric at the time of a scrape.
+#[derive(Debug)]
+pub struct MetricFamily {
+    pub(crate) classic: proto::MetricFamily,
+    /// One entry for each series of `classic`.
+    pub(crate) native: Vec<NativeBuckets>,
+}
+
+/// A counter, gauge or histogram.
+pub trait Series: Clone + Send + 'static {
+    /// Returns the current value. Only a histogram has native buckets.
+    fn read(&self) -> (proto::Metric, NativeBuckets);
+}
+
+macro_rules! single_value_series {
+    ($($type:ty),+) => {$(
+        impl Series for $type {
+            fn read(&self) -> (proto::Metric, NativeBuckets) {
+                (self.metric(), NativeBuckets::default())
+            }
+        }
+    )+};
+}
+single_value_series!(IntCounter, IntGauge, Counter, Gauge);
+
+impl Series for Histogram {
+    fn read(&self) -> (proto::Metric, NativeBuckets) {
+        self.snapshot()
+    }
+}
+
+type Collector = Box<dyn Fn() -> Vec<MetricFamily> + Send>;
+
+static COLLECTORS: Mutex<Vec<Collector>> = Mutex::new(Vec::new());
+
+/// Adds metrics to the result of [`gather`], for the rest of the life of the process. The
+/// collector must not register further metrics.
+pub fn register(collector: impl Fn() -> Vec<MetricFamily> + Send + 'static) {
+    COLLECTORS.lock().push(Box::new(collector));
+}
+
+/// Returns the metrics that all components of this process share.
+pub fn gather() -> Vec<MetricFamily> {
+    COLLECTORS.lock().iter().flat_map(|collector| collector()).collect()
+}
 
 /// All series of one metric, by the values of its `N` labels.
 pub struct Family<M, const N: usize> {
@@ -43,6 +89,22 @@ impl<const N: usize> Family<IntGauge, N> {
     }
 }
 
+impl<const N: usize> Family<Counter, N> {
+    /// Creates a family of counters with fractional values.
+    pub fn float_counter(name: &str, help: &str, labels: [&'static str; N]) -> Self {
+        let create = |options: HistogramOpts| Counter::with_opts(options.common_opts);
+        Self::new(Opts::new(name, help).into(), MetricType::COUNTER, create, labels)
+    }
+}
+
+impl<const N: usize> Family<Gauge, N> {
+    /// Creates a family of gauges with fractional values.
+    pub fn float_gauge(name: &str, help: &str, labels: [&'static str; N]) -> Self {
+        let create = |options: HistogramOpts| Gauge::with_opts(options.common_opts);
+        Self::new(Opts::new(name, help).into(), MetricType::GAUGE, create, labels)
+    }
+}
+
 impl<const N: usize> Family<Histogram, N> {
     /// Creates a family of histograms. The upper bounds of the buckets must increase.
     pub fn histogram(name: &str, help: &str, labels: [&'static str; N], bounds: &[f64]) -> Self {
@@ -51,7 +113,7 @@ impl<const N: usize> Family<Histogram, N> {
     }
 }
 
-impl<M: Metric, const N: usize> Family<M, N> {
+impl<M: Series, const N: usize> Family<M, N> {
     fn new(
         options: HistogramOpts,
         metric_type: MetricType,
@@ -66,6 +128,13 @@ impl<M: Metric, const N: usize> Family<M, N> {
     #[must_use]
     pub fn limit(self, series_max: usize) -> Self {
         Self { series_max, ..self }
+    }
+
+    /// Adds the family to the result of [`gather`]. Call this once, to initialize a static.
+    pub fn register(self) -> &'static Self {
+        let family: &'static Self = Box::leak(Box::new(self));
+        register(move || Vec::from_iter(family.collect_if_used()));
+        family
     }
 
     /// Returns the series with these label values, and creates it if it is new.
@@ -98,17 +167,18 @@ impl<M: Metric, const N: usize> Family<M, N> {
     /// Returns the current values of the series that the predicate accepts.
     pub fn collect_if(&self, is_shown: impl Fn(&M) -> bool) -> MetricFamily {
         let all: Vec<M> = self.series.lock().values().cloned().collect();
-        let mut family = MetricFamily::default();
+        let mut family = proto::MetricFamily::default();
         family.set_name(self.options.fq_name());
         family.set_help(self.options.common_opts.help.clone());
         family.set_field_type(self.metric_type);
-        family.set_metric(all.iter().filter(|series| is_shown(series)).map(M::metric).collect());
-        family
+        let (values, native) = all.iter().filter(|series| is_shown(series)).map(M::read).unzip();
+        family.set_metric(values);
+        MetricFamily { classic: family, native }
     }
 
     /// Returns the current values, or `None` before the first series is created.
     pub fn collect_if_used(&self) -> Option<MetricFamily> {
-        Some(self.collect()).filter(|family| !family.get_metric().is_empty())
+        Some(self.collect()).filter(|family| !family.classic.get_metric().is_empty())
     }
 }
 
@@ -118,26 +188,28 @@ impl<M, const N: usize> std::fmt::Debug for Family<M, N> {
     }
 }
 
-/// Encodes families in version 0.0.4 of Prometheus' text format.
-pub fn encode(families: &[MetricFamily]) -> String {
-    let mut page = String::new();
-    for family in families {
-        if family.get_metric().is_empty() {
-            // The encoder rejects a family without series, but past releases listed them.
-            let (name, help) = (family.name(), family.help());
-            let metric_type = format!("{:?}", family.get_field_type()).to_lowercase();
-            page += &format!("# HELP {name} {help}\n# TYPE {name} {metric_type}\n");
-        } else {
-            let encoded = TextEncoder.encode_utf8(std::slice::from_ref(family), &mut page);
-            encoded.expect("the family has a name and a series");
-        }
+/// A guard that increments a gauge, and decrements it when dropped.
+#[derive(Debug)]
+pub struct GaugeGuard(IntGauge);
+
+impl GaugeGuard {
+    /// Increments the gauge.
+    pub fn new(gauge: &IntGauge) -> Self {
+        gauge.inc();
+        GaugeGuard(gauge.clone())
     }
-    page
+}
+
+impl Drop for GaugeGuard {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::encode;
 
     #[test]
     fn series_with_the_same_concatenated_labels_stay_apart() {
